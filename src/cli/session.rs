@@ -195,7 +195,8 @@ pub(super) fn client(
     credentials: &Credentials,
 ) -> Result<Client, Failure> {
     let parse = |url: &String| {
-        url.parse().map_err(|fault| Failure::usage(format!("addr: `{url}` is not a URL: {fault}")))
+        url.parse()
+            .map_err(|problem| Failure::usage(format!("addr: `{url}` is not a URL: {problem}")))
     };
     let addresses = addresses.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
     let Credentials { access_token, trust, .. } = credentials.clone();
@@ -214,8 +215,8 @@ fn following(
 fn token_in(file: &Path) -> Result<AccessToken, Failure> {
     let text = std::fs::File::open(file).and_then(|file| read_short(file, TOKEN_FILE_BYTES_MAX));
     let text = text.map_err(|error| error.to_string());
-    let token =
-        text.and_then(|text| AccessToken::parse(text.trim()).map_err(|fault| fault.to_string()));
+    let token = text
+        .and_then(|text| AccessToken::parse(text.trim()).map_err(|problem| problem.to_string()));
     token.map_err(|reason| {
         let name = file.display().to_string();
         Failure::usage(if AccessToken::may_be(&name) && !file.exists() {

@@ -29,10 +29,10 @@ impl Change {
     ) -> Result<Self, ConfigError> {
         let mut change = Self::default();
         for (key, value) in values {
-            let fault = |reason| ConfigError { key: key.to_owned(), reason, origin: None };
+            let error = |reason| ConfigError { key: key.to_owned(), reason, origin: None };
             let setting = setting(key).filter(|_| CHANGEABLE.contains(&key));
-            let setting = setting.ok_or_else(|| fault(why_not(key)))?;
-            let value = setting.check(value).map_err(fault)?;
+            let setting = setting.ok_or_else(|| error(why_not(key)))?;
+            let value = setting.check(value).map_err(error)?;
             match key {
                 "hold_ms" => change.hold_ms = value.parse().ok(),
                 "hold_upgrade" => change.hold_upgrade = value.parse().ok(),
@@ -85,8 +85,8 @@ mod tests {
             [(Side::Server, "restart it"), (Side::Client, "isn't a server setting")]
         {
             for setting in settings(side).iter().filter(|it| !CHANGEABLE.contains(&it.key)) {
-                let fault = Change::resolve([(setting.key, "1")]).unwrap_err();
-                assert!(fault.reason.contains(reason), "{fault}");
+                let error = Change::resolve([(setting.key, "1")]).unwrap_err();
+                assert!(error.reason.contains(reason), "{error}");
             }
         }
         assert!(

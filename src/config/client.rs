@@ -72,8 +72,8 @@ impl ClientConfig {
         let given = environment.variable("QUEUE_ACCESS_TOKEN").map(str::trim);
         let access_token = match given.filter(|text| !text.is_empty()).map(AccessToken::parse) {
             Some(Ok(token)) => Some(token),
-            Some(Err(fault)) => {
-                let (key, reason) = ("QUEUE_ACCESS_TOKEN".into(), fault.to_string());
+            Some(Err(error)) => {
+                let (key, reason) = ("QUEUE_ACCESS_TOKEN".into(), error.to_string());
                 errors.push(ConfigError { key, reason, origin: None });
                 None
             }
@@ -167,8 +167,8 @@ mod tests {
             ("n1", "is not `host:port`"),
             ("http://a b:1", "is not `host:port`"),
         ] {
-            let fault = resolve(&[("addr", given.into())], &[]).unwrap_err().to_string();
-            assert!(fault.starts_with("addr: ") && fault.contains(complaint), "{fault}");
+            let error = resolve(&[("addr", given.into())], &[]).unwrap_err().to_string();
+            assert!(error.starts_with("addr: ") && error.contains(complaint), "{error}");
         }
     }
 
@@ -183,8 +183,8 @@ mod tests {
 
     #[test]
     fn a_timeout_needs_a_unit_and_its_origin_is_named() {
-        let fault = resolve(&[], &[("QUEUE_TIMEOUT", "30")]).unwrap_err().to_string();
-        assert_eq!(fault, "timeout: `30` has no unit: write `30s` or `30ms` (from QUEUE_TIMEOUT)");
+        let error = resolve(&[], &[("QUEUE_TIMEOUT", "30")]).unwrap_err().to_string();
+        assert_eq!(error, "timeout: `30` has no unit: write `30s` or `30ms` (from QUEUE_TIMEOUT)");
         assert_eq!(
             resolve(&[("timeout", "250ms".into())], &[]).unwrap().timeout,
             Duration::from_millis(250)

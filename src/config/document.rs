@@ -63,8 +63,8 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Table, String> {
     match ending.to_str() {
         Some("yaml" | "yml" | "json") => yaml(text),
         Some("toml") => toml(text),
-        _ => toml(text).map_err(|fault| {
-            format!("{fault} (read as TOML; if the file is YAML, name it .yaml or .yml)")
+        _ => toml(text).map_err(|problem| {
+            format!("{problem} (read as TOML; if the file is YAML, name it .yaml or .yml)")
         }),
     }
 }
@@ -117,19 +117,19 @@ fn yaml(text: &str) -> Result<Table, String> {
 
 fn yaml_error(error: &YamlError) -> String {
     let at = error.location().map_or_else(String::new, |at| format!("line {}: ", at.line()));
-    let fault = match error.without_snippet() {
+    let problem = match error.without_snippet() {
         YamlError::DuplicateMappingKey { key: Some(key), .. } => {
             return format!("{at}`{key}` is set twice");
         }
-        fault => first_line(&fault.to_string()),
+        problem => first_line(&problem.to_string()),
     };
-    if fault.contains("tab") {
+    if problem.contains("tab") {
         return format!("{at}YAML requires spaces for indentation, not tabs");
     }
-    if fault.contains("multiple YAML documents") {
+    if problem.contains("multiple YAML documents") {
         return format!("{at}a second document begins (`---`), but a file can have only one");
     }
-    fault.trim_start_matches("error: ").to_owned()
+    problem.trim_start_matches("error: ").to_owned()
 }
 
 /// A value as YAML converts it, before its original text is added.
@@ -300,13 +300,13 @@ mod tests {
         for name in ["c.toml", "C.TOML", "c", "c.conf"] {
             assert_eq!(of(name, "a = 1").len(), 1, "{name}");
         }
-        let fault = parse(Path::new("/etc/queue/config"), "a: 1\n").unwrap_err();
-        assert!(fault.starts_with("line 1: ") && fault.contains(".yaml"), "{fault}");
+        let problem = parse(Path::new("/etc/queue/config"), "a: 1\n").unwrap_err();
+        assert!(problem.starts_with("line 1: ") && problem.contains(".yaml"), "{problem}");
     }
 
     #[test]
     fn what_does_not_parse_is_said_in_one_line() {
-        for (name, text, fault) in [
+        for (name, text, problem) in [
             ("c.yaml", "a: 1\na: 2\n", "line 2: `a` is set twice"),
             ("c.yaml", "a:\n\tb: 1\n", "line 2: YAML requires spaces"),
             ("c.yaml", "a: 1\n---\nb: 1\n", "line 3: a second document begins"),
@@ -315,7 +315,7 @@ mod tests {
             ("c.toml", "a = 1\nb = = 2\n", "line 2: "),
         ] {
             let said = parse(Path::new(name), text).unwrap_err();
-            assert!(said.starts_with(fault) && said.lines().count() == 1, "{said}");
+            assert!(said.starts_with(problem) && said.lines().count() == 1, "{said}");
         }
     }
 }

@@ -76,7 +76,10 @@ impl ConfigFile {
             return Err(unreadable(format!("{} is larger than 1 MiB", path.display())));
         }
         let text = text_of(&bytes);
-        Self::parse(path, text.map_err(|fault| unreadable(format!("{} {fault}", path.display())))?)
+        Self::parse(
+            path,
+            text.map_err(|problem| unreadable(format!("{} {problem}", path.display())))?,
+        )
     }
 
     /// Parses a file's text.
@@ -94,7 +97,7 @@ impl ConfigFile {
                 ("voters", _) => reader.on_voters(value),
                 ("nodes", _) => reader.on_nodes(value),
                 (_, Some(setting)) => reader.on_setting(setting, value),
-                (_, None) => reader.fault(key, unknown_key(key)),
+                (_, None) => reader.problem(key, unknown_key(key)),
             }
         }
         if reader.errors.is_empty() { Ok(reader.file) } else { Err(ConfigErrors(reader.errors)) }
@@ -116,7 +119,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn fault(&mut self, at: &str, reason: impl Into<String>) {
+    fn problem(&mut self, at: &str, reason: impl Into<String>) {
         let origin = Some(Origin::File { file: self.file.path.clone(), at: at.into() });
         self.errors.push(ConfigError { key: at.into(), reason: reason.into(), origin });
     }
@@ -141,38 +144,38 @@ impl Reader {
                 self.file.values.insert(setting.key, value);
             }
             None if is_nothing => {
-                self.fault(setting.key, "has no value: add one, or remove the key");
+                self.problem(setting.key, "has no value: add one, or remove the key");
             }
-            None => self.fault(setting.key, "must be a single value or a list"),
+            None => self.problem(setting.key, "must be a single value or a list"),
         }
     }
 
     fn on_voters(&mut self, value: &Node) {
         let Node::List(items) = value else {
-            return self.fault("voters", "must be a list of node names");
+            return self.problem("voters", "must be a list of node names");
         };
         for item in items {
             match item.written() {
                 Some(name) if self.file.voters.contains(&name) => {
-                    self.fault("voters", format!("`{name}` is listed twice"));
+                    self.problem("voters", format!("`{name}` is listed twice"));
                 }
                 Some(name) => self.file.voters.push(name),
-                None => self.fault("voters", "must be a list of node names"),
+                None => self.problem("voters", "must be a list of node names"),
             }
         }
     }
 
     fn on_nodes(&mut self, value: &Node) {
         let Node::Table(nodes) = value else {
-            return self.fault("nodes", "must map node names to entries");
+            return self.problem("nodes", "must map node names to entries");
         };
         for (name, entry) in nodes {
             if let Err(reason) = parse::node_id(name) {
-                self.fault("nodes", reason);
+                self.problem("nodes", reason);
             }
             match entry {
                 Node::Table(entry) => self.on_node(name, entry),
-                _ => self.fault(&format!("nodes.{name}"), "must have a `host`"),
+                _ => self.problem(&format!("nodes.{name}"), "must have a `host`"),
             }
         }
     }
@@ -184,18 +187,18 @@ impl Reader {
             Some(peer_port) => peer_port,
             None if port == u16::MAX => {
                 return self
-                    .fault(&at("port"), "65535 leaves no next port for peers: set `peer_port`");
+                    .problem(&at("port"), "65535 leaves no next port for peers: set `peer_port`");
             }
             None => port + 1,
         };
         let Some(host) = entry.get("host").and_then(Node::written) else {
-            return self.fault(
+            return self.problem(
                 &at("host"),
                 "is missing: set the name or address at which other nodes reach this node",
             );
         };
         if let Err(reason) = address::host_port(&format!("{}:1", bracketed(&host))) {
-            return self.fault(&at("host"), reason.replace(":1`", "`"));
+            return self.problem(&at("host"), reason.replace(":1`", "`"));
         }
         let mut labels = BTreeMap::new();
         for (key, value) in entry {
@@ -205,7 +208,7 @@ impl Reader {
                     labels
                         .extend(given.iter().filter_map(|(k, v)| Some((k.clone(), v.written()?))));
                 }
-                ("labels", _) => self.fault(&at("labels"), "must map names to values"),
+                ("labels", _) => self.problem(&at("labels"), "must map names to values"),
                 (_, value) => labels.extend(value.written().map(|value| (key.clone(), value))),
             }
         }
@@ -217,7 +220,7 @@ impl Reader {
         match parse::within(text, 1..=u16::MAX) {
             Ok(port) => Some(port),
             Err(reason) => {
-                self.fault(at, reason);
+                self.problem(at, reason);
                 None
             }
         }
@@ -325,26 +328,26 @@ mod tests {
         ] {
             assert_eq!(read(name, bytes).unwrap().values["node_id"], "x");
         }
-        let fault = read("a.yaml", b"\xff\xfen\0").unwrap_err().to_string();
+        let problem = read("a.yaml", b"\xff\xfen\0").unwrap_err().to_string();
         assert!(
-            fault.contains("a.yaml is UTF-16") && fault.contains("save it as UTF-8"),
-            "{fault}"
+            problem.contains("a.yaml is UTF-16") && problem.contains("save it as UTF-8"),
+            "{problem}"
         );
     }
 
     #[test]
     fn a_file_that_does_not_parse_is_one_line_that_says_where() {
-        let fault = ConfigFile::parse(Path::new("c.toml"), "a = 1\nb = = 2\n").unwrap_err();
-        assert!(fault.to_string().starts_with("config: c.toml: line 2: "), "{fault}");
-        assert_eq!(fault.to_string().lines().count(), 1);
-        let fault = yaml("a: [1\nb: 2").unwrap_err();
-        assert_eq!(fault.to_string().lines().count(), 1, "{fault}");
+        let problem = ConfigFile::parse(Path::new("c.toml"), "a = 1\nb = = 2\n").unwrap_err();
+        assert!(problem.to_string().starts_with("config: c.toml: line 2: "), "{problem}");
+        assert_eq!(problem.to_string().lines().count(), 1);
+        let problem = yaml("a: [1\nb: 2").unwrap_err();
+        assert_eq!(problem.to_string().lines().count(), 1, "{problem}");
     }
 
     #[test]
     fn an_empty_file_gives_nothing_and_a_missing_one_is_a_fault() {
         assert_eq!(yaml("# nothing\n").unwrap().values.len(), 0);
-        let fault = ConfigFile::read(Path::new("/nonexistent/cluster.yaml")).unwrap_err();
-        assert!(fault.to_string().starts_with("config: cannot read /nonexistent/cluster.yaml"));
+        let problem = ConfigFile::read(Path::new("/nonexistent/cluster.yaml")).unwrap_err();
+        assert!(problem.to_string().starts_with("config: cannot read /nonexistent/cluster.yaml"));
     }
 }

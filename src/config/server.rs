@@ -178,7 +178,7 @@ impl Resolver<'_> {
         self.take("peer_listen", peer_port, following.ok_or(no_port.to_owned()));
         let peer_listen = self.address("peer_listen");
         if listen.is_some() && listen == peer_listen {
-            self.fault(
+            self.error(
                 "peer_listen",
                 "is the same address as `listen`",
                 self.origin("peer_listen"),
@@ -203,7 +203,7 @@ impl Resolver<'_> {
                      set --cluster-key-file (`queue keygen --cluster FILE` creates the key), or use --insecure to \
                      accept that"
                 );
-                self.fault(key, reason, self.origin(key));
+                self.error(key, reason, self.origin(key));
             }
         }
     }
@@ -220,7 +220,7 @@ impl Resolver<'_> {
                 "is required, because otherwise any machine that reaches {address} could declare members dead: \
                  create a key with `queue keygen FILE` and set that file on every node, or use `--gossip off`"
             );
-            self.fault("gossip_key_file", reason, None);
+            self.error("gossip_key_file", reason, None);
         }
     }
 
@@ -236,7 +236,7 @@ impl Resolver<'_> {
             {
                 let reason =
                     format!("requires `{needed}`: set --{} FILE, too", needed.replace('_', "-"));
-                self.fault(key, reason, self.origin(key));
+                self.error(key, reason, self.origin(key));
             }
         }
     }
@@ -255,7 +255,7 @@ impl Resolver<'_> {
             let seeds = seeds.into_iter().chain(join).collect();
             return is_sound.then(|| voters_of(expect, seeds, only));
         }
-        let fault = match (expect, join.is_empty()) {
+        let error = match (expect, join.is_empty()) {
             (0, true) => Some(("join", "is required to find the cluster to join".into())),
             (2.., true) => {
                 Some(("join", format!("is required to find the other {} voters", expect - 1)))
@@ -268,8 +268,8 @@ impl Resolver<'_> {
             )),
             _ => None,
         };
-        if let Some((key, reason)) = fault {
-            self.fault(key, reason, self.origin(key));
+        if let Some((key, reason)) = error {
+            self.error(key, reason, self.origin(key));
             return None;
         }
         Some(voters_of(expect, join, None))
@@ -281,14 +281,14 @@ impl Resolver<'_> {
         let at = |at: &str| Some(Origin::File { file: file.path.clone(), at: at.into() });
         if expect != file.voters.len() {
             let reason = format!("is {expect}, but {} voters are listed", file.voters.len());
-            self.fault("bootstrap_expect", reason, self.origin("bootstrap_expect"));
+            self.error("bootstrap_expect", reason, self.origin("bootstrap_expect"));
         }
         if !name.is_empty() && !file.voters.iter().any(|voter| voter == name) {
             let reason = format!("`{name}` isn't one of the voters {}", file.voters.join(", "));
-            self.fault("node_id", reason, self.origin("node_id"));
+            self.error("node_id", reason, self.origin("node_id"));
         }
         for name in file.voters.iter().filter(|name| !file.nodes.contains_key(*name)) {
-            self.fault("voters", format!("`{name}` has no entry in `nodes`"), at("voters"));
+            self.error("voters", format!("`{name}` has no entry in `nodes`"), at("voters"));
         }
         file.voters.iter().filter_map(|name| file.nodes.get(name)).map(dial).collect()
     }
@@ -324,7 +324,7 @@ impl Resolver<'_> {
         let settled = match checked {
             Ok(value) => Some(Sourced { value, origin: origin.unwrap_or(Origin::Default) }),
             Err(reason) => {
-                self.fault(key, reason, origin);
+                self.error(key, reason, origin);
                 None
             }
         };
@@ -346,7 +346,7 @@ impl Resolver<'_> {
         Some(self.values.get(key)?.as_ref()?.origin.clone())
     }
 
-    fn fault(&mut self, key: &str, reason: impl Into<String>, origin: Option<Origin>) {
+    fn error(&mut self, key: &str, reason: impl Into<String>, origin: Option<Origin>) {
         self.errors.push(ConfigError { key: key.into(), reason: reason.into(), origin });
     }
 }

@@ -34,8 +34,8 @@ mod tests {
             (b"\x1f\x8b\x08", "is compressed"),
             (b"a\nb\ncaf\xe9\n", "is not UTF-8 in line 3"),
         ] {
-            let fault = text_of(bytes).unwrap_err();
-            assert!(fault.starts_with(cause), "{fault}");
+            let error = text_of(bytes).unwrap_err();
+            assert!(error.starts_with(cause), "{error}");
         }
     }
 }

@@ -358,10 +358,10 @@ fn nested<T>(
     let mut inner =
         Fields::of_raw(raw).map_err(|_| ApiError::invalid(name, "must be an object"))?;
     let value = read(&mut inner).and_then(|value| inner.finish().map(|()| value));
-    value.map(Some).map_err(|fault| {
-        let field = fault.details.get("field").and_then(serde_json::Value::as_str).unwrap_or("");
+    value.map(Some).map_err(|problem| {
+        let field = problem.details.get("field").and_then(serde_json::Value::as_str).unwrap_or("");
         let field = format!("{name}.{field}");
-        fault.with("field", field)
+        problem.with("field", field)
     })
 }
 

@@ -205,7 +205,7 @@ impl<'de> Deserialize<'de> for Work {
         let work = match serde_json::from_str(raw.get()) {
             Ok(Probe { lost: true }) => serde_json::from_str(raw.get()).map(Self::Lost),
             Ok(Probe { lost: false }) => serde_json::from_str(raw.get()).map(Self::Granted),
-            Err(fault) => Err(fault),
+            Err(error) => Err(error),
         };
         work.map_err(D::Error::custom)
     }

@@ -115,9 +115,9 @@ impl<'body> Fields<'body> {
     }
 
     fn of_text(text: &'body str) -> Result<Self, ApiError> {
-        serde_json::from_str(text).map_err(|fault| match fault.classify() {
-            Category::Data => misfit(&fault),
-            _ => ApiError::new(Code::InvalidJson, format!("The body is not JSON: {fault}.")),
+        serde_json::from_str(text).map_err(|error| match error.classify() {
+            Category::Data => misfit(&error),
+            _ => ApiError::new(Code::InvalidJson, format!("The body is not JSON: {error}.")),
         })
     }
 
@@ -187,7 +187,7 @@ impl<'body> Fields<'body> {
         parse: fn(&str) -> Result<T, InvalidName>,
     ) -> Result<Option<T>, ApiError> {
         let Some(text) = self.value::<String>(name, "a string")? else { return Ok(None) };
-        parse(&text).map(Some).map_err(|fault| ApiError::invalid(name, fault))
+        parse(&text).map(Some).map_err(|error| ApiError::invalid(name, error))
     }
 
     /// Takes a list of names. An absent list is empty, and a single string is a list with one name.
@@ -209,7 +209,7 @@ impl<'body> Fields<'body> {
             return Err(ApiError::invalid(name, reason));
         }
         let checked = names.iter().map(|text| parse(text));
-        checked.collect::<Result<_, _>>().map_err(|fault| ApiError::invalid(name, fault))
+        checked.collect::<Result<_, _>>().map_err(|error| ApiError::invalid(name, error))
     }
 
     /// Takes an integer in `range`.
@@ -396,9 +396,9 @@ pub(super) fn missing(field: &str, hint: &str) -> ApiError {
 const DUPLICATE: &str = "duplicate field `";
 
 /// The error for valid JSON that has a field twice, or isn't an object.
-fn misfit(fault: &serde_json::Error) -> ApiError {
-    let fault = fault.to_string();
-    match fault.strip_prefix(DUPLICATE).and_then(|rest| rest.rsplit_once('`')) {
+fn misfit(error: &serde_json::Error) -> ApiError {
+    let error = error.to_string();
+    match error.strip_prefix(DUPLICATE).and_then(|rest| rest.rsplit_once('`')) {
         Some((field, _)) => ApiError::invalid(field, "was sent twice; send it once"),
         None => ApiError::invalid("body", "must be a JSON object"),
     }

@@ -277,10 +277,10 @@ fn backoff(fields: &mut Fields<'_>) -> Result<Option<Backoff>, ApiError> {
     };
     let wanted = "must be an object with `initial_ms`, `factor`, `max_ms` and `jitter`";
     let inner = Fields::of_raw(raw).map_err(|_| ApiError::invalid("backoff", wanted))?;
-    Backoff::of_fields(inner).map(Some).map_err(|fault| {
-        let field = fault.details.get("field").and_then(serde_json::Value::as_str).unwrap_or("");
+    Backoff::of_fields(inner).map(Some).map_err(|error| {
+        let field = error.details.get("field").and_then(serde_json::Value::as_str).unwrap_or("");
         let field = format!("backoff.{field}");
-        fault.with("field", field)
+        error.with("field", field)
     })
 }
 
@@ -398,8 +398,8 @@ impl AddBatchRequest<Result<AddRequest, ApiError>> {
         fields.finish_of::<Self>()?;
         let items: Vec<_> = items.into_iter().enumerate().map(add_item).collect();
         if atomic {
-            if let Some(fault) = items.iter().find_map(|item| item.as_ref().err()) {
-                return Err(fault.clone());
+            if let Some(error) = items.iter().find_map(|item| item.as_ref().err()) {
+                return Err(error.clone());
             }
             let way_out = "Send several batches, or set `atomic` to false";
             check_dependencies("items", items.iter().flatten(), way_out)?;
@@ -410,7 +410,7 @@ impl AddBatchRequest<Result<AddRequest, ApiError>> {
 
 fn add_item((index, raw): (usize, &RawValue)) -> Result<AddRequest, ApiError> {
     let job = Fields::of_raw(raw).and_then(AddRequest::of_fields);
-    job.map_err(|fault| fault.at("items", index))
+    job.map_err(|error| error.at("items", index))
 }
 
 /// Takes the jobs of `then`. An invalid job rejects the call.
@@ -426,7 +426,7 @@ pub(super) fn then_items(fields: &mut Fields<'_>) -> Result<Vec<AddRequest>, Api
     }
     let jobs = items.into_iter().enumerate().map(|(index, raw)| {
         let job = Fields::of_raw(raw).and_then(AddRequest::of_fields);
-        job.map_err(|fault| fault.at("then", index))
+        job.map_err(|error| error.at("then", index))
     });
     let jobs: Vec<AddRequest> = jobs.collect::<Result<_, _>>()?;
     check_dependencies(

@@ -88,11 +88,11 @@ mod tests {
     use crate::{AddRequest, ClaimKind, ClaimRequest, Has, Need};
 
     fn add(body: &str) -> Result<AddRequest, String> {
-        AddRequest::parse(body.as_bytes()).map_err(|fault| fault.error)
+        AddRequest::parse(body.as_bytes()).map_err(|error| error.error)
     }
 
     fn claim(body: &str) -> Result<ClaimRequest, String> {
-        ClaimRequest::parse(ClaimKind::One, body.as_bytes(), None).map_err(|fault| fault.error)
+        ClaimRequest::parse(ClaimKind::One, body.as_bytes(), None).map_err(|error| error.error)
     }
 
     #[test]
@@ -109,11 +109,11 @@ mod tests {
     #[test]
     fn what_is_no_amount_and_no_text_is_refused_by_its_field() {
         for needs in ["[4]", r#"{"cores":1.5}"#, r#"{"cores":-1}"#, r#"{"cores":null}"#] {
-            let fault = add(&format!(r#"{{"payload":1,"needs":{needs}}}"#)).unwrap_err();
-            assert!(fault.starts_with("`needs` must be an object of at most 16"), "{fault}");
+            let error = add(&format!(r#"{{"payload":1,"needs":{needs}}}"#)).unwrap_err();
+            assert!(error.starts_with("`needs` must be an object of at most 16"), "{error}");
         }
-        let fault = claim(r#"{"node_id":"w","capacity":"8 cores"}"#).unwrap_err();
-        assert!(fault.starts_with("`capacity` must be an object"), "{fault}");
+        let error = claim(r#"{"node_id":"w","capacity":"8 cores"}"#).unwrap_err();
+        assert!(error.starts_with("`capacity` must be an object"), "{error}");
     }
 
     // Situation: a program written for the released build has a payload with such names. Claim: it stays a payload.

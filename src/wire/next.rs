@@ -63,7 +63,7 @@ fn next(fields: &mut Fields<'_>, kind: ClaimKind) -> Result<Option<Box<ClaimRequ
         let reason = "must be an object with the fields of a claim, such as `node_id`";
         return Err(ApiError::invalid("next", reason));
     }
-    let inside = |fault: ApiError| fault.inside("next");
+    let inside = |error: ApiError| error.inside("next");
     let next =
         ClaimRequest::of_fields(kind, Fields::of_raw(raw).map_err(inside)?).map_err(inside)?;
     if next.wait_ms.is_some_and(|wait_ms| wait_ms > 0) {

@@ -280,7 +280,7 @@ impl<'de> Deserialize<'de> for GetResponse {
             rev: Rev,
         }
         let raw = Box::<RawValue>::deserialize(source)?;
-        let custom = |fault| <D::Error as serde::de::Error>::custom(fault);
+        let custom = |error| <D::Error as serde::de::Error>::custom(error);
         let job = serde_json::from_str(raw.get()).map_err(custom)?;
         let Rest { dependencies, dependents, rev } =
             serde_json::from_str(raw.get()).map_err(custom)?;

@@ -134,10 +134,10 @@ fn job(fields: &mut Fields<'_>) -> Result<AddRequest, ApiError> {
     } else {
         Fields::of_body(whole.as_bytes())?
     };
-    let job = AddRequest::of_fields(inner).map_err(|fault| {
-        let field = fault.details.get("field").and_then(serde_json::Value::as_str).unwrap_or("");
+    let job = AddRequest::of_fields(inner).map_err(|error| {
+        let field = error.details.get("field").and_then(serde_json::Value::as_str).unwrap_or("");
         let field = format!("job.{field}");
-        fault.with("field", field)
+        error.with("field", field)
     })?;
     let refused = [
         (

@@ -25,7 +25,7 @@ pub(super) fn report<T>(
     body: &[u8],
     read: impl Fn(Fields<'_>) -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
-    let is_malformed = |fault: &ApiError| fault.code == Code::InvalidJson;
+    let is_malformed = |problem: &ApiError| problem.code == Code::InvalidJson;
     text::of_report(body, is_malformed, |body| read(Fields::of_body(body)?))
 }
 
@@ -118,7 +118,7 @@ impl CompleteBatchRequest<Result<CompleteRequest, ApiError>> {
         finish::<Self>(fields)?;
         let items = items.into_iter().enumerate().map(|(index, raw)| {
             let item = Fields::of_raw(raw).and_then(CompleteRequest::of_fields);
-            item.map_err(|fault| fault.at("items", index))
+            item.map_err(|problem| problem.at("items", index))
         });
         Ok(Self { items: items.collect() })
     }
@@ -292,7 +292,7 @@ impl HeartbeatRequest {
             fields.finish_of::<Self>()?;
             let items = items.into_iter().enumerate().map(|(index, raw)| {
                 let beat = Fields::of_raw(raw).and_then(Beat::of_fields);
-                beat.map_err(|fault| fault.at("items", index))
+                beat.map_err(|problem| problem.at("items", index))
             });
             Ok(Self { node_id, items: items.collect::<Result<_, _>>()?, wait_ms })
         })

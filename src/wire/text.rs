@@ -57,11 +57,11 @@ pub(super) fn of_report<T, E>(
     is_malformed: impl FnOnce(&E) -> bool,
     read: impl Fn(&[u8]) -> Result<T, E>,
 ) -> Result<T, E> {
-    read(body).or_else(|fault| {
-        if !is_malformed(&fault) {
-            return Err(fault);
+    read(body).or_else(|error| {
+        if !is_malformed(&error) {
+            return Err(error);
         }
-        read(repaired(&String::from_utf8_lossy(body)).as_bytes()).map_err(|_| fault)
+        read(repaired(&String::from_utf8_lossy(body)).as_bytes()).map_err(|_| error)
     })
 }
 

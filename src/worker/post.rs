@@ -153,20 +153,20 @@ impl Endpoint {
     ) -> Result<Settlement, LocalFailure> {
         let request = self.request(work);
         let (parcel, mut reply) = (request.body().clone(), None);
-        let fault = tokio::select! {
+        let problem = tokio::select! {
             biased;
             exchanged = self.exchange(request, &mut reply) => exchanged.err(),
-            fault = self.too_late(&parcel) => Some(fault),
+            problem = self.too_late(&parcel) => Some(problem),
         };
-        match (reply, fault) {
-            (None, Some(fault)) if parcel.take().is_some() => {
-                Err(LocalFailure::of_endpoint(format!("cannot reach {}: {fault}", self.url)))
+        match (reply, problem) {
+            (None, Some(problem)) if parcel.take().is_some() => {
+                Err(LocalFailure::of_endpoint(format!("cannot reach {}: {problem}", self.url)))
             }
             // A success counts only when it is whole, or else the job would lose its result.
-            (Some(reply), fault) if fault.is_none() || !reply.is_success() => {
+            (Some(reply), problem) if problem.is_none() || !reply.is_success() => {
                 Ok(reply.settlement(SystemTime::now(), || secrets.mask()))
             }
-            (_, fault) => Ok(Settlement::Fail(fault.unwrap_or_default())),
+            (_, problem) => Ok(Settlement::Fail(problem.unwrap_or_default())),
         }
     }
 
@@ -196,13 +196,13 @@ impl Endpoint {
         request: Request<TakeOnceBody>,
         reply: &mut Option<Reply>,
     ) -> Result<(), String> {
-        let response = self.http.request(request).await.map_err(|error| fault(&error))?;
+        let response = self.http.request(request).await.map_err(|error| problem(&error))?;
         let (head, mut body) = response.into_parts();
         let reply = reply.insert(Reply::new(head.status, head.headers));
         while reply.has_space()
             && let Some(frame) = body.frame().await
         {
-            if let Some(piece) = frame.map_err(|error| fault(&error))?.data_ref() {
+            if let Some(piece) = frame.map_err(|error| problem(&error))?.data_ref() {
                 reply.take(piece);
             }
         }
@@ -230,7 +230,7 @@ fn tls(roots: RootCertStore) -> ClientConfig {
 }
 
 /// The first cause of an error, with the fix where it isn't obvious.
-fn fault(error: &(dyn Error + 'static)) -> String {
+fn problem(error: &(dyn Error + 'static)) -> String {
     let causes = iter::successors(Some(error), |&cause| cause.source());
     let cause = causes.last().unwrap_or(error).to_string();
     if cause.contains("UnknownIssuer") {

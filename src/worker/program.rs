@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn fault(program: impl AsRef<OsStr>) -> StartError {
+    fn problem(program: impl AsRef<OsStr>) -> StartError {
         find(program.as_ref()).unwrap_err()
     }
 
@@ -164,9 +164,9 @@ mod tests {
     fn a_program_is_found_as_the_system_finds_it() {
         find(OsStr::new("sh")).unwrap();
         find(OsStr::new("/bin/sh")).unwrap();
-        assert!(fault("no-such-program").is_not_found());
-        assert!(fault("/nonexistent/x").is_not_found());
-        assert!(!fault("/").is_not_found());
+        assert!(problem("no-such-program").is_not_found());
+        assert!(problem("/nonexistent/x").is_not_found());
+        assert!(!problem("/").is_not_found());
     }
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
         script("#!/usr/bin/env -S X=1 sh -e\n", 0o755);
         find(path.as_os_str()).unwrap();
         script("#!/bin/sh\n", 0o644);
-        assert!(!fault(&path).is_not_found());
+        assert!(!problem(&path).is_not_found());
         for (text, hint) in [
             ("#!/usr/bin/pyhton x\n", "its first line names /usr/bin/pyhton"),
             ("#!/usr/bin/env pyhton\n", "its first line names pyhton"),
@@ -190,8 +190,8 @@ mod tests {
             ("#!/usr/bin/env sh\r\nexit\r\n", "CR LF"),
         ] {
             script(text, 0o755);
-            let fault = fault(&path);
-            assert!(fault.is_not_found() && fault.to_string().contains(hint), "{fault}");
+            let problem = problem(&path);
+            assert!(problem.is_not_found() && problem.to_string().contains(hint), "{problem}");
         }
     }
 }

@@ -76,7 +76,7 @@ impl Reply {
         let kind = self.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let is_meant = !self.body.is_empty() && kind.is_some_and(|kind| kind.contains("json"));
         match serde_json::from_slice::<Box<RawValue>>(&self.body) {
-            Ok(result) => ScanResult { result: Some(result), fault: None },
+            Ok(result) => ScanResult { result: Some(result), problem: None },
             Err(why) if is_meant => ScanResult::nothing(format!(
                 "it has no result, because the reply isn't JSON ({why})"
             )),

@@ -29,7 +29,7 @@ pub(super) struct ResultScanner {
 pub(super) struct ScanResult {
     pub(super) result: Option<Box<RawValue>>,
     /// The reason why there is no result, although the output seemed to have one.
-    pub(super) fault: Option<String>,
+    pub(super) problem: Option<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -92,7 +92,7 @@ impl ResultScanner {
         self.decide(true);
         self.end_long_line();
         match self.last.take() {
-            Some(Candidate::Json(json)) => ScanResult { result: Some(json), fault: None },
+            Some(Candidate::Json(json)) => ScanResult { result: Some(json), problem: None },
             Some(Candidate::TooLong { bytes }) => ScanResult::nothing(format!(
                 "its result has {bytes} bytes, and the limit is {RESULT_BYTES_MAX}: write it to a file or a store, and \
                  print its location"
@@ -185,8 +185,8 @@ impl ResultScanner {
 }
 
 impl ScanResult {
-    pub(super) fn nothing(fault: String) -> Self {
-        Self { result: None, fault: Some(fault) }
+    pub(super) fn nothing(problem: String) -> Self {
+        Self { result: None, problem: Some(problem) }
     }
 }
 
@@ -258,7 +258,7 @@ fn step(text: &[u8], is_end: bool) -> LineKind {
             let is_all = text[end..bytes].trim_ascii().is_empty();
             if is_all { LineKind::Value(json, bytes) } else { LineKind::Text(bytes) }
         }
-        Some(Err(fault)) if fault.is_eof() && closing(first).is_some() => {
+        Some(Err(problem)) if problem.is_eof() && closing(first).is_some() => {
             if is_too_long {
                 LineKind::Opening(line_bytes, Candidate::TooLong { bytes: 0 })
             } else if is_end {
@@ -267,8 +267,8 @@ fn step(text: &[u8], is_end: bool) -> LineKind {
                 LineKind::Undecided
             }
         }
-        Some(Err(fault)) if closing(first).is_some() => {
-            LineKind::Opening(line_bytes, Candidate::Broken(fault.to_string()))
+        Some(Err(problem)) if closing(first).is_some() => {
+            LineKind::Opening(line_bytes, Candidate::Broken(problem.to_string()))
         }
         Some(Err(_)) | None => LineKind::Text(line_bytes),
     }
@@ -353,7 +353,7 @@ mod tests {
         ] {
             let found = found(printed);
             assert!(found.result.is_none(), "{printed}: {found:?}");
-            assert!(found.fault.unwrap().contains("not quite JSON"), "{printed}");
+            assert!(found.problem.unwrap().contains("not quite JSON"), "{printed}");
         }
         assert_eq!(result("1\n{\n  a: [\n    7\n  ]\n};\n").as_deref(), Some("1"));
     }
@@ -373,10 +373,10 @@ mod tests {
                 search.take(piece);
                 assert!(search.undecided.len() <= RESULT_BYTES_MAX + 1, "it costs memory");
             }
-            let ScanResult { result, fault } = search.end();
+            let ScanResult { result, problem } = search.end();
             assert!(result.is_none(), "{result:?}");
             let bytes = printed.trim_end().trim_start_matches("{}\n").len();
-            assert!(fault.unwrap().starts_with(&format!("its result has {bytes} bytes")));
+            assert!(problem.unwrap().starts_with(&format!("its result has {bytes} bytes")));
         }
     }
 }

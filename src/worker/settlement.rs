@@ -66,7 +66,7 @@ impl Settlement {
         found: ScanResult,
         [output, complaint, log]: [&str; 3],
     ) -> Self {
-        let ScanResult { result, fault: note } = found;
+        let ScanResult { result, problem: note } = found;
         if status.success() {
             let mut remark = Diagnostics { note, ..Diagnostics::default() };
             if result.is_none() {
@@ -82,7 +82,7 @@ impl Settlement {
     }
 
     /// Completes a job with the result that was found, or with the reason why there is none.
-    pub(super) fn of_result(ScanResult { result, fault: note }: ScanResult) -> Self {
+    pub(super) fn of_result(ScanResult { result, problem: note }: ScanResult) -> Self {
         Self::Complete { result, remark: Diagnostics { note, ..Diagnostics::default() } }
     }
 

@@ -31,14 +31,14 @@ impl Signer {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let fault = |fault: &str| format!("line {number} {fault}; {ADVICE}");
+            let problem = |problem: &str| format!("line {number} {problem}; {ADVICE}");
             let text = line.strip_prefix(SECRET_PREFIX);
-            let text = text.ok_or_else(|| fault("doesn't begin with `whsec_`"))?;
+            let text = text.ok_or_else(|| problem("doesn't begin with `whsec_`"))?;
             let text = text.trim_end_matches('=');
             let key = BASE64_NOPAD.decode(text.as_bytes());
-            let key = key.map_err(|_| fault("isn't Base64 after `whsec_`"))?;
+            let key = key.map_err(|_| problem("isn't Base64 after `whsec_`"))?;
             if key.len() < KEY_BYTES_MIN {
-                return Err(fault(&format!("has a key of less than {KEY_BYTES_MIN} bytes")));
+                return Err(problem(&format!("has a key of less than {KEY_BYTES_MIN} bytes")));
             }
             signer.keys.push(hmac::Key::new(hmac::HMAC_SHA256, &key));
             signer.texts.push(text.to_owned());

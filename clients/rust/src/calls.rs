@@ -379,9 +379,9 @@ impl Client {
         let raw = self.transport.call(&Call { method, wait, persistence, render }).await?;
         match serde_json::from_slice(&raw.body) {
             Ok(value) => Ok(Answer { value, body: raw.body }),
-            Err(fault) => Err(ClientError::BadAnswer {
+            Err(error) => Err(ClientError::BadAnswer {
                 address: raw.address.to_string(),
-                reason: fault.to_string(),
+                reason: error.to_string(),
             }),
         }
     }

@@ -48,7 +48,7 @@ impl Dialer {
         let scheme = if self.is_closed { "https" } else { server.scheme_str().unwrap_or("http") };
         let authority = server.authority().map_or("", |authority| authority.as_str());
         let server = format!("{scheme}://{authority}/").parse::<Uri>();
-        let server = server.map_err(|fault| format!("{authority}: {fault}"))?;
+        let server = server.map_err(|problem| format!("{authority}: {problem}"))?;
         let dialled = self.connector.clone().call(server).await;
         dialled.map_err(|error| {
             tls_error(&*error, self.pin.as_deref()).unwrap_or_else(|| innermost(&*error))

@@ -45,8 +45,8 @@ impl Options {
         token: Option<String>,
         token_file: Option<String>,
     ) -> Result<Self, InvalidEnvironment> {
-        let fault = |variable, reason| InvalidEnvironment { variable, reason };
-        let of_addresses = |reason| fault("QUEUE_ADDR", reason);
+        let problem = |variable, reason| InvalidEnvironment { variable, reason };
+        let of_addresses = |reason| problem("QUEUE_ADDR", reason);
         let named = addresses.unwrap_or_default().split(',').map(str::trim);
         let named: Vec<&str> = named.filter(|address| !address.is_empty()).collect();
         let named = if named.is_empty() { vec![ADDRESS] } else { named };
@@ -55,11 +55,11 @@ impl Options {
             url.parse().map_err(|error| of_addresses(format!("`{url}`: {error}")))
         };
         let read = |file: String| {
-            token_in(file.trim()).map_err(|reason| fault("QUEUE_ACCESS_TOKEN_FILE", reason))
+            token_in(file.trim()).map_err(|reason| problem("QUEUE_ACCESS_TOKEN_FILE", reason))
         };
         let given = token.filter(|token| !token.trim().is_empty()).map(|token| {
             AccessToken::parse(token.trim())
-                .map_err(|error| fault("QUEUE_ACCESS_TOKEN", error.to_string()))
+                .map_err(|error| problem("QUEUE_ACCESS_TOKEN", error.to_string()))
         });
         let in_file = || token_file.filter(|file| !file.trim().is_empty()).map(read);
         Ok(Self {
@@ -141,10 +141,10 @@ mod tests {
             Some(token.clone())
         );
         let as_file = Options::of(None, None, given).unwrap_err().to_string();
-        for fault in [as_file, Trust::read(token.as_str()).unwrap_err()] {
+        for problem in [as_file, Trust::read(token.as_str()).unwrap_err()] {
             assert!(
-                fault.contains("looks like a token") && !fault.contains(token.secret()),
-                "{fault}"
+                problem.contains("looks like a token") && !problem.contains(token.secret()),
+                "{problem}"
             );
         }
     }
@@ -167,9 +167,9 @@ mod tests {
             Options::of(addresses, None, file.map(str::to_owned)).unwrap_err().to_string()
         };
         assert_eq!(told(Some("n1"), None), "QUEUE_ADDR: `n1` is not `host:port`");
-        let fault = told(None, Some("/nowhere/token"));
-        assert!(fault.starts_with("QUEUE_ACCESS_TOKEN_FILE: /nowhere/token: "), "{fault}");
-        let fault = Options::of(None, Some("short".to_owned()), None).unwrap_err().to_string();
-        assert!(fault.starts_with("QUEUE_ACCESS_TOKEN: an access token must have"), "{fault}");
+        let problem = told(None, Some("/nowhere/token"));
+        assert!(problem.starts_with("QUEUE_ACCESS_TOKEN_FILE: /nowhere/token: "), "{problem}");
+        let problem = Options::of(None, Some("short".to_owned()), None).unwrap_err().to_string();
+        assert!(problem.starts_with("QUEUE_ACCESS_TOKEN: an access token must have"), "{problem}");
     }
 }

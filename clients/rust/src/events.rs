@@ -142,9 +142,9 @@ impl Events {
     fn told(&self, json: String) -> Result<Told, ClientError> {
         match serde_json::from_str(&json) {
             Ok(event) => Ok(Told::Event { event: Box::new(event), json }),
-            Err(fault) => {
+            Err(error) => {
                 let address = self.options.addresses[0].to_string();
-                Err(ClientError::BadAnswer { address, reason: fault.to_string() })
+                Err(ClientError::BadAnswer { address, reason: error.to_string() })
             }
         }
     }

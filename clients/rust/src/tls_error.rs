@@ -12,7 +12,7 @@ const SECONDS_A_YEAR: u64 = 31_556_952;
 /// The TLS error that prevented a connection, as a text that follows the address. `pin` is that of the
 /// token, if it decides which servers are trusted.
 pub(super) fn tls_error(error: &(dyn Error + 'static), pin: Option<&str>) -> Option<String> {
-    let Some(fault) = causes(error).find_map(|cause| cause.downcast_ref::<TlsError>()) else {
+    let Some(problem) = causes(error).find_map(|cause| cause.downcast_ref::<TlsError>()) else {
         let mut kinds =
             causes(error).filter_map(|cause| Some(cause.downcast_ref::<io::Error>()?.kind()));
         let is_closed = kinds.any(|kind| {
@@ -22,8 +22,8 @@ pub(super) fn tls_error(error: &(dyn Error + 'static), pin: Option<&str>) -> Opt
             .filter(|_| is_closed)
             .map(|pin| format!("it closed the connection when TLS began. {}", through_proxy(pin)));
     };
-    Some(match (fault, pin) {
-        (TlsError::InvalidCertificate(fault), _) => certificate_error(fault, pin.is_some()),
+    Some(match (problem, pin) {
+        (TlsError::InvalidCertificate(problem), _) => certificate_error(problem, pin.is_some()),
         (TlsError::InvalidMessage(_), None) => "it doesn't speak HTTPS".to_owned(),
         (TlsError::InvalidMessage(_), Some(_)) => {
             "it doesn't speak HTTPS, which a `q1_` token requires. It is a server without the cluster key, or a proxy's port \
@@ -33,7 +33,7 @@ pub(super) fn tls_error(error: &(dyn Error + 'static), pin: Option<&str>) -> Opt
         (TlsError::AlertReceived(AlertDescription::UnrecognisedName), None) => {
             "it has no certificate for this address. Use the host name that it serves".to_owned()
         }
-        (TlsError::General(fault), _) => fault.clone(),
+        (TlsError::General(problem), _) => problem.clone(),
         (other, _) => other.to_string(),
     })
 }
@@ -44,14 +44,14 @@ fn through_proxy(pin: &str) -> String {
     )
 }
 
-fn certificate_error(fault: &CertificateError, is_pinned: bool) -> String {
+fn certificate_error(problem: &CertificateError, is_pinned: bool) -> String {
     use CertificateError::{
         BadSignature, ExpiredContext, InvalidPurpose, InvalidPurposeContext, NotValidForName,
         NotValidForNameContext, NotValidYetContext, UnknownIssuer,
     };
     // The crate with these errors isn't exposed.
-    let is = |name: &str| format!("{fault:?}").contains(name);
-    let text = match fault {
+    let is = |name: &str| format!("{problem:?}").contains(name);
+    let text = match problem {
         // The certificates of a cluster last from 1975 to 4096.
         ExpiredContext { time, .. } | NotValidYetContext { time, .. } if is_pinned => {
             let year = 1970 + time.as_secs() / SECONDS_A_YEAR;
@@ -143,8 +143,8 @@ mod tests {
     #[test]
     fn a_clock_that_is_far_off_is_named() {
         let day = |day: u64| UnixTime::since_unix_epoch(Duration::from_secs(day * 86_400));
-        let fault = CertificateError::NotValidYetContext { time: day(1), not_before: day(1826) };
-        let error = io::Error::other(TlsError::InvalidCertificate(fault));
+        let problem = CertificateError::NotValidYetContext { time: day(1), not_before: day(1826) };
+        let error = io::Error::other(TlsError::InvalidCertificate(problem));
         assert!(tls_error(&error, Some("pin")).unwrap().contains("clock is in the year 1970"));
         assert!(tls_error(&error, None).unwrap().contains("in 1825 days by this machine's clock"));
     }
@@ -154,10 +154,10 @@ mod tests {
         let closed = io::Error::from(io::ErrorKind::UnexpectedEof);
         let refused = io::Error::other(TlsError::AlertReceived(AlertDescription::UnrecognisedName));
         for error in [closed, refused] {
-            let fault = tls_error(&error, Some("pin")).unwrap();
+            let problem = tls_error(&error, Some("pin")).unwrap();
             assert!(
-                fault.contains("pin.quorate.internal") && fault.contains("QUEUE_CA_FILE"),
-                "{fault}"
+                problem.contains("pin.quorate.internal") && problem.contains("QUEUE_CA_FILE"),
+                "{problem}"
             );
         }
         assert_eq!(

@@ -555,9 +555,9 @@ impl Transport {
             request.extensions_mut().remove().expect("`request` has added it");
         let address = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         link.http.request(request).await.map_err(|error| {
-            let fault =
+            let problem =
                 tls_error(&error, self.trust.pinned(link.pin())).filter(|_| error.is_connect());
-            let cause = fault.unwrap_or_else(|| innermost(&error));
+            let cause = problem.unwrap_or_else(|| innermost(&error));
             let reason = format!("{address}: {cause}");
             if error.is_connect() {
                 AttemptOutcome::NotSent(reason)

@@ -68,7 +68,7 @@ impl Trust {
             Ok(bytes) if bytes as u64 > CA_FILE_BYTES_MAX => {
                 Err(format!("{ca_file} is larger than 4 MiB"))
             }
-            Ok(_) => Self::parse(&pem).map_err(|fault| format!("{ca_file} {fault}")),
+            Ok(_) => Self::parse(&pem).map_err(|problem| format!("{ca_file} {problem}")),
         }
     }
 
@@ -80,13 +80,13 @@ impl Trust {
         let pem = String::from_utf8_lossy(pem).replace('\u{feff}', "");
         let authorities: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
             .collect::<Result<_, _>>()
-            .map_err(|fault| format!("is not PEM: {fault}"))?;
+            .map_err(|problem| format!("is not PEM: {problem}"))?;
         if authorities.is_empty() {
             return Err("has no certificate (`-----BEGIN CERTIFICATE-----`)".to_owned());
         }
         for authority in &authorities {
             let added = RootCertStore::empty().add(authority.clone());
-            added.map_err(|fault| format!("has an invalid certificate: {fault}"))?;
+            added.map_err(|problem| format!("has an invalid certificate: {problem}"))?;
         }
         Ok(Self::Authorities(authorities.into()))
     }
@@ -215,7 +215,7 @@ impl ServerCertVerifier for PinVerifier {
         roots.add(authority.clone().into_owned())?;
         WebPkiServerVerifier::builder_with_provider(Arc::new(roots), self.provider.clone())
             .build()
-            .map_err(|fault| Error::General(fault.to_string()))?
+            .map_err(|problem| Error::General(problem.to_string()))?
             .verify_server_cert(end_entity, intermediates, &self.name, ocsp, now)
     }
 

@@ -215,7 +215,7 @@ fn name(text: &str) -> Result<TokenName, String> {
     if config::secrets::is_token(text) {
         return Err("is a token, not its name: `queue token list` shows the names".to_owned());
     }
-    TokenName::parse(text).map_err(|fault| fault.to_string())
+    TokenName::parse(text).map_err(|error| error.to_string())
 }
 
 fn listed(answer: &Answer<TokensResponse>) -> Report {

@@ -138,7 +138,7 @@ fn explain(error: &ApiError) -> String {
 
 impl From<ConfigErrors> for Failure {
     fn from(errors: ConfigErrors) -> Self {
-        let lines: Vec<Value> = errors.0.iter().map(|fault| fault.to_string().into()).collect();
+        let lines: Vec<Value> = errors.0.iter().map(|error| error.to_string().into()).collect();
         Self::new(Exit::USAGE, "invalid_configuration", errors.to_string()).with("faults", lines)
     }
 }

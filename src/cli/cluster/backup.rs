@@ -100,11 +100,11 @@ async fn copy(
         to.write_all(&piece).await.map_err(&cannot_write)?;
     }
     to.flush().await.map_err(&cannot_write)?;
-    let torn = |fault| {
+    let torn = |error| {
         Failure::new(
             Exit::UNAVAILABLE,
             "torn_backup",
-            format!("the server sent a damaged backup: {fault}"),
+            format!("the server sent a damaged backup: {error}"),
         )
     };
     check.finish().map_err(torn)

@@ -64,8 +64,8 @@ pub(crate) struct NotText {
 }
 
 impl From<NotText> for io::Error {
-    fn from(fault: NotText) -> Self {
-        Self::new(io::ErrorKind::InvalidData, fault)
+    fn from(error: NotText) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
     }
 }
 
@@ -144,7 +144,7 @@ impl BufRead for Decoded {
                 Progress::Reading => self.read_more()?,
                 Progress::Ended => {}
                 Progress::Over => break,
-                Progress::Broken(fault) => return Err(fault.clone().into()),
+                Progress::Broken(error) => return Err(error.clone().into()),
             }
             self.decode();
         }
@@ -273,11 +273,11 @@ mod tests {
         let mut latin = Decoded::new(Cursor::new(b"a\nb\nZo\xeb\n".to_vec())).unwrap();
         assert_eq!(latin.fill_buf().unwrap(), b"a\nb\nZo", "what comes before it is kept");
         latin.consume(6);
-        let fault = latin.fill_buf().unwrap_err();
-        assert!(fault.to_string().contains("not UTF-8 (byte 0xeb)"), "{fault}");
-        assert!(fault.to_string().contains("iconv"), "{fault}");
-        let fault = fault.into_inner().unwrap().downcast::<NotText>().unwrap();
-        assert_eq!(fault.line, Some(3));
+        let error = latin.fill_buf().unwrap_err();
+        assert!(error.to_string().contains("not UTF-8 (byte 0xeb)"), "{error}");
+        assert!(error.to_string().contains("iconv"), "{error}");
+        let error = error.into_inner().unwrap().downcast::<NotText>().unwrap();
+        assert_eq!(error.line, Some(3));
         for (bytes, way_out) in
             [(&b"PK\x03\x04..."[..], "CSV"), (b"\xd0\xcf\x11\xe0", "CSV"), (b"BZh9", "bzip2 -dc")]
         {

@@ -35,13 +35,13 @@ pub(crate) fn json(flag: &str, given: &str, bytes_max: usize) -> Result<Box<RawV
     if text.len() > bytes_max {
         return Err(Failure::usage(format!("{flag} is larger than {bytes_max} bytes")));
     }
-    RawValue::from_string(text.trim().to_owned()).map_err(|fault| {
+    RawValue::from_string(text.trim().to_owned()).map_err(|problem| {
         let hint = if Path::new(given).is_file() {
             format!("to read the file, write {flag} @{given}")
         } else {
             "text needs JSON quotes: '\"text\"'".to_owned()
         };
-        Failure::usage(format!("{flag} is not JSON: {fault} ({hint})"))
+        Failure::usage(format!("{flag} is not JSON: {problem} ({hint})"))
     })
 }
 

@@ -163,11 +163,11 @@ impl Import {
                     let taken = self.acknowledge(session, answer, progress);
                     failure = failure.or(taken.err());
                 }
-                Some((batch, fault)) = batches.recv(), if next.is_none() && failure.is_none() => {
+                Some((batch, error)) = batches.recv(), if next.is_none() && failure.is_none() => {
                     next = Some(batch).filter(|batch| !batch.jobs.is_empty());
-                    if let Some(fault) = fault {
+                    if let Some(error) = error {
                         self.send_the_last(session, next.take(), &mut under_way, progress).await?;
-                        failure = Some(Failure::new(Exit::FAILED, "bad_line", fault.to_string()));
+                        failure = Some(Failure::new(Exit::FAILED, "bad_line", error.to_string()));
                     }
                 }
                 else => return failure.map_or(Ok(()), Err),
@@ -359,9 +359,9 @@ fn read_ahead(
     std::thread::spawn(move || {
         let jobs = match jobs_of(source, &file) {
             Ok(jobs) => jobs,
-            Err(fault) => {
+            Err(error) => {
                 // The receiver may be dropped already.
-                return drop(sender.blocking_send((Batch::default(), Some(fault))));
+                return drop(sender.blocking_send((Batch::default(), Some(error))));
             }
         };
         let note = |text: &str| progress.suspend(|| complain(&format!("note: {text}\n")));

@@ -162,7 +162,7 @@ fn period_ms(text: &str) -> Result<u64, String> {
         _ => text.to_owned(),
     };
     let period = input::duration_within(&period, SHARE_PERIOD_MS_MIN..=SHARE_PERIOD_MS_MAX);
-    period.map(input::milliseconds).map_err(|fault| format!("the period {fault}"))
+    period.map(input::milliseconds).map_err(|error| format!("the period {error}"))
 }
 
 fn attempts(text: &str) -> Result<Setting<u32>, String> {
@@ -176,7 +176,7 @@ fn age(text: &str) -> Result<Setting<u64>, String> {
 }
 
 fn target(text: &str) -> Result<Setting<QueueName>, String> {
-    setting(text, |text| QueueName::parse(text).map_err(|fault| fault.to_string()))
+    setting(text, |text| QueueName::parse(text).map_err(|error| error.to_string()))
 }
 
 fn lease(text: &str) -> Result<Setting<u64>, String> {

@@ -35,17 +35,17 @@ impl CertificateFiles {
 
     /// Serves each new certificate, until the future is dropped. While the files are unusable, the last one stays.
     pub(super) async fn follow(mut self) {
-        let mut last_fault = None;
+        let mut last_error = None;
         loop {
             sleep(READ_EVERY).await;
             let reading = spawn_blocking(move || (self.read().err(), self));
             let Ok((failure, files)) = reading.await else { return };
             self = files;
-            let fault = failure.map(|failure| failure.message().to_owned());
-            if let Some(fault) = fault.as_ref().filter(|_| fault != last_fault) {
-                tracing::warn!("the server keeps its last certificate: {fault}");
+            let error = failure.map(|failure| failure.message().to_owned());
+            if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+                tracing::warn!("the server keeps its last certificate: {error}");
             }
-            last_fault = fault;
+            last_error = error;
         }
     }
 

@@ -28,25 +28,25 @@ pub(super) struct NextStart {
     config: Config,
     /// The last reading that was checked, and whether the cluster was closed then.
     checked: Option<(Reading, bool)>,
-    fault: Option<(ProblemCode, Failure)>,
+    error: Option<(ProblemCode, Failure)>,
 }
 
 impl NextStart {
     pub(super) fn new(console: &Arc<Console>, config: &Config) -> Self {
-        Self { console: Arc::clone(console), config: config.clone(), checked: None, fault: None }
+        Self { console: Arc::clone(console), config: config.clone(), checked: None, error: None }
     }
 
     /// Reports each error, and its fix, as the server's problem, until the future is dropped.
     pub(super) async fn watch(mut self, handle: Handle) {
         loop {
             sleep(READ_EVERY).await;
-            let (before, is_closed) = (self.fault.clone(), handle.is_closed());
+            let (before, is_closed) = (self.error.clone(), handle.is_closed());
             let looking = spawn_blocking(move || self.look(is_closed));
             let Ok(looked) = looking.await else { return };
             self = looked;
-            if self.fault != before {
+            if self.error != before {
                 let (me, now) = (&self.config.node_id, WallMs(handle.agreed_wall_ms()));
-                let trouble = self.fault.as_ref().map(|(code, fault)| trouble(me, *code, fault));
+                let trouble = self.error.as_ref().map(|(code, error)| trouble(me, *code, error));
                 if let Some(trouble) = &trouble {
                     tracing::warn!("{}", trouble.text);
                 }
@@ -57,19 +57,19 @@ impl NextStart {
 
     fn look(mut self, is_closed: bool) -> Self {
         match self.console.reread_file().unwrap_or_else(|| Ok(self.config.clone())) {
-            Err(fault) => {
-                (self.checked, self.fault) = (None, Some((ProblemCode::SettingsUnusable, fault)));
+            Err(error) => {
+                (self.checked, self.error) = (None, Some((ProblemCode::SettingsUnusable, error)));
             }
             // A pipe can be read only once.
             Ok(next) if files(&next).any(|file| is_stream(file)) => {
-                (self.checked, self.fault) = (None, None);
+                (self.checked, self.error) = (None, None);
             }
             Ok(next) => {
                 let contents = files(&next).map(|file| fs::read(file).map_err(|it| it.kind()));
                 let reading =
                     Some(((next.derived.explained.clone(), contents.collect()), is_closed));
                 if self.checked != reading {
-                    (self.checked, self.fault) = (reading, self.check(&next, is_closed).err());
+                    (self.checked, self.error) = (reading, self.check(&next, is_closed).err());
                 }
             }
         }
@@ -78,7 +78,7 @@ impl NextStart {
 
     /// Reads the files as a start does.
     fn check(&self, next: &Config, is_closed: bool) -> Result<(), (ProblemCode, Failure)> {
-        let of_settings = |fault| (ProblemCode::SettingsUnusable, fault);
+        let of_settings = |error| (ProblemCode::SettingsUnusable, error);
         let keys = credentials::cluster_keys(next).map_err(of_settings)?;
         match (&next.cluster_key_file, self.console.tls()) {
             (None, _) if is_closed => return Err(of_settings(credentials::lacks_key(next))),
@@ -92,7 +92,7 @@ impl NextStart {
             credentials::certificates(&next.node_id, next, &keys).map_err(of_settings)?;
         KeySource::of(next, keys).and_then(|_| credentials::access(next)).map_err(of_settings)?;
         certificate::check(next, certificates.as_ref().map(|(_, tls)| tls))
-            .map_err(|fault| (ProblemCode::CertificateUnusable, fault))
+            .map_err(|error| (ProblemCode::CertificateUnusable, error))
     }
 }
 
@@ -105,10 +105,10 @@ fn files(config: &Config) -> impl Iterator<Item = &PathBuf> {
         .flatten()
 }
 
-fn trouble(me: &str, code: ProblemCode, fault: &Failure) -> Problem {
-    let fault = fault.message().lines().collect::<Vec<_>>().join("; ");
+fn trouble(me: &str, code: ProblemCode, error: &Failure) -> Problem {
+    let error = error.message().lines().collect::<Vec<_>>().join("; ");
     let text =
-        format!("{me} works with what it read earlier, but its next start would fail: {fault}.");
+        format!("{me} works with what it read earlier, but its next start would fail: {error}.");
     let mend = format!(
         "Correct that on {me} before you restart it. The server notices it within seconds."
     );

@@ -164,7 +164,7 @@ impl Operator for Console {
     fn change(&self, values: &BTreeMap<String, String>) -> Result<(), ApiError> {
         let values = values.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let change =
-            Change::resolve(values).map_err(|fault| ApiError::invalid(&fault.key, fault.reason))?;
+            Change::resolve(values).map_err(|error| ApiError::invalid(&error.key, error.reason))?;
         let mut settings = self.lock();
         // The steps that can fail come first, so that a failure changes nothing.
         self.apply(&change)?;
@@ -193,7 +193,7 @@ impl Operator for Console {
         let (running, restart): (Vec<_>, Vec<_>) =
             changed.into_iter().partition(|now| CHANGEABLE.contains(&now.key));
         let change = Change::resolve(running.iter().map(|now| (now.key, now.value.as_str())));
-        self.apply(&change.map_err(|fault| ApiError::invalid(&fault.key, fault.reason))?)?;
+        self.apply(&change.map_err(|error| ApiError::invalid(&error.key, error.reason))?)?;
         let keys = |lines: &[Explained]| lines.iter().map(|line| line.key.to_owned()).collect();
         let mut reloaded = ReloadResponse { applied: keys(&running), restart: keys(&restart) };
         for now in running {

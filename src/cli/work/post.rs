@@ -38,14 +38,14 @@ impl PostArgs {
     /// The endpoint that the flags name, if any. Adds its secrets to `secrets`.
     pub(super) fn endpoint(&self, secrets: &Secrets) -> Result<Option<Endpoint>, Failure> {
         let Some(url) = &self.url else { return Ok(None) };
-        let invalid = |fault: &str| Failure::usage(format!("--post {fault}"));
+        let invalid = |problem: &str| Failure::usage(format!("--post {problem}"));
         let url = Url::parse(url).map_err(invalid)?;
         if self.timeout.is_zero() {
             return Err(Failure::usage("--post-timeout must be longer than 0, such as `30s`"));
         }
         let signer = self.secret_file.as_deref().map(signer).transpose();
         let signer =
-            signer.map_err(|fault| Failure::usage(format!("--post-secret-file: {fault}")))?;
+            signer.map_err(|problem| Failure::usage(format!("--post-secret-file: {problem}")))?;
         secrets.add(url.secrets());
         match &signer {
             Some(signer) => secrets.add(signer.secrets()),
@@ -73,6 +73,6 @@ fn signer(file: &str) -> Result<Signer, String> {
         ),
         Err(error) => Err(format!("cannot read {file}: {error}")),
         Ok(length) if length as u64 > FILE_BYTES_MAX => Err(format!("{file} is larger than 4 KiB")),
-        Ok(_) => text_of(&bytes).and_then(Signer::parse).map_err(|fault| format!("{file} {fault}")),
+        Ok(_) => text_of(&bytes).and_then(Signer::parse).map_err(|problem| format!("{file} {problem}")),
     }
 }

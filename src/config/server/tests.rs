@@ -140,10 +140,10 @@ fn gossip_is_on_and_needs_a_key_where_others_reach_it() {
 
     let open = [("peer_listen", "10.0.0.1:8771")];
     let errors = resolve(&open, &[], "").unwrap_err().to_string();
-    let fault = errors.lines().find(|line| line.starts_with("gossip_key_file: is required, "));
-    let fault = fault.unwrap_or_else(|| panic!("no such line in\n{errors}"));
+    let error = errors.lines().find(|line| line.starts_with("gossip_key_file: is required, "));
+    let error = error.unwrap_or_else(|| panic!("no such line in\n{errors}"));
     for way_out in ["`queue keygen FILE`", "`--gossip off`"] {
-        assert!(fault.contains(way_out), "{way_out} in {fault}");
+        assert!(error.contains(way_out), "{way_out} in {error}");
     }
     for settled in [("gossip", "off"), ("gossip_key_file", "/k")] {
         let errors = resolve(&[open[0], settled], &[], "").unwrap_err().to_string();
@@ -163,8 +163,8 @@ fn a_proxys_names_are_hosts_alone() {
     let given = "Queue.example.org, 203.0.113.5,[::2],q.example.";
     assert_eq!(names(given).unwrap(), ["queue.example.org", "203.0.113.5", "[::2]", "q.example"]);
     for wrong in ["https://queue.example.org", "queue.example.org:443", "*", "a b"] {
-        let fault = names(wrong).unwrap_err().to_string();
-        assert!(fault.starts_with(&format!("host_names: `{wrong}` is not the name of a host")));
+        let error = names(wrong).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("host_names: `{wrong}` is not the name of a host")));
     }
     let listed = resolve(&[], &[], "host_names: [a.example, b.example]").unwrap();
     assert_eq!(listed.host_names, ["a.example", "b.example"]);

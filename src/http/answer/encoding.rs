@@ -55,7 +55,7 @@ impl Encoding {
         let (mut reader, mut piece) = (self.reader(packed), vec![0; PIECE_BYTES]);
         let mut unpacked = Vec::new();
         loop {
-            let bytes = reader.read(&mut piece).map_err(|fault| self.broken(&fault))?;
+            let bytes = reader.read(&mut piece).map_err(|problem| self.broken(&problem))?;
             if bytes == 0 {
                 return Ok(unpacked.into());
             }
@@ -76,10 +76,10 @@ impl Encoding {
         }
     }
 
-    fn broken(self, fault: &std::io::Error) -> ApiError {
+    fn broken(self, problem: &std::io::Error) -> ApiError {
         let name = if self == Self::Gzip { "gzip" } else { "deflate" };
         let error =
-            format!("The body isn't valid {name}, which `Content-Encoding` names: {fault}.");
+            format!("The body isn't valid {name}, which `Content-Encoding` names: {problem}.");
         ApiError::new(Code::InvalidJson, error).with("field", "body")
     }
 }

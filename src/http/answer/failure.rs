@@ -142,13 +142,13 @@ fn with_index(error: ApiError, shape: RequestShape, index: u32) -> ApiError {
 
 /// The failure that a client gets when no leader is available. If a disk or the memory of a voter is nearly full, the
 /// failure names the node and what it lacks.
-pub(crate) fn refusal(handle: &Handle, fault: Unavailable) -> Failure {
-    let shortage = match fault {
+pub(crate) fn refusal(handle: &Handle, problem: Unavailable) -> Failure {
+    let shortage = match problem {
         Unavailable::NotApplied(Reason::DiskFull) => handle.shortage(),
-        Unavailable::NotApplied(Reason::MemoryFull) => return no_memory(handle, fault),
+        Unavailable::NotApplied(Reason::MemoryFull) => return no_memory(handle, problem),
         _ => None,
     };
-    let mut failure = Failure::from(fault);
+    let mut failure = Failure::from(problem);
     if let Some(shortage) = shortage {
         let DiskShortage { node, free_bytes, wanted_bytes, .. } = &shortage;
         let error = format!("Not applied: {shortage}. {}", shortage.remedy());
@@ -160,8 +160,8 @@ pub(crate) fn refusal(handle: &Handle, fault: Unavailable) -> Failure {
     failure
 }
 
-fn no_memory(handle: &Handle, fault: Unavailable) -> Failure {
-    let mut failure = Failure::from(fault);
+fn no_memory(handle: &Handle, problem: Unavailable) -> Failure {
+    let mut failure = Failure::from(problem);
     if let Some(shortage) = handle.memory_shortage() {
         failure.error.error = format!("Not applied: {shortage}. {}", shortage.remedy());
         let named = failure.error.with("node_id", shortage.node);

@@ -135,7 +135,7 @@ pub(super) async fn end_and_claim(
     call.must_follow_all(&ends).await?;
     let ends = call.within(ends).await?;
     let ended = handle.end_and_claim(ends, claim, call.hold, is_named).await;
-    let (outcomes, claimed, rev) = ended.map_err(|fault| refusal(handle, fault))?;
+    let (outcomes, claimed, rev) = ended.map_err(|error| refusal(handle, error))?;
     let grants = (!is_named).then(|| Grants::new(handle.clone(), holdings(&claimed)));
     let known = if wants_dependencies && !claimed.is_empty() {
         dependencies(call, &claimed).await

@@ -36,8 +36,8 @@ pub(super) async fn add_batch(mut call: Call) -> Result<Answer, Failure> {
     let hints = Hints::of(batch.items.iter().map(|job| job.as_ref().ok()));
     let items = batch.items.into_iter().enumerate();
     let jobs = items.map(|(index, job)| {
-        job.and_then(|job| call.new_job(job, index, key.as_ref())).map_err(|fault| {
-            if fault.details.contains_key("index") { fault } else { fault.at("items", index) }
+        job.and_then(|job| call.new_job(job, index, key.as_ref())).map_err(|error| {
+            if error.details.contains_key("index") { error } else { error.at("items", index) }
         })
     });
     let (mut items, rev) = if batch.atomic && jobs.len() > 0 {
@@ -72,7 +72,7 @@ async fn add_each(call: &Call, jobs: Vec<Result<Wanted, ApiError>>) -> Result<Ea
     let rev = call.rev_after(&outcomes).await?;
     let mut outcomes = outcomes.into_iter();
     let items = jobs.into_iter().enumerate().map(|(index, job)| match job {
-        Err(fault) => Item::Refused(fault),
+        Err(error) => Item::Refused(error),
         Ok(_) => added_alone(outcomes.next().expect("one outcome a command"), index),
     });
     Ok((items.collect(), rev))

@@ -71,7 +71,7 @@ async fn retry_jobs(
             steps::cut(left)
         };
         let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
-        let view = view.map_err(|fault| steps.failed(fault.into()))?;
+        let view = view.map_err(|error| steps.failed(error.into()))?;
         let plan = Plan { whole: Action::RetryJobs(retry.clone()), steps: view.value };
         if let Some(done) = steps.carry_out(plan).await? {
             return Ok(done);

@@ -124,7 +124,7 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Answer, Failure> {
     let rev = call.rev_after(&outcomes).await?;
     let mut outcomes = outcomes.into_iter();
     let items = items.into_iter().enumerate().map(|(index, item)| match item {
-        Err(fault) => Item::Refused(fault),
+        Err(error) => Item::Refused(error),
         Ok((work_id, _)) => {
             completed(work_id, outcomes.next().expect("one outcome a command"), index)
         }

@@ -153,7 +153,9 @@ async fn read_as_it_comes(
         let patience = patience(limits, read.len(), start.elapsed());
         let Ok(frame) = timeout(patience, body.frame()).await else { return Err(too_slow()) };
         let Some(frame) = frame else { return Ok(read.freeze()) };
-        let Ok(chunk) = frame.map_err(|fault| broken_off(&fault))?.into_data() else { continue };
+        let Ok(chunk) = frame.map_err(|problem| broken_off(&problem))?.into_data() else {
+            continue;
+        };
         if read.len() + chunk.len() > bytes_max {
             return Err(too_large(bytes_max).into());
         }
@@ -188,8 +190,8 @@ fn too_slow() -> Failure {
     Failure { status: Some(StatusCode::REQUEST_TIMEOUT), ..error.into() }
 }
 
-fn broken_off(fault: &hyper::Error) -> ApiError {
-    let error = format!("The body is incomplete: {fault}.");
+fn broken_off(problem: &hyper::Error) -> ApiError {
+    let error = format!("The body is incomplete: {problem}.");
     ApiError::new(Code::InvalidJson, error).with("field", "body")
 }
 

@@ -142,7 +142,7 @@ impl Call {
         let encoded = self.parameter.as_deref().unwrap_or_default();
         let name = percent_decoded(encoded)
             .ok_or_else(|| ApiError::invalid(field, "must be percent-encoded UTF-8"))?;
-        parse(&name).map_err(|fault| ApiError::invalid(field, fault))
+        parse(&name).map_err(|error| ApiError::invalid(field, error))
     }
 
     /// Refuses a query, by the name of its first parameter. If the parameter were ignored, the client would believe
@@ -251,7 +251,7 @@ impl Call {
         self.must_follow_all(&commands).await?;
         let commands = self.within(commands).await?;
         let handle = &self.server.handle;
-        handle.submit(commands, self.hold).await.map_err(|fault| refusal(handle, fault))
+        handle.submit(commands, self.hold).await.map_err(|error| refusal(handle, error))
     }
 
     /// The revision after these outcomes. Without any outcome it is that of a new read, so that `rev` respects real
@@ -304,7 +304,7 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<RequestId>, ApiError> {
     // add quotes.
     let quoted = given.strip_prefix('"').and_then(|key| key.strip_suffix('"'));
     let key = RequestId::parse(quoted.unwrap_or(given));
-    key.map(Some).map_err(|fault| ApiError::invalid("Idempotency-Key", fault))
+    key.map(Some).map_err(|error| ApiError::invalid("Idempotency-Key", error))
 }
 
 /// The request id from the body or the header. If both have an id, they must agree.

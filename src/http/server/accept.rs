@@ -66,8 +66,8 @@ impl Server {
     /// Waits until the server has stopped: its port is free, and every request has completed or was cut off after
     /// [`Limits::drain_timeout`].
     pub async fn stopped(self) {
-        if let Err(fault) = self.accepting.await {
-            tracing::error!(%fault, "the accept loop failed");
+        if let Err(error) = self.accepting.await {
+            tracing::error!(%error, "the accept loop failed");
         }
     }
 }
@@ -234,8 +234,8 @@ impl Front {
         };
         let socket = match socket {
             Ok(socket) => socket,
-            Err(fault) => {
-                tracing::debug!(%fault, %from, "could not set up a connection");
+            Err(error) => {
+                tracing::debug!(%error, %from, "could not set up a connection");
                 return;
             }
         };
@@ -264,8 +264,8 @@ impl Front {
         };
         tokio::select! {
             ended = served => {
-                if let Err(fault) = ended {
-                    tracing::debug!(%fault, "a connection ended early");
+                if let Err(error) = ended {
+                    tracing::debug!(%error, "a connection ended early");
                 }
             }
             () = activity.in_use.refused(handle.access_changes(), || WallMs(handle.agreed_wall_ms())) => {
@@ -306,7 +306,7 @@ impl Connections {
             let stream = match listener.accept() {
                 Ok((stream, _)) => stream,
                 // This client disconnected before it was accepted. Others may be behind it in the backlog.
-                Err(fault) if fault.kind() == io::ErrorKind::ConnectionAborted => continue,
+                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
                 // The listener doesn't block: `WouldBlock` says that the backlog is empty. After any other error,
                 // probably a lack of file descriptors, the next attempt would fail, too.
                 Err(_) => return,
@@ -360,8 +360,8 @@ async fn accept(
             }
             // No file descriptors are left, or the client disconnected before it was accepted. Other connections go
             // on.
-            Err(fault) => {
-                tracing::warn!(%fault, "could not accept a connection");
+            Err(error) => {
+                tracing::warn!(%error, "could not accept a connection");
                 sleep(Duration::from_millis(50)).await;
             }
         }

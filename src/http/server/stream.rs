@@ -50,7 +50,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let read = ready!(Pin::new(&mut self.inner).poll_read(context, buffer));
-        if read.as_ref().is_err_and(|fault| fault.kind() == io::ErrorKind::TimedOut) {
+        if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
             self.activity.on_end(DisconnectReason::CutOff);
         }
         read?;
@@ -95,7 +95,7 @@ impl<S: Socket> AsyncWrite for Stream<S> {
             match self.poll_write_some(context, &answer) {
                 Poll::Ready(Ok(0)) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Poll::Ready(Ok(written)) => answer.advance(written),
-                Poll::Ready(Err(fault)) => return Poll::Ready(Err(fault)),
+                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Pending => {
                     self.substitute = Some(answer);
                     return Poll::Pending;

@@ -32,9 +32,9 @@ impl Access {
             let (scope, token) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
             let scope = IN_FILES.into_iter().find(|known| known.as_str() == scope);
             let scope = scope.ok_or("must begin with `read`, `work` or `admin`".to_owned());
-            let token = AccessToken::parse(token.trim_start()).map_err(|fault| fault.to_string());
+            let token = AccessToken::parse(token.trim_start()).map_err(|error| error.to_string());
             let both = scope.and_then(|scope| Ok((scope, token?)));
-            both.map_err(|fault| format!("line {}: {fault}", number + 1))
+            both.map_err(|error| format!("line {}: {error}", number + 1))
         });
         let tokens: Vec<_> = tokens.collect::<Result<_, _>>()?;
         if tokens.is_empty() {
@@ -81,14 +81,14 @@ mod tests {
     fn a_fault_in_a_token_file_is_reported_with_its_line() {
         let good = "# of the dashboards\nread  0123456789abcdef\n\nadmin\tfedcba9876543210\n";
         assert_eq!(Access::parse(good).unwrap().tokens().len(), 2);
-        for (text, fault) in [
+        for (text, error) in [
             ("", "the file has no access tokens"),
             ("read 0123456789abcdef\nwrite 0123456789abcdef", "line 2: must begin with"),
             ("0123456789abcdef", "line 1: must begin with"),
             ("read short", "line 1: an access token must have 16 to 256"),
         ] {
             let said = Access::parse(text).unwrap_err();
-            assert!(said.starts_with(fault) && !said.contains("0123"), "{said}");
+            assert!(said.starts_with(error) && !said.contains("0123"), "{said}");
         }
     }
 }

@@ -87,9 +87,10 @@ impl Attributes {
             )));
         }
         let read = given.iter().map(|(name, json)| {
-            let fault = |reason| invalid(format!("The attribute {name:.256} in {field} {reason}."));
+            let problem =
+                |reason| invalid(format!("The attribute {name:.256} in {field} {reason}."));
             if !is_known(name) {
-                return Err(fault("has a name that SQS doesn't allow"));
+                return Err(problem("has a name that SQS doesn't allow"));
             }
             let parts = Fields::of(name, json)?;
             let data_type = parts.text("DataType")?.unwrap_or_default();
@@ -100,7 +101,7 @@ impl Attributes {
             })?;
             Ok((
                 name.to_owned(),
-                Attribute::new(data_type, value.unwrap_or_default()).map_err(fault)?,
+                Attribute::new(data_type, value.unwrap_or_default()).map_err(problem)?,
             ))
         });
         read.collect::<Result<_, _>>().map(Self)

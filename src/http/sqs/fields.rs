@@ -76,8 +76,8 @@ impl Fields {
         let mut source = serde_json::Deserializer::from_slice(json);
         let parts =
             source.deserialize_any(Parts(json)).and_then(|parts| source.end().map(|()| parts));
-        parts.map_err(|fault| {
-            invalid(format!("{name:.256} is malformed: {:.200}.", fault.to_string()))
+        parts.map_err(|problem| {
+            invalid(format!("{name:.256} is malformed: {:.200}.", problem.to_string()))
         })
     }
 

@@ -210,7 +210,7 @@ async fn operate(
     for outcome in handle
         .submit(commands.collect(), sqs.hold())
         .await
-        .map_err(|fault| refusal(handle, fault))?
+        .map_err(|problem| refusal(handle, problem))?
     {
         match outcome.result {
             // A retry has later times in its notes.

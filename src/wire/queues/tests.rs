@@ -42,8 +42,8 @@ fn each_setting_out_of_its_range_is_named() {
         ("queue", "\"q\""),
     ] {
         let body = format!(r#"{{"{field}":{value}}}"#);
-        let fault = SetQueueRequest::parse(body.as_bytes()).unwrap_err();
-        assert_eq!(fault.details["field"], field, "{body}");
+        let error = SetQueueRequest::parse(body.as_bytes()).unwrap_err();
+        assert_eq!(error.details["field"], field, "{body}");
     }
 }
 

@@ -46,7 +46,7 @@ fn each_bad_field_is_named() {
         (r#"{"queue":"q","dry_run":"yes"}"#, "dry_run"),
         (r#"{"queue":"q","all":true}"#, "all"),
     ] {
-        let fault = RetryRequest::parse(body.as_bytes()).unwrap_err();
-        assert_eq!(fault.details["field"], field, "{body}");
+        let error = RetryRequest::parse(body.as_bytes()).unwrap_err();
+        assert_eq!(error.details["field"], field, "{body}");
     }
 }

@@ -181,13 +181,13 @@ impl Done<'_> {
                 let state = if service.is_ready { "ready" } else { "started" };
                 rows.push(("service".into(), format!("{state}: {}", service.detail)));
                 if service.silent > 0 {
-                    let fault = format!(
+                    let error = format!(
                         "{} of the other servers can't be heard over UDP {PEER_PORT}. Open that port. If it is open, compare \
                          {} on the servers, delete the wrong one, and run this command there again",
                         service.silent,
                         self.settings.key().display()
                     );
-                    rows.push(("gossip".into(), fault));
+                    rows.push(("gossip".into(), error));
                 }
             }
             None => rows.push(("start it".into(), format!("queue serve --config {file}"))),

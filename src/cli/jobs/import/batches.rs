@@ -73,7 +73,7 @@ impl Batches {
             1 => format!("{}-{line}", self.import_id),
             _ => format!("{}-{line}.{in_line}", self.import_id),
         };
-        JobId::parse(&id).map_err(|fault| LineFault::Bad { line: *line, reason: fault.to_string() })
+        JobId::parse(&id).map_err(|error| LineFault::Bad { line: *line, reason: error.to_string() })
     }
 
     fn next_batch(&mut self) -> Result<Option<Batch>, (Batch, LineFault)> {
@@ -89,7 +89,7 @@ impl Batches {
                     break;
                 }
                 Ok(Some(found)) => batch.push(found),
-                Err(fault) => return Err((batch, fault)),
+                Err(error) => return Err((batch, error)),
             }
         }
         Ok(Some(batch).filter(|batch| !batch.jobs.is_empty()))
@@ -110,9 +110,9 @@ impl Iterator for Batches {
                 self.is_over = true;
                 None
             }
-            Err((batch, fault)) => {
+            Err((batch, error)) => {
                 self.is_over = true;
-                Some((batch, Some(fault)))
+                Some((batch, Some(error)))
             }
         }
     }
@@ -142,8 +142,8 @@ mod tests {
         for _ in 0..2 {
             let read = batches(text);
             assert_eq!(read.len(), 1);
-            let (batch, fault) = &read[0];
-            assert!(fault.is_none());
+            let (batch, error) = &read[0];
+            assert!(error.is_none());
             let ids: Vec<_> =
                 batch.jobs.iter().map(|job| job.work_id.as_ref().unwrap().as_str()).collect();
             assert_eq!(ids, ["imp-1", "mine", "imp-4"]);
@@ -165,10 +165,10 @@ mod tests {
         let read = batches("{}\n{}\n{\"priority\": 101}\n{}\n");
         assert_eq!(read.len(), 1);
         assert_eq!(read[0].0.jobs.len(), 2);
-        let fault = read[0].1.as_ref().unwrap().to_string();
-        assert!(fault.starts_with("line 3: ") && fault.contains("priority"), "{fault}");
-        let fault = batches("\n{\"a\": }\n")[0].1.as_ref().unwrap().to_string();
-        assert!(fault.starts_with("line 2: "), "{fault}");
+        let error = read[0].1.as_ref().unwrap().to_string();
+        assert!(error.starts_with("line 3: ") && error.contains("priority"), "{error}");
+        let error = batches("\n{\"a\": }\n")[0].1.as_ref().unwrap().to_string();
+        assert!(error.starts_with("line 2: "), "{error}");
     }
 
     #[test]
@@ -200,9 +200,9 @@ mod tests {
     #[test]
     fn a_line_without_an_end_is_refused_before_it_fills_the_memory() {
         let mut endless = of(Cursor::new("{\"").chain(io::BufReader::new(io::repeat(b'x'))));
-        let (batch, fault) = endless.next().unwrap();
+        let (batch, error) = endless.next().unwrap();
         assert!(batch.jobs.is_empty());
-        assert!(fault.unwrap().to_string().contains("is longer than"));
+        assert!(error.unwrap().to_string().contains("is longer than"));
         assert!(endless.next().is_none());
     }
 }

@@ -50,7 +50,7 @@ impl Jobs {
             Ok(layout) if name == Name::Table || layout.is_evident() => {
                 Ok(Self::Sheet(Sheet::new(text, layout)))
             }
-            Err(fault) if name == Name::Table => Err(fault),
+            Err(problem) if name == Name::Table => Err(problem),
             Ok(layout) if is_whole && !layout.has_rows => {
                 let reason = "found no jobs: this line isn't a JSON object, and if it is the header of a table, no \
                               rows follow";

@@ -57,7 +57,7 @@ impl<R: BufRead> Objects<R> {
         }
         let end = self.end_of_value()?;
         let value = self.text[self.taken..end].trim_ascii_end();
-        let job = AddRequest::parse(value).map_err(|fault| self.fault(value, fault))?;
+        let job = AddRequest::parse(value).map_err(|error| self.error(value, error))?;
         let bytes = value.len();
         self.in_line += 1;
         let found = Found { line: self.line, in_line: self.in_line, bytes, job };
@@ -98,10 +98,10 @@ impl<R: BufRead> Objects<R> {
             }
             if rest.len() > JOB_BYTES_MAX {
                 // An object that isn't closed swallows those that follow.
-                let fault = serde_json::from_slice::<IgnoredAny>(rest).err();
-                let misspelt = fault.filter(|fault| !fault.is_eof());
+                let error = serde_json::from_slice::<IgnoredAny>(rest).err();
+                let misspelt = error.filter(|error| !error.is_eof());
                 let reason = match misspelt {
-                    Some(fault) => misspelling(&fault, self.line),
+                    Some(error) => misspelling(&error, self.line),
                     None => format!("is longer than {JOB_BYTES_MAX} bytes"),
                 };
                 return Err(LineFault::Bad { line: self.line, reason });
@@ -132,23 +132,23 @@ impl<R: BufRead> Objects<R> {
         self.taken += length;
     }
 
-    fn fault(&self, value: &[u8], fault: ApiError) -> LineFault {
-        let is_json = fault.code != Code::InvalidJson;
+    fn error(&self, value: &[u8], error: ApiError) -> LineFault {
+        let is_json = error.code != Code::InvalidJson;
         let misspelt = serde_json::from_slice::<IgnoredAny>(value).err().filter(|_| !is_json);
         let reason = match misspelt {
-            Some(fault) => misspelling(&fault, self.line),
-            None => fault.error,
+            Some(error) => misspelling(&error, self.line),
+            None => error.error,
         };
         LineFault::Bad { line: self.line, reason }
     }
 }
 
 /// Describes the syntax error of a value that begins in this line, and its position.
-fn misspelling(fault: &serde_json::Error, first_line: u64) -> String {
-    let text = fault.to_string();
+fn misspelling(error: &serde_json::Error, first_line: u64) -> String {
+    let text = error.to_string();
     let what = text.rsplit_once(" at line ").map_or(text.as_str(), |(what, _)| what);
-    let column = fault.column();
-    match fault.line() {
+    let column = error.column();
+    match error.line() {
         0 | 1 => format!("is not JSON: {what}, at column {column}"),
         line => {
             let line = first_line + line as u64 - 1;
@@ -196,7 +196,7 @@ mod tests {
                     found.push((line, in_line, job.payload.unwrap().get().to_owned()));
                 }
                 Ok(None) => return (found, None),
-                Err(fault) => return (found, Some(fault.to_string())),
+                Err(error) => return (found, Some(error.to_string())),
             }
         }
     }
@@ -213,8 +213,8 @@ mod tests {
             ("{\"a\":1},\n{\"a\":\"}\"},\n", [(1, 1), (2, 1)]),
             ("[{\"a\":1}]\n[{\"a\":\"}\"}]\n", [(1, 1), (2, 1)]),
         ] {
-            let (found, fault) = read(text);
-            assert_eq!(fault, None, "{text}");
+            let (found, error) = read(text);
+            assert_eq!(error, None, "{text}");
             let payloads: Vec<String> =
                 found.iter().map(|(_, _, payload)| payload.replace([' ', '\n'], "")).collect();
             assert_eq!(payloads, ["{\"a\":1}", "{\"a\":\"}\"}"], "{text}");
@@ -240,13 +240,13 @@ mod tests {
             ("{} ]", 1, "line 1: is not JSON"),
             ("{\"priority\": 101}", 0, "line 1: `priority` must be"),
         ] {
-            let (found, fault) = read(text);
-            let fault = fault.expect("an error");
-            assert_eq!(found.len(), before, "{text}: {fault}");
-            assert!(fault.starts_with(complaint), "{text}: {fault}");
+            let (found, error) = read(text);
+            let error = error.expect("an error");
+            assert_eq!(found.len(), before, "{text}: {error}");
+            assert!(error.starts_with(complaint), "{text}: {error}");
         }
         let endless = format!("{{\"a\": 1\n{}", "{\"a\": 1}\n".repeat(JOB_BYTES_MAX / 8));
-        let (_, fault) = read(&endless);
-        assert!(fault.unwrap().contains("at line 2 column 1"));
+        let (_, error) = read(&endless);
+        assert!(error.unwrap().contains("at line 2 column 1"));
     }
 }

@@ -50,8 +50,8 @@ impl Layout {
         });
         let mut columns: Vec<Column> = columns.collect();
         Column::find_fields_beside_payload(&mut columns);
-        let fault = Column::conflict(&columns);
-        if let Some(reason) = fault {
+        let problem = Column::conflict(&columns);
+        if let Some(reason) = problem {
             return Err(LineFault::Bad { line: header.line, reason });
         }
         Ok(Self { delimiter, header: header.line, columns, has_rows: !rows.is_empty() })
@@ -89,12 +89,12 @@ fn named_delimiter(beginning: &str) -> Option<u8> {
 
 /// Finds the delimiter that splits the most rows into the same number of cells.
 fn delimiter_of(beginning: &str, is_whole: bool) -> Result<(u8, Vec<Row>), LineFault> {
-    let mut fault = None;
+    let mut problem = None;
     let mut found: Vec<(usize, u8, Vec<Row>)> = Vec::new();
     for delimiter in DELIMITERS {
         match first_rows(beginning, *delimiter, is_whole) {
             Ok(rows) => found.push((alike(&rows), *delimiter, rows)),
-            Err(error) => fault = fault.or(Some(error)),
+            Err(error) => problem = problem.or(Some(error)),
         }
     }
     let most = found.iter().map(|(alike, ..)| *alike).max().unwrap_or(0);
@@ -109,10 +109,10 @@ fn delimiter_of(beginning: &str, is_whole: bool) -> Result<(u8, Vec<Row>), LineF
         return Err(LineFault::Bad { line: 1, reason });
     }
     let best = found.into_iter().find(|(alike, ..)| *alike == most);
-    match (best, fault) {
+    match (best, problem) {
         (Some((_, delimiter, rows)), None) => Ok((delimiter, rows)),
         (Some((alike, delimiter, rows)), Some(_)) if alike > 0 => Ok((delimiter, rows)),
-        (_, Some(fault)) => Err(fault),
+        (_, Some(problem)) => Err(problem),
         (None, None) => Ok((b',', vec![])),
     }
 }
@@ -145,7 +145,7 @@ fn first_rows(beginning: &str, delimiter: u8, is_whole: bool) -> Result<Vec<Row>
                 break;
             }
             Err(_) if !is_whole && !read.is_empty() => break,
-            Err(fault) => return Err(fault),
+            Err(problem) => return Err(problem),
         }
     }
     Ok(read)
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     fn layout(text: &str) -> Result<(char, u64, Vec<String>), String> {
-        let layout = Layout::of(text, true).map_err(|fault| fault.to_string())?;
+        let layout = Layout::of(text, true).map_err(|problem| problem.to_string())?;
         let names = layout.columns.iter().map(|column| column.name().to_owned()).collect();
         Ok((char::from(layout.delimiter), layout.header, names))
     }
@@ -236,8 +236,8 @@ mod tests {
             ("to,payload\n1,2\n", "line 1: `to` can't be used with `payload`"),
             ("a,b\n1,\"2\n", "line 2: this cell begins with a quote"),
         ] {
-            let fault = layout(text).expect_err(text);
-            assert!(fault.starts_with(complaint), "{text}: {fault}");
+            let problem = layout(text).expect_err(text);
+            assert!(problem.starts_with(complaint), "{text}: {problem}");
         }
     }
 }

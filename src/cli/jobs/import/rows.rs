@@ -127,7 +127,7 @@ mod tests {
     fn read(text: &str) -> Result<Vec<(u64, Vec<String>)>, String> {
         let mut rows = Rows::new(text.as_bytes(), b',');
         let mut read = Vec::new();
-        while let Some(row) = rows.next().map_err(|fault| fault.to_string())? {
+        while let Some(row) = rows.next().map_err(|error| error.to_string())? {
             read.push((row.line, row.cells));
         }
         Ok(read)

@@ -52,17 +52,17 @@ impl<R: BufRead> Sheet<R> {
             return Err(unnamed(place, cell, *header));
         }
         let job = cells::job(columns, &row.cells, *delimiter)?;
-        let job = AddRequest::parse(job.as_bytes()).map_err(|fault| self.explained(&fault, row))?;
+        let job = AddRequest::parse(job.as_bytes()).map_err(|error| self.explained(&error, row))?;
         Ok(AddRequest { hint: job.hint.map(cells::hint_for_table), ..job })
     }
 
     /// Describes the error and quotes the cell.
-    fn explained(&self, fault: &ApiError, row: &Row) -> String {
-        let field = fault.details.get("field").and_then(serde_json::Value::as_str);
+    fn explained(&self, error: &ApiError, row: &Row) -> String {
+        let field = error.details.get("field").and_then(serde_json::Value::as_str);
         let place = self.layout.columns.iter().position(|column| Some(column.name()) == field);
         match place.and_then(|place| row.cells.get(place)) {
-            Some(cell) => format!("{} The cell contains `{cell}`.", fault.error),
-            None => fault.error.clone(),
+            Some(cell) => format!("{} The cell contains `{cell}`.", error.error),
+            None => error.error.clone(),
         }
     }
 }
