@@ -5,7 +5,7 @@ use std::path::Path;
 use membership::Keyring;
 
 use crate::{
-    config::{Config, ConfigFile, ProcessEnvironment, Raw, Side, text_of},
+    config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig, text_of},
     http::Access,
 };
 pub use crate::{
@@ -30,7 +30,7 @@ pub fn settings(bytes: &[u8]) {
     for name in ["cluster.yaml", "cluster.toml"] {
         let Ok(file) = ConfigFile::parse(Path::new(name), text) else { continue };
         let with_flags = |flags: &[_]| {
-            let raw = Raw::layered(Side::Server, flags, file.clone(), &environment);
+            let raw = RawConfig::layered(Audience::Server, flags, file.clone(), &environment);
             Config::resolve(&raw, &environment)
         };
         let Ok(config) = with_flags(&[]) else { continue };

@@ -18,8 +18,8 @@ use crate::{
         session::{Session, look},
     },
     config::{
-        ClientConfig, ProcessEnvironment, Raw, Side,
-        secrets::{self, Keys},
+        Audience, ClientConfig, ProcessEnvironment, RawConfig,
+        secrets::{self, KeyMasking},
     },
 };
 
@@ -38,7 +38,7 @@ pub fn main_over(platform: Platform) -> ExitCode {
         Err(error) if error.use_stderr() && is_json => Err(Failure::usage(first_line(&error))),
         Err(error) => {
             let text = error.to_string();
-            let masked = secrets::masked(&text, &environment, Keys::Masked);
+            let masked = secrets::masked(&text, &environment, KeyMasking::Masked);
             if masked == text {
                 // A closed pipe is no error: the reader saw enough of the help.
                 drop(error.print());
@@ -55,7 +55,7 @@ pub fn main_over(platform: Platform) -> ExitCode {
         Err(failure) => {
             // In other failures, 64 hexadecimal digits are rather the id of a job.
             let is_of_input = failure.is("usage") || failure.is("invalid_configuration");
-            let keys = if is_of_input { Keys::Masked } else { Keys::Shown };
+            let keys = if is_of_input { KeyMasking::Masked } else { KeyMasking::Shown };
             (failure.exit, secrets::masked(&failure.render(is_json), &environment, keys))
         }
     };
@@ -69,8 +69,8 @@ fn run(
     platform: Platform,
     is_json: &mut bool,
 ) -> Result<Exit, Failure> {
-    let raw = Raw::load(
-        Side::Client,
+    let raw = RawConfig::load(
+        Audience::Client,
         &cli.global.settings.flags,
         cli.global.config.as_deref(),
         environment,

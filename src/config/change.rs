@@ -1,7 +1,7 @@
 //! The settings that can change while a server runs.
 
 use super::{
-    ConfigError, Explained, Origin, Side,
+    Audience, ConfigError, ExplainedSetting, Origin,
     settings::{setting, settings},
 };
 
@@ -10,7 +10,7 @@ pub const CHANGEABLE: [&str; 3] = ["hold_ms", "hold_upgrade", "log"];
 
 /// A valid change of settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Change {
+pub struct SettingsChange {
     /// The new [`super::Config::hold_ms`].
     pub hold_ms: Option<u64>,
     /// The new [`super::Config::hold_upgrade`].
@@ -19,7 +19,7 @@ pub struct Change {
     pub log: Option<String>,
 }
 
-impl Change {
+impl SettingsChange {
     /// Checks values by key, in the format of flags.
     ///
     /// # Errors
@@ -43,7 +43,7 @@ impl Change {
     }
 
     /// Updates the list of settings that users see.
-    pub fn enter(&self, explained: &mut [Explained]) {
+    pub fn enter(&self, explained: &mut [ExplainedSetting]) {
         let hold_ms = self.hold_ms.map(|hold_ms| hold_ms.to_string());
         let hold_upgrade = self.hold_upgrade.map(|is_held| is_held.to_string());
         let values = [("hold_ms", &hold_ms), ("hold_upgrade", &hold_upgrade), ("log", &self.log)];
@@ -58,7 +58,7 @@ impl Change {
 }
 
 fn why_not(key: &str) -> String {
-    if settings(Side::Server).iter().any(|setting| setting.key == key) {
+    if settings(Audience::Server).iter().any(|setting| setting.key == key) {
         "can't change while the node runs: restart it with the new value".into()
     } else {
         "isn't a server setting".into()
@@ -72,25 +72,28 @@ mod tests {
     #[test]
     fn what_can_change_is_checked_as_a_flag_is() {
         let values = [("hold_ms", "2s"), ("hold_upgrade", "false"), ("log", "WARNING")];
-        let expected =
-            Change { hold_ms: Some(2000), hold_upgrade: Some(false), log: Some("warn".into()) };
-        assert_eq!(Change::resolve(values).unwrap(), expected);
-        assert_eq!(Change::resolve([("hold_ms", "1h")]).unwrap_err().key, "hold_ms");
-        assert!(Change::resolve([("log", "loud")]).unwrap_err().reason.contains("`loud`"));
+        let expected = SettingsChange {
+            hold_ms: Some(2000),
+            hold_upgrade: Some(false),
+            log: Some("warn".into()),
+        };
+        assert_eq!(SettingsChange::resolve(values).unwrap(), expected);
+        assert_eq!(SettingsChange::resolve([("hold_ms", "1h")]).unwrap_err().key, "hold_ms");
+        assert!(SettingsChange::resolve([("log", "loud")]).unwrap_err().reason.contains("`loud`"));
     }
 
     #[test]
     fn every_other_setting_needs_a_restart_and_the_rest_is_none() {
         for (side, reason) in
-            [(Side::Server, "restart it"), (Side::Client, "isn't a server setting")]
+            [(Audience::Server, "restart it"), (Audience::Client, "isn't a server setting")]
         {
             for setting in settings(side).iter().filter(|it| !CHANGEABLE.contains(&it.key)) {
-                let error = Change::resolve([(setting.key, "1")]).unwrap_err();
+                let error = SettingsChange::resolve([(setting.key, "1")]).unwrap_err();
                 assert!(error.reason.contains(reason), "{error}");
             }
         }
         assert!(
-            Change::resolve([("holdms", "1")])
+            SettingsChange::resolve([("holdms", "1")])
                 .unwrap_err()
                 .reason
                 .contains("isn't a server setting")
@@ -99,9 +102,10 @@ mod tests {
 
     #[test]
     fn a_change_shows_where_it_came_from() {
-        let line = |key, value: &str| Explained { key, value: value.into(), origin: Origin::Flag };
+        let line =
+            |key, value: &str| ExplainedSetting { key, value: value.into(), origin: Origin::Flag };
         let mut explained = [line("hold_ms", "5000"), line("log", "info")];
-        Change { hold_ms: Some(7), ..Change::default() }.enter(&mut explained);
+        SettingsChange { hold_ms: Some(7), ..SettingsChange::default() }.enter(&mut explained);
         assert_eq!((explained[0].value.as_str(), &explained[0].origin), ("7", &Origin::Request));
         assert_eq!(explained[1], line("log", "info"));
     }

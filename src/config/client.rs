@@ -4,7 +4,9 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
 
-use super::{ConfigError, ConfigErrors, Origin, ProcessEnvironment, Raw, parse, settings::setting};
+use super::{
+    ConfigError, ConfigErrors, Origin, ProcessEnvironment, RawConfig, parse, settings::setting,
+};
 use crate::{client::address, wire::AccessToken};
 
 /// An output format.
@@ -60,7 +62,10 @@ impl ClientConfig {
     ///
     /// # Errors
     /// All errors.
-    pub fn resolve(raw: &Raw, environment: &ProcessEnvironment) -> Result<Self, ConfigErrors> {
+    pub fn resolve(
+        raw: &RawConfig,
+        environment: &ProcessEnvironment,
+    ) -> Result<Self, ConfigErrors> {
         let mut errors = vec![];
         let addresses = take(raw, &mut errors, "addr", addresses);
         let format = take(raw, &mut errors, "output", |text| Format::from_str(text, true));
@@ -101,14 +106,14 @@ impl ClientConfig {
 }
 
 /// The servers' setting, which clients only use to act as the operator.
-fn cluster_key_file(raw: &Raw, environment: &ProcessEnvironment) -> Option<PathBuf> {
+fn cluster_key_file(raw: &RawConfig, environment: &ProcessEnvironment) -> Option<PathBuf> {
     let variable = environment.variable("QUEUE_CLUSTER_KEY_FILE");
     let file = variable.or_else(|| raw.file.values.get("cluster_key_file").map(String::as_str));
     file.map(str::trim).filter(|file| !file.is_empty()).map(PathBuf::from)
 }
 
 fn take<T>(
-    raw: &Raw,
+    raw: &RawConfig,
     errors: &mut Vec<ConfigError>,
     key: &str,
     parse: impl FnOnce(&str) -> Result<T, String>,
@@ -149,7 +154,7 @@ mod tests {
     fn resolve(flags: &[Flag], variables: &[(&str, &str)]) -> Result<ClientConfig, ConfigErrors> {
         let variables = variables.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect();
         let environment = ProcessEnvironment { variables, host_name: None };
-        let raw = Raw::layered(Side::Client, flags, ConfigFile::default(), &environment);
+        let raw = RawConfig::layered(Audience::Client, flags, ConfigFile::default(), &environment);
         ClientConfig::resolve(&raw, &environment)
     }
 

@@ -106,7 +106,7 @@ fn toml_node(text: &str, value: &toml::Spanned<DeValue<'_>>) -> Node {
 }
 
 fn yaml(text: &str) -> Result<Table, String> {
-    let document = serde_saphyr::from_str::<Option<Spanned<Shape>>>(text);
+    let document = serde_saphyr::from_str::<Option<Spanned<YamlValue>>>(text);
     let document = document.map_err(|error| yaml_error(&error))?;
     match document.map_or(Node::Nothing, |document| yaml_node(text, document)) {
         Node::Table(table) => Ok(table),
@@ -133,18 +133,18 @@ fn yaml_error(error: &YamlError) -> String {
 }
 
 /// A value as YAML converts it, before its original text is added.
-enum Shape {
+enum YamlValue {
     Nothing,
     Text(String),
     /// A whole number, `true` or `false`, like [`Scalar::meant`].
     Plain(String),
     /// Any other number.
     Number,
-    List(Vec<Spanned<Shape>>),
-    Table(BTreeMap<String, Spanned<Shape>>),
+    List(Vec<Spanned<YamlValue>>),
+    Table(BTreeMap<String, Spanned<YamlValue>>),
 }
 
-fn yaml_node(text: &str, value: Spanned<Shape>) -> Node {
+fn yaml_node(text: &str, value: Spanned<YamlValue>) -> Node {
     // The position of the value itself, not of an alias that refers to it.
     let span = value.defined.span();
     let written = || {
@@ -154,91 +154,91 @@ fn yaml_node(text: &str, value: Spanned<Shape>) -> Node {
         (!written.is_empty()).then(|| written.to_owned())
     };
     match value.value {
-        Shape::Nothing => Node::Nothing,
-        Shape::Text(text) => Node::same(text),
-        Shape::Plain(meant) => {
+        YamlValue::Nothing => Node::Nothing,
+        YamlValue::Text(text) => Node::same(text),
+        YamlValue::Plain(meant) => {
             Node::Scalar(Scalar { written: written().unwrap_or_else(|| meant.clone()), meant })
         }
-        Shape::Number => written().map_or(Node::Nothing, Node::same),
-        Shape::List(items) => {
+        YamlValue::Number => written().map_or(Node::Nothing, Node::same),
+        YamlValue::List(items) => {
             Node::List(items.into_iter().map(|item| yaml_node(text, item)).collect())
         }
-        Shape::Table(table) => {
+        YamlValue::Table(table) => {
             let entries = table.into_iter();
             Node::Table(entries.map(|(key, value)| (key, yaml_node(text, value))).collect())
         }
     }
 }
 
-impl<'de> Deserialize<'de> for Shape {
+impl<'de> Deserialize<'de> for YamlValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(ShapeVisitor)
+        deserializer.deserialize_any(YamlValueVisitor)
     }
 }
 
-struct ShapeVisitor;
+struct YamlValueVisitor;
 
-impl<'de> Visitor<'de> for ShapeVisitor {
-    type Value = Shape;
+impl<'de> Visitor<'de> for YamlValueVisitor {
+    type Value = YamlValue;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("a value")
     }
 
-    fn visit_unit<E>(self) -> Result<Shape, E> {
-        Ok(Shape::Nothing)
+    fn visit_unit<E>(self) -> Result<YamlValue, E> {
+        Ok(YamlValue::Nothing)
     }
 
-    fn visit_none<E>(self) -> Result<Shape, E> {
-        Ok(Shape::Nothing)
+    fn visit_none<E>(self) -> Result<YamlValue, E> {
+        Ok(YamlValue::Nothing)
     }
 
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Shape, D::Error> {
-        Shape::deserialize(deserializer)
+    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<YamlValue, D::Error> {
+        YamlValue::deserialize(deserializer)
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Shape, E> {
-        Ok(Shape::Text(text.to_owned()))
+    fn visit_str<E>(self, text: &str) -> Result<YamlValue, E> {
+        Ok(YamlValue::Text(text.to_owned()))
     }
 
-    fn visit_bool<E>(self, truth: bool) -> Result<Shape, E> {
-        Ok(Shape::Plain(truth.to_string()))
+    fn visit_bool<E>(self, truth: bool) -> Result<YamlValue, E> {
+        Ok(YamlValue::Plain(truth.to_string()))
     }
 
-    fn visit_i64<E>(self, number: i64) -> Result<Shape, E> {
-        Ok(Shape::Plain(number.to_string()))
+    fn visit_i64<E>(self, number: i64) -> Result<YamlValue, E> {
+        Ok(YamlValue::Plain(number.to_string()))
     }
 
-    fn visit_u64<E>(self, number: u64) -> Result<Shape, E> {
-        Ok(Shape::Plain(number.to_string()))
+    fn visit_u64<E>(self, number: u64) -> Result<YamlValue, E> {
+        Ok(YamlValue::Plain(number.to_string()))
     }
 
-    fn visit_i128<E>(self, _: i128) -> Result<Shape, E> {
-        Ok(Shape::Number)
+    fn visit_i128<E>(self, _: i128) -> Result<YamlValue, E> {
+        Ok(YamlValue::Number)
     }
 
-    fn visit_u128<E>(self, _: u128) -> Result<Shape, E> {
-        Ok(Shape::Number)
+    fn visit_u128<E>(self, _: u128) -> Result<YamlValue, E> {
+        Ok(YamlValue::Number)
     }
 
-    fn visit_f64<E>(self, _: f64) -> Result<Shape, E> {
-        Ok(Shape::Number)
+    fn visit_f64<E>(self, _: f64) -> Result<YamlValue, E> {
+        Ok(YamlValue::Number)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Shape, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<YamlValue, A::Error> {
         let mut list = vec![];
         while let Some(item) = items.next_element()? {
             list.push(item);
         }
-        Ok(Shape::List(list))
+        Ok(YamlValue::List(list))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Shape, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<YamlValue, A::Error> {
         let mut table = BTreeMap::new();
         while let Some((key, value)) = entries.next_entry()? {
             table.insert(key, value);
         }
-        Ok(Shape::Table(table))
+        Ok(YamlValue::Table(table))
     }
 }
 

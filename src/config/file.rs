@@ -13,9 +13,9 @@ use std::{
 use super::{
     ConfigError, ConfigErrors, Origin,
     document::{self, Node, Table},
-    near::nearest,
     parse,
-    settings::{Kind, Setting, all_settings, setting},
+    settings::{Setting, ValueKind, all_settings, setting},
+    spelling::nearest,
     text::text_of,
 };
 use crate::client::address;
@@ -91,7 +91,7 @@ impl ConfigFile {
             ConfigErrors::one("config", format!("{}: {reason}", path.display()))
         })?;
         let mut reader =
-            Reader { file: Self { path: path.into(), ..Self::default() }, errors: vec![] };
+            FileParser { file: Self { path: path.into(), ..Self::default() }, errors: vec![] };
         for (key, value) in &table {
             match (key.as_str(), setting(key)) {
                 ("voters", _) => reader.on_voters(value),
@@ -113,12 +113,12 @@ fn unknown_key(key: &str) -> String {
 }
 
 /// Fills a [`ConfigFile`] and collects all errors.
-struct Reader {
+struct FileParser {
     file: ConfigFile,
     errors: Vec<ConfigError>,
 }
 
-impl Reader {
+impl FileParser {
     fn problem(&mut self, at: &str, reason: impl Into<String>) {
         let origin = Some(Origin::File { file: self.file.path.clone(), at: at.into() });
         self.errors.push(ConfigError { key: at.into(), reason: reason.into(), origin });
@@ -127,7 +127,7 @@ impl Reader {
     fn on_setting(&mut self, setting: &Setting, value: &Node) {
         // For text settings, `off` is a log level and `no` a name. For numbers, `0x10` and `1_000` are
         // converted.
-        let is_text = matches!(setting.kind, Kind::Text(..) | Kind::Word(..));
+        let is_text = matches!(setting.kind, ValueKind::Text(..) | ValueKind::Word(..));
         let text = |node: &Node| {
             let scalar = node.scalar()?;
             Some(if is_text { scalar.written.clone() } else { scalar.meant.clone() })

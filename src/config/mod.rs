@@ -11,28 +11,28 @@
 
 mod change;
 mod client;
+mod data_dir;
 mod document;
 mod error;
 mod file;
-mod near;
 mod parse;
 mod process_environment;
 mod raw;
 pub mod secrets;
 mod server;
 mod settings;
+mod spelling;
 mod text;
-mod unnamed;
 
-pub use change::{CHANGEABLE, Change};
+pub use change::{CHANGEABLE, SettingsChange};
 pub use client::{ClientConfig, Color, Format};
+pub use data_dir::DataDirSearch;
 pub use error::{ConfigError, ConfigErrors, Origin, Sourced};
 pub use file::{ConfigFile, NodeEntry};
 pub use parse::duration;
 pub use parse::secret_file;
 pub use process_environment::ProcessEnvironment;
-pub use raw::{Explained, Flag, Raw};
-pub use server::{Bootstrap, Derived, GossipProfile, LogFormat, TimingPreset};
-pub use settings::{Config, Fallback, Kind, Setting, Side, settings};
+pub use raw::{ExplainedSetting, Flag, RawConfig};
+pub use server::{Bootstrap, DerivedConfig, GossipProfile, LogFormat, TimingPreset};
+pub use settings::{Audience, Config, DefaultValue, Setting, ValueKind, settings};
 pub use text::text_of;
-pub use unnamed::Unnamed;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    ConfigErrors, ConfigFile, Origin, ProcessEnvironment, Side, Sourced,
+    Audience, ConfigErrors, ConfigFile, Origin, ProcessEnvironment, Sourced,
     settings::{Setting, settings},
 };
 
@@ -15,14 +15,14 @@ pub type Flag = (&'static str, String);
 
 /// The given values, not checked yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Raw {
+pub struct RawConfig {
     pub(super) values: BTreeMap<&'static str, Sourced<String>>,
     pub(super) file: ConfigFile,
 }
 
 /// A line of `--print-config`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Explained {
+pub struct ExplainedSetting {
     /// The setting.
     pub key: &'static str,
     /// Its final value.
@@ -31,14 +31,14 @@ pub struct Explained {
     pub origin: Origin,
 }
 
-impl Raw {
+impl RawConfig {
     /// Reads the configuration file, if any, and merges all sources. The file is `config`, else that of
     /// `QUEUE_CONFIG`, else, for a client, `queue/config.toml` in the user's configuration folder if it exists.
     ///
     /// # Errors
     /// All errors in the file's structure.
     pub fn load(
-        side: Side,
+        side: Audience,
         flags: &[Flag],
         config: Option<&Path>,
         environment: &ProcessEnvironment,
@@ -46,8 +46,8 @@ impl Raw {
         let named = config.map(PathBuf::from);
         let named = named.or_else(|| environment.variable("QUEUE_CONFIG").map(PathBuf::from));
         let path = named.or_else(|| match side {
-            Side::Server => None,
-            Side::Client => Some(environment.config_folder()?.join("queue/config.toml"))
+            Audience::Server => None,
+            Audience::Client => Some(environment.config_folder()?.join("queue/config.toml"))
                 .filter(|path| path.exists()),
         });
         let file = path.map(|path| ConfigFile::read(&path)).transpose()?.unwrap_or_default();
@@ -61,7 +61,7 @@ impl Raw {
 
     /// Merges the sources: flags override the environment, which overrides the file.
     pub fn layered(
-        side: Side,
+        side: Audience,
         flags: &[Flag],
         file: ConfigFile,
         environment: &ProcessEnvironment,

@@ -9,12 +9,12 @@ use clap::ValueEnum;
 use tracing_subscriber::EnvFilter;
 
 use super::{
-    Config, ConfigError, ConfigErrors, Explained, NodeEntry, Origin, ProcessEnvironment, Raw, Side,
-    Sourced,
+    Audience, Config, ConfigError, ConfigErrors, ExplainedSetting, NodeEntry, Origin,
+    ProcessEnvironment, RawConfig, Sourced,
+    data_dir::{fresh_name, nodes_folder},
     file::bracketed,
     parse,
-    settings::{Fallback, setting, settings},
-    unnamed::{fresh_name, nodes_folder},
+    settings::{DefaultValue, setting, settings},
 };
 use crate::client::address;
 
@@ -22,7 +22,7 @@ const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOS
 
 /// The parts of a server's configuration that follow from several settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Derived {
+pub struct DerivedConfig {
     /// The origin of the server's name.
     pub named_by: Origin,
     /// What a server with a new data directory does.
@@ -32,7 +32,7 @@ pub struct Derived {
     /// The server's labels, from the file.
     pub labels: BTreeMap<String, String>,
     /// Every setting with its value and origin, for `--print-config`.
-    pub explained: Vec<Explained>,
+    pub explained: Vec<ExplainedSetting>,
 }
 
 /// Gossip timers, by distance between the members.
@@ -87,7 +87,10 @@ impl Config {
     ///
     /// # Errors
     /// All errors.
-    pub fn resolve(raw: &Raw, environment: &ProcessEnvironment) -> Result<Self, ConfigErrors> {
+    pub fn resolve(
+        raw: &RawConfig,
+        environment: &ProcessEnvironment,
+    ) -> Result<Self, ConfigErrors> {
         let mut resolver =
             Resolver { raw, environment, values: BTreeMap::new(), errors: Vec::new() };
         let derived = resolver.resolve();
@@ -98,7 +101,7 @@ impl Config {
 
 /// Resolves one setting after the other, and collects all errors.
 struct Resolver<'a> {
-    raw: &'a Raw,
+    raw: &'a RawConfig,
     environment: &'a ProcessEnvironment,
     /// The checked texts; `None` if a setting has an error.
     values: BTreeMap<&'static str, Option<Sourced<String>>>,
@@ -107,7 +110,7 @@ struct Resolver<'a> {
 
 impl Resolver<'_> {
     /// Every step runs before the first `?`, so that all errors are found.
-    fn resolve(&mut self) -> Option<Derived> {
+    fn resolve(&mut self) -> Option<DerivedConfig> {
         let name = self.node_id();
         let folder = nodes_folder(self.environment);
         let folder = folder.map(|folder| folder.join(&name).display().to_string());
@@ -115,7 +118,7 @@ impl Resolver<'_> {
             "is required, because neither XDG_DATA_HOME nor HOME is set: use --data-dir DIR";
         self.take("data_dir", None, folder.ok_or(no_home.to_owned()));
         self.addresses(&name);
-        for setting in settings(Side::Server) {
+        for setting in settings(Audience::Server) {
             // It depends on `join`.
             if !self.values.contains_key(setting.key) && setting.key != "bootstrap_expect" {
                 self.take_plain(setting.key);
@@ -132,11 +135,11 @@ impl Resolver<'_> {
         let bootstrap = join.clone().and_then(|join| self.bootstrap(&name, join));
         let file = &self.raw.file;
         let voters = file.voters.iter().filter_map(|name| file.nodes.get(name));
-        let explained = settings(Side::Server).iter().filter_map(|setting| {
+        let explained = settings(Audience::Server).iter().filter_map(|setting| {
             let Sourced { value, origin } = self.values.get(setting.key)?.clone()?;
-            Some(Explained { key: setting.key, value, origin })
+            Some(ExplainedSetting { key: setting.key, value, origin })
         });
-        Some(Derived {
+        Some(DerivedConfig {
             named_by: self.origin("node_id")?,
             bootstrap: bootstrap?,
             seeds: voters.map(dial).chain(join?).collect(),
@@ -296,8 +299,8 @@ impl Resolver<'_> {
     /// Resolves a setting that depends on no other.
     fn take_plain(&mut self, key: &'static str) {
         let default = match setting(key).map(|setting| setting.default) {
-            Some(Fallback::Is(default)) => default,
-            Some(Fallback::Open(_)) | None => "",
+            Some(DefaultValue::Is(default)) => default,
+            Some(DefaultValue::Open(_)) | None => "",
         };
         self.take(key, None, Ok(default.to_owned()));
     }

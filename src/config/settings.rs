@@ -9,13 +9,13 @@ use clap::{ValueEnum, builder::PossibleValue};
 
 use super::{
     Color, Format, GossipProfile, LogFormat, Sourced, TimingPreset, parse,
-    server::{Derived, dial_list, host_names, listen_address, log_filter},
+    server::{DerivedConfig, dial_list, host_names, listen_address, log_filter},
 };
 use crate::client::address;
 
 /// The programs that read a setting. One file may have settings for both; each ignores those of the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Side {
+pub enum Audience {
     /// `queue serve`.
     Server,
     /// Every other command.
@@ -28,16 +28,16 @@ pub struct Setting {
     /// Its name in a file.
     pub key: &'static str,
     /// Its value if it isn't set.
-    pub default: Fallback,
+    pub default: DefaultValue,
     /// The type of its value.
-    pub kind: Kind,
+    pub kind: ValueKind,
     /// Its description, for people. The first sentence has to make sense alone.
     pub text: &'static str,
 }
 
 /// The value of a setting that isn't set.
 #[derive(Debug, Clone, Copy)]
-pub enum Fallback {
+pub enum DefaultValue {
     /// This text.
     Is(&'static str),
     /// None, or it depends on other settings. The text is an example.
@@ -46,7 +46,7 @@ pub enum Fallback {
 
 /// The type of a setting's value.
 #[derive(Debug, Clone, Copy)]
-pub enum Kind {
+pub enum ValueKind {
     /// A text: its name in `--help`, and a function that checks and normalizes it.
     Text(&'static str, fn(&str) -> Result<String, String>),
     /// One of a few words.
@@ -60,10 +60,10 @@ pub enum Kind {
     /// A duration in ms, or with a unit.
     Milliseconds(u64, u64),
 }
-use Fallback::{Is, Open};
-use Kind::{Milliseconds, Number, Switch, Text, Truth, Word};
+use DefaultValue::{Is, Open};
+use ValueKind::{Milliseconds, Number, Switch, Text, Truth, Word};
 
-impl Kind {
+impl ValueKind {
     /// Returns the name of the value in `--help`.
     pub const fn name(self) -> &'static str {
         match self {
@@ -170,14 +170,14 @@ macro_rules! server_settings {
         pub struct Config {
             $($(#[doc = $text])+ pub $key: $type,)+
             /// Everything that follows from several settings.
-            pub derived: Derived,
+            pub derived: DerivedConfig,
         }
 
         impl Config {
             /// Converts the checked texts of all settings; `None` if one is missing.
             pub(super) fn of(
                 texts: &BTreeMap<&str, Option<Sourced<String>>>,
-                derived: Derived,
+                derived: DerivedConfig,
             ) -> Option<Self> {
                 let text = |key: &str| Some(texts.get(key)?.as_ref()?.value.as_str());
                 Some(Self { $($key: FromText::from_text(text(stringify!($key))?)?,)+ derived })
@@ -330,10 +330,10 @@ const OLDER_VARIABLES: [(&str, &str); 4] = [
 ];
 
 /// Returns the settings of a server or client, in the order in which `--print-config` shows them.
-pub const fn settings(side: Side) -> &'static [Setting] {
+pub const fn settings(side: Audience) -> &'static [Setting] {
     match side {
-        Side::Server => SERVER,
-        Side::Client => CLIENT,
+        Audience::Server => SERVER,
+        Audience::Client => CLIENT,
     }
 }
 

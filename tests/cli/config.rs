@@ -3,7 +3,9 @@
 
 use std::{net::TcpListener, path::Path};
 
-use quorate::config::{ClientConfig, ConfigFile, ProcessEnvironment, Raw, Side, settings};
+use quorate::config::{
+    Audience, ClientConfig, ConfigFile, ProcessEnvironment, RawConfig, settings,
+};
 use serde_json::Value;
 
 use crate::harness::{Server, User, two_ports};
@@ -66,7 +68,7 @@ fn the_same_file_serves_every_node_and_node_id_picks() {
 /// api 5.env.ours
 #[test]
 fn every_setting_has_its_variable() {
-    for known in settings(Side::Server).iter().chain(settings(Side::Client)) {
+    for known in settings(Audience::Server).iter().chain(settings(Audience::Client)) {
         let variable = format!("QUEUE_{}", known.key.to_uppercase());
         assert_eq!(known.variables().next(), Some(variable));
     }
@@ -107,7 +109,7 @@ fn print_config_shows_every_setting_and_where_it_came_from() {
     user.set("QUEUE_TIMING", "wide");
     let file = user.write("c.toml", "drain_ms = 3000\n");
     let shown = printed(&user, &["--config", &file, "--hold-ms", "1s"]);
-    for known in settings(Side::Server) {
+    for known in settings(Audience::Server) {
         assert!(shown.iter().any(|(key, ..)| key == known.key), "{}", known.key);
     }
     assert_eq!(setting(&shown, "hold_ms").1, "flag");
@@ -202,7 +204,7 @@ fn the_client_reads_the_file_of_queue_config_else_that_of_the_users_folder() {
 #[test]
 fn without_an_address_the_client_asks_port_8770_of_this_machine() {
     let nothing = ProcessEnvironment::default();
-    let raw = Raw::layered(Side::Client, &[], ConfigFile::default(), &nothing);
+    let raw = RawConfig::layered(Audience::Client, &[], ConfigFile::default(), &nothing);
     let client = ClientConfig::resolve(&raw, &nothing).unwrap();
     assert_eq!(client.addresses, ["http://127.0.0.1:8770"]);
 }

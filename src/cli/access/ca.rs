@@ -13,7 +13,7 @@ use crate::{
         output::report::{Look, cannot_print, print},
         session::SERVICE_SETTINGS,
     },
-    config::{ConfigFile, ProcessEnvironment, Raw, Side},
+    config::{Audience, ConfigFile, ProcessEnvironment, RawConfig},
 };
 
 const NOTES: &str = "\
@@ -43,7 +43,7 @@ impl CaArgs {
     ) -> Result<Exit, Failure> {
         let flag =
             self.cluster_key_file.map(|file| ("cluster_key_file", file.display().to_string()));
-        let raw = Raw::load(Side::Server, flag.as_slice(), config, environment)?;
+        let raw = RawConfig::load(Audience::Server, flag.as_slice(), config, environment)?;
         let file = raw.value("cluster_key_file").filter(|file| !file.is_empty());
         let of_service = || {
             ConfigFile::read(Path::new(SERVICE_SETTINGS)).ok()?.values.remove("cluster_key_file")

@@ -30,7 +30,7 @@ use crate::{
             running::{of_open_error, raft_environment, raft_options},
         },
     },
-    config::{Config, ProcessEnvironment, Raw, Side},
+    config::{Audience, Config, ProcessEnvironment, RawConfig},
     node::{self, BackupError, BackupVerifier, OpenError, RestoreError, RestoreSummary},
     queue::WallMs,
 };
@@ -75,7 +75,7 @@ impl RestoreArgs {
         look: Look,
         platform: Platform,
     ) -> Result<Exit, Failure> {
-        let raw = Raw::load(Side::Server, &self.settings.flags, config, environment)?;
+        let raw = RawConfig::load(Audience::Server, &self.settings.flags, config, environment)?;
         let config = Config::resolve(&raw, environment)?;
         let failed = |error| of_error(&self.file, &config.data_dir, error);
         let heir = Heir::of(&config.data_dir);

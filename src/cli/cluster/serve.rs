@@ -20,7 +20,7 @@ use crate::{
             running::Server,
         },
     },
-    config::{Config, Explained, LogFormat, ProcessEnvironment, Raw, Side},
+    config::{Audience, Config, ExplainedSetting, LogFormat, ProcessEnvironment, RawConfig},
 };
 
 const EXAMPLES: &str = "\
@@ -58,7 +58,7 @@ impl ServeArgs {
     ) -> Result<Exit, Failure> {
         let is_only_asked = self.print_config;
         let huge_pages = allocator::fit(&platform);
-        let raw = Raw::load(Side::Server, &self.settings.flags, file, environment)?;
+        let raw = RawConfig::load(Audience::Server, &self.settings.flags, file, environment)?;
         let raw = match naming::named(&raw, environment, platform.disk.as_ref()) {
             Ok(raw) => raw,
             // The user who asks may not be allowed to read the directory.
@@ -80,7 +80,7 @@ impl ServeArgs {
                 (self.settings.flags, file.map(Path::to_owned), Arc::clone(&platform.disk));
             let environment = environment.clone();
             move || {
-                let raw = Raw::load(Side::Server, &flags, file.as_deref(), &environment)?;
+                let raw = RawConfig::load(Audience::Server, &flags, file.as_deref(), &environment)?;
                 let raw = naming::named(&raw, &environment, disk.as_ref())?;
                 Ok(Config::resolve(&raw, &environment)?)
             }
@@ -164,9 +164,9 @@ fn greet(config: &Config) {
 }
 
 /// Reports each setting with its value and where it was set.
-fn explain(explained: &[Explained]) -> Report {
-    let object = |line: &Explained| json!({"key": line.key, "value": line.value, "origin": line.origin.to_string()});
-    let row = |line: &Explained| {
+fn explain(explained: &[ExplainedSetting]) -> Report {
+    let object = |line: &ExplainedSetting| json!({"key": line.key, "value": line.value, "origin": line.origin.to_string()});
+    let row = |line: &ExplainedSetting| {
         vec![line.key.into(), line.value.as_str().into(), line.origin.to_string().into()]
     };
     let items: Vec<_> = explained.iter().map(object).collect();
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
     use crate::{
         cli::args::{Cli, Command},
-        config::{Kind, settings},
+        config::{ValueKind, settings},
     };
 
     /// api 4.serve.flags
@@ -196,12 +196,12 @@ mod tests {
     fn every_server_setting_has_its_flag_and_every_flag_its_setting() {
         let command = Cli::command();
         let serve = command.find_subcommand("serve").unwrap();
-        for setting in settings(Side::Server) {
+        for setting in settings(Audience::Server) {
             let flag = setting.key.replace('_', "-");
             let argument = serve.get_arguments().find(|arg| arg.get_long() == Some(&flag));
             assert!(argument.is_some(), "--{flag}");
             let words = ["queue", "serve", &format!("--{flag}=7")];
-            let is_plain = matches!(setting.kind, Kind::Switch);
+            let is_plain = matches!(setting.kind, ValueKind::Switch);
             let words = if is_plain { ["queue", "serve", &format!("--{flag}")] } else { words };
             let Command::Serve(args) = Cli::try_parse_from(words).unwrap().command else {
                 panic!("it is a serve")
@@ -217,7 +217,7 @@ mod tests {
             host_name: None,
         };
         let flags = [("listen", "9000".to_owned())];
-        let raw = Raw::load(Side::Server, &flags, None, &environment).unwrap();
+        let raw = RawConfig::load(Audience::Server, &flags, None, &environment).unwrap();
         let report = explain(&Config::resolve(&raw, &environment).unwrap().derived.explained);
         assert!(report.plain.contains(&"listen 127.0.0.1:9000".to_owned()), "{:?}", report.plain);
         let items = report.items.unwrap().join("\n");

@@ -5,7 +5,7 @@ use clap::{
     error::Error,
 };
 
-use crate::config::{Flag, Kind, Setting, Side, settings};
+use crate::config::{Audience, Flag, Setting, ValueKind, settings};
 
 /// The options that `-h` shows; `--help` shows all.
 const COMMON: [&str; 11] = [
@@ -35,7 +35,7 @@ pub(crate) type ClientArgs = SettingArgs<true>;
 
 impl<const IS_CLIENT: bool> SettingArgs<IS_CLIENT> {
     const SETTINGS: &'static [Setting] =
-        settings(if IS_CLIENT { Side::Client } else { Side::Server });
+        settings(if IS_CLIENT { Audience::Client } else { Audience::Server });
 }
 
 impl<const IS_CLIENT: bool> Args for SettingArgs<IS_CLIENT> {
@@ -51,7 +51,7 @@ impl<const IS_CLIENT: bool> Args for SettingArgs<IS_CLIENT> {
 impl<const IS_CLIENT: bool> FromArgMatches for SettingArgs<IS_CLIENT> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let value = |setting: &Setting| match setting.kind {
-            Kind::Switch => matches.get_flag(setting.key).then(|| "true".to_owned()),
+            ValueKind::Switch => matches.get_flag(setting.key).then(|| "true".to_owned()),
             _ => matches.get_one::<String>(setting.key).cloned(),
         };
         let flags =
@@ -85,9 +85,9 @@ fn option(setting: &Setting, is_client: bool) -> Arg {
         .global(is_client);
     let option = if setting.key == "output" { option.short('o') } else { option };
     match setting.kind {
-        Kind::Switch => option.action(ArgAction::SetTrue),
+        ValueKind::Switch => option.action(ArgAction::SetTrue),
         // `Config` reports the errors of all server settings at once.
-        Kind::Word(name, words) if is_client => {
+        ValueKind::Word(name, words) if is_client => {
             option.value_name(name).value_parser(PossibleValuesParser::new(words()))
         }
         kind => option.value_name(kind.name()),

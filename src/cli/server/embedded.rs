@@ -10,7 +10,7 @@ use ulid::Ulid;
 use super::{Platform, running::Server};
 use crate::{
     cli::base::{Exit, Failure},
-    config::{Config, ConfigFile, ProcessEnvironment, Raw, Side},
+    config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig},
 };
 
 /// Ports below the range that systems use for outgoing connections, so that none of those is in the way.
@@ -94,7 +94,7 @@ fn config(dir: &Path, port: u16) -> Result<Config, Failure> {
         ("gossip", "off".to_owned()),
     ];
     let nothing_else = ProcessEnvironment::default();
-    let raw = Raw::layered(Side::Server, &flags, ConfigFile::default(), &nothing_else);
+    let raw = RawConfig::layered(Audience::Server, &flags, ConfigFile::default(), &nothing_else);
     Ok(Config::resolve(&raw, &nothing_else)?)
 }
 

@@ -7,7 +7,7 @@ use raft::{Disk, owner::label_of};
 use super::running::of_open_error;
 use crate::{
     cli::base::Failure,
-    config::{ProcessEnvironment, Raw, Unnamed},
+    config::{DataDirSearch, ProcessEnvironment, RawConfig},
     node::OpenError,
 };
 
@@ -18,20 +18,20 @@ use crate::{
 /// If a directory can't be read, or there are several and it isn't clear which is meant: a new, empty one
 /// beside them would look like data loss.
 pub(crate) fn named(
-    raw: &Raw,
+    raw: &RawConfig,
     environment: &ProcessEnvironment,
     disk: &dyn Disk,
-) -> Result<Raw, Failure> {
+) -> Result<RawConfig, Failure> {
     let label = |path: &Path| {
         label_of(disk, path).map_err(|error| of_open_error(&OpenError::Raft(error), path))
     };
-    match Unnamed::of(raw, environment) {
+    match DataDirSearch::of(raw, environment) {
         None => Ok(raw.clone()),
-        Some(Unnamed::Directory(path)) => Ok(match label(&path)? {
+        Some(DataDirSearch::Directory(path)) => Ok(match label(&path)? {
             Some(name) => raw.named_by(&path, name),
             None => raw.clone(),
         }),
-        Some(Unnamed::Folder { folder, fresh }) => {
+        Some(DataDirSearch::Folder { folder, fresh }) => {
             let own = folder.join(&fresh);
             if label(&own)?.is_some() {
                 return Ok(raw.named_by(&own, fresh));
@@ -46,7 +46,7 @@ pub(crate) fn named(
             match names.as_slice() {
                 [] => Ok(raw.clone()),
                 [name] => Ok(raw.named_by(&folder.join(name), name.clone())),
-                several => Err(Unnamed::several(&folder, several).into()),
+                several => Err(DataDirSearch::several(&folder, several).into()),
             }
         }
     }

@@ -10,7 +10,7 @@ use crate::{
         base::{Failure, files::is_stream},
         input::key_files::unusable,
     },
-    config::{Config, Explained},
+    config::{Config, ExplainedSetting},
     node::{Handle, Problem, ProblemCode, Severity},
     queue::WallMs,
 };
@@ -19,7 +19,7 @@ use crate::{
 const READ_EVERY: Duration = Duration::from_secs(2);
 
 /// The settings, and the contents of their files. They are only checked when they have changed, because keys are slow to parse.
-type Reading = (Vec<Explained>, Vec<Result<Vec<u8>, io::ErrorKind>>);
+type Reading = (Vec<ExplainedSetting>, Vec<Result<Vec<u8>, io::ErrorKind>>);
 
 /// Checks the settings and files of a running server.
 pub(super) struct NextStart {

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     cli::base::Failure,
-    config::{CHANGEABLE, Change, Config, Explained},
+    config::{CHANGEABLE, Config, ExplainedSetting, SettingsChange},
     http::{Access, Hold, Operator, Tls},
     node::{Problem, TlsNet},
     wire::{ApiError, Code, ReloadResponse, Setting},
@@ -30,7 +30,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Console {
     node_id: String,
-    settings: Mutex<Vec<Explained>>,
+    settings: Mutex<Vec<ExplainedSetting>>,
     hold: Hold,
     hold_upgrade: Arc<AtomicBool>,
     log: LogControl,
@@ -122,7 +122,7 @@ impl Console {
     }
 
     /// Applies a change: all of it, or nothing if it fails.
-    fn apply(&self, change: &Change) -> Result<(), ApiError> {
+    fn apply(&self, change: &SettingsChange) -> Result<(), ApiError> {
         if let Some(level) = &change.log {
             self.log.set(level).map_err(|reason| ApiError::invalid("log", reason))?;
         }
@@ -135,7 +135,7 @@ impl Console {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Explained>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<ExplainedSetting>> {
         self.settings.lock().expect("nothing panics while the settings are locked")
     }
 }
@@ -152,7 +152,7 @@ impl Operator for Console {
     }
 
     fn settings(&self) -> Vec<Setting> {
-        let setting = |line: &Explained| Setting {
+        let setting = |line: &ExplainedSetting| Setting {
             key: line.key.to_owned(),
             value: line.value.clone(),
             origin: line.origin.to_string(),
@@ -163,8 +163,8 @@ impl Operator for Console {
 
     fn change(&self, values: &BTreeMap<String, String>) -> Result<(), ApiError> {
         let values = values.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        let change =
-            Change::resolve(values).map_err(|error| ApiError::invalid(&error.key, error.reason))?;
+        let change = SettingsChange::resolve(values)
+            .map_err(|error| ApiError::invalid(&error.key, error.reason))?;
         let mut settings = self.lock();
         // The steps that can fail come first, so that a failure changes nothing.
         self.apply(&change)?;
@@ -192,9 +192,11 @@ impl Operator for Console {
         });
         let (running, restart): (Vec<_>, Vec<_>) =
             changed.into_iter().partition(|now| CHANGEABLE.contains(&now.key));
-        let change = Change::resolve(running.iter().map(|now| (now.key, now.value.as_str())));
+        let change =
+            SettingsChange::resolve(running.iter().map(|now| (now.key, now.value.as_str())));
         self.apply(&change.map_err(|error| ApiError::invalid(&error.key, error.reason))?)?;
-        let keys = |lines: &[Explained]| lines.iter().map(|line| line.key.to_owned()).collect();
+        let keys =
+            |lines: &[ExplainedSetting]| lines.iter().map(|line| line.key.to_owned()).collect();
         let mut reloaded = ReloadResponse { applied: keys(&running), restart: keys(&restart) };
         for now in running {
             if let Some(line) = settings.iter_mut().find(|line| line.key == now.key) {

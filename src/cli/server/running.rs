@@ -22,7 +22,7 @@ use super::{
 use crate::{
     archive::{self, DiskArchive},
     cli::base::{Exit, Failure, files},
-    config::{Bootstrap, Config, Derived, GossipProfile, TimingPreset},
+    config::{Bootstrap, Config, DerivedConfig, GossipProfile, TimingPreset},
     http::{self, Access, Exposure, Hold, HttpOptions},
     node::{
         self, Archive, DiskMeter, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError,
@@ -324,7 +324,7 @@ fn http_address(config: &Config) -> String {
     }
 }
 
-fn bootstrap(Derived { bootstrap, seeds, .. }: &Derived) -> raft::Bootstrap {
+fn bootstrap(DerivedConfig { bootstrap, seeds, .. }: &DerivedConfig) -> raft::Bootstrap {
     match bootstrap.clone() {
         Bootstrap::Alone => raft::Bootstrap::Alone,
         Bootstrap::Join => raft::Bootstrap::Join { seeds: seeds.clone() },
@@ -415,7 +415,7 @@ mod tests {
     use tls::ClusterKey;
 
     use super::*;
-    use crate::config::{ConfigFile, ProcessEnvironment, Raw, Side};
+    use crate::config::{Audience, ConfigFile, ProcessEnvironment, RawConfig};
 
     /// An address that other machines reach is served only if the user accepted that. Accepting it changes
     /// nothing for loopback addresses.
@@ -429,7 +429,8 @@ mod tests {
                 ("gossip", "off".to_owned()),
             ];
             let environment = ProcessEnvironment::default();
-            let raw = Raw::layered(Side::Server, &flags, ConfigFile::default(), &environment);
+            let raw =
+                RawConfig::layered(Audience::Server, &flags, ConfigFile::default(), &environment);
             Config::resolve(&raw, &environment).unwrap()
         };
         let (closed, open) = (config("127.0.0.1:9000"), config("10.1.2.3:9000"));
@@ -452,7 +453,8 @@ mod tests {
                 ("cluster_key_file", "/k".to_owned()),
             ];
             let environment = ProcessEnvironment::default();
-            let raw = Raw::layered(Side::Server, &flags, ConfigFile::default(), &environment);
+            let raw =
+                RawConfig::layered(Audience::Server, &flags, ConfigFile::default(), &environment);
             let config = Config::resolve(&raw, &environment).unwrap();
             gossip(&config, KeySource::of(&config, vec![key()]).unwrap().as_ref()).unwrap().keyring
         };
@@ -469,7 +471,7 @@ mod tests {
             ("host_names", "queue.example.org".to_owned()),
         ];
         let environment = ProcessEnvironment::default();
-        let raw = Raw::layered(Side::Server, &flags, ConfigFile::default(), &environment);
+        let raw = RawConfig::layered(Audience::Server, &flags, ConfigFile::default(), &environment);
         let options = http_options(&Config::resolve(&raw, &environment).unwrap(), None, None);
         assert_eq!(options.limits.idle_timeout, Duration::from_secs(620));
         assert_eq!(options.host_names, ["queue.example.org"]);
@@ -542,7 +544,8 @@ mod tests {
                 ("lifeline", has_lifeline.to_string()),
             ];
             let environment = ProcessEnvironment::default();
-            let raw = Raw::layered(Side::Server, &flags, ConfigFile::default(), &environment);
+            let raw =
+                RawConfig::layered(Audience::Server, &flags, ConfigFile::default(), &environment);
             let config = Config::resolve(&raw, &environment).unwrap();
             let raft::Options { timing, lifeline, .. } = node_options(&config, None, None).raft;
             (timing, lifeline)

@@ -19,7 +19,7 @@ fn resolve(
     let file = ConfigFile::parse(Path::new("cluster.yaml"), yaml)?;
     let environment = environment(variables);
     let flags: Vec<Flag> = flags.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();
-    Config::resolve(&Raw::layered(Side::Server, &flags, file, &environment), &environment)
+    Config::resolve(&RawConfig::layered(Audience::Server, &flags, file, &environment), &environment)
 }
 
 fn origin(config: &Config, key: &str) -> String {
@@ -247,7 +247,7 @@ fn the_two_addresses_differ_and_have_ports() {
 #[test]
 fn a_data_directory_has_to_come_from_somewhere() {
     let nowhere = ProcessEnvironment::default();
-    let raw = Raw::layered(Side::Server, &[], ConfigFile::default(), &nowhere);
+    let raw = RawConfig::layered(Audience::Server, &[], ConfigFile::default(), &nowhere);
     let errors = Config::resolve(&raw, &nowhere).unwrap_err().to_string();
     let expected =
         "data_dir: is required, because neither XDG_DATA_HOME nor HOME is set: use --data-dir DIR";
@@ -259,7 +259,7 @@ fn a_data_directory_has_to_come_from_somewhere() {
 #[test]
 fn every_server_setting_is_explained_in_the_tables_order_of_keys() {
     let config = resolve(&[], &[], "").unwrap();
-    for setting in settings(Side::Server) {
+    for setting in settings(Audience::Server) {
         assert!(
             config.derived.explained.iter().any(|line| line.key == setting.key),
             "{}",
@@ -287,8 +287,8 @@ const EXAMPLE_CLUSTER: &str = "
 fn example() -> String {
     let mut example = EXAMPLE_HEAD.to_owned();
     for (side, title) in [
-        (Side::Server, "Servers (`queue serve --config FILE`)"),
-        (Side::Client, "Other commands (QUEUE_CONFIG, else ~/.config/queue/config.toml)"),
+        (Audience::Server, "Servers (`queue serve --config FILE`)"),
+        (Audience::Client, "Other commands (QUEUE_CONFIG, else ~/.config/queue/config.toml)"),
     ] {
         _ = write!(example, "\n# ── {title} ──\n");
         for setting in settings(side) {
@@ -306,9 +306,9 @@ fn example() -> String {
                 }
                 _ = write!(example, " {word}");
             }
-            let (Fallback::Is(value) | Fallback::Open(value)) = setting.default;
+            let (DefaultValue::Is(value) | DefaultValue::Open(value)) = setting.default;
             let value = match setting.kind {
-                Kind::Number(..) | Kind::Truth | Kind::Switch => value.to_owned(),
+                ValueKind::Number(..) | ValueKind::Truth | ValueKind::Switch => value.to_owned(),
                 _ if value.is_empty() => "[]".to_owned(),
                 _ => format!("\"{value}\""),
             };
@@ -341,13 +341,13 @@ fn the_example_file_shows_every_setting_with_its_default() {
     let file = ConfigFile::parse(Path::new("example.toml"), &uncommented.join("\n")).unwrap();
     let environment = environment(&[]);
     let resolve = |file| {
-        let raw = Raw::layered(Side::Server, &[], file, &environment);
+        let raw = RawConfig::layered(Audience::Server, &[], file, &environment);
         Config::resolve(&raw, &environment).unwrap().derived.explained
     };
     for (shown, empty) in resolve(file).iter().zip(resolve(ConfigFile::default())) {
-        let is_default = settings(Side::Server)
+        let is_default = settings(Audience::Server)
             .iter()
-            .any(|it| it.key == shown.key && matches!(it.default, Fallback::Is(_)));
+            .any(|it| it.key == shown.key && matches!(it.default, DefaultValue::Is(_)));
         assert!(shown.value == empty.value || !is_default, "{shown:?} {empty:?}");
     }
 }

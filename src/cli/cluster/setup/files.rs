@@ -10,7 +10,7 @@ use std::{
 use super::cluster::{Cluster, peer_address};
 use crate::{
     cli::base::{Exit, Failure},
-    config::{Config, ConfigFile, ProcessEnvironment, Raw, Side},
+    config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig},
 };
 
 /// The user and the group of the service.
@@ -95,7 +95,8 @@ pub(super) fn check(
 ) -> Result<(), Failure> {
     let host_name = environment.host_name.clone();
     let environment = ProcessEnvironment { host_name, ..ProcessEnvironment::default() };
-    let raw = Raw::layered(Side::Server, &[], ConfigFile::parse(file, text)?, &environment);
+    let raw =
+        RawConfig::layered(Audience::Server, &[], ConfigFile::parse(file, text)?, &environment);
     let node_id = Config::resolve(&raw, &environment)?.node_id;
     if is_cluster && node_id.split('.').next() == Some("localhost") {
         return Err(Failure::usage(

@@ -5,11 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{ConfigError, ConfigErrors, Origin, ProcessEnvironment, Raw, Sourced, parse};
+use super::{ConfigError, ConfigErrors, Origin, ProcessEnvironment, RawConfig, Sourced, parse};
 
 /// Where to search for the data directory of a node without a `node_id`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Unnamed {
+pub enum DataDirSearch {
     /// The directory in `data_dir`.
     Directory(PathBuf),
     /// One of the directories in this folder, each named after its node.
@@ -21,9 +21,9 @@ pub enum Unnamed {
     },
 }
 
-impl Unnamed {
+impl DataDirSearch {
     /// Returns where to look; `None` if the node has a `node_id`, or there is no place to look.
-    pub fn of(raw: &Raw, environment: &ProcessEnvironment) -> Option<Self> {
+    pub fn of(raw: &RawConfig, environment: &ProcessEnvironment) -> Option<Self> {
         if raw.values.contains_key("node_id") {
             return None;
         }
@@ -45,7 +45,7 @@ impl Unnamed {
     }
 }
 
-impl Raw {
+impl RawConfig {
     /// Sets the node's name to that in its directory.
     #[must_use]
     pub fn named_by(&self, directory: &Path, node_id: String) -> Self {
@@ -76,17 +76,17 @@ mod tests {
         ProcessEnvironment { variables, host_name: Some("box".into()) }
     }
 
-    fn raw(flags: &[(&'static str, &str)]) -> Raw {
+    fn raw(flags: &[(&'static str, &str)]) -> RawConfig {
         let flags: Vec<Flag> = flags.iter().map(|(key, value)| (*key, (*value).into())).collect();
-        Raw::layered(Side::Server, &flags, ConfigFile::default(), &environment())
+        RawConfig::layered(Audience::Server, &flags, ConfigFile::default(), &environment())
     }
 
     #[test]
     fn only_a_node_without_a_name_is_looked_for() {
-        let of = |flags: &[_]| Unnamed::of(&raw(flags), &environment());
+        let of = |flags: &[_]| DataDirSearch::of(&raw(flags), &environment());
         assert_eq!(of(&[("node_id", "a")]), None);
-        assert_eq!(of(&[("data_dir", "/d")]), Some(Unnamed::Directory("/d".into())));
-        let folder = Unnamed::Folder { folder: "/x/quorate".into(), fresh: "box".into() };
+        assert_eq!(of(&[("data_dir", "/d")]), Some(DataDirSearch::Directory("/d".into())));
+        let folder = DataDirSearch::Folder { folder: "/x/quorate".into(), fresh: "box".into() };
         assert_eq!(of(&[]), Some(folder));
     }
 
