@@ -20,27 +20,27 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     connection::Connection,
-    pace::Pace,
+    measurements::{Measurements, note},
     plan::Plan,
-    tally::{Tally, note},
+    throttle::Throttle,
 };
 use crate::{client::Dialer, wire::ApiError};
 
 /// How long a caller pauses after a request that was refused or timed out, unless the response names a time.
-pub(super) const REST: Duration = Duration::from_millis(20);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A run gives up the jobs that it waits for after this long without progress.
-pub(super) const STALLED: Duration = Duration::from_secs(10);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a claim waits at its server for jobs, ms.
 pub(super) const WAIT_MS: u64 = 20_000;
 
 /// The state that all callers of a run share.
-pub(super) struct Scene {
+pub(super) struct RunState {
     dialer: Dialer,
     pub(super) plan: Plan,
     pub(super) begun: Instant,
     /// The time of `begun` since the Unix epoch.
     begun_wall: Duration,
-    pub(super) tally: RefCell<Tally>,
+    pub(super) measurements: RefCell<Measurements>,
     /// The number of jobs that producers have begun to add.
     begun_adds: Cell<u64>,
     pub(super) added: Cell<u64>,
@@ -59,7 +59,7 @@ pub(super) struct Scene {
 
 /// A job that a consumer was granted.
 #[derive(Deserialize)]
-struct Held<'a> {
+struct ClaimedJob<'a> {
     #[serde(borrow)]
     work_id: &'a str,
     token: u64,
@@ -67,7 +67,7 @@ struct Held<'a> {
     payload: &'a RawValue,
 }
 
-impl Scene {
+impl RunState {
     pub(super) fn new(plan: Plan, stop: CancellationToken) -> Self {
         let (begun, wall) = (Instant::now(), SystemTime::now().duration_since(UNIX_EPOCH));
         let completions_claim = Cell::new(!plan.claims_apart);
@@ -76,7 +76,7 @@ impl Scene {
             plan,
             begun,
             begun_wall: wall.unwrap_or_default(),
-            tally: RefCell::new(Tally::new()),
+            measurements: RefCell::new(Measurements::new()),
             begun_adds: Cell::new(0),
             added: Cell::new(0),
             completed: Cell::new(0),
@@ -109,7 +109,7 @@ impl Scene {
                 return None;
             }
             Ok((status, body)) => refusal(status, &body),
-            Err(why) => (why, REST),
+            Err(why) => (why, RETRY_PAUSE),
         };
         self.note_failure(why, rest).await;
         None
@@ -127,7 +127,7 @@ impl Scene {
     /// Whether to give up a request that was first sent at `begun`. A busy cluster may refuse the same caller for long,
     /// so the progress of other callers counts, too.
     fn has_stalled(&self, begun: Instant) -> bool {
-        begun.max(self.last.get()).elapsed() > STALLED
+        begun.max(self.last.get()).elapsed() > STALL_TIMEOUT
     }
 
     /// Converts a time to µs since the Unix epoch.
@@ -136,15 +136,15 @@ impl Scene {
     }
 
     /// The throttle for the requests of the `number`th producer.
-    pub(super) fn pace(&self, number: usize) -> Pace {
+    pub(super) fn throttle(&self, number: usize) -> Throttle {
         #[expect(clippy::cast_precision_loss, reason = "a batch is small")]
         let requests = self.plan.rate.map(|rate| f64::from(rate) / self.plan.batch as f64);
-        Pace::new(self.begun, (number, self.plan.producers), requests)
+        Throttle::new(self.begun, (number, self.plan.producers), requests)
     }
 
     /// Waits until the next request is due. Returns that time and its number of jobs; `None` if the producer is done.
-    pub(super) async fn next(&self, pace: &mut Pace) -> Option<(Instant, u64)> {
-        let due = self.stop.run_until_cancelled(pace.next()).await?;
+    pub(super) async fn next(&self, throttle: &mut Throttle) -> Option<(Instant, u64)> {
+        let due = self.stop.run_until_cancelled(throttle.next()).await?;
         let is_over =
             self.stop.is_cancelled() || due.duration_since(self.begun) >= self.plan.duration;
         if is_over { None } else { Some((due, self.take()?)) }
@@ -157,7 +157,7 @@ impl Scene {
 
     /// Notes that a request that was due at `due` has added jobs.
     pub(super) fn note_added(&self, due: Instant, count: u64) {
-        note(&mut self.tally.borrow_mut().adds, due.elapsed());
+        note(&mut self.measurements.borrow_mut().adds, due.elapsed());
         self.added.set(self.added.get() + count);
         self.last.set(Instant::now());
     }
@@ -174,13 +174,13 @@ impl Scene {
         let now = self.wall_us(Instant::now());
         for late in payloads.filter_map(|payload| now.checked_sub(due(payload)?)) {
             let late = Duration::from_micros(u64::try_from(late).unwrap_or(u64::MAX));
-            note(&mut self.tally.borrow_mut().deliveries, late);
+            note(&mut self.measurements.borrow_mut().deliveries, late);
         }
     }
 
     /// Notes that a request sent at `begun` has completed this many jobs.
     pub(super) fn note_completed(&self, begun: Instant, count: u64) {
-        note(&mut self.tally.borrow_mut().completes, begun.elapsed());
+        note(&mut self.measurements.borrow_mut().completes, begun.elapsed());
         self.completed.set(self.completed.get() + count);
         self.last.set(Instant::now());
         self.progress.notify_one();
@@ -188,20 +188,20 @@ impl Scene {
 
     /// Counts a failed request, and lets its caller pause.
     pub(super) async fn note_failure(&self, why: String, rest: Duration) {
-        self.tally.borrow_mut().fail(why);
+        self.measurements.borrow_mut().fail(why);
         sleep(rest).await;
     }
 }
 
 /// Adds jobs for as long as the plan says. If the plan names a number of jobs, refused requests are repeated, so that
 /// all these jobs exist in the end. If a response was lost, there are more.
-pub(super) async fn produce(scene: Rc<Scene>, number: usize) {
-    let plan = &scene.plan;
-    let mut connection = scene.connection(number);
-    let mut pace = scene.pace(number);
+pub(super) async fn produce(run_state: Rc<RunState>, number: usize) {
+    let plan = &run_state.plan;
+    let mut connection = run_state.connection(number);
+    let mut throttle = run_state.throttle(number);
     'requests: loop {
-        let Some((due, count)) = scene.next(&mut pace).await else { return };
-        let job = format!(r#"{{"queue":"{}","payload":{}}}"#, plan.queue, scene.payload(due));
+        let Some((due, count)) = run_state.next(&mut throttle).await else { return };
+        let job = format!(r#"{{"queue":"{}","payload":{}}}"#, plan.queue, run_state.payload(due));
         let (path, body) = if plan.batch == 1 {
             ("/work/add", job)
         } else {
@@ -209,19 +209,20 @@ pub(super) async fn produce(scene: Rc<Scene>, number: usize) {
             ("/work/add_batch", format!(r#"{{"items":[{}]}}"#, jobs.join(",")))
         };
         let begun = Instant::now();
-        while scene.ask(&mut connection, path, body.clone()).await.is_none() {
-            if plan.jobs.is_none() || scene.has_stalled(begun) || scene.stop.is_cancelled() {
+        while run_state.ask(&mut connection, path, body.clone()).await.is_none() {
+            if plan.jobs.is_none() || run_state.has_stalled(begun) || run_state.stop.is_cancelled()
+            {
                 continue 'requests;
             }
         }
-        scene.note_added(due, count);
+        run_state.note_added(due, count);
     }
 }
 
 /// Claims and completes jobs until the task is dropped.
-pub(super) async fn consume(scene: Rc<Scene>, number: usize) {
-    let plan = &scene.plan;
-    let mut connection = scene.connection(number);
+pub(super) async fn consume(run_state: Rc<RunState>, number: usize) {
+    let plan = &run_state.plan;
+    let mut connection = run_state.connection(number);
     let is_one = plan.batch == 1;
     let next = format!(
         r#"{{"node_id":"bench-{number}","queues":["{}"]{}}}"#,
@@ -236,26 +237,26 @@ pub(super) async fn consume(scene: Rc<Scene>, number: usize) {
         let (answer, jobs) = if let Some(answer) = ended.take() {
             (answer, "next")
         } else {
-            let claim = scene.ask(&mut connection, path, asked.clone());
-            let Some(answer) = scene.counted(claim).await else { continue };
+            let claim = run_state.ask(&mut connection, path, asked.clone());
+            let Some(answer) = run_state.counted(claim).await else { continue };
             (answer, jobs)
         };
         let Some(held) = granted(&answer, jobs) else {
-            scene.tally.borrow_mut().fail(format!("{path} sent an unreadable answer"));
+            run_state.measurements.borrow_mut().fail(format!("{path} sent an unreadable answer"));
             return;
         };
         if held.is_empty() {
             continue;
         }
-        scene.note_claimed(held.iter().map(|job| job.payload));
+        run_state.note_claimed(held.iter().map(|job| job.payload));
         let begun = Instant::now();
         loop {
-            let next = Some(&*next).filter(|_| scene.completions_claim.get());
+            let next = Some(&*next).filter(|_| run_state.completions_claim.get());
             let (path, body) = completion(&held, is_one, next);
-            if let Some(answer) = scene.ask(&mut connection, path, body).await {
-                scene.note_completed(begun, completed(&answer));
+            if let Some(answer) = run_state.ask(&mut connection, path, body).await {
+                run_state.note_completed(begun, completed(&answer));
                 ended = next.map(|_| answer);
-            } else if next.is_some() && !scene.completions_claim.get() {
+            } else if next.is_some() && !run_state.completions_claim.get() {
                 continue;
             }
             break;
@@ -264,23 +265,23 @@ pub(super) async fn consume(scene: Rc<Scene>, number: usize) {
 }
 
 /// The jobs in a field of a response: a job, a list of jobs, or `null`.
-fn granted<'a>(answer: &'a [u8], field: &str) -> Option<Vec<Held<'a>>> {
+fn granted<'a>(answer: &'a [u8], field: &str) -> Option<Vec<ClaimedJob<'a>>> {
     let fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(answer).ok()?;
     let jobs = fields.get(field)?.get();
     if jobs.starts_with('[') {
         return serde_json::from_str(jobs).ok();
     }
-    let job: Option<Held<'_>> = serde_json::from_str(jobs).ok()?;
+    let job: Option<ClaimedJob<'_>> = serde_json::from_str(jobs).ok()?;
     Some(job.into_iter().collect())
 }
 
-fn completion(held: &[Held<'_>], is_one: bool, next: Option<&str>) -> (&'static str, String) {
+fn completion(held: &[ClaimedJob<'_>], is_one: bool, next: Option<&str>) -> (&'static str, String) {
     let next = next.map_or_else(String::new, |next| format!(r#","next":{next}"#));
-    if let ([Held { work_id, token, .. }], true) = (held, is_one) {
+    if let ([ClaimedJob { work_id, token, .. }], true) = (held, is_one) {
         return ("/work/complete", format!(r#"{{"work_id":"{work_id}","token":{token}{next}}}"#));
     }
     let mut items = String::new();
-    for Held { work_id, token, .. } in held {
+    for ClaimedJob { work_id, token, .. } in held {
         let comma = if items.is_empty() { "" } else { "," };
         write!(items, r#"{comma}{{"work_id":"{work_id}","token":{token}}}"#)
             .expect("into a string");
@@ -297,14 +298,15 @@ fn refuses_next(answer: &[u8]) -> bool {
 /// The number of completed jobs, according to the response to a completion.
 fn completed(answer: &[u8]) -> u64 {
     #[derive(Deserialize)]
-    struct Answer {
-        items: Option<Vec<Item>>,
+    struct BatchResponse {
+        items: Option<Vec<BatchItem>>,
     }
     #[derive(Deserialize)]
-    struct Item {
+    struct BatchItem {
         error: Option<IgnoredAny>,
     }
-    let answer: Answer = serde_json::from_slice(answer).unwrap_or(Answer { items: Some(vec![]) });
+    let answer: BatchResponse =
+        serde_json::from_slice(answer).unwrap_or(BatchResponse { items: Some(vec![]) });
     answer.items.map_or(1, |items| items.iter().filter(|item| item.error.is_none()).count() as u64)
 }
 
@@ -323,17 +325,17 @@ fn due(payload: &RawValue) -> Option<u128> {
 pub(super) fn refusal(status: StatusCode, body: &[u8]) -> (String, Duration) {
     match serde_json::from_slice::<ApiError>(body) {
         Ok(refusal) => {
-            let rest = refusal.retry_after_ms().map_or(REST, Duration::from_millis);
+            let rest = refusal.retry_after_ms().map_or(RETRY_PAUSE, Duration::from_millis);
             (refusal.code.as_str().to_owned(), rest)
         }
-        Err(_) => (status.to_string(), REST),
+        Err(_) => (status.to_string(), RETRY_PAUSE),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{bench::Work, client::Trust, queue::QueueName, wire::Code};
+    use crate::{bench::WorkloadKind, client::Trust, queue::QueueName, wire::Code};
 
     #[tokio::test(start_paused = true)]
     async fn a_refused_request_is_repeated_while_other_callers_add_jobs() {
@@ -341,7 +343,7 @@ mod tests {
             servers: vec![hyper::Uri::from_static("http://127.0.0.1:9")],
             access_token: None,
             trust: Trust::default(),
-            work: Work::Add,
+            work: WorkloadKind::Add,
             queue: QueueName::parse("fill").unwrap(),
             producers: 2,
             consumers: 0,
@@ -353,14 +355,15 @@ mod tests {
             jobs: Some(3),
             rate: None,
         };
-        let (scene, refused_since) = (Scene::new(plan, CancellationToken::new()), Instant::now());
-        sleep(STALLED).await;
-        scene.note_added(Instant::now(), 1);
-        sleep(STALLED).await;
-        assert!(!scene.has_stalled(refused_since));
-        sleep(REST).await;
-        assert!(scene.has_stalled(refused_since));
-        assert!(!scene.has_stalled(Instant::now()), "a new request has its own time");
+        let (run_state, refused_since) =
+            (RunState::new(plan, CancellationToken::new()), Instant::now());
+        sleep(STALL_TIMEOUT).await;
+        run_state.note_added(Instant::now(), 1);
+        sleep(STALL_TIMEOUT).await;
+        assert!(!run_state.has_stalled(refused_since));
+        sleep(RETRY_PAUSE).await;
+        assert!(run_state.has_stalled(refused_since));
+        assert!(!run_state.has_stalled(Instant::now()), "a new request has its own time");
     }
 
     #[test]
@@ -407,7 +410,7 @@ mod tests {
         let body = serde_json::to_vec(&refused).unwrap();
         let told = ("rate_limited".to_owned(), Duration::from_millis(70));
         assert_eq!(refusal(StatusCode::TOO_MANY_REQUESTS, &body), told);
-        let untold = ("502 Bad Gateway".to_owned(), REST);
+        let untold = ("502 Bad Gateway".to_owned(), RETRY_PAUSE);
         assert_eq!(refusal(StatusCode::BAD_GATEWAY, b"<html>"), untold);
     }
 }

@@ -13,14 +13,14 @@
 
 mod callers;
 mod connection;
-mod pace;
+mod measurements;
 mod plan;
+mod resource_usage;
 mod run;
-mod spent;
-mod tally;
 mod tasks;
+mod throttle;
 
-pub use plan::{Plan, Work};
-pub use run::{BenchError, Moment, Outcome, clean_up, run};
-pub use spent::Spent;
-pub use tally::Latencies;
+pub use measurements::Latencies;
+pub use plan::{Plan, WorkloadKind};
+pub use resource_usage::ResourceUsage;
+pub use run::{BenchError, Outcome, Progress, clean_up, run};

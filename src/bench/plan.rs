@@ -13,7 +13,7 @@ use crate::{
 
 /// The work of the callers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Work {
+pub enum WorkloadKind {
     /// Add, claim and complete jobs at the same time.
     Cycle,
     /// Only add jobs.
@@ -32,7 +32,7 @@ pub struct Plan {
     /// The servers to trust if they speak HTTPS.
     pub trust: Trust,
     /// The work of the callers.
-    pub work: Work,
+    pub work: WorkloadKind,
     /// The queue of the jobs. Nothing else should use it during the measurement.
     pub queue: QueueName,
     /// The number of callers that add jobs.

@@ -10,8 +10,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Latencies, Plan, Spent, Work,
-    callers::{REST, STALLED, Scene, consume, produce, refusal},
+    Latencies, Plan, ResourceUsage, WorkloadKind,
+    callers::{RETRY_PAUSE, RunState, STALL_TIMEOUT, consume, produce, refusal},
     connection::Connection,
     tasks,
 };
@@ -21,8 +21,8 @@ use crate::{
 };
 
 /// How long the removal of a run's queue may take.
-const CLEARED: Duration = Duration::from_secs(5);
-/// The number of callers that add the jobs for a [`Work::Drain`], and of jobs in each request.
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of callers that add the jobs for a [`WorkloadKind::Drain`], and of jobs in each request.
 const FILLERS: usize = 8;
 const FILL_BATCH: usize = 1_000;
 
@@ -49,7 +49,7 @@ pub enum BenchError {
 
 /// The progress of a run.
 #[derive(Debug, Clone, Copy)]
-pub struct Moment {
+pub struct Progress {
     /// The time since the run began.
     pub elapsed: Duration,
     /// Jobs added so far.
@@ -62,7 +62,7 @@ pub struct Moment {
 #[derive(Debug, Clone)]
 pub struct Outcome {
     /// The jobs added and completed, from the first request to the last request that counts.
-    pub total: Moment,
+    pub total: Progress,
     /// The time from when an add was due until its acknowledgement. A batch counts once.
     pub adds: Option<Latencies>,
     /// The time from when a job was due to be added until a consumer had it.
@@ -74,10 +74,10 @@ pub struct Outcome {
     /// The number of requests that were refused or got no response, by the error's code or text.
     pub failures: BTreeMap<String, u64>,
     /// The resources that all servers together used for the run.
-    pub spent: Spent,
+    pub spent: ResourceUsage,
 }
 
-/// Measures according to the plan. Calls `tell` each second with the progress. For a [`Work::Drain`], jobs
+/// Measures according to the plan. Calls `on_progress` each second with the progress. For a [`WorkloadKind::Drain`], jobs
 /// are added first, and the results don't include that. After `stop`, it ends once the adds in flight have completed.
 ///
 /// # Errors
@@ -85,12 +85,12 @@ pub struct Outcome {
 pub async fn run(
     plan: Plan,
     stop: CancellationToken,
-    mut tell: impl FnMut(Moment),
+    mut on_progress: impl FnMut(Progress),
 ) -> Result<Outcome, BenchError> {
     let all = async {
-        if plan.work == Work::Drain {
+        if plan.work == WorkloadKind::Drain {
             let filling = Plan {
-                work: Work::Add,
+                work: WorkloadKind::Add,
                 coalesces: false,
                 producers: FILLERS,
                 batch: FILL_BATCH,
@@ -98,13 +98,13 @@ pub async fn run(
                 rate: None,
                 ..plan.clone()
             };
-            play(&Rc::new(Scene::new(filling, stop.clone())), &mut |_| {}).await;
+            run_callers(&Rc::new(RunState::new(filling, stop.clone())), &mut |_| {}).await;
         }
-        let before = Spent::by(&plan).await?;
-        let scene = Rc::new(Scene::new(plan, stop));
-        play(&scene, &mut tell).await;
-        let spent = Spent::by(&scene.plan).await?.since(before);
-        Ok(scene.outcome(spent))
+        let before = ResourceUsage::by(&plan).await?;
+        let run_state = Rc::new(RunState::new(plan, stop));
+        run_callers(&run_state, &mut on_progress).await;
+        let spent = ResourceUsage::by(&run_state.plan).await?.since(before);
+        Ok(run_state.outcome(spent))
     };
     LocalSet::new().run_until(all).await
 }
@@ -129,46 +129,48 @@ pub async fn clean_up(plan: &Plan) -> Result<(), BenchError> {
                 return Ok(());
             }
             // An interrupted run added jobs between the two calls.
-            sleep(REST).await;
+            sleep(RETRY_PAUSE).await;
         }
     };
-    let cleared = timeout(CLEARED, LocalSet::new().run_until(all)).await;
+    let cleared = timeout(CLEAN_UP_TIMEOUT, LocalSet::new().run_until(all)).await;
     let cleared = cleared.unwrap_or_else(|_| Err("it took too long".to_owned()));
     cleared.map_err(|why| BenchError::Left { queue: plan.queue.clone(), why })
 }
 
 /// Lets the callers work until all planned jobs are done, or nothing happens any more.
-async fn play(scene: &Rc<Scene>, tell: &mut impl FnMut(Moment)) {
-    let plan = &scene.plan;
+async fn run_callers(run_state: &Rc<RunState>, on_progress: &mut impl FnMut(Progress)) {
+    let plan = &run_state.plan;
     let (mut producers, mut consumers) = (JoinSet::new(), JoinSet::new());
     let client = plan
         .coalesces
         .then(|| Coalescing::new(Client::trusting(plan.options(), plan.trust.clone())));
-    if plan.work != Work::Drain {
+    if plan.work != WorkloadKind::Drain {
         for number in 0..plan.producers {
-            let scene = Rc::clone(scene);
+            let run_state = Rc::clone(run_state);
             match client.clone() {
-                Some(client) => producers.spawn_local(tasks::produce(scene, client, number)),
-                None => producers.spawn_local(produce(scene, number)),
+                Some(client) => producers.spawn_local(tasks::produce(run_state, client, number)),
+                None => producers.spawn_local(produce(run_state, number)),
             };
         }
     }
-    if plan.work != Work::Add {
+    if plan.work != WorkloadKind::Add {
         for number in 0..plan.consumers {
-            let scene = Rc::clone(scene);
+            let run_state = Rc::clone(run_state);
             match client.clone() {
-                Some(client) => consumers.spawn_local(tasks::consume(scene, client)),
-                None => consumers.spawn_local(consume(scene, number)),
+                Some(client) => consumers.spawn_local(tasks::consume(run_state, client)),
+                None => consumers.spawn_local(consume(run_state, number)),
             };
         }
     }
     let work = async {
         while producers.join_next().await.is_some() {}
-        let is_done = || scene.completed.get() >= scene.to_complete();
+        let is_done = || run_state.completed.get() >= run_state.to_complete();
         let completing = async {
-            while !is_done() && timeout(STALLED, scene.progress.notified()).await.is_ok() {}
+            while !is_done() && timeout(STALL_TIMEOUT, run_state.progress.notified()).await.is_ok()
+            {
+            }
         };
-        scene.stop.run_until_cancelled(completing).await;
+        run_state.stop.run_until_cancelled(completing).await;
     };
     let mut seconds = interval(Duration::from_secs(1));
     seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -176,38 +178,39 @@ async fn play(scene: &Rc<Scene>, tell: &mut impl FnMut(Moment)) {
     loop {
         tokio::select! {
             () = &mut work => return,
-            _ = seconds.tick() => tell(scene.moment(Instant::now())),
+            _ = seconds.tick() => on_progress(run_state.moment(Instant::now())),
         }
     }
 }
 
-impl Scene {
+impl RunState {
     /// The number of jobs that the consumers have to complete.
     fn to_complete(&self) -> u64 {
         match self.plan.work {
-            Work::Cycle => self.added.get(),
-            Work::Add => 0,
-            Work::Drain => self.plan.jobs.unwrap_or(0),
+            WorkloadKind::Cycle => self.added.get(),
+            WorkloadKind::Add => 0,
+            WorkloadKind::Drain => self.plan.jobs.unwrap_or(0),
         }
     }
 
-    fn moment(&self, now: Instant) -> Moment {
+    fn moment(&self, now: Instant) -> Progress {
         let elapsed = now.duration_since(self.begun);
-        Moment { elapsed, added: self.added.get(), completed: self.completed.get() }
+        Progress { elapsed, added: self.added.get(), completed: self.completed.get() }
     }
 
-    fn outcome(&self, spent: Spent) -> Outcome {
-        let tally = self.tally.borrow();
-        // Only [`Work::Cycle`] measures deliveries: other jobs waited in the queue before the run, which says
+    fn outcome(&self, spent: ResourceUsage) -> Outcome {
+        let measurements = self.measurements.borrow();
+        // Only [`WorkloadKind::Cycle`] measures deliveries: other jobs waited in the queue before the run, which says
         // nothing about speed.
-        let deliveries = Some(&tally.deliveries).filter(|_| self.plan.work == Work::Cycle);
+        let deliveries =
+            Some(&measurements.deliveries).filter(|_| self.plan.work == WorkloadKind::Cycle);
         Outcome {
             total: self.moment(self.last.get()),
-            adds: Latencies::of(&tally.adds),
+            adds: Latencies::of(&measurements.adds),
             deliveries: deliveries.and_then(Latencies::of),
-            completes: Latencies::of(&tally.completes),
+            completes: Latencies::of(&measurements.completes),
             claims: self.claims.get(),
-            failures: tally.failures.clone(),
+            failures: measurements.failures.clone(),
             spent,
         }
     }

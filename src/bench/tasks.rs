@@ -5,7 +5,7 @@ use std::rc::Rc;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
-use super::callers::{REST, Scene, WAIT_MS};
+use super::callers::{RETRY_PAUSE, RunState, WAIT_MS};
 use crate::{
     client::{ClientError, Coalescing},
     queue::WorkerId,
@@ -13,24 +13,24 @@ use crate::{
 };
 
 /// Adds jobs for as long as the plan says.
-pub(super) async fn produce(scene: Rc<Scene>, client: Coalescing, number: usize) {
-    let mut pace = scene.pace(number);
+pub(super) async fn produce(run_state: Rc<RunState>, client: Coalescing, number: usize) {
+    let mut throttle = run_state.throttle(number);
     loop {
-        let Some((due, count)) = scene.next(&mut pace).await else { return };
-        let payload = RawValue::from_string(scene.payload(due)).expect("it is a string");
-        let queue = Some(scene.plan.queue.clone());
+        let Some((due, count)) = run_state.next(&mut throttle).await else { return };
+        let payload = RawValue::from_string(run_state.payload(due)).expect("it is a string");
+        let queue = Some(run_state.plan.queue.clone());
         let job = AddRequest { queue, payload: Some(payload), ..AddRequest::default() };
         match client.add(job).await {
-            Ok(_) => scene.note_added(due, count),
-            Err(error) => scene.note_failure(code(error), REST).await,
+            Ok(_) => run_state.note_added(due, count),
+            Err(error) => run_state.note_failure(code(error), RETRY_PAUSE).await,
         }
     }
 }
 
 /// Claims and completes jobs until the task is dropped.
-pub(super) async fn consume(scene: Rc<Scene>, client: Coalescing) {
+pub(super) async fn consume(run_state: Rc<RunState>, client: Coalescing) {
     let claim = ClaimRequest {
-        queues: vec![scene.plan.queue.clone()],
+        queues: vec![run_state.plan.queue.clone()],
         wait_ms: Some(WAIT_MS),
         ..ClaimRequest::new(WorkerId::parse("bench").expect("it is a name"))
     };
@@ -38,21 +38,21 @@ pub(super) async fn consume(scene: Rc<Scene>, client: Coalescing) {
     loop {
         let claimed = match next.take() {
             Some(work) => Ok(Some(work)),
-            None => scene.counted(client.claim(claim.clone())).await,
+            None => run_state.counted(client.claim(claim.clone())).await,
         };
         let work = match claimed {
             Ok(Some(Work::Granted(work))) => work,
             Ok(_) => continue,
             Err(error) => {
-                scene.note_failure(code(error), REST).await;
+                run_state.note_failure(code(error), RETRY_PAUSE).await;
                 continue;
             }
         };
-        scene.note_claimed(std::iter::once(&*work.payload));
+        run_state.note_claimed(std::iter::once(&*work.payload));
         let begun = Instant::now();
         let (work_id, token) = (work.work_id, work.token);
         let completion = CompleteRequest { work_id, token, result: None, then: Vec::new() };
-        let ended = if scene.plan.claims_apart {
+        let ended = if run_state.plan.claims_apart {
             client.complete(completion).await.map(|_| None)
         } else {
             client.complete_and_claim(completion, claim.clone()).await.map(|(_, next)| next)
@@ -60,9 +60,9 @@ pub(super) async fn consume(scene: Rc<Scene>, client: Coalescing) {
         match ended {
             Ok(work) => {
                 next = work;
-                scene.note_completed(begun, 1);
+                run_state.note_completed(begun, 1);
             }
-            Err(error) => scene.note_failure(code(error), REST).await,
+            Err(error) => run_state.note_failure(code(error), RETRY_PAUSE).await,
         }
     }
 }

@@ -11,7 +11,7 @@ use ulid::Ulid;
 
 use super::local_cluster::LocalCluster;
 use crate::{
-    bench::{self, BenchError, Latencies, Moment, Outcome, Plan, Work},
+    bench::{self, BenchError, Latencies, Outcome, Plan, Progress, WorkloadKind},
     cli::{
         base::{Exit, Failure, signals::Signals},
         output::report::{Look, Report, Table, cannot_print},
@@ -116,11 +116,11 @@ impl BenchArgs {
         let Credentials { access_token, trust, .. } = credentials;
         let plan = Plan { access_token, trust, ..self.plan(addresses)? };
         let bar = progress_bar();
-        let tell = |moment| bar.set_message(so_far(moment));
+        let on_progress = |moment| bar.set_message(so_far(moment));
         let stays = self.queue.is_some() || self.work == Workload::Fill || cluster.is_some();
         let measured = {
             let stop = CancellationToken::new();
-            let mut running = pin!(bench::run(plan.clone(), stop.clone(), tell));
+            let mut running = pin!(bench::run(plan.clone(), stop.clone(), on_progress));
             let measured = until_interrupted(&mut signals, &mut running).await;
             if measured.is_none() && !stays {
                 // An add that arrived after the removal of the queue would create it again.
@@ -138,7 +138,7 @@ impl BenchArgs {
         let outcome = outcome?;
         report(self.work, &plan, &outcome).print(look).map_err(|error| cannot_print(&error))?;
         cleared?;
-        let Moment { added, completed, .. } = outcome.total;
+        let Progress { added, completed, .. } = outcome.total;
         let is_done = match plan.jobs {
             Some(jobs) => added.max(completed) >= jobs,
             None => outcome.failures.is_empty(),
@@ -164,9 +164,9 @@ impl BenchArgs {
             trust: Trust::default(),
             servers: addresses.iter().map(parse).collect::<Result<_, _>>()?,
             work: match self.work {
-                Workload::Cycle => Work::Cycle,
-                Workload::Add | Workload::Fill => Work::Add,
-                Workload::Drain => Work::Drain,
+                Workload::Cycle => WorkloadKind::Cycle,
+                Workload::Add | Workload::Fill => WorkloadKind::Add,
+                Workload::Drain => WorkloadKind::Drain,
             },
             queue: self.queue.clone().unwrap_or_else(name),
             producers: producers.into(),
@@ -209,20 +209,20 @@ fn progress_bar() -> ProgressBar {
     }
 }
 
-fn so_far(moment: Moment) -> String {
-    let Moment { elapsed, added, completed } = moment;
+fn so_far(moment: Progress) -> String {
+    let Progress { elapsed, added, completed } = moment;
     format!("{} s: {added} jobs added, {completed} completed", elapsed.as_secs())
 }
 
 /// Results that all output formats share.
-struct Figures<'a> {
+struct BenchResults<'a> {
     outcome: &'a Outcome,
     /// The number of jobs that went through all steps.
     jobs: f64,
     voters: f64,
 }
 
-impl Figures<'_> {
+impl BenchResults<'_> {
     fn per_second(&self) -> f64 {
         self.jobs / self.outcome.total.elapsed.as_secs_f64().max(1e-6)
     }
@@ -233,8 +233,8 @@ impl Figures<'_> {
     }
 
     /// Average for one server.
-    fn syncs_per_job(&self) -> f64 {
-        self.outcome.spent.log_syncs / self.voters / self.jobs.max(1.0)
+    fn fsyncs_per_job(&self) -> f64 {
+        self.outcome.spent.log_fsyncs / self.voters / self.jobs.max(1.0)
     }
 
     /// Average for one server.
@@ -254,9 +254,9 @@ impl Figures<'_> {
 
 #[expect(clippy::cast_precision_loss, reason = "counts of jobs")]
 fn report(workload: Workload, plan: &Plan, outcome: &Outcome) -> Report {
-    let Moment { elapsed, added, completed } = outcome.total;
-    let jobs = if plan.work == Work::Add { added } else { completed };
-    let figures = Figures { outcome, jobs: jobs as f64, voters: plan.servers.len() as f64 };
+    let Progress { elapsed, added, completed } = outcome.total;
+    let jobs = if plan.work == WorkloadKind::Add { added } else { completed };
+    let results = BenchResults { outcome, jobs: jobs as f64, voters: plan.servers.len() as f64 };
     let latencies = [
         ("add", outcome.adds),
         ("add_to_claimed", outcome.deliveries),
@@ -271,28 +271,28 @@ fn report(workload: Workload, plan: &Plan, outcome: &Outcome) -> Report {
         "seconds": elapsed.as_secs_f64(),
         "added": added,
         "completed": completed,
-        "jobs_per_second": figures.per_second(),
+        "jobs_per_second": results.per_second(),
         "latency_us": in_json,
         "failures": outcome.failures,
-        "cpu_us_per_job": figures.cpu_per_job(),
-        "log_syncs_per_job": figures.syncs_per_job(),
-        "log_bytes_per_job": figures.log_bytes_per_job(),
-        "requests_per_entry": figures.requests_per_entry(),
+        "cpu_us_per_job": results.cpu_per_job(),
+        "log_syncs_per_job": results.fsyncs_per_job(),
+        "log_bytes_per_job": results.log_bytes_per_job(),
+        "requests_per_entry": results.requests_per_entry(),
     });
     let mut pairs = vec![(
         "jobs a second",
-        format!("{:.0} ({jobs} in {:.1} s)", figures.per_second(), elapsed.as_secs_f64()),
+        format!("{:.0} ({jobs} in {:.1} s)", results.per_second(), elapsed.as_secs_f64()),
     )];
     pairs.extend(latencies.map(|(name, some)| (title(name), for_people(some))));
     pairs.extend([
-        ("processor", format!("{:.0} µs per job, all servers together", figures.cpu_per_job())),
+        ("processor", format!("{:.0} µs per job, all servers together", results.cpu_per_job())),
         (
             "log",
             format!(
                 "{:.0} bytes and {:.2} syncs per job on each server, {:.1} requests per entry",
-                figures.log_bytes_per_job(),
-                figures.syncs_per_job(),
-                figures.requests_per_entry()
+                results.log_bytes_per_job(),
+                results.fsyncs_per_job(),
+                results.requests_per_entry()
             ),
         ),
     ]);
@@ -304,7 +304,7 @@ fn report(workload: Workload, plan: &Plan, outcome: &Outcome) -> Report {
     Report {
         json: json.to_string().into(),
         items: None,
-        plain: vec![format!("{:.0}", figures.per_second())],
+        plain: vec![format!("{:.0}", results.per_second())],
         table: Table::of_pairs(pairs.into_iter().map(|(name, value)| (name, value.into()))),
     }
 }

@@ -9,7 +9,7 @@ const LONGEST: Duration = Duration::from_mins(10);
 
 /// Everything that callers measured.
 #[derive(Debug)]
-pub(super) struct Tally {
+pub(super) struct Measurements {
     pub(super) adds: Histogram<u64>,
     /// The time from when a job was due to be added until a consumer had it.
     pub(super) deliveries: Histogram<u64>,
@@ -33,7 +33,7 @@ pub struct Latencies {
     pub max: u64,
 }
 
-impl Tally {
+impl Measurements {
     pub(super) fn new() -> Self {
         // Three significant digits: percentiles are accurate to a thousandth.
         let empty = || {
@@ -78,16 +78,16 @@ mod tests {
 
     #[test]
     fn percentiles_are_of_all_that_was_noted() {
-        let mut tally = Tally::new();
-        assert_eq!(Latencies::of(&tally.adds), None);
+        let mut measurements = Measurements::new();
+        assert_eq!(Latencies::of(&measurements.adds), None);
         for ms in 1..=1000 {
-            note(&mut tally.adds, Duration::from_millis(ms));
+            note(&mut measurements.adds, Duration::from_millis(ms));
         }
-        let found = Latencies::of(&tally.adds).unwrap();
+        let found = Latencies::of(&measurements.adds).unwrap();
         let near = |value: u64, ms: u64| value.abs_diff(ms * 1000) <= ms;
         assert!(near(found.p50, 500) && near(found.p99, 990) && near(found.p999, 999), "{found:?}");
         assert!(found.count == 1000 && near(found.max, 1000), "{found:?}");
-        note(&mut tally.adds, Duration::from_secs(10_000));
-        assert!(Latencies::of(&tally.adds).unwrap().max >= 599_000_000);
+        note(&mut measurements.adds, Duration::from_secs(10_000));
+        assert!(Latencies::of(&measurements.adds).unwrap().max >= 599_000_000);
     }
 }

@@ -6,12 +6,12 @@ use tokio::time::{Instant, sleep_until};
 
 /// Sends requests at regular intervals, or each after the response to the last.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Pace {
+pub(super) struct Throttle {
     /// The time at which the next request is due, and the interval to the request after it.
     schedule: Option<(Instant, Duration)>,
 }
 
-impl Pace {
+impl Throttle {
     /// The throttle of the `number`th of `callers`, which together send `per_second` requests. `None`: each request
     /// follows the response to the last.
     pub(super) fn new(
@@ -45,12 +45,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn callers_take_turns_and_what_a_slow_answer_held_up_was_due_before() {
         let (begun, ms) = (Instant::now(), Duration::from_millis);
-        let mut second_of_four = Pace::new(begun, (1, 4), Some(1000.0));
+        let mut second_of_four = Throttle::new(begun, (1, 4), Some(1000.0));
         assert_eq!(second_of_four.next().await, begun + ms(1));
         assert_eq!(second_of_four.next().await, begun + ms(5));
         tokio::time::advance(ms(20)).await;
         assert_eq!(second_of_four.next().await, begun + ms(9));
-        let mut at_once = Pace::new(begun, (1, 4), None);
+        let mut at_once = Throttle::new(begun, (1, 4), None);
         assert_eq!(at_once.next().await, Instant::now());
     }
 }

@@ -6,18 +6,18 @@ use super::{Plan, callers::refusal, connection::Connection, run::BenchError};
 
 /// The resources that all servers together have used so far, or between two readings.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Spent {
+pub struct ResourceUsage {
     /// CPU time, s.
     pub cpu_seconds: f64,
     /// Fsyncs of the Raft logs.
-    pub log_syncs: f64,
+    pub log_fsyncs: f64,
     /// Bytes written to the Raft logs.
     pub log_bytes: f64,
     /// Entries in the Raft log of one server, because all servers have the same entries.
     pub entries: f64,
 }
 
-impl Spent {
+impl ResourceUsage {
     /// Reads the metrics of every server.
     pub(super) async fn by(plan: &Plan) -> Result<Self, BenchError> {
         let mut sum = Self::default();
@@ -36,7 +36,7 @@ impl Spent {
                 value(&text, name).ok_or_else(|| unreachable(format!("GET /metrics has no {name}")))
             };
             sum.cpu_seconds += value("queue_cpu_seconds_total")?;
-            sum.log_syncs += value("queue_log_syncs_total")?;
+            sum.log_fsyncs += value("queue_log_syncs_total")?;
             sum.log_bytes += value("queue_log_written_bytes_total")?;
             sum.entries = sum.entries.max(value("queue_raft_last_log_index")?);
         }
@@ -46,7 +46,7 @@ impl Spent {
     pub(super) fn since(self, before: Self) -> Self {
         Self {
             cpu_seconds: self.cpu_seconds - before.cpu_seconds,
-            log_syncs: self.log_syncs - before.log_syncs,
+            log_fsyncs: self.log_fsyncs - before.log_fsyncs,
             log_bytes: self.log_bytes - before.log_bytes,
             entries: self.entries - before.entries,
         }
