@@ -23,7 +23,7 @@ use crate::{
         call::{Arrival, Audited, RequestBody, Route},
         connection::{Activity, Peer, Tracked, host, is_passed_on, without_port},
         shared::{Caller, ServerState},
-        sqs::{self, Door},
+        sqs::{self, SqsRouter},
     },
     node::Handle,
     queue::{Rev, TokenRecord},
@@ -42,7 +42,7 @@ pub(super) struct Gate {
     /// This node's name.
     node: HeaderValue,
     router: Router,
-    door: Door,
+    sqs_router: SqsRouter,
     is_closing: AtomicBool,
 }
 
@@ -53,7 +53,7 @@ impl Gate {
             server: Arc::new(server),
             node,
             router: Router::new(),
-            door: Door::new(),
+            sqs_router: SqsRouter::new(),
             is_closing: AtomicBool::new(false),
         }
     }
@@ -82,17 +82,17 @@ impl Gate {
         let in_flight = activity.begin(version);
         let id = request_id(request.headers(), &self.server.handle);
         let (from, peer) = (peer.from, caller(peer, request.headers()));
-        let of_door = self.door.find(&method, request.headers());
+        let sqs_route = self.sqs_router.find(&method, request.headers());
         let refuse = |failure: Failure| {
-            Box::new(if of_door.is_some() { sqs::refusal(failure) } else { failure.into() })
+            Box::new(if sqs_route.is_some() { sqs::refusal(failure) } else { failure.into() })
         };
         let mut admitted = admitted(&request, &self.server).map(|()| None).map_err(Failure::from);
-        if admitted.is_ok() && of_door.is_some_and(|route| !route.scopes.is_empty()) {
+        if admitted.is_ok() && sqs_route.is_some_and(|route| !route.scopes.is_empty()) {
             // Boxed, so that other calls don't carry its state.
             admitted = Box::pin(signer(&self.server, peer, &mut request)).await;
         }
         let signer = admitted.as_ref().ok().and_then(Clone::clone);
-        let found = admitted.map_err(refuse).and_then(|_| match of_door {
+        let found = admitted.map_err(refuse).and_then(|_| match sqs_route {
             Some(route) => Ok(Found { route, parameter: None }),
             None => self.router.find(&method, request.uri().path()),
         });
@@ -104,7 +104,7 @@ impl Gate {
                 .map_err(refuse),
             Err(refusal) => Err(refusal),
         };
-        let origin = (from, of_door.map(|route| route.path), signer.as_deref());
+        let origin = (from, sqs_route.map(|route| route.path), signer.as_deref());
         let own_caller = found.as_ref().ok().map(|(_, caller)| caller.clone());
         if let Ok((found, caller)) = &found
             && let Some(credentials) = caller.credentials
@@ -157,7 +157,7 @@ impl Gate {
         if version < Version::HTTP_2 && self.is_closing.load(Ordering::Relaxed) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        if of_door.is_some() {
+        if sqs_route.is_some() {
             response.headers_mut().insert(X_AMZN_REQUEST_ID, id.clone());
         }
         self.stamp(response.headers_mut(), id);

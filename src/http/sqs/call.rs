@@ -30,7 +30,7 @@ const HOST_BYTES_MAX: usize = 260;
 
 /// One call of SQS.
 #[derive(Debug)]
-pub(super) struct Sqs {
+pub(super) struct SqsCall {
     pub(super) call: Call,
     /// The id that the SDK sends with each retry of the call.
     pub(super) invocation: Option<String>,
@@ -40,7 +40,7 @@ pub(super) struct Sqs {
     details: Option<Arc<Details>>,
 }
 
-impl FromRequest for Sqs {
+impl FromRequest for SqsCall {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         let headers = arrival.request.headers();
         let header = |name| {
@@ -64,7 +64,7 @@ impl FromRequest for Sqs {
     }
 }
 
-impl Sqs {
+impl SqsCall {
     /// Marks this call as a change for the audit.
     pub(super) fn note_change(&self) {
         self.details.iter().for_each(|details| details.is_change.store(true, Ordering::Relaxed));

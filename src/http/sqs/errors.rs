@@ -48,7 +48,7 @@ pub(super) fn no_queue(name: Option<&QueueName>) -> Failure {
 }
 
 /// An error in the format of SQS.
-struct Shown<'error> {
+struct SqsError<'error> {
     status: StatusCode,
     /// The name of its class in an SDK.
     name: &'error str,
@@ -56,7 +56,7 @@ struct Shown<'error> {
     code: String,
 }
 
-impl<'error> Shown<'error> {
+impl<'error> SqsError<'error> {
     fn of(error: &'error ApiError) -> Self {
         let (status, name) = match error.code {
             // SDKs retry these by themselves.
@@ -87,7 +87,7 @@ impl<'error> Shown<'error> {
 /// The response for any failure of an SQS call.
 pub(crate) fn refusal(failure: Failure) -> Response {
     let Failure { error, closes_connection, .. } = failure;
-    let Shown { status, name, code } = Shown::of(&error);
+    let SqsError { status, name, code } = SqsError::of(&error);
     let text = match (error.code, name) {
         (Code::Unauthorized, "InvalidClientTokenId") => {
             &format!("{} `queue token aws` prints the AWS access key of a token.", error.error)
@@ -112,6 +112,6 @@ pub(crate) fn refusal(failure: Failure) -> Response {
 
 /// The failure of one entry of a batch.
 pub(super) fn of_entry(id: &str, failure: &Failure) -> Value {
-    let Shown { status, code, .. } = Shown::of(&failure.error);
+    let SqsError { status, code, .. } = SqsError::of(&failure.error);
     json!({"Id": id, "SenderFault": !status.is_server_error(), "Code": code, "Message": failure.error.error})
 }

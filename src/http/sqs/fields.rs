@@ -23,9 +23,9 @@ const BATCH_MAX: usize = 10;
 pub(super) struct Fields(Vec<(String, Bytes)>);
 
 /// Splits an object or a list, which lies in these bytes.
-struct Parts<'json>(&'json Bytes);
+struct FieldsVisitor<'json>(&'json Bytes);
 
-impl Parts<'_> {
+impl FieldsVisitor<'_> {
     fn push<E: de::Error>(
         &self,
         parts: &mut Fields,
@@ -40,7 +40,7 @@ impl Parts<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Parts<'_> {
+impl<'de> Visitor<'de> for FieldsVisitor<'_> {
     type Value = Fields;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -74,8 +74,9 @@ impl Fields {
     /// Splits the JSON of an object or a list. An error calls it `name`.
     pub(super) fn of(name: &str, json: &Bytes) -> Result<Self, Failure> {
         let mut source = serde_json::Deserializer::from_slice(json);
-        let parts =
-            source.deserialize_any(Parts(json)).and_then(|parts| source.end().map(|()| parts));
+        let parts = source
+            .deserialize_any(FieldsVisitor(json))
+            .and_then(|parts| source.end().map(|()| parts));
         parts.map_err(|problem| {
             invalid(format!("{name:.256} is malformed: {:.200}.", problem.to_string()))
         })
@@ -193,22 +194,22 @@ pub(super) fn batch_answer<T: Serialize>(
 ) -> Answer {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Done<'id, T> {
+    struct BatchEntry<'id, T> {
         id: &'id str,
         #[serde(flatten)]
         result: T,
     }
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Batch<'id, T> {
-        successful: Vec<Done<'id, T>>,
+    struct BatchResponse<'id, T> {
+        successful: Vec<BatchEntry<'id, T>>,
         failed: Vec<serde_json::Value>,
     }
 
-    let mut batch = Batch { successful: Vec::new(), failed: Vec::new() };
+    let mut batch = BatchResponse { successful: Vec::new(), failed: Vec::new() };
     for (id, result) in ids.iter().zip(results) {
         match result {
-            Ok(result) => batch.successful.push(Done { id, result }),
+            Ok(result) => batch.successful.push(BatchEntry { id, result }),
             Err(failure) => batch.failed.push(errors::of_entry(id, &failure)),
         }
     }
@@ -217,4 +218,4 @@ pub(super) fn batch_answer<T: Serialize>(
 
 /// The response of calls that have nothing to return.
 #[derive(Debug, Serialize)]
-pub(super) struct Nothing {}
+pub(super) struct EmptyResponse {}

@@ -5,10 +5,10 @@
 use data_encoding::BASE64URL_NOPAD;
 
 use super::{
-    call::Sqs,
+    call::SqsCall,
     errors::{error, invalid, missing},
-    fields::{Fields, Nothing, batch_answer},
-    settings::{Settings as _, VISIBILITY_SECONDS_MAX},
+    fields::{EmptyResponse, Fields, batch_answer},
+    settings::{QueueAttributes as _, VISIBILITY_SECONDS_MAX},
 };
 use crate::{
     http::answer::{Answer, Failure, refused},
@@ -24,14 +24,14 @@ const HANDLE_BYTES_MAX: usize = 1024;
 
 /// What a call does with each of its handles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verb {
+enum HandleAction {
     Delete,
     Change,
 }
 
 /// Why a handle doesn't hold its message.
 #[derive(Debug, Clone, Copy)]
-enum Stale {
+enum StaleReason {
     /// The job has ended, has moved or is gone.
     Gone,
     /// The handle's attempt has ended, and the job is still unfinished in this queue.
@@ -52,29 +52,29 @@ pub(super) fn decode(queue: &QueueName, handle: &str) -> Option<LeaseRef> {
     Some(LeaseRef { job: JobId::parse(job).ok()?, token: Token(token.parse().ok()?) })
 }
 
-pub(super) async fn delete(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
-    single(sqs, request, Verb::Delete).await
+pub(super) async fn delete(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+    single(sqs, request, HandleAction::Delete).await
 }
 
-pub(super) async fn change(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
-    single(sqs, request, Verb::Change).await
+pub(super) async fn change(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+    single(sqs, request, HandleAction::Change).await
 }
 
-pub(super) async fn delete_batch(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
-    batch(sqs, request, Verb::Delete).await
+pub(super) async fn delete_batch(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+    batch(sqs, request, HandleAction::Delete).await
 }
 
-pub(super) async fn change_batch(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
-    batch(sqs, request, Verb::Change).await
+pub(super) async fn change_batch(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+    batch(sqs, request, HandleAction::Change).await
 }
 
-async fn single(sqs: &Sqs, request: Fields, verb: Verb) -> Result<Answer, Failure> {
+async fn single(sqs: &SqsCall, request: Fields, verb: HandleAction) -> Result<Answer, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let done = act(sqs, &queue, vec![request], verb).await?.pop().expect("one result an entry");
     Ok(Answer::ok(&done?))
 }
 
-async fn batch(sqs: &Sqs, request: Fields, verb: Verb) -> Result<Answer, Failure> {
+async fn batch(sqs: &SqsCall, request: Fields, verb: HandleAction) -> Result<Answer, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let (ids, entries) = request.entries()?;
     drop(request);
@@ -82,11 +82,11 @@ async fn batch(sqs: &Sqs, request: Fields, verb: Verb) -> Result<Answer, Failure
 }
 
 async fn act(
-    sqs: &Sqs,
+    sqs: &SqsCall,
     queue: &QueueView,
     entries: Vec<Fields>,
-    verb: Verb,
-) -> Result<Vec<Result<Nothing, Failure>>, Failure> {
+    verb: HandleAction,
+) -> Result<Vec<Result<EmptyResponse, Failure>>, Failure> {
     let commands = entries.into_iter().map(|entry| command(&queue.name, &entry, verb)).collect();
     let (mut results, mut late) = (Vec::new(), Vec::new());
     for done in sqs.submit_each(commands).await? {
@@ -99,13 +99,13 @@ async fn act(
         };
         let stale = if is_zero { None } else { stale(sqs, &queue.name, outcome).await? };
         results.push(match (stale, verb, queue.is_fifo()) {
-            (None, ..) | (Some(Stale::Gone), Verb::Delete, _) | (Some(Stale::Late), Verb::Change, false) => Ok(Nothing {}),
+            (None, ..) | (Some(StaleReason::Gone), HandleAction::Delete, _) | (Some(StaleReason::Late), HandleAction::Change, false) => Ok(EmptyResponse {}),
             // Otherwise a handler that is slower than the timeout would run again and again.
-            (Some(Stale::Late), Verb::Delete, false) => {
+            (Some(StaleReason::Late), HandleAction::Delete, false) => {
                 late.push(Command::CancelLate(CancelByToken { holding, queue: queue.name.clone() }));
-                Ok(Nothing {})
+                Ok(EmptyResponse {})
             }
-            (Some(Stale::Unknown), Verb::Delete, false) => Err(no_handle()),
+            (Some(StaleReason::Unknown), HandleAction::Delete, false) => Err(no_handle()),
             _ => Err(invalid("The ReceiptHandle has expired: its visibility timeout has ended, or its message was deleted.")),
         });
     }
@@ -118,11 +118,11 @@ async fn act(
 fn command(
     queue: &QueueName,
     entry: &Fields,
-    verb: Verb,
+    verb: HandleAction,
 ) -> Result<(Command, (LeaseRef, bool)), Failure> {
     let holding =
         decode(queue, &entry.text("ReceiptHandle")?.unwrap_or_default()).ok_or_else(no_handle)?;
-    if verb == Verb::Delete {
+    if verb == HandleAction::Delete {
         let complete = Complete { holding: holding.clone(), result: None, then: Vec::new() };
         return Ok((Command::Complete(complete), (holding, false)));
     }
@@ -134,23 +134,27 @@ fn command(
 }
 
 /// `None` if the command was accepted.
-async fn stale(sqs: &Sqs, queue: &QueueName, outcome: Outcome) -> Result<Option<Stale>, Failure> {
+async fn stale(
+    sqs: &SqsCall,
+    queue: &QueueName,
+    outcome: Outcome,
+) -> Result<Option<StaleReason>, Failure> {
     let (job, ended_as) = match outcome.result {
         Ok(_) => return Ok(None),
         Err(Rejection::StaleToken { job, state, ended_as, .. }) if !state.is_terminal() => {
             (job, ended_as)
         }
         Err(Rejection::StaleToken { .. } | Rejection::JobNotFound { .. }) => {
-            return Ok(Some(Stale::Gone));
+            return Ok(Some(StaleReason::Gone));
         }
         Err(rejection) => return Err(refused(rejection, outcome.rev)),
     };
     let is_here =
         |state: &State| state.outline(&job).is_some_and(|job| job.queue.as_ref() == Some(queue));
     Ok(Some(match (sqs.read_since(outcome.rev, is_here).await?, ended_as) {
-        (false, _) => Stale::Gone,
-        (true, Some(_)) => Stale::Late,
-        (true, None) => Stale::Unknown,
+        (false, _) => StaleReason::Gone,
+        (true, Some(_)) => StaleReason::Late,
+        (true, None) => StaleReason::Unknown,
     }))
 }
 

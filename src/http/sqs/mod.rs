@@ -17,4 +17,4 @@ mod send;
 mod settings;
 
 pub(crate) use errors::{named, refusal};
-pub(crate) use routes::{Door, X_AMZ_TARGET, only_reads};
+pub(crate) use routes::{SqsRouter, X_AMZ_TARGET, only_reads};

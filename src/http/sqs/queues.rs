@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::{
-    call::{Sqs, request_id},
+    call::{SqsCall, request_id},
     errors::{error, invalid, missing, no_queue},
-    fields::{Fields, Nothing, is_name},
-    settings::{self, ATTRIBUTE, Change, SINCE, TAG},
+    fields::{EmptyResponse, Fields, is_name},
+    settings::{self, ATTRIBUTE, AttributeChange, SINCE, TAG},
 };
 use crate::{
     http::{
@@ -34,7 +34,7 @@ const RETENTION_MS: u64 = 4 * 86_400_000;
 /// The most queues in a list, and in one read of the state.
 const PAGE_MAX: usize = 1000;
 
-pub(super) async fn create(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn create(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let given = request.text("QueueName")?.ok_or_else(|| missing("QueueName"))?;
     if given.len() > 80 || !is_name(given.strip_suffix(".fifo").unwrap_or(&given)) {
         return Err(invalid(
@@ -42,7 +42,7 @@ pub(super) async fn create(sqs: &Sqs, request: Fields) -> Result<Answer, Failure
         ));
     }
     let name = sqs.name_in(&given).map_err(|_| foreign_queue(&given))?;
-    let mut change = Change::of(sqs, &name, &request)?;
+    let mut change = AttributeChange::of(sqs, &name, &request)?;
     let mut queue = sqs.read(Linearizable, |state| state.queue(&name)).await?;
     if queue.is_none() {
         sqs.call.caller.must_have(&[ADD, MANAGE].concat())?;
@@ -74,20 +74,21 @@ pub(super) async fn create(sqs: &Sqs, request: Fields) -> Result<Answer, Failure
     Ok(Answer::ok(&json!({"QueueUrl": sqs.url(&name)})))
 }
 
-pub(super) async fn set(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn set(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let name = sqs.queue(&request, Stale).await?.name;
     if request.parts("Attributes")?.len() == 0 {
         return Err(missing("Attributes"));
     }
-    apply(sqs, "set", &Change::of(sqs, &name, &request)?, QueuePrecondition::Exists).await?;
+    apply(sqs, "set", &AttributeChange::of(sqs, &name, &request)?, QueuePrecondition::Exists)
+        .await?;
     done(sqs, &name).await
 }
 
 /// Sets attributes that have passed their checks.
 async fn apply(
-    sqs: &Sqs,
+    sqs: &SqsCall,
     step: &str,
-    change: &Change,
+    change: &AttributeChange,
     only_if: QueuePrecondition,
 ) -> Result<(), Failure> {
     if let Patch::Set(target) = &change.configure.retries.dead_letters_to {
@@ -109,18 +110,18 @@ async fn apply(
     Ok(())
 }
 
-pub(super) async fn tag(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn tag(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let tags = request.texts("Tags")?.into_iter().map(|(key, text)| (key, Some(text)));
     set_tags(sqs, &request, "Tags", tags.collect()).await
 }
 
-pub(super) async fn untag(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn untag(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let tags = request.list("TagKeys")?.into_iter().map(|key| (key, None));
     set_tags(sqs, &request, "TagKeys", tags.collect()).await
 }
 
 async fn set_tags(
-    sqs: &Sqs,
+    sqs: &SqsCall,
     request: &Fields,
     field: &str,
     tags: Vec<(String, Option<String>)>,
@@ -135,16 +136,16 @@ async fn set_tags(
     }
     let step = format!("{tags:?}");
     let notes = tags.into_iter().map(|(key, text)| (format!("{TAG}{key}"), text)).collect();
-    operate(sqs, &name, &step, vec![noting(&name, notes)]).await?;
+    operate(sqs, &name, &step, vec![set_notes(&name, notes)]).await?;
     done(sqs, &name).await
 }
 
-pub(super) async fn purge(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn purge(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let name = to_empty(sqs, &request).await?;
     let purge = || Action::PurgeQueue(name.clone());
     // In one entry, or a message that is purged could still count as a duplicate.
-    match operate(sqs, &name, "empty", vec![purge(), noting(&name, [since(sqs)].into())]).await {
-        Err(failure) if is_for_lack_of_room(&failure) => {
+    match operate(sqs, &name, "empty", vec![purge(), set_notes(&name, [since(sqs)].into())]).await {
+        Err(failure) if is_out_of_space(&failure) => {
             operate(sqs, &name, "empty", vec![purge()]).await?;
         }
         outcome => outcome?,
@@ -152,7 +153,7 @@ pub(super) async fn purge(sqs: &Sqs, request: Fields) -> Result<Answer, Failure>
     done(sqs, &name).await
 }
 
-pub(super) async fn delete(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn delete(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let name = to_empty(sqs, &request).await?;
     let actions = vec![Action::PurgeQueue(name.clone()), Action::DeleteQueue(name.clone())];
     operate(sqs, &name, "empty", actions).await?;
@@ -160,21 +161,21 @@ pub(super) async fn delete(sqs: &Sqs, request: Fields) -> Result<Answer, Failure
 }
 
 /// The queue of a purge or a delete. Doesn't look at it, so that the retry of a delete succeeds.
-async fn to_empty(sqs: &Sqs, request: &Fields) -> Result<QueueName, Failure> {
+async fn to_empty(sqs: &SqsCall, request: &Fields) -> Result<QueueName, Failure> {
     let name = sqs.name_in(&request.required("QueueUrl")?)?;
     // An empty note goes first, because the rules refuse it before operations take all of their memory.
-    match operate(sqs, &name, "guard", vec![noting(&name, BTreeMap::new())]).await {
-        Err(failure) if !is_for_lack_of_room(&failure) => Err(failure),
+    match operate(sqs, &name, "guard", vec![set_notes(&name, BTreeMap::new())]).await {
+        Err(failure) if !is_out_of_space(&failure) => Err(failure),
         _ => Ok(name),
     }
 }
 
 /// A full cluster or full notes must not keep anybody from emptying a queue.
-fn is_for_lack_of_room(failure: &Failure) -> bool {
+fn is_out_of_space(failure: &Failure) -> bool {
     matches!(failure.error.code, Code::DiskFull | Code::MemoryFull | Code::InvalidArgument)
 }
 
-fn noting(name: &QueueName, notes: BTreeMap<String, Option<String>>) -> Action {
+fn set_notes(name: &QueueName, notes: BTreeMap<String, Option<String>>) -> Action {
     Action::ConfigureQueue(Box::new(ConfigureQueue {
         notes,
         only_if: Some(QueuePrecondition::Exists),
@@ -184,7 +185,7 @@ fn noting(name: &QueueName, notes: BTreeMap<String, Option<String>>) -> Action {
 
 /// Carries out actions on a queue that the caller sees, in one entry. A retry of the call changes nothing.
 async fn operate(
-    sqs: &Sqs,
+    sqs: &SqsCall,
     name: &QueueName,
     step: &str,
     actions: Vec<Action>,
@@ -225,28 +226,28 @@ async fn operate(
 }
 
 /// Waits until this server has applied a change, because its next calls read its own state.
-async fn after_change(sqs: &Sqs, name: &QueueName) -> Result<Option<QueueView>, Failure> {
+async fn after_change(sqs: &SqsCall, name: &QueueName) -> Result<Option<QueueView>, Failure> {
     sqs.read(Linearizable, |state| state.queue(name))
         .await
         .map_err(|_| Unavailable::OutcomeUnknown.into())
 }
 
-async fn done(sqs: &Sqs, name: &QueueName) -> Result<Answer, Failure> {
-    after_change(sqs, name).await.map(|_| Answer::ok(&Nothing {}))
+async fn done(sqs: &SqsCall, name: &QueueName) -> Result<Answer, Failure> {
+    after_change(sqs, name).await.map(|_| Answer::ok(&EmptyResponse {}))
 }
 
-fn since(sqs: &Sqs) -> (String, Option<String>) {
+fn since(sqs: &SqsCall) -> (String, Option<String>) {
     (SINCE.to_owned(), Some(sqs.call.server.handle.fresh_id()))
 }
 
-fn now(sqs: &Sqs, attribute: &str) -> (String, Option<String>) {
+fn now(sqs: &SqsCall, attribute: &str) -> (String, Option<String>) {
     (
         format!("{ATTRIBUTE}{attribute}"),
         Some((sqs.call.server.handle.agreed_wall_ms() / 1000).to_string()),
     )
 }
 
-pub(super) async fn url(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn url(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let name = sqs.name_in(&request.required("QueueName")?)?;
     sqs.read(Linearizable, |state| state.queue(&name))
         .await?
@@ -254,7 +255,7 @@ pub(super) async fn url(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
     Ok(Answer::ok(&json!({"QueueUrl": sqs.url(&name)})))
 }
 
-pub(super) async fn attributes(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn attributes(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let mut shown = settings::shown(sqs, &sqs.queue(&request, Linearizable).await?);
     let asked = request.list("AttributeNames")?;
     let is_known =
@@ -266,14 +267,14 @@ pub(super) async fn attributes(sqs: &Sqs, request: Fields) -> Result<Answer, Fai
     Ok(Answer::ok(&if shown.is_empty() { json!({}) } else { json!({"Attributes": shown}) }))
 }
 
-pub(super) async fn tags(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn tags(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let queue = sqs.queue(&request, Linearizable).await?;
     let tags: BTreeMap<_, _> =
         queue.notes.iter().filter_map(|(key, text)| Some((key.strip_prefix(TAG)?, text))).collect();
     Ok(Answer::ok(&if tags.is_empty() { json!({}) } else { json!({"Tags": tags}) }))
 }
 
-pub(super) async fn list(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn list(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let prefix = request.text("QueueNamePrefix")?.unwrap_or_default();
     let (urls, next) =
         page(sqs, &request, |queue| queue.name.as_str().starts_with(&prefix)).await?;
@@ -284,7 +285,7 @@ pub(super) async fn list(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> 
     }))
 }
 
-pub(super) async fn sources(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn sources(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let target = Some(sqs.queue(&request, Linearizable).await?.name);
     let (urls, next) =
         page(sqs, &request, |queue| queue.retry_policy.dead_letters_to == target).await?;
@@ -300,7 +301,7 @@ fn with_next(mut answer: serde_json::Value, next: Option<QueueName>) -> serde_js
 
 /// The URLs of a page of queues, and the token for the next page if the request has `MaxResults`.
 async fn page(
-    sqs: &Sqs,
+    sqs: &SqsCall,
     request: &Fields,
     is_listed: impl Fn(&QueueView) -> bool,
 ) -> Result<(Vec<String>, Option<QueueName>), Failure> {

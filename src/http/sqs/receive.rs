@@ -6,12 +6,12 @@ use serde::Serialize;
 
 use super::{
     attributes::{self, Attributes, SYSTEM},
-    call::{ACCOUNT, Sqs, request_id, uuid},
+    call::{ACCOUNT, SqsCall, request_id, uuid},
     errors::invalid,
     fields::Fields,
     handles,
     send::sequence_number,
-    settings::{Settings as _, VISIBILITY_SECONDS_MAX, WAIT_SECONDS_MAX},
+    settings::{QueueAttributes as _, VISIBILITY_SECONDS_MAX, WAIT_SECONDS_MAX},
 };
 use crate::{
     http::{
@@ -37,7 +37,7 @@ const OF_JOB: [&str; 4] =
 /// Empty lists and maps are left out, as SQS does. SDKs for PHP fail on them.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Received {
+struct ReceiveResponse {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     messages: Vec<Message>,
 }
@@ -61,12 +61,12 @@ struct Message {
 
 /// The names of the attributes that a receive asks for. Longer ones are dropped, because they match nothing, and would take
 /// memory while the call waits.
-struct Asked {
+struct RequestedAttributes {
     system: Vec<String>,
     attributes: Vec<String>,
 }
 
-pub(super) async fn receive(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn receive(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let wait = request.number("WaitTimeSeconds", 0..=WAIT_SECONDS_MAX)?;
     let wait =
@@ -74,7 +74,7 @@ pub(super) async fn receive(sqs: &Sqs, request: Fields) -> Result<Answer, Failur
     let seconds = request.number("VisibilityTimeout", 0..=VISIBILITY_SECONDS_MAX)?;
     let lease_ms = seconds.map_or_else(|| queue.lease_ms(), |seconds| seconds * 1000);
     let max = request.number("MaxNumberOfMessages", 1..=MESSAGES_MAX)?.unwrap_or(1);
-    let asked = Asked::of(&request)?;
+    let asked = RequestedAttributes::of(&request)?;
     let attempt = request.text("ReceiveRequestAttemptId")?.filter(|_| queue.is_fifo());
     let named = attempt
         .as_ref()
@@ -115,7 +115,7 @@ pub(super) async fn receive(sqs: &Sqs, request: Fields) -> Result<Answer, Failur
         };
         asked.message(sqs, &queue, &grant, job.as_deref())
     });
-    let answer = Answer::ok(&Received { messages: messages.collect() }).at(rev);
+    let answer = Answer::ok(&ReceiveResponse { messages: messages.collect() }).at(rev);
     Ok(match undelivered {
         Some(grants) => answer.delivering(Arc::clone(&sqs.call.activity), grants),
         None => answer,
@@ -125,7 +125,7 @@ pub(super) async fn receive(sqs: &Sqs, request: Fields) -> Result<Answer, Failur
 /// Claims jobs. A retry with the same id gets the jobs of the first try while their leases last. Without an id, nobody can ask
 /// again, so the jobs are released if the response can't be written.
 async fn claim_once(
-    sqs: &Sqs,
+    sqs: &SqsCall,
     claim: impl Fn(RequestId) -> Claim,
     named: Option<RequestId>,
     wait: Duration,
@@ -165,7 +165,7 @@ fn holding(grant: &Grant) -> LeaseRef {
     LeaseRef { job: grant.job.clone(), token: grant.token }
 }
 
-impl Asked {
+impl RequestedAttributes {
     fn of(request: &Fields) -> Result<Self, Failure> {
         let names = |field| {
             Ok::<_, Failure>(request.list(field)?.into_iter().filter(|name| name.len() <= 258))
@@ -186,7 +186,7 @@ impl Asked {
 
     fn message(
         &self,
-        sqs: &Sqs,
+        sqs: &SqsCall,
         queue: &QueueView,
         grant: &Grant,
         job: Option<&JobView>,
@@ -218,7 +218,7 @@ impl Asked {
 
     fn system(
         &self,
-        sqs: &Sqs,
+        sqs: &SqsCall,
         queue: &QueueView,
         grant: &Grant,
         job: Option<&JobView>,

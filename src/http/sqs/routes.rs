@@ -7,7 +7,7 @@ use hyper::{
 use tls::AwsSignature;
 
 use super::{
-    call::Sqs,
+    call::SqsCall,
     errors::{JSON, error, refusal},
     fields::Fields,
     handles, queues, receive, send,
@@ -39,7 +39,7 @@ const NO_XML: &str = "<ErrorResponse><Error><Type>Sender</Type><Code>InvalidActi
 
 /// Finds the routes of SQS calls.
 #[derive(Debug)]
-pub(crate) struct Door {
+pub(crate) struct SqsRouter {
     actions: Vec<Route>,
     unsupported: Route,
     xml: Route,
@@ -59,7 +59,7 @@ macro_rules! action {
     }};
 }
 
-impl Door {
+impl SqsRouter {
     pub(crate) fn new() -> Self {
         let actions = vec![
             action!("SendMessage", ADD, send::send),
@@ -113,8 +113,8 @@ fn action_in(headers: &HeaderMap) -> Option<&str> {
     headers.get(X_AMZ_TARGET)?.to_str().ok()?.strip_prefix("AmazonSQS.")
 }
 
-async fn open(arrival: Arrival) -> Result<(Sqs, Fields), Failure> {
-    let mut sqs = Sqs::of(arrival).await?;
+async fn open(arrival: Arrival) -> Result<(SqsCall, Fields), Failure> {
+    let mut sqs = SqsCall::of(arrival).await?;
     // The fields are slices of the body, which a call keeps while it waits for a leader.
     let body = sqs.call.take_counted_body()?;
     sqs.call.must_follow(Version::SIXTH.0).await?;

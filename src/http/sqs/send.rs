@@ -11,10 +11,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::{
     attributes::{self, Attributes, SYSTEM},
-    call::{Sqs, hash, uuid},
+    call::{SqsCall, hash, uuid},
     errors::{error, invalid, missing},
     fields::{Fields, batch_answer},
-    settings::{DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, SINCE, Settings as _},
+    settings::{DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, QueueAttributes as _, SINCE},
 };
 use crate::{
     http::answer::{Answer, Failure, refused},
@@ -47,7 +47,7 @@ struct Message {
 /// The response for one message.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Sent {
+struct SendResponse {
     message_id: JobId,
     #[serde(rename = "MD5OfMessageBody")]
     body_md5: String,
@@ -59,7 +59,7 @@ struct Sent {
     sequence_number: Option<String>,
 }
 
-pub(super) async fn send(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn send(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let message = Message::of(&request)?;
     drop(request);
@@ -70,7 +70,7 @@ pub(super) async fn send(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> 
     Ok(Answer::ok(&sent.after(outcome, &queue)?))
 }
 
-pub(super) async fn send_batch(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn send_batch(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let (ids, entries) = request.entries()?;
     let messages: Vec<_> = entries.iter().map(Message::of).collect();
@@ -103,7 +103,11 @@ pub(super) async fn send_batch(sqs: &Sqs, request: Fields) -> Result<Answer, Fai
 }
 
 /// Makes the SDK retry if a message counted as a duplicate only because this server hadn't seen a purge yet.
-async fn check_duplicate(sqs: &Sqs, queue: &QueueView, outcome: &Outcome) -> Result<(), Failure> {
+async fn check_duplicate(
+    sqs: &SqsCall,
+    queue: &QueueView,
+    outcome: &Outcome,
+) -> Result<(), Failure> {
     if queue.is_fifo()
         && matches!(
             outcome.result,
@@ -179,7 +183,7 @@ impl Message {
         queue: &QueueView,
         identity: &str,
         entry: &str,
-    ) -> Result<(Command, Sent), Failure> {
+    ) -> Result<(Command, SendResponse), Failure> {
         let bytes_max = queue.number("MaximumMessageSize");
         if self.size() as u64 > bytes_max {
             return Err(invalid(format!(
@@ -250,13 +254,18 @@ impl Message {
             conditions: Conditions { share, ..Conditions::default() },
             key,
         };
-        let sent =
-            Sent { message_id: id, body_md5, attributes_md5, system_md5, sequence_number: None };
+        let sent = SendResponse {
+            message_id: id,
+            body_md5,
+            attributes_md5,
+            system_md5,
+            sequence_number: None,
+        };
         Ok((Command::AddTo(Box::new(add)), sent))
     }
 }
 
-impl Sent {
+impl SendResponse {
     /// A duplicate gets the first message's id and number, but keeps its own MD5s, which its SDK checks.
     fn after(self, outcome: Outcome, queue: &QueueView) -> Result<Self, Failure> {
         match outcome.result {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 use bytes::Bytes;
 
 use super::{
-    call::Sqs,
+    call::SqsCall,
     errors::{error, invalid},
     fields::Fields,
 };
@@ -35,29 +35,29 @@ pub(super) const SINCE: &str = "since";
 const RETENTION_SECONDS_MAX: u64 = 1_209_600;
 
 /// The values that an attribute takes.
-enum Kind {
+enum AttributeKind {
     Number(RangeInclusive<u64>),
     OneOf(&'static [&'static str]),
     Text,
 }
 
-const FLAG: Kind = Kind::OneOf(&["true", "false"]);
+const FLAG: AttributeKind = AttributeKind::OneOf(&["true", "false"]);
 /// The attributes that can be set, with the values that they show by default.
-const SETTABLE: [(&str, Kind, &str); 15] = [
-    ("VisibilityTimeout", Kind::Number(0..=VISIBILITY_SECONDS_MAX), ""),
-    ("MessageRetentionPeriod", Kind::Number(1..=RETENTION_SECONDS_MAX), ""),
-    ("RedrivePolicy", Kind::Text, ""),
-    ("DelaySeconds", Kind::Number(0..=DELAY_SECONDS_MAX), "0"),
-    ("MaximumMessageSize", Kind::Number(1024..=MESSAGE_BYTES_MAX as u64), "1048576"),
-    ("ReceiveMessageWaitTimeSeconds", Kind::Number(0..=WAIT_SECONDS_MAX), "0"),
-    ("FifoQueue", Kind::Text, "true"),
+const SETTABLE: [(&str, AttributeKind, &str); 15] = [
+    ("VisibilityTimeout", AttributeKind::Number(0..=VISIBILITY_SECONDS_MAX), ""),
+    ("MessageRetentionPeriod", AttributeKind::Number(1..=RETENTION_SECONDS_MAX), ""),
+    ("RedrivePolicy", AttributeKind::Text, ""),
+    ("DelaySeconds", AttributeKind::Number(0..=DELAY_SECONDS_MAX), "0"),
+    ("MaximumMessageSize", AttributeKind::Number(1024..=MESSAGE_BYTES_MAX as u64), "1048576"),
+    ("ReceiveMessageWaitTimeSeconds", AttributeKind::Number(0..=WAIT_SECONDS_MAX), "0"),
+    ("FifoQueue", AttributeKind::Text, "true"),
     ("ContentBasedDeduplication", FLAG, "false"),
-    ("DeduplicationScope", Kind::OneOf(&["queue", "messageGroup"]), "queue"),
-    ("FifoThroughputLimit", Kind::OneOf(&["perQueue", "perMessageGroupId"]), "perQueue"),
-    ("Policy", Kind::Text, ""),
-    ("RedriveAllowPolicy", Kind::Text, ""),
-    ("KmsMasterKeyId", Kind::Text, ""),
-    ("KmsDataKeyReusePeriodSeconds", Kind::Number(60..=86_400), ""),
+    ("DeduplicationScope", AttributeKind::OneOf(&["queue", "messageGroup"]), "queue"),
+    ("FifoThroughputLimit", AttributeKind::OneOf(&["perQueue", "perMessageGroupId"]), "perQueue"),
+    ("Policy", AttributeKind::Text, ""),
+    ("RedriveAllowPolicy", AttributeKind::Text, ""),
+    ("KmsMasterKeyId", AttributeKind::Text, ""),
+    ("KmsDataKeyReusePeriodSeconds", AttributeKind::Number(60..=86_400), ""),
     ("SqsManagedSseEnabled", FLAG, "false"),
 ];
 const OF_FIFO: [&str; 4] =
@@ -67,7 +67,7 @@ const WITHOUT_EFFECT: [&str; 4] =
     ["Policy", "RedriveAllowPolicy", "KmsMasterKeyId", "SqsManagedSseEnabled"];
 
 /// A queue as SQS sees it.
-pub(super) trait Settings {
+pub(super) trait QueueAttributes {
     fn is_fifo(&self) -> bool;
     /// An attribute that is a note, or its default.
     fn text(&self, name: &str) -> &str;
@@ -76,7 +76,7 @@ pub(super) trait Settings {
     fn lease_ms(&self) -> u64;
 }
 
-impl Settings for QueueView {
+impl QueueAttributes for QueueView {
     fn is_fifo(&self) -> bool {
         is_fifo(&self.name)
     }
@@ -106,7 +106,7 @@ pub(super) fn is_settable(name: &str) -> bool {
 }
 
 /// All attributes that a queue has.
-pub(super) fn shown(sqs: &Sqs, queue: &QueueView) -> BTreeMap<&'static str, String> {
+pub(super) fn shown(sqs: &SqsCall, queue: &QueueView) -> BTreeMap<&'static str, String> {
     let count = |states: &[JobState]| {
         states.iter().filter_map(|it| queue.totals.by_status.get(it)).sum::<u64>()
     };
@@ -138,21 +138,21 @@ pub(super) fn shown(sqs: &Sqs, queue: &QueueView) -> BTreeMap<&'static str, Stri
     texts.chain(numbers).chain([("QueueArn", sqs.arn(&queue.name))]).chain(redrive).collect()
 }
 
-fn redrive_text(sqs: &Sqs, target: &QueueName, attempts: u32) -> String {
+fn redrive_text(sqs: &SqsCall, target: &QueueName, attempts: u32) -> String {
     serde_json::json!({"deadLetterTargetArn": sqs.arn(target), "maxReceiveCount": attempts})
         .to_string()
 }
 
 /// Attributes that have passed their checks.
-pub(super) struct Change {
+pub(super) struct AttributeChange {
     pub(super) configure: ConfigureQueue,
     /// Their values as [`shown`] will have them. Those that are removed are empty.
     pub(super) values: BTreeMap<&'static str, String>,
 }
 
-impl Change {
+impl AttributeChange {
     /// Reads the field `Attributes`. An empty text removes an attribute.
-    pub(super) fn of(sqs: &Sqs, queue: &QueueName, request: &Fields) -> Result<Self, Failure> {
+    pub(super) fn of(sqs: &SqsCall, queue: &QueueName, request: &Fields) -> Result<Self, Failure> {
         let mut change =
             Self { configure: SetQueue::unchanged(queue.clone()).into(), values: BTreeMap::new() };
         for (given, text) in request.texts("Attributes")? {
@@ -180,7 +180,7 @@ impl Change {
         Ok(change)
     }
 
-    fn set(&mut self, sqs: &Sqs, name: &'static str, mut text: String) -> Result<(), Failure> {
+    fn set(&mut self, sqs: &SqsCall, name: &'static str, mut text: String) -> Result<(), Failure> {
         let ConfigureQueue { set, retries, notes, .. } = &mut self.configure;
         let ms = || text.parse().map_or(0, |seconds: u64| seconds * 1000);
         match name {
@@ -219,26 +219,26 @@ impl Change {
 }
 
 /// Returns a value as SQS shows it.
-fn checked(name: &str, kind: &Kind, text: String) -> Result<String, Failure> {
+fn checked(name: &str, kind: &AttributeKind, text: String) -> Result<String, Failure> {
     let wrong =
         |wanted: String| error("InvalidAttributeValue", format!("{name} must be {wanted}."));
     match kind {
-        Kind::Number(range) => {
+        AttributeKind::Number(range) => {
             let number = text.parse().ok().filter(|number| range.contains(number));
             number
                 .map(|it| it.to_string())
                 .ok_or_else(|| wrong(format!("{} to {}", range.start(), range.end())))
         }
-        Kind::OneOf(words) => {
+        AttributeKind::OneOf(words) => {
             let word = words.iter().find(|word| word.eq_ignore_ascii_case(&text));
             word.map(|word| (*word).to_owned()).ok_or_else(|| wrong(words.join(" or ")))
         }
-        Kind::Text if text.len() > NOTES_BYTES_MAX => Err(too_many_notes()),
-        Kind::Text => Ok(text),
+        AttributeKind::Text if text.len() > NOTES_BYTES_MAX => Err(too_many_notes()),
+        AttributeKind::Text => Ok(text),
     }
 }
 
-fn redrive(sqs: &Sqs, queue: &QueueName, policy: &str) -> Option<(QueueName, u32)> {
+fn redrive(sqs: &SqsCall, queue: &QueueName, policy: &str) -> Option<(QueueName, u32)> {
     let policy = Fields::of("RedrivePolicy", &Bytes::copy_from_slice(policy.as_bytes())).ok()?;
     let target = sqs.name_in(&policy.text("deadLetterTargetArn").ok()??).ok()?;
     let attempts = policy.number("maxReceiveCount", 1..=MAX_ATTEMPTS_MAX.into()).ok()??;

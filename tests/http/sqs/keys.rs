@@ -15,7 +15,7 @@ use super::{body, code, handle, redrive, succeeded, visible_in};
 use crate::support::{Reply, Setup, Site, encrypted, eventually, read_reply};
 
 /// A program with an AWS key, and its connection.
-struct Program {
+struct SignedClient {
     id: String,
     secret: String,
     /// How far its clock is ahead, minutes.
@@ -36,7 +36,7 @@ async fn as_operator(site: &Site, method: &str, path: &str, body: &Value) -> Val
     site.send(method, path, &[(name, &token)], body.as_bytes()).await.json()
 }
 
-impl Program {
+impl SignedClient {
     async fn new(site: &Site, token: Value) -> Self {
         let created = as_operator(site, "POST", "/tokens", &token).await;
         let bearer = format!("Bearer {}", created["secret"].as_str().unwrap());
@@ -95,7 +95,7 @@ impl Program {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_unchanged_request_of_a_living_token_passes() {
     let site = start().await;
-    let mut program = Program::new(&site, json!({"name": "shop", "scopes": ["work"]})).await;
+    let mut program = SignedClient::new(&site, json!({"name": "shop", "scopes": ["work"]})).await;
     for _ in 0..2 {
         succeeded(&program.call("CreateQueue", "", json!({"QueueName": "q"})).await);
     }
@@ -156,7 +156,7 @@ async fn each_scope_allows_exactly_its_actions() {
     let site = start().await;
     as_operator(&site, "PUT", "/queues/q", &json!({})).await;
     for scope in ["read", "add", "claim", "manage", "work", "admin"] {
-        let program = Program::new(&site, json!({"name": scope, "scopes": [scope]})).await;
+        let program = SignedClient::new(&site, json!({"name": scope, "scopes": [scope]})).await;
         for (allowed, actions) in [
             (
                 "read add claim manage work admin",
@@ -191,14 +191,14 @@ async fn each_scope_allows_exactly_its_actions() {
 }
 
 /// One side of the property test. It has the queues `OWN-1`, `OWN-2` and `OWN-3.fifo`.
-struct Side {
-    program: Program,
+struct Tenant {
+    program: SignedClient,
     received: Vec<(String, Value)>,
 }
 
 /// Makes the call that this seed stands for. `handles` has those of the other side, too. Returns the answer, without what
 /// differs between any two servers.
-async fn play(side: &mut Side, own: &str, handles: &[(String, Value)], seed: u64) -> Value {
+async fn play(side: &mut Tenant, own: &str, handles: &[(String, Value)], seed: u64) -> Value {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut name = || {
         let owner = if rng.random_bool(0.8) {
@@ -285,7 +285,7 @@ async fn each_side_gets_the_answers_that_it_gets_alone() {
     let side = async |site, own: &str| {
         let token =
             json!({"name": own, "scopes": ["work", "manage"], "queues": [format!("{own}-*")]});
-        Side { program: Program::new(site, token).await, received: Vec::new() }
+        Tenant { program: SignedClient::new(site, token).await, received: Vec::new() }
     };
     let mut both = [side(&sites[0], "a").await, side(&sites[0], "b").await];
     let mut alone = [side(&sites[1], "a").await, side(&sites[2], "b").await];

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
-use super::{Door, body, code, handle, redrive, succeeded, visible_in, with};
+use super::{SqsServer, body, code, handle, redrive, succeeded, visible_in, with};
 use crate::support::{eventually, read_reply};
 
 const FIFO: &str = "q.fifo";
@@ -17,7 +17,7 @@ fn is_uuid(id: &Value) -> bool {
 }
 
 /// Starts a long poll, and waits until the server holds it.
-async fn poll(door: &Door, queue: &str) -> tokio::net::TcpStream {
+async fn poll(door: &SqsServer, queue: &str) -> tokio::net::TcpStream {
     let body = body(queue, json!({"WaitTimeSeconds": 20, "MaxNumberOfMessages": 10}));
     let request = format!(
         "POST / HTTP/1.1\r\nHost: localhost\r\nX-Amz-Target: AmazonSQS.ReceiveMessage\r\n\
@@ -30,7 +30,7 @@ async fn poll(door: &Door, queue: &str) -> tokio::net::TcpStream {
     stream
 }
 
-async fn until_waiting(door: &Door, polls: u32) {
+async fn until_waiting(door: &SqsServer, polls: u32) {
     let line = format!("\nqueue_claims_parked {polls}\n");
     let has_line = async || {
         let metrics = String::from_utf8(door.site.get("/metrics").await.body).unwrap();
@@ -42,7 +42,7 @@ async fn until_waiting(door: &Door, polls: u32) {
 // spring-cloud-aws#814
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_is_a_job_and_a_job_is_a_message_with_a_uuid() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     let color =
         json!({"MessageAttributes": {"color": {"DataType": "String", "StringValue": "red"}}});
     let sent = door.send("q", "plain \"text\" é", color).await;
@@ -73,7 +73,7 @@ async fn a_message_is_a_job_and_a_job_is_a_message_with_a_uuid() {
 // elasticmq#906, localstack#52
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_have_no_empty_parts_and_times_are_whole_numbers() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     assert_eq!(door.ok("ReceiveMessage", "q", json!({})).await, json!({}));
     let sent = door.send("q", "a", json!({"MessageAttributes": {}})).await;
     assert_eq!(
@@ -98,7 +98,7 @@ async fn answers_have_no_empty_parts_and_times_are_whole_numbers() {
 // elasticmq#947, smoothmq#35, floci#495, goaws#339. The MD5s were computed apart from the server, by AWS's recipe.
 #[tokio::test(flavor = "multi_thread")]
 async fn attributes_come_back_unchanged_and_their_md5_covers_those_that_are_returned() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     let attributes = json!({
         "a.bytes": {"DataType": "Binary.png", "BinaryValue": "AAH/"},
         "n": {"DataType": "Number.float", "StringValue": "1.50"},
@@ -119,7 +119,7 @@ async fn attributes_come_back_unchanged_and_their_md5_covers_those_that_are_retu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_longest_message_passes_and_bad_ones_get_the_codes_of_aws() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     // Each of these takes six bytes in the request of an SDK that escapes it.
     let longest = "<".repeat(1 << 20);
     let escaped = body("q", json!({"MessageBody": longest})).replace('<', "\\u003c");
@@ -174,7 +174,7 @@ async fn the_longest_message_passes_and_bad_ones_get_the_codes_of_aws() {
 // spring-cloud-aws#579
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_of_an_sdk_adds_nothing_and_loses_nothing() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     let call = async |action, fields: &Value, id| {
         succeeded(
             &door.call_with(action, "q", fields.clone(), &[("amz-sdk-invocation-id", id)]).await,
@@ -202,7 +202,7 @@ async fn a_retry_of_an_sdk_adds_nothing_and_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_visibility_timeout_moves_both_ways_and_a_late_delete_counts() {
-    let door = Door::with("q", json!({"VisibilityTimeout": "600"})).await;
+    let door = SqsServer::with("q", json!({"VisibilityTimeout": "600"})).await;
     let id = door.send("q", "a", json!({})).await["MessageId"].take();
     let first = door.next("q").await;
     door.ok("ChangeMessageVisibility", "q", visible_in(7200, &first)).await;
@@ -236,7 +236,7 @@ async fn the_visibility_timeout_moves_both_ways_and_a_late_delete_counts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_is_received_until_its_retention_ends_which_can_be_raised() {
     let door =
-        Door::with("q", json!({"MessageRetentionPeriod": "600", "DelaySeconds": "300"})).await;
+        SqsServer::with("q", json!({"MessageRetentionPeriod": "600", "DelaySeconds": "300"})).await;
     let id = door.send("q", "a", json!({})).await["MessageId"].take();
     assert_eq!(door.attributes("q").await["ApproximateNumberOfMessagesDelayed"], "1");
     door.skip(301).await;
@@ -254,7 +254,7 @@ async fn a_message_is_received_until_its_retention_ends_which_can_be_raised() {
 // localstack#5824
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_poll_answers_with_the_first_message() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     let mut waiting = poll(&door, "q").await;
     door.send("q", "first", json!({})).await;
     until_waiting(&door, 0).await;
@@ -267,7 +267,7 @@ async fn a_long_poll_answers_with_the_first_message() {
 // aws-sdk-js#2350
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closed_poll_takes_no_message() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     drop(poll(&door, "q").await);
     until_waiting(&door, 0).await;
     door.send("q", "a", json!({})).await;
@@ -277,7 +277,7 @@ async fn a_closed_poll_takes_no_message() {
 // localstack#8234, elasticmq#582, floci#900
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_moves_without_another_receive_and_comes_back_with_all_attempts() {
-    let door = Door::with("dead", json!({})).await;
+    let door = SqsServer::with("dead", json!({})).await;
     door.create("q", json!({"RedrivePolicy": redrive("dead", 2), "VisibilityTimeout": "600"}))
         .await;
     let id = door.send("q", "a", json!({})).await["MessageId"].take();
@@ -303,7 +303,7 @@ async fn a_dead_letter_moves_without_another_receive_and_comes_back_with_all_att
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_keeps_its_order_in_its_own_queue_and_a_dead_letter_frees_it() {
-    let door = Door::with("dead.fifo", json!({})).await;
+    let door = SqsServer::with("dead.fifo", json!({})).await;
     door.create(
         FIFO,
         json!({"RedrivePolicy": redrive("dead.fifo", 1), "VisibilityTimeout": "600"}),
@@ -335,7 +335,7 @@ async fn a_group_keeps_its_order_in_its_own_queue_and_a_dead_letter_frees_it() {
 // elasticmq#354, elasticmq#437
 #[tokio::test(flavor = "multi_thread")]
 async fn a_duplicate_is_dropped_for_five_minutes_or_until_a_purge() {
-    let door = Door::with(FIFO, json!({})).await;
+    let door = SqsServer::with(FIFO, json!({})).await;
     let first = door.send(FIFO, "first", of_group("g", "once")).await;
     door.ok("DeleteMessage", FIFO, handle(&door.next(FIFO).await)).await;
     let duplicate = door.send(FIFO, "a", of_group("h", "once")).await;
@@ -358,7 +358,7 @@ async fn a_duplicate_is_dropped_for_five_minutes_or_until_a_purge() {
 async fn each_group_can_have_its_own_duplicates() {
     let attributes =
         json!({"DeduplicationScope": "messageGroup", "ContentBasedDeduplication": "true"});
-    let door = Door::with(FIFO, attributes).await;
+    let door = SqsServer::with(FIFO, attributes).await;
     for group in ["a", "b", "a"] {
         door.send(FIFO, "same", json!({"MessageGroupId": group})).await;
     }
@@ -368,7 +368,7 @@ async fn each_group_can_have_its_own_duplicates() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_receive_begins_the_visibility_timeout_again() {
-    let door = Door::with(FIFO, json!({"VisibilityTimeout": "600"})).await;
+    let door = SqsServer::with(FIFO, json!({"VisibilityTimeout": "600"})).await;
     door.send(FIFO, "a", of_group("g", "1")).await;
     let again = json!({"ReceiveRequestAttemptId": "same"});
     let first = door.receive(FIFO, again.clone()).await;
@@ -380,7 +380,7 @@ async fn a_repeated_receive_begins_the_visibility_timeout_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_delete_fails_no_job_that_waits_for_its_message() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     door.site.add(json!({"queue": "q", "work_id": "first"})).await;
     door.site.add(json!({"work_id": "second", "depends_on": ["first"]})).await;
     let late = door.receive("q", json!({"VisibilityTimeout": 0})).await.remove(0);
@@ -392,7 +392,7 @@ async fn a_late_delete_fails_no_job_that_waits_for_its_message() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_receive_asks_for_at_most_eight_kibibytes_of_names() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     let names = |count| json!({"MessageAttributeNames": vec!["n".repeat(256); count]});
     door.ok("ReceiveMessage", "q", names(32)).await;
     assert_eq!(door.refused("ReceiveMessage", "q", names(33)).await, "InvalidParameterValue");

@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 use crate::support::{Ahead, Reply, Setup, Site};
 
 /// An open server whose time a test can skip.
-struct Door {
+struct SqsServer {
     site: Site,
     clock: Arc<Ahead>,
 }
 
-impl Door {
+impl SqsServer {
     async fn start() -> Self {
         let clock = Ahead::start();
         let site = Setup { clock: clock.clone(), ..Setup::default() }.start().await;

@@ -4,13 +4,13 @@ use quorate::http::Limits;
 use raft::Bootstrap;
 use serde_json::json;
 
-use super::{Door, code, redrive, succeeded};
+use super::{SqsServer, code, redrive, succeeded};
 use crate::support::Setup;
 
 // elasticmq#18, localstack#708, kumo#393
 #[tokio::test(flavor = "multi_thread")]
 async fn urls_have_the_host_that_the_client_called() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     let url = async |headers| {
         let reply = door.call_with("GetQueueUrl", "", json!({"QueueName": "q"}), headers).await;
         succeeded(&reply)["QueueUrl"].take()
@@ -27,7 +27,7 @@ async fn urls_have_the_host_that_the_client_called() {
 // localstack#5197, moto#7274
 #[tokio::test(flavor = "multi_thread")]
 async fn attributes_come_back_as_they_were_set_and_an_empty_text_removes_one() {
-    let door = Door::with("dead", json!({})).await;
+    let door = SqsServer::with("dead", json!({})).await;
     let set = json!({
         "VisibilityTimeout": "0", "MessageRetentionPeriod": "1209600", "DelaySeconds": "900", "MaximumMessageSize": "1024",
         "ReceiveMessageWaitTimeSeconds": "20", "RedrivePolicy": redrive("dead", 5), "Policy": "{\"Version\": \"2012-10-17\"}",
@@ -78,7 +78,7 @@ async fn attributes_come_back_as_they_were_set_and_an_empty_text_removes_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queues_are_tagged_listed_and_deleted_for_good() {
-    let door = Door::start().await;
+    let door = SqsServer::start().await;
     for name in ["a1", "a2", "a3", "b"] {
         door.ok("CreateQueue", "", json!({"QueueName": name, "tags": {"team": name, "old": ""}}))
             .await;
@@ -116,7 +116,7 @@ async fn queues_are_tagged_listed_and_deleted_for_good() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_door_does_not_do_is_refused_with_the_way_out() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     for (action, way_out) in [
         ("AddPermission", "queue token create"),
         ("StartMessageMoveTask", "queue move"),
@@ -145,7 +145,7 @@ async fn what_the_door_does_not_do_is_refused_with_the_way_out() {
 /// api 2.queues.giving-up
 #[tokio::test(flavor = "multi_thread")]
 async fn native_jobs_give_up_by_age_and_move_as_dead_letters() {
-    let Door { site, clock } = Door::start().await;
+    let SqsServer { site, clock } = SqsServer::start().await;
     assert_eq!(site.put("/queues/open", "{}").await.status, 201);
     for (settings, field) in [
         (json!({"max_age_ms": "1h", "max_attempts": 3}), "max_age_ms"),
@@ -178,7 +178,7 @@ async fn native_jobs_give_up_by_age_and_move_as_dead_letters() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_frees_its_schedule_and_comes_back_with_a_limit() {
-    let Door { site, .. } = Door::start().await;
+    let SqsServer { site, .. } = SqsServer::start().await;
     site.put("/queues/dead", r#"{"private": true, "max_age_ms": "4d"}"#).await;
     site.put("/queues/q", r#"{"dead_letters_to": "dead"}"#).await;
     site.add(json!({"queue": "q", "work_id": "j", "tags": {"schedule": "poll", "own": "stays"}}))
@@ -195,7 +195,7 @@ async fn a_dead_letter_frees_its_schedule_and_comes_back_with_a_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_and_a_list_end_before_their_tags_get_too_long() {
-    let door = Door::with("q", json!({})).await;
+    let door = SqsServer::with("q", json!({})).await;
     let long = json!({"long": {"DataType": "String", "StringValue": "x".repeat(65_000)}});
     let mut ids = Vec::new();
     for _ in 0..131 {
@@ -220,7 +220,7 @@ async fn a_claim_and_a_list_end_before_their_tags_get_too_long() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_letters_pass_at_most_ten_queues() {
-    let Door { site, .. } = Door::start().await;
+    let SqsServer { site, .. } = SqsServer::start().await;
     for number in 1..=11 {
         let settings = json!({"private": true, "dead_letters_to": format!("q{}", number - 1)});
         let reply = site.put(&format!("/queues/q{number}"), &settings.to_string()).await;
@@ -230,7 +230,7 @@ async fn dead_letters_pass_at_most_ten_queues() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_that_is_moved_back_has_its_whole_retention() {
-    let door = Door::with("dead", json!({"MessageRetentionPeriod": "1000"})).await;
+    let door = SqsServer::with("dead", json!({"MessageRetentionPeriod": "1000"})).await;
     let attributes = json!({"MessageRetentionPeriod": "1000", "RedrivePolicy": redrive("dead", 1)});
     door.create("q", attributes).await;
     let id = door.send("q", "a", json!({})).await["MessageId"].take();
