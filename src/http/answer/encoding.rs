@@ -10,7 +10,7 @@ use tokio::task::yield_now;
 use crate::wire::{ApiError, Code};
 
 /// The supported encodings, as a refusal lists them in its header `Accept-Encoding`.
-pub(crate) const TAKEN: &str = "gzip, deflate";
+pub(crate) const SUPPORTED: &str = "gzip, deflate";
 /// The bytes to decompress before other tasks get their turn.
 const PIECE_BYTES: usize = 64 << 10;
 
@@ -37,7 +37,7 @@ impl Encoding {
             ["deflate"] => Ok(Some(Self::Deflate)),
             _ => {
                 let reason =
-                    format!("must be one of {TAKEN}, or absent if the body isn't compressed");
+                    format!("must be one of {SUPPORTED}, or absent if the body isn't compressed");
                 Err(ApiError::invalid("Content-Encoding", reason))
             }
         }

@@ -6,4 +6,4 @@ mod response;
 
 pub(crate) use encoding::Encoding;
 pub(crate) use failure::{RequestShape, accepted, refusal, refused};
-pub(crate) use response::{Answer, Failure, Response, X_QUEUE_REV, stream, text, without_body};
+pub(crate) use response::{Failure, Reply, Response, X_QUEUE_REV, stream, text, without_body};

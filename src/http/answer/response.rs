@@ -14,7 +14,7 @@ use hyper::{
 };
 use serde::Serialize;
 
-use super::encoding::TAKEN;
+use super::encoding::SUPPORTED;
 use crate::{
     http::connection::{Activity, AnswerBody, Body, Grants},
     queue::Rev,
@@ -31,7 +31,7 @@ pub(crate) type Response = hyper::Response<Body>;
 
 /// A successful reply: its JSON, and the revision at which it was applied or read.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Reply {
     status: StatusCode,
     json: Vec<u8>,
     rev: Option<Rev>,
@@ -39,7 +39,7 @@ pub(crate) struct Answer {
     delivery: Option<(Arc<Activity>, Grants)>,
 }
 
-impl Answer {
+impl Reply {
     /// A response with status 200 and this body as JSON.
     pub(crate) fn ok(body: &impl Serialize) -> Self {
         Self {
@@ -69,8 +69,8 @@ impl Answer {
     }
 }
 
-impl From<Answer> for Response {
-    fn from(answer: Answer) -> Self {
+impl From<Reply> for Response {
+    fn from(answer: Reply) -> Self {
         let body = AnswerBody::new(answer.json.into(), answer.delivery);
         let mut response = response(answer.status, JSON, Either::Left(body), answer.rev);
         let freshness = HeaderValue::from_static(answer.freshness.as_str());
@@ -140,7 +140,7 @@ fn failure_headers(failure: &Failure, status: StatusCode, headers: &mut HeaderMa
     }
     if status == StatusCode::UNSUPPORTED_MEDIA_TYPE {
         // RFC 9110 §15.5.16: a 415 because of an encoding names the supported encodings.
-        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(TAKEN));
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(SUPPORTED));
     }
     if failure.closes_connection {
         headers.insert(CONNECTION, HeaderValue::from_static("close"));

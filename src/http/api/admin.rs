@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use crate::{
     http::{
-        answer::{self, Answer, Failure, Response},
+        answer::{self, Failure, Reply, Response},
         call::{LocalCall, consistency},
     },
     node::{Backup, Unavailable},
@@ -35,43 +35,43 @@ pub(super) const OCTETS: &str = "application/octet-stream";
 const SNAPSHOT_PATIENCE: Duration = Duration::from_mins(1);
 
 /// Stops the process. The server sends this response before it stops.
-pub(super) async fn shutdown(call: LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn shutdown(call: LocalCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
     let operator = call.operator()?;
     tracing::info!("stopping: received POST /admin/shutdown");
     operator.shut_down();
     let node_id = call.0.server.handle.status().raft.me.label;
     let body = ShutdownResponse { status: "shutting_down".to_owned(), node_id };
-    Ok(Answer::ok(&body).with_status(StatusCode::ACCEPTED).seen(Freshness::Stale))
+    Ok(Reply::ok(&body).with_status(StatusCode::ACCEPTED).seen(Freshness::Stale))
 }
 
-pub(super) async fn config(call: LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn config(call: LocalCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
     let settings = call.operator()?.settings();
-    Ok(Answer::ok(&ConfigResponse { settings }).seen(Freshness::Stale))
+    Ok(Reply::ok(&ConfigResponse { settings }).seen(Freshness::Stale))
 }
 
-pub(super) async fn change_config(mut call: LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn change_config(mut call: LocalCall) -> Result<Reply, Failure> {
     let values = ConfigChange::parse(&call.0.body_alone()?)?;
     let operator = call.operator()?;
     operator.change(&values)?;
     let settings = operator.settings();
-    Ok(Answer::ok(&ConfigResponse { settings }).seen(Freshness::Stale))
+    Ok(Reply::ok(&ConfigResponse { settings }).seen(Freshness::Stale))
 }
 
-pub(super) async fn reload(call: LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn reload(call: LocalCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
-    Ok(Answer::ok(&call.operator()?.reload()?).seen(Freshness::Stale))
+    Ok(Reply::ok(&call.operator()?.reload()?).seen(Freshness::Stale))
 }
 
-pub(super) async fn snapshot(call: LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn snapshot(call: LocalCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
     let handle = &call.0.server.handle;
     let written = timeout(SNAPSHOT_PATIENCE, handle.snapshot()).await;
     let log_index = written.map_err(|_| Unavailable::OutcomeUnknown)??;
     let node_id = handle.status().raft.me.label;
     let body = SnapshotResponse { status: "written".to_owned(), node_id, log_index };
-    Ok(Answer::ok(&body).seen(Freshness::Stale))
+    Ok(Reply::ok(&body).seen(Freshness::Stale))
 }
 
 pub(super) async fn backup(call: LocalCall) -> Result<Response, Failure> {

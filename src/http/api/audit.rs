@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::{LocalCall, consistency},
     },
     queue::{AuditRecord, State, WallMs},
@@ -14,7 +14,7 @@ use crate::{
 /// The first version of the log that has an audit.
 const LOG_VERSION: u32 = 5;
 
-pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Reply, Failure> {
     let query = AuditQuery::parse(call.query.as_deref())?;
     call.must_follow(LOG_VERSION).await?;
     let limit = usize::try_from(query.limit).expect("the range was checked");
@@ -30,7 +30,7 @@ pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Answer, Failure> 
     let calls: Vec<_> = shown.map(|(number, record)| present(*number, record)).collect();
     let next = calls.last().filter(|_| records.len() > limit).map(|last| last.number);
     let body = AuditResponse { count: calls.len(), calls, next, rev: view.rev };
-    Ok(Answer::ok(&body).at(view.rev).seen(query.freshness))
+    Ok(Reply::ok(&body).at(view.rev).seen(query.freshness))
 }
 
 /// A record as clients get it.

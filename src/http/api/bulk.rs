@@ -9,7 +9,7 @@ use tokio::task::yield_now;
 
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::{
             Call, consistency,
             steps::{self, Cost, Plan, Steps},
@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The most reads for one search: enough for a million jobs.
-const LOOKS_MAX: usize = 100;
+const READS_MAX: usize = 100;
 /// The most jobs whose ids a dry run returns.
 const NAMED_MAX: usize = 10;
 /// The most different errors that a response distinguishes. Errors that come after that many are left out.
@@ -37,7 +37,7 @@ const GROUPS_MAX: usize = 10_000;
 /// The most queues that a response names in a group of errors.
 const QUEUES_MAX: usize = 20;
 
-pub(super) async fn change(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn change(mut call: Call) -> Result<Reply, Failure> {
     let request = ChangeRequest::parse(&call.body_alone()?)?;
     let job = request.work_id.clone();
     let change = ChangeJob {
@@ -49,10 +49,10 @@ pub(super) async fn change(mut call: Call) -> Result<Answer, Failure> {
     let (done, rev) = call.operate(request.request_id, action).await?;
     let (status, duplicate) = (BulkDone::Changed, done.duplicate);
     let body = ChangeResponse { status, work_id: job, duplicate, rev };
-    Ok(Answer::ok(&body).at(rev))
+    Ok(Reply::ok(&body).at(rev))
 }
 
-pub(super) async fn bulk(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
     let mut among = BulkAmong::parse(&call.body_alone()?)?;
     call.must_follow(4).await?;
     let request_id = among.request.request_id.take();
@@ -81,7 +81,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Answer, Failure> {
             duplicate: false,
             rev: found.rev,
         };
-        return Ok(Answer::ok(&body).at(found.rev));
+        return Ok(Reply::ok(&body).at(found.rev));
     }
     let mut steps = Steps::new(&call, request_id, &asked)?;
     let on = BulkCommand {
@@ -119,24 +119,24 @@ pub(super) async fn bulk(mut call: Call) -> Result<Answer, Failure> {
         duplicate: done.duplicate,
         rev,
     };
-    Ok(Answer::ok(&body).at(rev))
+    Ok(Reply::ok(&body).at(rev))
 }
 
 /// Divides an action among the jobs that were found.
-fn plan_of(on: &BulkCommand, found: &Found) -> Plan {
+fn plan_of(on: &BulkCommand, found: &SearchResult) -> Plan {
     let cost = |dependencies| match &on.action {
         BulkAction::Retry | BulkAction::Cancel => Cost { bytes: 0, dependencies },
         BulkAction::Discard => Cost::default(),
         BulkAction::Change(change) => Cost { bytes: bytes_of(change), dependencies: 0 },
     };
     let cut = steps::cut(found.jobs.iter().map(|(job, dependencies)| (*job, cost(*dependencies))));
-    let step = |place: usize, asked: &Arc<str>| {
-        let jobs = cut[place].clone();
-        let next = if place + 1 == cut.len() { found.next } else { jobs.last().copied() };
+    let step = |position: usize, asked: &Arc<str>| {
+        let jobs = cut[position].clone();
+        let next = if position + 1 == cut.len() { found.next } else { jobs.last().copied() };
         Action::OnJobs(Box::new(BulkCommand { asked: Arc::clone(asked), jobs, next, ..on.clone() }))
     };
     // The request id of a step already depends on the request, whose text has the payload a second time.
-    let steps = (0..cut.len()).map(|place| vec![step(place, &Arc::default())]).collect();
+    let steps = (0..cut.len()).map(|position| vec![step(position, &Arc::default())]).collect();
     Plan { whole: step(0, &on.asked), steps }
 }
 
@@ -158,7 +158,7 @@ fn action_of(request: &BulkRequest) -> (BulkAction, BulkDone) {
 }
 
 /// The result of a search.
-struct Found {
+struct SearchResult {
     /// The jobs, each with the number of its dependencies.
     jobs: Vec<(JobNumber, usize)>,
     /// The ids of the first found jobs.
@@ -172,11 +172,11 @@ async fn find(
     filter: &mut Filter,
     mut after: Option<JobNumber>,
     limit: usize,
-) -> Result<Found, Failure> {
+) -> Result<SearchResult, Failure> {
     let (mut jobs, mut named) = (Vec::new(), Vec::new());
     let mut consistency = Consistency::Linearizable;
     let mut first = None;
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..READS_MAX {
         let left = limit - jobs.len();
         let unnamed = NAMED_MAX - named.len();
         let looked = |state: &State, filter: &Filter| {
@@ -202,11 +202,11 @@ async fn find(
         yield_now().await;
     }
     let rev = first.expect("there is at least one read");
-    Ok(Found { jobs, named, next: after, rev })
+    Ok(SearchResult { jobs, named, next: after, rev })
 }
 
 /// Goes through all jobs that match, in several reads. Returns the revision of the first read.
-async fn look_at_all(
+async fn scan_all(
     call: &Call,
     query: ListQuery,
     mut look: impl FnMut(&State, &Filter, Option<JobNumber>) -> Option<JobNumber> + Send,
@@ -228,17 +228,17 @@ async fn look_at_all(
     }
 }
 
-pub(super) async fn count(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn count(call: Call) -> Result<Reply, Failure> {
     let CountQuery { list: query, by, .. } = CountQuery::parse(call.query.as_deref())?;
     let (freshness, mut states) = (query.freshness, StateCounts::new());
     let rev =
-        look_at_all(&call, query, |state, filter, after| state.count(filter, after, &mut states));
+        scan_all(&call, query, |state, filter, after| state.count(filter, after, &mut states));
     let rev = rev.await?;
     let body = CountResponse { count: states.values().sum(), states: by.map(|_| states), rev };
-    Ok(Answer::ok(&body).at(rev).seen(freshness))
+    Ok(Reply::ok(&body).at(rev).seen(freshness))
 }
 
-pub(super) async fn errors(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn errors(call: Call) -> Result<Reply, Failure> {
     let query = ListQuery::parse(call.query.as_deref())?;
     let (freshness, limit) = (query.freshness, query.limit as usize);
     let query = ListQuery {
@@ -246,14 +246,14 @@ pub(super) async fn errors(call: Call) -> Result<Answer, Failure> {
         ..query
     };
     let (mut groups, mut count) = (ErrorGroups::new(), 0);
-    let rev = look_at_all(&call, query, |state, filter, after| {
+    let rev = scan_all(&call, query, |state, filter, after| {
         let page = state.errors(filter, after);
         for (id, group) in page.groups {
             count += group.count;
-            let has_room = groups.len() < GROUPS_MAX;
+            let has_space = groups.len() < GROUPS_MAX;
             match groups.get_mut(&id) {
                 Some(known) => known.join(group),
-                None if has_room => _ = groups.insert(id, group),
+                None if has_space => _ = groups.insert(id, group),
                 None => {}
             }
         }
@@ -263,7 +263,7 @@ pub(super) async fn errors(call: Call) -> Result<Answer, Failure> {
     let mut errors: Vec<ErrorGroup> = groups.into_values().map(error_group).collect();
     errors.sort_by_key(|group| (Reverse(group.count), group.id));
     errors.truncate(limit);
-    Ok(Answer::ok(&ErrorsResponse { errors, count, rev }).at(rev).seen(freshness))
+    Ok(Reply::ok(&ErrorsResponse { errors, count, rev }).at(rev).seen(freshness))
 }
 
 /// The error that the queue's rules record for each attempt whose lease ended.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
     http::{
-        answer::{Answer, Failure, RequestShape, accepted, refusal},
+        answer::{Failure, Reply, RequestShape, accepted, refusal},
         call::{Call, steps::DEPENDENCIES_A_STEP},
         connection::{Activity, Grants},
         convert::{command, present},
@@ -17,25 +17,25 @@ use crate::{
 /// The most bytes of dependencies' results in one response.
 const RESULTS_BYTES_MAX: usize = 1 << 20;
 
-pub(super) async fn claim(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn claim(call: Call) -> Result<Reply, Failure> {
     let got = claimed(call, ClaimKind::One).await?;
     let work = got.work.into_iter().next();
     let body = ClaimResponse { status: status(work.is_some()), work, rev: got.rev };
-    Ok(got.delivery.carried_by(Answer::ok(&body).at(got.rev)))
+    Ok(got.delivery.carried_by(Reply::ok(&body).at(got.rev)))
 }
 
-pub(super) async fn claim_batch(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn claim_batch(call: Call) -> Result<Reply, Failure> {
     let got = claimed(call, ClaimKind::Batch).await?;
     let (count, items) = (got.work.len(), got.work);
     let body = ClaimBatchResponse { status: status(count > 0), count, items, rev: got.rev };
-    Ok(got.delivery.carried_by(Answer::ok(&body).at(got.rev)))
+    Ok(got.delivery.carried_by(Reply::ok(&body).at(got.rev)))
 }
 
 fn status(is_something: bool) -> Done {
     if is_something { Done::Claimed } else { Done::NoWorkAvailable }
 }
 
-struct Got {
+struct ClaimedJobs {
     work: Vec<Work>,
     rev: Rev,
     delivery: Delivery,
@@ -46,7 +46,7 @@ struct Got {
 struct Delivery(Option<(Arc<Activity>, Grants)>);
 
 impl Delivery {
-    fn carried_by(self, answer: Answer) -> Answer {
+    fn carried_by(self, answer: Reply) -> Reply {
         match self.0 {
             Some((activity, grants)) => answer.delivering(activity, grants),
             None => answer,
@@ -54,7 +54,7 @@ impl Delivery {
     }
 }
 
-async fn claimed(mut call: Call, kind: ClaimKind) -> Result<Got, Failure> {
+async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure> {
     let mut request = ClaimRequest::parse(kind, &call.take_body(), call.query.as_deref())?;
     request.node_id = call.worker(request.node_id);
     let wait = Duration::from_millis(request.wait_ms.unwrap_or(0));
@@ -91,23 +91,23 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<Got, Failure> {
     let delivery = grants.map(|grants| (call.activity, grants));
     let mut work: Vec<Work> = claimed.into_iter().map(present::work).collect();
     if let Some(known) = known {
-        tell_dependencies(&mut work, known);
+        attach_dependencies(&mut work, known);
     }
-    Ok(Got { work, rev, delivery: Delivery(delivery) })
+    Ok(ClaimedJobs { work, rev, delivery: Delivery(delivery) })
 }
 
 /// The next jobs of a worker that has ended others. They are released if the response can't be written.
 #[derive(Default)]
-pub(super) struct Next {
+pub(super) struct NextJobs {
     pub(super) work: Vec<Work>,
     /// The revision after the claim.
     pub(super) rev: Rev,
     delivery: Delivery,
 }
 
-impl Next {
+impl NextJobs {
     /// Sends the jobs with this response.
-    pub(super) fn carried_by(self, answer: Answer) -> Answer {
+    pub(super) fn carried_by(self, answer: Reply) -> Reply {
         self.delivery.carried_by(answer)
     }
 }
@@ -119,7 +119,7 @@ pub(super) async fn end_and_claim(
     ends: Vec<Command>,
     mut next: ClaimRequest,
     kind: ClaimKind,
-) -> Result<(Vec<Outcome>, Next), Failure> {
+) -> Result<(Vec<Outcome>, NextJobs), Failure> {
     let handle = &call.server.handle;
     next.node_id = call.worker(next.node_id);
     let is_named = next.request_id.is_some();
@@ -130,7 +130,7 @@ pub(super) async fn end_and_claim(
     let can_claim = claim.command().since() <= handle.log_version().in_force;
     let can_claim = can_claim && !call.server.rate_limits.is_used_up(&call.caller);
     if ends.is_empty() || !can_claim || call.activity.has_room().is_err() {
-        return Ok((call.submit(ends).await?, Next::default()));
+        return Ok((call.submit(ends).await?, NextJobs::default()));
     }
     call.must_follow_all(&ends).await?;
     let ends = call.within(ends).await?;
@@ -145,13 +145,13 @@ pub(super) async fn end_and_claim(
     let delivery = Delivery(grants.map(|grants| (Arc::clone(&call.activity), grants)));
     let Ok(known) = known else {
         // The jobs are ended, so the call must not fail. The worker claims again.
-        return Ok((outcomes, Next::default()));
+        return Ok((outcomes, NextJobs::default()));
     };
     let mut work: Vec<Work> = claimed.into_iter().map(present::work).collect();
     if wants_dependencies {
-        tell_dependencies(&mut work, known);
+        attach_dependencies(&mut work, known);
     }
-    Ok((outcomes, Next { work, rev, delivery }))
+    Ok((outcomes, NextJobs { work, rev, delivery }))
 }
 
 /// The states and results of the jobs that the claimed jobs depend on, as far as the caller may see them.
@@ -190,7 +190,7 @@ async fn dependencies(
     Ok(known)
 }
 
-fn tell_dependencies(work: &mut [Work], mut known: BTreeMap<JobId, Vec<DependencyView>>) {
+fn attach_dependencies(work: &mut [Work], mut known: BTreeMap<JobId, Vec<DependencyView>>) {
     let mut bytes = 0;
     for work in work {
         let Work::Granted(job) = work else { continue };

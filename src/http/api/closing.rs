@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::LocalCall,
     },
     node::{InsecureCaller, LockoutReport},
@@ -15,7 +15,7 @@ use crate::{
 /// The most clients that an error names.
 const NAMED_MAX: usize = 10;
 
-pub(super) async fn close(LocalCall(mut call): LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn close(LocalCall(mut call): LocalCall) -> Result<Reply, Failure> {
     let CloseRequest { force, request_id } = CloseRequest::parse(&call.body_alone()?)?;
     if call.server.tls.is_none() {
         let error = "This server has no cluster key, so it would refuse every call: set `cluster_key_file` on all servers.";
@@ -27,7 +27,7 @@ pub(super) async fn close(LocalCall(mut call): LocalCall) -> Result<Answer, Fail
     answer(&LocalCall(call), true, request_id).await
 }
 
-pub(super) async fn open(mut call: LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn open(mut call: LocalCall) -> Result<Reply, Failure> {
     let request = OperationRequest::parse(&call.0.body_alone()?)?;
     answer(&call, false, request.request_id).await
 }
@@ -36,9 +36,9 @@ async fn answer(
     LocalCall(call): &LocalCall,
     is_closed: bool,
     request_id: Option<RequestId>,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let (done, rev) = call.operate(request_id, Action::CloseCluster { is_closed }).await?;
-    Ok(Answer::ok(&AccessResponse { is_closed, duplicate: done.duplicate, rev }).at(rev))
+    Ok(Reply::ok(&AccessResponse { is_closed, duplicate: done.duplicate, rev }).at(rev))
 }
 
 /// Refuses to close the cluster if that would lock anybody out.

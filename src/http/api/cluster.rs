@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use super::read;
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::{Arrival, Call, FromRequest, check_local},
         connection::Exposure,
         shared::Reach,
@@ -20,9 +20,9 @@ use crate::{
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub(super) async fn health(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn health(call: Call) -> Result<Reply, Failure> {
     call.no_query()?;
-    Ok(Answer::ok(&Health {
+    Ok(Reply::ok(&Health {
         status: "ok".to_owned(),
         node_id: call.server.handle.status().raft.me.label,
         version: VERSION.to_owned(),
@@ -30,7 +30,7 @@ pub(super) async fn health(call: Call) -> Result<Answer, Failure> {
     }))
 }
 
-pub(super) async fn ready(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn ready(call: Call) -> Result<Reply, Failure> {
     call.no_query()?;
     // A node that is shutting down stays in the cluster to the end, but clients should send it no more
     // requests.
@@ -40,7 +40,7 @@ pub(super) async fn ready(call: Call) -> Result<Answer, Failure> {
     let status = call.server.handle.status();
     let checks: Vec<Check> = status.checks.into_iter().map(check).collect();
     if status.is_ready {
-        return Ok(Answer::ok(&Ready { status: "ready".to_owned(), checks }));
+        return Ok(Reply::ok(&Ready { status: "ready".to_owned(), checks }));
     }
     let failing = checks.iter().filter(|check| !check.ok);
     let failing: Vec<_> = failing.map(|check| check.detail.as_str()).collect();
@@ -59,12 +59,12 @@ const LONG_WAIT_MS: u64 = 60_000;
 
 /// A call, and the scopes that its caller has at this server.
 #[derive(Debug)]
-pub(super) struct Scoped {
+pub(super) struct CallWithScopes {
     call: Call,
     scopes: Vec<Scope>,
 }
 
-impl FromRequest for Scoped {
+impl FromRequest for CallWithScopes {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         use Scope::{Add, Admin, Claim, Manage, Read, Work};
         let caller = &arrival.caller;
@@ -82,7 +82,9 @@ impl FromRequest for Scoped {
     }
 }
 
-pub(super) async fn status(Scoped { call, scopes }: Scoped) -> Result<Answer, Failure> {
+pub(super) async fn status(
+    CallWithScopes { call, scopes }: CallWithScopes,
+) -> Result<Reply, Failure> {
     let query = StatusQuery::parse(call.query.as_deref())?;
     let (mut work, rev) = read::totals(&call, Consistency::Stale, read::QUEUES_A_READ).await?;
     let overview = call.server.overview();
@@ -121,7 +123,7 @@ pub(super) async fn status(Scoped { call, scopes }: Scoped) -> Result<Answer, Fa
         troubles: Some(overview.troubles.into_iter().map(trouble).collect()),
         work,
     };
-    Ok(Answer::ok(&body).at(rev).seen(Freshness::Stale))
+    Ok(Reply::ok(&body).at(rev).seen(Freshness::Stale))
 }
 
 /// The queues that most need attention: those with a problem, with failed jobs, with a long wait, and paused queues with
@@ -191,7 +193,7 @@ fn trouble(trouble: node::Problem) -> wire::Trouble {
     }
 }
 
-pub(super) async fn election(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn election(call: Call) -> Result<Reply, Failure> {
     call.no_query()?;
     let status = call.server.handle.status();
     let (me, leader) = (status.raft.me, status.raft.leader);
@@ -212,7 +214,7 @@ pub(super) async fn election(call: Call) -> Result<Answer, Failure> {
         last_change: changes.first().cloned(),
         changes,
     };
-    Ok(Answer::ok(&body).seen(Freshness::Stale))
+    Ok(Reply::ok(&body).seen(Freshness::Stale))
 }
 
 /// The role's name in lower case: `Role::Follower` is `follower`. The type belongs to the consensus crate,

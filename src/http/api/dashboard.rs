@@ -27,18 +27,18 @@ pub(super) const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
     img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-static PAGE: File = File::new(HTML, include_str!("../../../dashboard/dist/index.html"));
-static STYLE: File = File::new(CSS, include_str!("../../../dashboard/dist/dashboard.css"));
-static SCRIPT: File = File::new(JAVASCRIPT, include_str!("../../../dashboard/dist/dashboard.js"));
+static PAGE: Asset = Asset::new(HTML, include_str!("../../../dashboard/dist/index.html"));
+static STYLE: Asset = Asset::new(CSS, include_str!("../../../dashboard/dist/dashboard.css"));
+static SCRIPT: Asset = Asset::new(JAVASCRIPT, include_str!("../../../dashboard/dist/dashboard.js"));
 
 /// A request for the page.
-pub(super) struct Visit {
+pub(super) struct PageRequest {
     headers: HeaderMap,
     is_through_proxy: bool,
     call: Call,
 }
 
-impl FromRequest for Visit {
+impl FromRequest for PageRequest {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         let is_through_proxy = is_through_proxy(&arrival.request);
         let (headers, call) = <(HeaderMap, Call)>::of(arrival).await?;
@@ -48,8 +48,8 @@ impl FromRequest for Visit {
 
 /// Sends browsers to the encrypted page if the cluster is closed. Behind a proxy, the browser's address is unknown: it may have
 /// another host or a path prefix, or already be encrypted. So the response then says what to set.
-pub(super) async fn page(visit: Visit) -> Result<Response, Failure> {
-    let Visit { headers, is_through_proxy, call } = visit;
+pub(super) async fn page(visit: PageRequest) -> Result<Response, Failure> {
+    let PageRequest { headers, is_through_proxy, call } = visit;
     let mut page = PAGE.answer(&headers, &call)?;
     if call.caller.peer.is_encrypted || !call.server.is_closed_to(call.caller.peer) {
         return Ok(page);
@@ -91,14 +91,14 @@ pub(super) async fn script((headers, call): (HeaderMap, Call)) -> Result<Respons
 }
 
 /// A file of the dashboard.
-struct File {
+struct Asset {
     media_type: &'static str,
     text: &'static str,
     /// The text after gzip, once a browser has asked for it.
     compressed: OnceLock<Vec<u8>>,
 }
 
-impl File {
+impl Asset {
     const fn new(media_type: &'static str, text: &'static str) -> Self {
         Self { media_type, text, compressed: OnceLock::new() }
     }

@@ -2,7 +2,7 @@
 
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::{Call, consistency},
     },
     node::Consistency,
@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-pub(super) async fn discard(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn discard(mut call: Call) -> Result<Reply, Failure> {
     let DiscardRequest { which, request_id } = DiscardRequest::parse(&call.body_alone()?)?;
     let (queue, action) = match which {
         Discarded::Job { work_id } => (None, Action::DiscardJob(work_id)),
@@ -32,7 +32,7 @@ pub(super) async fn discard(mut call: Call) -> Result<Answer, Failure> {
     };
     let status = "discarded".to_owned();
     let (count, duplicate) = (done.count.unwrap_or_default(), done.duplicate);
-    Ok(Answer::ok(&DiscardResponse { status, count, more, duplicate, rev }).at(rev))
+    Ok(Reply::ok(&DiscardResponse { status, count, more, duplicate, rev }).at(rev))
 }
 
 /// Whether dead letters are left. `false` if that is unknown: the deletion is already done, so the
@@ -46,20 +46,20 @@ async fn has_more(call: &Call, queue: QueueName) -> bool {
     view.is_ok_and(|view| view.value)
 }
 
-pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let ReadQuery { freshness, .. } = ReadQuery::parse(call.query.as_deref())?;
     let consistency = consistency(freshness);
     let view = call.server.handle.read(consistency, call.hold, State::dead_letters).await?;
-    Ok(Answer::ok(&response(view.value, view.rev)).at(view.rev))
+    Ok(Reply::ok(&response(view.value, view.rev)).at(view.rev))
 }
 
-pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let request = SetDeadLettersRequest::parse(&call.body_alone()?)?;
     let bound = SetDeadLetterLimits { jobs_max: request.max_jobs, bytes_max: request.max_bytes };
     call.operate(request.request_id, Action::BoundDeadLetters(bound)).await?;
     let seen = State::dead_letters;
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, seen).await?;
-    Ok(Answer::ok(&response(view.value, view.rev)).at(view.rev))
+    Ok(Reply::ok(&response(view.value, view.rev)).at(view.rev))
 }
 
 fn response(view: DeadLettersView, rev: Rev) -> DeadLettersResponse {

@@ -43,21 +43,21 @@ const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering
 const RETRY_MS: u64 = 1_000;
 
 /// A request for events, and whether it comes from this machine.
-pub(super) struct Listening {
+pub(super) struct SubscribeRequest {
     headers: HeaderMap,
     is_local: Result<(), ApiError>,
     call: Call,
 }
 
-impl FromRequest for Listening {
+impl FromRequest for SubscribeRequest {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         let (headers, is_local) = (arrival.request.headers().clone(), check_local(&arrival));
         Ok(Self { headers, is_local, call: Call::of(arrival).await? })
     }
 }
 
-pub(super) async fn events(listening: Listening) -> Result<Response, Failure> {
-    let Listening { headers, is_local, call } = listening;
+pub(super) async fn events(listening: SubscribeRequest) -> Result<Response, Failure> {
+    let SubscribeRequest { headers, is_local, call } = listening;
     let query = EventsQuery::parse(call.query.as_deref())?;
     if query.types.contains(&EventType::Audit) {
         call.caller.must_have(ADMIN)?;
@@ -80,7 +80,7 @@ pub(super) async fn events(listening: Listening) -> Result<Response, Failure> {
         }
         Err(failure) => return Err(failure),
     }
-    let mut response = answer::stream(EVENT_STREAM, Stream(body), None);
+    let mut response = answer::stream(EVENT_STREAM, EventBody(body), None);
     let headers = response.headers_mut();
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(X_ACCEL_BUFFERING, HeaderValue::from_static("no"));
@@ -250,9 +250,9 @@ fn of_job(transition: Transition, shown: Event) -> Event {
 
 /// A response's body of unknown length, which ends when the channel closes.
 #[derive(Debug)]
-struct Stream(mpsc::Receiver<Bytes>);
+struct EventBody(mpsc::Receiver<Bytes>);
 
-impl hyper::body::Body for Stream {
+impl hyper::body::Body for EventBody {
     type Data = Bytes;
     type Error = io::Error;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::{Call, consistency},
-        convert::present::look,
+        convert::present::views,
     },
     node::{ArchiveQuery, ArchiveUnavailable},
     queue::{JobId, JobNumber, JobState, JobView, State},
@@ -17,7 +17,7 @@ use crate::{
 /// The most bytes of all jobs in a response; a single job may have more.
 const HISTORY_BYTES: usize = 8 << 20;
 
-pub(super) async fn history(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn history(call: Call) -> Result<Reply, Failure> {
     let query = HistoryQuery::parse(call.query.as_deref())?;
     let HistoryQuery { ref states, limit, freshness } = query;
     let handle = &call.server.handle;
@@ -27,7 +27,7 @@ pub(super) async fn history(call: Call) -> Result<Answer, Failure> {
     let mut page = Page::of(limit);
     kept.retain(|job| page.takes(job));
     handle.fill_payloads(kept.iter_mut().map(|job| &mut job.payload.bytes)).await?;
-    page.jobs.extend(kept.into_iter().map(|job| look::whole(job, now)));
+    page.jobs.extend(kept.into_iter().map(|job| views::whole(job, now)));
     let archived = page.fill_from_archive(&call, query.states).await;
     let body = HistoryResponse {
         count: page.jobs.len(),
@@ -35,7 +35,7 @@ pub(super) async fn history(call: Call) -> Result<Answer, Failure> {
         archive_unavailable: archived.err().map(|unavailable| unavailable.to_string()),
         rev: view.rev,
     };
-    Ok(Answer::ok(&body).at(view.rev).seen(freshness))
+    Ok(Reply::ok(&body).at(view.rev).seen(freshness))
 }
 
 /// The jobs that a response has so far.
@@ -55,7 +55,7 @@ impl Page {
     /// Whether a job fits. After the first job that doesn't fit, none does, so that the history has no
     /// gaps.
     fn takes(&mut self, job: &JobView) -> bool {
-        self.bytes += look::bytes_of(job);
+        self.bytes += views::bytes_of(job);
         self.is_full |= self.shown.len() >= self.limit;
         self.is_full |= self.bytes > HISTORY_BYTES && !self.shown.is_empty();
         if !self.is_full {
@@ -82,7 +82,7 @@ impl Page {
         };
         let archived = call.server.handle.archived_history(wanted).await?.into_iter();
         let fitting: Vec<JobView> = archived.filter(|job| self.takes(job)).collect();
-        self.jobs.extend(fitting.into_iter().map(look::archived));
+        self.jobs.extend(fitting.into_iter().map(views::archived));
         Ok(())
     }
 }
@@ -93,9 +93,9 @@ impl Page {
 pub(super) async fn found_in_archive(call: &Call, id: &JobId, left: Option<Job>) -> Option<Job> {
     let found = call.server.handle.archived(id).await.ok().flatten();
     match (left, found) {
-        (None, found) => found.map(look::archived),
+        (None, found) => found.map(views::archived),
         (Some(tombstone), Some(job)) if ended_as(&tombstone, &job) => {
-            Some(Job { token: tombstone.token, ..look::archived(job) })
+            Some(Job { token: tombstone.token, ..views::archived(job) })
         }
         (left, _) => left,
     }

@@ -4,11 +4,11 @@ use hyper::StatusCode;
 
 use crate::{
     http::{
-        answer::{Answer, Failure, RequestShape, accepted},
+        answer::{Failure, Reply, RequestShape, accepted},
         call::Call,
         convert::{
             Hints,
-            command::{self, Wanted},
+            command::{self, JobToAdd},
             present,
         },
     },
@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-pub(super) async fn add(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
     let mut request = AddRequest::parse(&call.body_alone()?)?;
     let hint = request.hint.take();
     let job = call.new_job(request, 0, call.idempotency_key.as_ref())?;
@@ -27,10 +27,10 @@ pub(super) async fn add(mut call: Call) -> Result<Answer, Failure> {
     let (added, rev) = accepted(outcome, RequestShape::Alone, present::added_one)?;
     let body = AddResponse { hint, ..present::add_response(added, rev) };
     let status = if body.duplicate { StatusCode::OK } else { StatusCode::CREATED };
-    Ok(Answer::ok(&body).with_status(status).at(rev))
+    Ok(Reply::ok(&body).with_status(status).at(rev))
 }
 
-pub(super) async fn add_batch(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn add_batch(mut call: Call) -> Result<Reply, Failure> {
     let batch = AddBatchRequest::parse(&call.body_alone()?)?;
     let key = batch.request_id.or_else(|| call.idempotency_key.clone());
     let hints = Hints::of(batch.items.iter().map(|job| job.as_ref().ok()));
@@ -46,7 +46,7 @@ pub(super) async fn add_batch(mut call: Call) -> Result<Answer, Failure> {
     } else {
         add_each(&call, jobs.collect()).await?
     };
-    hints.tell(items.iter_mut().map(|item| match item {
+    hints.attach(items.iter_mut().map(|item| match item {
         Item::Done(added) => Some(added),
         Item::Refused(_) => None,
     }));
@@ -54,9 +54,9 @@ pub(super) async fn add_batch(mut call: Call) -> Result<Answer, Failure> {
 }
 
 /// The result for each job of a batch, and the revision after them.
-type Each = (Vec<Item<AddedItem>>, Rev);
+type BatchResults = (Vec<Item<AddedItem>>, Rev);
 
-async fn add_all_or_none(call: &Call, jobs: Vec<Wanted>) -> Result<Each, Failure> {
+async fn add_all_or_none(call: &Call, jobs: Vec<JobToAdd>) -> Result<BatchResults, Failure> {
     let outcome = call.submit_one(command::add(jobs)).await?;
     let (added, rev) = accepted(outcome, RequestShape::Batch("items"), present::added)?;
     let items = added.into_iter().map(|job| Item::Done(present::added_item(job)));
@@ -65,7 +65,10 @@ async fn add_all_or_none(call: &Call, jobs: Vec<Wanted>) -> Result<Each, Failure
 
 /// Adds each job with its own command, so that jobs fail independently. Jobs that were already
 /// refused keep their position in the result.
-async fn add_each(call: &Call, jobs: Vec<Result<Wanted, ApiError>>) -> Result<Each, Failure> {
+async fn add_each(
+    call: &Call,
+    jobs: Vec<Result<JobToAdd, ApiError>>,
+) -> Result<BatchResults, Failure> {
     let commands = jobs.iter().filter_map(|job| job.as_ref().ok());
     let commands = commands.map(|job| command::add(vec![job.clone()])).collect();
     let outcomes = call.submit(commands).await?;
@@ -85,7 +88,7 @@ fn added_alone(outcome: Outcome, index: usize) -> Item<AddedItem> {
     }
 }
 
-fn batch_answer(items: Vec<Item<AddedItem>>, rev: Rev) -> Answer {
+fn batch_answer(items: Vec<Item<AddedItem>>, rev: Rev) -> Reply {
     let accepted = items.iter().filter_map(|item| match item {
         Item::Done(added) => Some(added.work_id.clone()),
         Item::Refused(_) => None,
@@ -93,10 +96,10 @@ fn batch_answer(items: Vec<Item<AddedItem>>, rev: Rev) -> Answer {
     let work_ids: Vec<JobId> = accepted.collect();
     let body =
         AddBatchResponse { status: Done::Added, count: work_ids.len(), work_ids, items, rev };
-    Answer::ok(&body).at(rev)
+    Reply::ok(&body).at(rev)
 }
 
-pub(super) async fn cancel(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn cancel(mut call: Call) -> Result<Reply, Failure> {
     let job = CancelRequest::parse(&call.body_alone()?)?.work_id;
     call.settle(job.clone(), Command::Cancel(Cancel { job })).await
 }

@@ -2,13 +2,13 @@
 
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::Call,
     },
     wire::{Follower, Freshness, LeaseOf, LeaseQuery, LeaseStatus, Reads},
 };
 
-pub(super) async fn status(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn status(call: Call) -> Result<Reply, Failure> {
     let handle = &call.server.handle;
     let contact = match LeaseQuery::parse(call.query.as_deref())?.of {
         Some(LeaseOf::Leader) => handle.contact_of_leader().await,
@@ -30,5 +30,5 @@ pub(super) async fn status(call: Call) -> Result<Answer, Failure> {
         commit_index: contact.commit_index,
         reads: Reads::ReadIndex,
     };
-    Ok(Answer::ok(&body).seen(Freshness::Stale))
+    Ok(Reply::ok(&body).seen(Freshness::Stale))
 }

@@ -11,9 +11,9 @@ use tokio::task::yield_now;
 
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::{Call, consistency},
-        convert::{command, present::look},
+        convert::{command, present::views},
     },
     node::{Consistency, View},
     queue::{Filter, JobNumber, Order, Rev, State},
@@ -21,11 +21,11 @@ use crate::{
 };
 
 /// The most reads for one page: enough for a million jobs.
-const LOOKS_MAX: usize = 100;
+const READS_MAX: usize = 100;
 /// The most bytes of one page's items; a single job may have more.
 const PAGE_BYTES: usize = 8 << 20;
 
-pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let PageQuery { list: query, form, .. } = PageQuery::parse(call.query.as_deref())?;
     let (freshness, after, limit) = (query.freshness, query.after, query.limit as usize);
     let mut page = Page { after: after.map(|Cursor(number)| number), form, ..Page::new(limit) };
@@ -36,7 +36,7 @@ pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
     let rev = fill(&call, &mut page, Filter { order, ..command::filter(query) }, freshness).await?;
     let next = page.after.filter(|_| !page.is_at_end).map(|number| Cursor(number).to_string());
     let body = ListResponse { items: page.items, next, rev };
-    Ok(Answer::ok(&body).at(rev).seen(freshness))
+    Ok(Reply::ok(&body).at(rev).seen(freshness))
 }
 
 /// Fills a page with several reads. Returns the revision of the first read, which includes everything
@@ -49,14 +49,14 @@ async fn fill(
 ) -> Result<Rev, Failure> {
     let mut consistency = consistency(freshness);
     let mut first = None;
-    for _ in 0..LOOKS_MAX {
-        let (after, limit, form) = (page.after, page.room(), page.form);
+    for _ in 0..READS_MAX {
+        let (after, limit, form) = (page.after, page.remaining(), page.form);
         let looked =
-            |state: &State, filter: &Filter| look::listed(state, filter, after, limit, form);
+            |state: &State, filter: &Filter| views::listed(state, filter, after, limit, form);
         let handle = &call.server.handle;
         let looked = handle.search(consistency, call.hold, &mut filter, after, looked).await?;
         let View { mut value, rev } = looked;
-        let payloads = value.0.iter_mut().filter_map(|(_, seen)| look::payload_of(seen));
+        let payloads = value.0.iter_mut().filter_map(|(_, seen)| views::payload_of(seen));
         handle.fill_payloads(payloads).await?;
         // This replica's state never goes back in time, so later reads are at least as fresh as the
         // first.
@@ -89,7 +89,7 @@ impl Page {
         Self { limit, ..Self::default() }
     }
 
-    fn room(&self) -> usize {
+    fn remaining(&self) -> usize {
         self.limit - self.items.len()
     }
 
@@ -98,9 +98,9 @@ impl Page {
     }
 
     /// Adds the jobs of one read, as long as the page has space for their bytes.
-    fn take(&mut self, (seen, next): (Vec<(JobNumber, look::Seen)>, Option<JobNumber>)) {
+    fn take(&mut self, (seen, next): (Vec<(JobNumber, views::JobAtTime)>, Option<JobNumber>)) {
         for (number, seen) in seen {
-            let job = if self.form.brief { look::brief(seen) } else { look::job(seen) };
+            let job = if self.form.brief { views::brief(seen) } else { views::job(seen) };
             let item = to_raw_value(&job).expect("a job has string keys");
             let bytes = self.bytes + item.get().len();
             if bytes > PAGE_BYTES && !self.items.is_empty() {
@@ -111,7 +111,7 @@ impl Page {
             self.items.push(item);
         }
         self.is_at_end = next.is_none();
-        self.is_full = self.room() == 0;
+        self.is_full = self.remaining() == 0;
         self.after = next.or(self.after);
     }
 }
@@ -139,7 +139,13 @@ mod tests {
     }
 
     fn look(state: &State, page: &mut Page) {
-        page.take(look::listed(state, &Filter::default(), page.after, page.room(), page.form));
+        page.take(views::listed(
+            state,
+            &Filter::default(),
+            page.after,
+            page.remaining(),
+            page.form,
+        ));
     }
 
     #[test]

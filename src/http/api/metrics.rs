@@ -33,10 +33,10 @@ const QUEUES_MAX: usize = 1000;
 const OTHER_QUEUES: &str = "other";
 
 /// Takes one counter out of those of a queue.
-type Count = fn(&JobCounts) -> u64;
+type CountGetter = fn(&JobCounts) -> u64;
 type Labels<const N: usize> = [(&'static str, String); N];
 /// A gauge that may have a fraction.
-type Decimal = Gauge<f64, AtomicU64>;
+type FloatGauge = Gauge<f64, AtomicU64>;
 
 pub(super) async fn metrics(call: Call) -> Result<Response, Failure> {
     call.no_query()?;
@@ -46,7 +46,7 @@ pub(super) async fn metrics(call: Call) -> Result<Response, Failure> {
     let mut registry = Registry::with_prefix("queue");
     register_node(&mut registry, handle);
     let (totals, wall) = view.value;
-    register_jobs(&mut registry, totals, &Waits { ages: handle.ages(), wall }, view.rev);
+    register_jobs(&mut registry, totals, &PendingAges { ages: handle.ages(), wall }, view.rev);
     register_dead_letters(&mut registry, &dead_letters);
     register_troubles(&mut registry, &call.server.overview().troubles);
     register_ends(&mut registry, handle, call.server.tls.as_ref());
@@ -83,9 +83,9 @@ impl EncodeMetric for Histogram {
 
 /// A gauge that is described even while it has no series.
 #[derive(Debug)]
-struct Optional<M>(Option<M>);
+struct OptionalGauge<M>(Option<M>);
 
-impl<M: EncodeMetric> EncodeMetric for Optional<M> {
+impl<M: EncodeMetric> EncodeMetric for OptionalGauge<M> {
     fn encode(&self, encoder: MetricEncoder<'_>) -> fmt::Result {
         self.0.as_ref().map_or(Ok(()), |metric| metric.encode(encoder))
     }
@@ -109,7 +109,7 @@ fn register_node(registry: &mut Registry, handle: &Handle) {
     let (status, metrics) = (&handle.status(), &handle.metrics());
     let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("build", "The version of the running binary", build);
-    let uptime = Decimal::default();
+    let uptime = FloatGauge::default();
     uptime.set(seconds(status.uptime_ms));
     registry.register_with_unit("uptime", "Time since the node started", Unit::Seconds, uptime);
     registry.register(
@@ -144,7 +144,7 @@ fn register_node(registry: &mut Registry, handle: &Handle) {
     }
     let help = "Changes of leader that this node has seen, by cause";
     registry.register("leader_changes", help, changes);
-    let gap = Decimal::default();
+    let gap = FloatGauge::default();
     gap.set(seconds(status.changes.first().map_or(0, |change| change.gap_ms)));
     let help = "Time between the old and the new leader at the last change of leader";
     registry.register_with_unit("write_gap", help, Unit::Seconds, gap);
@@ -230,7 +230,7 @@ fn register_costs(registry: &mut Registry, metrics: &Metrics) {
 
 fn register_wall_clock(registry: &mut Registry, metrics: &Metrics) {
     if let Some(ahead_ms) = metrics.wall_clock.ahead_ms {
-        let ahead = Decimal::default();
+        let ahead = FloatGauge::default();
         let size = seconds(ahead_ms.unsigned_abs());
         ahead.set(if ahead_ms < 0 { -size } else { size });
         let help = "How far this wall clock is ahead of the median of the voters' clocks";
@@ -281,12 +281,12 @@ fn register_under_way(registry: &mut Registry, metrics: &Metrics) {
 }
 
 /// The times since which pending jobs could run.
-struct Waits {
+struct PendingAges {
     ages: JobAndWorkerAges,
     wall: WallMs,
 }
 
-impl Waits {
+impl PendingAges {
     /// Replaces the time at which a queue's oldest pending job was added by the time since which it
     /// could run.
     fn since(&self, queue: &QueueName, totals: &mut QueueTotals) {
@@ -314,22 +314,27 @@ fn register_troubles(registry: &mut Registry, troubles: &[Problem]) {
 /// Registers the time that the access tokens in use and the certificate for browsers have left.
 fn register_ends(registry: &mut Registry, handle: &Handle, tls: Option<&Tls>) {
     let now_ms = handle.agreed_wall_ms();
-    let tokens = Family::<Labels<1>, Decimal>::default();
+    let tokens = Family::<Labels<1>, FloatGauge>::default();
     for end in TokenExpiry::all(&handle.access(), WallMs(now_ms)) {
         tokens.get_or_create(&[("token", end.name.to_string())]).set(seconds(end.left_ms));
     }
     let help = "Time until an access token that is in use expires";
-    registry.register_with_unit("token_expires_in", help, Unit::Seconds, Optional(Some(tokens)));
+    registry.register_with_unit(
+        "token_expires_in",
+        help,
+        Unit::Seconds,
+        OptionalGauge(Some(tokens)),
+    );
     let left = tls.and_then(Tls::outside_expires_at_ms).map(|at_ms| {
-        let left = Decimal::default();
+        let left = FloatGauge::default();
         left.set(seconds(at_ms) - seconds(now_ms));
         left
     });
     let help = "Time until the certificate for browsers expires";
-    registry.register_with_unit("certificate_expires_in", help, Unit::Seconds, Optional(left));
+    registry.register_with_unit("certificate_expires_in", help, Unit::Seconds, OptionalGauge(left));
 }
 
-fn register_jobs(registry: &mut Registry, mut totals: Totals, waits: &Waits, Rev(rev): Rev) {
+fn register_jobs(registry: &mut Registry, mut totals: Totals, waits: &PendingAges, Rev(rev): Rev) {
     totals.queues.iter_mut().for_each(|(queue, totals)| waits.since(queue, totals));
     let now = waits.now();
     registry.register("rev", "The revision that this node has applied", number(rev));
@@ -337,7 +342,7 @@ fn register_jobs(registry: &mut Registry, mut totals: Totals, waits: &Waits, Rev
     let help = "Finished jobs that were removed, and whose ids are still known";
     registry.register("tombstones", help, number(totals.tombstones));
     let (jobs, oldest) =
-        (Family::<Labels<2>, Gauge>::default(), Family::<Labels<1>, Decimal>::default());
+        (Family::<Labels<2>, Gauge>::default(), Family::<Labels<1>, FloatGauge>::default());
     for (queue, totals) in bounded(totals.queues) {
         for state in JobState::ALL {
             let labels = [("queue", queue.clone()), ("state", state.as_str().to_owned())];
@@ -358,7 +363,7 @@ fn register_changes(registry: &mut Registry, metrics: &JobMetrics) {
     let others = Some(others).filter(|(_, counts)| *counts != JobCounts::default());
     let queues = metrics.queues.iter().map(|(queue, counts)| (queue.as_str().to_owned(), *counts));
     let queues: Vec<_> = queues.chain(others).collect();
-    let counters: [(_, _, Count); 7] = [
+    let counters: [(_, _, CountGetter); 7] = [
         ("jobs_added", "Jobs that were added", |counts| counts.added),
         ("jobs_completed", "Jobs that were completed", |counts| counts.completed),
         ("jobs_failed", "Jobs that failed for good", |counts| counts.failed),
@@ -394,8 +399,8 @@ fn register_dead_letters(registry: &mut Registry, letters: &DeadLettersView) {
 /// Keeps at most [`QUEUES_MAX`] queues, and sums up all others.
 fn bounded(queues: BTreeMap<QueueName, QueueTotals>) -> BTreeMap<String, QueueTotals> {
     let mut bounded: BTreeMap<String, QueueTotals> = BTreeMap::new();
-    for (place, (name, totals)) in queues.into_iter().enumerate() {
-        let label = if place < QUEUES_MAX { name.as_str() } else { OTHER_QUEUES };
+    for (position, (name, totals)) in queues.into_iter().enumerate() {
+        let label = if position < QUEUES_MAX { name.as_str() } else { OTHER_QUEUES };
         let sum = bounded.entry(label.to_owned()).or_default();
         for (state, count) in totals.by_status {
             *sum.by_status.entry(state).or_default() += count;
@@ -417,8 +422,8 @@ mod tests {
             oldest_pending: Some(WallMs(added)),
             ..QueueTotals::default()
         };
-        let name = |place| QueueName::parse(&format!("q{place:05}")).unwrap();
-        let queues = (0..1_500).map(|place| (name(place), totals(9_000 - place)));
+        let name = |position| QueueName::parse(&format!("q{position:05}")).unwrap();
+        let queues = (0..1_500).map(|position| (name(position), totals(9_000 - position)));
         let bounded = bounded(queues.collect());
         assert_eq!(bounded.len(), QUEUES_MAX + 1);
         assert_eq!(bounded["q00999"].by_status[&JobState::Pending], 2);

@@ -30,4 +30,4 @@ mod voters;
 mod why;
 mod workers;
 
-pub(crate) use routes::{Found, Router};
+pub(crate) use routes::{RouteMatch, Router};

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::{events::EVENT_STREAM, routes};
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::{Call, Content, HOLD_MS_MAX, Route, SchemaOf},
     },
     queue::Scope,
@@ -26,9 +26,9 @@ const ANSWER_HEADERS: [(&str, &str); 5] = [
     ("X-Request-Id", "The id that the request had, or a new id."),
 ];
 
-pub(super) async fn openapi(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn openapi(call: Call) -> Result<Reply, Failure> {
     call.no_query()?;
-    Ok(Answer::ok(&document()))
+    Ok(Reply::ok(&document()))
 }
 
 /// Builds the document.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::Call,
     },
     node::{self, Consistency, Gossip, Member, MemberMetadata, MemberRole},
@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-pub(super) async fn peers(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn peers(call: Call) -> Result<Reply, Failure> {
     call.no_query()?;
     let handle = &call.server.handle;
     let gossip = handle.gossip();
@@ -29,11 +29,11 @@ pub(super) async fn peers(call: Call) -> Result<Answer, Failure> {
         count: peers.len(),
         peers,
     };
-    Ok(Answer::ok(&body).seen(Freshness::Stale))
+    Ok(Reply::ok(&body).seen(Freshness::Stale))
 }
 
 /// The keys are as good as those of the servers, so only callers get them who could end leases anyway.
-pub(super) async fn gossip_keys(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn gossip_keys(call: Call) -> Result<Reply, Failure> {
     call.no_query()?;
     let handle = &call.server.handle;
     let keyring = || handle.gossip().and_then(|gossip| gossip.keyring());
@@ -54,7 +54,7 @@ pub(super) async fn gossip_keys(call: Call) -> Result<Answer, Failure> {
     // The token may have ended meanwhile, and then these are the keys that it must not get.
     check()?;
     let keys = keyring.map(|keyring| keyring.lines()).unwrap_or_default();
-    Ok(Answer::ok(&GossipKeysResponse { keys }).seen(Freshness::Stale))
+    Ok(Reply::ok(&GossipKeysResponse { keys }).seen(Freshness::Stale))
 }
 
 fn peer(member: Member, now_ms: u64, free_bytes: &BTreeMap<String, u64>) -> PeerMember {

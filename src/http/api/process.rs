@@ -40,7 +40,7 @@ fn register(registry: &mut Registry) {
     let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     registry.register("process_max_fds", "Maximum number of open file descriptors", whole(most));
     let times = fs::read_to_string("/proc/self/stat").ok();
-    if let Some(Times { cpu_s, started_s }) = times.as_deref().and_then(Times::of) {
+    if let Some(ProcessTimes { cpu_s, started_s }) = times.as_deref().and_then(ProcessTimes::of) {
         let cpu = Counter::<f64, AtomicU64>::default();
         cpu.inc_by(cpu_s);
         let help = "Processor time of the process, in user mode and in the kernel";
@@ -73,13 +73,13 @@ fn seconds(whole: u64) -> f64 {
 }
 
 /// The times in `/proc/self/stat`.
-struct Times {
+struct ProcessTimes {
     cpu_s: f64,
     /// The process's start, in seconds after the machine's start.
     started_s: f64,
 }
 
-impl Times {
+impl ProcessTimes {
     /// `proc_pid_stat(5)`: fields 14 and 15 are the CPU time, field 22 is the start. The second field, the
     /// program's name, may contain spaces and parentheses; it ends at the last closing parenthesis.
     fn of(stat: &str) -> Option<Self> {
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn a_programs_name_may_have_spaces_and_parentheses() {
         let stat = "7 (a) b (c)) S 1 7 7 0 -1 0 0 0 0 0 150 50 0 0 20 0 9 0 1234 0 0";
-        let times = Times::of(stat).unwrap();
+        let times = ProcessTimes::of(stat).unwrap();
         assert!((times.cpu_s - 2.0).abs() < 1e-9 && (times.started_s - 12.34).abs() < 1e-9);
     }
 }

@@ -4,11 +4,11 @@ use hyper::StatusCode;
 
 use crate::{
     http::{
-        answer::{Answer, Failure, refused},
+        answer::{Failure, Reply, refused},
         call::{Call, consistency},
         convert::{
             command,
-            present::{Operated, look},
+            present::{OperationResult, views},
         },
     },
     node::{Consistency, Unavailable, View},
@@ -19,53 +19,53 @@ use crate::{
     },
 };
 
-pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let query = NamesQuery::parse(call.query.as_deref(), QueueName::parse)?;
     let (after, limit) = (query.after.as_ref(), query.limit as usize);
     let ages = call.server.handle.ages();
-    let looked = |state: &queue::State| look::queues(state, after, limit, &ages);
+    let looked = |state: &queue::State| views::queues(state, after, limit, &ages);
     let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let (rev, (queues, next)) = (view.rev, view.value);
     let body = QueuesResponse { count: queues.len(), queues, next, rev };
-    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
+    Ok(Reply::ok(&body).at(rev).seen(query.freshness))
 }
 
-pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let name = call.named("queue", QueueName::parse)?;
     let freshness = Freshness::parse(call.query.as_deref())?;
     let ages = call.server.handle.ages();
-    let looked = |state: &queue::State| look::queue(state, &name, &ages);
+    let looked = |state: &queue::State| views::queue(state, &name, &ages);
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let View { value: Some(queue), rev } = view else {
         return Err(refused(Rejection::QueueNotFound { queue: name }, view.rev));
     };
-    Ok(Answer::ok(&QueueResponse { queue, rev }).at(rev).seen(freshness))
+    Ok(Reply::ok(&QueueResponse { queue, rev }).at(rev).seen(freshness))
 }
 
-pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let name = call.named("queue", QueueName::parse)?;
     let mut request = SetQueueRequest::parse(&call.body_alone()?)?;
     let request_id = request.request_id.take();
     let action = command::set_queue(name.clone(), &request);
-    let (Operated { is_new, duplicate, .. }, _) = call.operate(request_id, action).await?;
+    let (OperationResult { is_new, duplicate, .. }, _) = call.operate(request_id, action).await?;
     let ages = call.server.handle.ages();
-    let looked = |state: &queue::State| look::queue(state, &name, &ages);
+    let looked = |state: &queue::State| views::queue(state, &name, &ages);
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
     // The change is already applied, so if the read fails, the error "certainly not applied" would be
     // wrong.
     let View { value: queue, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
     let body = SetQueueResponse {
         status: if is_new { Done::Created } else { Done::Updated },
-        queue: queue.unwrap_or_else(|| look::no_queue(name)),
+        queue: queue.unwrap_or_else(|| views::no_queue(name)),
         duplicate,
         rev,
     };
     let has_created = is_new && !duplicate;
     let status = if has_created { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(Answer::ok(&body).with_status(status).at(rev))
+    Ok(Reply::ok(&body).with_status(status).at(rev))
 }
 
-pub(super) async fn pause(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn pause(mut call: Call) -> Result<Reply, Failure> {
     let name = call.named("queue", QueueName::parse)?;
     let request = PauseQueueRequest::parse(&call.body_alone()?)?;
     let action = match request.share.zip(request.for_ms) {
@@ -75,7 +75,7 @@ pub(super) async fn pause(mut call: Call) -> Result<Answer, Failure> {
     answer(&call, name, Done::Paused, request.request_id, action).await
 }
 
-pub(super) async fn resume(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn resume(mut call: Call) -> Result<Reply, Failure> {
     let name = call.named("queue", QueueName::parse)?;
     let request = ResumeQueueRequest::parse(&call.body_alone()?)?;
     let action = match request.share {
@@ -85,11 +85,11 @@ pub(super) async fn resume(mut call: Call) -> Result<Answer, Failure> {
     answer(&call, name, Done::Resumed, request.request_id, action).await
 }
 
-pub(super) async fn purge(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn purge(call: Call) -> Result<Reply, Failure> {
     operate(call, Done::Purged, Action::PurgeQueue).await
 }
 
-pub(super) async fn delete(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn delete(call: Call) -> Result<Reply, Failure> {
     operate(call, Done::Deleted, Action::DeleteQueue).await
 }
 
@@ -97,7 +97,7 @@ async fn operate(
     mut call: Call,
     status: Done,
     action: fn(QueueName) -> Action,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let name = call.named("queue", QueueName::parse)?;
     let request = OperationRequest::parse(&call.body_alone()?)?;
     answer(&call, name.clone(), status, request.request_id, action(name)).await
@@ -110,11 +110,11 @@ async fn answer(
     status: Done,
     request_id: Option<RequestId>,
     action: Action,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let share = match &action {
         Action::PauseShare { share, .. } => Some(share.clone()),
         _ => None,
     };
-    let (Operated { count, duplicate, .. }, rev) = call.operate(request_id, action).await?;
-    Ok(Answer::ok(&QueueOperated { status, queue, share, count, duplicate, rev }).at(rev))
+    let (OperationResult { count, duplicate, .. }, rev) = call.operate(request_id, action).await?;
+    Ok(Reply::ok(&QueueOperated { status, queue, share, count, duplicate, rev }).at(rev))
 }

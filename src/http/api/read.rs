@@ -8,9 +8,9 @@ use tokio::{task::yield_now, time::Instant};
 use super::history::found_in_archive;
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::{Call, consistency, no_job},
-        convert::present::look,
+        convert::present::views,
     },
     node::{Consistency, View},
     queue::{JobId, JobOutline, Rev, State, Totals, WallMs, WorkerId},
@@ -24,14 +24,14 @@ const DEPENDENTS_MAX: usize = 100;
 /// The most dependents that are checked for that, because the caller may not see all of them.
 const DEPENDENTS_CHECKED_MAX: usize = 10_000;
 
-pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let job = call.named("work_id", JobId::parse)?;
     let GetQuery { read: query, related, .. } = GetQuery::parse(call.query.as_deref())?;
     let wait = Duration::from_millis(query.wait_ms.unwrap_or(0));
     let View { value: seen, rev } =
         when_ended(&call, &job, consistency(query.freshness), wait).await?;
-    let queue = seen.as_ref().and_then(look::queue_of).cloned();
-    let found = match seen.map(look::job) {
+    let queue = seen.as_ref().and_then(views::queue_of).cloned();
+    let found = match seen.map(views::job) {
         Some(whole) if !whole.tombstone => Some(whole),
         left => found_in_archive(&call, &job, left).await,
     };
@@ -48,7 +48,7 @@ pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     let relatives = if related { Some(relatives(&call, &found).await?) } else { None };
     let (dependencies, dependents) = relatives.unzip();
     let body = GetResponse { job: found, dependencies, dependents, rev };
-    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
+    Ok(Reply::ok(&body).at(rev).seen(query.freshness))
 }
 
 /// Removes the ids of jobs that the caller may not see from a job that depends on them. A job may outlast its dependencies, so
@@ -86,7 +86,7 @@ async fn relatives(call: &Call, job: &Job) -> Result<(Vec<RelatedJob>, Vec<Relat
         let dependents = state.dependents(&job.work_id).take(DEPENDENTS_CHECKED_MAX);
         let dependents = dependents.filter(|other| !other.state.is_terminal() && is_seen(other));
         let dependents = dependents.take(DEPENDENTS_MAX);
-        (dependencies.map(look::related).collect(), dependents.map(look::related).collect())
+        (dependencies.map(views::related).collect(), dependents.map(views::related).collect())
     };
     // This replica's state never goes back in time, so this read is at least as fresh as that of the job.
     Ok(call.server.handle.read(Consistency::Stale, call.hold, looked).await?.value)
@@ -98,18 +98,19 @@ async fn when_ended(
     job: &JobId,
     consistency: Consistency,
     wait: Duration,
-) -> Result<View<Option<look::Seen>>, Failure> {
+) -> Result<View<Option<views::JobAtTime>>, Failure> {
     let (handle, deadline) = (&call.server.handle, Instant::now() + wait);
     loop {
         // Reads before it waits, because only then the local replica is known to have the job.
-        let mut view = handle.read(consistency, call.hold, |state| look::found(state, job)).await?;
+        let mut view =
+            handle.read(consistency, call.hold, |state| views::found(state, job)).await?;
         // The queue of an old tombstone may be known to the archive.
         view.value
-            .take_if(|seen| look::queue_of(seen).is_some_and(|queue| !call.sees(Some(queue))));
-        let is_over = view.value.as_ref().is_none_or(look::has_ended);
+            .take_if(|seen| views::queue_of(seen).is_some_and(|queue| !call.sees(Some(queue))));
+        let is_over = view.value.as_ref().is_none_or(views::has_ended);
         let remaining = deadline.saturating_duration_since(Instant::now());
         if is_over || remaining.is_zero() || !handle.lets_wait() {
-            handle.fill_payloads(view.value.iter_mut().filter_map(look::payload_of)).await?;
+            handle.fill_payloads(view.value.iter_mut().filter_map(views::payload_of)).await?;
             return Ok(view);
         }
         // Frees the job's memory during the wait: a job may have 1 MiB, and tens of thousands of
@@ -120,11 +121,11 @@ async fn when_ended(
     }
 }
 
-pub(super) async fn status(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn status(call: Call) -> Result<Reply, Failure> {
     let freshness = Freshness::parse(call.query.as_deref())?;
     // These counts must add up (S14), so they come from one read.
     let (body, rev) = totals(&call, consistency(freshness), usize::MAX).await?;
-    Ok(Answer::ok(&body).at(rev).seen(freshness))
+    Ok(Reply::ok(&body).at(rev).seen(freshness))
 }
 
 /// The counts of jobs, with the leader's name.
@@ -139,7 +140,7 @@ pub(super) async fn totals(
         is_leader: raft.leader.as_ref().is_some_and(|leader| leader.id == raft.me.id),
         leader_id: raft.leader.map(|leader| leader.label),
         rev,
-        ..look::totals(totals, wall, &call.server.handle.ages())
+        ..views::totals(totals, wall, &call.server.handle.ages())
     };
     Ok((body, rev))
 }
@@ -163,14 +164,14 @@ pub(super) async fn count_all(
     }
 }
 
-pub(super) async fn for_node(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn for_node(call: Call) -> Result<Reply, Failure> {
     let worker = call.named("node_id", WorkerId::parse)?;
     let freshness = Freshness::parse(call.query.as_deref())?;
-    let looked = |state: &State| look::held_by(state, &worker);
+    let looked = |state: &State| views::held_by(state, &worker);
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let (rev, (count, mut held)) = (view.rev, view.value);
-    call.server.handle.fill_payloads(held.iter_mut().filter_map(look::payload_of)).await?;
-    let work_items: Vec<Job> = held.into_iter().map(look::job).collect();
+    call.server.handle.fill_payloads(held.iter_mut().filter_map(views::payload_of)).await?;
+    let work_items: Vec<Job> = held.into_iter().map(views::job).collect();
     let body = ForNodeResponse { node_id: worker, work_items, count, rev };
-    Ok(Answer::ok(&body).at(rev).seen(freshness))
+    Ok(Reply::ok(&body).at(rev).seen(freshness))
 }

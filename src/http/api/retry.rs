@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use crate::{
     http::{
-        answer::{Answer, Failure, refused},
+        answer::{Failure, Reply, refused},
         call::{
             Call,
             steps::{self, Cost, Plan, Steps},
         },
-        convert::{command, present::Operated},
+        convert::{command, present::OperationResult},
     },
     node::{Consistency, View},
     queue::{Action, JobId, Rejection, RequestId, RetryJobs, Rev, State},
     wire::{Done, Retried, RetriedJobs, RetryRequest, RetryResponse},
 };
 
-pub(super) async fn retry(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn retry(mut call: Call) -> Result<Reply, Failure> {
     let request = RetryRequest::parse(&call.body_alone()?)?;
     let body = if request.dry_run {
         dry_run_of(&call, &request.which).await?
@@ -24,7 +24,7 @@ pub(super) async fn retry(mut call: Call) -> Result<Answer, Failure> {
         retry_now(&call, request.which, request.request_id).await?
     };
     let rev = body.rev;
-    Ok(Answer::ok(&body).at(rev))
+    Ok(Reply::ok(&body).at(rev))
 }
 
 async fn retry_now(
@@ -53,7 +53,7 @@ async fn retry_jobs(
     call: &Call,
     retry: RetryJobs,
     request_id: Option<RequestId>,
-) -> Result<(Operated, Rev), Failure> {
+) -> Result<(OperationResult, Rev), Failure> {
     let RetryJobs { queue, state, limit } = &retry;
     let mut steps =
         Steps::new(call, request_id, &format!("retry {queue} {} {limit}", state.as_str()))?;

@@ -663,7 +663,7 @@ struct Resource {
 
 /// The route of a request.
 #[derive(Debug)]
-pub(crate) struct Found<'router> {
+pub(crate) struct RouteMatch<'router> {
     pub(crate) route: &'router Route,
     /// The part of the request's path in place of the braces, still percent-encoded.
     pub(crate) parameter: Option<String>,
@@ -686,7 +686,11 @@ impl Router {
     }
 
     /// Finds a request's route, or answers that there is none. `HEAD` uses the route of `GET`.
-    pub(crate) fn find(&self, method: &Method, path: &str) -> Result<Found<'_>, Box<Response>> {
+    pub(crate) fn find(
+        &self,
+        method: &Method,
+        path: &str,
+    ) -> Result<RouteMatch<'_>, Box<Response>> {
         let Ok(matched) = self.0.at(path) else { return self.find_without_slashes(method, path) };
         let Resource { routes } = matched.value;
         let wanted = if *method == Method::HEAD { &Method::GET } else { method };
@@ -694,7 +698,7 @@ impl Router {
             return Err(wrong_method(method, path, routes).into());
         };
         let parameter = matched.params.iter().next().map(|(_, value)| value.to_owned());
-        Ok(Found { route, parameter })
+        Ok(RouteMatch { route, parameter })
     }
 
     /// Finds the route for a path with extra slashes. A base address that ends in a slash leads to `//work/add`, and
@@ -704,7 +708,7 @@ impl Router {
         &self,
         method: &Method,
         path: &str,
-    ) -> Result<Found<'_>, Box<Response>> {
+    ) -> Result<RouteMatch<'_>, Box<Response>> {
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
         let plain = format!("/{}", parts.join("/"));
         // A proxy may block operators' calls by the beginning of their paths. So these paths must be exact.

@@ -6,11 +6,11 @@ use tokio::task::yield_now;
 
 use crate::{
     http::{
-        answer::{Answer, Failure, refused},
+        answer::{Failure, Reply, refused},
         call::{Call, consistency},
         convert::{
             command,
-            present::{Operated, look},
+            present::{OperationResult, views},
         },
     },
     node::{Calendar, Consistency, InvalidTimes, Unavailable, View},
@@ -28,7 +28,7 @@ use crate::{
 /// A page ends before its schedules have more bytes than this. One schedule has little more than 1 MiB.
 const PAGE_BYTES_MAX: usize = 32 << 20;
 
-pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let SchedulesQuery { names: query, shown: wanted, .. } =
         SchedulesQuery::parse(call.query.as_deref())?;
     let (after, limit) = (query.after.clone(), query.limit as usize);
@@ -58,10 +58,10 @@ pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
         }
     }
     let body = SchedulesResponse { count: schedules.len(), schedules, next, rev };
-    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
+    Ok(Reply::ok(&body).at(rev).seen(query.freshness))
 }
 
-pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let name = call.named("schedule", ScheduleName::parse)?;
     let query = GetScheduleQuery::parse(call.query.as_deref())?;
     let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
@@ -71,10 +71,10 @@ pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     };
     let schedule = shown(found, WallMs(call.server.handle.agreed_wall_ms()), query.shown.times);
     let body = ScheduleResponse { status: None, schedule, duplicate: false, hint: None, rev };
-    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
+    Ok(Reply::ok(&body).at(rev).seen(query.freshness))
 }
 
-pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let name = call.named("schedule", ScheduleName::parse)?;
     let mut request = SetScheduleRequest::parse(&call.body_alone()?)?;
     let request_id = request.request_id.take();
@@ -92,7 +92,7 @@ pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
     let known = call.server.handle.read(Consistency::Stale, call.hold, looked).await?.value;
     let set = command::set_schedule(name.clone(), request, known.or(next));
     let (done, _) = call.operate(request_id, Action::SetSchedule(Box::new(set))).await?;
-    let Operated { is_new, duplicate, .. } = done;
+    let OperationResult { is_new, duplicate, .. } = done;
     let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
     // The change is already applied, so if the read fails, the error "certainly not applied" would be wrong.
@@ -104,15 +104,15 @@ pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
     let code = if is_new && !duplicate { StatusCode::CREATED } else { StatusCode::OK };
     let hint = schedule.cron.as_deref().and_then(hint_of_cron);
     let body = ScheduleResponse { status, schedule, duplicate, hint, rev };
-    Ok(Answer::ok(&body).with_status(code).at(rev))
+    Ok(Reply::ok(&body).with_status(code).at(rev))
 }
 
-pub(super) async fn pause(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn pause(call: Call) -> Result<Reply, Failure> {
     let pause = |schedule| Action::PauseSchedule { schedule, is_paused: true, next: None };
     operate(call, Done::Paused, pause).await
 }
 
-pub(super) async fn resume(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn resume(mut call: Call) -> Result<Reply, Failure> {
     let (schedule, request_id) = named(&mut call)?;
     let looked = |state: &State| state.schedule(&schedule).map(|it| it.times.clone());
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
@@ -124,7 +124,7 @@ pub(super) async fn resume(mut call: Call) -> Result<Answer, Failure> {
     carry_out(&call, Done::Resumed, schedule, request_id, action).await
 }
 
-pub(super) async fn run(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn run(mut call: Call) -> Result<Reply, Failure> {
     let (schedule, request_id) = named(&mut call)?;
     // A retry with the same request id adds the same job.
     let key = request_id.unwrap_or_else(|| call.fresh_request_id());
@@ -136,7 +136,7 @@ pub(super) async fn run(mut call: Call) -> Result<Answer, Failure> {
     carry_out(&call, Done::Added, schedule, Some(key), action).await
 }
 
-pub(super) async fn delete(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn delete(call: Call) -> Result<Reply, Failure> {
     operate(call, Done::Deleted, Action::DeleteSchedule).await
 }
 
@@ -144,7 +144,7 @@ async fn operate(
     mut call: Call,
     status: Done,
     action: fn(ScheduleName) -> Action,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let (schedule, request_id) = named(&mut call)?;
     let action = action(schedule.clone());
     carry_out(&call, status, schedule, request_id, action).await
@@ -162,11 +162,11 @@ async fn carry_out(
     schedule: ScheduleName,
     request_id: Option<RequestId>,
     action: Action,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let (done, rev) = call.operate(request_id, action).await?;
     let work_id = done.jobs.into_iter().next();
     let body = ScheduleOperated { status, schedule, work_id, duplicate: done.duplicate, rev };
-    Ok(Answer::ok(&body).at(rev))
+    Ok(Reply::ok(&body).at(rev))
 }
 
 /// The first time after `now_ms`.
@@ -177,14 +177,14 @@ fn next_of(times: &Recurrence, now_ms: u64) -> Result<Option<WallMs>, ApiError> 
 }
 
 /// A schedule, and its last job if the state still knows that job.
-type WithLast = (queue::Schedule, Option<JobOutline>);
+type ScheduleWithLastJob = (queue::Schedule, Option<JobOutline>);
 
-fn with_last(state: &State, schedule: &queue::Schedule) -> WithLast {
+fn with_last(state: &State, schedule: &queue::Schedule) -> ScheduleWithLastJob {
     (schedule.clone(), schedule.last.as_ref().and_then(|last| state.outline(last)))
 }
 
 /// Describes a schedule, with its next `count` times.
-fn shown((schedule, last): WithLast, now: WallMs, count: usize) -> Schedule {
+fn shown((schedule, last): ScheduleWithLastJob, now: WallMs, count: usize) -> Schedule {
     let (cron, time_zone, every_ms) = match &schedule.times {
         Recurrence::Cron { expression, time_zone } => {
             (Some(expression.to_string()), Some(time_zone.to_string()), None)
@@ -219,7 +219,7 @@ fn shown((schedule, last): WithLast, now: WallMs, count: usize) -> Schedule {
         paused: schedule.is_paused,
         times_ms: std::iter::successors(first, next).take(count).map(|at| at.0).collect(),
         last_work_id: schedule.last.clone(),
-        last: last.map(look::related),
+        last: last.map(views::related),
         added: schedule.added,
         skipped: schedule.skipped,
     }

@@ -6,7 +6,7 @@ use std::{mem, time::Duration};
 use super::claims;
 use crate::{
     http::{
-        answer::{Answer, Failure, RequestShape, accepted},
+        answer::{Failure, Reply, RequestShape, accepted},
         call::Call,
         convert::{Hints, command, present},
     },
@@ -19,13 +19,13 @@ use crate::{
     },
 };
 
-pub(super) async fn start(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn start(mut call: Call) -> Result<Reply, Failure> {
     let start = StartRequest::parse(&call.body_alone()?)?;
     let holding = LeaseRef { job: start.work_id.clone(), token: start.token };
     call.settle(start.work_id, Command::Start(holding)).await
 }
 
-pub(super) async fn heartbeat(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn heartbeat(mut call: Call) -> Result<Reply, Failure> {
     let mut request = HeartbeatRequest::parse(&call.body_alone()?)?;
     request.node_id = request.node_id.map(|name| call.worker(name));
     let wait = request.wait_ms.map(Duration::from_millis);
@@ -34,7 +34,7 @@ pub(super) async fn heartbeat(mut call: Call) -> Result<Answer, Failure> {
     let Some(worker) = waiting else {
         let mut body = beat(&call, heartbeat).await?;
         body.lost = wait.map(|_| Vec::new());
-        return Ok(Answer::ok(&body).at(body.rev));
+        return Ok(Reply::ok(&body).at(body.rev));
     };
     // The watch starts before the leases are extended, so that no lost job is missed in between.
     let ended_by = call.activity.mark_vital();
@@ -50,7 +50,7 @@ async fn beat_and_wait(
     heartbeat: Heartbeat,
     watch: &LeaseWatch,
     wait: Duration,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let mut body = beat(call, heartbeat).await?;
     let are_extended = body.items.iter().all(|item| item.status == BeatStatus::Extended);
     let news = if are_extended { watch.news(wait).await } else { watch.seen() };
@@ -60,7 +60,7 @@ async fn beat_and_wait(
     if news.rev >= body.rev {
         (body.drain, body.rev) = (news.drain, news.rev);
     }
-    Ok(Answer::ok(&body).at(body.rev))
+    Ok(Reply::ok(&body).at(body.rev))
 }
 
 async fn beat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatResponse, Failure> {
@@ -70,7 +70,7 @@ async fn beat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatResponse, Fa
     accepted(outcome, RequestShape::Batch("items"), read).map(|(body, _)| body)
 }
 
-pub(super) async fn complete(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn complete(mut call: Call) -> Result<Reply, Failure> {
     let AndClaim { request: complete, next } =
         AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
     call.server.rate_limits.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
@@ -87,22 +87,22 @@ async fn end(
     commands: Vec<Command>,
     next: Option<Box<ClaimRequest>>,
     hints: Hints,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let last = |mut outcomes: Vec<Outcome>| outcomes.pop().expect("one outcome a command");
     let Some(next) = next else {
         let mut body = present::settled(work_id, last(call.submit(commands).await?))?;
-        hints.tell(body.then.iter_mut().map(Some));
-        return Ok(Answer::ok(&body).at(body.rev));
+        hints.attach(body.then.iter_mut().map(Some));
+        return Ok(Reply::ok(&body).at(body.rev));
     };
     let (outcomes, mut next) = claims::end_and_claim(call, commands, *next, ClaimKind::One).await?;
     let mut answer = present::settled(work_id, last(outcomes))?;
-    hints.tell(answer.then.iter_mut().map(Some));
+    hints.attach(answer.then.iter_mut().map(Some));
     let rev = answer.rev.max(next.rev);
     let body = AndNext { answer, next: next.work.pop() };
-    Ok(next.carried_by(Answer::ok(&body).at(rev)))
+    Ok(next.carried_by(Reply::ok(&body).at(rev)))
 }
 
-pub(super) async fn complete_batch(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
     let AndClaim { request: batch, next } =
         AndClaim::<CompleteBatchRequest<_>>::parse(&call.body_alone()?)?;
     let then = batch.items.iter().flatten().flat_map(|item| &item.then).collect();
@@ -130,10 +130,10 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Answer, Failure> {
         }
     });
     let answer = CompleteBatchResponse { items: items.collect(), rev };
-    let Some(mut next) = next else { return Ok(Answer::ok(&answer).at(rev)) };
+    let Some(mut next) = next else { return Ok(Reply::ok(&answer).at(rev)) };
     let rev = rev.max(next.rev);
     let body = AndNext { answer, next: mem::take(&mut next.work) };
-    Ok(next.carried_by(Answer::ok(&body).at(rev)))
+    Ok(next.carried_by(Reply::ok(&body).at(rev)))
 }
 
 fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleResponse> {
@@ -143,7 +143,7 @@ fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleRespo
     }
 }
 
-pub(super) async fn fail(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
     let AndClaim { request: fail, next } = AndClaim::<FailRequest>::parse(&call.body_alone()?)?;
     let (work_id, pause_ms) = (fail.work_id.clone(), fail.pause_share_ms);
     let fail = command::fail(fail);
@@ -152,7 +152,7 @@ pub(super) async fn fail(mut call: Call) -> Result<Answer, Failure> {
     end(&call, work_id, commands, next, Hints::default()).await
 }
 
-pub(super) async fn release(mut call: Call) -> Result<Answer, Failure> {
+pub(super) async fn release(mut call: Call) -> Result<Reply, Failure> {
     let release = ReleaseRequest::parse(&call.body_alone()?)?;
     let (work_id, pause_ms) = (release.work_id.clone(), release.pause_share_ms);
     let release = command::release(release);

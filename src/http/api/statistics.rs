@@ -7,7 +7,7 @@ use jiff::Timestamp;
 
 use crate::{
     http::{
-        answer::{self, Answer, Failure, Response},
+        answer::{self, Failure, Reply, Response},
         call::{Call, consistency},
     },
     node::{self, Consistency, Coverage, DurationHistogram, Series, UsageKey, View, Window},
@@ -21,7 +21,7 @@ use crate::{
 const CSV: &str = "text/csv; charset=utf-8";
 
 /// `GET /rates`. It needs no leader, because charts matter most while there is none.
-pub(super) async fn rates(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn rates(call: Call) -> Result<Reply, Failure> {
     let RatesQuery { steps, step_ms, queue } = RatesQuery::parse(call.query.as_deref())?;
     let handle = &call.server.handle;
     let View { value: all, rev } = handle.statistics(Consistency::Stale, call.hold).await?;
@@ -42,7 +42,7 @@ pub(super) async fn rates(call: Call) -> Result<Answer, Failure> {
         gaps: gaps(all.coverage(), window),
         rev,
     };
-    Ok(Answer::ok(&body).at(rev).seen(Freshness::Stale))
+    Ok(Reply::ok(&body).at(rev).seen(Freshness::Stale))
 }
 
 /// `GET /usage`.
@@ -82,7 +82,7 @@ pub(super) async fn usage(call: Call) -> Result<Response, Failure> {
         gaps: gaps(all.coverage(), window),
         rev,
     };
-    Ok(Answer::ok(&body).at(rev).seen(query.freshness).into())
+    Ok(Reply::ok(&body).at(rev).seen(query.freshness).into())
 }
 
 /// The steps until now. Fails if they reach back farther than the counts, which would look like a time without jobs.

@@ -4,7 +4,7 @@ use hyper::StatusCode;
 
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::{Call, LocalCall, consistency},
         shared::hash,
     },
@@ -15,16 +15,16 @@ use crate::{
     },
 };
 
-pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Reply, Failure> {
     let freshness = Freshness::parse(call.query.as_deref())?;
     let looked = |state: &State| state.access().clone();
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let valid = view.value.tokens().filter(|token| !call.server.has_expired(token));
     let (tokens, rev) = (valid.map(shown).collect::<Vec<_>>(), view.rev);
-    Ok(Answer::ok(&TokensResponse { count: tokens.len(), tokens, rev }).at(rev).seen(freshness))
+    Ok(Reply::ok(&TokensResponse { count: tokens.len(), tokens, rev }).at(rev).seen(freshness))
 }
 
-pub(super) async fn create(LocalCall(mut call): LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn create(LocalCall(mut call): LocalCall) -> Result<Reply, Failure> {
     let request = CreateTokenRequest::parse(&call.body_alone()?)?;
     let secret = request.secret.unwrap_or_else(AccessToken::generate);
     let create = CreateToken {
@@ -48,18 +48,18 @@ pub(super) async fn create(LocalCall(mut call): LocalCall) -> Result<Answer, Fai
         None => secret,
     };
     let body = CreateTokenResponse { status: created, name, secret, duplicate, rev };
-    Ok(Answer::ok(&body).with_status(status).at(rev))
+    Ok(Reply::ok(&body).with_status(status).at(rev))
 }
 
-pub(super) async fn revoke(LocalCall(mut call): LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn revoke(LocalCall(mut call): LocalCall) -> Result<Reply, Failure> {
     let name = call.named("name", TokenName::parse)?;
     let request = OperationRequest::parse(&call.body_alone()?)?;
     let (done, rev) = call.operate(request.request_id, Action::RevokeToken(name.clone())).await?;
     let (status, duplicate) = (Done::Deleted, done.duplicate);
-    Ok(Answer::ok(&RevokeTokenResponse { status, name, duplicate, rev }).at(rev))
+    Ok(Reply::ok(&RevokeTokenResponse { status, name, duplicate, rev }).at(rev))
 }
 
-pub(super) async fn aws_key(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn aws_key(call: Call) -> Result<Reply, Failure> {
     call.no_query()?;
     let tls = call.server.tls.as_ref().filter(|_| call.caller.peer.is_encrypted);
     let Some((tls, token)) = tls.zip(call.caller.secret()) else {
@@ -69,7 +69,7 @@ pub(super) async fn aws_key(call: Call) -> Result<Answer, Failure> {
     };
     let access_key_id = tls::AwsKeyId::of(&token.0).to_string();
     let key = AwsKeyResponse { access_key_id, secret_access_key: tls.aws_secret(token) };
-    Ok(Answer::ok(&key).seen(Freshness::Stale))
+    Ok(Reply::ok(&key).seen(Freshness::Stale))
 }
 
 fn shown(token: &TokenRecord) -> TokenInfo {

@@ -6,7 +6,7 @@ use hyper::StatusCode;
 
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::LocalCall,
     },
     node::{
@@ -19,20 +19,20 @@ use crate::{
     },
 };
 
-pub(super) async fn add(mut call: LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn add(mut call: LocalCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::Required)?;
     let address = request.peer_addr.clone().unwrap_or_default();
     let change = Change::Add { label: request.node_id.clone(), address };
     answer(&call, &request, change, "added").await
 }
 
-pub(super) async fn remove(mut call: LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn remove(mut call: LocalCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::No)?;
     let change = Change::Remove { label: request.node_id.clone() };
     answer(&call, &request, change, "removed").await
 }
 
-pub(super) async fn replace(mut call: LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn replace(mut call: LocalCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::Optional)?;
     let (label, address) = (request.node_id.clone(), request.peer_addr.clone());
     answer(&call, &request, Change::Replace { label, address }, "replaced").await
@@ -43,7 +43,7 @@ async fn answer(
     request: &VoterRequest,
     change: Change,
     done: &str,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let wait = Duration::from_millis(request.wait_ms());
     let body = VoterResponse {
         status: done.to_owned(),
@@ -62,7 +62,7 @@ async fn answer(
                 (false, true) => Some(hint_of_voter(&node.lagging_voters(), &request.node_id)),
                 (false, false) => None,
             };
-            Ok(Answer::ok(&VoterResponse { duplicate: is_duplicate, hint, ..body }))
+            Ok(Reply::ok(&VoterResponse { duplicate: is_duplicate, hint, ..body }))
         }
         ChangeState::Ended(Err(refused)) => {
             let is_behind = matches!(refused, ChangeError::Behind { .. });
@@ -81,7 +81,7 @@ async fn answer(
                 hint: damage(&call.0.server.handle).filter(|_| is_known),
                 ..body
             };
-            Ok(Answer::ok(&body).with_status(StatusCode::ACCEPTED))
+            Ok(Reply::ok(&body).with_status(StatusCode::ACCEPTED))
         }
     }
 }
@@ -136,13 +136,13 @@ fn phase(phase: ChangePhase) -> &'static str {
     }
 }
 
-pub(super) async fn transfer(mut call: LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn transfer(mut call: LocalCall) -> Result<Reply, Failure> {
     let TransferRequest { to } = TransferRequest::parse(&call.0.body_alone()?)?;
     let transferred = call.0.server.handle.transfer(&to, call.0.hold).await?;
     transferred_to(&call, to, transferred)
 }
 
-pub(super) async fn start(call: LocalCall) -> Result<Answer, Failure> {
+pub(super) async fn start(call: LocalCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
     let transferred = call.0.server.handle.stand(call.0.hold).await?;
     let me = call.0.server.handle.status().raft.me.label;
@@ -153,11 +153,11 @@ fn transferred_to(
     call: &LocalCall,
     leader_id: String,
     transferred: Result<bool, ChangeError>,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let duplicate = transferred.map_err(|refused| refusal(&refused))?;
     let term = call.0.server.handle.leader_term();
     let status = "transferred".to_owned();
-    Ok(Answer::ok(&TransferResponse { status, leader_id, term, duplicate }).seen(Freshness::Stale))
+    Ok(Reply::ok(&TransferResponse { status, leader_id, term, duplicate }).seen(Freshness::Stale))
 }
 
 /// The entry of the error table for a change that failed.

@@ -2,7 +2,7 @@
 
 use crate::{
     http::{
-        answer::{Answer, Failure, refused},
+        answer::{Failure, Reply, refused},
         call::{Call, consistency},
         convert::present::{error_of, why},
     },
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// What the state says about the job in question.
-enum Looked {
+enum JobLookup {
     /// The job, and its error if it has failed.
     Job(WaitExplanation, Option<String>),
     /// The job has ended and left the state.
@@ -21,21 +21,23 @@ enum Looked {
     Nothing,
 }
 
-pub(super) async fn of_job(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn of_job(call: Call) -> Result<Reply, Failure> {
     let job = call.named("work_id", JobId::parse)?;
     let looked = |state: &State| match state.job(&job)? {
-        JobOrTombstone::Job(view) => Some(Looked::Job(state.why(&job)?, error_of(&view))),
-        JobOrTombstone::Tombstone(left) => Some(Looked::Left(left.id, left.state)),
+        JobOrTombstone::Job(view) => Some(JobLookup::Job(state.why(&job)?, error_of(&view))),
+        JobOrTombstone::Tombstone(left) => Some(JobLookup::Left(left.id, left.state)),
     };
     answer(&call, looked, || Rejection::JobNotFound { job: job.clone() }, None).await
 }
 
 /// Explains why no worker is processing the next job of a queue.
-pub(super) async fn of_queue(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn of_queue(call: Call) -> Result<Reply, Failure> {
     let queue = call.named("queue", QueueName::parse)?;
     let looked = |state: &State| {
         let next = || state.next_of(&queue).and_then(|job| state.why(&job));
-        state.queue(&queue).map(|_| next().map_or(Looked::Nothing, |it| Looked::Job(it, None)))
+        state
+            .queue(&queue)
+            .map(|_| next().map_or(JobLookup::Nothing, |it| JobLookup::Job(it, None)))
     };
     let unknown = || Rejection::QueueNotFound { queue: queue.clone() };
     answer(&call, looked, unknown, Some(&queue)).await
@@ -43,19 +45,21 @@ pub(super) async fn of_queue(call: Call) -> Result<Answer, Failure> {
 
 async fn answer(
     call: &Call,
-    looked: impl FnOnce(&State) -> Option<Looked> + Send,
+    looked: impl FnOnce(&State) -> Option<JobLookup> + Send,
     unknown: impl FnOnce() -> Rejection + Send,
     queue: Option<&QueueName>,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let freshness = Freshness::parse(call.query.as_deref())?;
     let (handle, consistency) = (&call.server.handle, consistency(freshness));
     let looked = |state: &State| (looked(state), state.clock());
     let View { value: (found, clock), rev } = handle.read(consistency, call.hold, looked).await?;
     let (queue, job, reasons) = match found {
         None => return Err(refused(unknown(), rev)),
-        Some(Looked::Nothing) => (queue.cloned(), None, vec![why::nothing_to_do(queue)]),
-        Some(Looked::Left(job, state)) => (None, Some((job, state)), vec![why::ended(state, None)]),
-        Some(Looked::Job(waits, error)) => {
+        Some(JobLookup::Nothing) => (queue.cloned(), None, vec![why::nothing_to_do(queue)]),
+        Some(JobLookup::Left(job, state)) => {
+            (None, Some((job, state)), vec![why::ended(state, None)])
+        }
+        Some(JobLookup::Job(waits, error)) => {
             let pollers = match consistency {
                 Consistency::Linearizable => handle.pollers().await,
                 Consistency::Stale => handle.pollers_here(),
@@ -68,5 +72,5 @@ async fn answer(
     };
     let (work_id, state) = job.unzip();
     let body = WhyResponse { work_id, queue, state, reasons, rev };
-    Ok(Answer::ok(&body).at(rev).seen(freshness))
+    Ok(Reply::ok(&body).at(rev).seen(freshness))
 }

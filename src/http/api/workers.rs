@@ -2,9 +2,9 @@
 
 use crate::{
     http::{
-        answer::{Answer, Failure},
+        answer::{Failure, Reply},
         call::{Call, consistency},
-        convert::present::look,
+        convert::present::views,
     },
     node::{PollingWorker, View},
     queue::{Action, WorkerId},
@@ -14,29 +14,29 @@ use crate::{
     },
 };
 
-pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let query = NamesQuery::parse(call.query.as_deref(), WorkerId::parse)?;
     let (after, limit) = (query.after.as_ref(), query.limit as usize);
     let (ages, pollers) = (call.server.handle.ages(), pollers(&call, query.freshness).await);
-    let looked = |state: &queue::State| look::workers(state, after, limit, &ages, &pollers);
+    let looked = |state: &queue::State| views::workers(state, after, limit, &ages, &pollers);
     let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let (rev, (workers, next)) = (view.rev, view.value);
     let body = WorkersResponse { count: workers.len(), workers, next, rev };
-    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
+    Ok(Reply::ok(&body).at(rev).seen(query.freshness))
 }
 
-pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let id = call.named("node_id", WorkerId::parse)?;
     let freshness = Freshness::parse(call.query.as_deref())?;
     let (ages, pollers) = (call.server.handle.ages(), pollers(&call, freshness).await);
-    let looked = |state: &queue::State| look::worker(state, &id, &ages, &pollers);
+    let looked = |state: &queue::State| views::worker(state, &id, &ages, &pollers);
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let View { value: Some(worker), rev } = view else {
         let error = ApiError::new(Code::NotFound, format!("There is no worker {id}."));
         let error = error.with("node_id", id.as_str());
         return Err(Failure { rev: Some(view.rev), ..error.into() });
     };
-    Ok(Answer::ok(&WorkerResponse { worker, rev }).at(rev).seen(freshness))
+    Ok(Reply::ok(&WorkerResponse { worker, rev }).at(rev).seen(freshness))
 }
 
 /// The workers that ask for jobs, or did so before they got busy, through any voter.
@@ -44,11 +44,11 @@ async fn pollers(call: &Call, freshness: Freshness) -> Vec<PollingWorker> {
     call.server.handle.pollers_everywhere(consistency(freshness)).await
 }
 
-pub(super) async fn drain(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn drain(call: Call) -> Result<Reply, Failure> {
     operate(call, Done::Draining, |worker| Action::DrainWorker { worker, is_draining: true }).await
 }
 
-pub(super) async fn resume(call: Call) -> Result<Answer, Failure> {
+pub(super) async fn resume(call: Call) -> Result<Reply, Failure> {
     operate(call, Done::Resumed, |worker| Action::DrainWorker { worker, is_draining: false }).await
 }
 
@@ -56,10 +56,10 @@ async fn operate(
     mut call: Call,
     status: Done,
     action: fn(WorkerId) -> Action,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let id = call.named("node_id", WorkerId::parse)?;
     let request = OperationRequest::parse(&call.body_alone()?)?;
     let (done, rev) = call.operate(request.request_id, action(id.clone())).await?;
     let body = WorkerOperated { status, node_id: id, duplicate: done.duplicate, rev };
-    Ok(Answer::ok(&body).at(rev))
+    Ok(Reply::ok(&body).at(rev))
 }

@@ -14,11 +14,11 @@ use super::{
 };
 use crate::{
     http::{
-        answer::{Answer, Encoding, Failure, RequestShape, accepted, refusal},
+        answer::{Encoding, Failure, Reply, RequestShape, accepted, refusal},
         connection::{Activity, Peer},
         convert::{
-            command::{self, Wanted},
-            present::{self, Operated},
+            command::{self, JobToAdd},
+            present::{self, OperationResult},
         },
         shared::{Caller, ServerState},
     },
@@ -162,7 +162,7 @@ impl Call {
         mut job: AddRequest,
         index: usize,
         key: Option<&RequestId>,
-    ) -> Result<Wanted, ApiError> {
+    ) -> Result<JobToAdd, ApiError> {
         let id = match (job.work_id.take(), key) {
             (Some(id), _) => id,
             (None, None) => self.fresh_job_id(),
@@ -170,7 +170,7 @@ impl Call {
                 ApiError::invalid("request_id", "must be at most 120 characters for this call")
             })?,
         };
-        Ok(Wanted::new(id, job))
+        Ok(JobToAdd::new(id, job))
     }
 
     fn fresh_job_id(&self) -> JobId {
@@ -193,7 +193,7 @@ impl Call {
         &self,
         named: Option<RequestId>,
         action: Action,
-    ) -> Result<(Operated, Rev), Failure> {
+    ) -> Result<(OperationResult, Rev), Failure> {
         let request_id = self.request_id(named)?;
         let command = Command::Operate(Operation { request_id, action });
         let outcome = self.submit_one(command).await?;
@@ -271,10 +271,10 @@ impl Call {
     }
 
     /// Proposes a command for one job, and responds with its result.
-    pub(crate) async fn settle(&self, job: JobId, command: Command) -> Result<Answer, Failure> {
+    pub(crate) async fn settle(&self, job: JobId, command: Command) -> Result<Reply, Failure> {
         let outcome = self.submit_one(command).await?;
         let body = present::settled(job, outcome)?;
-        Ok(Answer::ok(&body).at(body.rev))
+        Ok(Reply::ok(&body).at(body.rev))
     }
 }
 

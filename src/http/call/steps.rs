@@ -11,7 +11,7 @@ use super::request::Call;
 use crate::{
     http::{
         answer::{Failure, RequestShape, accepted},
-        convert::present::{self, Operated},
+        convert::present::{self, OperationResult},
     },
     node::Consistency,
     queue::{
@@ -65,7 +65,7 @@ pub(crate) struct Steps<'call> {
     /// The start of the request ids of the steps. Their numbers follow it.
     prefix: RequestId,
     /// The number and the response of each operation that was applied, as far as this call knows.
-    done: Vec<(usize, Operated)>,
+    done: Vec<(usize, OperationResult)>,
 }
 
 impl<'call> Steps<'call> {
@@ -82,7 +82,7 @@ impl<'call> Steps<'call> {
     }
 
     /// The responses of the operations that were applied.
-    pub(crate) fn done(&self) -> impl DoubleEndedIterator<Item = &Operated> {
+    pub(crate) fn done(&self) -> impl DoubleEndedIterator<Item = &OperationResult> {
         self.done.iter().map(|(_, done)| done)
     }
 
@@ -96,7 +96,7 @@ impl<'call> Steps<'call> {
     pub(crate) async fn carry_out(
         &mut self,
         plan: Plan,
-    ) -> Result<Option<(Operated, Rev)>, Failure> {
+    ) -> Result<Option<(OperationResult, Rev)>, Failure> {
         let answer = self.try_plan(plan).await;
         answer.map_err(|failure| self.failed(failure))
     }
@@ -106,7 +106,7 @@ impl<'call> Steps<'call> {
         after_steps(failure, self.count())
     }
 
-    async fn try_plan(&mut self, plan: Plan) -> Result<Option<(Operated, Rev)>, Failure> {
+    async fn try_plan(&mut self, plan: Plan) -> Result<Option<(OperationResult, Rev)>, Failure> {
         let looked = |state: &State| (self.remembered(state), state.remembers(&self.request_id));
         let view = self.call.server.handle.read(Consistency::Stale, self.call.hold, looked).await?;
         let (done, is_finished) = view.value;
@@ -123,7 +123,7 @@ impl<'call> Steps<'call> {
         self.finish().await.map(Some)
     }
 
-    fn remembered(&self, state: &State) -> Vec<(usize, Operated)> {
+    fn remembered(&self, state: &State) -> Vec<(usize, OperationResult)> {
         let answers = state.answers_under(&self.prefix);
         let read = answers.filter_map(|(number, answer)| {
             Some((number.parse().ok()?, present::operated(answer.clone())?))
@@ -171,7 +171,7 @@ impl<'call> Steps<'call> {
     }
 
     /// Takes the call's own request id, and adds up the responses of the steps.
-    async fn finish(&self) -> Result<(Operated, Rev), Failure> {
+    async fn finish(&self) -> Result<(OperationResult, Rev), Failure> {
         let nothing = BulkCommand {
             asked: self.prefix.as_str().into(),
             jobs: Vec::new(),
@@ -183,7 +183,7 @@ impl<'call> Steps<'call> {
         let action = Action::OnJobs(Box::new(nothing));
         let (end, rev) = self.call.operate(Some(self.request_id.clone()), action).await?;
         let last = self.done().next_back();
-        let whole = Operated {
+        let whole = OperationResult {
             count: Some(self.count()),
             jobs: self.done().flat_map(|done| &done.jobs).cloned().collect(),
             next: last.and_then(|last| last.next),

@@ -30,7 +30,7 @@ const IS_A_NAME: &str = "the constant and the fresh id are names";
 
 /// A job to add, with its conditions.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
+pub(crate) struct JobToAdd {
     pub(crate) job: NewJob,
     pub(crate) conditions: Conditions,
     /// Whether the job's queue becomes private if this job creates it.
@@ -39,7 +39,7 @@ pub(crate) struct Wanted {
     pub(crate) mode: Option<OnDuplicate>,
 }
 
-impl Wanted {
+impl JobToAdd {
     /// The job that a request describes, with this id.
     pub(crate) fn new(id: JobId, mut request: wire::AddRequest) -> Self {
         let conditions = Conditions {
@@ -76,12 +76,12 @@ fn has((name, has): (String, wire::Has)) -> (Arc<str>, Resource) {
 
 /// The command that adds the job of a request, with this id.
 pub fn add_one(id: JobId, request: wire::AddRequest) -> Command {
-    add(vec![Wanted::new(id, request)])
+    add(vec![JobToAdd::new(id, request)])
 }
 
 /// The command that adds jobs. It is the oldest one that fits, so that a cluster with older servers refuses only the
 /// jobs that need a newer one.
-pub(crate) fn add(wanted: Vec<Wanted>) -> Command {
+pub(crate) fn add(wanted: Vec<JobToAdd>) -> Command {
     let private = wanted.iter().filter(|wanted| wanted.is_private);
     let private: BTreeSet<QueueName> = private.map(|wanted| wanted.job.queue.clone()).collect();
     let modes = modes(&wanted);
@@ -97,13 +97,13 @@ pub(crate) fn add(wanted: Vec<Wanted>) -> Command {
 }
 
 /// The mode of each job; `None` if no job has `unique`.
-fn modes(wanted: &[Wanted]) -> Option<Vec<Option<OnDuplicate>>> {
+fn modes(wanted: &[JobToAdd]) -> Option<Vec<Option<OnDuplicate>>> {
     let modes = wanted.iter().map(|wanted| wanted.mode);
     modes.clone().any(|mode| mode.is_some()).then(|| modes.collect())
 }
 
 /// Separates jobs from their conditions. The list of conditions is empty if no job has any.
-fn apart(wanted: Vec<Wanted>) -> (Vec<NewJob>, Vec<Conditions>) {
+fn apart(wanted: Vec<JobToAdd>) -> (Vec<NewJob>, Vec<Conditions>) {
     let has_any = wanted.iter().any(|wanted| !wanted.conditions.is_empty());
     let (jobs, conditions) = wanted.into_iter().map(|it| (it.job, it.conditions)).unzip();
     (jobs, if has_any { conditions } else { Vec::new() })
@@ -204,9 +204,9 @@ pub fn heartbeat(heartbeat: wire::HeartbeatRequest) -> Heartbeat {
 pub fn complete(complete: wire::CompleteRequest, fresh_id: impl Fn() -> JobId) -> Command {
     let then = complete.then.into_iter().map(|mut job| {
         let id = job.work_id.take().unwrap_or_else(&fresh_id);
-        Wanted::new(id, job)
+        JobToAdd::new(id, job)
     });
-    let then: Vec<Wanted> = then.collect();
+    let then: Vec<JobToAdd> = then.collect();
     let modes = modes(&then);
     let (then, conditions) = apart(then);
     let complete = Complete {
@@ -363,7 +363,7 @@ pub(crate) fn set_schedule(
 ) -> SetSchedule {
     let id = JobId::parse(schedule.as_str()).expect("a schedule's name is a job's, too");
     let times = times(&set);
-    let Wanted { job, conditions, .. } = Wanted::new(id, set.job);
+    let JobToAdd { job, conditions, .. } = JobToAdd::new(id, set.job);
     SetSchedule {
         schedule,
         times,

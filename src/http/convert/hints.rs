@@ -12,16 +12,20 @@ pub(crate) struct Hints(Vec<(usize, String)>);
 impl Hints {
     /// Collects the hints of jobs in their order; `None` is a refused job.
     pub(crate) fn of<'job>(jobs: impl Iterator<Item = Option<&'job AddRequest>>) -> Self {
-        let hinted = jobs.enumerate().filter_map(|(place, job)| Some((place, job?.hint.clone()?)));
+        let hinted =
+            jobs.enumerate().filter_map(|(position, job)| Some((position, job?.hint.clone()?)));
         Self(hinted.take(HINTED_MAX).collect())
     }
 
     /// Adds each hint to its job in the response, which has the jobs in the same order; `None` is a refused
     /// job.
-    pub(crate) fn tell<'answer>(self, added: impl Iterator<Item = Option<&'answer mut AddedItem>>) {
+    pub(crate) fn attach<'answer>(
+        self,
+        added: impl Iterator<Item = Option<&'answer mut AddedItem>>,
+    ) {
         let mut hints = self.0.into_iter().peekable();
-        for (place, added) in added.enumerate() {
-            let hint = hints.next_if(|(at, _)| *at == place);
+        for (position, added) in added.enumerate() {
+            let hint = hints.next_if(|(at, _)| *at == position);
             if let (Some(added), Some((_, hint))) = (added, hint) {
                 added.hint = Some(hint);
             }

@@ -1,7 +1,7 @@
 //! Converts the queue's results to the types of the wire, with one function for each type.
 
-pub(crate) mod look;
 mod lost;
+pub(crate) mod views;
 pub(crate) mod why;
 
 use std::{borrow::Cow, sync::Arc};
@@ -151,7 +151,7 @@ pub(crate) fn beaten(beaten: queue::HeartbeatResult) -> wire::Beaten {
 
 /// The result of an operation. Values that the operation doesn't have are absent.
 #[derive(Debug, Default)]
-pub(crate) struct Operated {
+pub(crate) struct OperationResult {
     /// Whether an earlier call had already done it.
     pub(crate) duplicate: bool,
     /// Whether the operation created its queue or schedule.
@@ -167,8 +167,8 @@ pub(crate) struct Operated {
 }
 
 /// The result of an operation on a queue, a schedule, a worker or jobs.
-pub(crate) fn operated(answer: CommandReply) -> Option<Operated> {
-    let rest = Operated::default();
+pub(crate) fn operated(answer: CommandReply) -> Option<OperationResult> {
+    let rest = OperationResult::default();
     let (once, operated) = match answer {
         CommandReply::QueueDeleted(once)
         | CommandReply::DrainSet(once)
@@ -176,20 +176,20 @@ pub(crate) fn operated(answer: CommandReply) -> Option<Operated> {
         | CommandReply::JobChanged(once)
         | CommandReply::AccessChanged(once)
         | CommandReply::Audited(once) => (once, rest),
-        CommandReply::QueueSet { once, is_new } => (once, Operated { is_new, ..rest }),
+        CommandReply::QueueSet { once, is_new } => (once, OperationResult { is_new, ..rest }),
         CommandReply::Purged { once, count } | CommandReply::Discarded { once, count } => {
-            (once, Operated { count: Some(count), ..rest })
+            (once, OperationResult { count: Some(count), ..rest })
         }
-        CommandReply::Retried { once, jobs } => (once, Operated { jobs, ..rest }),
+        CommandReply::Retried { once, jobs } => (once, OperationResult { jobs, ..rest }),
         CommandReply::OnSchedule { once, is_new, jobs } => {
-            (once, Operated { is_new, jobs, ..rest })
+            (once, OperationResult { is_new, jobs, ..rest })
         }
         CommandReply::OnJobs { once, count, next, stopped } => {
-            (once, Operated { count: Some(count), next, stopped, ..rest })
+            (once, OperationResult { count: Some(count), next, stopped, ..rest })
         }
         _ => return None,
     };
-    Some(Operated { duplicate: is_duplicate(once), ..operated })
+    Some(OperationResult { duplicate: is_duplicate(once), ..operated })
 }
 
 #[cfg(test)]

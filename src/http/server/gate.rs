@@ -19,7 +19,7 @@ use super::{check::check, signature::signer, trace::Trace};
 use crate::{
     http::{
         answer::{self, Failure, Response, X_QUEUE_REV},
-        api::{Found, Router},
+        api::{RouteMatch, Router},
         call::{Arrival, Audited, RequestBody, Route},
         connection::{Activity, Peer, Tracked, host, is_passed_on, without_port},
         shared::{Caller, ServerState},
@@ -93,7 +93,7 @@ impl Gate {
         }
         let signer = admitted.as_ref().ok().and_then(Clone::clone);
         let found = admitted.map_err(refuse).and_then(|_| match sqs_route {
-            Some(route) => Ok(Found { route, parameter: None }),
+            Some(route) => Ok(RouteMatch { route, parameter: None }),
             None => self.router.find(&method, request.uri().path()),
         });
         let found = match found {
@@ -113,7 +113,7 @@ impl Gate {
             in_flight.uses(credentials);
         }
         let (route, mut response) = match found {
-            Ok((Found { route, parameter }, caller)) => {
+            Ok((RouteMatch { route, parameter }, caller)) => {
                 let (server, activity) = (Arc::clone(&self.server), Arc::clone(&activity));
                 let trace =
                     route.audited.map(|audited| Trace::begin(&server, &request, origin, audited));
@@ -201,7 +201,7 @@ impl Gate {
 }
 
 /// Whether a call revokes its own token. It must get its response, although the token's other calls are cut.
-fn revokes_itself(found: &Found<'_>, caller: &Caller) -> bool {
+fn revokes_itself(found: &RouteMatch<'_>, caller: &Caller) -> bool {
     let is_own = |named: &String| {
         caller.name().is_some_and(|own| percent_decoded(named).is_some_and(|it| it == own.as_str()))
     };

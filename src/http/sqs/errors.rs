@@ -7,7 +7,7 @@ use hyper::{
 use serde_json::{Value, json};
 
 use crate::{
-    http::answer::{Answer, Failure, Response},
+    http::answer::{Failure, Reply, Response},
     queue::QueueName,
     wire::{ApiError, Code},
 };
@@ -95,7 +95,7 @@ pub(crate) fn refusal(failure: Failure) -> Response {
         _ => &error.error,
     };
     let body = json!({"__type": format!("com.amazonaws.sqs#{name}"), "message": text});
-    let mut response = Response::from(Answer::ok(&body).with_status(status));
+    let mut response = Response::from(Reply::ok(&body).with_status(status));
     let blamed = if status.is_server_error() { "Receiver" } else { "Sender" };
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, JSON);

@@ -11,7 +11,7 @@ use serde::{
 use serde_json::value::RawValue;
 
 use super::errors::{self, error, invalid, missing};
-use crate::http::answer::{Answer, Failure};
+use crate::http::answer::{Failure, Reply};
 
 /// The most fields of an object, and the most items of a list.
 const PARTS_MAX: usize = 256;
@@ -191,7 +191,7 @@ fn text(name: &str, json: &[u8]) -> Result<String, Failure> {
 pub(super) fn batch_answer<T: Serialize>(
     ids: &[String],
     results: Vec<Result<T, Failure>>,
-) -> Answer {
+) -> Reply {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct BatchEntry<'id, T> {
@@ -213,7 +213,7 @@ pub(super) fn batch_answer<T: Serialize>(
             Err(failure) => batch.failed.push(errors::of_entry(id, &failure)),
         }
     }
-    Answer::ok(&batch)
+    Reply::ok(&batch)
 }
 
 /// The response of calls that have nothing to return.

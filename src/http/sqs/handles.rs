@@ -11,7 +11,7 @@ use super::{
     settings::{QueueAttributes as _, VISIBILITY_SECONDS_MAX},
 };
 use crate::{
-    http::answer::{Answer, Failure, refused},
+    http::answer::{Failure, Reply, refused},
     node::Consistency,
     queue::{
         CancelByToken, Command, Complete, JobId, LeaseRef, Outcome, QueueName, QueueView,
@@ -52,29 +52,29 @@ pub(super) fn decode(queue: &QueueName, handle: &str) -> Option<LeaseRef> {
     Some(LeaseRef { job: JobId::parse(job).ok()?, token: Token(token.parse().ok()?) })
 }
 
-pub(super) async fn delete(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn delete(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     single(sqs, request, HandleAction::Delete).await
 }
 
-pub(super) async fn change(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn change(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     single(sqs, request, HandleAction::Change).await
 }
 
-pub(super) async fn delete_batch(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn delete_batch(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     batch(sqs, request, HandleAction::Delete).await
 }
 
-pub(super) async fn change_batch(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn change_batch(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     batch(sqs, request, HandleAction::Change).await
 }
 
-async fn single(sqs: &SqsCall, request: Fields, verb: HandleAction) -> Result<Answer, Failure> {
+async fn single(sqs: &SqsCall, request: Fields, verb: HandleAction) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let done = act(sqs, &queue, vec![request], verb).await?.pop().expect("one result an entry");
-    Ok(Answer::ok(&done?))
+    Ok(Reply::ok(&done?))
 }
 
-async fn batch(sqs: &SqsCall, request: Fields, verb: HandleAction) -> Result<Answer, Failure> {
+async fn batch(sqs: &SqsCall, request: Fields, verb: HandleAction) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let (ids, entries) = request.entries()?;
     drop(request);

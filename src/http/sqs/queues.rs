@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     http::{
-        answer::{Answer, Failure, refusal, refused},
+        answer::{Failure, Reply, refusal, refused},
         call::{
             foreign_queue,
             scopes::{ADD, MANAGE},
@@ -34,7 +34,7 @@ const RETENTION_MS: u64 = 4 * 86_400_000;
 /// The most queues in a list, and in one read of the state.
 const PAGE_MAX: usize = 1000;
 
-pub(super) async fn create(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn create(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let given = request.text("QueueName")?.ok_or_else(|| missing("QueueName"))?;
     if given.len() > 80 || !is_name(given.strip_suffix(".fifo").unwrap_or(&given)) {
         return Err(invalid(
@@ -71,10 +71,10 @@ pub(super) async fn create(sqs: &SqsCall, request: Fields) -> Result<Answer, Fai
             format!("The queue {name} exists with another {other}. Use SetQueueAttributes."),
         ));
     }
-    Ok(Answer::ok(&json!({"QueueUrl": sqs.url(&name)})))
+    Ok(Reply::ok(&json!({"QueueUrl": sqs.url(&name)})))
 }
 
-pub(super) async fn set(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn set(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let name = sqs.queue(&request, Stale).await?.name;
     if request.parts("Attributes")?.len() == 0 {
         return Err(missing("Attributes"));
@@ -110,12 +110,12 @@ async fn apply(
     Ok(())
 }
 
-pub(super) async fn tag(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn tag(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let tags = request.texts("Tags")?.into_iter().map(|(key, text)| (key, Some(text)));
     set_tags(sqs, &request, "Tags", tags.collect()).await
 }
 
-pub(super) async fn untag(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn untag(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let tags = request.list("TagKeys")?.into_iter().map(|key| (key, None));
     set_tags(sqs, &request, "TagKeys", tags.collect()).await
 }
@@ -125,7 +125,7 @@ async fn set_tags(
     request: &Fields,
     field: &str,
     tags: Vec<(String, Option<String>)>,
-) -> Result<Answer, Failure> {
+) -> Result<Reply, Failure> {
     let name = sqs.queue(request, Stale).await?.name;
     if tags.is_empty() {
         return Err(if field == "Tags" {
@@ -140,7 +140,7 @@ async fn set_tags(
     done(sqs, &name).await
 }
 
-pub(super) async fn purge(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn purge(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let name = to_empty(sqs, &request).await?;
     let purge = || Action::PurgeQueue(name.clone());
     // In one entry, or a message that is purged could still count as a duplicate.
@@ -153,7 +153,7 @@ pub(super) async fn purge(sqs: &SqsCall, request: Fields) -> Result<Answer, Fail
     done(sqs, &name).await
 }
 
-pub(super) async fn delete(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn delete(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let name = to_empty(sqs, &request).await?;
     let actions = vec![Action::PurgeQueue(name.clone()), Action::DeleteQueue(name.clone())];
     operate(sqs, &name, "empty", actions).await?;
@@ -232,8 +232,8 @@ async fn after_change(sqs: &SqsCall, name: &QueueName) -> Result<Option<QueueVie
         .map_err(|_| Unavailable::OutcomeUnknown.into())
 }
 
-async fn done(sqs: &SqsCall, name: &QueueName) -> Result<Answer, Failure> {
-    after_change(sqs, name).await.map(|_| Answer::ok(&EmptyResponse {}))
+async fn done(sqs: &SqsCall, name: &QueueName) -> Result<Reply, Failure> {
+    after_change(sqs, name).await.map(|_| Reply::ok(&EmptyResponse {}))
 }
 
 fn since(sqs: &SqsCall) -> (String, Option<String>) {
@@ -247,15 +247,15 @@ fn now(sqs: &SqsCall, attribute: &str) -> (String, Option<String>) {
     )
 }
 
-pub(super) async fn url(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn url(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let name = sqs.name_in(&request.required("QueueName")?)?;
     sqs.read(Linearizable, |state| state.queue(&name))
         .await?
         .ok_or_else(|| no_queue(Some(&name)))?;
-    Ok(Answer::ok(&json!({"QueueUrl": sqs.url(&name)})))
+    Ok(Reply::ok(&json!({"QueueUrl": sqs.url(&name)})))
 }
 
-pub(super) async fn attributes(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn attributes(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let mut shown = settings::shown(sqs, &sqs.queue(&request, Linearizable).await?);
     let asked = request.list("AttributeNames")?;
     let is_known =
@@ -264,32 +264,32 @@ pub(super) async fn attributes(sqs: &SqsCall, request: Fields) -> Result<Answer,
         return Err(error("InvalidAttributeName", format!("There is no attribute {unknown:.80}.")));
     }
     shown.retain(|name, _| asked.iter().any(|asked| asked == "All" || asked == name));
-    Ok(Answer::ok(&if shown.is_empty() { json!({}) } else { json!({"Attributes": shown}) }))
+    Ok(Reply::ok(&if shown.is_empty() { json!({}) } else { json!({"Attributes": shown}) }))
 }
 
-pub(super) async fn tags(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn tags(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Linearizable).await?;
     let tags: BTreeMap<_, _> =
         queue.notes.iter().filter_map(|(key, text)| Some((key.strip_prefix(TAG)?, text))).collect();
-    Ok(Answer::ok(&if tags.is_empty() { json!({}) } else { json!({"Tags": tags}) }))
+    Ok(Reply::ok(&if tags.is_empty() { json!({}) } else { json!({"Tags": tags}) }))
 }
 
-pub(super) async fn list(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn list(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let prefix = request.text("QueueNamePrefix")?.unwrap_or_default();
     let (urls, next) =
         page(sqs, &request, |queue| queue.name.as_str().starts_with(&prefix)).await?;
-    Ok(Answer::ok(&if urls.is_empty() {
+    Ok(Reply::ok(&if urls.is_empty() {
         json!({})
     } else {
         with_next(json!({"QueueUrls": urls}), next)
     }))
 }
 
-pub(super) async fn sources(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn sources(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let target = Some(sqs.queue(&request, Linearizable).await?.name);
     let (urls, next) =
         page(sqs, &request, |queue| queue.retry_policy.dead_letters_to == target).await?;
-    Ok(Answer::ok(&with_next(json!({"queueUrls": urls}), next)))
+    Ok(Reply::ok(&with_next(json!({"queueUrls": urls}), next)))
 }
 
 fn with_next(mut answer: serde_json::Value, next: Option<QueueName>) -> serde_json::Value {

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     http::{
-        answer::{Answer, Failure, RequestShape, accepted},
+        answer::{Failure, Reply, RequestShape, accepted},
         connection::Grants,
         convert::present,
     },
@@ -66,7 +66,7 @@ struct RequestedAttributes {
     attributes: Vec<String>,
 }
 
-pub(super) async fn receive(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn receive(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let wait = request.number("WaitTimeSeconds", 0..=WAIT_SECONDS_MAX)?;
     let wait =
@@ -115,7 +115,7 @@ pub(super) async fn receive(sqs: &SqsCall, request: Fields) -> Result<Answer, Fa
         };
         asked.message(sqs, &queue, &grant, job.as_deref())
     });
-    let answer = Answer::ok(&ReceiveResponse { messages: messages.collect() }).at(rev);
+    let answer = Reply::ok(&ReceiveResponse { messages: messages.collect() }).at(rev);
     Ok(match undelivered {
         Some(grants) => answer.delivering(Arc::clone(&sqs.call.activity), grants),
         None => answer,

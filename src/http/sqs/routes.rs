@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     http::{
-        answer::{self, Answer, Failure, Response},
+        answer::{self, Failure, Reply, Response},
         call::{
             Arrival, Call, FromRequest, Route,
             scopes::{ADD, ANY, CLAIM, EVERYONE, MANAGE},
@@ -121,7 +121,7 @@ async fn open(arrival: Arrival) -> Result<(SqsCall, Fields), Failure> {
     Ok((sqs, Fields::of_body(&body)?))
 }
 
-fn respond(answer: Answer) -> Response {
+fn respond(answer: Reply) -> Response {
     let mut response = Response::from(answer);
     response.headers_mut().insert(CONTENT_TYPE, JSON);
     response

@@ -17,7 +17,7 @@ use super::{
     settings::{DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, QueueAttributes as _, SINCE},
 };
 use crate::{
-    http::answer::{Answer, Failure, refused},
+    http::answer::{Failure, Reply, refused},
     node::{Consistency, Unavailable},
     queue::{
         self, AddToExistingQueue, CallEffect, Command, Conditions, Delay, GroupName, JobId, NewJob,
@@ -59,7 +59,7 @@ struct SendResponse {
     sequence_number: Option<String>,
 }
 
-pub(super) async fn send(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn send(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let message = Message::of(&request)?;
     drop(request);
@@ -67,10 +67,10 @@ pub(super) async fn send(sqs: &SqsCall, request: Fields) -> Result<Answer, Failu
     let (command, sent) = message.command(&queue, &sqs.identity(), "")?;
     let outcome = sqs.call.submit_one(command).await?;
     check_duplicate(sqs, &queue, &outcome).await?;
-    Ok(Answer::ok(&sent.after(outcome, &queue)?))
+    Ok(Reply::ok(&sent.after(outcome, &queue)?))
 }
 
-pub(super) async fn send_batch(sqs: &SqsCall, request: Fields) -> Result<Answer, Failure> {
+pub(super) async fn send_batch(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let (ids, entries) = request.entries()?;
     let messages: Vec<_> = entries.iter().map(Message::of).collect();

@@ -31,15 +31,15 @@ const BRIEF_PROGRESS_BYTES: usize = 1 << 10;
 const OUTPUT_FIELDS: [&str; 2] = ["log", "output"];
 
 /// A job or its tombstone, and the state's wall clock when it was read.
-pub(crate) type Seen = (JobOrTombstone, WallMs);
+pub(crate) type JobAtTime = (JobOrTombstone, WallMs);
 
 /// Finds a job or its tombstone.
-pub(crate) fn found(state: &State, id: &JobId) -> Option<Seen> {
+pub(crate) fn found(state: &State, id: &JobId) -> Option<JobAtTime> {
     Some((state.job(id)?, state.wall()))
 }
 
 /// The queue of a job. `None` if the job left the state before version 6 of the log.
-pub(crate) fn queue_of((found, _): &Seen) -> Option<&QueueName> {
+pub(crate) fn queue_of((found, _): &JobAtTime) -> Option<&QueueName> {
     match found {
         JobOrTombstone::Job(view) => Some(&view.queue),
         JobOrTombstone::Tombstone(view) => view.queue.as_ref(),
@@ -47,7 +47,7 @@ pub(crate) fn queue_of((found, _): &Seen) -> Option<&QueueName> {
 }
 
 /// Whether a job is in a terminal state.
-pub(crate) fn has_ended((found, _): &Seen) -> bool {
+pub(crate) fn has_ended((found, _): &JobAtTime) -> bool {
     match found {
         JobOrTombstone::Job(view) => view.state.is_terminal(),
         JobOrTombstone::Tombstone(_) => true,
@@ -55,7 +55,7 @@ pub(crate) fn has_ended((found, _): &Seen) -> bool {
 }
 
 /// The payload of a job, which may have to be read from the disk before the job is shown.
-pub(crate) fn payload_of(seen: &mut Seen) -> Option<&mut PayloadBytes> {
+pub(crate) fn payload_of(seen: &mut JobAtTime) -> Option<&mut PayloadBytes> {
     match &mut seen.0 {
         JobOrTombstone::Job(view) => Some(&mut view.payload.bytes),
         JobOrTombstone::Tombstone(_) => None,
@@ -64,7 +64,7 @@ pub(crate) fn payload_of(seen: &mut Seen) -> Option<&mut PayloadBytes> {
 
 /// The number of jobs that a worker holds, and as many of these jobs as fit in one response, oldest
 /// lease first.
-pub(crate) fn held_by(state: &State, worker: &WorkerId) -> (usize, Vec<Seen>) {
+pub(crate) fn held_by(state: &State, worker: &WorkerId) -> (usize, Vec<JobAtTime>) {
     let held = state.for_name(worker, HELD_MAX);
     let seen = fitting(held.jobs).map(|view| (JobOrTombstone::Job(Box::new(view)), state.wall()));
     (held.count, seen.collect())
@@ -87,7 +87,7 @@ pub(crate) fn listed(
     after: Option<JobNumber>,
     limit: usize,
     form: ListForm,
-) -> (Vec<(JobNumber, Seen)>, Option<JobNumber>) {
+) -> (Vec<(JobNumber, JobAtTime)>, Option<JobNumber>) {
     let mut page = state.list(filter, after, limit);
     if form.brief {
         page.items.iter_mut().for_each(shorten);
@@ -107,7 +107,7 @@ fn shorten(view: &mut JobView) {
 }
 
 /// Converts a job of a brief list for the wire.
-pub(crate) fn brief(seen: Seen) -> Job {
+pub(crate) fn brief(seen: JobAtTime) -> Job {
     let job = job(seen);
     Job { payload: None, progress: job.progress.and_then(brief_progress), ..job }
 }
@@ -144,7 +144,7 @@ pub(crate) fn bytes_of(view: &JobView) -> usize {
 
 /// Converts a job for the wire. Checks that its payload is JSON, so it must not run under the
 /// state's lock.
-pub(crate) fn job((found, now): Seen) -> Job {
+pub(crate) fn job((found, now): JobAtTime) -> Job {
     match found {
         JobOrTombstone::Job(view) => whole(*view, now),
         JobOrTombstone::Tombstone(view) => left_over(view),
