@@ -12,7 +12,7 @@ use crate::{
         answer::{Failure, Reply},
         call::{
             Call, consistency,
-            steps::{self, Cost, Plan, Steps},
+            steps::{self, Cost, StepPlan, SteppedCall},
         },
         convert::command,
     },
@@ -83,7 +83,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
         };
         return Ok(Reply::ok(&body).at(found.rev));
     }
-    let mut steps = Steps::new(&call, request_id, &asked)?;
+    let mut steps = SteppedCall::new(&call, request_id, &asked)?;
     let on = BulkCommand {
         asked: asked.into(),
         jobs: Vec::new(),
@@ -103,7 +103,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
             None => (after, false),
         };
         if is_over {
-            plan = Plan { steps: Vec::new(), ..plan_of(&on, &found) };
+            plan = StepPlan { steps: Vec::new(), ..plan_of(&on, &found) };
         } else {
             found = find(&call, &mut filter, after, left).await.map_err(|it| steps.failed(it))?;
             plan = plan_of(&on, &found);
@@ -123,7 +123,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
 }
 
 /// Divides an action among the jobs that were found.
-fn plan_of(on: &BulkCommand, found: &SearchResult) -> Plan {
+fn plan_of(on: &BulkCommand, found: &SearchResult) -> StepPlan {
     let cost = |dependencies| match &on.action {
         BulkAction::Retry | BulkAction::Cancel => Cost { bytes: 0, dependencies },
         BulkAction::Discard => Cost::default(),
@@ -137,7 +137,7 @@ fn plan_of(on: &BulkCommand, found: &SearchResult) -> Plan {
     };
     // The request id of a step already depends on the request, whose text has the payload a second time.
     let steps = (0..cut.len()).map(|position| vec![step(position, &Arc::default())]).collect();
-    Plan { whole: step(0, &on.asked), steps }
+    StepPlan { whole: step(0, &on.asked), steps }
 }
 
 /// The bytes that a change writes into each job.

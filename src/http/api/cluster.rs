@@ -6,7 +6,7 @@ use super::read;
 use crate::{
     http::{
         answer::{Failure, Reply},
-        call::{Arrival, Call, FromRequest, check_local},
+        call::{AdmittedRequest, Call, FromRequest, check_local},
         connection::Exposure,
         shared::Reach,
     },
@@ -65,7 +65,7 @@ pub(super) struct CallWithScopes {
 }
 
 impl FromRequest for CallWithScopes {
-    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
         use Scope::{Add, Admin, Claim, Manage, Read, Work};
         let caller = &arrival.caller;
         let has = |scope: &Scope| match scope {

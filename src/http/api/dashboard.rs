@@ -14,7 +14,7 @@ use hyper::{
 
 use crate::http::{
     answer::{self, Failure, Response},
-    call::{Arrival, Call, FromRequest},
+    call::{AdmittedRequest, Call, FromRequest},
     connection::{PROXY_NEEDS_TLS, is_loopback_host, is_passed_on},
 };
 
@@ -39,7 +39,7 @@ pub(super) struct PageRequest {
 }
 
 impl FromRequest for PageRequest {
-    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let is_through_proxy = is_through_proxy(&arrival.request);
         let (headers, call) = <(HeaderMap, Call)>::of(arrival).await?;
         Ok(Self { headers, is_through_proxy, call })

@@ -23,7 +23,7 @@ use super::{audit, peers::kind};
 use crate::{
     http::{
         answer::{self, Failure, Response},
-        call::{Arrival, Call, FromRequest, check_local, scopes::ADMIN},
+        call::{AdmittedRequest, Call, FromRequest, check_local, scopes::ADMIN},
         shared::Reach,
     },
     node::{
@@ -50,7 +50,7 @@ pub(super) struct SubscribeRequest {
 }
 
 impl FromRequest for SubscribeRequest {
-    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let (headers, is_local) = (arrival.request.headers().clone(), check_local(&arrival));
         Ok(Self { headers, is_local, call: Call::of(arrival).await? })
     }

@@ -9,7 +9,7 @@ use super::{events::EVENT_STREAM, routes};
 use crate::{
     http::{
         answer::{Failure, Reply},
-        call::{Call, Content, HOLD_MS_MAX, Route, SchemaOf},
+        call::{Call, HOLD_MS_MAX, ResponseContent, Route, SchemaOf},
     },
     queue::Scope,
     wire::{ApiError, Code},
@@ -125,9 +125,11 @@ fn operation_id(route: &Route) -> String {
 
 fn success(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let content = match route.answer {
-        Content::Json(schema) => json!({ "application/json": { "schema": schema(schemas) } }),
-        Content::Events(schema) => json!({ (EVENT_STREAM): { "schema": schema(schemas) } }),
-        Content::Other(media_type) => json!({ (media_type): {} }),
+        ResponseContent::Json(schema) => {
+            json!({ "application/json": { "schema": schema(schemas) } })
+        }
+        ResponseContent::Events(schema) => json!({ (EVENT_STREAM): { "schema": schema(schemas) } }),
+        ResponseContent::Other(media_type) => json!({ (media_type): {} }),
     };
     json!({ "headers": header_references(), "content": content })
 }

@@ -7,7 +7,7 @@ use crate::{
         answer::{Failure, Reply, refused},
         call::{
             Call,
-            steps::{self, Cost, Plan, Steps},
+            steps::{self, Cost, StepPlan, SteppedCall},
         },
         convert::{command, present::OperationResult},
     },
@@ -56,7 +56,7 @@ async fn retry_jobs(
 ) -> Result<(OperationResult, Rev), Failure> {
     let RetryJobs { queue, state, limit } = &retry;
     let mut steps =
-        Steps::new(call, request_id, &format!("retry {queue} {} {limit}", state.as_str()))?;
+        SteppedCall::new(call, request_id, &format!("retry {queue} {} {limit}", state.as_str()))?;
     loop {
         let done: BTreeSet<&JobId> = steps.done().flat_map(|done| &done.jobs).collect();
         let looked = |state: &State| {
@@ -72,7 +72,7 @@ async fn retry_jobs(
         };
         let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
         let view = view.map_err(|error| steps.failed(error.into()))?;
-        let plan = Plan { whole: Action::RetryJobs(retry.clone()), steps: view.value };
+        let plan = StepPlan { whole: Action::RetryJobs(retry.clone()), steps: view.value };
         if let Some(done) = steps.carry_out(plan).await? {
             return Ok(done);
         }

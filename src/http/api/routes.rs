@@ -17,7 +17,7 @@ use crate::{
     http::{
         answer::{Failure, Response},
         call::{
-            Audited, Route,
+            AuditPolicy, Route,
             scopes::{ADD, ADMIN, ANY, CHANGE, CLAIM, EVERYONE, MANAGE, READ},
         },
     },
@@ -159,94 +159,94 @@ fn jobs() -> Vec<Route> {
     vec![
         Route::new(Method::POST, "/work/add", ADD, jobs::add)
             .fails(ADDS)
-            .says("Adds a job. The status is 201, or 200 if the job already existed or the add was merged.")
+            .with_summary("Adds a job. The status is 201, or 200 if the job already existed or the add was merged.")
             .takes::<AddRequest>()
             .takes_idempotency_key()
             .answers::<AddResponse>()
             .with_statuses(&[201, 200]),
         Route::new(Method::POST, "/work/add_batch", ADD, jobs::add_batch)
             .fails(ADDS)
-            .says("Adds up to 1000 jobs: all or none, or each independently.")
+            .with_summary("Adds up to 1000 jobs: all or none, or each independently.")
             .takes::<AddBatchRequest>()
             .takes_idempotency_key()
             .answers::<AddBatchResponse>(),
         Route::new(Method::POST, "/work/cancel", CHANGE, jobs::cancel)
             .fails(&[Code::NotFound, Code::WrongState])
-            .says("Cancels an unfinished job. Its worker's token becomes invalid at once.")
+            .with_summary("Cancels an unfinished job. Its worker's token becomes invalid at once.")
             .takes::<CancelRequest>()
             .answers::<SettleResponse>(),
         Route::new(Method::POST, "/work/retry", CHANGE, retry::retry)
             .audits_those_of_queues(&["queue", "state", "limit", "dry_run"])
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict, Code::QueueFull])
-            .says("Retries one finished job, or several of a queue.")
+            .with_summary("Retries one finished job, or several of a queue.")
             .takes::<RetryRequest>()
             .takes_idempotency_key()
             .answers::<RetryResponse>(),
         Route::new(Method::POST, "/work/discard", CHANGE, dead_letters::discard)
             .audits_those_of_queues(&["queue", "limit"])
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
-            .says("Deletes one dead letter, or those of a queue, oldest first.")
+            .with_summary("Deletes one dead letter, or those of a queue, oldest first.")
             .takes::<DiscardRequest>()
             .takes_idempotency_key()
             .answers::<DiscardResponse>(),
         Route::new(Method::GET, "/dead-letters", READ, dead_letters::get)
-            .says("Shows how many dead letters the cluster keeps, and the limits.")
+            .with_summary("Shows how many dead letters the cluster keeps, and the limits.")
             .query::<ReadQuery>(&["consistency"])
             .answers::<DeadLettersResponse>(),
         Route::new(Method::PUT, "/dead-letters", MANAGE, dead_letters::set)
             .audits(&["max_jobs", "max_bytes"])
             .fails(&[Code::IdConflict])
-            .says("Limits how many dead letters the cluster keeps.")
+            .with_summary("Limits how many dead letters the cluster keeps.")
             .takes::<SetDeadLettersRequest>()
             .takes_idempotency_key()
             .answers::<DeadLettersResponse>(),
         Route::new(Method::GET, "/work/list", READ, list::list)
-            .says("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
+            .with_summary("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
             .query::<PageQuery>(&[FILTER_QUERY, &["limit", "after", "consistency", "order", "brief"]].concat())
             .answers::<ListResponse>(),
         Route::new(Method::GET, "/work/count", READ, bulk::count)
-            .says("Counts the jobs that meet all conditions.")
+            .with_summary("Counts the jobs that meet all conditions.")
             .query::<CountQuery>(&[FILTER_QUERY, &["limit", "consistency", "by"]].concat())
             .answers::<CountResponse>(),
         Route::new(Method::GET, "/work/errors", READ, bulk::errors)
-            .says("Groups the errors of failed jobs, the most frequent first.")
+            .with_summary("Groups the errors of failed jobs, the most frequent first.")
             .query::<ListQuery>(&[FILTER_QUERY, &["limit", "consistency"]].concat())
             .answers::<ErrorsResponse>(),
         Route::new(Method::POST, "/work/change", CHANGE, bulk::change)
             .fails(CHANGES)
-            .says("Changes a job that no worker holds.")
+            .with_summary("Changes a job that no worker holds.")
             .takes::<ChangeRequest>()
             .takes_idempotency_key()
             .answers::<ChangeResponse>(),
         Route::new(Method::POST, "/work/bulk", MANAGE, bulk::bulk)
             .audits(BULK_AUDIT)
             .fails(&[Code::IdConflict, Code::WrongState, Code::DiskFull, Code::MemoryFull])
-            .says("Retries, cancels, discards or changes all jobs that meet the conditions.")
+            .with_summary("Retries, cancels, discards or changes all jobs that meet the conditions.")
             .takes::<BulkRequest>()
             .takes_idempotency_key()
             .answers::<BulkResponse>(),
         Route::new(Method::GET, "/work/history", READ, history::history)
-            .says("Lists finished jobs, the latest first.")
+            .with_summary("Lists finished jobs, the latest first.")
             .query::<HistoryQuery>(HISTORY_QUERY)
             .answers::<HistoryResponse>(),
         Route::new(Method::GET, "/work/get/{work_id}", READ, read::get)
             .fails(&[Code::NotFound, Code::TooManyWaiters])
-            .says("Shows a job. Can wait until it ends.")
+            .with_summary("Shows a job. Can wait until it ends.")
             .of::<JobId>()
             .query::<GetQuery>(&["wait_ms", "consistency", "related"])
             .answers::<GetResponse>(),
         Route::new(Method::GET, "/work/why/{work_id}", READ, why::of_job)
             .fails(&[Code::NotFound])
-            .says("Explains why a job isn't running.")
+            .with_summary("Explains why a job isn't running.")
             .of::<JobId>()
             .query::<ReadQuery>(&["consistency"])
             .answers::<WhyResponse>(),
         Route::new(Method::GET, "/work/status", READ, read::status)
-            .says("Counts the jobs by state, type and queue.")
+            .with_summary("Counts the jobs by state, type and queue.")
             .query::<ReadQuery>(&["consistency"])
             .answers::<WorkStatus>(),
         Route::new(Method::GET, "/work/for-node/{node_id}", READ, read::for_node)
-            .says("Lists the jobs that a worker holds, the oldest lease first.")
+            .with_summary("Lists the jobs that a worker holds, the oldest lease first.")
             .of::<WorkerId>()
             .query::<ReadQuery>(&["consistency"])
             .answers::<ForNodeResponse>(),
@@ -256,14 +256,16 @@ fn jobs() -> Vec<Route> {
 fn statistics() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/rates", READ, statistics::rates)
-            .says(
+            .with_summary(
                 "Shows how many jobs were added, completed and failed over time, for up to a day.",
             )
             .query::<RatesQuery>(&["steps", "step_ms", "queue"])
             .answers::<RatesResponse>(),
         Route::new(Method::GET, "/usage", READ, statistics::usage)
             .fails(&[Code::WrongState])
-            .says("Shows jobs, failures and run time by queue, type or share, for up to 400 days.")
+            .with_summary(
+                "Shows jobs, failures and run time by queue, type or share, for up to 400 days.",
+            )
             .query::<UsageQuery>(&["by", "step", "steps", "name", "format", "consistency"])
             .answers::<UsageResponse>(),
     ]
@@ -273,26 +275,28 @@ fn leases() -> Vec<Route> {
     vec![
         Route::new(Method::POST, "/work/claim", CLAIM, claims::claim)
             .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
-            .says("Gives a worker the next ready job. Can wait for one.")
+            .with_summary("Gives a worker the next ready job. Can wait for one.")
             .query::<ClaimRequest>(CLAIM_QUERY)
             .may_take::<ClaimRequest>()
             .takes_idempotency_key()
             .answers::<ClaimResponse>(),
         Route::new(Method::POST, "/work/claim_batch", CLAIM, claims::claim_batch)
             .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
-            .says("Gives a worker up to `max` ready jobs. Can wait for one.")
+            .with_summary("Gives a worker up to `max` ready jobs. Can wait for one.")
             .query::<ClaimRequest>(&[CLAIM_QUERY, &["max"]].concat())
             .may_take::<ClaimRequest>()
             .takes_idempotency_key()
             .answers::<ClaimBatchResponse>(),
         Route::new(Method::POST, "/work/start", CLAIM, settle::start)
             .fails(&[Code::NotFound, Code::StaleToken])
-            .says("Marks a claimed job as `running`. The first heartbeat does the same.")
+            .with_summary("Marks a claimed job as `running`. The first heartbeat does the same.")
             .takes::<StartRequest>()
             .answers::<SettleResponse>(),
         Route::new(Method::POST, "/work/heartbeat", CLAIM, settle::heartbeat)
             .fails(&[Code::PayloadTooLarge, Code::TooManyWaiters])
-            .says("Extends a worker's leases, and reports cancelled jobs. Can wait for news.")
+            .with_summary(
+                "Extends a worker's leases, and reports cancelled jobs. Can wait for news.",
+            )
             .takes::<HeartbeatRequest>()
             .answers::<HeartbeatResponse>(),
         Route::new(Method::POST, "/work/complete", CLAIM, settle::complete)
@@ -305,22 +309,22 @@ fn leases() -> Vec<Route> {
                 Code::DependencyCycle,
                 Code::PayloadTooLarge,
             ])
-            .says("Ends a job as `completed`. Can add the next jobs in the same step.")
+            .with_summary("Ends a job as `completed`. Can add the next jobs in the same step.")
             .takes::<CompleteRequest>()
             .answers::<SettleResponse>(),
         Route::new(Method::POST, "/work/complete_batch", CLAIM, settle::complete_batch)
             .fails(&[Code::PayloadTooLarge, Code::DiskFull, Code::MemoryFull])
-            .says("Completes up to 1000 jobs, each independently.")
+            .with_summary("Completes up to 1000 jobs, each independently.")
             .takes::<CompleteBatchRequest>()
             .answers::<CompleteBatchResponse>(),
         Route::new(Method::POST, "/work/fail", CLAIM, settle::fail)
             .fails(&[Code::NotFound, Code::StaleToken])
-            .says("Reports a failed attempt. The job is retried, or becomes a dead letter.")
+            .with_summary("Reports a failed attempt. The job is retried, or becomes a dead letter.")
             .takes::<FailRequest>()
             .answers::<SettleResponse>(),
         Route::new(Method::POST, "/work/release", CLAIM, settle::release)
             .fails(&[Code::NotFound, Code::StaleToken])
-            .says("Returns a job to its queue. The attempt doesn't count.")
+            .with_summary("Returns a job to its queue. The attempt doesn't count.")
             .takes::<ReleaseRequest>()
             .answers::<SettleResponse>(),
     ]
@@ -328,30 +332,30 @@ fn leases() -> Vec<Route> {
 
 fn queues() -> Vec<Route> {
     let operation = |route: Route, summary| {
-        let route = route.says(summary).of::<QueueName>();
+        let route = route.with_summary(summary).of::<QueueName>();
         route.may_take::<OperationRequest>().takes_idempotency_key().answers::<QueueOperated>()
     };
     vec![
         Route::new(Method::GET, "/queues", READ, queues::list)
-            .says("Lists the queues by name, with their settings and counts.")
+            .with_summary("Lists the queues by name, with their settings and counts.")
             .query::<NamesQuery<QueueName>>(NAMES_QUERY)
             .answers::<QueuesResponse>(),
         Route::new(Method::GET, "/queues/{name}", READ, queues::get)
             .fails(&[Code::NotFound])
-            .says("Shows a queue.")
+            .with_summary("Shows a queue.")
             .of::<QueueName>()
             .query::<ReadQuery>(&["consistency"])
             .answers::<QueueResponse>(),
         Route::new(Method::GET, "/queues/{name}/why", READ, why::of_queue)
             .fails(&[Code::NotFound])
-            .says("Explains why the next job of a queue isn't running.")
+            .with_summary("Explains why the next job of a queue isn't running.")
             .of::<QueueName>()
             .query::<ReadQuery>(&["consistency"])
             .answers::<WhyResponse>(),
         Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
             .audits(QUEUE_AUDIT)
             .fails(&[Code::IdConflict])
-            .says("Changes a queue's settings, or creates the queue.")
+            .with_summary("Changes a queue's settings, or creates the queue.")
             .of::<QueueName>()
             .may_take::<SetQueueRequest>()
             .takes_idempotency_key()
@@ -388,24 +392,24 @@ fn queues() -> Vec<Route> {
 
 fn schedules() -> Vec<Route> {
     let operation = |route: Route, summary| {
-        let route = route.says(summary).of::<ScheduleName>();
+        let route = route.with_summary(summary).of::<ScheduleName>();
         route.may_take::<OperationRequest>().takes_idempotency_key().answers::<ScheduleOperated>()
     };
     vec![
         Route::new(Method::GET, "/schedules", READ, schedules::list)
-            .says("Lists the schedules by name, each with its next times.")
+            .with_summary("Lists the schedules by name, each with its next times.")
             .query::<SchedulesQuery>(&["limit", "after", "consistency", "times"])
             .answers::<SchedulesResponse>(),
         Route::new(Method::GET, "/schedules/{name}", READ, schedules::get)
             .fails(&[Code::NotFound])
-            .says("Shows a schedule and its next times.")
+            .with_summary("Shows a schedule and its next times.")
             .of::<ScheduleName>()
             .query::<GetScheduleQuery>(&["times", "consistency"])
             .answers::<ScheduleResponse>(),
         Route::new(Method::PUT, "/schedules/{name}", MANAGE, schedules::set)
             .audits(SCHEDULE_AUDIT)
             .fails(&[Code::IdConflict])
-            .says("Creates a schedule (201) or replaces it (200).")
+            .with_summary("Creates a schedule (201) or replaces it (200).")
             .of::<ScheduleName>()
             .takes::<SetScheduleRequest>()
             .takes_idempotency_key()
@@ -440,17 +444,17 @@ fn schedules() -> Vec<Route> {
 
 fn workers() -> Vec<Route> {
     let operation = |route: Route, summary| {
-        let route = route.says(summary).of::<WorkerId>();
+        let route = route.with_summary(summary).of::<WorkerId>();
         route.may_take::<OperationRequest>().takes_idempotency_key().answers::<WorkerOperated>()
     };
     vec![
         Route::new(Method::GET, "/workers", READ, workers::list)
-            .says("Lists the workers that were active in the last hour, by name.")
+            .with_summary("Lists the workers that were active in the last hour, by name.")
             .query::<NamesQuery<WorkerId>>(NAMES_QUERY)
             .answers::<WorkersResponse>(),
         Route::new(Method::GET, "/workers/{node_id}", READ, workers::get)
             .fails(&[Code::NotFound])
-            .says("Shows a worker.")
+            .with_summary("Shows a worker.")
             .of::<WorkerId>()
             .query::<ReadQuery>(&["consistency"])
             .answers::<WorkerResponse>(),
@@ -472,68 +476,68 @@ fn workers() -> Vec<Route> {
 fn node() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/health", EVERYONE, cluster::health)
-            .says("Answers 200 while the process runs.")
+            .with_summary("Answers 200 while the process runs.")
             .answers::<Health>(),
         Route::new(Method::GET, "/ready", EVERYONE, cluster::ready)
             .fails(&[Code::NotReady, Code::ShuttingDown])
-            .says("Answers 200 if the node knows a leader and has caught up.")
+            .with_summary("Answers 200 if the node knows a leader and has caught up.")
             .answers::<Ready>(),
         Route::new(Method::GET, "/ca", EVERYONE, ca::ca)
             .fails(&[Code::NotFound])
-            .says("Answers the certificates of the cluster's authorities as PEM, for clients without a pinned token.")
+            .with_summary("Answers the certificates of the cluster's authorities as PEM, for clients without a pinned token.")
             .answers_media(ca::PEM),
         Route::new(Method::GET, "/status", READ, cluster::status)
-            .says("Shows the node, its cluster, the number of jobs, and everything that is wrong.")
+            .with_summary("Shows the node, its cluster, the number of jobs, and everything that is wrong.")
             .query::<StatusQuery>(&["queues"])
             .answers::<NodeStatus>(),
         Route::new(Method::GET, "/election/status", READ, cluster::election)
-            .says("Shows the leader, and the changes of leader that this node has seen.")
+            .with_summary("Shows the leader, and the changes of leader that this node has seen.")
             .answers::<ElectionStatus>(),
         Route::new(Method::GET, "/lease/status", READ, lease::status)
-            .says("Shows when a quorum of the voters last acknowledged the leader.")
+            .with_summary("Shows when a quorum of the voters last acknowledged the leader.")
             .query::<LeaseQuery>(&["of"])
             .answers::<LeaseStatus>(),
         // Workers find the gossip with it.
         Route::new(Method::GET, "/peers", &[Scope::Read, Scope::Claim], peers::peers)
-            .says("Lists the nodes and workers that gossip knows, as this node sees them.")
+            .with_summary("Lists the nodes and workers that gossip knows, as this node sees them.")
             .answers::<PeersResponse>(),
         Route::new(Method::GET, "/gossip/peers", READ, peers::peers)
-            .says("The same as `/peers`.")
+            .with_summary("The same as `/peers`.")
             .answers::<PeersResponse>(),
         Route::new(Method::GET, "/gossip/keys", CLAIM, peers::gossip_keys)
             .fails(&[Code::Forbidden])
-            .says("Answers the keys of the gossip to workers that take part in it.")
+            .with_summary("Answers the keys of the gossip to workers that take part in it.")
             .answers::<GossipKeysResponse>(),
         Route::new(Method::GET, "/aws-key", ANY, tokens::aws_key)
             .fails(&[Code::Forbidden])
-            .says("Answers the AWS access key of the caller's own token, for programs that use SQS.")
+            .with_summary("Answers the AWS access key of the caller's own token, for programs that use SQS.")
             .answers::<AwsKeyResponse>(),
         Route::new(Method::GET, "/events", READ, events::events)
             .fails(&[Code::TooManyWaiters])
-            .says("Streams events of jobs, nodes and workers as server-sent events.")
+            .with_summary("Streams events of jobs, nodes and workers as server-sent events.")
             .query::<EventsQuery>(EVENTS_QUERY)
             .streams::<Event>(),
         Route::new(Method::GET, "/metrics", READ, metrics::metrics)
-            .says("Answers the node's metrics as OpenMetrics text, which Prometheus reads.")
+            .with_summary("Answers the node's metrics as OpenMetrics text, which Prometheus reads.")
             .answers_media(metrics::OPEN_METRICS),
         Route::new(Method::GET, "/openapi.json", READ, openapi::openapi)
-            .says("Answers this API as an OpenAPI document.")
+            .with_summary("Answers this API as an OpenAPI document.")
             .answers_media("application/json"),
         Route::new(Method::GET, "/", EVERYONE, dashboard::page)
-            .says("Answers the dashboard, a web page.")
+            .with_summary("Answers the dashboard, a web page.")
             .answers_media(dashboard::HTML),
         Route::new(Method::GET, "/dashboard.css", EVERYONE, dashboard::style)
-            .says("Answers the dashboard's style sheet.")
+            .with_summary("Answers the dashboard's style sheet.")
             .answers_media(dashboard::CSS),
         Route::new(Method::GET, "/dashboard.js", EVERYONE, dashboard::script)
-            .says("Answers the dashboard's script.")
+            .with_summary("Answers the dashboard's script.")
             .answers_media(dashboard::JAVASCRIPT),
     ]
 }
 
 fn changes() -> Vec<Route> {
     let change = |route: Route, summary| {
-        let route = route.says(summary);
+        let route = route.with_summary(summary);
         route.answers::<VoterResponse>().with_statuses(&[200, 202])
     };
     vec![
@@ -560,14 +564,14 @@ fn changes() -> Vec<Route> {
         ),
         Route::new(Method::POST, "/cluster/close", ADMIN, closing::close)
             .fails(&[Code::WrongState, Code::IdConflict])
-            .says("Closes the cluster: from now on, every call requires encryption and an access token.")
+            .with_summary("Closes the cluster: from now on, every call requires encryption and an access token.")
             .may_take::<CloseRequest>()
             .audits(&["force"])
             .takes_idempotency_key()
             .answers::<AccessResponse>(),
         Route::new(Method::POST, "/cluster/open", ADMIN, closing::open)
             .fails(&[Code::IdConflict])
-            .says("Opens a closed cluster again: calls without an access token may do what the servers' settings allow.")
+            .with_summary("Opens a closed cluster again: calls without an access token may do what the servers' settings allow.")
             .may_take::<OperationRequest>()
             .audits(&[])
             .takes_idempotency_key()
@@ -575,13 +579,13 @@ fn changes() -> Vec<Route> {
         Route::new(Method::POST, "/election/transfer", ADMIN, voters::transfer)
             .audits(&["node_id", "peer_addr"])
             .fails(&[Code::NotFound, Code::WrongState])
-            .says("Makes another voter the leader.")
+            .with_summary("Makes another voter the leader.")
             .takes::<TransferRequest>()
             .answers::<TransferResponse>(),
         Route::new(Method::POST, "/election/start", ADMIN, voters::start)
             .audits(&[])
             .fails(&[Code::NotFound, Code::WrongState])
-            .says("Makes this node the leader. Without a leader, it starts an election.")
+            .with_summary("Makes this node the leader. Without a leader, it starts an election.")
             .answers::<TransferResponse>(),
     ]
 }
@@ -589,13 +593,13 @@ fn changes() -> Vec<Route> {
 fn tokens() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/tokens", ADMIN, tokens::list)
-            .says("Lists the access tokens by name, without their secrets.")
+            .with_summary("Lists the access tokens by name, without their secrets.")
             .query::<ReadQuery>(&["consistency"])
             .answers::<TokensResponse>(),
         Route::new(Method::POST, "/tokens", ADMIN, tokens::create)
             .audits(&["name", "scopes", "expires_in_ms"])
             .fails(&[Code::IdConflict])
-            .says("Creates an access token, and answers its secret this once.")
+            .with_summary("Creates an access token, and answers its secret this once.")
             .takes::<CreateTokenRequest>()
             .takes_idempotency_key()
             .answers::<CreateTokenResponse>()
@@ -603,7 +607,7 @@ fn tokens() -> Vec<Route> {
         Route::new(Method::DELETE, "/tokens/{name}", ADMIN, tokens::revoke)
             .audits(&[])
             .fails(&[Code::NotFound, Code::IdConflict])
-            .says(
+            .with_summary(
                 "Revokes an access token. Every server refuses it as soon as it has applied this.",
             )
             .of::<TokenName>()
@@ -617,35 +621,39 @@ fn admin() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/audit", ADMIN, audit::list)
             .fails(&[Code::WrongState])
-            .says("Lists who changed the cluster and which calls were refused, the latest first.")
+            .with_summary(
+                "Lists who changed the cluster and which calls were refused, the latest first.",
+            )
             .query::<AuditQuery>(&["since_ms", "limit", "after", "consistency"])
             .answers::<AuditResponse>(),
         Route::new(Method::POST, "/admin/shutdown", ADMIN, admin::shutdown)
             .audits(&[])
-            .says("Stops this node after the answer, as SIGTERM does.")
+            .with_summary("Stops this node after the answer, as SIGTERM does.")
             .answers::<ShutdownResponse>()
             .with_statuses(&[202]),
         Route::new(Method::GET, "/admin/config", ADMIN, admin::config)
-            .says("Lists the node's settings, and where each value comes from.")
+            .with_summary("Lists the node's settings, and where each value comes from.")
             .answers::<ConfigResponse>(),
         Route::new(Method::POST, "/admin/config", ADMIN, admin::change_config)
             .audits(&["hold_ms", "hold_upgrade", "log"])
-            .says("Changes settings of the running node, all or none.")
+            .with_summary("Changes settings of the running node, all or none.")
             .takes::<ConfigChange>()
             .answers::<ConfigResponse>(),
         Route::new(Method::POST, "/admin/reload", ADMIN, admin::reload)
             .audits(&[])
-            .says("Reads the configuration file, access tokens and gossip keys again, all or none.")
+            .with_summary(
+                "Reads the configuration file, access tokens and gossip keys again, all or none.",
+            )
             .answers::<ReloadResponse>(),
         Route::new(Method::POST, "/admin/snapshot", ADMIN, admin::snapshot)
             .audits(&[])
             .fails(&[Code::OutcomeUnknown])
-            .says("Writes a snapshot of this node's replica now.")
+            .with_summary("Writes a snapshot of this node's replica now.")
             .answers::<SnapshotResponse>(),
         Route::new(Method::GET, "/admin/backup", ADMIN, admin::backup)
             .audits(&[])
             .fails(&[Code::RateLimited, Code::WrongState])
-            .says("Downloads a copy of the whole queue.")
+            .with_summary("Downloads a copy of the whole queue.")
             .query::<ReadQuery>(&["consistency"])
             .answers_media(admin::OCTETS),
     ]
@@ -674,7 +682,7 @@ impl Router {
         let mut resources = BTreeMap::<_, Vec<_>>::new();
         for mut route in table().into_iter().flat_map(|(_, routes)| routes) {
             // Handlers of operators' calls can refuse them, too.
-            let refusals = is_operators(route.path).then_some(Audited::Refusals);
+            let refusals = is_operators(route.path).then_some(AuditPolicy::Refusals);
             route.audited = route.audited.or(refusals);
             resources.entry(route.path).or_default().push(route);
         }

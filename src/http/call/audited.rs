@@ -6,7 +6,7 @@ use super::audit_text;
 
 /// The calls of a route that enter the audit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Audited {
+pub(crate) enum AuditPolicy {
     /// Only refused calls.
     Refusals,
     /// All calls, with these fields of their bodies.
@@ -19,19 +19,21 @@ pub(crate) enum Audited {
 
 /// The fields of a request that the audit shows.
 #[derive(Debug)]
-pub(crate) struct Details {
+pub(crate) struct AuditDetails {
     names: &'static [&'static str],
     found: OnceLock<Option<String>>,
-    /// Set by the handler of a call with [`Audited::Changes`].
+    /// Set by the handler of a call with [`AuditPolicy::Changes`].
     pub(crate) is_change: AtomicBool,
 }
 
-impl Details {
+impl AuditDetails {
     /// Looks for the fields that the audit shows of such calls.
-    pub(crate) fn new(audited: Audited) -> Self {
+    pub(crate) fn new(audited: AuditPolicy) -> Self {
         let names = match audited {
-            Audited::Refusals => &[],
-            Audited::All(names) | Audited::OfQueues(names) | Audited::Changes(names) => names,
+            AuditPolicy::Refusals => &[],
+            AuditPolicy::All(names)
+            | AuditPolicy::OfQueues(names)
+            | AuditPolicy::Changes(names) => names,
         };
         Self { names, found: OnceLock::new(), is_change: AtomicBool::new(false) }
     }

@@ -113,12 +113,12 @@ pub(super) fn counted(body: Bytes, budget: &Budget) -> Result<Bytes, ApiError> {
     /// No more than the headers of a call may have, bytes.
     const UNCOUNTED_BYTES: usize = 16 << 10;
 
-    struct Counted {
+    struct BudgetedBody {
         body: Bytes,
         _part: BudgetPart,
     }
 
-    impl AsRef<[u8]> for Counted {
+    impl AsRef<[u8]> for BudgetedBody {
         fn as_ref(&self) -> &[u8] {
             &self.body
         }
@@ -129,7 +129,7 @@ pub(super) fn counted(body: Bytes, budget: &Budget) -> Result<Bytes, ApiError> {
     }
     let mut part = BudgetPart::default();
     budget.take(body.len(), &mut part)?;
-    Ok(Bytes::from_owner(Counted { body, _part: part }))
+    Ok(Bytes::from_owner(BudgetedBody { body, _part: part }))
 }
 
 async fn read_as_it_comes(

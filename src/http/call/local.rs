@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hyper::Request;
 
-use super::request::{Arrival, Call, FromRequest};
+use super::request::{AdmittedRequest, Call, FromRequest};
 use crate::{
     http::{
         answer::Failure,
@@ -20,7 +20,7 @@ use crate::{
 pub(crate) struct LocalCall(pub(crate) Call);
 
 impl FromRequest for LocalCall {
-    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let checked = match arrival.caller.reach {
             Reach::Everywhere => Ok(()),
             Reach::Machine => check_local(&arrival),
@@ -44,7 +44,7 @@ impl LocalCall {
 }
 
 /// Checks that a request comes from this machine.
-pub(crate) fn check_local(arrival: &Arrival) -> Result<(), ApiError> {
+pub(crate) fn check_local(arrival: &AdmittedRequest) -> Result<(), ApiError> {
     check_host(&arrival.request).and_then(|()| check_peer(arrival.peer))
 }
 

@@ -9,7 +9,7 @@ use hyper::{
 };
 
 use super::{
-    audited::Details,
+    audited::AuditDetails,
     body::{self, RequestBody},
 };
 use crate::{
@@ -35,7 +35,7 @@ pub(crate) const HOLD_MS_MAX: u64 = 60_000;
 
 /// A request that the dispatcher admitted, and the server that received it.
 #[derive(Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct AdmittedRequest {
     pub(crate) request: Request<RequestBody>,
     /// The part of the path in place of the braces in the route's path, still percent-encoded.
     pub(crate) parameter: Option<String>,
@@ -45,12 +45,12 @@ pub(crate) struct Arrival {
     pub(crate) peer: Peer,
     pub(crate) caller: Caller,
     /// Takes the parts of the request that the audit shows, if it shows any.
-    pub(crate) details: Option<Arc<Details>>,
+    pub(crate) details: Option<Arc<AuditDetails>>,
 }
 
 /// The argument of a handler, built from an arrival. If that fails, the failure is the response.
 pub(crate) trait FromRequest: Sized {
-    fn of(arrival: Arrival) -> impl Future<Output = Result<Self, Failure>> + Send;
+    fn of(arrival: AdmittedRequest) -> impl Future<Output = Result<Self, Failure>> + Send;
 }
 
 /// One call, completely read.
@@ -73,15 +73,15 @@ pub(crate) struct Call {
 }
 
 /// For handlers that report failures in their own format.
-impl FromRequest for Arrival {
-    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+impl FromRequest for AdmittedRequest {
+    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
         Ok(arrival)
     }
 }
 
 impl FromRequest for Call {
-    async fn of(arrival: Arrival) -> Result<Self, Failure> {
-        let Arrival { request, parameter, server, activity, caller, details, .. } = arrival;
+    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
+        let AdmittedRequest { request, parameter, server, activity, caller, details, .. } = arrival;
         let (parts, body) = request.into_parts();
         let takes_body = !matches!(parts.method, Method::GET | Method::HEAD);
         let encoding = if takes_body { Encoding::of(&parts.headers) } else { Ok(None) };
@@ -109,7 +109,7 @@ impl FromRequest for Call {
 
 /// For the dashboard's files, which read more headers than a [`Call`] has.
 impl FromRequest for (HeaderMap, Call) {
-    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let headers = arrival.request.headers().clone();
         Ok((headers, Call::of(arrival).await?))
     }
@@ -286,8 +286,8 @@ pub(crate) fn consistency(freshness: Freshness) -> Consistency {
     }
 }
 
-fn hold(headers: &HeaderMap, unless_said: Duration) -> Result<Duration, ApiError> {
-    let Some(header) = headers.get(X_QUEUE_HOLD_MS) else { return Ok(unless_said) };
+fn hold(headers: &HeaderMap, default_hold: Duration) -> Result<Duration, ApiError> {
+    let Some(header) = headers.get(X_QUEUE_HOLD_MS) else { return Ok(default_hold) };
     let hold_ms = header.to_str().ok().and_then(|text| text.parse().ok());
     let Some(hold_ms) = hold_ms.filter(|hold_ms| *hold_ms <= HOLD_MS_MAX) else {
         let reason = format!("must be an integer from 0 to {HOLD_MS_MAX}");

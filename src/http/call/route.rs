@@ -6,8 +6,8 @@ use hyper::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use super::{
-    audited::Audited,
-    request::{Arrival, FromRequest},
+    audited::AuditPolicy,
+    request::{AdmittedRequest, FromRequest},
 };
 use crate::{
     http::answer::{Failure, Response},
@@ -37,20 +37,20 @@ pub(crate) struct Route {
     pub(crate) is_request_required: bool,
     /// Whether the header `Idempotency-Key` makes the call safe to retry.
     pub(crate) takes_idempotency_key: bool,
-    pub(crate) answer: Content,
+    pub(crate) answer: ResponseContent,
     /// The possible statuses of a successful response.
     pub(crate) statuses: &'static [u16],
     /// The typical errors of the route. All routes can have others, such as `invalid_argument`.
     pub(crate) errors: &'static [Code],
     /// The calls that enter the audit; `None`: only those that are refused before the handler gets them.
-    pub(crate) audited: Option<Audited>,
+    pub(crate) audited: Option<AuditPolicy>,
     pub(crate) handler: Handler,
 }
 
 /// The function that handles a route's requests.
-pub(crate) struct Handler(Box<dyn Fn(Arrival) -> Answering + Send + Sync>);
+pub(crate) struct Handler(Box<dyn Fn(AdmittedRequest) -> ResponseFuture + Send + Sync>);
 
-type Answering = Pin<Box<dyn Future<Output = Response> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Response> + Send>>;
 
 impl Handler {
     fn new<C, F, A>(handle: fn(C) -> F) -> Self
@@ -65,7 +65,7 @@ impl Handler {
         }))
     }
 
-    pub(crate) fn answer(&self, arrival: Arrival) -> Answering {
+    pub(crate) fn answer(&self, arrival: AdmittedRequest) -> ResponseFuture {
         (self.0)(arrival)
     }
 }
@@ -78,7 +78,7 @@ impl fmt::Debug for Handler {
 
 /// The body of a successful response.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Content {
+pub(crate) enum ResponseContent {
     /// JSON of this schema.
     Json(SchemaOf),
     /// Server-sent events whose data is JSON of this schema.
@@ -110,7 +110,7 @@ impl Route {
             request: None,
             is_request_required: false,
             takes_idempotency_key: false,
-            answer: Content::Other("application/json"),
+            answer: ResponseContent::Other("application/json"),
             statuses: &[200],
             errors: &[],
             audited: None,
@@ -124,7 +124,7 @@ impl Route {
     }
 
     /// Sets the sentence that describes the route.
-    pub(crate) fn says(self, summary: &'static str) -> Self {
+    pub(crate) fn with_summary(self, summary: &'static str) -> Self {
         Self { summary, ..self }
     }
 
@@ -167,17 +167,17 @@ impl Route {
 
     /// Responds with a `T` as JSON.
     pub(crate) fn answers<T: JsonSchema>(self) -> Self {
-        Self { answer: Content::Json(schema_of::<T>), ..self }
+        Self { answer: ResponseContent::Json(schema_of::<T>), ..self }
     }
 
     /// Responds with a stream of server-sent events, each of which has a `T` as its data.
     pub(crate) fn streams<T: JsonSchema>(self) -> Self {
-        Self { answer: Content::Events(schema_of::<T>), ..self }
+        Self { answer: ResponseContent::Events(schema_of::<T>), ..self }
     }
 
     /// Responds with a body of this media type.
     pub(crate) fn answers_media(self, media_type: &'static str) -> Self {
-        Self { answer: Content::Other(media_type), ..self }
+        Self { answer: ResponseContent::Other(media_type), ..self }
     }
 
     /// Sets the possible statuses of a successful response, instead of 200.
@@ -192,17 +192,17 @@ impl Route {
 
     /// Brings all calls to the audit, with these fields of their bodies. `a.b` is the field `b` of the object `a`.
     pub(crate) fn audits(self, fields: &'static [&'static str]) -> Self {
-        Self { audited: Some(Audited::All(fields)), ..self }
+        Self { audited: Some(AuditPolicy::All(fields)), ..self }
     }
 
     /// Brings the calls to the audit that change something.
     pub(crate) fn audits_changes(self, fields: &'static [&'static str]) -> Self {
-        Self { audited: Some(Audited::Changes(fields)), ..self }
+        Self { audited: Some(AuditPolicy::Changes(fields)), ..self }
     }
 
     /// Brings the calls to the audit whose body names a queue.
     pub(crate) fn audits_those_of_queues(self, fields: &'static [&'static str]) -> Self {
-        Self { audited: Some(Audited::OfQueues(fields)), ..self }
+        Self { audited: Some(AuditPolicy::OfQueues(fields)), ..self }
     }
 
     /// The name in the braces of the route's path.

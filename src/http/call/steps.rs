@@ -51,7 +51,7 @@ pub(crate) fn cut<Job>(jobs: impl IntoIterator<Item = (Job, Cost)>) -> Vec<Vec<J
 }
 
 /// The work that is left of a call.
-pub(crate) struct Plan {
+pub(crate) struct StepPlan {
     /// The call as a single operation, which is proposed if there is only one step or the call is a repeat.
     pub(crate) whole: Action,
     /// The actions of each step.
@@ -59,7 +59,7 @@ pub(crate) struct Plan {
 }
 
 /// A call that may be split into several log entries.
-pub(crate) struct Steps<'call> {
+pub(crate) struct SteppedCall<'call> {
     call: &'call Call,
     request_id: RequestId,
     /// The start of the request ids of the steps. Their numbers follow it.
@@ -68,7 +68,7 @@ pub(crate) struct Steps<'call> {
     done: Vec<(usize, OperationResult)>,
 }
 
-impl<'call> Steps<'call> {
+impl<'call> SteppedCall<'call> {
     /// `named` is the request id in the body, and `asked` is a text that only equal requests have.
     pub(crate) fn new(
         call: &'call Call,
@@ -92,10 +92,10 @@ impl<'call> Steps<'call> {
     }
 
     /// Executes a plan that was made after a linearizable read, and returns the response to the whole call. `None` if another
-    /// attempt of the call has come further: then the caller must plan again for what is left after [`Steps::done`].
+    /// attempt of the call has come further: then the caller must plan again for what is left after [`SteppedCall::done`].
     pub(crate) async fn carry_out(
         &mut self,
-        plan: Plan,
+        plan: StepPlan,
     ) -> Result<Option<(OperationResult, Rev)>, Failure> {
         let answer = self.try_plan(plan).await;
         answer.map_err(|failure| self.failed(failure))
@@ -106,7 +106,10 @@ impl<'call> Steps<'call> {
         after_steps(failure, self.count())
     }
 
-    async fn try_plan(&mut self, plan: Plan) -> Result<Option<(OperationResult, Rev)>, Failure> {
+    async fn try_plan(
+        &mut self,
+        plan: StepPlan,
+    ) -> Result<Option<(OperationResult, Rev)>, Failure> {
         let looked = |state: &State| (self.remembered(state), state.remembers(&self.request_id));
         let view = self.call.server.handle.read(Consistency::Stale, self.call.hold, looked).await?;
         let (done, is_finished) = view.value;

@@ -20,7 +20,7 @@ use crate::{
     http::{
         answer::{self, Failure, Response, X_QUEUE_REV},
         api::{RouteMatch, Router},
-        call::{Arrival, Audited, RequestBody, Route},
+        call::{AdmittedRequest, AuditPolicy, RequestBody, Route},
         connection::{Activity, Peer, Tracked, host, is_passed_on, without_port},
         shared::{Caller, ServerState},
         sqs::{self, SqsRouter},
@@ -119,7 +119,7 @@ impl Gate {
                     route.audited.map(|audited| Trace::begin(&server, &request, origin, audited));
                 let details = trace.as_ref().map(Trace::details);
                 let arrival =
-                    Arrival { request, parameter, server, activity, peer, caller, details };
+                    AdmittedRequest { request, parameter, server, activity, peer, caller, details };
                 let response = route.handler.answer(arrival).await;
                 if let Some(trace) = trace {
                     trace.end(&response);
@@ -127,7 +127,7 @@ impl Gate {
                 (route.path, response)
             }
             Err(mut refusal) => {
-                Trace::begin(&self.server, &request, origin, Audited::Refusals).end(&refusal);
+                Trace::begin(&self.server, &request, origin, AuditPolicy::Refusals).end(&refusal);
                 // A body that nobody reads makes hyper close the connection, so the response must say so.
                 if version < Version::HTTP_2 && !request.body().is_end_stream() {
                     refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

@@ -18,7 +18,7 @@ use super::check::name_in_audit;
 use crate::{
     http::{
         answer::{Response, X_QUEUE_REV},
-        call::{Audited, Details, audit_text},
+        call::{AuditDetails, AuditPolicy, audit_text},
         shared::ServerState,
     },
     queue::{AuditRecord, Rev, TokenRecord, WallMs},
@@ -33,8 +33,8 @@ const OF_RUN: &str = "DELETE /queues/run.";
 #[derive(Debug)]
 pub(super) struct Trace {
     server: Arc<ServerState>,
-    audited: Audited,
-    details: Arc<Details>,
+    audited: AuditPolicy,
+    details: Arc<AuditDetails>,
     record: Option<AuditRecord>,
 }
 
@@ -44,7 +44,7 @@ impl Trace {
         server: &Arc<ServerState>,
         request: &Request<B>,
         (from, path, signer): (IpAddr, Option<&str>, Option<&TokenRecord>),
-        audited: Audited,
+        audited: AuditPolicy,
     ) -> Self {
         let (headers, path) = (request.headers(), path.unwrap_or(request.uri().path()));
         let record = AuditRecord {
@@ -64,12 +64,12 @@ impl Trace {
             rev: None,
             left_out: 0,
         };
-        let details = Arc::new(Details::new(audited));
+        let details = Arc::new(AuditDetails::new(audited));
         Self { server: Arc::clone(server), audited, details, record: Some(record) }
     }
 
     /// The fields to read in the request's body.
-    pub(super) fn details(&self) -> Arc<Details> {
+    pub(super) fn details(&self) -> Arc<AuditDetails> {
         Arc::clone(&self.details)
     }
 
@@ -89,10 +89,12 @@ impl Drop for Trace {
         let Some(mut record) = self.record.take() else { return };
         let details = self.details.found();
         let is_audited = match self.audited {
-            Audited::Refusals => false,
-            Audited::All(_) => !record.call.starts_with(OF_RUN),
-            Audited::Changes(_) => self.details.is_change.load(Ordering::Relaxed),
-            Audited::OfQueues(_) => details.as_ref().is_some_and(|it| it.contains("\"queue\":")),
+            AuditPolicy::Refusals => false,
+            AuditPolicy::All(_) => !record.call.starts_with(OF_RUN),
+            AuditPolicy::Changes(_) => self.details.is_change.load(Ordering::Relaxed),
+            AuditPolicy::OfQueues(_) => {
+                details.as_ref().is_some_and(|it| it.contains("\"queue\":"))
+            }
         };
         if is_audited || record.is_refusal() {
             record.at = WallMs(self.server.handle.agreed_wall_ms());

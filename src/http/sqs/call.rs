@@ -16,7 +16,7 @@ use super::{
 use crate::{
     http::{
         answer::Failure,
-        call::{Arrival, Call, Details, FromRequest},
+        call::{AdmittedRequest, AuditDetails, Call, FromRequest},
         connection::host,
     },
     node::Consistency,
@@ -37,11 +37,11 @@ pub(super) struct SqsCall {
     /// The scheme and the host that the client called.
     origin: String,
     authorization: Option<HeaderValue>,
-    details: Option<Arc<Details>>,
+    details: Option<Arc<AuditDetails>>,
 }
 
 impl FromRequest for SqsCall {
-    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+    async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let headers = arrival.request.headers();
         let header = |name| {
             headers.get(name).and_then(|value| value.to_str().ok()).filter(|it| !it.is_empty())

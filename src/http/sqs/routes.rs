@@ -16,7 +16,7 @@ use crate::{
     http::{
         answer::{self, Failure, Reply, Response},
         call::{
-            Arrival, Call, FromRequest, Route,
+            AdmittedRequest, Call, FromRequest, Route,
             scopes::{ADD, ANY, CLAIM, EVERYONE, MANAGE},
         },
     },
@@ -48,7 +48,7 @@ pub(crate) struct SqsRouter {
 /// A route whose handler gets the call and the fields of its body.
 macro_rules! action {
     ($name:literal, $scopes:expr, $handler:path) => {{
-        async fn handle(arrival: Arrival) -> Result<Response, Failure> {
+        async fn handle(arrival: AdmittedRequest) -> Result<Response, Failure> {
             let answer = async {
                 let (sqs, body) = open(arrival).await?;
                 $handler(&sqs, body).await
@@ -113,7 +113,7 @@ fn action_in(headers: &HeaderMap) -> Option<&str> {
     headers.get(X_AMZ_TARGET)?.to_str().ok()?.strip_prefix("AmazonSQS.")
 }
 
-async fn open(arrival: Arrival) -> Result<(SqsCall, Fields), Failure> {
+async fn open(arrival: AdmittedRequest) -> Result<(SqsCall, Fields), Failure> {
     let mut sqs = SqsCall::of(arrival).await?;
     // The fields are slices of the body, which a call keeps while it waits for a leader.
     let body = sqs.call.take_counted_body()?;
@@ -127,7 +127,7 @@ fn respond(answer: Reply) -> Response {
     response
 }
 
-async fn unsupported(arrival: Arrival) -> Result<Response, Failure> {
+async fn unsupported(arrival: AdmittedRequest) -> Result<Response, Failure> {
     let text = match action_in(arrival.request.headers()).unwrap_or_default() {
         "AddPermission" | "RemovePermission" => "This server has no permissions of SQS. Give each program its own access token: `queue token create`.".to_owned(),
         action if action.contains("MessageMoveTask") => "This server has no move tasks. Move messages with `queue move --to QUEUE --queue DEAD_LETTER_QUEUE --all`.".to_owned(),
@@ -137,7 +137,7 @@ async fn unsupported(arrival: Arrival) -> Result<Response, Failure> {
     Ok(refusal(failure.unwrap_or_else(|| error("UnsupportedOperation", text))))
 }
 
-async fn xml(mut arrival: Arrival) -> Result<Response, Failure> {
+async fn xml(mut arrival: AdmittedRequest) -> Result<Response, Failure> {
     // The caller needs no token, so nothing is decompressed for it.
     arrival.request.headers_mut().remove(CONTENT_ENCODING);
     Call::of(arrival).await?;

@@ -41,14 +41,14 @@ pub(crate) fn is_about_single_jobs(path: &str) -> bool {
 
 /// The jobs that a command concerns.
 #[derive(Default)]
-struct Concerned<'command> {
+struct AffectedJobs<'command> {
     /// New jobs.
     new: Vec<&'command NewJob>,
     /// Jobs that must exist.
     known: Vec<&'command JobId>,
 }
 
-impl<'command> Concerned<'command> {
+impl<'command> AffectedJobs<'command> {
     /// Returns `None` if the command isn't about single jobs.
     fn by(command: &'command Command) -> Option<Self> {
         let complete = |complete: &'command Complete| Self {
@@ -108,7 +108,7 @@ impl Call {
         if self.limits().is_none() {
             return Ok(commands);
         }
-        let all = commands.iter().map(Concerned::by).collect::<Option<Vec<_>>>();
+        let all = commands.iter().map(AffectedJobs::by).collect::<Option<Vec<_>>>();
         let all = all.ok_or_else(all_queues_needed)?;
         if let Some(job) =
             all.iter().flat_map(|one| &one.new).find(|job| !self.sees(Some(&job.queue)))
@@ -123,7 +123,7 @@ impl Call {
     }
 
     /// Fails if one of the jobs is in another queue now. With `must_exist` also if it is unknown, because it may be on its way.
-    async fn look_up(&self, all: &[Concerned<'_>], must_exist: bool) -> Result<(), Failure> {
+    async fn look_up(&self, all: &[AffectedJobs<'_>], must_exist: bool) -> Result<(), Failure> {
         let new: Vec<&JobId> = all.iter().flat_map(|one| &one.new).map(|job| &job.id).collect();
         let awaited = all.iter().flat_map(|one| &one.new).flat_map(|job| &job.depends_on);
         let named: Vec<&JobId> =
