@@ -6,7 +6,7 @@ use membership::Keyring;
 
 use crate::{
     config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig, text_of},
-    http::Access,
+    http::FileTokens,
 };
 pub use crate::{
     http::sqs::fuzzing::sqs,
@@ -17,7 +17,7 @@ pub use crate::{
 /// that gets its settings as flags must have the same settings.
 pub fn settings(bytes: &[u8]) {
     let Ok(text) = text_of(bytes) else { return };
-    _ = Access::parse(text);
+    _ = FileTokens::parse(text);
     if let Ok(keyring) = Keyring::parse(text) {
         let lines = keyring.keys().iter().map(|key| {
             let digits = key.iter().map(|byte| format!("{byte:02X}"));

@@ -1,6 +1,6 @@
 //! Access tokens: which calls each scope allows.
 
-use quorate::http::Access;
+use quorate::http::FileTokens;
 
 use tokio::io::AsyncWriteExt as _;
 
@@ -14,7 +14,7 @@ const WRONG: (&str, &str) = ("Authorization", "Bearer wrong-0123456789abcdef");
 async fn guarded() -> Site {
     let tokens =
         "read read-0123456789abcdef\nwork work-0123456789abcdef\nadmin admin-0123456789abcdef";
-    let access = Some(Access::parse(tokens).unwrap());
+    let access = Some(FileTokens::parse(tokens).unwrap());
     Setup { access, ..Setup::default() }.start().await
 }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use quorate::{
-    http::Operator,
+    http::ProcessControl,
     node::{BackupError, BackupVerifier},
     wire::{ApiError, ReloadResponse, Setting},
 };
@@ -25,7 +25,7 @@ struct Notes {
     told: Mutex<Vec<String>>,
 }
 
-impl Operator for Notes {
+impl ProcessControl for Notes {
     fn shut_down(&self) {
         self.told.lock().unwrap().push("shut down".to_owned());
     }
@@ -54,7 +54,7 @@ impl Operator for Notes {
 
 async fn operated() -> (Site, Arc<Notes>) {
     let notes = Arc::new(Notes::default());
-    let operator = Some(Arc::clone(&notes) as Arc<dyn Operator>);
+    let operator = Some(Arc::clone(&notes) as Arc<dyn ProcessControl>);
     let site = Setup { operator, ..Setup::default() }.start().await;
     site.until_ready().await;
     (site, notes)

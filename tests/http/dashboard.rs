@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io::read_to_string};
 
 use flate2::read::GzDecoder;
-use quorate::http::Access;
+use quorate::http::FileTokens;
 
 use crate::support::{Reply, Setup, Site};
 
@@ -46,7 +46,7 @@ async fn the_page_and_all_that_it_refers_to_are_served() {
 // Situation: the server requires access tokens. Claim: the page loads without a token, and then asks for one.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_comes_to_who_has_shown_no_token_yet() {
-    let access = Some(Access::parse("read 0123456789abcdef").unwrap());
+    let access = Some(FileTokens::parse("read 0123456789abcdef").unwrap());
     let site = Setup { access, ..Setup::default() }.start().await;
     for path in ["/", "/dashboard.css", "/dashboard.js"] {
         assert_eq!(site.get(path).await.status, 200, "{path}");

@@ -26,7 +26,7 @@ fn is_last(reply: &Reply) -> bool {
 // stops with the last connection, before its farewell is over.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kept_connection_ends_with_an_answer() {
-    let limits = Limits { farewell: 10 * PATIENCE, ..Limits::default() };
+    let limits = Limits { shutdown_grace: 10 * PATIENCE, ..Limits::default() };
     let mut site = Site::with(limits).await;
     let (mut kept, mut idle) = (site.connect().await, site.connect().await);
     assert!(!is_last(&ask(&mut idle, "/health").await));

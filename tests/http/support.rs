@@ -12,7 +12,7 @@ use std::{
 
 use membership::TimingProfile;
 use quorate::{
-    http::{Access, Hold, HttpOptions, Limits, Operator, Server, Tls, serve},
+    http::{FileTokens, HttpOptions, LeaderWait, Limits, ProcessControl, Server, Tls, serve},
     node::{
         self, Archive, Clock, Consistency, DiskMeter, FileSystem, GossipOptions, Handle,
         MachineClock, MachineMemory, MemoryMeter, NoArchive, Node, NodeOptions, RaftRuntime,
@@ -89,7 +89,7 @@ impl Clock for Ahead {
 pub(crate) struct Setup {
     pub(crate) http: Limits,
     /// The access tokens.
-    pub(crate) access: Option<Access>,
+    pub(crate) access: Option<FileTokens>,
     /// The number of the cluster key. With a key, requests use TLS, and a new cluster is closed.
     pub(crate) key: Option<u8>,
     pub(crate) node: node::Limits,
@@ -107,7 +107,7 @@ pub(crate) struct Setup {
     /// The first gossip members to contact; `None` turns gossip off.
     pub(crate) gossip: Option<Vec<String>>,
     /// The process that carries out operators' calls.
-    pub(crate) operator: Option<Arc<dyn Operator>>,
+    pub(crate) operator: Option<Arc<dyn ProcessControl>>,
     /// Whether the cluster stays at the first version of the log.
     pub(crate) hold_upgrade: bool,
 }
@@ -157,7 +157,7 @@ impl Setup {
     pub(crate) async fn start(self) -> Site {
         let directory = tempfile::tempdir().unwrap();
         let mut options = HttpOptions::new(([127, 0, 0, 1], 0).into());
-        options.limits = Limits { hold: Hold::new(HOLD), ..self.http.clone() };
+        options.limits = Limits { hold: LeaderWait::new(HOLD), ..self.http.clone() };
         options.access.clone_from(&self.access);
         options.tls = self.key.map(certificates);
         let key = self.key;

@@ -8,7 +8,7 @@ use crate::{
         input::key_files::{cluster_keys_in, read, unusable},
     },
     config::{Config, text_of},
-    http::{Access, Tls},
+    http::{FileTokens, Tls},
 };
 
 /// Reads the configured cluster keys, and derives everything from them. Returns none if no file is set.
@@ -55,8 +55,8 @@ fn hosts(config: &Config) -> Vec<String> {
 }
 
 /// Reads the file with the access tokens.
-pub(super) fn access(config: &Config) -> Result<Option<Access>, Failure> {
+pub(super) fn access(config: &Config) -> Result<Option<FileTokens>, Failure> {
     let Some(file) = &config.access_file else { return Ok(None) };
-    let access = text_of(&read("access_file", file)?).and_then(Access::parse);
+    let access = text_of(&read("access_file", file)?).and_then(FileTokens::parse);
     access.map(Some).map_err(|reason| unusable("access_file", file, &reason))
 }

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     cli::base::Failure,
     config::{CHANGEABLE, Config, ExplainedSetting, SettingsChange},
-    http::{Access, Hold, Operator, Tls},
+    http::{FileTokens, LeaderWait, ProcessControl, Tls},
     node::{Problem, TlsNet},
     wire::{ApiError, Code, ReloadResponse, Setting},
 };
@@ -31,7 +31,7 @@ use crate::{
 pub(crate) struct Console {
     node_id: String,
     settings: Mutex<Vec<ExplainedSetting>>,
-    hold: Hold,
+    hold: LeaderWait,
     hold_upgrade: Arc<AtomicBool>,
     log: LogControl,
     stop: Notify,
@@ -57,7 +57,7 @@ impl fmt::Debug for Reread {
 /// The parts of the running server whose files can be read again.
 #[derive(Debug)]
 struct Served {
-    access: Option<Access>,
+    access: Option<FileTokens>,
     /// `None` if gossip is off or has no keys.
     gossip: Option<KeyKeeper>,
     /// `None` if there is no cluster key.
@@ -69,7 +69,7 @@ impl Console {
         Self {
             node_id: config.node_id.clone(),
             settings: Mutex::new(config.derived.explained.clone()),
-            hold: Hold::new(Duration::from_millis(config.hold_ms)),
+            hold: LeaderWait::new(Duration::from_millis(config.hold_ms)),
             hold_upgrade: Arc::new(config.hold_upgrade.into()),
             log,
             stop: Notify::new(),
@@ -82,7 +82,7 @@ impl Console {
     /// Controls these parts from now on. Must be called only once.
     pub(super) fn serve(
         &self,
-        access: Option<Access>,
+        access: Option<FileTokens>,
         gossip: Option<KeyKeeper>,
         tls: Option<(TlsNet, Tls)>,
     ) {
@@ -92,7 +92,7 @@ impl Console {
     }
 
     /// Returns how long the server holds requests while there is no leader.
-    pub(super) fn hold(&self) -> Hold {
+    pub(super) fn hold(&self) -> LeaderWait {
         self.hold.clone()
     }
 
@@ -140,7 +140,7 @@ impl Console {
     }
 }
 
-impl Operator for Console {
+impl ProcessControl for Console {
     fn shut_down(&self) {
         // The notification is kept for a later `stop_requested`.
         self.stop.notify_one();
@@ -221,7 +221,7 @@ impl Served {
     /// replaced, but not turned on or off.
     fn reload(
         &self,
-        access: Option<Access>,
+        access: Option<FileTokens>,
         gossip_keys: Option<KeySource>,
         certificates: Option<(PeerConfigs, Tls)>,
     ) -> Vec<(&'static str, bool)> {

@@ -23,7 +23,7 @@ use crate::{
     archive::{self, DiskArchive},
     cli::base::{Exit, Failure, files},
     config::{Bootstrap, Config, DerivedConfig, GossipProfile, TimingPreset},
-    http::{self, Access, Exposure, Hold, HttpOptions},
+    http::{self, Exposure, FileTokens, HttpOptions, LeaderWait},
     node::{
         self, Archive, DiskMeter, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError,
         RaftRuntime, TlsNet,
@@ -337,7 +337,7 @@ fn bootstrap(DerivedConfig { bootstrap, seeds, .. }: &DerivedConfig) -> raft::Bo
 fn http_options(
     config: &Config,
     console: Option<&Arc<Console>>,
-    access: Option<Access>,
+    access: Option<FileTokens>,
 ) -> HttpOptions {
     let hold = Duration::from_millis(config.hold_ms);
     let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -352,14 +352,15 @@ fn http_options(
         limits: http::Limits {
             body_bytes_max: bytes(config.max_body_bytes),
             connections_max: bytes(descriptors::connections_max(config.max_connections)),
-            hold: console.map_or_else(|| Hold::new(hold), |console| console.hold()),
+            hold: console.map_or_else(|| LeaderWait::new(hold), |console| console.hold()),
             // Without a console the only clients are in this process, and have finished.
-            farewell: console.map_or(Duration::ZERO, |_| http::Limits::default().farewell),
+            shutdown_grace: console
+                .map_or(Duration::ZERO, |_| http::Limits::default().shutdown_grace),
             idle_timeout: Duration::from_millis(config.idle_ms),
             drain_timeout: Duration::from_millis(config.drain_ms),
             ..http::Limits::default()
         },
-        operator: console.map(|console| Arc::clone(console) as Arc<dyn http::Operator>),
+        operator: console.map(|console| Arc::clone(console) as Arc<dyn http::ProcessControl>),
     }
 }
 

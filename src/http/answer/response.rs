@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::encoding::SUPPORTED;
 use crate::{
-    http::connection::{Activity, AnswerBody, Body, Grants},
+    http::connection::{Activity, Body, FullBody, UndeliveredJobs},
     queue::Rev,
     wire::{ApiError, Code, Freshness},
 };
@@ -36,7 +36,7 @@ pub(crate) struct Reply {
     json: Vec<u8>,
     rev: Option<Rev>,
     freshness: Freshness,
-    delivery: Option<(Arc<Activity>, Grants)>,
+    delivery: Option<(Arc<Activity>, UndeliveredJobs)>,
 }
 
 impl Reply {
@@ -64,14 +64,14 @@ impl Reply {
     }
 
     /// Releases these granted jobs if the response doesn't reach the kernel.
-    pub(crate) fn delivering(self, activity: Arc<Activity>, grants: Grants) -> Self {
+    pub(crate) fn delivering(self, activity: Arc<Activity>, grants: UndeliveredJobs) -> Self {
         Self { delivery: Some((activity, grants)), ..self }
     }
 }
 
 impl From<Reply> for Response {
     fn from(answer: Reply) -> Self {
-        let body = AnswerBody::new(answer.json.into(), answer.delivery);
+        let body = FullBody::new(answer.json.into(), answer.delivery);
         let mut response = response(answer.status, JSON, Either::Left(body), answer.rev);
         let freshness = HeaderValue::from_static(answer.freshness.as_str());
         response.headers_mut().insert(X_QUEUE_CONSISTENCY, freshness);
@@ -117,7 +117,7 @@ impl From<Failure> for Response {
     fn from(failure: Failure) -> Self {
         let status = failure.status();
         let json = serde_json::to_vec(&failure.error).expect("an error serializes");
-        let body = AnswerBody::new(json.into(), None);
+        let body = FullBody::new(json.into(), None);
         let mut response = response(status, JSON, Either::Left(body), failure.rev);
         failure_headers(&failure, status, response.headers_mut());
         response.extensions_mut().insert(failure.error.code);
@@ -153,12 +153,12 @@ pub(crate) fn without_body(response: Response) -> Response {
     if let Some(bytes) = body.size_hint().exact() {
         head.headers.insert(CONTENT_LENGTH, bytes.into());
     }
-    Response::from_parts(head, Either::Left(AnswerBody::none()))
+    Response::from_parts(head, Either::Left(FullBody::none()))
 }
 
 /// A successful response that isn't JSON.
 pub(crate) fn text(media_type: &'static str, text: impl Into<Bytes>) -> Response {
-    let body = AnswerBody::new(text.into(), None);
+    let body = FullBody::new(text.into(), None);
     response(StatusCode::OK, media_type, Either::Left(body), None)
 }
 

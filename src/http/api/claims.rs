@@ -6,7 +6,7 @@ use crate::{
     http::{
         answer::{Failure, Reply, RequestShape, accepted, refusal},
         call::{Call, steps::DEPENDENCIES_A_STEP},
-        connection::{Activity, Grants},
+        connection::{Activity, UndeliveredJobs},
         convert::{command, present},
     },
     node::{Consistency, Unavailable},
@@ -43,7 +43,7 @@ struct ClaimedJobs {
 
 /// The granted jobs to release if the response can't be written, and the response's connection.
 #[derive(Default)]
-struct Delivery(Option<(Arc<Activity>, Grants)>);
+struct Delivery(Option<(Arc<Activity>, UndeliveredJobs)>);
 
 impl Delivery {
     fn carried_by(self, answer: Reply) -> Reply {
@@ -72,7 +72,7 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure
     }
     // Granted jobs are always sent, however much memory the response takes. So the memory limit is checked before the
     // claim.
-    call.activity.has_room()?;
+    call.activity.check_capacity()?;
     call.claims_within(&claim.with.claim.queues)?;
     let handle = call.server.handle.clone();
     let outcome = if is_ours {
@@ -83,7 +83,7 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure
     let (claimed, rev) = accepted(outcome, RequestShape::Alone, present::claimed)?;
     // From here on no granted job gets lost: clients that named the request repeat it, and for all others the jobs are
     // released.
-    let grants = is_ours.then(|| Grants::new(handle.clone(), holdings(&claimed)));
+    let grants = is_ours.then(|| UndeliveredJobs::new(handle.clone(), holdings(&claimed)));
     let mut known = None;
     if wants_dependencies {
         known = Some(dependencies(&call, &claimed).await?);
@@ -129,14 +129,14 @@ pub(super) async fn end_and_claim(
     call.claims_within(&claim.with.claim.queues)?;
     let can_claim = claim.command().since() <= handle.log_version().in_force;
     let can_claim = can_claim && !call.server.rate_limits.is_used_up(&call.caller);
-    if ends.is_empty() || !can_claim || call.activity.has_room().is_err() {
+    if ends.is_empty() || !can_claim || call.activity.check_capacity().is_err() {
         return Ok((call.submit(ends).await?, NextJobs::default()));
     }
     call.must_follow_all(&ends).await?;
     let ends = call.within(ends).await?;
     let ended = handle.end_and_claim(ends, claim, call.hold, is_named).await;
     let (outcomes, claimed, rev) = ended.map_err(|error| refusal(handle, error))?;
-    let grants = (!is_named).then(|| Grants::new(handle.clone(), holdings(&claimed)));
+    let grants = (!is_named).then(|| UndeliveredJobs::new(handle.clone(), holdings(&claimed)));
     let known = if wants_dependencies && !claimed.is_empty() {
         dependencies(call, &claimed).await
     } else {

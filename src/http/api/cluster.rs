@@ -8,7 +8,7 @@ use crate::{
         answer::{Failure, Reply},
         call::{AdmittedRequest, Call, FromRequest, check_local},
         connection::Exposure,
-        shared::Reach,
+        shared::AdminOrigin,
     },
     node::{self, Consistency, GossipMetrics, MemberState, ProblemCode, Reason, Unavailable},
     queue::{JobState, QueueName, Scope},
@@ -73,7 +73,7 @@ impl FromRequest for CallWithScopes {
             Read | Manage | Work => caller.must_have(&[*scope]).is_ok(),
             Admin => {
                 let is_in_reach =
-                    caller.reach == Reach::Everywhere || check_local(&arrival).is_ok();
+                    caller.reach == AdminOrigin::Everywhere || check_local(&arrival).is_ok();
                 is_in_reach && caller.must_have(&[Admin]).is_ok()
             }
         };

@@ -50,7 +50,7 @@ pub(super) async fn metrics(call: Call) -> Result<Response, Failure> {
     register_dead_letters(&mut registry, &dead_letters);
     register_troubles(&mut registry, &call.server.overview().troubles);
     register_ends(&mut registry, handle, call.server.tls.as_ref());
-    call.server.meters.register(&mut registry);
+    call.server.http_metrics.register(&mut registry);
     let mut text = process::metrics();
     encode(&mut text, &registry).expect("a string takes everything");
     Ok(answer::text(OPEN_METRICS, text))

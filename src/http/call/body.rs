@@ -22,7 +22,7 @@ use crate::{
     http::{
         answer::{Encoding, Failure},
         connection::Limits,
-        shared::{Budget, BudgetPart, ServerState},
+        shared::{BodyMemoryBudget, BudgetPermit, ServerState},
     },
     wire::{ApiError, Code},
 };
@@ -95,9 +95,9 @@ pub(crate) async fn read(
     encoding: Option<Encoding>,
     body: RequestBody,
     limits: &Limits,
-    budget: &Budget,
+    budget: &BodyMemoryBudget,
 ) -> Result<Bytes, Failure> {
-    let mut part = BudgetPart::default();
+    let mut part = BudgetPermit::default();
     let body = read_as_it_comes(headers, body, limits, budget, &mut part)
         .await
         .map_err(|failure| Failure { closes_connection: true, ..failure })?;
@@ -109,13 +109,13 @@ pub(crate) async fn read(
 }
 
 /// Makes a body count towards the memory for all bodies until its last slice is dropped.
-pub(super) fn counted(body: Bytes, budget: &Budget) -> Result<Bytes, ApiError> {
+pub(super) fn counted(body: Bytes, budget: &BodyMemoryBudget) -> Result<Bytes, ApiError> {
     /// No more than the headers of a call may have, bytes.
     const UNCOUNTED_BYTES: usize = 16 << 10;
 
     struct BudgetedBody {
         body: Bytes,
-        _part: BudgetPart,
+        _part: BudgetPermit,
     }
 
     impl AsRef<[u8]> for BudgetedBody {
@@ -127,7 +127,7 @@ pub(super) fn counted(body: Bytes, budget: &Budget) -> Result<Bytes, ApiError> {
     if body.len() <= UNCOUNTED_BYTES {
         return Ok(body);
     }
-    let mut part = BudgetPart::default();
+    let mut part = BudgetPermit::default();
     budget.take(body.len(), &mut part)?;
     Ok(Bytes::from_owner(BudgetedBody { body, _part: part }))
 }
@@ -136,8 +136,8 @@ async fn read_as_it_comes(
     headers: &HeaderMap,
     mut body: RequestBody,
     limits: &Limits,
-    budget: &Budget,
-    part: &mut BudgetPart,
+    budget: &BodyMemoryBudget,
+    part: &mut BudgetPermit,
 ) -> Result<Bytes, Failure> {
     if let Some(whole) = body.ahead.take() {
         return Ok(whole);

@@ -9,7 +9,7 @@ use crate::{
     http::{
         answer::Failure,
         connection::{Peer, host, is_address_or_localhost},
-        shared::{Operator, Reach},
+        shared::{AdminOrigin, ProcessControl},
     },
     wire::{ApiError, Code},
 };
@@ -22,8 +22,8 @@ pub(crate) struct LocalCall(pub(crate) Call);
 impl FromRequest for LocalCall {
     async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let checked = match arrival.caller.reach {
-            Reach::Everywhere => Ok(()),
-            Reach::Machine => check_local(&arrival),
+            AdminOrigin::Everywhere => Ok(()),
+            AdminOrigin::Machine => check_local(&arrival),
         };
         // Reads the request even if it is refused, so that the connection can be used again.
         let call = Call::of(arrival).await?;
@@ -34,7 +34,7 @@ impl FromRequest for LocalCall {
 
 impl LocalCall {
     /// The process that carries out the call. Fails if the server is part of another program.
-    pub(crate) fn operator(&self) -> Result<&Arc<dyn Operator>, ApiError> {
+    pub(crate) fn operator(&self) -> Result<&Arc<dyn ProcessControl>, ApiError> {
         let nobody = || {
             let error = "This server is part of another program, which doesn't support this call.";
             ApiError::new(Code::Forbidden, error)

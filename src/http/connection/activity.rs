@@ -17,8 +17,8 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    credentials::{Credentials, InUse, Use},
-    delivery::Grants,
+    credentials::{ActiveCredentials, CredentialGuard, Credentials},
+    delivery::UndeliveredJobs,
     limits::Limits,
 };
 use crate::{
@@ -32,7 +32,7 @@ const OWN_BYTES: usize = 64 << 10;
 
 /// The deadline that a connection missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Overdue {
+pub(crate) enum MissedDeadline {
     /// A request's head did not come in time.
     Header,
     /// No request came within the idle timeout.
@@ -54,15 +54,15 @@ pub(crate) struct Activity {
     /// limit.
     shared_bytes: Arc<AtomicUsize>,
     shared_bytes_max: usize,
-    now: Mutex<Doing>,
+    now: Mutex<ActivityState>,
     /// The reason why the connection ended, if the client didn't close it.
     ended_by: Arc<OnceLock<DisconnectReason>>,
     /// The credentials of the requests in flight.
-    pub(crate) in_use: Arc<InUse>,
+    pub(crate) in_use: Arc<ActiveCredentials>,
 }
 
 #[derive(Debug)]
-struct Doing {
+struct ActivityState {
     /// Requests whose responses are not written yet.
     in_flight: usize,
     /// The deadline of each unwritten response, with the response's number. Over HTTP/2 a client can refuse responses
@@ -87,15 +87,15 @@ struct Doing {
     /// The time since which a write has made no progress.
     write_blocked: Option<Instant>,
     /// Granted jobs whose responses hyper has taken, but the kernel hasn't taken completely.
-    unflushed: Vec<Grants>,
+    unflushed: Vec<UndeliveredJobs>,
     /// Whether the socket still needs TCP keepalive to be enabled.
     is_vital: bool,
-    end: End,
+    end: EofMode,
 }
 
 /// Whether hyper may see the end of the client's data; see [`Activity::withhold_end`].
 #[derive(Debug)]
-enum End {
+enum EofMode {
     Passed,
     /// Not before the current request has its response. Then the task is woken that waits for the end.
     Withheld(Option<Waker>),
@@ -111,7 +111,7 @@ impl Activity {
             answer_bytes_per_second_min: limits.answer_bytes_per_second_min,
             shared_bytes,
             shared_bytes_max: limits.answers_bytes_max,
-            now: Mutex::new(Doing {
+            now: Mutex::new(ActivityState {
                 in_flight: 0,
                 answers: BTreeSet::new(),
                 next_answer: 0,
@@ -124,23 +124,23 @@ impl Activity {
                 write_blocked: None,
                 unflushed: Vec::new(),
                 is_vital: false,
-                end: End::Passed,
+                end: EofMode::Passed,
             }),
             ended_by: Arc::default(),
             in_use: Arc::default(),
         })
     }
 
-    fn doing(&self) -> MutexGuard<'_, Doing> {
+    fn state(&self) -> MutexGuard<'_, ActivityState> {
         self.now.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes that bytes came from the client.
     pub(crate) fn on_read(&self) {
-        let mut doing = self.doing();
-        if doing.in_flight == 0 && !doing.is_receiving && !doing.is_http2 {
-            doing.is_receiving = true;
-            doing.since = Instant::now();
+        let mut state = self.state();
+        if state.in_flight == 0 && !state.is_receiving && !state.is_http2 {
+            state.is_receiving = true;
+            state.since = Instant::now();
         }
     }
 
@@ -150,47 +150,47 @@ impl Activity {
     /// If the end comes in the middle of a body, the body's time limit ends the request.
     pub(crate) fn withhold_end(&self, version: hyper::Version) {
         if version < hyper::Version::HTTP_2 {
-            self.doing().end = End::Withheld(None);
+            self.state().end = EofMode::Withheld(None);
         }
     }
 
     /// Lets hyper see the end of the client's data again. A call that waits for something must end when its client is
     /// gone.
     pub(crate) fn pass_end(&self) {
-        let before = std::mem::replace(&mut self.doing().end, End::Passed);
-        if let End::Withheld(Some(reader)) = before {
+        let before = std::mem::replace(&mut self.state().end, EofMode::Passed);
+        if let EofMode::Withheld(Some(reader)) = before {
             reader.wake();
         }
     }
 
     /// Whether the end of the client's data, which has come, is to be hidden for now. If so, `context` is woken later.
     pub(crate) fn withholds_end(&self, context: &Context<'_>) -> bool {
-        match &mut self.doing().end {
-            End::Withheld(reader) => {
+        match &mut self.state().end {
+            EofMode::Withheld(reader) => {
                 *reader = Some(context.waker().clone());
                 true
             }
-            End::Passed => false,
+            EofMode::Passed => false,
         }
     }
 
     /// Notes that a write is blocked.
     pub(crate) fn on_write_blocked(&self) {
-        self.doing().write_blocked.get_or_insert_with(Instant::now);
+        self.state().write_blocked.get_or_insert_with(Instant::now);
     }
 
     /// Notes that the kernel has taken this many more bytes.
     pub(crate) fn on_write_progress(&self, bytes: u64) {
-        let mut doing = self.doing();
-        doing.write_blocked = None;
-        doing.unwritten = doing.unwritten.saturating_sub(bytes);
+        let mut state = self.state();
+        state.write_blocked = None;
+        state.unwritten = state.unwritten.saturating_sub(bytes);
     }
 
     /// Marks the connection as vital: its end will mean that the client is gone, so the kernel should notice the end
     /// soon. The returned cell gets the reason for the end, unless the client closes the connection.
     pub(crate) fn mark_vital(&self) -> Arc<OnceLock<DisconnectReason>> {
         self.pass_end();
-        self.doing().is_vital = true;
+        self.state().is_vital = true;
         Arc::clone(&self.ended_by)
     }
 
@@ -202,34 +202,38 @@ impl Activity {
     /// Notes that the kernel has taken all bytes written so far. Returns whether the connection has become vital since
     /// the last call.
     pub(crate) fn on_flushed(&self) -> bool {
-        let mut doing = self.doing();
-        let delivered = std::mem::take(&mut doing.unflushed);
-        if let Some(answer) = doing.copied.take() {
-            doing.answers.remove(&answer);
+        let mut state = self.state();
+        let delivered = std::mem::take(&mut state.unflushed);
+        if let Some(answer) = state.copied.take() {
+            state.answers.remove(&answer);
         }
-        doing.unwritten = 0;
-        let is_vital = std::mem::take(&mut doing.is_vital);
-        drop(doing);
-        delivered.into_iter().for_each(Grants::delivered);
+        state.unwritten = 0;
+        let is_vital = std::mem::take(&mut state.is_vital);
+        drop(state);
+        delivered.into_iter().for_each(UndeliveredJobs::delivered);
         is_vital
     }
 
     /// Notes that hyper has taken the response with these granted jobs.
-    pub(crate) fn on_answer_taken(&self, grants: Grants) {
-        self.doing().unflushed.push(grants);
+    pub(crate) fn on_answer_taken(&self, grants: UndeliveredJobs) {
+        self.state().unflushed.push(grants);
     }
 
     /// Counts a request as in flight from its head on, until the guard is dropped.
-    pub(crate) fn begin(self: &Arc<Self>, version: hyper::Version) -> InFlight {
-        let mut doing = self.doing();
-        doing.in_flight += 1;
-        doing.is_http2 = version == hyper::Version::HTTP_2;
-        drop(doing);
-        InFlight { activity: Arc::clone(self), due: Mutex::default(), credentials: OnceLock::new() }
+    pub(crate) fn begin(self: &Arc<Self>, version: hyper::Version) -> InFlightRequest {
+        let mut state = self.state();
+        state.in_flight += 1;
+        state.is_http2 = version == hyper::Version::HTTP_2;
+        drop(state);
+        InFlightRequest {
+            activity: Arc::clone(self),
+            due: Mutex::default(),
+            credentials: OnceLock::new(),
+        }
     }
 
     /// Waits until the connection has missed a deadline.
-    pub(crate) async fn overdue(&self) -> Overdue {
+    pub(crate) async fn overdue(&self) -> MissedDeadline {
         // A phase that begins after this check lasts at least as long as the shortest timeout. So checking that
         // often finds every deadline in time.
         let shortest = self.header_timeout.min(self.write_timeout).min(self.idle_timeout);
@@ -246,29 +250,29 @@ impl Activity {
 
     /// Waits until the connection can be closed. Over HTTP/2 that is at once: a frame announces the end, and
     /// requests sent before the client reads it are still served. Over HTTP/1 the client may be sending its next
-    /// request, so the connection must have been quiet for `farewell`.
-    pub(crate) async fn may_close(&self, farewell: Duration) {
+    /// request, so the connection must have been quiet for `shutdown_grace`.
+    pub(crate) async fn may_close(&self, shutdown_grace: Duration) {
         loop {
             let (in_flight, since) = {
-                let doing = self.doing();
-                if doing.is_http2 {
+                let state = self.state();
+                if state.is_http2 {
                     return;
                 }
-                (doing.in_flight, doing.since)
+                (state.in_flight, state.since)
             };
             let now = Instant::now();
             let next_look = match in_flight {
                 // The response to the request closes the connection, unless its head is already written.
-                1.. => now + farewell.max(Duration::from_millis(1)),
-                0 if since + farewell <= now => return,
-                0 => since + farewell,
+                1.. => now + shutdown_grace.max(Duration::from_millis(1)),
+                0 if since + shutdown_grace <= now => return,
+                0 => since + shutdown_grace,
             };
             tokio::time::sleep_until(next_look).await;
         }
     }
 
     /// Fails while responses that clients haven't read yet take more than [`Limits::answers_bytes_max`].
-    pub(crate) fn has_room(&self) -> Result<(), ApiError> {
+    pub(crate) fn check_capacity(&self) -> Result<(), ApiError> {
         if self.shared_bytes.load(Ordering::Relaxed) <= self.shared_bytes_max {
             return Ok(());
         }
@@ -278,13 +282,13 @@ impl Activity {
 
     /// Sets how many bytes this connection's responses take. Fails if the number grew and all connections together
     /// exceed their limit; the bytes count even then.
-    fn count(&self, doing: &mut Doing, answers_bytes: usize) -> Result<(), ApiError> {
-        let before = doing.answers_bytes.saturating_sub(OWN_BYTES);
+    fn count(&self, state: &mut ActivityState, answers_bytes: usize) -> Result<(), ApiError> {
+        let before = state.answers_bytes.saturating_sub(OWN_BYTES);
         let now = answers_bytes.saturating_sub(OWN_BYTES);
-        doing.answers_bytes = answers_bytes;
+        state.answers_bytes = answers_bytes;
         if now > before {
             self.shared_bytes.fetch_add(now - before, Ordering::Relaxed);
-            return self.has_room();
+            return self.check_capacity();
         }
         if now < before {
             self.shared_bytes.fetch_sub(before - now, Ordering::Relaxed);
@@ -298,39 +302,40 @@ impl Activity {
         Duration::from_millis(bytes.saturating_mul(1000).div_ceil(rate))
     }
 
-    fn deadline(&self) -> Option<(Instant, Overdue)> {
-        let doing = self.doing();
-        let write = doing.write_blocked.map(|since| (since + self.write_timeout, Overdue::Write));
-        let read = match (doing.in_flight, doing.is_receiving && !doing.is_http2) {
+    fn deadline(&self) -> Option<(Instant, MissedDeadline)> {
+        let state = self.state();
+        let write =
+            state.write_blocked.map(|since| (since + self.write_timeout, MissedDeadline::Write));
+        let read = match (state.in_flight, state.is_receiving && !state.is_http2) {
             (1.., _) => None,
-            (0, true) => Some((doing.since + self.header_timeout, Overdue::Header)),
-            (0, false) => Some((doing.since + self.idle_timeout, Overdue::Idle)),
+            (0, true) => Some((state.since + self.header_timeout, MissedDeadline::Header)),
+            (0, false) => Some((state.since + self.idle_timeout, MissedDeadline::Idle)),
         };
-        let answer = doing.answers.first().map(|(deadline, _)| (*deadline, Overdue::Answer));
+        let answer = state.answers.first().map(|(deadline, _)| (*deadline, MissedDeadline::Answer));
         [write, read, answer].into_iter().flatten().min_by_key(|(deadline, _)| *deadline)
     }
 }
 
 /// A request in flight, from its head until the last byte of its response is written.
 #[derive(Debug)]
-pub(crate) struct InFlight {
+pub(crate) struct InFlightRequest {
     activity: Arc<Activity>,
-    due: Mutex<Due>,
-    credentials: OnceLock<Use>,
+    due: Mutex<UnreadResponse>,
+    credentials: OnceLock<CredentialGuard>,
 }
 
 /// The part of a response that the client hasn't read yet.
 #[derive(Debug, Default)]
-struct Due {
-    /// Its entry in [`Doing::answers`].
+struct UnreadResponse {
+    /// Its entry in [`ActivityState::answers`].
     answer: Option<(Instant, u64)>,
-    /// Its part of [`Doing::answers_bytes`]; 0 for a stream.
+    /// Its part of [`ActivityState::answers_bytes`]; 0 for a stream.
     bytes: usize,
     /// The pieces of a stream that hyper hasn't finished with.
     pieces: usize,
 }
 
-impl InFlight {
+impl InFlightRequest {
     /// Cuts the connection if the cluster stops accepting these credentials before the response is written.
     pub(crate) fn uses(&self, credentials: Credentials) {
         self.credentials.get_or_init(|| self.activity.in_use.note(credentials));
@@ -339,24 +344,24 @@ impl InFlight {
     /// Notes that a response of this many bytes is ready, so that the client must now read it in time. Fails if there
     /// is no memory left for the response. The response counts even then, until a smaller response replaces it.
     pub(crate) fn answered(&self, bytes: usize) -> Result<(), ApiError> {
-        let (mut due, mut doing) = (self.due(), self.activity.doing());
-        self.set_deadline(&mut due, &mut doing, bytes as u64);
-        let others = doing.answers_bytes - std::mem::replace(&mut due.bytes, bytes);
-        self.activity.count(&mut doing, others + bytes)
+        let (mut due, mut state) = (self.due(), self.activity.state());
+        self.set_deadline(&mut due, &mut state, bytes as u64);
+        let others = state.answers_bytes - std::mem::replace(&mut due.bytes, bytes);
+        self.activity.count(&mut state, others + bytes)
     }
 
     /// Notes that another piece of the response, of this many bytes, is ready and must be read in time.
-    /// [`InFlight::taken`] follows.
+    /// [`InFlightRequest::taken`] follows.
     ///
     /// Over HTTP/2 the client has then read all earlier pieces. Over HTTP/1 hyper asks for the next piece while it
     /// still holds parts of earlier pieces, so a new piece doesn't show that the client reads anything.
     pub(crate) fn add_piece(&self, bytes: u64) {
         let mut due = self.due();
         due.pieces += 1;
-        let mut doing = self.activity.doing();
-        self.set_deadline(&mut due, &mut doing, bytes);
-        if !doing.is_http2 {
-            doing.unwritten += bytes;
+        let mut state = self.activity.state();
+        self.set_deadline(&mut due, &mut state, bytes);
+        if !state.is_http2 {
+            state.unwritten += bytes;
         }
     }
 
@@ -367,53 +372,53 @@ impl InFlight {
         let mut due = self.due();
         due.pieces -= 1;
         let Some(answer) = due.answer.filter(|_| due.pieces == 0) else { return };
-        let mut doing = self.activity.doing();
-        if doing.is_http2 {
-            doing.answers.remove(&answer);
+        let mut state = self.activity.state();
+        if state.is_http2 {
+            state.answers.remove(&answer);
         } else {
-            doing.copied = Some(answer);
+            state.copied = Some(answer);
         }
     }
 
-    fn due(&self) -> MutexGuard<'_, Due> {
+    fn due(&self) -> MutexGuard<'_, UnreadResponse> {
         self.due.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set_deadline(&self, due: &mut Due, doing: &mut Doing, bytes: u64) {
-        let allowed = self.activity.write_timeout + self.activity.time_for(doing.unwritten + bytes);
+    fn set_deadline(&self, due: &mut UnreadResponse, state: &mut ActivityState, bytes: u64) {
+        let allowed = self.activity.write_timeout + self.activity.time_for(state.unwritten + bytes);
         let mut deadline = Instant::now() + allowed;
         // A client that is behind gets time for the new bytes, but no second time for the bytes that it hasn't read
         // yet.
-        if let Some((before, _)) = doing.copied.take() {
+        if let Some((before, _)) = state.copied.take() {
             deadline = deadline.min(before + self.activity.time_for(bytes));
         }
-        let answer = (deadline, doing.next_answer);
-        doing.next_answer += 1;
-        doing.answers.insert(answer);
+        let answer = (deadline, state.next_answer);
+        state.next_answer += 1;
+        state.answers.insert(answer);
         if let Some(before) = due.answer.replace(answer) {
-            doing.answers.remove(&before);
+            state.answers.remove(&before);
         }
     }
 }
 
-impl Drop for InFlight {
+impl Drop for InFlightRequest {
     fn drop(&mut self) {
-        let mut doing = self.activity.doing();
+        let mut state = self.activity.state();
         let due = self.due.get_mut().unwrap_or_else(PoisonError::into_inner);
         if let Some(answer) = &due.answer {
-            doing.answers.remove(answer);
-            if doing.copied == Some(*answer) {
-                doing.copied = None;
+            state.answers.remove(answer);
+            if state.copied == Some(*answer) {
+                state.copied = None;
             }
         }
-        let others = doing.answers_bytes - due.bytes;
-        _ = self.activity.count(&mut doing, others);
-        doing.in_flight -= 1;
-        if doing.in_flight == 0 {
-            doing.is_receiving = false;
-            doing.since = Instant::now();
+        let others = state.answers_bytes - due.bytes;
+        _ = self.activity.count(&mut state, others);
+        state.in_flight -= 1;
+        if state.in_flight == 0 {
+            state.is_receiving = false;
+            state.since = Instant::now();
         }
-        drop(doing);
+        drop(state);
         self.activity.pass_end();
     }
 }
@@ -427,13 +432,17 @@ mod tests {
     }
 
     /// A request whose response of this many bytes is ready.
-    fn answered(activity: &Arc<Activity>, version: hyper::Version, bytes: usize) -> InFlight {
+    fn answered(
+        activity: &Arc<Activity>,
+        version: hyper::Version,
+        bytes: usize,
+    ) -> InFlightRequest {
         let in_flight = activity.begin(version);
         in_flight.answered(bytes).unwrap();
         in_flight
     }
 
-    async fn seconds_until_overdue(activity: &Activity) -> (u64, Overdue) {
+    async fn seconds_until_overdue(activity: &Activity) -> (u64, MissedDeadline) {
         let start = Instant::now();
         let overdue = activity.overdue().await;
         (start.elapsed().as_secs(), overdue)
@@ -441,7 +450,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_fresh_connection_has_five_seconds_to_say_something() {
-        assert_eq!(seconds_until_overdue(&activity()).await, (5, Overdue::Header));
+        assert_eq!(seconds_until_overdue(&activity()).await, (5, MissedDeadline::Header));
     }
 
     #[tokio::test(start_paused = true)]
@@ -451,14 +460,14 @@ mod tests {
         activity.on_read();
         tokio::time::advance(Duration::from_secs(4)).await;
         activity.on_read();
-        assert_eq!(seconds_until_overdue(&activity).await, (1, Overdue::Header));
+        assert_eq!(seconds_until_overdue(&activity).await, (1, MissedDeadline::Header));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_kept_connection_may_be_idle_for_two_minutes() {
         let activity = activity();
         drop(activity.begin(hyper::Version::HTTP_11));
-        assert_eq!(seconds_until_overdue(&activity).await, (120, Overdue::Idle));
+        assert_eq!(seconds_until_overdue(&activity).await, (120, MissedDeadline::Idle));
     }
 
     #[tokio::test(start_paused = true)]
@@ -466,7 +475,7 @@ mod tests {
         let activity = activity();
         drop(activity.begin(hyper::Version::HTTP_2));
         activity.on_read();
-        assert_eq!(seconds_until_overdue(&activity).await, (120, Overdue::Idle));
+        assert_eq!(seconds_until_overdue(&activity).await, (120, MissedDeadline::Idle));
     }
 
     #[tokio::test(start_paused = true)]
@@ -475,7 +484,7 @@ mod tests {
         let _in_flight = activity.begin(hyper::Version::HTTP_11);
         tokio::time::advance(Duration::from_hours(1)).await;
         activity.on_write_blocked();
-        assert_eq!(seconds_until_overdue(&activity).await, (10, Overdue::Write));
+        assert_eq!(seconds_until_overdue(&activity).await, (10, MissedDeadline::Write));
     }
 
     #[tokio::test(start_paused = true)]
@@ -486,7 +495,7 @@ mod tests {
         activity.on_read();
         activity.on_write_progress(1);
         drop(answered(&activity, hyper::Version::HTTP_2, 0));
-        assert_eq!(seconds_until_overdue(&activity).await, (2, Overdue::Answer));
+        assert_eq!(seconds_until_overdue(&activity).await, (2, MissedDeadline::Answer));
     }
 
     #[tokio::test(start_paused = true)]
@@ -500,23 +509,24 @@ mod tests {
             activity.on_flushed();
         }
         stream.add_piece(16 << 10);
-        assert_eq!(seconds_until_overdue(&activity).await, (11, Overdue::Answer));
+        assert_eq!(seconds_until_overdue(&activity).await, (11, MissedDeadline::Answer));
     }
 
     // Situation: a server shuts down. Claim: it closes an HTTP/1 connection after that has been quiet for long
     // enough, never with a request in flight, and an HTTP/2 connection at once.
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_closed_between_two_requests_only() {
-        let (activity, farewell) = (activity(), Duration::from_millis(500));
+        let (activity, shutdown_grace) = (activity(), Duration::from_millis(500));
         let waited = async |activity: &Activity| {
             let before = Instant::now();
-            activity.may_close(farewell).await;
+            activity.may_close(shutdown_grace).await;
             before.elapsed().as_millis()
         };
         assert_eq!(waited(&activity).await, 500, "a fresh one may just be sending its first");
         assert_eq!(waited(&activity).await, 0);
         let in_flight = activity.begin(hyper::Version::HTTP_11);
-        let still = tokio::time::timeout(Duration::from_mins(1), activity.may_close(farewell));
+        let still =
+            tokio::time::timeout(Duration::from_mins(1), activity.may_close(shutdown_grace));
         assert!(still.await.is_err());
         drop(in_flight);
         assert_eq!(waited(&activity).await, 500);
@@ -595,7 +605,7 @@ mod tests {
     async fn an_answer_that_was_taken_counts_no_more() {
         let activity = activity();
         drop(answered(&activity, hyper::Version::HTTP_2, 8 << 20));
-        assert_eq!(seconds_until_overdue(&activity).await, (120, Overdue::Idle));
+        assert_eq!(seconds_until_overdue(&activity).await, (120, MissedDeadline::Idle));
     }
 
     // Situation: clients read nothing of their responses. Claim: all responses together have one limit, beyond a small
@@ -610,9 +620,12 @@ mod tests {
         let taken_late = answered(&first, hyper::Version::HTTP_2, OWN_BYTES + (8 << 20));
         let refused = second.begin(hyper::Version::HTTP_2);
         assert_eq!(refused.answered(1 << 20).unwrap_err().code, Code::RateLimited);
-        assert!(second.has_room().is_err(), "it is counted, for a claim is answered all the same");
+        assert!(
+            second.check_capacity().is_err(),
+            "it is counted, for a claim is answered all the same"
+        );
         refused.answered(100).unwrap();
-        second.has_room().unwrap();
+        second.check_capacity().unwrap();
         let small = [(); 63].map(|()| answered(&second, hyper::Version::HTTP_2, 1 << 10));
         let many = second.begin(hyper::Version::HTTP_2);
         assert!(many.answered(1 << 10).is_err(), "small ones add up");

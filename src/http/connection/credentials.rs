@@ -17,7 +17,7 @@ use tokio::{
 use crate::queue::{AccessControl, SecretHash, WallMs};
 
 /// The longest time between two checks of the wall clock while a token will expire, because the clock may jump, ms.
-const LOOK_EVERY_MS: u64 = 60_000;
+const CHECK_INTERVAL_MS: u64 = 60_000;
 
 /// The reason why the server accepted a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,22 +46,22 @@ impl Credentials {
 
 /// The credentials of a connection's requests in flight.
 #[derive(Debug, Default)]
-pub(crate) struct InUse {
-    noted: Mutex<Noted>,
-    /// Notified when [`Noted::look_at`] becomes earlier.
+pub(crate) struct ActiveCredentials {
+    noted: Mutex<CredentialList>,
+    /// Notified when [`CredentialList::look_at`] becomes earlier.
     is_due_sooner: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Noted {
+struct CredentialList {
     all: Vec<Credentials>,
     /// No token in `all` expires before this time. It outlasts its request, so that further requests wake nothing.
     look_at: Option<WallMs>,
 }
 
-impl InUse {
+impl ActiveCredentials {
     /// Notes the credentials of a request until the returned guard is dropped.
-    pub(crate) fn note(self: &Arc<Self>, credentials: Credentials) -> Use {
+    pub(crate) fn note(self: &Arc<Self>, credentials: Credentials) -> CredentialGuard {
         let mut noted = self.lock();
         noted.all.push(credentials);
         if let Some(end) = credentials.expires_at()
@@ -70,7 +70,7 @@ impl InUse {
             noted.look_at = Some(end);
             self.is_due_sooner.notify_one();
         }
-        Use { in_use: Arc::clone(self), credentials }
+        CredentialGuard { in_use: Arc::clone(self), credentials }
     }
 
     /// Waits until the cluster no longer accepts the credentials of a request in flight. A token expires by the clock `now`,
@@ -82,7 +82,8 @@ impl InUse {
     ) {
         loop {
             let look_at = self.lock().look_at;
-            let left_ms = look_at.map_or(0, |at| at.0.saturating_sub(now().0).min(LOOK_EVERY_MS));
+            let left_ms =
+                look_at.map_or(0, |at| at.0.saturating_sub(now().0).min(CHECK_INTERVAL_MS));
             let is_refused = tokio::select! {
                 changed = access.changed() => {
                     if changed.is_err() {
@@ -108,19 +109,19 @@ impl InUse {
         noted.look_at.is_some_and(|at| at <= now)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Noted> {
+    fn lock(&self) -> MutexGuard<'_, CredentialList> {
         self.noted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Exists as long as a request is in flight.
 #[derive(Debug)]
-pub(crate) struct Use {
-    in_use: Arc<InUse>,
+pub(crate) struct CredentialGuard {
+    in_use: Arc<ActiveCredentials>,
     credentials: Credentials,
 }
 
-impl Drop for Use {
+impl Drop for CredentialGuard {
     fn drop(&mut self) {
         let all = &mut self.in_use.lock().all;
         if let Some(at) = all.iter().position(|credentials| *credentials == self.credentials) {
@@ -138,7 +139,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_cut_only_while_a_request_needs_what_is_gone() {
         let (changes, access) = watch::channel(AccessControl::default());
-        let in_use = Arc::new(InUse::default());
+        let in_use = Arc::new(ActiveCredentials::default());
         let is_cut = async || {
             timeout(Duration::ZERO, in_use.refused(access.clone(), WallMs::default)).await.is_ok()
         };
@@ -156,7 +157,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_cut_when_its_token_expires_by_the_clock() {
         let (_changes, access) = watch::channel(AccessControl::default());
-        let (in_use, start) = (Arc::new(InUse::default()), Instant::now());
+        let (in_use, start) = (Arc::new(ActiveCredentials::default()), Instant::now());
         let now = || WallMs(u64::try_from(start.elapsed().as_millis()).unwrap());
         let until =
             |ms| Credentials::Token { secret: SecretHash([1; 32]), expires_at: Some(WallMs(ms)) };

@@ -26,13 +26,13 @@ const HOLD: Duration = Duration::from_secs(5);
 
 /// Granted jobs that are released when this is dropped, unless they were delivered.
 #[derive(Debug)]
-pub(crate) struct Grants {
+pub(crate) struct UndeliveredJobs {
     handle: Handle,
     runtime: Runtime,
     holdings: Vec<LeaseRef>,
 }
 
-impl Grants {
+impl UndeliveredJobs {
     /// Must be called on the server's runtime, because the release runs there.
     pub(crate) fn new(handle: Handle, holdings: Vec<LeaseRef>) -> Self {
         Self { handle, runtime: Runtime::current(), holdings }
@@ -44,7 +44,7 @@ impl Grants {
     }
 }
 
-impl Drop for Grants {
+impl Drop for UndeliveredJobs {
     fn drop(&mut self) {
         let holdings = std::mem::take(&mut self.holdings);
         if holdings.is_empty() {

@@ -41,11 +41,11 @@ pub struct Limits {
     pub streams_max: u32,
     /// How long a request waits while there is no leader, unless its `X-Queue-Hold-Ms` says otherwise; 5 s, and at most
     /// 60 s.
-    pub hold: Hold,
+    pub hold: LeaderWait,
     /// How long a stopping server still listens and responds, with `connection: close`; 500 ms. So clients with kept
     /// connections learn from a response that it stops, and not from a reset.
-    pub farewell: Duration,
-    /// How long requests in flight may then take to finish, after [`Limits::farewell`]; 10 s.
+    pub shutdown_grace: Duration,
+    /// How long requests in flight may then take to finish, after [`Limits::shutdown_grace`]; 10 s.
     pub drain_timeout: Duration,
     /// How often a stream of events sends a heartbeat while there are no events; 15 s.
     pub event_heartbeat: Duration,
@@ -66,8 +66,8 @@ impl Default for Limits {
             idle_timeout: Duration::from_mins(2),
             connections_max: 8192,
             streams_max: 128,
-            hold: Hold::new(Duration::from_secs(5)),
-            farewell: Duration::from_millis(500),
+            hold: LeaderWait::new(Duration::from_secs(5)),
+            shutdown_grace: Duration::from_millis(500),
             drain_timeout: Duration::from_secs(10),
             event_heartbeat: Duration::from_secs(15),
         }
@@ -77,9 +77,9 @@ impl Default for Limits {
 /// The time that a request waits while there is no leader. All clones share it, and it may change while the server
 /// runs.
 #[derive(Debug, Clone)]
-pub struct Hold(Arc<AtomicU64>);
+pub struct LeaderWait(Arc<AtomicU64>);
 
-impl Hold {
+impl LeaderWait {
     /// Sets this time, in whole milliseconds.
     pub fn new(hold: Duration) -> Self {
         let shared = Self(Arc::default());

@@ -14,12 +14,12 @@ use http_body_util::{Either, combinators::UnsyncBoxBody};
 use hyper::body::{Body as _, Frame, SizeHint};
 
 use super::{
-    activity::{Activity, InFlight},
-    delivery::Grants,
+    activity::{Activity, InFlightRequest},
+    delivery::UndeliveredJobs,
 };
 
 /// The body of a response: complete, or a stream. An error ends the stream early and closes its connection.
-pub(crate) type Body = Either<AnswerBody, UnsyncBoxBody<Bytes, io::Error>>;
+pub(crate) type Body = Either<FullBody, UnsyncBoxBody<Bytes, io::Error>>;
 
 /// The size of the pieces in which hyper gets a complete response, bytes. Over HTTP/1 hyper copies each piece into a
 /// buffer that its connection keeps, and then considers it written.
@@ -27,13 +27,13 @@ const PIECE_BYTES: usize = 64 << 10;
 
 /// The body of a complete response, and the granted jobs to report to the connection with its last piece.
 #[derive(Debug)]
-pub(crate) struct AnswerBody {
+pub(crate) struct FullBody {
     bytes: Option<Bytes>,
-    delivery: Option<(Arc<Activity>, Grants)>,
+    delivery: Option<(Arc<Activity>, UndeliveredJobs)>,
 }
 
-impl AnswerBody {
-    pub(crate) fn new(bytes: Bytes, delivery: Option<(Arc<Activity>, Grants)>) -> Self {
+impl FullBody {
+    pub(crate) fn new(bytes: Bytes, delivery: Option<(Arc<Activity>, UndeliveredJobs)>) -> Self {
         Self { bytes: Some(bytes), delivery }
     }
 
@@ -42,7 +42,7 @@ impl AnswerBody {
     }
 }
 
-impl hyper::body::Body for AnswerBody {
+impl hyper::body::Body for FullBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -73,35 +73,35 @@ impl hyper::body::Body for AnswerBody {
 
 /// Any response's body. Its request counts as in flight until the last piece is written.
 #[derive(Debug)]
-pub(crate) struct Tracked {
+pub(crate) struct TrackedBody {
     body: Body,
     /// Whether the body's length was unknown when it began. Each piece then has its own deadline.
     is_stream: bool,
-    in_flight: Arc<InFlight>,
+    in_flight: Arc<InFlightRequest>,
 }
 
-impl Tracked {
-    pub(crate) fn new(body: Body, in_flight: InFlight) -> Self {
+impl TrackedBody {
+    pub(crate) fn new(body: Body, in_flight: InFlightRequest) -> Self {
         let is_stream = body.size_hint().exact().is_none();
         Self { body, is_stream, in_flight: Arc::new(in_flight) }
     }
 }
 
-impl hyper::body::Body for Tracked {
-    type Data = Piece;
+impl hyper::body::Body for TrackedBody {
+    type Data = Chunk;
     type Error = Box<dyn Error + Send + Sync>;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Piece>, Self::Error>>> {
+    ) -> Poll<Option<Result<Frame<Chunk>, Self::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
         let (in_flight, is_stream) = (&self.in_flight, self.is_stream);
         let held = |bytes: Bytes| {
             if is_stream {
                 in_flight.add_piece(bytes.len() as u64);
             }
-            Piece { bytes, is_stream, in_flight: Arc::clone(in_flight) }
+            Chunk { bytes, is_stream, in_flight: Arc::clone(in_flight) }
         };
         Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(held))))
     }
@@ -118,13 +118,13 @@ impl hyper::body::Body for Tracked {
 /// A piece of a response. An HTTP/2 stream accepts all pieces at once and holds back the pieces that don't fit into
 /// the client's window. So a response is written when its last piece is dropped, not when its body is.
 #[derive(Debug)]
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     bytes: Bytes,
     is_stream: bool,
-    in_flight: Arc<InFlight>,
+    in_flight: Arc<InFlightRequest>,
 }
 
-impl Drop for Piece {
+impl Drop for Chunk {
     fn drop(&mut self) {
         if self.is_stream {
             self.in_flight.taken();
@@ -132,7 +132,7 @@ impl Drop for Piece {
     }
 }
 
-impl Buf for Piece {
+impl Buf for Chunk {
     fn remaining(&self) -> usize {
         self.bytes.remaining()
     }
@@ -155,7 +155,7 @@ mod tests {
     #[tokio::test]
     async fn a_large_answer_goes_to_hyper_piece_by_piece() {
         let whole: Bytes = (0..200_000_u32).map(|byte| byte.to_le_bytes()[0]).collect();
-        let mut body = AnswerBody::new(whole.clone(), None);
+        let mut body = FullBody::new(whole.clone(), None);
         let mut pieces = Vec::new();
         while !body.is_end_stream() {
             pieces.push(body.frame().await.unwrap().unwrap().into_data().unwrap());

@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use super::{
-    gate::Gate,
+    dispatch::Dispatcher,
     options::{HttpOptions, ServeError},
     socket::ClientSocket,
     stream::Stream,
@@ -29,7 +29,7 @@ use super::{
 use crate::{
     http::{
         connection::{Activity, Exposure, Limits, Peer},
-        shared::{Budget, Meters, RateLimits, ServerState, TokenUse},
+        shared::{BodyMemoryBudget, HttpMetrics, RateLimits, ServerState, TokenUseReporter},
     },
     node::{DisconnectReason, Handle},
     queue::WallMs,
@@ -73,7 +73,7 @@ impl Server {
 }
 
 /// Binds [`HttpOptions::listen`] and serves `handle` there until `shutdown` ends. Then it stops so that no client
-/// loses a response. For [`Limits::farewell`] it still accepts requests, and each response says that its connection
+/// loses a response. For [`Limits::shutdown_grace`] it still accepts requests, and each response says that its connection
 /// will close. Then it stops listening, completes all calls that wait for something ([`Handle::end_waits`]), lets
 /// requests finish and closes idle connections.
 pub async fn serve(
@@ -115,22 +115,26 @@ pub fn serve_on(
     let limits = options.limits;
     let server = ServerState {
         handle,
-        budget: Budget::new(limits.bodies_bytes_max),
+        budget: BodyMemoryBudget::new(limits.bodies_bytes_max),
         limits,
         bound: local_addr,
         exposure: options.exposure,
         access: options.access,
         host_names: options.host_names,
-        meters: Meters::new(),
+        http_metrics: HttpMetrics::new(),
         operator: options.operator,
         tls: options.tls,
         rate_limits: RateLimits::default(),
         audit: Arc::default(),
-        token_use: TokenUse::default(),
+        token_use: TokenUseReporter::default(),
     };
     let builder = builder(&server.limits);
-    let front = Arc::new(Front { builder, gate: Gate::new(server), answers_bytes: Arc::default() });
-    let accepting = tokio::spawn(front.accept_until(shutdown, listener));
+    let context = Arc::new(ConnectionContext {
+        builder,
+        dispatcher: Dispatcher::new(server),
+        answers_bytes: Arc::default(),
+    });
+    let accepting = tokio::spawn(context.accept_until(shutdown, listener));
     Ok(Server { local_addr, accepting })
 }
 
@@ -164,58 +168,58 @@ fn builder(limits: &Limits) -> Builder<TokioExecutor> {
 
 /// The parts of the server that all connections share.
 #[derive(Debug)]
-struct Front {
-    gate: Gate,
+struct ConnectionContext {
+    dispatcher: Dispatcher,
     builder: Builder<TokioExecutor>,
     /// The bytes that the responses of all connections take; see [`Activity::new`].
     answers_bytes: Arc<AtomicUsize>,
 }
 
-impl Front {
+impl ConnectionContext {
     async fn accept_until(
         self: Arc<Self>,
         shutdown: impl Future<Output = ()> + Send,
         listener: TcpListener,
     ) {
-        let limits = &self.gate.server.limits;
+        let limits = &self.dispatcher.server.limits;
         let mut connections = Connections::new(limits);
         tokio::pin!(shutdown);
         loop {
             tokio::select! {
                 () = &mut shutdown => break,
                 Some(_) = connections.open.join_next() => {}
-                accepted = accept(&listener, &connections.places) => {
+                accepted = accept(&listener, &connections.slots) => {
                     connections.start(&self, accepted);
                 }
             }
         }
-        self.gate.close();
-        let farewell = sleep(limits.farewell);
-        tokio::pin!(farewell);
+        self.dispatcher.close();
+        let shutdown_grace = sleep(limits.shutdown_grace);
+        tokio::pin!(shutdown_grace);
         while !connections.open.is_empty() {
             tokio::select! {
-                () = &mut farewell => break,
+                () = &mut shutdown_grace => break,
                 Some(_) = connections.open.join_next() => {}
-                accepted = accept(&listener, &connections.places) => {
+                accepted = accept(&listener, &connections.slots) => {
                     connections.start(&self, accepted);
                 }
             }
         }
         connections.accept_backlog(&self, listener);
-        self.gate.end_waits();
+        self.dispatcher.end_waits();
         connections.close(limits.drain_timeout).await;
-        self.gate.server.audit.finish().await;
+        self.dispatcher.server.audit.finish().await;
     }
 
     async fn serve(
         self: Arc<Self>,
         stream: TcpStream,
-        place: OwnedSemaphorePermit,
+        slot: OwnedSemaphorePermit,
         mut closing: watch::Receiver<bool>,
     ) {
-        let ServerState { handle, limits, meters, tls, .. } = &*self.gate.server;
+        let ServerState { handle, limits, http_metrics, tls, .. } = &*self.dispatcher.server;
         let (_open, activity) =
-            (meters.connection(), Activity::new(limits, Arc::clone(&self.answers_bytes)));
+            (http_metrics.connection(), Activity::new(limits, Arc::clone(&self.answers_bytes)));
         // A connection that has already ended has no addresses.
         let ip = |end: io::Result<SocketAddr>| {
             end.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip())
@@ -224,7 +228,7 @@ impl Front {
         let is_late = async {
             let is_closing = async { drop(closing.wait_for(|is_closing| *is_closing).await) };
             if timeout(limits.header_timeout, is_closing).await.is_ok() {
-                sleep(limits.farewell).await;
+                sleep(limits.shutdown_grace).await;
             }
         };
         let socket = tokio::select! {
@@ -241,19 +245,19 @@ impl Front {
         };
         let peer = Peer { from, to, is_encrypted: matches!(socket, ClientSocket::Tls(_)) };
         let stream = TokioIo::new(Stream::new(socket, Arc::clone(&activity)));
-        let (front, own_activity) = (Arc::clone(&self), Arc::clone(&activity));
+        let (context, own_activity) = (Arc::clone(&self), Arc::clone(&activity));
         let service = service_fn(move |request: hyper::Request<Incoming>| {
-            let (front, activity) = (Arc::clone(&front), Arc::clone(&own_activity));
+            let (context, activity) = (Arc::clone(&context), Arc::clone(&own_activity));
             // Not in the future, because hyper looks for the end before it polls that.
             activity.withhold_end(request.version());
-            async move { Ok::<_, Infallible>(front.gate.answer(activity, peer, request).await) }
+            async move { Ok::<_, Infallible>(context.dispatcher.answer(activity, peer, request).await) }
         });
         let connection = self.builder.serve_connection(stream, service).into_owned();
         tokio::pin!(connection);
         let may_close = async {
             // An error means that the server has ended, and the connection with it.
             _ = closing.wait_for(|is_closing| *is_closing).await;
-            activity.may_close(limits.farewell).await;
+            activity.may_close(limits.shutdown_grace).await;
         };
         let served = async {
             tokio::select! {
@@ -274,14 +278,14 @@ impl Front {
             }
             overdue = activity.overdue() => tracing::debug!(?overdue, "closed a connection that missed a deadline"),
         }
-        drop(place);
+        drop(slot);
     }
 }
 
 /// The open connections, and the signal for them to close when the server stops.
 struct Connections {
     open: JoinSet<()>,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     closing: watch::Sender<bool>,
 }
 
@@ -289,20 +293,24 @@ impl Connections {
     fn new(limits: &Limits) -> Self {
         Self {
             open: JoinSet::new(),
-            places: Arc::new(Semaphore::new(limits.connections_max)),
+            slots: Arc::new(Semaphore::new(limits.connections_max)),
             closing: watch::Sender::new(false),
         }
     }
 
-    fn start(&mut self, front: &Arc<Front>, (stream, place): (TcpStream, OwnedSemaphorePermit)) {
-        self.open.spawn(Arc::clone(front).serve(stream, place, self.closing.subscribe()));
+    fn start(
+        &mut self,
+        context: &Arc<ConnectionContext>,
+        (stream, slot): (TcpStream, OwnedSemaphorePermit),
+    ) {
+        self.open.spawn(Arc::clone(context).serve(stream, slot, self.closing.subscribe()));
     }
 
     /// Accepts the connections in the listener's backlog, up to the connection limit, and stops listening. Closing the
     /// listener resets the connections that are left in its backlog.
-    fn accept_backlog(&mut self, front: &Arc<Front>, listener: TcpListener) {
+    fn accept_backlog(&mut self, context: &Arc<ConnectionContext>, listener: TcpListener) {
         let Ok(listener) = listener.into_std() else { return };
-        while let Ok(place) = Arc::clone(&self.places).try_acquire_owned() {
+        while let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
             let stream = match listener.accept() {
                 Ok((stream, _)) => stream,
                 // This client disconnected before it was accepted. Others may be behind it in the backlog.
@@ -315,7 +323,7 @@ impl Connections {
                 stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream))
             {
                 prepare(&stream);
-                self.start(front, (stream, place));
+                self.start(context, (stream, slot));
             }
         }
     }
@@ -349,14 +357,14 @@ fn prepare(stream: &TcpStream) {
 /// listener's backlog. Safe to drop between two polls, because an accepted connection is returned at once.
 async fn accept(
     listener: &TcpListener,
-    places: &Arc<Semaphore>,
+    slots: &Arc<Semaphore>,
 ) -> (TcpStream, OwnedSemaphorePermit) {
-    let place = Arc::clone(places).acquire_owned().await.expect("it is never closed");
+    let slot = Arc::clone(slots).acquire_owned().await.expect("it is never closed");
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
                 prepare(&stream);
-                return (stream, place);
+                return (stream, slot);
             }
             // No file descriptors are left, or the client disconnected before it was accepted. Other connections go
             // on.
@@ -374,7 +382,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
-    use crate::http::connection::{AnswerBody, Tracked};
+    use crate::http::connection::{FullBody, TrackedBody};
 
     // Situation: over HTTP/1 a client reads a large response at little more than the minimum rate, for much longer
     // than a connection may be idle. Claim: it gets the whole response.
@@ -386,8 +394,8 @@ mod tests {
         let service = service_fn(|request: hyper::Request<Incoming>| {
             let in_flight = activity.begin(request.version());
             in_flight.answered(ANSWER_BYTES).unwrap();
-            let body = Either::Left(AnswerBody::new(vec![b' '; ANSWER_BYTES].into(), None));
-            async { Ok::<_, Infallible>(hyper::Response::new(Tracked::new(body, in_flight))) }
+            let body = Either::Left(FullBody::new(vec![b' '; ANSWER_BYTES].into(), None));
+            async { Ok::<_, Infallible>(hyper::Response::new(TrackedBody::new(body, in_flight))) }
         });
         let (mut client, server) = tokio::io::duplex(20 << 10);
         let builder = builder(&limits);
@@ -415,7 +423,7 @@ mod tests {
     async fn the_kernel_gives_up_a_client_that_takes_nothing_for_half_a_minute() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (stream, _place) = accept(&listener, &Arc::new(Semaphore::new(1))).await;
+        let (stream, _slot) = accept(&listener, &Arc::new(Semaphore::new(1))).await;
         assert_eq!(rustix::net::sockopt::tcp_user_timeout(&stream), Ok(30_000));
         assert!(stream.nodelay().unwrap());
     }

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use crate::http::{
     connection::{Exposure, Limits},
-    shared::{Access, Operator, Tls},
+    shared::{FileTokens, ProcessControl, Tls},
 };
 
 /// The server's options.
@@ -15,7 +15,7 @@ pub struct HttpOptions {
     /// Whether the server may bind an address other than loopback although nothing protects it.
     pub exposure: Exposure,
     /// The access tokens. `None`: clients need no token.
-    pub access: Option<Access>,
+    pub access: Option<FileTokens>,
     /// Further names that a server on loopback answers to, in lower case, such as the name of a proxy in front of it.
     /// Web pages under these names count as the server's own.
     pub host_names: Vec<String>,
@@ -24,7 +24,7 @@ pub struct HttpOptions {
     /// The limits.
     pub limits: Limits,
     /// The process around the server. `None` refuses the calls that stop or configure it.
-    pub operator: Option<Arc<dyn Operator>>,
+    pub operator: Option<Arc<dyn ProcessControl>>,
 }
 
 impl HttpOptions {

@@ -12,7 +12,7 @@ use hyper::{
 use jiff::{civil::DateTime, tz::Offset};
 use tls::{AwsKeyId, AwsRequest, AwsSignature};
 
-use super::check::{in_clear, token_in_cluster};
+use super::auth::{in_clear, token_in_cluster};
 use crate::{
     http::{
         answer::Failure,

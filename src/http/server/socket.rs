@@ -31,7 +31,7 @@ const GONE_AFTER: Duration = Duration::from_secs(5);
 /// A socket that can check whether the client's machine is still there.
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin {
     /// Makes the connection end soon after the client's machine is gone, even if neither side sends data.
-    fn look_for_client(&self) {}
+    fn enable_keepalive(&self) {}
 }
 
 /// An accepted connection.
@@ -57,7 +57,7 @@ impl ClientSocket {
 
 impl Socket for ClientSocket {
     #[cfg(target_os = "linux")]
-    fn look_for_client(&self) {
+    fn enable_keepalive(&self) {
         use rustix::net::sockopt;
 
         let socket = match self {

@@ -108,7 +108,7 @@ impl<S: Socket> AsyncWrite for Stream<S> {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.inner).poll_flush(context))?;
         if self.activity.on_flushed() {
-            self.inner.look_for_client();
+            self.inner.enable_keepalive();
         }
         Poll::Ready(Ok(()))
     }

@@ -17,9 +17,9 @@ const IN_FILES: [Scope; 3] = [Scope::Read, Scope::Work, Scope::Admin];
 
 /// The access tokens in a server's access file. Clones share them.
 #[derive(Clone)]
-pub struct Access(Arc<RwLock<Vec<(Scope, AccessToken)>>>);
+pub struct FileTokens(Arc<RwLock<Vec<(Scope, AccessToken)>>>);
 
-impl Access {
+impl FileTokens {
     /// Reads access tokens from a file's text: each line has a scope (`read`, `work` or `admin`) and a token. Skips
     /// empty lines and lines that start with `#`.
     ///
@@ -62,7 +62,7 @@ impl Access {
     }
 }
 
-impl fmt::Debug for Access {
+impl fmt::Debug for FileTokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Access({} tokens)", self.tokens().len())
     }
@@ -80,14 +80,14 @@ mod tests {
     #[test]
     fn a_fault_in_a_token_file_is_reported_with_its_line() {
         let good = "# of the dashboards\nread  0123456789abcdef\n\nadmin\tfedcba9876543210\n";
-        assert_eq!(Access::parse(good).unwrap().tokens().len(), 2);
+        assert_eq!(FileTokens::parse(good).unwrap().tokens().len(), 2);
         for (text, error) in [
             ("", "the file has no access tokens"),
             ("read 0123456789abcdef\nwrite 0123456789abcdef", "line 2: must begin with"),
             ("0123456789abcdef", "line 1: must begin with"),
             ("read short", "line 1: an access token must have 16 to 256"),
         ] {
-            let said = Access::parse(text).unwrap_err();
+            let said = FileTokens::parse(text).unwrap_err();
             assert!(said.starts_with(error) && !said.contains("0123"), "{said}");
         }
     }

@@ -8,18 +8,18 @@ use crate::wire::{ApiError, Code};
 
 /// The memory that all request bodies share while they are being read.
 #[derive(Debug, Clone)]
-pub(crate) struct Budget(Arc<Semaphore>);
+pub(crate) struct BodyMemoryBudget(Arc<Semaphore>);
 
-/// One body's part of the [`Budget`], until it is dropped.
+/// One body's part of the [`BodyMemoryBudget`], until it is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct BudgetPart(Option<OwnedSemaphorePermit>);
+pub(crate) struct BudgetPermit(Option<OwnedSemaphorePermit>);
 
-impl Budget {
+impl BodyMemoryBudget {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self(Arc::new(Semaphore::new(bytes_max.min(Semaphore::MAX_PERMITS))))
     }
 
-    pub(crate) fn take(&self, bytes: usize, part: &mut BudgetPart) -> Result<(), ApiError> {
+    pub(crate) fn take(&self, bytes: usize, part: &mut BudgetPermit) -> Result<(), ApiError> {
         let busy = || {
             ApiError::new(
                 Code::RateLimited,
@@ -43,8 +43,8 @@ mod tests {
 
     #[test]
     fn bodies_share_one_budget() {
-        let budget = Budget::new(10);
-        let (mut one, mut other) = (BudgetPart::default(), BudgetPart::default());
+        let budget = BodyMemoryBudget::new(10);
+        let (mut one, mut other) = (BudgetPermit::default(), BudgetPermit::default());
         budget.take(6, &mut one).unwrap();
         assert_eq!(budget.take(6, &mut other).unwrap_err().code, Code::RateLimited);
         drop(one);

@@ -12,7 +12,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     pub(crate) peer: Peer,
-    pub(crate) reach: Reach,
+    pub(crate) reach: AdminOrigin,
     /// The caller's token, if the cluster keeps it.
     token: Option<Arc<TokenRecord>>,
     /// The credentials that must stay valid until the request completes. `None`: nothing that can change.
@@ -23,7 +23,7 @@ pub(crate) struct Caller {
 
 /// From where a request may make operators' calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum AdminOrigin {
     /// Only from the server's own machine.
     Machine,
     /// From everywhere, because the request has a token for `admin`: the operator's, or one that the cluster keeps.
@@ -32,18 +32,18 @@ pub(crate) enum Reach {
 
 impl Caller {
     /// A caller without a token of the cluster.
-    pub(crate) fn unnamed(peer: Peer, reach: Reach) -> Self {
+    pub(crate) fn unnamed(peer: Peer, reach: AdminOrigin) -> Self {
         Self { peer, reach, token: None, credentials: None, file_scope: None }
     }
 
     /// A caller with a token of the access file.
     pub(crate) fn with_file_scope(peer: Peer, scope: Scope) -> Self {
-        Self { file_scope: Some(scope), ..Self::unnamed(peer, Reach::Machine) }
+        Self { file_scope: Some(scope), ..Self::unnamed(peer, AdminOrigin::Machine) }
     }
 
     /// A caller that needs no token, as long as the cluster stays open.
     pub(crate) fn without_token(peer: Peer) -> Self {
-        Self { credentials: Some(Credentials::None), ..Self::unnamed(peer, Reach::Machine) }
+        Self { credentials: Some(Credentials::None), ..Self::unnamed(peer, AdminOrigin::Machine) }
     }
 
     /// A caller with a token of the cluster.
@@ -51,7 +51,7 @@ impl Caller {
         let is_admin = token.permission.scopes.contains(&Scope::Admin);
         Self {
             peer,
-            reach: if is_admin { Reach::Everywhere } else { Reach::Machine },
+            reach: if is_admin { AdminOrigin::Everywhere } else { AdminOrigin::Machine },
             credentials: Some(Credentials::Token {
                 secret: token.secret,
                 expires_at: token.expires_at,
@@ -92,7 +92,7 @@ impl Caller {
             Some(token) => {
                 token.permission.may_claim_all() && access.token_of(&token.secret).is_some()
             }
-            None => self.reach == Reach::Everywhere || self.file_scope >= Some(Scope::Work),
+            None => self.reach == AdminOrigin::Everywhere || self.file_scope >= Some(Scope::Work),
         };
         self.peer.is_encrypted && may_claim_all
     }

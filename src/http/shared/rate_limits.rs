@@ -33,15 +33,15 @@ pub(crate) struct RateLimits(Mutex<BTreeMap<TokenName, Usage>>);
 
 #[derive(Debug)]
 struct Usage {
-    all: Used,
+    all: UsedUntil,
     /// The part of `all` that completions with `then` have used. Only this decides on their turn, so that a worker's other calls
     /// can't keep it from ending a job.
-    then: Used,
+    then: UsedUntil,
 }
 
 /// The time until which each limit is used up.
 #[derive(Debug, Clone, Copy)]
-struct Used {
+struct UsedUntil {
     requests: Instant,
     bytes: Instant,
 }
@@ -56,7 +56,7 @@ struct Rates<'token> {
 
 /// Whether a call is refused when the limit is used up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Passes {
+enum Enforcement {
     Always,
     WithinLimit,
 }
@@ -68,7 +68,7 @@ impl RateLimits {
         let Some(rates) = rates(caller) else { return Ok(()) };
         self.with(rates, |Usage { all, .. }, now| {
             let passes = passes(path);
-            if passes == Passes::WithinLimit && !all.wait(now).is_zero() {
+            if passes == Enforcement::WithinLimit && !all.wait(now).is_zero() {
                 return Err(all.refusal(rates, now));
             }
             all.add(rates.cost(1, bytes), passes, now);
@@ -102,7 +102,7 @@ impl RateLimits {
             if wait > TURN_PATIENCE {
                 return Err(then.refusal(rates, now));
             }
-            then.add(rates.cost(1, bytes), Passes::WithinLimit, now);
+            then.add(rates.cost(1, bytes), Enforcement::WithinLimit, now);
             Ok(wait)
         })?;
         if !turn.is_zero() {
@@ -115,12 +115,12 @@ impl RateLimits {
         let mut usages = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         usages.retain(|_, usage| usage.all.until().max(usage.then.until()) > now);
-        let unused = Used { requests: now, bytes: now };
+        let unused = UsedUntil { requests: now, bytes: now };
         change(usages.entry(rates.name.clone()).or_insert(Usage { all: unused, then: unused }), now)
     }
 }
 
-impl Used {
+impl UsedUntil {
     fn until(self) -> Instant {
         self.requests.max(self.bytes)
     }
@@ -131,11 +131,11 @@ impl Used {
     }
 
     /// Uses up this much time of the limits for requests and for bytes.
-    fn add(&mut self, costs: [Duration; 2], passes: Passes, now: Instant) {
+    fn add(&mut self, costs: [Duration; 2], passes: Enforcement, now: Instant) {
         for (used, cost) in [&mut self.requests, &mut self.bytes].into_iter().zip(costs) {
             let debt_max = match passes {
-                Passes::Always => cost.clamp(SMALL_DEBT_MAX, DEBT_MAX),
-                Passes::WithinLimit => DEBT_MAX,
+                Enforcement::Always => cost.clamp(SMALL_DEBT_MAX, DEBT_MAX),
+                Enforcement::WithinLimit => DEBT_MAX,
             };
             let before = now.max(*used);
             *used = (before + cost).min(now + BURST + debt_max).max(before);
@@ -180,7 +180,7 @@ fn rates(caller: &Caller) -> Option<Rates<'_>> {
 }
 
 /// A call always passes if refusing it would lose work that is already done, or end leases.
-fn passes(path: &str) -> Passes {
+fn passes(path: &str) -> Enforcement {
     match path {
         "/work/start"
         | "/work/heartbeat"
@@ -191,8 +191,8 @@ fn passes(path: &str) -> Passes {
         | "/sqs/DeleteMessage"
         | "/sqs/DeleteMessageBatch"
         | "/sqs/ChangeMessageVisibility"
-        | "/sqs/ChangeMessageVisibilityBatch" => Passes::Always,
-        _ => Passes::WithinLimit,
+        | "/sqs/ChangeMessageVisibilityBatch" => Enforcement::Always,
+        _ => Enforcement::WithinLimit,
     }
 }
 

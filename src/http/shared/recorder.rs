@@ -21,7 +21,7 @@ use crate::{
 /// The most records that wait for the cluster. Further ones are only in the log.
 const WAITING_MAX: usize = 1000;
 /// The most records in one command.
-const TOGETHER_MAX: usize = 100;
+const BATCH_MAX: usize = 100;
 /// The most refused calls that get a record in one minute. Each address gets one, and one for each access token.
 const REFUSALS_MAX: usize = 20;
 const MINUTE_MS: u64 = 60_000;
@@ -29,34 +29,34 @@ const MINUTE_MS: u64 = 60_000;
 const HOLD: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long the attempts may take. The cluster recognizes a repeated request for 5 minutes.
-const WRITTEN_WITHIN: Duration = Duration::from_mins(4);
+const WRITE_TIMEOUT: Duration = Duration::from_mins(4);
 /// How long a server that stops waits for its last records.
-const LAST_WITHIN: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The records that the cluster doesn't have yet.
 #[derive(Debug, Default)]
-pub(crate) struct Recorder {
-    waiting: Mutex<Waiting>,
+pub(crate) struct AuditRecorder {
+    waiting: Mutex<PendingRecords>,
     /// Notified when nothing waits any more.
     idle: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct PendingRecords {
     records: Vec<AuditRecord>,
     is_writing: bool,
     left_out: u64,
-    refusals: Refusals,
+    refusals: RecentRefusals,
 }
 
 /// The addresses and access tokens that were refused in this minute.
 #[derive(Debug, Default)]
-struct Refusals {
+struct RecentRefusals {
     minute: u64,
     callers: BTreeSet<(Box<str>, Option<Box<str>>)>,
 }
 
-impl Refusals {
+impl RecentRefusals {
     /// Whether a refused call gets a record.
     fn admit(&mut self, record: &AuditRecord) -> bool {
         let minute = record.at.0 / MINUTE_MS;
@@ -68,7 +68,7 @@ impl Refusals {
     }
 }
 
-impl Recorder {
+impl AuditRecorder {
     /// Records a call. Never waits.
     pub(crate) fn record(self: &Arc<Self>, handle: &Handle, mut record: AuditRecord) {
         let mut waiting = self.lock();
@@ -93,19 +93,19 @@ impl Recorder {
     /// Waits a moment until the cluster has all records.
     pub(crate) async fn finish(&self) {
         let idle = self.idle.notified();
-        if self.lock().is_writing && timeout(LAST_WITHIN, idle).await.is_err() {
+        if self.lock().is_writing && timeout(FLUSH_TIMEOUT, idle).await.is_err() {
             tracing::warn!("the last calls are not in the audit, only in this log");
         }
     }
 
     fn next(&self) -> Option<Vec<AuditRecord>> {
         let mut waiting = self.lock();
-        let count = waiting.records.len().min(TOGETHER_MAX);
+        let count = waiting.records.len().min(BATCH_MAX);
         waiting.is_writing = count > 0;
         waiting.is_writing.then(|| waiting.records.drain(..count).collect())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
+    fn lock(&self) -> MutexGuard<'_, PendingRecords> {
         self.waiting.lock().expect("nothing panics while the records are locked")
     }
 }
@@ -123,10 +123,10 @@ fn log(record: &AuditRecord) {
 }
 
 /// Writes records until none is left. Records that come meanwhile share the next command.
-async fn write(recorder: Arc<Recorder>, handle: Handle) {
+async fn write(recorder: Arc<AuditRecorder>, handle: Handle) {
     while let Some(records) = recorder.next() {
         let count = records.len() as u64;
-        if timeout(WRITTEN_WITHIN, write_together(&handle, records)).await.is_err() {
+        if timeout(WRITE_TIMEOUT, write_together(&handle, records)).await.is_err() {
             recorder.lock().left_out += count;
         }
     }

@@ -3,8 +3,9 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use super::{
-    access_file::Access, budget::Budget, meters::Meters, operator::Operator,
-    rate_limits::RateLimits, recorder::Recorder, tls::Tls, token_use::TokenUse,
+    access_file::FileTokens, budget::BodyMemoryBudget, http_metrics::HttpMetrics,
+    process_control::ProcessControl, rate_limits::RateLimits, recorder::AuditRecorder, tls::Tls,
+    token_use::TokenUseReporter,
 };
 use crate::{
     http::connection::{Exposure, Limits, Peer},
@@ -17,18 +18,18 @@ use crate::{
 pub(crate) struct ServerState {
     pub(crate) handle: Handle,
     pub(crate) limits: Limits,
-    pub(crate) budget: Budget,
+    pub(crate) budget: BodyMemoryBudget,
     pub(crate) bound: SocketAddr,
     pub(crate) exposure: Exposure,
-    pub(crate) access: Option<Access>,
+    pub(crate) access: Option<FileTokens>,
     /// The node's further names; see [`crate::http::HttpOptions::host_names`].
     pub(crate) host_names: Vec<String>,
-    pub(crate) meters: Meters,
-    pub(crate) operator: Option<Arc<dyn Operator>>,
+    pub(crate) http_metrics: HttpMetrics,
+    pub(crate) operator: Option<Arc<dyn ProcessControl>>,
     pub(crate) tls: Option<Tls>,
     pub(crate) rate_limits: RateLimits,
-    pub(crate) audit: Arc<Recorder>,
-    pub(crate) token_use: TokenUse,
+    pub(crate) audit: Arc<AuditRecorder>,
+    pub(crate) token_use: TokenUseReporter,
 }
 
 impl ServerState {

@@ -14,17 +14,17 @@ use crate::{
 };
 
 /// The precision of a token's last use, ms.
-const EXACT_TO_MS: u64 = 3_600_000;
+const PRECISION_MS: u64 = 3_600_000;
 /// How long a report may wait for a leader, and the pause after it. If it is lost, a later request makes another one.
 const HOLD: Duration = Duration::from_secs(5);
 
 /// The reports in progress, by the hash of the secret and by whether it was exposed: at most two for each token.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct TokenUse(Arc<Mutex<BTreeSet<Report>>>);
+pub(crate) struct TokenUseReporter(Arc<Mutex<BTreeSet<ReportKey>>>);
 
-type Report = ([u8; 32], bool);
+type ReportKey = ([u8; 32], bool);
 
-impl TokenUse {
+impl TokenUseReporter {
     /// Notes an encrypted request with this token, or one with a token that isn't meant for TLS. Never waits.
     pub(crate) fn note_use(&self, handle: &Handle, token: &TokenRecord) {
         if is_outdated(token, handle.wall_ms()) {
@@ -57,11 +57,11 @@ impl TokenUse {
         });
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<Report>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<ReportKey>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 fn is_outdated(token: &TokenRecord, now_ms: u64) -> bool {
-    token.last_used_at.is_none_or(|at| now_ms.saturating_sub(at.0) >= EXACT_TO_MS)
+    token.last_used_at.is_none_or(|at| now_ms.saturating_sub(at.0) >= PRECISION_MS)
 }

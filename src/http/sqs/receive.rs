@@ -16,7 +16,7 @@ use super::{
 use crate::{
     http::{
         answer::{Failure, Reply, RequestShape, accepted},
-        connection::Grants,
+        connection::UndeliveredJobs,
         convert::present,
     },
     node::Consistency,
@@ -129,13 +129,13 @@ async fn claim_once(
     claim: impl Fn(RequestId) -> Claim,
     named: Option<RequestId>,
     wait: Duration,
-) -> Result<(Vec<Grant>, Rev, Option<Grants>), Failure> {
+) -> Result<(Vec<Grant>, Rev, Option<UndeliveredJobs>), Failure> {
     let (handle, activity) = (&sqs.call.server.handle, &sqs.call.activity);
     if !wait.is_zero() {
         activity.pass_end();
     }
     // Granted jobs are always sent, however much memory the response takes. So the memory limit is checked before the claim.
-    activity.has_room()?;
+    activity.check_capacity()?;
     if let Some(request_id) = named {
         let outcome = handle.claim_named(claim(request_id), wait, sqs.hold()).await?;
         if outcome.result != Err(Rejection::RequestIdConflict) {
@@ -149,7 +149,7 @@ async fn claim_once(
     let outcome = handle.claim(claim(sqs.call.fresh_request_id()), wait, sqs.hold()).await?;
     let (claimed, rev) = accepted(outcome, RequestShape::Alone, present::claimed)?;
     let grants = granted(claimed);
-    let undelivered = Grants::new(handle.clone(), grants.iter().map(holding).collect());
+    let undelivered = UndeliveredJobs::new(handle.clone(), grants.iter().map(holding).collect());
     Ok((grants, rev, Some(undelivered)))
 }
 

@@ -15,13 +15,13 @@ use hyper::{
 };
 use tokio::time::Instant;
 
-use super::{check::check, signature::signer, trace::Trace};
+use super::{audit_guard::AuditGuard, auth::check, signature::signer};
 use crate::{
     http::{
         answer::{self, Failure, Response, X_QUEUE_REV},
         api::{RouteMatch, Router},
         call::{AdmittedRequest, AuditPolicy, RequestBody, Route},
-        connection::{Activity, Peer, Tracked, host, is_passed_on, without_port},
+        connection::{Activity, Peer, TrackedBody, host, is_passed_on, without_port},
         shared::{Caller, ServerState},
         sqs::{self, SqsRouter},
     },
@@ -37,7 +37,7 @@ const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// Checks each request, routes it to its handler, and adds the common headers to the response.
 #[derive(Debug)]
-pub(super) struct Gate {
+pub(super) struct Dispatcher {
     pub(super) server: Arc<ServerState>,
     /// This node's name.
     node: HeaderValue,
@@ -46,7 +46,7 @@ pub(super) struct Gate {
     is_closing: AtomicBool,
 }
 
-impl Gate {
+impl Dispatcher {
     pub(super) fn new(server: ServerState) -> Self {
         let node = text(&server.handle.status().raft.me.label);
         Self {
@@ -74,7 +74,7 @@ impl Gate {
         activity: Arc<Activity>,
         peer: Peer,
         request: Request<Incoming>,
-    ) -> hyper::Response<Tracked> {
+    ) -> hyper::Response<TrackedBody> {
         let (method, came_at) = (request.method().clone(), Instant::now());
         let version = request.version();
         let request_bytes = request.body().size_hint().lower();
@@ -98,7 +98,7 @@ impl Gate {
         });
         let found = match found {
             Ok(found) => self
-                .welcome(peer, found.route, request.headers(), request_bytes, signer.clone())
+                .authorize(peer, found.route, request.headers(), request_bytes, signer.clone())
                 .await
                 .map(|caller| (found, caller))
                 .map_err(refuse),
@@ -115,9 +115,10 @@ impl Gate {
         let (route, mut response) = match found {
             Ok((RouteMatch { route, parameter }, caller)) => {
                 let (server, activity) = (Arc::clone(&self.server), Arc::clone(&activity));
-                let trace =
-                    route.audited.map(|audited| Trace::begin(&server, &request, origin, audited));
-                let details = trace.as_ref().map(Trace::details);
+                let trace = route
+                    .audited
+                    .map(|audited| AuditGuard::begin(&server, &request, origin, audited));
+                let details = trace.as_ref().map(AuditGuard::details);
                 let arrival =
                     AdmittedRequest { request, parameter, server, activity, peer, caller, details };
                 let response = route.handler.answer(arrival).await;
@@ -127,7 +128,8 @@ impl Gate {
                 (route.path, response)
             }
             Err(mut refusal) => {
-                Trace::begin(&self.server, &request, origin, AuditPolicy::Refusals).end(&refusal);
+                AuditGuard::begin(&self.server, &request, origin, AuditPolicy::Refusals)
+                    .end(&refusal);
                 // A body that nobody reads makes hyper close the connection, so the response must say so.
                 if version < Version::HTTP_2 && !request.body().is_end_stream() {
                     refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -143,16 +145,16 @@ impl Gate {
         }
         // A call that may have changed something gets its response however much memory that takes, because its client
         // must learn the result.
-        if let Err(no_room) = in_flight.answered(whole_bytes(&response))
+        if let Err(over_capacity) = in_flight.answered(whole_bytes(&response))
             && (method == Method::GET || sqs::only_reads(route))
         {
-            response = *refuse(no_room.into());
+            response = *refuse(over_capacity.into());
             _ = in_flight.answered(whole_bytes(&response));
         }
         if let Some(caller) = &own_caller {
             self.server.rate_limits.add_bytes(caller, route, whole_bytes(&response) as u64);
         }
-        self.server.meters.answered(&method, route, &response, came_at.elapsed());
+        self.server.http_metrics.answered(&method, route, &response, came_at.elapsed());
         // HTTP/2 announces the end of a connection in a frame, not in a header.
         if version < Version::HTTP_2 && self.is_closing.load(Ordering::Relaxed) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -161,11 +163,11 @@ impl Gate {
             response.headers_mut().insert(X_AMZN_REQUEST_ID, id.clone());
         }
         self.stamp(response.headers_mut(), id);
-        response.map(|body| Tracked::new(body, in_flight))
+        response.map(|body| TrackedBody::new(body, in_flight))
     }
 
     /// Checks that the caller may make this call now.
-    async fn welcome(
+    async fn authorize(
         &self,
         peer: Peer,
         route: &Route,

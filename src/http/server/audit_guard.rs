@@ -14,7 +14,7 @@ use std::{
 
 use hyper::{HeaderMap, Request, header::HeaderName};
 
-use super::check::name_in_audit;
+use super::auth::name_in_audit;
 use crate::{
     http::{
         answer::{Response, X_QUEUE_REV},
@@ -31,14 +31,14 @@ const OF_RUN: &str = "DELETE /queues/run.";
 /// A call in progress. It enters the audit when this is dropped, so that a client that doesn't wait for its response
 /// hides nothing.
 #[derive(Debug)]
-pub(super) struct Trace {
+pub(super) struct AuditGuard {
     server: Arc<ServerState>,
     audited: AuditPolicy,
     details: Arc<AuditDetails>,
     record: Option<AuditRecord>,
 }
 
-impl Trace {
+impl AuditGuard {
     /// Begins with a call that came from this address. `path` and `signer` differ from what its head says only for SQS calls.
     pub(super) fn begin<B>(
         server: &Arc<ServerState>,
@@ -84,7 +84,7 @@ impl Trace {
     }
 }
 
-impl Drop for Trace {
+impl Drop for AuditGuard {
     fn drop(&mut self) {
         let Some(mut record) = self.record.take() else { return };
         let details = self.details.found();

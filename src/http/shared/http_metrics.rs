@@ -17,7 +17,7 @@ const DURATIONS: [f64; 15] =
 
 /// The counters, shared by every connection.
 #[derive(Debug, Clone)]
-pub(crate) struct Meters {
+pub(crate) struct HttpMetrics {
     requests: Family<RequestLabels, Counter>,
     durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
     refused: Family<CodeLabels, Counter>,
@@ -43,15 +43,15 @@ struct CodeLabels {
 
 /// Counts one connection as open until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Open(Arc<Gauge>);
+pub(crate) struct ConnectionGuard(Arc<Gauge>);
 
-impl Drop for Open {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
 }
 
-impl Meters {
+impl HttpMetrics {
     pub(crate) fn new() -> Self {
         Self {
             requests: Family::default(),
@@ -62,9 +62,9 @@ impl Meters {
     }
 
     /// Counts a connection as open until the returned value is dropped.
-    pub(crate) fn connection(&self) -> Open {
+    pub(crate) fn connection(&self) -> ConnectionGuard {
         self.connections.inc();
-        Open(Arc::clone(&self.connections))
+        ConnectionGuard(Arc::clone(&self.connections))
     }
 
     /// Counts a completed request under the path of its route. No label contains text from a client.

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The process around the server. Each program that contains a server implements this for itself.
-pub trait Operator: fmt::Debug + Send + Sync {
+pub trait ProcessControl: fmt::Debug + Send + Sync {
     /// Begins to stop the process, as SIGTERM does, and returns at once.
     fn shut_down(&self);
 

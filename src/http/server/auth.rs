@@ -14,7 +14,7 @@ use crate::{
         answer::Failure,
         call::{Route, all_queues_needed, is_about_single_jobs},
         connection::{PROXY_NEEDS_TLS, Peer, is_passed_on},
-        shared::{Caller, Reach, ServerState, hash},
+        shared::{AdminOrigin, Caller, ServerState, hash},
     },
     node::Consistency,
     queue::{AccessControl, Permission, State, TokenRecord},
@@ -37,7 +37,7 @@ pub(super) async fn check(
         server.token_use.note_exposure(&server.handle, token);
     }
     if wanted.is_empty() {
-        return Ok(Caller::unnamed(peer, Reach::Machine));
+        return Ok(Caller::unnamed(peer, AdminOrigin::Machine));
     }
     let is_closed = server.is_closed_to(peer);
     if is_closed && !peer.is_encrypted {
@@ -57,7 +57,7 @@ pub(super) async fn check(
         }
         let secret = hash(&token);
         if server.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
-            return Ok(Caller::unnamed(peer, Reach::Everywhere));
+            return Ok(Caller::unnamed(peer, AdminOrigin::Everywhere));
         }
         let token = token_in_cluster(server, |access| access.token_of(&secret).cloned()).await?;
         if let Some(tls) = &server.tls {
