@@ -40,7 +40,7 @@ fn version() -> &'static str {
 #[command(help_template = help::template())]
 pub struct Cli {
     #[command(flatten)]
-    pub(super) global: Global,
+    pub(super) global: GlobalArgs,
     #[command(subcommand)]
     pub(super) command: Command,
 }
@@ -48,7 +48,7 @@ pub struct Cli {
 /// Options of every command.
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Common options")]
-pub(super) struct Global {
+pub(super) struct GlobalArgs {
     #[command(flatten)]
     pub(super) settings: ClientArgs,
     #[arg(help = "Configuration file, .toml or .yaml [env: QUEUE_CONFIG]")]

@@ -39,11 +39,11 @@ Create, list and revoke tokens on a server, as a user who can read the cluster k
 #[command(after_help = EXAMPLES)]
 pub(crate) struct TokenArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: TokenCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum TokenCommand {
     /// Create an access token; prints its secret, which is shown only once.
     Create(CreateArgs),
     /// List all access tokens, without their secrets; prints the names.
@@ -118,7 +118,7 @@ impl TokenArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let client = &session.client;
         let report = match self.verb {
-            Verb::Create(args) => {
+            TokenCommand::Create(args) => {
                 let is_wide = |scope: &Scope| matches!(scope, Scope::Manage | Scope::Admin);
                 if !args.queue.is_empty() && args.scope.iter().any(is_wide) {
                     complain(
@@ -127,10 +127,10 @@ impl TokenArgs {
                 }
                 created(&client.create_token(args.request()).await?)
             }
-            Verb::List => listed(&client.tokens().await?),
-            Verb::Revoke(NameArg { name }) => revoked(&client.revoke_token(&name).await?),
-            Verb::Repin => repinned(session).await?,
-            Verb::Aws => aws_key(&client.aws_key().await?),
+            TokenCommand::List => listed(&client.tokens().await?),
+            TokenCommand::Revoke(NameArg { name }) => revoked(&client.revoke_token(&name).await?),
+            TokenCommand::Repin => repinned(session).await?,
+            TokenCommand::Aws => aws_key(&client.aws_key().await?),
         };
         session.end(&report, Exit::OK)
     }

@@ -90,7 +90,7 @@ pub(crate) fn user(id: u32) -> String {
 }
 
 /// The user who is to own a data directory that root fills: the owner of the directory, or of the folder in which it is made.
-pub(crate) struct Heir {
+pub(crate) struct DirectoryOwner {
     /// The folder that existed before, and its entries then. These keep their owners.
     place: PathBuf,
     known: Vec<PathBuf>,
@@ -100,7 +100,7 @@ pub(crate) struct Heir {
     group: u32,
 }
 
-impl Heir {
+impl DirectoryOwner {
     /// Checks the path before anything is created. Returns `None` unless root works in another user's folder.
     pub(crate) fn of(directory: &Path) -> Option<Self> {
         let (directory, place) = (path::absolute(directory).ok()?, nearest(directory));

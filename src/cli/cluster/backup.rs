@@ -68,7 +68,7 @@ impl BackupArgs {
             copy(download, &mut stdout, |error| cannot_print(&error)).await?;
             return Ok(Exit::OK);
         }
-        let partial = Partial::of(&self.file);
+        let partial = PartialFile::of(&self.file);
         // A pipe or a device must be written to, not replaced.
         if is_stream(&self.file) {
             let cannot_write = |error| partial.cannot_write(&error);
@@ -112,12 +112,12 @@ async fn copy(
 
 /// The file `FILE.ULID.partial`, which no other backup writes to. Dropping this removes it, unless it was
 /// renamed to FILE.
-struct Partial<'file> {
+struct PartialFile<'file> {
     file: &'file Path,
     path: PathBuf,
 }
 
-impl<'file> Partial<'file> {
+impl<'file> PartialFile<'file> {
     fn of(file: &'file Path) -> Self {
         let mut path = file.as_os_str().to_owned();
         path.push(format!(".{}.partial", Ulid::generate()));
@@ -146,7 +146,7 @@ impl<'file> Partial<'file> {
     }
 }
 
-impl Drop for Partial<'_> {
+impl Drop for PartialFile<'_> {
     fn drop(&mut self) {
         // The file is missing if it was renamed to FILE or never created.
         drop(std::fs::remove_file(&self.path));

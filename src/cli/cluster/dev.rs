@@ -1,7 +1,7 @@
 //! `queue dev`: runs a test cluster and lets you kill its servers.
 
-mod picture;
-mod work;
+mod load;
+mod view;
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use tokio::{
 };
 
 use self::{
-    picture::{Picture, Says, Seen},
-    work::Work,
+    load::LoadGenerator,
+    view::{ClusterView, ServerStatus, ServerView},
 };
 use super::local_cluster::{LocalCluster, Ports, ProcessState, become_voter};
 use crate::{
@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// How often the servers are asked and the screen is updated.
-const LOOK_EVERY: Duration = Duration::from_millis(150);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(150);
 /// How long a server may take to respond before it counts as unavailable.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
@@ -106,8 +106,8 @@ fn report(cluster: &LocalCluster) -> Report {
 struct Console {
     cluster: LocalCluster,
     /// The last response of each server.
-    said: Vec<watch::Receiver<Option<Says>>>,
-    work: Work,
+    statuses: Vec<watch::Receiver<Option<ServerStatus>>>,
+    work: LoadGenerator,
     is_freezing: bool,
     /// Whether the last key asked to kill the leader while there was none.
     awaits_leader: bool,
@@ -115,13 +115,13 @@ struct Console {
 
 impl Console {
     async fn new(cluster: LocalCluster) -> Result<Self, Failure> {
-        let mut said = vec![];
+        let mut statuses = vec![];
         for address in &cluster.addresses {
-            said.push(listen_to(address).await?);
+            statuses.push(listen_to(address).await?);
         }
         move_leader_off_first(&cluster).await?;
-        let work = Work::new(&cluster.addresses);
-        Ok(Self { cluster, said, work, is_freezing: false, awaits_leader: false })
+        let work = LoadGenerator::new(&cluster.addresses);
+        Ok(Self { cluster, statuses, work, is_freezing: false, awaits_leader: false })
     }
 
     /// Runs until a key or a signal ends it, or the terminal is closed.
@@ -134,7 +134,7 @@ impl Console {
         let failed = |error: std::io::Error| cannot_print(&error);
         let mut screen = Screen::open(title).map_err(failed)?;
         let mut keys = screen::keys();
-        let mut ticks = interval(LOOK_EVERY);
+        let mut ticks = interval(REFRESH_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut answered = 0;
         loop {
@@ -162,18 +162,23 @@ impl Console {
         }
     }
 
-    fn look(&mut self) -> Picture {
-        let voters = self.cluster.voters.iter_mut().zip(&self.cluster.addresses).zip(&self.said);
-        let seen = voters.map(|((voter, address), said)| Seen {
+    fn look(&mut self) -> ClusterView {
+        let voters =
+            self.cluster.voters.iter_mut().zip(&self.cluster.addresses).zip(&self.statuses);
+        let seen = voters.map(|((voter, address), statuses)| ServerView {
             name: voter.name.clone(),
             address: address.clone(),
             state: voter.state(),
-            says: said.borrow().clone(),
+            reported: statuses.borrow().clone(),
         });
-        Picture { voters: seen.collect(), work: self.work.done(), is_freezing: self.is_freezing }
+        ClusterView {
+            voters: seen.collect(),
+            work: self.work.done(),
+            is_freezing: self.is_freezing,
+        }
     }
 
-    async fn press(&mut self, key: u8, picture: &Picture) -> Result<(), Failure> {
+    async fn press(&mut self, key: u8, picture: &ClusterView) -> Result<(), Failure> {
         let was_freezing = std::mem::replace(&mut self.is_freezing, key == b'f');
         self.awaits_leader = key == b'l' && picture.leader().is_none();
         let place = match key {
@@ -208,23 +213,23 @@ async fn move_leader_off_first(cluster: &LocalCluster) -> Result<(), Failure> {
 }
 
 /// Asks a server for its status repeatedly, as long as the receiver exists.
-async fn listen_to(address: &String) -> Result<watch::Receiver<Option<Says>>, Failure> {
+async fn listen_to(address: &String) -> Result<watch::Receiver<Option<ServerStatus>>, Failure> {
     let client = client(
         std::slice::from_ref(address),
         ANSWER_WITHIN,
         Duration::ZERO,
         &Credentials::default(),
     )?;
-    let (tell, said) = watch::channel(ask(&client).await);
+    let (sender, statuses) = watch::channel(ask(&client).await);
     tokio::spawn(async move {
-        while tell.send(ask(&client).await).is_ok() {
-            sleep(LOOK_EVERY).await;
+        while sender.send(ask(&client).await).is_ok() {
+            sleep(REFRESH_INTERVAL).await;
         }
     });
-    Ok(said)
+    Ok(statuses)
 }
 
-async fn ask(client: &Client) -> Option<Says> {
+async fn ask(client: &Client) -> Option<ServerStatus> {
     let (status, election) = tokio::try_join!(client.status(), client.election_status()).ok()?;
-    Some(Says { status: status.value, last_change: election.value.last_change })
+    Some(ServerStatus { status: status.value, last_change: election.value.last_change })
 }

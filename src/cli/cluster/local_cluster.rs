@@ -29,10 +29,10 @@ const PORTS: std::ops::Range<u16> = 20_000..32_766;
 /// How long the servers may take to elect a leader.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long killed processes may take to end.
-const END: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long `kill` waits for a process to end.
-const MOMENT: Duration = Duration::from_millis(100);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const KILL_WAIT: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Running servers. Dropping this kills them and removes their directories.
 pub(super) struct LocalCluster {
@@ -112,7 +112,7 @@ impl LocalCluster {
         for (voter, address) in self.voters.iter_mut().zip(&self.addresses) {
             let client = client(
                 std::slice::from_ref(address),
-                LOOK_EVERY * 50,
+                POLL_INTERVAL * 50,
                 Duration::ZERO,
                 &Credentials::default(),
             )?;
@@ -127,7 +127,7 @@ impl LocalCluster {
                     let name = &voter.name;
                     return Err(failed(&format!("server {name} doesn't start: {last}")));
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -141,7 +141,7 @@ impl Drop for LocalCluster {
             drop(voter.process.start_kill());
         }
         // A process that hasn't ended yet may still write to its directory.
-        let deadline = Instant::now() + END;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
         while self.voters.iter_mut().any(|voter| voter.state() != ProcessState::Dead)
             && Instant::now() < deadline
         {
@@ -180,7 +180,7 @@ impl Voter {
 
     /// Kills the process with SIGKILL, and waits a moment for its end.
     pub(super) async fn kill(&mut self) {
-        drop(timeout(MOMENT, self.process.kill()).await);
+        drop(timeout(KILL_WAIT, self.process.kill()).await);
     }
 
     /// Restarts the dead server with its old directory.

@@ -17,7 +17,7 @@ use crate::{
     cli::{
         base::{
             Exit, Failure,
-            files::{self, Heir},
+            files::{self, DirectoryOwner},
         },
         input::{
             decoded::{Source, other_compression, unpacked},
@@ -78,13 +78,13 @@ impl RestoreArgs {
         let raw = RawConfig::load(Audience::Server, &self.settings.flags, config, environment)?;
         let config = Config::resolve(&raw, environment)?;
         let failed = |error| of_error(&self.file, &config.data_dir, error);
-        let heir = Heir::of(&config.data_dir);
+        let new_owner = DirectoryOwner::of(&config.data_dir);
         let backup = open(&self.file, &config.data_dir).map_err(failed)?;
         let environment = raft_environment(platform.disk);
         let (options, now) = (raft_options(&config), WallMs(platform.clock.wall_ms()));
         let free_bytes = platform.space.free_bytes(&files::nearest(&config.data_dir));
         if let (Ok(backup), Ok(free_bytes)) = (backup.metadata(), free_bytes) {
-            check_room(backup.len(), free_bytes, config.disk_reserve_bytes)?;
+            check_free_space(backup.len(), free_bytes, config.disk_reserve_bytes)?;
         }
         let was_empty = files::is_empty(&config.data_dir);
         let restored = node::restore(backup, &options, environment, now).map_err(|error| {
@@ -94,9 +94,9 @@ impl RestoreArgs {
             }
             failed(error)
         })?;
-        if let Some(heir) = &heir {
-            heir.inherit().map_err(|error| {
-                let (user, directory) = (files::user(heir.user), config.data_dir.display());
+        if let Some(new_owner) = &new_owner {
+            new_owner.inherit().map_err(|error| {
+                let (user, directory) = (files::user(new_owner.user), config.data_dir.display());
                 let message = format!(
                     "the backup is restored, but its files belong to root ({error}): run `chown -R {user} {directory}`"
                 );
@@ -112,7 +112,7 @@ impl RestoreArgs {
 }
 
 /// Refuses a disk that can't hold the backup's contents.
-fn check_room(backup_bytes: u64, free_bytes: u64, reserve_bytes: u64) -> Result<(), Failure> {
+fn check_free_space(backup_bytes: u64, free_bytes: u64, reserve_bytes: u64) -> Result<(), Failure> {
     if backup_bytes <= free_bytes {
         return Ok(());
     }
@@ -239,8 +239,8 @@ mod tests {
 
     #[test]
     fn a_disk_that_is_too_small_is_told_what_it_needs() {
-        assert_eq!(check_room(100 << 20, 100 << 20, 0), Ok(()));
-        let failure = check_room(100 << 20, 60 << 20, 150 << 20).unwrap_err();
+        assert_eq!(check_free_space(100 << 20, 100 << 20, 0), Ok(()));
+        let failure = check_free_space(100 << 20, 60 << 20, 150 << 20).unwrap_err();
         let expected =
             "has 60 MiB free, but the restore needs 100 MiB, and the server up to 480 MiB";
         assert!(failure.message().contains(expected), "{}", failure.message());

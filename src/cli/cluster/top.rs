@@ -90,9 +90,9 @@ async fn show(
 /// Asks the cluster again and again, as long as the receiver exists. Without a response, the last overview stays and says
 /// so.
 fn follow(client: Client, mut overview: Overview) -> watch::Receiver<Overview> {
-    let (tell, latest) = watch::channel(overview.clone());
+    let (sender, latest) = watch::channel(overview.clone());
     tokio::spawn(async move {
-        while tell.send(overview.clone()).is_ok() {
+        while sender.send(overview.clone()).is_ok() {
             sleep(ASK_EVERY).await;
             match ask(&client, Some(&overview)).await {
                 Ok(new) => overview = new,

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// How long the server waits for the change in each call, ms: the progress is updated that often.
-const LOOK_MS: u64 = 1000;
+const POLL_MS: u64 = 1000;
 
 const ADD_NOTES: &str = "\
 Start the node first, with an empty data directory and `--join`. Then run this command on the
@@ -117,7 +117,7 @@ async fn change(
     let mut told = None;
     loop {
         let left = until.saturating_duration_since(Instant::now());
-        let wait_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).min(LOOK_MS);
+        let wait_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).min(POLL_MS);
         let request = VoterRequest {
             node_id: node_id.clone(),
             peer_addr: peer_addr.clone(),

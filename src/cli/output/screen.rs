@@ -121,14 +121,14 @@ pub(crate) fn size() -> (u16, u16) {
 
 /// Sends each key as it is pressed, until the terminal is closed.
 pub(crate) fn keys() -> mpsc::Receiver<u8> {
-    let (tell, keys) = mpsc::channel(16);
+    let (sender, keys) = mpsc::channel(16);
     // A plain thread ends with the process. One of the runtime would keep the process until the next key.
     thread::spawn(move || {
         let mut pressed = [0; 64];
         while let Ok(count @ 1..) = io::stdin().read(&mut pressed) {
             // Arrow keys and the like are an escape followed by letters and digits, which mean nothing here.
             let keys = if pressed[0] == ESCAPE { &[] } else { &pressed[..count] };
-            if keys.iter().any(|key| tell.blocking_send(*key).is_err()) {
+            if keys.iter().any(|key| sender.blocking_send(*key).is_err()) {
                 return;
             }
         }

@@ -22,7 +22,7 @@ pub(super) const PEER_PORT: u16 = 8771;
 /// The most voters that can found a cluster.
 const SERVERS_MAX: usize = 9;
 /// How long another server may take to accept a connection.
-pub(super) const DIAL: Duration = Duration::from_secs(1);
+pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The servers of a cluster, as the command line names them.
 #[derive(Debug)]
@@ -63,26 +63,27 @@ impl Cluster {
         }
         let found =
             servers.iter().map(|server| addresses(server)).collect::<Result<Vec<_>, _>>()?;
-        for (place, server) in servers.iter().enumerate() {
-            let is_same = |other: &usize| found[*other].iter().any(|it| found[place].contains(it));
-            if let Some(other) = (0..place).find(is_same) {
+        for (position, server) in servers.iter().enumerate() {
+            let is_same =
+                |other: &usize| found[*other].iter().any(|it| found[position].contains(it));
+            if let Some(other) = (0..position).find(is_same) {
                 let message = match &servers[other] {
                     other if other == server => format!("{server} is named twice"),
                     other => format!("{other} and {server} are the same server"),
                 };
                 return Err(Failure::usage(format!("{message}: name each server once")));
             }
-            if server == "localhost" || found[place].contains(&IpAddr::from([127, 0, 0, 1])) {
+            if server == "localhost" || found[position].contains(&IpAddr::from([127, 0, 0, 1])) {
                 return Err(Failure::usage(format!(
                     "{server} means a different machine on each server: name the address at which the others reach it"
                 )));
             }
         }
-        let mut own_places = (0..servers.len()).filter(|place| match own {
-            Some(own) => servers[*place] == own,
-            None => found[*place].iter().copied().any(is_own),
+        let mut own_positions = (0..servers.len()).filter(|position| match own {
+            Some(own) => servers[*position] == own,
+            None => found[*position].iter().copied().any(is_own),
         });
-        match (own_places.next(), own_places.next()) {
+        match (own_positions.next(), own_positions.next()) {
             (Some(own), None) => Ok(Self { servers: servers.to_vec(), own }),
             (Some(one), Some(other)) => Err(Failure::usage(format!(
                 "{} and {} are both this machine: name each server once",
@@ -107,11 +108,11 @@ impl Cluster {
     }
 
     /// Connects to the peer port of each other server.
-    pub(super) fn dial_others(&self) -> Vec<(String, Answer)> {
+    pub(super) fn dial_others(&self) -> Vec<(String, ProbeResult)> {
         let others = self.servers.iter().filter(|server| *server != self.own());
         thread::scope(|scope| {
             let dials: Vec<_> =
-                others.map(|server| (server, scope.spawn(|| Answer::of(server)))).collect();
+                others.map(|server| (server, scope.spawn(|| ProbeResult::of(server)))).collect();
             let answer = |dial: thread::ScopedJoinHandle<'_, _>| dial.join().ok();
             dials
                 .into_iter()
@@ -122,7 +123,11 @@ impl Cluster {
 
     /// The cluster's key: the one that a pipe gives, the one that is here, a new one on the first server, or the one that a person
     /// pastes.
-    pub(super) fn key(&self, file: &Path, others: &[(String, Answer)]) -> Result<Key, Failure> {
+    pub(super) fn key(
+        &self,
+        file: &Path,
+        others: &[(String, ProbeResult)],
+    ) -> Result<Key, Failure> {
         let wrong = |error: &dyn std::fmt::Display| {
             Failure::usage(format!("{}: {error}. Copy it from another server", file.display()))
         };
@@ -132,7 +137,7 @@ impl Cluster {
             Err(error) => return Err(wrong(&error)),
         };
         // Where a server runs already, there is a key.
-        let running = others.iter().find(|(_, answer)| *answer == Answer::Yes);
+        let running = others.iter().find(|(_, answer)| *answer == ProbeResult::Yes);
         let is_needed = here.is_none() && (running.is_some() || self.own != 0);
         let source = running.map_or(&self.servers[0], |(server, _)| server);
         let show = format!("sudo cat {FOLDER}/cluster.key");
@@ -216,18 +221,18 @@ pub(super) fn peer_address(server: &str) -> String {
 
 /// The result of connecting to another server's peer port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum ProbeResult {
     Yes,
     Refused,
     No(String),
 }
 
-impl Answer {
+impl ProbeResult {
     fn of(server: &str) -> Self {
         let found = addresses(server).unwrap_or_default();
         let mut answer = Self::Refused;
         for address in found {
-            match TcpStream::connect_timeout(&SocketAddr::new(address, PEER_PORT), DIAL) {
+            match TcpStream::connect_timeout(&SocketAddr::new(address, PEER_PORT), DIAL_TIMEOUT) {
                 Ok(_) => return Self::Yes,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => {
@@ -239,7 +244,7 @@ impl Answer {
         answer
     }
 
-    pub(super) fn told(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         match self {
             Self::Yes => "runs".into(),
             Self::Refused => "isn't set up yet: run the same command there".into(),

@@ -12,9 +12,9 @@ use rustix::process::geteuid;
 use serde_json::json;
 
 use super::{
-    cluster::{Answer, Cluster, FOLDER, Key, PEER_PORT},
+    cluster::{Cluster, FOLDER, Key, PEER_PORT, ProbeResult},
     files::{SERVICE, Settings, cannot_write, check, group, write},
-    service::{Service, has_service, start_service},
+    service::{ServiceStatus, has_service, start_service},
 };
 use crate::{
     cli::{
@@ -115,11 +115,12 @@ impl SetupArgs {
             start_service()?;
             let token =
                 operator_token(&settings.key()).ok().filter(|_| !settings.are_unencrypted());
-            Some(Service::look(cluster.as_ref(), &others, token).await?)
+            Some(ServiceStatus::look(cluster.as_ref(), &others, token).await?)
         } else {
             None
         };
-        let done = Done { settings: &settings, cluster: cluster.as_ref(), others, key, service };
+        let done =
+            SetupSummary { settings: &settings, cluster: cluster.as_ref(), others, key, service };
         session.end(&done.report(), Exit::OK)
     }
 }
@@ -158,15 +159,15 @@ fn confirm(file: &Path) -> Result<(), Failure> {
 }
 
 /// What was done, and what is left to do.
-struct Done<'a> {
+struct SetupSummary<'a> {
     settings: &'a Settings<'a>,
     cluster: Option<&'a Cluster>,
-    others: Vec<(String, Answer)>,
+    others: Vec<(String, ProbeResult)>,
     key: Option<Key>,
-    service: Option<Service>,
+    service: Option<ServiceStatus>,
 }
 
-impl Done<'_> {
+impl SetupSummary<'_> {
     fn report(&self) -> Report {
         let file = self.settings.file().display().to_string();
         let mut rows = vec![("settings".to_owned(), file.clone())];
@@ -175,7 +176,7 @@ impl Done<'_> {
             let new = if is_new { " (new)" } else { "" };
             rows.push(("key".into(), format!("{}{new}", self.settings.key().display())));
         }
-        rows.extend(self.others.iter().map(|(server, answer)| (server.clone(), answer.told())));
+        rows.extend(self.others.iter().map(|(server, answer)| (server.clone(), answer.describe())));
         match &self.service {
             Some(service) => {
                 let state = if service.is_ready { "ready" } else { "started" };
@@ -203,7 +204,7 @@ impl Done<'_> {
         let others: Vec<_> = self
             .others
             .iter()
-            .map(|(server, answer)| json!({"server": server, "runs": *answer == Answer::Yes, "detail": answer.told()}))
+            .map(|(server, answer)| json!({"server": server, "runs": *answer == ProbeResult::Yes, "detail": answer.describe()}))
             .collect();
         let service = self.service.as_ref();
         let json = json!({

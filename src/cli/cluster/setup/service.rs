@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    cluster::{Answer, Cluster, DIAL},
+    cluster::{Cluster, DIAL_TIMEOUT, ProbeResult},
     files::SERVICE,
 };
 use crate::{
@@ -59,7 +59,7 @@ pub(super) fn start_service() -> Result<(), Failure> {
 }
 
 /// How the service is after its start.
-pub(super) struct Service {
+pub(super) struct ServiceStatus {
     pub(super) is_ready: bool,
     /// What it says about itself.
     pub(super) detail: String,
@@ -67,19 +67,20 @@ pub(super) struct Service {
     pub(super) silent: usize,
 }
 
-impl Service {
+impl ServiceStatus {
     /// Waits until the server is ready and sees the others, or until the time is up.
     pub(super) async fn look(
         cluster: Option<&Cluster>,
-        others: &[(String, Answer)],
+        others: &[(String, ProbeResult)],
         token: Option<AccessToken>,
     ) -> Result<Self, Failure> {
-        let running = others.iter().filter(|(_, answer)| *answer == Answer::Yes).count();
-        let is_cut_off = others.iter().any(|(_, answer)| matches!(answer, Answer::No(_)));
+        let running = others.iter().filter(|(_, answer)| *answer == ProbeResult::Yes).count();
+        let is_cut_off = others.iter().any(|(_, answer)| matches!(answer, ProbeResult::No(_)));
         let can_found = cluster.is_none() || running == others.len();
         let until = Instant::now() + if can_found { FOUNDED } else { STARTED };
         let credentials = Credentials { access_token: token, ..Credentials::default() };
-        let client = client(&[ADDRESS.into()], DIAL, Options::DEFAULT_PATIENCE, &credentials)?;
+        let client =
+            client(&[ADDRESS.into()], DIAL_TIMEOUT, Options::DEFAULT_PATIENCE, &credentials)?;
         loop {
             let (is_ready, detail) = match client.ready().await {
                 Ok(ready) => {
@@ -93,7 +94,7 @@ impl Service {
                 Err(ClientError::Api(error)) => (false, first_failed(&error)),
                 Err(error) => (false, error.to_string()),
             };
-            let silent = running.saturating_sub(heard(&client).await);
+            let silent = running.saturating_sub(reachable_peers(&client).await);
             if is_ready && silent == 0 || Instant::now() > until {
                 return Ok(Self { is_ready, detail, silent });
             }
@@ -111,10 +112,10 @@ fn first_failed(error: &ApiError) -> String {
 }
 
 /// How many other servers this one sees by gossip.
-async fn heard(client: &Client) -> usize {
+async fn reachable_peers(client: &Client) -> usize {
     let members = client.peers().await.map(|answer| answer.value.peers).unwrap_or_default();
-    let is_heard = |member: &&PeerMember| {
+    let is_reachable = |member: &&PeerMember| {
         member.peer_addr.is_some() && !member.is_self && member.state == MemberState::Alive
     };
-    members.iter().filter(is_heard).count()
+    members.iter().filter(is_reachable).count()
 }

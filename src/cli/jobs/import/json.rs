@@ -163,16 +163,16 @@ impl Extent {
     /// Returns the length of the value at the start of `text`, once it is complete. `text` grows with each
     /// call.
     fn end_in(&mut self, text: &[u8]) -> Option<usize> {
-        for (place, byte) in text.iter().enumerate().skip(self.looked) {
+        for (position, byte) in text.iter().enumerate().skip(self.looked) {
             match byte {
                 // A line break can't be in a string, so the string wasn't closed.
-                b'\n' if self.is_in_string || self.depth == 0 => return Some(place),
+                b'\n' if self.is_in_string || self.depth == 0 => return Some(position),
                 _ if self.is_escaped => self.is_escaped = false,
                 b'\\' => self.is_escaped = self.is_in_string,
                 b'"' => self.is_in_string = !self.is_in_string,
                 _ if self.is_in_string => {}
                 b'{' | b'[' => self.depth += 1,
-                b'}' | b']' if self.depth <= 1 => return Some(place + 1),
+                b'}' | b']' if self.depth <= 1 => return Some(position + 1),
                 b'}' | b']' => self.depth -= 1,
                 _ => {}
             }

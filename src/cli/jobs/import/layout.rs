@@ -42,9 +42,9 @@ impl Layout {
         };
         let rows: Vec<Row> = rows.into_iter().filter(|row| row.line > skipped).collect();
         let (header, rows) = header_of(&rows)?;
-        let columns = header.cells.iter().enumerate().map(|(place, name)| {
+        let columns = header.cells.iter().enumerate().map(|(position, name)| {
             let mut cells = Cells::default();
-            let given = rows.iter().filter_map(|row| Some((row.cells.get(place)?, row.line)));
+            let given = rows.iter().filter_map(|row| Some((row.cells.get(position)?, row.line)));
             given.for_each(|(cell, line)| cells.look_at(cell, line, delimiter));
             Column::new(name, &cells)
         });
@@ -155,8 +155,8 @@ fn first_rows(beginning: &str, delimiter: u8, is_whole: bool) -> Result<Vec<Row>
 fn header_of(rows: &[Row]) -> Result<(&Row, &[Row]), LineFault> {
     let filled = |row: &Row| row.cells.iter().filter(|cell| !cell.is_empty()).count();
     let is_wide = rows.iter().any(|row| filled(row) > 1);
-    let place = rows.iter().position(|row| !is_wide || filled(row) > 1);
-    let Some((header, below)) = place.and_then(|place| rows[place..].split_first()) else {
+    let position = rows.iter().position(|row| !is_wide || filled(row) > 1);
+    let Some((header, below)) = position.and_then(|position| rows[position..].split_first()) else {
         let reason = "found no jobs: the table has no header with column names".to_owned();
         return Err(LineFault::Bad { line: 1, reason });
     };
@@ -167,12 +167,13 @@ fn header_of(rows: &[Row]) -> Result<(&Row, &[Row]), LineFault> {
         );
         return bad(header.line, reason);
     }
-    let is_named = |place: usize| header.cells.get(place).is_some_and(|name| !name.is_empty());
+    let is_named =
+        |position: usize| header.cells.get(position).is_some_and(|name| !name.is_empty());
     for row in below {
-        if let Some(place) =
-            (0..row.cells.len()).find(|place| !row.cells[*place].is_empty() && !is_named(*place))
+        if let Some(position) = (0..row.cells.len())
+            .find(|position| !row.cells[*position].is_empty() && !is_named(*position))
         {
-            let reason = unnamed(place, &row.cells[place], header.line);
+            let reason = unnamed(position, &row.cells[position], header.line);
             return bad(row.line, reason);
         }
     }
@@ -180,11 +181,11 @@ fn header_of(rows: &[Row]) -> Result<(&Row, &[Row]), LineFault> {
 }
 
 /// Returns the error for a cell in a column without a name.
-pub(super) fn unnamed(place: usize, cell: &str, header: u64) -> String {
+pub(super) fn unnamed(position: usize, cell: &str, header: u64) -> String {
     format!(
         "`{cell}` is in column {}, which has no name in line {header}: add the name there. If the cell contains a \
          delimiter, put the cell in quotes; if line {header} is a title, remove it",
-        place + 1
+        position + 1
     )
 }
 

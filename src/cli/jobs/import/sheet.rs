@@ -46,10 +46,10 @@ impl<R: BufRead> Sheet<R> {
     fn job(&self, row: &Row) -> Result<AddRequest, String> {
         let Layout { columns, delimiter, header, .. } = &self.layout;
         let is_named =
-            |place: usize| columns.get(place).is_some_and(|column| !column.name().is_empty());
+            |position: usize| columns.get(position).is_some_and(|column| !column.name().is_empty());
         let mut filled = row.cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty());
-        if let Some((place, cell)) = filled.find(|(place, _)| !is_named(*place)) {
-            return Err(unnamed(place, cell, *header));
+        if let Some((position, cell)) = filled.find(|(position, _)| !is_named(*position)) {
+            return Err(unnamed(position, cell, *header));
         }
         let job = cells::job(columns, &row.cells, *delimiter)?;
         let job = AddRequest::parse(job.as_bytes()).map_err(|error| self.explained(&error, row))?;
@@ -59,8 +59,8 @@ impl<R: BufRead> Sheet<R> {
     /// Describes the error and quotes the cell.
     fn explained(&self, error: &ApiError, row: &Row) -> String {
         let field = error.details.get("field").and_then(serde_json::Value::as_str);
-        let place = self.layout.columns.iter().position(|column| Some(column.name()) == field);
-        match place.and_then(|place| row.cells.get(place)) {
+        let position = self.layout.columns.iter().position(|column| Some(column.name()) == field);
+        match position.and_then(|position| row.cells.get(position)) {
             Some(cell) => format!("{} The cell contains `{cell}`.", error.error),
             None => error.error.clone(),
         }

@@ -1,6 +1,6 @@
 //! Renders the screen of `queue dev` as text. Does nothing else.
 
-use super::work::Done;
+use super::load::LoadStats;
 use crate::{
     cli::{
         cluster::local_cluster::ProcessState,
@@ -17,51 +17,51 @@ const STATES_A_LINE: usize = 4;
 
 /// Everything that the screen shows.
 #[derive(Debug, Clone)]
-pub(super) struct Picture {
-    pub(super) voters: Vec<Seen>,
-    pub(super) work: Done,
+pub(super) struct ClusterView {
+    pub(super) voters: Vec<ServerView>,
+    pub(super) work: LoadStats,
     /// Whether the next digit freezes or wakes a server.
     pub(super) is_freezing: bool,
 }
 
 /// A server: the state of its process, and its own response.
 #[derive(Debug, Clone)]
-pub(super) struct Seen {
+pub(super) struct ServerView {
     pub(super) name: String,
     pub(super) address: String,
     pub(super) state: ProcessState,
     /// `None` while it doesn't respond.
-    pub(super) says: Option<Says>,
+    pub(super) reported: Option<ServerStatus>,
 }
 
 /// The response of a server about itself.
 #[derive(Debug, Clone)]
-pub(super) struct Says {
+pub(super) struct ServerStatus {
     pub(super) status: NodeStatus,
     /// The last change of leader that it saw.
     pub(super) last_change: Option<LeaderChange>,
 }
 
-impl Seen {
+impl ServerView {
     /// Returns its response, unless the process was killed or frozen since.
-    fn says(&self) -> Option<&Says> {
-        self.says.as_ref().filter(|_| self.state == ProcessState::Runs)
+    fn reported(&self) -> Option<&ServerStatus> {
+        self.reported.as_ref().filter(|_| self.state == ProcessState::Runs)
     }
 
     /// Whether it responds.
     pub(super) fn answers(&self) -> bool {
-        self.says().is_some()
+        self.reported().is_some()
     }
 }
 
-impl Picture {
+impl ClusterView {
     /// Returns the leader's index and response. A leader that was frozen takes a moment to learn that another was
     /// elected.
-    pub(super) fn leader(&self) -> Option<(usize, &Says)> {
-        let says = self.voters.iter().enumerate();
-        let says = says.filter_map(|(place, voter)| Some((place, voter.says()?)));
-        let leaders = says.filter(|(_, says)| says.status.role == "leader");
-        leaders.max_by_key(|(_, says)| says.status.term)
+    pub(super) fn leader(&self) -> Option<(usize, &ServerStatus)> {
+        let reported = self.voters.iter().enumerate();
+        let reported = reported.filter_map(|(position, voter)| Some((position, voter.reported()?)));
+        let leaders = reported.filter(|(_, reported)| reported.status.role == "leader");
+        leaders.max_by_key(|(_, reported)| reported.status.term)
     }
 
     /// Renders everything, each line within 80 columns.
@@ -90,11 +90,11 @@ impl Picture {
                 format!("none: {alive} of {all} servers run, {majority} are needed; calls wait");
             return paint.bad(&needed);
         }
-        let Some((place, says)) = self.leader() else {
+        let Some((position, reported)) = self.leader() else {
             return paint.busy("none yet");
         };
-        let name = &self.voters[place].name;
-        let change = says.last_change.as_ref().filter(|change| change.leader_id == *name);
+        let name = &self.voters[position].name;
+        let change = reported.last_change.as_ref().filter(|change| change.leader_id == *name);
         let how = change.map_or_else(String::new, |change| match change.cause.as_str() {
             "start" => ", since the start".to_owned(),
             cause => {
@@ -107,10 +107,10 @@ impl Picture {
 
     /// Returns the leader's job counts. Other servers may lag behind, which would look like lost jobs.
     fn jobs(&self) -> String {
-        let Some((_, says)) = self.leader() else {
+        let Some((_, reported)) = self.leader() else {
             return "unknown without a leader".to_owned();
         };
-        let counts = says.status.work.by_status.iter().filter(|(_, count)| **count > 0);
+        let counts = reported.status.work.by_status.iter().filter(|(_, count)| **count > 0);
         let counts: Vec<String> =
             counts.map(|(state, count)| format!("{count} {}", state_name(*state))).collect();
         if counts.is_empty() {
@@ -122,7 +122,7 @@ impl Picture {
 
     /// Shows how the callers of the cluster fare: jobs, failed calls and the slowest call.
     fn proof(&self, paint: Paint) -> String {
-        let Done { is_on, jobs, jobs_a_second, calls, failed, slowest } = self.work;
+        let LoadStats { is_on, jobs, jobs_a_second, calls, failed, slowest } = self.work;
         if !is_on && calls == 0 {
             return "off: press `w` to add, claim and complete jobs through all servers".to_owned();
         }
@@ -150,13 +150,13 @@ impl Picture {
     }
 }
 
-fn line(voter: &Seen, paint: Paint) -> String {
-    let Seen { name, address, state, .. } = voter;
-    let (role, term, applied) = match (state, voter.says()) {
+fn line(voter: &ServerView, paint: Paint) -> String {
+    let ServerView { name, address, state, .. } = voter;
+    let (role, term, applied) = match (state, voter.reported()) {
         (ProcessState::Dead, _) => (paint.bad("killed    "), String::new(), String::new()),
         (ProcessState::Frozen, _) => (paint.bad("frozen    "), String::new(), String::new()),
         (ProcessState::Runs, None) => (paint.busy("no answer "), String::new(), String::new()),
-        (ProcessState::Runs, Some(Says { status, .. })) => {
+        (ProcessState::Runs, Some(ServerStatus { status, .. })) => {
             let role = format!("{:<10}", status.role);
             let role = if status.role == "leader" { paint.good(&role) } else { role };
             (role, status.term.to_string(), status.applied_index.to_string())
@@ -171,7 +171,7 @@ mod tests {
 
     use super::*;
 
-    fn says(name: &str, role: &str, term: u64) -> Says {
+    fn reported(name: &str, role: &str, term: u64) -> ServerStatus {
         let status = serde_json::json!({
             "node_id": name, "role": role, "leader_id": null, "term": term, "alive_peers": 1, "voters": [],
             "learners": [], "commit_index": 5, "applied_index": 12_345_678, "rev": 3, "state_hash": "",
@@ -187,26 +187,29 @@ mod tests {
             gap_ms: 19,
             cause: "crash".into(),
         };
-        Says { status: serde_json::from_value(status).unwrap(), last_change: Some(last_change) }
+        ServerStatus {
+            status: serde_json::from_value(status).unwrap(),
+            last_change: Some(last_change),
+        }
     }
 
     /// `n1` led until it was killed or frozen, `n2` does now.
-    fn picture(first: ProcessState, voters: usize) -> Picture {
-        let seen = |place| {
-            let name = format!("n{}", place + 1);
-            let (role, term) = match place {
+    fn picture(first: ProcessState, voters: usize) -> ClusterView {
+        let seen = |position| {
+            let name = format!("n{}", position + 1);
+            let (role, term) = match position {
                 0 => ("leader", 1),
                 1 => ("leader", 2),
                 _ => ("follower", 2),
             };
-            Seen {
-                address: format!("http://127.0.0.1:{}", 60_000 + place),
-                state: if place == 0 { first } else { ProcessState::Runs },
-                says: Some(says(&name, role, term)),
+            ServerView {
+                address: format!("http://127.0.0.1:{}", 60_000 + position),
+                state: if position == 0 { first } else { ProcessState::Runs },
+                reported: Some(reported(&name, role, term)),
                 name,
             }
         };
-        let work = Done {
+        let work = LoadStats {
             is_on: true,
             jobs: 1_234_567,
             jobs_a_second: 110,
@@ -214,7 +217,7 @@ mod tests {
             failed: 0,
             slowest: Duration::from_millis(31),
         };
-        Picture { voters: (0..voters).map(seen).collect(), work, is_freezing: false }
+        ClusterView { voters: (0..voters).map(seen).collect(), work, is_freezing: false }
     }
 
     #[test]

@@ -28,9 +28,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The running load. Dropping it stops each task after its current job.
-pub(super) struct Work {
+pub(super) struct LoadGenerator {
     addresses: Vec<String>,
-    tally: Arc<Mutex<Tally>>,
+    counters: Arc<Mutex<LoadCounters>>,
     running: Option<DropGuard>,
     /// The last count of jobs: when, how many, and how many per second.
     counted: (Instant, u64, u64),
@@ -38,7 +38,7 @@ pub(super) struct Work {
 
 /// The results so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Done {
+pub(super) struct LoadStats {
     pub(super) is_on: bool,
     /// Completed jobs.
     pub(super) jobs: u64,
@@ -52,17 +52,17 @@ pub(super) struct Done {
 }
 
 #[derive(Debug, Default)]
-struct Tally {
-    done: Done,
+struct LoadCounters {
+    done: LoadStats,
     /// The start times of unfinished calls, by number.
     under_way: BTreeMap<u64, Instant>,
     begun: u64,
 }
 
-impl Work {
+impl LoadGenerator {
     pub(super) fn new(addresses: &[String]) -> Self {
-        let (addresses, tally) = (addresses.to_vec(), Arc::default());
-        Self { addresses, tally, running: None, counted: (Instant::now(), 0, 0) }
+        let (addresses, counters) = (addresses.to_vec(), Arc::default());
+        Self { addresses, counters, running: None, counted: (Instant::now(), 0, 0) }
     }
 
     pub(super) fn begin_or_end(&mut self) -> Result<(), Failure> {
@@ -84,7 +84,8 @@ impl Work {
             let mut addresses = self.addresses.clone();
             addresses.rotate_left(number % self.addresses.len());
             let client = client(&addresses, TIMEOUT, TIMEOUT, &Credentials::default())?;
-            let caller = Caller { client, tally: Arc::clone(&self.tally), stop: token.clone() };
+            let caller =
+                LoadTask { client, counters: Arc::clone(&self.counters), stop: token.clone() };
             tokio::spawn(caller.work());
         }
         self.running = Some(token.drop_guard());
@@ -93,40 +94,40 @@ impl Work {
 
     /// Resets the slowest call.
     pub(super) fn forget_the_slowest(&self) {
-        lock(&self.tally).done.slowest = Duration::ZERO;
+        lock(&self.counters).done.slowest = Duration::ZERO;
     }
 
     /// Returns the results so far.
-    pub(super) fn done(&mut self) -> Done {
-        let tally = lock(&self.tally);
-        let under_way = tally.under_way.values().map(Instant::elapsed).max().unwrap_or_default();
+    pub(super) fn done(&mut self) -> LoadStats {
+        let counters = lock(&self.counters);
+        let under_way = counters.under_way.values().map(Instant::elapsed).max().unwrap_or_default();
         let (at, before, _) = self.counted;
         if at.elapsed() >= Duration::from_secs(1) {
             let since = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
             self.counted =
-                (Instant::now(), tally.done.jobs, (tally.done.jobs - before) * 1000 / since);
+                (Instant::now(), counters.done.jobs, (counters.done.jobs - before) * 1000 / since);
         }
-        Done {
+        LoadStats {
             is_on: self.running.is_some(),
             jobs_a_second: self.counted.2,
-            slowest: tally.done.slowest.max(under_way),
-            ..tally.done
+            slowest: counters.done.slowest.max(under_way),
+            ..counters.done
         }
     }
 }
 
 /// One task that adds, claims and completes jobs.
-struct Caller {
+struct LoadTask {
     client: Client,
-    tally: Arc<Mutex<Tally>>,
+    counters: Arc<Mutex<LoadCounters>>,
     stop: CancellationToken,
 }
 
-impl Caller {
+impl LoadTask {
     async fn work(self) {
         while !self.stop.is_cancelled() {
             if self.one_job().await.is_some() {
-                lock(&self.tally).done.jobs += 1;
+                lock(&self.counters).done.jobs += 1;
             }
             sleep(PAUSE).await;
         }
@@ -163,9 +164,9 @@ impl Caller {
         call: impl Fn() -> F,
     ) -> Option<T> {
         loop {
-            let number = lock(&self.tally).begin();
+            let number = lock(&self.counters).begin();
             let answer = call().await;
-            lock(&self.tally).end(number, answer.is_ok());
+            lock(&self.counters).end(number, answer.is_ok());
             match answer {
                 Ok(answer) => return Some(answer.value),
                 Err(error) if !error.may_be_answered_yet() => return None,
@@ -176,7 +177,7 @@ impl Caller {
     }
 }
 
-impl Tally {
+impl LoadCounters {
     fn begin(&mut self) -> u64 {
         self.begun += 1;
         self.under_way.insert(self.begun, Instant::now());
@@ -191,8 +192,8 @@ impl Tally {
     }
 }
 
-fn lock(tally: &Mutex<Tally>) -> MutexGuard<'_, Tally> {
-    tally.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(counters: &Mutex<LoadCounters>) -> MutexGuard<'_, LoadCounters> {
+    counters.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -204,12 +205,12 @@ mod tests {
     // Situation: a call waits for a majority. Claim: it is the slowest before it has ended, and fails only then.
     #[tokio::test(start_paused = true)]
     async fn a_call_that_still_waits_is_slow_already() {
-        let mut work = Work::new(&[]);
-        let number = lock(&work.tally).begin();
+        let mut work = LoadGenerator::new(&[]);
+        let number = lock(&work.counters).begin();
         advance(Duration::from_secs(3)).await;
         let waits = work.done();
         assert_eq!((waits.slowest, waits.calls), (Duration::from_secs(3), 0));
-        lock(&work.tally).end(number, false);
+        lock(&work.counters).end(number, false);
         work.forget_the_slowest();
         let ended = work.done();
         assert_eq!((ended.slowest, ended.calls, ended.failed), (Duration::ZERO, 1, 1));
