@@ -30,7 +30,7 @@ pub(super) struct CompletionsArgs {
 impl CompletionsArgs {
     pub(super) fn run(&self, session: &Session) -> Result<Exit, Failure> {
         let script = script(self.shell);
-        let text = if session.look.is_json() {
+        let text = if session.style.is_json() {
             json!({"shell": self.shell.to_string(), "script": script}).to_string() + "\n"
         } else {
             script

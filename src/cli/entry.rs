@@ -13,9 +13,9 @@ use super::args::{Cli, Command};
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::complain,
+        output::report::print_stderr,
         server::{Platform, logging},
-        session::{Session, look},
+        session::{Session, style},
     },
     config::{
         Audience, ClientConfig, ProcessEnvironment, RawConfig,
@@ -43,7 +43,7 @@ pub fn main_over(platform: Platform) -> ExitCode {
                 // A closed pipe is no error: the reader saw enough of the help.
                 drop(error.print());
             } else if error.use_stderr() {
-                complain(&masked);
+                print_stderr(&masked);
             } else {
                 drop(io::stdout().write_all(masked.as_bytes()));
             }
@@ -76,18 +76,18 @@ fn run(
         environment,
     )?;
     let config = ClientConfig::resolve(&raw, environment)?;
-    let look = look(&config, environment);
-    *is_json = look.is_json();
+    let style = style(&config, environment);
+    *is_json = style.is_json();
     // These call no server, so they must work without a client's settings.
     let file = cli.global.config.as_deref();
     let command = match cli.command {
-        Command::Serve(args) => return args.run(file, environment, look, platform),
-        Command::Restore(args) => return args.run(file, environment, look, platform),
-        Command::Ca(args) => return args.run(file, environment, look),
-        Command::Keygen(args) => return args.run(look),
+        Command::Serve(args) => return args.run(file, environment, style, platform),
+        Command::Restore(args) => return args.run(file, environment, style, platform),
+        Command::Ca(args) => return args.run(file, environment, style),
+        Command::Keygen(args) => return args.run(style),
         command => command,
     };
-    let session = Session::new(&config, environment, look)?;
+    let session = Session::new(&config, environment, style)?;
     let command = match command {
         Command::Run(args) => return args.run(&config, &session.credentials, environment),
         Command::Worker(args) => return args.run(&config, &session, environment),
@@ -143,9 +143,9 @@ fn run(
             Command::Backup(args) => interruptible(args.run(&session)).await,
             // These clean up when they are interrupted.
             Command::Gossip(args) => args.run(&session).await,
-            Command::Bench(args) => args.run(&config, environment, look).await,
+            Command::Bench(args) => args.run(&config, environment, style).await,
             Command::Top(args) => args.run(&session).await,
-            Command::Dev(args) => args.run(environment, look).await,
+            Command::Dev(args) => args.run(environment, style).await,
             Command::List(args) => interruptible(args.run(&session)).await,
             Command::Retry(args) => interruptible(args.run(&session)).await,
             Command::Discard(args) => interruptible(args.run(&session)).await,

@@ -33,7 +33,7 @@ impl ManPagesArgs {
         let folder = self.folder.display();
         written
             .map_err(|error| Failure::new(Exit::FAILED, "folder", format!("{folder}: {error}")))?;
-        let text = if session.look.is_json() {
+        let text = if session.style.is_json() {
             json!({"folder": folder.to_string()}).to_string()
         } else {
             folder.to_string()

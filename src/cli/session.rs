@@ -16,7 +16,7 @@ use crate::{
             decoded::read_short,
             key_files::{cluster_keys_in, keyring},
         },
-        output::report::{Look, Report, cannot_print, complain},
+        output::report::{OutputStyle, Report, cannot_print, print_stderr},
     },
     client::{Answer, Client, ClientError, Dialer, Options, Trust},
     config::{ClientConfig, Color, ConfigFile, Format, ProcessEnvironment},
@@ -39,7 +39,7 @@ pub(super) struct Session {
     pub(super) each: Vec<Client>,
     /// The servers' base URLs.
     pub(super) addresses: Vec<String>,
-    pub(super) look: Look,
+    pub(super) style: OutputStyle,
     /// The name of the operating system's user, for the history of changed jobs.
     pub(super) user: Option<String>,
     /// The access token that the user gave. Never the operator's, which follows from the cluster key.
@@ -51,7 +51,7 @@ impl Session {
     pub(super) fn new(
         config: &ClientConfig,
         environment: &ProcessEnvironment,
-        look: Look,
+        style: OutputStyle,
     ) -> Result<Self, Failure> {
         let access = Credentials::of(config)?;
         let of = |addresses| client(addresses, config.timeout, Options::DEFAULT_PATIENCE, &access);
@@ -63,9 +63,9 @@ impl Session {
         let user = user.map(str::to_owned);
         let own_token = access.access_token.clone().filter(|_| access.key_file.is_none());
         let client =
-            of(&config.addresses)?.on_warning(|text| complain(&format!("warning: {text}\n")));
+            of(&config.addresses)?.on_warning(|text| print_stderr(&format!("warning: {text}\n")));
         let addresses = config.addresses.clone();
-        Ok(Self { client, each, addresses, look, user, own_token, credentials: access })
+        Ok(Self { client, each, addresses, style, user, own_token, credentials: access })
     }
 
     /// The secrets that a started command can find through its environment.
@@ -84,7 +84,7 @@ impl Session {
 
     /// Returns the first response of a server that knows the leader; if none does, the first response. A node
     /// outside the cluster responds too, but knows nothing about the others.
-    pub(super) async fn ask_one_that_knows<T>(
+    pub(super) async fn ask_server_with_leader<T>(
         &self,
         ask: impl AsyncFn(&Client) -> Result<Answer<T>, ClientError>,
         knows: impl Fn(&T) -> bool,
@@ -104,7 +104,7 @@ impl Session {
 
     /// Prints the report and returns `exit`.
     pub(super) fn end(&self, report: &Report, exit: Exit) -> Result<Exit, Failure> {
-        match report.print(self.look) {
+        match report.print(self.style) {
             Ok(()) => Ok(exit),
             Err(error) => Err(cannot_print(&error)),
         }
@@ -262,10 +262,10 @@ pub(super) fn for_commands(
 }
 
 /// Returns the output format, from the configuration and the type of stdout.
-pub(super) fn look(config: &ClientConfig, environment: &ProcessEnvironment) -> Look {
+pub(super) fn style(config: &ClientConfig, environment: &ProcessEnvironment) -> OutputStyle {
     let is_terminal = std::io::stdout().is_terminal();
     let by_default = if is_terminal { Format::Table } else { Format::Plain };
-    Look {
+    OutputStyle {
         format: config.format.unwrap_or(by_default),
         is_colored: match config.color {
             Color::Always => true,

@@ -10,7 +10,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         input::key_files::cluster_keys_in,
-        output::report::{Look, cannot_print, print},
+        output::report::{OutputStyle, cannot_print, print},
         session::SERVICE_SETTINGS,
     },
     config::{Audience, ConfigFile, ProcessEnvironment, RawConfig},
@@ -39,7 +39,7 @@ impl CaArgs {
         self,
         config: Option<&Path>,
         environment: &ProcessEnvironment,
-        look: Look,
+        style: OutputStyle,
     ) -> Result<Exit, Failure> {
         let flag =
             self.cluster_key_file.map(|file| ("cluster_key_file", file.display().to_string()));
@@ -53,7 +53,7 @@ impl CaArgs {
         })?;
         let keys = cluster_keys_in(Path::new(&file))?;
         let pem: String = keys.iter().map(ClusterKey::authority_pem).collect();
-        let text = if look.is_json() { json!({"pem": pem}).to_string() + "\n" } else { pem };
+        let text = if style.is_json() { json!({"pem": pem}).to_string() + "\n" } else { pem };
         print(&text).map_err(|error| cannot_print(&error))?;
         Ok(Exit::OK)
     }

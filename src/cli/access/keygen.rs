@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::cli::{
     base::{Exit, Failure, random::random_bytes},
-    output::report::{Look, Report, Table, cannot_print, print},
+    output::report::{OutputStyle, Report, Table, cannot_print, print},
 };
 
 const NOTES: &str = "\
@@ -42,14 +42,14 @@ pub(crate) struct KeygenArgs {
 }
 
 impl KeygenArgs {
-    pub(crate) fn run(&self, look: Look) -> Result<Exit, Failure> {
+    pub(crate) fn run(&self, style: OutputStyle) -> Result<Exit, Failure> {
         let mut text = Keyring::generate(random_bytes()?);
         if self.cluster {
             text.insert_str(0, "# The cluster key. Only servers may have this file.\n");
         }
         let Some(file) = &self.file else {
             let shown =
-                if look.is_json() { json!({ "keyring": text }).to_string() + "\n" } else { text };
+                if style.is_json() { json!({ "keyring": text }).to_string() + "\n" } else { text };
             print(&shown).map_err(|error| cannot_print(&error))?;
             return Ok(Exit::OK);
         };
@@ -62,7 +62,7 @@ impl KeygenArgs {
             };
             Failure::new(Exit::FAILED, "key_file", format!("{}: {reason}", file.display()))
         })?;
-        report(file, self.cluster).print(look).map_err(|error| cannot_print(&error))?;
+        report(file, self.cluster).print(style).map_err(|error| cannot_print(&error))?;
         Ok(Exit::OK)
     }
 }

@@ -10,9 +10,9 @@ use crate::{
         base::{Exit, Failure},
         input,
         output::{
-            moments::{dated, from_now, now_ms},
             pages::items_of,
-            report::{Cell, Report, Table, complain, serde_name},
+            report::{Cell, Report, Table, print_stderr, serde_name},
+            times::{dated, from_now, now_ms},
         },
         session::Session,
     },
@@ -121,7 +121,7 @@ impl TokenArgs {
             TokenCommand::Create(args) => {
                 let is_wide = |scope: &Scope| matches!(scope, Scope::Manage | Scope::Admin);
                 if !args.queue.is_empty() && args.scope.iter().any(is_wide) {
-                    complain(
+                    print_stderr(
                         "note: with --queue, a token can only add, claim, end, cancel and show single jobs, whatever its scopes; only SQS calls can manage its queues\n",
                     );
                 }

@@ -5,11 +5,11 @@ use clap::Args;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        input::moment::moment,
+        input::past_time::moment,
         output::{
-            moments::{dated, in_utc, now_ms},
-            pages::{Pages, items_of, page_size},
-            report::{Cell, Reader, Report, Table},
+            pages::{PagePrinter, items_of, page_size},
+            report::{Cell, Report, StdoutState, Table},
+            times::{dated, in_utc, now_ms},
         },
         session::Session,
     },
@@ -39,7 +39,7 @@ pub(crate) struct AuditArgs {
 
 impl AuditArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let mut pages = Pages::new(session.look, "calls");
+        let mut pages = PagePrinter::new(session.style, "calls");
         let (mut after, mut left) = (None, self.limit);
         loop {
             let answer = session.client.audit(self.since, after, page_size(left)).await?;
@@ -54,7 +54,7 @@ impl AuditArgs {
                 return Ok(Exit::OK);
             }
             after = next;
-            if pages.print(&page)? == Reader::Gone {
+            if pages.print(&page)? == StdoutState::Gone {
                 return Ok(Exit::OK);
             }
         }

@@ -14,7 +14,7 @@ use crate::{
     bench::{self, BenchError, Latencies, Outcome, Plan, Progress, WorkloadKind},
     cli::{
         base::{Exit, Failure, signals::Signals},
-        output::report::{Look, Report, Table, cannot_print},
+        output::report::{OutputStyle, Report, Table, cannot_print},
         session::Credentials,
     },
     client::Trust,
@@ -95,7 +95,7 @@ impl BenchArgs {
         self,
         config: &ClientConfig,
         environment: &ProcessEnvironment,
-        look: Look,
+        style: OutputStyle,
     ) -> Result<Exit, Failure> {
         let mut signals = Signals::new()?;
         let cluster = match self.spawn {
@@ -136,7 +136,7 @@ impl BenchArgs {
             return Ok(Exit::INTERRUPTED);
         };
         let outcome = outcome?;
-        report(self.work, &plan, &outcome).print(look).map_err(|error| cannot_print(&error))?;
+        report(self.work, &plan, &outcome).print(style).map_err(|error| cannot_print(&error))?;
         cleared?;
         let Progress { added, completed, .. } = outcome.total;
         let is_done = match plan.jobs {

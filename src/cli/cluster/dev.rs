@@ -21,7 +21,7 @@ use crate::{
     cli::{
         base::{Exit, Failure, signals::Signals},
         output::{
-            report::{Look, Reader, Report, Table, cannot_print},
+            report::{OutputStyle, Report, StdoutState, Table, cannot_print},
             screen::{self, CTRL_C, CTRL_D, Screen},
         },
         session::{Credentials, client},
@@ -63,7 +63,7 @@ impl DevArgs {
     pub(crate) async fn run(
         self,
         environment: &ProcessEnvironment,
-        look: Look,
+        style: OutputStyle,
     ) -> Result<Exit, Failure> {
         if !self.voter.is_empty() {
             return Err(become_voter(&self.voter));
@@ -75,10 +75,10 @@ impl DevArgs {
             cluster = LocalCluster::start_at(&ports, environment) => cluster?,
             () = signals.next() => return Ok(Exit::INTERRUPTED),
         };
-        if look.format == Format::Table && look.is_terminal && screen::is_ours() {
-            return Console::new(cluster).await?.run(&mut signals, look).await;
+        if style.format == Format::Table && style.is_terminal && screen::is_ours() {
+            return Console::new(cluster).await?.run(&mut signals, style).await;
         }
-        report(&cluster).print(look).map_err(|error| cannot_print(&error))?;
+        report(&cluster).print(style).map_err(|error| cannot_print(&error))?;
         signals.next().await;
         Ok(Exit::INTERRUPTED)
     }
@@ -125,7 +125,7 @@ impl Console {
     }
 
     /// Runs until a key or a signal ends it, or the terminal is closed.
-    async fn run(mut self, signals: &mut Signals, look: Look) -> Result<Exit, Failure> {
+    async fn run(mut self, signals: &mut Signals, style: OutputStyle) -> Result<Exit, Failure> {
         let title = format!(
             "The dashboard is at {}/ and at the other addresses.\nQuitting deletes this cluster and its jobs. To use it from another terminal:\n\n  {}\n\n",
             self.cluster.addresses[0],
@@ -138,7 +138,7 @@ impl Console {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut answered = 0;
         loop {
-            let picture = self.look();
+            let picture = self.view();
             let answer = picture.voters.iter().filter(|voter| voter.answers()).count();
             if answer > answered {
                 self.work.spread()?;
@@ -147,7 +147,7 @@ impl Console {
             if self.awaits_leader && picture.leader().is_some() {
                 self.press(b'l', &picture).await?;
             }
-            if screen.draw(&picture.draw(look.is_colored)).map_err(failed)? == Reader::Gone {
+            if screen.draw(&picture.draw(style.is_colored)).map_err(failed)? == StdoutState::Gone {
                 return Ok(Exit::INTERRUPTED);
             }
             tokio::select! {
@@ -162,7 +162,7 @@ impl Console {
         }
     }
 
-    fn look(&mut self) -> ClusterView {
+    fn view(&mut self) -> ClusterView {
         let voters =
             self.cluster.voters.iter_mut().zip(&self.cluster.addresses).zip(&self.statuses);
         let seen = voters.map(|((voter, address), statuses)| ServerView {

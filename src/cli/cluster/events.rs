@@ -7,8 +7,8 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
-            moments::in_utc,
-            report::{Reader, cannot_print, complain, print_to_reader, serde_name},
+            report::{StdoutState, cannot_print, print_stderr, print_to_reader, serde_name},
+            times::in_utc,
         },
         session::Session,
     },
@@ -53,18 +53,18 @@ impl EventsArgs {
         loop {
             match events.next().await? {
                 Told::Listening { address } if has_lost => {
-                    complain(&format!("note: now listening to {address}\n"));
+                    print_stderr(&format!("note: now listening to {address}\n"));
                 }
                 Told::Listening { .. } => {}
                 Told::Lost { address, reason } => {
-                    complain(&format!("note: lost the connection to {address}: {reason}\n"));
+                    print_stderr(&format!("note: lost the connection to {address}: {reason}\n"));
                     has_lost = true;
                 }
                 Told::Event { event, json } => {
-                    let line = line(session.look.format, &event, json);
+                    let line = line(session.style.format, &event, json);
                     let reader = print_to_reader(&line).map_err(|error| cannot_print(&error))?;
                     shown += 1;
-                    if reader == Reader::Gone || limit.is_some_and(|limit| shown >= limit) {
+                    if reader == StdoutState::Gone || limit.is_some_and(|limit| shown >= limit) {
                         return Ok(Exit::OK);
                     }
                 }

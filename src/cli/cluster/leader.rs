@@ -25,7 +25,7 @@ impl LeaderArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let knows = |status: &ElectionStatus| status.leader_id.is_some();
         let ask = async |client: &Client| client.election_status().await;
-        let answer = session.ask_one_that_knows(ask, knows).await?;
+        let answer = session.ask_server_with_leader(ask, knows).await?;
         let exit = match answer.value.leader_id {
             Some(_) => Exit::OK,
             None => Exit::UNAVAILABLE,

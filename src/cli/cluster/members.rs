@@ -27,7 +27,7 @@ pub(crate) struct MembersArgs {}
 impl MembersArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let ask = async |client: &Client| client.peers().await;
-        let answer = session.ask_one_that_knows(ask, |peers| peers.gossip).await?;
+        let answer = session.ask_server_with_leader(ask, |peers| peers.gossip).await?;
         if !answer.value.gossip {
             let message =
                 format!("node {} does not gossip (`gossip` is off)", answer.value.node_id);

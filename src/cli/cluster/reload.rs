@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Report, Table, complain},
+        output::report::{Report, Table, print_stderr},
         session::Session,
     },
     config::Format,
@@ -60,8 +60,11 @@ impl ReloadArgs {
 
 /// Names the settings that need a restart on stderr, if the output has only those that were applied.
 fn warn_of_restart(session: &Session, server: &str, answer: &ReloadResponse) {
-    if session.look.format == Format::Plain && !answer.restart.is_empty() {
-        complain(&format!("note: {server} needs a restart for {}\n", answer.restart.join(", ")));
+    if session.style.format == Format::Plain && !answer.restart.is_empty() {
+        print_stderr(&format!(
+            "note: {server} needs a restart for {}\n",
+            answer.restart.join(", ")
+        ));
     }
 }
 

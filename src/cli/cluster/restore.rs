@@ -23,7 +23,7 @@ use crate::{
             decoded::{Source, other_compression, unpacked},
             setting_args::ServerArgs,
         },
-        output::report::{Look, Report, Table, cannot_print, complain},
+        output::report::{OutputStyle, Report, Table, cannot_print, print_stderr},
         server::{
             Platform,
             credentials::cluster_keys,
@@ -72,7 +72,7 @@ impl RestoreArgs {
         self,
         config: Option<&Path>,
         environment: &ProcessEnvironment,
-        look: Look,
+        style: OutputStyle,
         platform: Platform,
     ) -> Result<Exit, Failure> {
         let raw = RawConfig::load(Audience::Server, &self.settings.flags, config, environment)?;
@@ -104,9 +104,9 @@ impl RestoreArgs {
             })?;
         }
         if let Some(note) = note_on_key(&config, restored) {
-            complain(&format!("note: {note}\n"));
+            print_stderr(&format!("note: {note}\n"));
         }
-        let printed = report(&config, restored).print(look);
+        let printed = report(&config, restored).print(style);
         printed.map(|()| Exit::OK).map_err(|error| cannot_print(&error))
     }
 }

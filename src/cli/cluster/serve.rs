@@ -11,7 +11,7 @@ use crate::{
     cli::{
         base::{Exit, Failure, signals::Signals},
         input::setting_args::ServerArgs,
-        output::report::{Look, Report, Table, cannot_print, complain},
+        output::report::{OutputStyle, Report, Table, cannot_print, print_stderr},
         server::{
             Platform, allocator,
             credentials::lacks_key,
@@ -53,7 +53,7 @@ impl ServeArgs {
         self,
         file: Option<&Path>,
         environment: &ProcessEnvironment,
-        look: Look,
+        style: OutputStyle,
         platform: Platform,
     ) -> Result<Exit, Failure> {
         let is_only_asked = self.print_config;
@@ -65,14 +65,14 @@ impl ServeArgs {
             Err(failure) if is_only_asked => {
                 let told =
                     failure.map_message(|reason| format!("the node's name is unknown: {reason}"));
-                complain(&told.render(look.is_json()));
+                print_stderr(&told.render(style.is_json()));
                 raw
             }
             Err(failure) => return Err(failure),
         };
         let config = Config::resolve(&raw, environment)?;
         if is_only_asked {
-            let printed = explain(&config.derived.explained).print(look);
+            let printed = explain(&config.derived.explained).print(style);
             return printed.map(|()| Exit::OK).map_err(|error| cannot_print(&error));
         }
         let reread = {
@@ -87,7 +87,7 @@ impl ServeArgs {
         };
         let named = file.or(environment.variable("QUEUE_CONFIG").map(Path::new));
         let reread = Reread { read: Box::new(reread), has_file: named.is_some_and(Path::is_file) };
-        let console = Arc::new(Console::new(&config, logging::start(&config, look), reread));
+        let console = Arc::new(Console::new(&config, logging::start(&config, style), reread));
         descriptors::raise_limit();
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         let no_threads =

@@ -6,8 +6,8 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
-            moments::{dated, now_ms},
             report::{Cell, Report, Table, for_people, state_name},
+            times::{dated, now_ms},
         },
         session::Session,
     },
@@ -24,7 +24,7 @@ impl StatusArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let knows = |status: &NodeStatus| status.leader_id.is_some();
         let ask = async |client: &Client| client.status().await;
-        let answer = session.ask_one_that_knows(ask, knows).await?;
+        let answer = session.ask_server_with_leader(ask, knows).await?;
         session.end(&report(&answer), Exit::OK)
     }
 }

@@ -12,9 +12,9 @@ use crate::{
     cli::{
         base::{Exit, Failure, signals::Signals},
         output::{
-            moments::now_ms,
-            report::{Look, Reader, Report, cannot_print, print},
-            screen::{self, CTRL_C, CTRL_D, Paint, Screen},
+            report::{OutputStyle, Report, StdoutState, cannot_print, print},
+            screen::{self, CTRL_C, CTRL_D, Colorizer, Screen},
+            times::now_ms,
         },
         session::Session,
     },
@@ -43,19 +43,19 @@ pub(crate) struct TopArgs {}
 
 impl TopArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let (look, mut signals) = (session.look, Signals::new()?);
+        let (style, mut signals) = (session.style, Signals::new()?);
         let overview = tokio::select! {
             overview = ask(&session.client, None) => overview?,
             () = signals.next() => return Ok(Exit::INTERRUPTED),
         };
-        if look.is_json() {
+        if style.is_json() {
             return session
                 .end(&Report { json: overview.status.body, ..Report::default() }, Exit::OK);
         }
-        if look.format == Format::Table && look.is_terminal && screen::is_ours() {
-            return show(follow(session.client.clone(), overview), &mut signals, look).await;
+        if style.format == Format::Table && style.is_terminal && screen::is_ours() {
+            return show(follow(session.client.clone(), overview), &mut signals, style).await;
         }
-        let text = overview.draw(now_ms(), 100, Paint { is_colored: look.is_colored });
+        let text = overview.draw(now_ms(), 100, Colorizer { is_colored: style.is_colored });
         print(&text).map_err(|error| cannot_print(&error))?;
         Ok(Exit::OK)
     }
@@ -65,14 +65,14 @@ impl TopArgs {
 async fn show(
     latest: watch::Receiver<Overview>,
     signals: &mut Signals,
-    look: Look,
+    style: OutputStyle,
 ) -> Result<Exit, Failure> {
     let failed = |error: std::io::Error| cannot_print(&error);
     let mut screen = Screen::open("Press q to quit.\n\n".to_owned()).map_err(failed)?;
-    let (mut keys, paint) = (screen::keys(), Paint { is_colored: look.is_colored });
+    let (mut keys, paint) = (screen::keys(), Colorizer { is_colored: style.is_colored });
     loop {
         let picture = latest.borrow().draw(now_ms(), screen::size().1.into(), paint);
-        if screen.draw(&picture).map_err(failed)? == Reader::Gone {
+        if screen.draw(&picture).map_err(failed)? == StdoutState::Gone {
             return Ok(Exit::INTERRUPTED);
         }
         tokio::select! {

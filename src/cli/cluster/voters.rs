@@ -10,7 +10,7 @@ use clap::Args;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Cell, Report, Table, complain},
+        output::report::{Cell, Report, Table, print_stderr},
         session::Session,
     },
     client::{Answer, Client, ClientError},
@@ -125,7 +125,7 @@ async fn change(
         };
         let answer = ask(&session.client, &request).await?;
         if let Some(hint) = answer.value.hint.as_ref().filter(|hint| told.as_ref() != Some(*hint)) {
-            complain(&format!("note: {hint}\n"));
+            print_stderr(&format!("note: {hint}\n"));
             told = Some(hint.clone());
         }
         if is_done(&answer.value) {

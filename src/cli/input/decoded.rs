@@ -31,7 +31,7 @@ const OTHERS: &[(&[u8], &str)] = &[
 pub(crate) type Source = Box<dyn Read + Send>;
 
 /// A text that is being decoded to UTF-8.
-pub(crate) struct Decoded {
+pub(crate) struct DecodingReader {
     source: Source,
     decoder: Decoder,
     /// The bytes that are read but not decoded yet.
@@ -41,43 +41,43 @@ pub(crate) struct Decoded {
     taken: usize,
     /// The current line, from 1.
     line: u64,
-    progress: Progress,
+    progress: DecodeState,
 }
 
-enum Progress {
+enum DecodeState {
     Reading,
     /// The source has ended.
     Ended,
     /// Everything is decoded.
     Over,
     /// The next bytes aren't text.
-    Broken(NotText),
+    Broken(DecodeError),
 }
 
 /// The reason why a file can't be decoded further. It is the inner error of an [`io::Error`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
-pub(crate) struct NotText {
+pub(crate) struct DecodeError {
     /// The line, from 1; `None` if it concerns the whole file.
     pub(crate) line: Option<u64>,
     reason: String,
 }
 
-impl From<NotText> for io::Error {
-    fn from(error: NotText) -> Self {
+impl From<DecodeError> for io::Error {
+    fn from(error: DecodeError) -> Self {
         Self::new(io::ErrorKind::InvalidData, error)
     }
 }
 
-impl Decoded {
+impl DecodingReader {
     /// Recognizes the type of the file by its first bytes.
     ///
     /// # Errors
-    /// Errors of the source, and [`NotText`] if the file isn't text.
+    /// Errors of the source, and [`DecodeError`] if the file isn't text.
     pub(crate) fn new(source: impl Read + Send + 'static) -> io::Result<Self> {
         let (mark, source) = unpacked(Box::new(source))?;
         if let Some((_, reason)) = OTHERS.iter().find(|(begins, _)| mark.starts_with(begins)) {
-            return Err(NotText { line: None, reason: (*reason).to_owned() }.into());
+            return Err(DecodeError { line: None, reason: (*reason).to_owned() }.into());
         }
         Ok(Self {
             source,
@@ -86,7 +86,7 @@ impl Decoded {
             text: Vec::new(),
             taken: 0,
             line: 1,
-            progress: Progress::Reading,
+            progress: DecodeState::Reading,
         })
     }
 
@@ -97,12 +97,12 @@ impl Decoded {
         let read = self.source.read(&mut self.coded[before..]);
         self.coded.truncate(before + *read.as_ref().unwrap_or(&0));
         match read {
-            Ok(0) => self.progress = Progress::Ended,
+            Ok(0) => self.progress = DecodeState::Ended,
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 let reason = "the compressed file is cut off here".to_owned();
-                return Err(NotText { line: Some(self.line), reason }.into());
+                return Err(DecodeError { line: Some(self.line), reason }.into());
             }
             Err(error) => return Err(error),
         }
@@ -110,15 +110,15 @@ impl Decoded {
     }
 
     fn decode(&mut self) {
-        let is_last = matches!(self.progress, Progress::Ended);
-        let room = self.decoder.max_utf8_buffer_length_without_replacement(self.coded.len());
-        self.text.resize(room.unwrap_or(PIECE_BYTES).max(16), 0);
+        let is_last = matches!(self.progress, DecodeState::Ended);
+        let capacity = self.decoder.max_utf8_buffer_length_without_replacement(self.coded.len());
+        self.text.resize(capacity.unwrap_or(PIECE_BYTES).max(16), 0);
         let (result, read, written) =
             self.decoder.decode_to_utf8_without_replacement(&self.coded, &mut self.text, is_last);
         self.text.truncate(written);
         self.line += self.text.split(|byte| *byte == b'\n').skip(1).count() as u64;
         match result {
-            DecoderResult::InputEmpty if is_last => self.progress = Progress::Over,
+            DecoderResult::InputEmpty if is_last => self.progress = DecodeState::Over,
             DecoderResult::InputEmpty | DecoderResult::OutputFull => {}
             DecoderResult::Malformed(length, after) => {
                 let bad = read.checked_sub(usize::from(length) + usize::from(after));
@@ -128,23 +128,23 @@ impl Decoded {
                     "is not {}{byte}: save it as UTF-8, or convert it: iconv -f WINDOWS-1252 -t UTF-8",
                     self.decoder.encoding().name()
                 );
-                self.progress = Progress::Broken(NotText { line: Some(self.line), reason });
+                self.progress = DecodeState::Broken(DecodeError { line: Some(self.line), reason });
             }
         }
         self.coded.drain(..read);
     }
 }
 
-impl BufRead for Decoded {
+impl BufRead for DecodingReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.taken == self.text.len() {
             self.taken = 0;
             self.text.clear();
             match &self.progress {
-                Progress::Reading => self.read_more()?,
-                Progress::Ended => {}
-                Progress::Over => break,
-                Progress::Broken(error) => return Err(error.clone().into()),
+                DecodeState::Reading => self.read_more()?,
+                DecodeState::Ended => {}
+                DecodeState::Over => break,
+                DecodeState::Broken(error) => return Err(error.clone().into()),
             }
             self.decode();
         }
@@ -156,7 +156,7 @@ impl BufRead for Decoded {
     }
 }
 
-impl Read for Decoded {
+impl Read for DecodingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.fill_buf()?.read(buffer)?;
         self.consume(read);
@@ -168,13 +168,13 @@ impl Read for Decoded {
 /// that it is too long.
 ///
 /// # Errors
-/// Errors of the source, and [`NotText`].
+/// Errors of the source, and [`DecodeError`].
 pub(crate) fn read_short(
     source: impl Read + Send + 'static,
     bytes_max: usize,
 ) -> io::Result<String> {
     let mut text = Vec::new();
-    Decoded::new(source)?.take(bytes_max as u64 + 4).read_to_end(&mut text)?;
+    DecodingReader::new(source)?.take(bytes_max as u64 + 4).read_to_end(&mut text)?;
     // Only a character that was cut at the limit can be invalid.
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
@@ -270,13 +270,13 @@ mod tests {
 
     #[test]
     fn what_is_no_text_says_where_and_what_to_do() {
-        let mut latin = Decoded::new(Cursor::new(b"a\nb\nZo\xeb\n".to_vec())).unwrap();
+        let mut latin = DecodingReader::new(Cursor::new(b"a\nb\nZo\xeb\n".to_vec())).unwrap();
         assert_eq!(latin.fill_buf().unwrap(), b"a\nb\nZo", "what comes before it is kept");
         latin.consume(6);
         let error = latin.fill_buf().unwrap_err();
         assert!(error.to_string().contains("not UTF-8 (byte 0xeb)"), "{error}");
         assert!(error.to_string().contains("iconv"), "{error}");
-        let error = error.into_inner().unwrap().downcast::<NotText>().unwrap();
+        let error = error.into_inner().unwrap().downcast::<DecodeError>().unwrap();
         assert_eq!(error.line, Some(3));
         for (bytes, way_out) in
             [(&b"PK\x03\x04..."[..], "CSV"), (b"\xd0\xcf\x11\xe0", "CSV"), (b"BZh9", "bzip2 -dc")]

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args};
 
-use super::{moment::moment, values};
+use super::{past_time::moment, values};
 use crate::{
     client::ListRequest,
     queue::{JobState, QueueName, WorkType, WorkerId},

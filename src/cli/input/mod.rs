@@ -3,8 +3,8 @@
 pub(crate) mod decoded;
 pub(crate) mod filter;
 pub(crate) mod key_files;
-pub(crate) mod moment;
 pub(crate) mod needs;
+pub(crate) mod past_time;
 pub(crate) mod setting_args;
 pub(crate) mod states;
 mod values;

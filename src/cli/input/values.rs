@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use super::decoded::read_short;
 use crate::{
-    cli::{base::Failure, output::report::complain},
+    cli::{base::Failure, output::report::print_stderr},
     config,
 };
 
@@ -23,7 +23,7 @@ pub(crate) fn json(flag: &str, given: &str, bytes_max: usize) -> Result<Box<RawV
             .map_err(|error| Failure::usage(format!("{flag}: cannot read {path}: {error}")))?,
         None if given == "-" => {
             if io::stdin().is_terminal() {
-                complain(&format!(
+                print_stderr(&format!(
                     "{flag}: reading from the terminal; end with Ctrl-D on an empty line\n"
                 ));
             }

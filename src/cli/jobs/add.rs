@@ -15,7 +15,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         input::{self, needs},
-        output::report::{Cell, Report, Table, complain},
+        output::report::{Cell, Report, Table, print_stderr},
         session::Session,
     },
     client::{Answer, fresh_job_id},
@@ -69,7 +69,7 @@ pub(super) struct JobArgs {
 
 /// What to do if an unfinished job has the same key.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Duplicate {
+enum DuplicatePolicy {
     /// Add nothing.
     Skip,
     /// Add the job only if the existing job has started.
@@ -98,7 +98,7 @@ pub(crate) struct AddArgs {
     unique: Option<String>,
     /// With `--unique`: choose what happens if an unfinished job has the key [default: skip].
     #[arg(long, value_enum, value_name = "MODE", requires = "unique", conflicts_with = "after")]
-    on_duplicate: Option<Duplicate>,
+    on_duplicate: Option<DuplicatePolicy>,
     /// Start only after this job has completed; may be repeated.
     #[arg(long, value_name = "ID", value_parser = JobId::parse)]
     after: Vec<JobId>,
@@ -145,7 +145,7 @@ impl AddArgs {
             return import.run(session, &file).await;
         }
         if let Some(note) = self.missing_flag_note() {
-            complain(&note);
+            print_stderr(&note);
         }
         let wait = self.wait;
         let mut request = self.request()?;
@@ -153,7 +153,7 @@ impl AddArgs {
         let added = session.client.add(request).await.map_err(Failure::from);
         let answer = added.map_err(|failure| with_retry_hint(failure, &work_id))?;
         if let Some(hint) = &answer.value.hint {
-            complain(&format!("hint: {hint}\n"));
+            print_stderr(&format!("hint: {hint}\n"));
         }
         match wait {
             Some(_) => get::show(session, &answer.value.work_id, wait).await,
@@ -175,9 +175,9 @@ impl AddArgs {
         request.work_id = self.id;
         request.unique = self.unique;
         request.on_duplicate = self.on_duplicate.map(|mode| match mode {
-            Duplicate::Skip => OnDuplicate::Skip,
-            Duplicate::Follow => OnDuplicate::Follow,
-            Duplicate::Replace => OnDuplicate::Replace,
+            DuplicatePolicy::Skip => OnDuplicate::Skip,
+            DuplicatePolicy::Follow => OnDuplicate::Follow,
+            DuplicatePolicy::Replace => OnDuplicate::Replace,
         });
         request.depends_on = self.after;
         request.depends_min = self.after_min;

@@ -11,7 +11,7 @@ use crate::{
         input::filter::FilterArgs,
         output::{
             pages::page_size,
-            report::{Report, Table, complain, jobs},
+            report::{Report, Table, jobs, print_stderr},
         },
         session::Session,
     },
@@ -64,7 +64,7 @@ pub(super) struct SelectionArgs {
 
 /// An action, and the jobs that it applies to.
 #[derive(Debug, Clone)]
-pub(super) struct Bulk {
+pub(super) struct BulkOperation {
     /// The action.
     pub(super) deed: BulkDeed,
     /// The filter.
@@ -75,7 +75,7 @@ pub(super) struct Bulk {
     pub(super) by: Option<String>,
 }
 
-impl Bulk {
+impl BulkOperation {
     /// The action on jobs in any state that allows it, as for a single job.
     pub(super) fn of_any_state(deed: BulkDeed) -> Self {
         let states = JobState::ALL.into_iter().filter(|state| deed.is_for(*state)).collect();
@@ -107,10 +107,10 @@ impl Bulk {
         };
         let skipped = (ids.len() as u64).saturating_sub(count);
         let exit = if let Some(why) = &last.stopped {
-            complain(&format!("stopped: {why}\n"));
+            print_stderr(&format!("stopped: {why}\n"));
             Exit::UNAVAILABLE
         } else if skipped > 0 {
-            complain(&format!(
+            print_stderr(&format!(
                 "skipped {} of {}: unknown, or in a state that doesn't allow this. `queue get ID` shows a job's state\n",
                 skipped,
                 jobs(ids.len() as u64)
@@ -142,7 +142,7 @@ impl Bulk {
         is_dry: bool,
     ) -> Result<Exit, Failure> {
         if is_dry {
-            return self.try_out(session, most).await;
+            return self.run_dry(session, most).await;
         }
         let count = Cell::new(0);
         let ended = tokio::select! {
@@ -150,7 +150,7 @@ impl Bulk {
             ended = self.rounds(session, most, &count) => ended,
             _ = tokio::signal::ctrl_c() => {
                 let so_far = self.so_far(count.get());
-                complain(&format!(
+                print_stderr(&format!(
                     "interrupted: {so_far}, and maybe some of the next {JOBS_AT_ONCE}. To continue, run the same command again\n"
                 ));
                 return Ok(Exit::INTERRUPTED);
@@ -159,7 +159,7 @@ impl Bulk {
         let last = ended.map_err(|failure| self.after(failure, count.get()))?;
         let exit = match &last.stopped {
             Some(why) => {
-                complain(&format!("stopped: {why}\n"));
+                print_stderr(&format!("stopped: {why}\n"));
                 Exit::UNAVAILABLE
             }
             None => Exit::OK,
@@ -194,7 +194,7 @@ impl Bulk {
         }
     }
 
-    async fn try_out(self, session: &Session, most: u64) -> Result<Exit, Failure> {
+    async fn run_dry(self, session: &Session, most: u64) -> Result<Exit, Failure> {
         let request = BulkRequest { limit: page_size(most), ..self.request(true) };
         let mut found = session.client.bulk(request).await?.value;
         if found.next.is_some() && found.count < most {
@@ -245,8 +245,8 @@ impl Bulk {
 
     fn end(&self, session: &Session, answer: &BulkResponse, exit: Exit) -> Result<Exit, Failure> {
         let is_more = answer.next.is_some() && !answer.dry_run && answer.stopped.is_none();
-        if is_more && !session.look.is_json() {
-            complain("there may be more jobs: use --limit N or --all\n");
+        if is_more && !session.style.is_json() {
+            print_stderr("there may be more jobs: use --limit N or --all\n");
         }
         session.end(&self.report(answer), exit)
     }
@@ -284,8 +284,8 @@ fn progress_bar(length: u64) -> ProgressBar {
 mod tests {
     use super::*;
 
-    fn bulk(deed: BulkDeed) -> Bulk {
-        Bulk { deed, filter: JobFilter::default(), change: None, by: None }
+    fn bulk(deed: BulkDeed) -> BulkOperation {
+        BulkOperation { deed, filter: JobFilter::default(), change: None, by: None }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::bulk::{Bulk, SelectionArgs};
+use super::bulk::{BulkOperation, SelectionArgs};
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -43,7 +43,9 @@ impl CancelArgs {
         let SelectionArgs { work_id, more, amount, dry_run, which } = self.selection;
         if !more.is_empty() {
             let ids = work_id.into_iter().chain(more);
-            return Bulk::of_any_state(BulkDeed::Cancel).run_among(session, ids, dry_run).await;
+            return BulkOperation::of_any_state(BulkDeed::Cancel)
+                .run_among(session, ids, dry_run)
+                .await;
         }
         if let Some(work_id) = work_id {
             let answer = session.client.cancel(work_id).await?;
@@ -51,7 +53,7 @@ impl CancelArgs {
         }
         let deed = BulkDeed::Cancel;
         let states = if self.state.is_empty() { deed.states(None) } else { self.state };
-        let bulk = Bulk { deed, filter: which.filter(states), change: None, by: None };
+        let bulk = BulkOperation { deed, filter: which.filter(states), change: None, by: None };
         bulk.run(session, amount.maximum(), dry_run).await
     }
 }

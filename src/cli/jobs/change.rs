@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use clap::{ArgGroup, Args};
 
-use super::bulk::{Bulk, SelectionArgs};
+use super::bulk::{BulkOperation, SelectionArgs};
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -117,7 +117,11 @@ impl ChangedJobsArgs {
         let by = session.user.clone();
         let SelectionArgs { work_id, more, amount, dry_run, which } = self.selection;
         if !more.is_empty() {
-            let bulk = Bulk { change: Some(changes), by, ..Bulk::of_any_state(BulkDeed::Change) };
+            let bulk = BulkOperation {
+                change: Some(changes),
+                by,
+                ..BulkOperation::of_any_state(BulkDeed::Change)
+            };
             return bulk.run_among(session, work_id.into_iter().chain(more), dry_run).await;
         }
         if let Some(work_id) = work_id {
@@ -127,7 +131,7 @@ impl ChangedJobsArgs {
         }
         let deed = BulkDeed::Change;
         let states = if self.state.is_empty() { deed.states(Some(&changes)) } else { self.state };
-        let bulk = Bulk { deed, filter: which.filter(states), change: Some(changes), by };
+        let bulk = BulkOperation { deed, filter: which.filter(states), change: Some(changes), by };
         bulk.run(session, amount.maximum(), dry_run).await
     }
 }

@@ -32,14 +32,14 @@ pub(crate) struct CountArgs {
     states: Vec<JobState>,
     /// Count the jobs of each state separately; prints `state count`.
     #[arg(long, value_name = "WHAT")]
-    by: Option<By>,
+    by: Option<GroupBy>,
     #[command(flatten)]
     which: FilterArgs,
 }
 
 /// The property by which jobs are counted separately.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum By {
+enum GroupBy {
     State,
 }
 
@@ -48,7 +48,7 @@ impl CountArgs {
         let wanted = self.which.request(self.of_queue, self.states);
         let answer = match self.by {
             None => session.client.count(&wanted).await?,
-            Some(By::State) => session.client.count_by_state(&wanted).await?,
+            Some(GroupBy::State) => session.client.count_by_state(&wanted).await?,
         };
         session.end(&report(answer), Exit::OK)
     }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::bulk::{Bulk, SelectionArgs};
+use super::bulk::{BulkOperation, SelectionArgs};
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -41,14 +41,16 @@ impl DiscardArgs {
         let SelectionArgs { work_id, more, amount, dry_run, which: found_by } = self.selection;
         if !more.is_empty() {
             let ids = work_id.into_iter().chain(more);
-            return Bulk::of_any_state(BulkDeed::Discard).run_among(session, ids, dry_run).await;
+            return BulkOperation::of_any_state(BulkDeed::Discard)
+                .run_among(session, ids, dry_run)
+                .await;
         }
         let mut left = amount.maximum();
         let queue = found_by.queue_alone().filter(|_| !dry_run).cloned();
         if work_id.is_none() && queue.is_none() {
             let (deed, change, by) = (BulkDeed::Discard, None, None);
             let filter = found_by.filter(deed.states(None));
-            return Bulk { deed, filter, change, by }.run(session, left, dry_run).await;
+            return BulkOperation { deed, filter, change, by }.run(session, left, dry_run).await;
         }
         let mut count = 0;
         loop {

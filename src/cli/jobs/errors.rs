@@ -9,9 +9,9 @@ use crate::{
         base::{Exit, Failure},
         input::{filter::FilterArgs, states},
         output::{
-            moments::{from_now, now_ms},
-            pages::{Pages, items_of},
+            pages::{PagePrinter, items_of},
             report::{Cell, Report, Table, gist, shortened},
+            times::{from_now, now_ms},
         },
         session::Session,
     },
@@ -57,7 +57,7 @@ impl ErrorsArgs {
             ),
             None => "no errors".to_owned(),
         };
-        let pages = Pages::new(session.look, "errors");
+        let pages = PagePrinter::new(session.style, "errors");
         pages.finish(&report(&answer), &serde_json::json!({}), Some(&note))?;
         Ok(Exit::OK)
     }

@@ -10,8 +10,8 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
-            moments::{dated, now_ms},
             report::{Cell, Report, Table, for_people, gist, serde_name, shortened, state_name},
+            times::{dated, now_ms},
         },
         session::Session,
     },

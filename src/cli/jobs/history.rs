@@ -9,7 +9,7 @@ use crate::{
         output::{
             job_table,
             pages::items_of,
-            report::{Report, Table, complain, state_name},
+            report::{Report, Table, print_stderr, state_name},
         },
         session::Session,
     },
@@ -37,9 +37,9 @@ impl HistoryArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let answer = session.client.history(&self.states, self.limit).await?;
         if let Some(reason) = &answer.value.archive_unavailable
-            && !session.look.is_json()
+            && !session.style.is_json()
         {
-            complain(&format!("note: archived jobs are missing from this list: {reason}\n"));
+            print_stderr(&format!("note: archived jobs are missing from this list: {reason}\n"));
         }
         session.end(&report(&answer), Exit::OK)
     }

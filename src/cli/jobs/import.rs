@@ -9,11 +9,11 @@
 
 mod batches;
 mod cells;
-mod fault;
+mod error;
 mod format;
-mod found;
 mod json;
 mod layout;
+mod parsed_job;
 mod rows;
 mod sheet;
 
@@ -40,14 +40,14 @@ use ulid::Ulid;
 use self::{
     batches::{Batch, Batches},
     cells::Column,
-    fault::LineFault,
-    format::Jobs,
+    error::ImportError,
+    format::JobReader,
 };
 use crate::{
     cli::{
         base::{Exit, Failure},
-        input::decoded::Decoded,
-        output::report::{Report, Table, cannot_print, complain, for_people, jobs, print},
+        input::decoded::DecodingReader,
+        output::report::{Report, Table, cannot_print, for_people, jobs, print, print_stderr},
         session::Session,
     },
     client::{Answer, ClientError},
@@ -87,14 +87,14 @@ pub(super) struct Import {
 }
 
 /// A batch that was sent and has no response yet.
-struct Sent {
+struct SentBatch {
     lines: Vec<u64>,
     ids: Vec<Option<JobId>>,
     answer: JoinHandle<Result<Answer<AddBatchResponse>, ClientError>>,
 }
 
 /// A batch with its response.
-struct Answered {
+struct FinishedBatch {
     lines: Vec<u64>,
     ids: Vec<Option<JobId>>,
     answer: Result<Result<Answer<AddBatchResponse>, ClientError>, JoinError>,
@@ -102,10 +102,10 @@ struct Answered {
 
 /// Waits for the response to the oldest batch in flight; returns `None` at once if there is none. Dropping the
 /// future loses nothing.
-async fn oldest_answer(under_way: &mut VecDeque<Sent>) -> Option<Answered> {
+async fn oldest_answer(under_way: &mut VecDeque<SentBatch>) -> Option<FinishedBatch> {
     let answer = (&mut under_way.front_mut()?.answer).await;
-    let Sent { lines, ids, .. } = under_way.pop_front()?;
-    Some(Answered { lines, ids, answer })
+    let SentBatch { lines, ids, .. } = under_way.pop_front()?;
+    Some(FinishedBatch { lines, ids, answer })
 }
 
 impl Import {
@@ -126,7 +126,7 @@ impl Import {
     pub(super) async fn run(mut self, session: &Session, file: &Path) -> Result<Exit, Failure> {
         let (source, length) = open(file)?;
         let progress = progress_bar(length);
-        let source = Counted { source, read: Arc::clone(&self.read) };
+        let source = CountingReader { source, read: Arc::clone(&self.read) };
         let batches = read_ahead(source, file, &self.id, progress.clone());
         let ended = tokio::select! {
             ended = self.send_all(session, batches, &progress) => ended,
@@ -144,17 +144,17 @@ impl Import {
     async fn send_all(
         &mut self,
         session: &Session,
-        mut batches: mpsc::Receiver<(Batch, Option<LineFault>)>,
+        mut batches: mpsc::Receiver<(Batch, Option<ImportError>)>,
         progress: &ProgressBar,
     ) -> Result<(), Failure> {
-        let mut under_way: VecDeque<Sent> = VecDeque::new();
+        let mut under_way: VecDeque<SentBatch> = VecDeque::new();
         let mut next: Option<Batch> = None;
         let mut failure: Option<Failure> = None;
         loop {
             if failure.is_none()
-                && let Some(batch) = next.take_if(|next| self.has_place_for(next, under_way.len()))
+                && let Some(batch) = next.take_if(|next| self.has_slot_for(next, under_way.len()))
             {
-                self.tell_hints(&batch, progress);
+                self.print_hints(&batch, progress);
                 under_way.push_back(send(session, batch));
             }
             tokio::select! {
@@ -180,30 +180,30 @@ impl Import {
         &mut self,
         session: &Session,
         last: Option<Batch>,
-        under_way: &mut VecDeque<Sent>,
+        under_way: &mut VecDeque<SentBatch>,
         progress: &ProgressBar,
     ) -> Result<(), Failure> {
         while let Some(answer) = oldest_answer(under_way).await {
             self.acknowledge(session, answer, progress)?;
         }
         if let Some(batch) = last {
-            self.tell_hints(&batch, progress);
+            self.print_hints(&batch, progress);
             under_way.push_back(send(session, batch));
         }
         Ok(())
     }
 
     /// Prints a hint for the first lines that seem to have a mistake; the rest of a file usually repeats it.
-    fn tell_hints(&mut self, batch: &Batch, progress: &ProgressBar) {
+    fn print_hints(&mut self, batch: &Batch, progress: &ProgressBar) {
         for (job, line) in batch.jobs.iter().zip(&batch.lines) {
             let Some(hint) = &job.hint else { continue };
             self.hints += 1;
             match self.hints {
                 ..=HINTS_MAX => {
-                    progress.suspend(|| complain(&format!("hint: line {line}: {hint}\n")));
+                    progress.suspend(|| print_stderr(&format!("hint: line {line}: {hint}\n")));
                 }
                 hints if hints == HINTS_MAX + 1 => {
-                    progress.suspend(|| complain("hint: more lines have such mistakes\n"));
+                    progress.suspend(|| print_stderr("hint: more lines have such mistakes\n"));
                 }
                 _ => {}
             }
@@ -211,14 +211,14 @@ impl Import {
     }
 
     /// Whether the batch can be sent now.
-    fn has_place_for(&self, batch: &Batch, under_way: usize) -> bool {
+    fn has_slot_for(&self, batch: &Batch, under_way: usize) -> bool {
         under_way == 0 || (under_way < self.in_flight_max && !batch.must_keep_order())
     }
 
     fn acknowledge(
         &mut self,
         session: &Session,
-        answered: Answered,
+        answered: FinishedBatch,
         progress: &ProgressBar,
     ) -> Result<(), Failure> {
         let answer = match answered.answer {
@@ -236,7 +236,7 @@ impl Import {
         self.merged += answered_ids.filter(|(id, sent)| *id != sent.as_ref()).count() as u64;
         progress.set_position(self.read.load(Ordering::Relaxed));
         progress.set_message(self.acknowledged.to_string());
-        let lines: Vec<String> = match session.look.format {
+        let lines: Vec<String> = match session.style.format {
             Format::Plain => added.iter().map(|item| item.work_id.to_string()).collect(),
             Format::Jsonl => added.iter().map(|item| json!(item).to_string()).collect(),
             Format::Json | Format::Table => return Ok(()),
@@ -304,12 +304,12 @@ fn of_line(error: ClientError, lines: &[u64]) -> Failure {
     }
 }
 
-fn send(session: &Session, batch: Batch) -> Sent {
+fn send(session: &Session, batch: Batch) -> SentBatch {
     let client = session.client.clone();
     let ids = batch.jobs.iter().map(|job| job.work_id.clone()).collect();
     let request = AddBatchRequest { items: batch.jobs, atomic: true, request_id: None };
     let answer = tokio::spawn(async move { client.add_batch(request).await });
-    Sent { lines: batch.lines, ids, answer }
+    SentBatch { lines: batch.lines, ids, answer }
 }
 
 type Source = Box<dyn io::Read + Send>;
@@ -318,7 +318,7 @@ type Source = Box<dyn io::Read + Send>;
 fn open(file: &Path) -> Result<(Source, Option<u64>), Failure> {
     if file == Path::new("-") {
         if io::stdin().is_terminal() {
-            complain("reading jobs from the terminal; end with Ctrl-D on an empty line\n");
+            print_stderr("reading jobs from the terminal; end with Ctrl-D on an empty line\n");
         }
         return Ok((Box::new(io::stdin()), None));
     }
@@ -333,12 +333,12 @@ fn open(file: &Path) -> Result<(Source, Option<u64>), Failure> {
 }
 
 /// Counts the bytes that are read from a source.
-struct Counted<R> {
+struct CountingReader<R> {
     source: R,
     read: Arc<AtomicU64>,
 }
 
-impl<R: io::Read> io::Read for Counted<R> {
+impl<R: io::Read> io::Read for CountingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.source.read(buffer)?;
         self.read.fetch_add(read as u64, Ordering::Relaxed);
@@ -353,7 +353,7 @@ fn read_ahead(
     file: &Path,
     import_id: &str,
     progress: ProgressBar,
-) -> mpsc::Receiver<(Batch, Option<LineFault>)> {
+) -> mpsc::Receiver<(Batch, Option<ImportError>)> {
     let (sender, receiver) = mpsc::channel(BATCHES_READ_AHEAD);
     let (file, import_id) = (file.to_owned(), import_id.to_owned());
     std::thread::spawn(move || {
@@ -364,7 +364,7 @@ fn read_ahead(
                 return drop(sender.blocking_send((Batch::default(), Some(error))));
             }
         };
-        let note = |text: &str| progress.suspend(|| complain(&format!("note: {text}\n")));
+        let note = |text: &str| progress.suspend(|| print_stderr(&format!("note: {text}\n")));
         let columns = jobs.layout().into_iter().flat_map(|layout| &layout.columns);
         let notes: Vec<&str> = columns.filter_map(Column::note).collect();
         notes.iter().copied().take(HINTS_MAX).for_each(note);
@@ -393,15 +393,16 @@ fn no_jobs(file: &Path, header: Option<u64>) -> String {
 }
 
 /// Returns the jobs of a file. A table is read twice if possible: first to find the type of each column.
-fn jobs_of(source: impl io::Read + Send + 'static, file: &Path) -> Result<Jobs, LineFault> {
-    let decoded = |source| Decoded::new(source).map_err(|error| LineFault::of_io(1, error));
-    let mut jobs = Jobs::of(Box::new(decoded(Box::new(source) as Source)?), file)?;
-    if let Jobs::Sheet(sheet) = &mut jobs
+fn jobs_of(source: impl io::Read + Send + 'static, file: &Path) -> Result<JobReader, ImportError> {
+    let decoded =
+        |source| DecodingReader::new(source).map_err(|error| ImportError::of_io(1, error));
+    let mut jobs = JobReader::of(Box::new(decoded(Box::new(source) as Source)?), file)?;
+    if let JobReader::Sheet(sheet) = &mut jobs
         && file != Path::new("-")
         && file.is_file()
         && let Ok(again) = std::fs::File::open(file)
     {
-        sheet.look_at_all(decoded(Box::new(again))?)?;
+        sheet.scan_all(decoded(Box::new(again))?)?;
     }
     Ok(jobs)
 }

@@ -9,8 +9,8 @@ use crate::{
         input::{filter::FilterArgs, states},
         output::{
             job_table,
-            pages::{Pages, items_of, page_size},
-            report::{Reader, Report},
+            pages::{PagePrinter, items_of, page_size},
+            report::{Report, StdoutState},
         },
         session::Session,
     },
@@ -63,7 +63,7 @@ impl ListArgs {
         let mut left = if self.all { u64::MAX } else { self.limit };
         let form = self.form();
         let mut wanted = self.request();
-        let mut pages = Pages::new(session.look, "items");
+        let mut pages = PagePrinter::new(session.style, "items");
         loop {
             wanted.limit = page_size(left);
             let answer = session.client.list_as(&wanted, form).await?;
@@ -74,7 +74,7 @@ impl ListArgs {
                 pages.finish(&report(&answer), &rest, note(list).as_deref())?;
                 return Ok(Exit::OK);
             }
-            if pages.print(&report(&answer))? == Reader::Gone {
+            if pages.print(&report(&answer))? == StdoutState::Gone {
                 return Ok(Exit::OK);
             }
             wanted.after = answer.value.next;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Report, Table, cannot_print, complain, print, readable},
+        output::report::{Report, Table, cannot_print, print, print_stderr, readable},
         session::Session,
     },
     client::is_terminal,
@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// How long each call waits for the job's end before the output is updated.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 const NOTES: &str = "\
 While a command runs, `queue worker` saves its last lines in the job at least every 10 s, unless
@@ -37,7 +37,7 @@ pub(crate) struct LogsArgs {
 
 impl LogsArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let is_json = session.look.is_json();
+        let is_json = session.style.is_json();
         let mut shown = String::new();
         let mut wait = Duration::ZERO;
         loop {
@@ -49,11 +49,11 @@ impl LogsArgs {
                 print(&new_lines(&shown, &output)).map_err(|error| cannot_print(&error))?;
             }
             if self.follow && !has_ended {
-                (shown, wait) = (output, LOOK_EVERY);
+                (shown, wait) = (output, POLL_INTERVAL);
                 continue;
             }
             if output.is_empty() && !is_json {
-                complain("the job has no saved output\n");
+                print_stderr("the job has no saved output\n");
             }
             let exit = if self.follow { Exit::of_waited_for(job.state) } else { Exit::OK };
             let body = json!({"work_id": job.work_id, "state": job.state, "output": output, "rev": answer.value.rev});

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use super::bulk::{AmountArgs, Bulk};
+use super::bulk::{AmountArgs, BulkOperation};
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -12,7 +12,7 @@ use crate::{
             states,
         },
         output::{
-            pages::{Pages, items_of, page_size},
+            pages::{PagePrinter, items_of, page_size},
             report::{Report, Table, jobs},
         },
         session::Session,
@@ -65,7 +65,9 @@ impl RetryArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         if !self.more.is_empty() {
             let ids = self.work_id.into_iter().chain(self.more);
-            return Bulk::of_any_state(BulkDeed::Retry).run_among(session, ids, self.dry_run).await;
+            return BulkOperation::of_any_state(BulkDeed::Retry)
+                .run_among(session, ids, self.dry_run)
+                .await;
         }
         let AmountArgs { all, limit } = self.amount;
         match (self.work_id, self.which.queue_alone().cloned()) {
@@ -81,7 +83,7 @@ impl RetryArgs {
             }
             (None, None) => {
                 let filter = self.which.filter(vec![self.state]);
-                let bulk = Bulk { deed: BulkDeed::Retry, filter, change: None, by: None };
+                let bulk = BulkOperation { deed: BulkDeed::Retry, filter, change: None, by: None };
                 bulk.run(session, self.amount.maximum(), self.dry_run).await
             }
         }
@@ -92,7 +94,11 @@ async fn retry_once(session: &Session, which: Retried, dry_run: bool) -> Result<
     let answer = session.client.retry(request(which, dry_run)).await?;
     let note = note(answer.value.count, &answer.value);
     // The only page is printed as it came.
-    Pages::new(session.look, "work_ids").finish(&report(&answer), &json!({}), Some(&note))?;
+    PagePrinter::new(session.style, "work_ids").finish(
+        &report(&answer),
+        &json!({}),
+        Some(&note),
+    )?;
     Ok(Exit::OK)
 }
 
@@ -108,7 +114,7 @@ async fn retry_many(
         Some(limit) => limit,
         None => count_in(session, queue, state).await?.max(1),
     };
-    let mut pages = Pages::new(session.look, "work_ids");
+    let mut pages = PagePrinter::new(session.style, "work_ids");
     let mut count = 0;
     loop {
         let limit = page_size(left);

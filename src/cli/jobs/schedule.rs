@@ -12,9 +12,11 @@ use crate::{
         base::{Exit, Failure},
         input,
         output::{
-            moments::{from_now, in_zone, now_ms},
-            pages::{Pages, items_of},
-            report::{Cell, Reader, Report, Table, complain, for_people, serde_name, shortened},
+            pages::{PagePrinter, items_of},
+            report::{
+                Cell, Report, StdoutState, Table, for_people, print_stderr, serde_name, shortened,
+            },
+            times::{from_now, in_zone, now_ms},
         },
         session::Session,
     },
@@ -41,11 +43,11 @@ its tag `schedule=nightly`.";
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ScheduleArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: ScheduleCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum ScheduleCommand {
     /// Create or replace a schedule.
     Set(Box<SetArgs>),
     /// List all schedules; prints the names.
@@ -82,7 +84,7 @@ struct NextArgs {
 
 /// Choose what happens to runs that were missed while no server was up.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Missed {
+enum MissedRunPolicy {
     /// Skip them.
     None,
     /// Run the latest one.
@@ -93,7 +95,7 @@ enum Missed {
 
 /// Choose what happens if the previous job is still unfinished.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Overlap {
+enum OverlapPolicy {
     /// Add the job anyway.
     Add,
     /// Skip this run.
@@ -118,14 +120,14 @@ struct SetArgs {
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     every: Option<Duration>,
     /// Choose what happens to runs that were missed while no server was up.
-    #[arg(long, value_enum, default_value_t = Missed::Last)]
-    missed: Missed,
+    #[arg(long, value_enum, default_value_t = MissedRunPolicy::Last)]
+    missed: MissedRunPolicy,
     /// With `--missed all`: catch up on at most this many runs, 1 to 1000.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     missed_max: u32,
     /// Choose what happens if the previous job is still unfinished.
-    #[arg(long, value_enum, default_value_t = Overlap::Add)]
-    overlap: Overlap,
+    #[arg(long, value_enum, default_value_t = OverlapPolicy::Add)]
+    overlap: OverlapPolicy,
     /// Create the schedule paused. A schedule that is already paused stays paused in any case.
     #[arg(long)]
     paused: bool,
@@ -140,20 +142,26 @@ impl ScheduleArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let client = &session.client;
         let operated = match self.verb {
-            Verb::Set(args) => return args.run(session).await,
-            Verb::List => return list(session).await,
-            Verb::Show(NameArg { schedule }) => {
+            ScheduleCommand::Set(args) => return args.run(session).await,
+            ScheduleCommand::List => return list(session).await,
+            ScheduleCommand::Show(NameArg { schedule }) => {
                 let answer = client.schedule(&schedule, 1).await?;
                 return session.end(&whole(&answer), Exit::OK);
             }
-            Verb::Next(NextArgs { of, limit }) => {
+            ScheduleCommand::Next(NextArgs { of, limit }) => {
                 let answer = client.schedule(&of.schedule, limit).await?;
                 return session.end(&times(&answer), Exit::OK);
             }
-            Verb::Pause(NameArg { schedule }) => client.pause_schedule(&schedule).await?,
-            Verb::Resume(NameArg { schedule }) => client.resume_schedule(&schedule).await?,
-            Verb::Run(NameArg { schedule }) => client.run_schedule(&schedule).await?,
-            Verb::Delete(NameArg { schedule }) => client.delete_schedule(&schedule).await?,
+            ScheduleCommand::Pause(NameArg { schedule }) => {
+                client.pause_schedule(&schedule).await?
+            }
+            ScheduleCommand::Resume(NameArg { schedule }) => {
+                client.resume_schedule(&schedule).await?
+            }
+            ScheduleCommand::Run(NameArg { schedule }) => client.run_schedule(&schedule).await?,
+            ScheduleCommand::Delete(NameArg { schedule }) => {
+                client.delete_schedule(&schedule).await?
+            }
         };
         session.end(&done(&operated), Exit::OK)
     }
@@ -164,7 +172,7 @@ impl SetArgs {
         let schedule = self.of.schedule.clone();
         let answer = session.client.set_schedule(&schedule, self.request()?).await?;
         if let Some(hint) = &answer.value.hint {
-            complain(&format!("hint: {hint}\n"));
+            print_stderr(&format!("hint: {hint}\n"));
         }
         session.end(&whole(&answer), Exit::OK)
     }
@@ -183,14 +191,14 @@ impl SetArgs {
             every_ms: self.every.map(input::milliseconds),
             job,
             missed: match self.missed {
-                Missed::None => MissedTimes::None,
-                Missed::Last => MissedTimes::Last,
-                Missed::All => MissedTimes::All,
+                MissedRunPolicy::None => MissedTimes::None,
+                MissedRunPolicy::Last => MissedTimes::Last,
+                MissedRunPolicy::All => MissedTimes::All,
             },
             missed_max: self.missed_max,
             overlap: match self.overlap {
-                Overlap::Add => Overlapping::Add,
-                Overlap::Skip => Overlapping::Skip,
+                OverlapPolicy::Add => Overlapping::Add,
+                OverlapPolicy::Skip => Overlapping::Skip,
             },
             paused: self.paused.then_some(true),
             request_id: None,
@@ -199,7 +207,7 @@ impl SetArgs {
 }
 
 async fn list(session: &Session) -> Result<Exit, Failure> {
-    let mut pages = Pages::new(session.look, "schedules");
+    let mut pages = PagePrinter::new(session.style, "schedules");
     let mut count = 0;
     let mut after: Option<ScheduleName> = None;
     loop {
@@ -212,7 +220,7 @@ async fn list(session: &Session) -> Result<Exit, Failure> {
             pages.finish(&report(&answer), &rest, note)?;
             return Ok(Exit::OK);
         }
-        if pages.print(&report(&answer))? == Reader::Gone {
+        if pages.print(&report(&answer))? == StdoutState::Gone {
             return Ok(Exit::OK);
         }
         after = answer.value.next;

@@ -1,8 +1,8 @@
 //! Formats jobs as a table, one per line, with their times and results.
 
 use super::{
-    moments::now_ms,
     report::{Cell, Table, gist, shortened},
+    times::now_ms,
 };
 use crate::{
     queue::{QueueName, WorkType},

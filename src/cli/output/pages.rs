@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, value::RawValue};
 
-use super::report::{Look, Reader, Report, cannot_print, print, print_to_reader};
+use super::report::{OutputStyle, Report, StdoutState, cannot_print, print, print_to_reader};
 use crate::{cli::base::Failure, config::Format, wire::PAGE_MAX};
 
 /// A response that is being printed.
 #[derive(Debug)]
-pub(crate) struct Pages {
-    look: Look,
+pub(crate) struct PagePrinter {
+    style: OutputStyle,
     /// The field that contains the items.
     list: &'static str,
     /// Whether a page has been printed.
@@ -22,14 +22,14 @@ pub(crate) struct Pages {
     items: usize,
 }
 
-impl Pages {
+impl PagePrinter {
     /// Prints nothing yet, so that a failure before the first page prints only the error.
-    pub(crate) fn new(look: Look, list: &'static str) -> Self {
-        Self { look, list, is_begun: false, items: 0 }
+    pub(crate) fn new(style: OutputStyle, list: &'static str) -> Self {
+        Self { style, list, is_begun: false, items: 0 }
     }
 
     /// Prints a page that isn't the last; returns `Gone` if the reader closed the pipe.
-    pub(crate) fn print(&mut self, page: &Report) -> Result<Reader, Failure> {
+    pub(crate) fn print(&mut self, page: &Report) -> Result<StdoutState, Failure> {
         let text = self.text(page);
         print_to_reader(&text).map_err(|error| cannot_print(&error))
     }
@@ -43,8 +43,8 @@ impl Pages {
         note: Option<&str>,
     ) -> Result<(), Failure> {
         let mut text =
-            if self.is_begun { self.text(page) + &self.end(rest) } else { page.render(self.look) };
-        if let (Format::Table, Some(note)) = (self.look.format, note) {
+            if self.is_begun { self.text(page) + &self.end(rest) } else { page.render(self.style) };
+        if let (Format::Table, Some(note)) = (self.style.format, note) {
             text.extend([" ", note, "\n"]);
         }
         print(&text).map_err(|error| cannot_print(&error))
@@ -56,14 +56,14 @@ impl Pages {
         let separator = if self.items == 0 || items.is_empty() { "" } else { "," };
         self.is_begun = true;
         self.items += items.len();
-        match self.look.format {
+        match self.style.format {
             Format::Json => format!("{begin}{separator}{}", items.join(",")),
-            Format::Jsonl | Format::Plain | Format::Table => page.render(self.look),
+            Format::Jsonl | Format::Plain | Format::Table => page.render(self.style),
         }
     }
 
     fn end(&self, rest: &Value) -> String {
-        if self.look.format != Format::Json {
+        if self.style.format != Format::Json {
             return String::new();
         }
         let field = |(name, value): (&String, &Value)| format!(",\"{name}\":{value}");
@@ -99,8 +99,8 @@ mod tests {
 
     /// What is printed of these pages.
     fn printed(format: Format, pages: &[Report]) -> String {
-        let look = Look { format, is_colored: false, is_terminal: false };
-        let mut whole = Pages::new(look, "items");
+        let style = OutputStyle { format, is_colored: false, is_terminal: false };
+        let mut whole = PagePrinter::new(style, "items");
         let mut texts: Vec<String> = pages.iter().map(|page| whole.text(page)).collect();
         texts.push(whole.end(&json!({"next": null, "rev": 7})));
         texts.concat()

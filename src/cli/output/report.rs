@@ -171,7 +171,7 @@ impl Table {
     }
 
     /// Returns how wide the last column can be without wrapping the lines.
-    fn room_to_fill(&self, width: usize) -> usize {
+    fn width_to_fill(&self, width: usize) -> usize {
         let width_of = |column: usize| {
             let cells = self.rows.iter().filter_map(|row| row.get(column));
             let names = self.header.get(column).map(|name| name.len());
@@ -182,25 +182,26 @@ impl Table {
         width.saturating_sub(taken + PADDING).clamp(FILLING_MIN, FILLING_MAX)
     }
 
-    fn render(&self, look: Look) -> String {
+    fn render(&self, style: OutputStyle) -> String {
         let mut table = ComfyTable::new();
         table.load_style(presets::NOTHING);
-        if !look.is_terminal {
+        if !style.is_terminal {
             table.force_no_tty();
         }
-        if look.is_colored {
+        if style.is_colored {
             table.enforce_styling();
         }
-        let styled = |cell: &Cell| cell.styled(look.is_colored);
+        let styled = |cell: &Cell| cell.styled(style.is_colored);
         if !self.header.is_empty() {
             let name = |name: &&'static str| Cell::of((*name).into(), Tone::Title);
             table.set_header(self.header.iter().map(|title| styled(&name(title))));
         }
-        let room = table.width().map_or(FILLING_MAX, |width| self.room_to_fill(width.into()));
+        let fill_width =
+            table.width().map_or(FILLING_MAX, |width| self.width_to_fill(width.into()));
         for row in &self.rows {
             table.add_row(row.iter().map(|cell| {
                 if cell.is_filling {
-                    TableCell::new(shortened(&cell.text, room))
+                    TableCell::new(shortened(&cell.text, fill_width))
                 } else {
                     styled(cell)
                 }
@@ -226,7 +227,7 @@ fn fold_values(table: &mut ComfyTable) {
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Look {
+pub(crate) struct OutputStyle {
     /// The format.
     pub(crate) format: Format,
     /// Whether to use colors.
@@ -235,7 +236,7 @@ pub(crate) struct Look {
     pub(crate) is_terminal: bool,
 }
 
-impl Look {
+impl OutputStyle {
     /// Whether errors are printed as JSON, too.
     pub(crate) fn is_json(self) -> bool {
         matches!(self.format, Format::Json | Format::Jsonl)
@@ -244,15 +245,15 @@ impl Look {
 
 impl Report {
     /// Returns the text for stdout, with a final line break; empty if there is nothing to print.
-    pub(crate) fn render(&self, look: Look) -> String {
-        let text = match (look.format, &self.items) {
+    pub(crate) fn render(&self, style: OutputStyle) -> String {
+        let text = match (style.format, &self.items) {
             (Format::Json, _) => String::from_utf8_lossy(&self.json).trim_end().to_owned(),
             (Format::Jsonl, None) => in_one_line(&String::from_utf8_lossy(&self.json)),
             (Format::Jsonl, Some(items)) => {
                 items.iter().map(|item| in_one_line(item)).collect::<Vec<_>>().join("\n")
             }
             (Format::Plain, _) => self.plain.join("\n"),
-            (Format::Table, _) => self.table.render(look),
+            (Format::Table, _) => self.table.render(style),
         };
         if text.is_empty() { text } else { text + "\n" }
     }
@@ -261,8 +262,8 @@ impl Report {
     ///
     /// # Errors
     /// Every other error of stdout.
-    pub(crate) fn print(&self, look: Look) -> io::Result<()> {
-        print(&self.render(look))
+    pub(crate) fn print(&self, style: OutputStyle) -> io::Result<()> {
+        print(&self.render(style))
     }
 }
 
@@ -282,7 +283,7 @@ pub(crate) fn print(text: &str) -> io::Result<()> {
 
 /// Whether the reader of stdout is still there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reader {
+pub(crate) enum StdoutState {
     /// The pipe or terminal is open.
     There,
     /// The pipe was closed: further output is useless.
@@ -293,17 +294,17 @@ pub(crate) enum Reader {
 ///
 /// # Errors
 /// Every error of stdout except a closed pipe.
-pub(crate) fn print_to_reader(text: &str) -> io::Result<Reader> {
+pub(crate) fn print_to_reader(text: &str) -> io::Result<StdoutState> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
-        Ok(()) => Ok(Reader::There),
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Reader::Gone),
+        Ok(()) => Ok(StdoutState::There),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(StdoutState::Gone),
         Err(error) => Err(error),
     }
 }
 
 /// Prints to stderr. Ignores errors, because there is no other place to report them.
-pub(crate) fn complain(text: &str) {
+pub(crate) fn print_stderr(text: &str) {
     let mut stderr = io::stderr().lock();
     drop(stderr.write_all(text.as_bytes()).and_then(|()| stderr.flush()));
 }
@@ -365,8 +366,8 @@ pub(crate) fn attempt_of(attempt: u32, most: u32) -> String {
 mod tests {
     use super::*;
 
-    fn look(format: Format) -> Look {
-        Look { format, is_colored: false, is_terminal: false }
+    fn style(format: Format) -> OutputStyle {
+        OutputStyle { format, is_colored: false, is_terminal: false }
     }
 
     fn a_report() -> Report {
@@ -384,11 +385,11 @@ mod tests {
     #[test]
     fn each_format_has_its_own_form() {
         let report = a_report();
-        assert_eq!(report.render(look(Format::Json)), "{\"items\":[1,2]}\n");
-        assert_eq!(report.render(look(Format::Jsonl)), "1\n2\n");
-        assert_eq!(report.render(look(Format::Plain)), "one\ntwo\n");
-        assert_eq!(report.render(look(Format::Table)), " NAME  STATE\n one   completed\n");
-        assert_eq!(Report::default().render(look(Format::Plain)), "");
+        assert_eq!(report.render(style(Format::Json)), "{\"items\":[1,2]}\n");
+        assert_eq!(report.render(style(Format::Jsonl)), "1\n2\n");
+        assert_eq!(report.render(style(Format::Plain)), "one\ntwo\n");
+        assert_eq!(report.render(style(Format::Table)), " NAME  STATE\n one   completed\n");
+        assert_eq!(Report::default().render(style(Format::Plain)), "");
     }
 
     #[test]
@@ -397,17 +398,17 @@ mod tests {
         let items = Some(vec![item.into()]);
         let report = Report { json: item.into(), items, ..Report::default() };
         let one_line = "{\"payload\":{   \"text\": \"a\\nb\"}}\n";
-        assert_eq!(report.render(look(Format::Jsonl)), one_line);
+        assert_eq!(report.render(style(Format::Jsonl)), one_line);
         let report = Report { items: None, ..report };
-        assert_eq!(report.render(look(Format::Jsonl)), one_line);
-        assert_eq!(report.render(look(Format::Json)), format!("{item}\n"), "as it came");
+        assert_eq!(report.render(style(Format::Jsonl)), one_line);
+        assert_eq!(report.render(style(Format::Json)), format!("{item}\n"), "as it came");
     }
 
     #[test]
     fn colours_appear_only_when_asked_for() {
-        let table = a_report().render(look(Format::Table));
+        let table = a_report().render(style(Format::Table));
         assert!(!table.contains('\x1b'), "{table:?}");
-        let colored = Look { is_colored: true, ..look(Format::Table) };
+        let colored = OutputStyle { is_colored: true, ..style(Format::Table) };
         assert!(a_report().render(colored).contains('\x1b'));
     }
 
@@ -417,7 +418,7 @@ mod tests {
         assert_eq!(readable("\x1b[31mno\x1b[0m disk\r\nhere"), "no disk\nhere");
         assert_eq!(readable("a\x07b\u{9b}31m"), "ab\u{fffd}31m");
         let table = Table::of_pairs([("error", "\x1b]0;title\x07\x1b[2J".into())]);
-        assert!(!table.render(look(Format::Table)).contains('\x1b'));
+        assert!(!table.render(style(Format::Table)).contains('\x1b'));
     }
 
     #[test]
@@ -434,8 +435,8 @@ mod tests {
     fn the_last_column_takes_what_the_line_has_left() {
         let table =
             Table::list(["A", "B", "C"], [["a".into(), "".into(), Cell::filling("x".repeat(999))]]);
-        assert_eq!(table.room_to_fill(120), 120 - 3 - 3 - 2);
-        assert_eq!((table.room_to_fill(20), table.room_to_fill(999)), (FILLING_MIN, FILLING_MAX));
+        assert_eq!(table.width_to_fill(120), 120 - 3 - 3 - 2);
+        assert_eq!((table.width_to_fill(20), table.width_to_fill(999)), (FILLING_MIN, FILLING_MAX));
         assert_eq!(table.without_usual(&[]).header, ["A", "C"]);
     }
 

@@ -15,7 +15,7 @@ use rustix::{
 };
 use tokio::sync::mpsc;
 
-use super::report::{Reader, print_to_reader};
+use super::report::{StdoutState, print_to_reader};
 
 /// The byte that the terminal sends for Ctrl-C while it makes no signal of it.
 pub(crate) const CTRL_C: u8 = 3;
@@ -52,10 +52,10 @@ impl Screen {
 
     /// Replaces the shown picture. If nothing changed, nothing is written, because writing would clear the
     /// user's text selection.
-    pub(crate) fn draw(&mut self, picture: &str) -> io::Result<Reader> {
+    pub(crate) fn draw(&mut self, picture: &str) -> io::Result<StdoutState> {
         let size = size();
         if picture == self.shown && size == self.size {
-            return Ok(Reader::There);
+            return Ok(StdoutState::There);
         }
         let lines = |text: &str| text.lines().count().min(usize::from(size.0).max(2) - 1);
         let begin = match self.shown.as_str() {
@@ -82,11 +82,11 @@ impl Drop for Screen {
 
 /// Applies colors, if the terminal shows them.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Paint {
+pub(crate) struct Colorizer {
     pub(crate) is_colored: bool,
 }
 
-impl Paint {
+impl Colorizer {
     pub(crate) fn good(self, text: &str) -> String {
         self.styled(AnsiColor::Green.on_default(), text)
     }

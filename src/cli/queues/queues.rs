@@ -8,8 +8,8 @@ use crate::{
         base::{Exit, Failure},
         input,
         output::{
-            pages::{Pages, items_of},
-            report::{Cell, Reader, Report, Table, for_people, shortened, state_name},
+            pages::{PagePrinter, items_of},
+            report::{Cell, Report, StdoutState, Table, for_people, shortened, state_name},
         },
         session::Session,
     },
@@ -47,7 +47,7 @@ impl QueuesArgs {
 }
 
 async fn list(session: &Session) -> Result<Exit, Failure> {
-    let mut pages = Pages::new(session.look, "queues");
+    let mut pages = PagePrinter::new(session.style, "queues");
     let mut count = 0;
     let mut after: Option<QueueName> = None;
     loop {
@@ -60,7 +60,7 @@ async fn list(session: &Session) -> Result<Exit, Failure> {
             pages.finish(&report(&answer), &rest, note)?;
             return Ok(Exit::OK);
         }
-        if pages.print(&report(&answer))? == Reader::Gone {
+        if pages.print(&report(&answer))? == StdoutState::Gone {
             return Ok(Exit::OK);
         }
         after = answer.value.next;

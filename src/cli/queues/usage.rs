@@ -6,9 +6,9 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
-            moments::{dated, now_ms},
-            pages::{Pages, items_of},
-            report::{Cell, Reader, Report, Table, cannot_print, for_people, print_to_reader},
+            pages::{PagePrinter, items_of},
+            report::{Cell, Report, StdoutState, Table, cannot_print, for_people, print_to_reader},
+            times::{dated, now_ms},
         },
         session::Session,
     },
@@ -60,7 +60,7 @@ impl UsageArgs {
         let mut notes = vec![format!("Counted since {}.", dated(*from_ms.max(since_ms)))];
         let gaps = gaps.iter().map(|gap| (dated(gap.from_ms), dated(gap.to_ms)));
         notes.extend(gaps.map(|(from, to)| format!("Jobs from {from} to {to} are missing.")));
-        let pages = Pages::new(session.look, "rows");
+        let pages = PagePrinter::new(session.style, "rows");
         pages.finish(&report(&answer), &serde_json::json!({}), Some(&notes.join(" ")))?;
         Ok(Exit::OK)
     }
@@ -71,7 +71,7 @@ async fn print_csv(session: &Session, query: &UsageQuery) -> Result<Exit, Failur
     // The text is ASCII, so a piece never ends within a character.
     while let Some(piece) = csv.next().await {
         let printed = print_to_reader(&String::from_utf8_lossy(&piece?));
-        if printed.map_err(|error| cannot_print(&error))? == Reader::Gone {
+        if printed.map_err(|error| cannot_print(&error))? == StdoutState::Gone {
             break;
         }
     }

@@ -20,7 +20,7 @@ use tracing_subscriber::{
 
 use super::log_lines::LogLines;
 use crate::{
-    cli::output::report::{Look, complain},
+    cli::output::report::{OutputStyle, print_stderr},
     config::{Config, LogFormat},
 };
 
@@ -49,7 +49,7 @@ static LINES: OnceLock<LogLines> = OnceLock::new();
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// Starts the log. Call it once per process.
-pub(crate) fn start(config: &Config, look: Look) -> LogControl {
+pub(crate) fn start(config: &Config, style: OutputStyle) -> LogControl {
     let lines = LINES.get_or_init(|| LogLines::start(stderr(), is_journal()));
     set_hook(Box::new(|panic| {
         lines.error(&describe(panic));
@@ -62,7 +62,7 @@ pub(crate) fn start(config: &Config, look: Look) -> LogControl {
         .with_env_filter(EnvFilter::new(filter(&config.log)))
         .with_writer(lines.clone())
         .with_timer(Time { is_shown: !lines.is_journal() })
-        .with_ansi(look.is_colored);
+        .with_ansi(style.is_colored);
     match config.log_format {
         LogFormat::Text => {
             let subscriber = subscriber.with_filter_reloading();
@@ -111,7 +111,7 @@ impl FormatTime for Time {
 pub(crate) fn greet(text: &str) {
     match LINES.get() {
         Some(lines) => lines.line(text.into()),
-        None => complain(text),
+        None => print_stderr(text),
     }
 }
 
@@ -126,7 +126,7 @@ pub(crate) fn end_with(text: &str) {
         }
         // Without a message there is no need to wait for other writers of stderr.
         None if text.is_empty() => {}
-        None => complain(text),
+        None => print_stderr(text),
     }
 }
 

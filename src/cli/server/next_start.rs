@@ -41,7 +41,7 @@ impl NextStart {
         loop {
             sleep(READ_EVERY).await;
             let (before, is_closed) = (self.error.clone(), handle.is_closed());
-            let looking = spawn_blocking(move || self.look(is_closed));
+            let looking = spawn_blocking(move || self.recheck(is_closed));
             let Ok(looked) = looking.await else { return };
             self = looked;
             if self.error != before {
@@ -55,7 +55,7 @@ impl NextStart {
         }
     }
 
-    fn look(mut self, is_closed: bool) -> Self {
+    fn recheck(mut self, is_closed: bool) -> Self {
         match self.console.reread_file().unwrap_or_else(|| Ok(self.config.clone())) {
             Err(error) => {
                 (self.checked, self.error) = (None, Some((ProblemCode::SettingsUnusable, error)));

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     cli::{
         input,
-        output::report::{complain, for_people},
+        output::report::{for_people, print_stderr},
     },
     client::Lost,
     worker::{JobHandler, Observer, WorkerEvent},
@@ -43,7 +43,7 @@ impl EventPrinter {
                     *printed == message && at.elapsed() < REPEAT_AFTER
                 };
                 if !last.as_ref().is_some_and(is_same) {
-                    complain(&message);
+                    print_stderr(&message);
                     last = Some((message, Instant::now()));
                 }
             }

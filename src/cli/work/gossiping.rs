@@ -127,13 +127,13 @@ impl Gossiping {
             match begin(&client, &name, session, labels, &settings).await {
                 Ok(gossip) => {
                     drop(found.send(Some(gossip.clone())));
-                    let look = async {
+                    let style = async {
                         loop {
                             is_watched.send_replace(is_watched_by_voters(&gossip.members()));
                             sleep(LOOK_EVERY).await;
                         }
                     };
-                    tokio::join!(look, renew_keys(&client, &gossip, &settings));
+                    tokio::join!(style, renew_keys(&client, &gossip, &settings));
                 }
                 Err(reason) => printer.print(format!(
                     "this worker doesn't gossip: {}. If its machine dies, its jobs are retried only when their \

@@ -22,7 +22,7 @@ use crate::{
     cli::{
         base::{Exit, Failure, signals::Signals},
         input,
-        output::report::{complain, for_people},
+        output::report::{for_people, print_stderr},
         server::embedded::Embedded,
         session::{self, Credentials},
     },
@@ -128,7 +128,7 @@ impl RunArgs {
         }
         if config.is_addressed && self.data_dir.is_none() {
             let addresses = config.addresses.join(", ");
-            complain(&format!("no server answers at {addresses}: starting a temporary one\n"));
+            print_stderr(&format!("no server answers at {addresses}: starting a temporary one\n"));
         }
         let embedded = Embedded::start(self.data_dir.as_deref(), environment).await?;
         let address = embedded.address.clone();
@@ -388,7 +388,7 @@ impl Job<'_> {
             }
             if is_first {
                 let error = latest.render(false);
-                complain(&format!("{error}trying again until its lease ends\n"));
+                print_stderr(&format!("{error}trying again until its lease ends\n"));
             }
             failure = Some(latest);
             sleep(SETTLE_PAUSE).await;
@@ -400,7 +400,7 @@ impl Job<'_> {
         let took_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         let GrantedWork { work_id, attempt, .. } = self.work;
         let took = for_people(took_ms);
-        complain(&format!("job {work_id} {how} in {took} (attempt {attempt}, {detail})\n"));
+        print_stderr(&format!("job {work_id} {how} in {took} (attempt {attempt}, {detail})\n"));
     }
 }
 

@@ -7,8 +7,8 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
-            pages::{Pages, items_of},
-            report::{Cell, Reader, Report, Table, for_people, serde_name, shortened},
+            pages::{PagePrinter, items_of},
+            report::{Cell, Report, StdoutState, Table, for_people, serde_name, shortened},
         },
         session::Session,
     },
@@ -43,7 +43,7 @@ impl WorkersArgs {
 }
 
 async fn list(session: &Session) -> Result<Exit, Failure> {
-    let mut pages = Pages::new(session.look, "workers");
+    let mut pages = PagePrinter::new(session.style, "workers");
     let mut count = 0;
     let mut after: Option<WorkerId> = None;
     loop {
@@ -56,7 +56,7 @@ async fn list(session: &Session) -> Result<Exit, Failure> {
             pages.finish(&report(&answer), &rest, note)?;
             return Ok(Exit::OK);
         }
-        if pages.print(&report(&answer))? == Reader::Gone {
+        if pages.print(&report(&answer))? == StdoutState::Gone {
             return Ok(Exit::OK);
         }
         after = answer.value.next;

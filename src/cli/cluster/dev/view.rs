@@ -6,7 +6,7 @@ use crate::{
         cluster::local_cluster::ProcessState,
         output::{
             report::{for_people, state_name},
-            screen::Paint,
+            screen::Colorizer,
         },
     },
     wire::{LeaderChange, NodeStatus},
@@ -66,7 +66,7 @@ impl ClusterView {
 
     /// Renders everything, each line within 80 columns.
     pub(super) fn draw(&self, is_colored: bool) -> String {
-        let paint = Paint { is_colored };
+        let paint = Colorizer { is_colored };
         let mut lines = vec![paint.bold(" KEY  NODE  ROLE         TERM   APPLIED  ADDRESS")];
         let voters = self.voters.iter().zip(1..);
         lines.extend(voters.map(|(voter, key)| format!("  {key}   {}", line(voter, paint))));
@@ -81,7 +81,7 @@ impl ClusterView {
         lines.join("\n") + "\n"
     }
 
-    fn leadership(&self, paint: Paint) -> String {
+    fn leadership(&self, paint: Colorizer) -> String {
         let all = self.voters.len();
         let alive = self.voters.iter().filter(|voter| voter.state == ProcessState::Runs).count();
         let majority = all / 2 + 1;
@@ -121,7 +121,7 @@ impl ClusterView {
     }
 
     /// Shows how the callers of the cluster fare: jobs, failed calls and the slowest call.
-    fn proof(&self, paint: Paint) -> String {
+    fn proof(&self, paint: Colorizer) -> String {
         let LoadStats { is_on, jobs, jobs_a_second, calls, failed, slowest } = self.work;
         if !is_on && calls == 0 {
             return "off: press `w` to add, claim and complete jobs through all servers".to_owned();
@@ -150,7 +150,7 @@ impl ClusterView {
     }
 }
 
-fn line(voter: &ServerView, paint: Paint) -> String {
+fn line(voter: &ServerView, paint: Colorizer) -> String {
     let ServerView { name, address, state, .. } = voter;
     let (role, term, applied) = match (state, voter.reported()) {
         (ProcessState::Dead, _) => (paint.bad("killed    "), String::new(), String::new()),

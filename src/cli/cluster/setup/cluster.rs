@@ -13,7 +13,7 @@ use membership::Keyring;
 use super::given_key;
 use crate::cli::{
     base::{Failure, random::random_bytes},
-    output::report::complain,
+    output::report::print_stderr,
 };
 
 /// Where the service has its settings.
@@ -142,7 +142,9 @@ impl Cluster {
         let source = running.map_or(&self.servers[0], |(server, _)| server);
         let show = format!("sudo cat {FOLDER}/cluster.key");
         let given = if is_needed {
-            complain(&format!("Paste the cluster's key. To see it, run `{show}` on {source}:\n"));
+            print_stderr(&format!(
+                "Paste the cluster's key. To see it, run `{show}` on {source}:\n"
+            ));
             given_key::required()
         } else {
             given_key::offered()

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Report, Table, complain},
+        output::report::{Report, Table, print_stderr},
         session::{Session, operator_token},
     },
     config::ProcessEnvironment,
@@ -115,7 +115,7 @@ impl SetupArgs {
             start_service()?;
             let token =
                 operator_token(&settings.key()).ok().filter(|_| !settings.are_unencrypted());
-            Some(ServiceStatus::look(cluster.as_ref(), &others, token).await?)
+            Some(ServiceStatus::wait(cluster.as_ref(), &others, token).await?)
         } else {
             None
         };
@@ -139,7 +139,7 @@ fn ask_for_servers() -> Result<Vec<String>, Failure> {
 }
 
 fn ask(question: &str) -> Result<String, Failure> {
-    complain(question);
+    print_stderr(question);
     let mut line = String::new();
     let read = io::stdin().read_line(&mut line);
     read.map_err(|error| Failure::new(Exit::FAILED, "input", format!("stdin: {error}")))?;

@@ -12,7 +12,7 @@ use std::{
 use membership::{Keyring, KeyringError};
 use rustix::termios::{QueueSelector, tcflush};
 
-use crate::cli::output::report::complain;
+use crate::cli::output::report::print_stderr;
 
 /// How long to wait for a key that is required. A person has to fetch it.
 const REQUIRED_WITHIN: Duration = Duration::from_hours(24);
@@ -79,7 +79,7 @@ fn read(patience: Duration) -> Result<Option<Keyring>, KeyringError> {
             }
             Err(RecvTimeoutError::Timeout) if !is_answered => {
                 let seconds = patience.as_secs();
-                complain(&format!(
+                print_stderr(&format!(
                     "note: no key came on stdin in {seconds} s. `</dev/null` avoids this wait.\n"
                 ));
                 break;

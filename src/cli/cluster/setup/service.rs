@@ -69,7 +69,7 @@ pub(super) struct ServiceStatus {
 
 impl ServiceStatus {
     /// Waits until the server is ready and sees the others, or until the time is up.
-    pub(super) async fn look(
+    pub(super) async fn wait(
         cluster: Option<&Cluster>,
         others: &[(String, ProbeResult)],
         token: Option<AccessToken>,

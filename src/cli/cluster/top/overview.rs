@@ -4,9 +4,9 @@ use std::{cmp::Reverse, iter};
 
 use crate::{
     cli::output::{
-        moments::from_now,
         report::{for_people, gist, readable, shortened},
-        screen::Paint,
+        screen::Colorizer,
+        times::from_now,
     },
     client::Answer,
     queue::{JobState, QueueName},
@@ -44,7 +44,7 @@ impl Overview {
     }
 
     /// Renders everything for a terminal with this many columns.
-    pub(super) fn draw(&self, now_ms: u64, columns: usize, paint: Paint) -> String {
+    pub(super) fn draw(&self, now_ms: u64, columns: usize, paint: Colorizer) -> String {
         let columns = columns.clamp(80, 160);
         let parts = [
             self.verdict(now_ms, columns, paint),
@@ -56,7 +56,7 @@ impl Overview {
         parts.map(|lines| lines.join("\n") + "\n").collect::<Vec<_>>().join("\n")
     }
 
-    fn verdict(&self, now_ms: u64, columns: usize, paint: Paint) -> Vec<String> {
+    fn verdict(&self, now_ms: u64, columns: usize, paint: Colorizer) -> Vec<String> {
         let status = &self.status.value;
         let troubles = status.troubles.as_deref().unwrap_or_default();
         let indented = |text: &str| wrapped(text, columns - 4).map(|line| format!("   {line}"));
@@ -83,7 +83,7 @@ impl Overview {
         lines
     }
 
-    fn totals(&self, paint: Paint) -> Vec<String> {
+    fn totals(&self, paint: Colorizer) -> Vec<String> {
         use JobState::{Blocked, Claimed, Completed, Failed, Pending, Running, Scheduled};
         let running = self.count(Claimed) + self.count(Running);
         let [pending, scheduled, blocked, failed, completed] =
@@ -103,7 +103,7 @@ impl Overview {
         lines
     }
 
-    fn queues(&self, columns: usize, paint: Paint) -> Vec<String> {
+    fn queues(&self, columns: usize, paint: Colorizer) -> Vec<String> {
         let queues: Vec<_> = neediest_queues(&self.status.value).collect();
         let Some(longest) = queues.iter().map(|(name, _)| name.as_str().len()).max() else {
             return vec![" There are no jobs yet. `queue add --payload '{}'` adds one.".to_owned()];
@@ -151,7 +151,7 @@ fn count(queue: &QueueStatus, state: JobState) -> u64 {
     queue.by_state.get(&state).copied().unwrap_or(0)
 }
 
-fn headline(trouble: &Trouble, now_ms: u64, paint: Paint) -> String {
+fn headline(trouble: &Trouble, now_ms: u64, paint: Colorizer) -> String {
     let text = readable(trouble.headline.as_ref().unwrap_or(&trouble.text));
     let minutes = trouble.since_at_ms.map_or(0, |since| now_ms.saturating_sub(since) / 60_000);
     let since = match minutes {
@@ -166,7 +166,7 @@ fn headline(trouble: &Trouble, now_ms: u64, paint: Paint) -> String {
     }
 }
 
-fn error(group: &ErrorGroup, now_ms: u64, columns: usize, paint: Paint) -> String {
+fn error(group: &ErrorGroup, now_ms: u64, columns: usize, paint: Colorizer) -> String {
     let text = shortened(&readable(&gist(&group.example)), columns - 11);
     let queues: Vec<&str> = group.queues.keys().map(QueueName::as_str).collect();
     let (queues, last) =
@@ -176,7 +176,7 @@ fn error(group: &ErrorGroup, now_ms: u64, columns: usize, paint: Paint) -> Strin
 }
 
 /// Shows a number of failures in red, unless it is 0.
-fn marked(failures: u64, text: &str, paint: Paint) -> String {
+fn marked(failures: u64, text: &str, paint: Colorizer) -> String {
     if failures == 0 { text.to_owned() } else { paint.bad(text) }
 }
 

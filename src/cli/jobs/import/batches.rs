@@ -1,6 +1,6 @@
 //! Gathers the jobs of a file into batches, and gives each job an id.
 
-use super::{fault::LineFault, format::Jobs, found::Found};
+use super::{error::ImportError, format::JobReader, parsed_job::ParsedJob};
 use crate::{
     queue::{JobId, OnDuplicate},
     wire::{AddRequest, BATCH_DEPENDENCIES_MAX, BATCH_ITEMS_MAX},
@@ -30,12 +30,12 @@ impl Batch {
         self.dependencies > 0 || self.jobs.iter().any(replaces)
     }
 
-    fn has_room_for(&self, found: &Found) -> bool {
+    fn has_space_for(&self, found: &ParsedJob) -> bool {
         self.bytes + found.bytes <= BATCH_BYTES_MAX
             && self.dependencies + found.job.depends_on.len() <= BATCH_DEPENDENCIES_MAX
     }
 
-    fn push(&mut self, found: Found) {
+    fn push(&mut self, found: ParsedJob) {
         self.dependencies += found.job.depends_on.len();
         self.jobs.push(found.job);
         self.lines.push(found.line);
@@ -46,19 +46,19 @@ impl Batch {
 /// Reads batches until the file ends or a job is invalid. A job without a `work_id` gets an id made of the
 /// import's id and its line, so a repeated import gives it the same id.
 pub(super) struct Batches {
-    jobs: Jobs,
+    jobs: JobReader,
     import_id: String,
     /// A job that didn't fit into the previous batch.
-    left_over: Option<Found>,
+    left_over: Option<ParsedJob>,
     is_over: bool,
 }
 
 impl Batches {
-    pub(super) fn new(jobs: Jobs, import_id: &str) -> Self {
+    pub(super) fn new(jobs: JobReader, import_id: &str) -> Self {
         Self { jobs, import_id: import_id.into(), left_over: None, is_over: false }
     }
 
-    fn next_job(&mut self) -> Result<Option<Found>, LineFault> {
+    fn next_job(&mut self) -> Result<Option<ParsedJob>, ImportError> {
         let Some(mut found) = self.jobs.next()? else { return Ok(None) };
         if found.job.work_id.is_none() {
             found.job.work_id = Some(self.id_of(&found)?);
@@ -67,16 +67,17 @@ impl Batches {
     }
 
     /// `IMPORT-LINE`; the second job of a line is `IMPORT-LINE.2`.
-    fn id_of(&self, found: &Found) -> Result<JobId, LineFault> {
-        let Found { line, in_line, .. } = found;
+    fn id_of(&self, found: &ParsedJob) -> Result<JobId, ImportError> {
+        let ParsedJob { line, in_line, .. } = found;
         let id = match in_line {
             1 => format!("{}-{line}", self.import_id),
             _ => format!("{}-{line}.{in_line}", self.import_id),
         };
-        JobId::parse(&id).map_err(|error| LineFault::Bad { line: *line, reason: error.to_string() })
+        JobId::parse(&id)
+            .map_err(|error| ImportError::Bad { line: *line, reason: error.to_string() })
     }
 
-    fn next_batch(&mut self) -> Result<Option<Batch>, (Batch, LineFault)> {
+    fn next_batch(&mut self) -> Result<Option<Batch>, (Batch, ImportError)> {
         let mut batch = Batch::default();
         if let Some(found) = self.left_over.take() {
             batch.push(found);
@@ -84,7 +85,7 @@ impl Batches {
         while batch.jobs.len() < BATCH_ITEMS_MAX {
             match self.next_job() {
                 Ok(None) => break,
-                Ok(Some(found)) if !batch.has_room_for(&found) => {
+                Ok(Some(found)) if !batch.has_space_for(&found) => {
                     self.left_over = Some(found);
                     break;
                 }
@@ -98,7 +99,7 @@ impl Batches {
 
 /// Returns the valid jobs before a bad line first.
 impl Iterator for Batches {
-    type Item = (Batch, Option<LineFault>);
+    type Item = (Batch, Option<ImportError>);
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.is_over {
@@ -128,10 +129,10 @@ mod tests {
     use super::*;
 
     fn of(text: impl BufRead + Send + 'static) -> Batches {
-        Batches::new(Jobs::of(Box::new(text), Path::new("-")).unwrap(), "imp")
+        Batches::new(JobReader::of(Box::new(text), Path::new("-")).unwrap(), "imp")
     }
 
-    fn batches(text: &str) -> Vec<(Batch, Option<LineFault>)> {
+    fn batches(text: &str) -> Vec<(Batch, Option<ImportError>)> {
         of(Cursor::new(text.to_owned())).collect()
     }
 

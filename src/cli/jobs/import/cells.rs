@@ -19,13 +19,13 @@ const WHOLE_DIGITS_MAX: usize = 9;
 /// A number with more digits loses precision in some programs.
 const DIGITS_MAX: usize = 15;
 /// The types besides text. A column gets the first type that fits all its cells.
-const KINDS: [Kind; 3] = [Kind::Truth, Kind::Number, Kind::CommaNumber];
+const KINDS: [ColumnType; 3] = [ColumnType::Truth, ColumnType::Number, ColumnType::CommaNumber];
 /// The most characters of a cell that a note quotes.
 const QUOTED_MAX: usize = 40;
 
 /// The type of a payload column, if all of its cells agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ColumnType {
     /// Numbers that can be read in only one way.
     Number,
     /// Numbers with a decimal comma.
@@ -36,7 +36,7 @@ pub(super) enum Kind {
     Text,
 }
 
-impl Kind {
+impl ColumnType {
     fn fits(self, cell: &str, delimiter: u8) -> bool {
         match self {
             Self::Number => is_number(cell, delimiter),
@@ -72,21 +72,21 @@ enum Destination {
     Nowhere,
     Job,
     Tag,
-    Payload(Kind),
+    Payload(ColumnType),
 }
 
 /// Counts which types fit the cells of a column.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Cells {
+pub(super) struct TypeCounts {
     /// The number of cells that aren't empty.
     count: u64,
     /// For each of [`KINDS`], the cells that don't fit it.
-    odd: [Option<Odd>; KINDS.len()],
+    odd: [Option<Mismatches>; KINDS.len()],
 }
 
 /// The cells of a column that don't fit a type.
 #[derive(Debug, Clone)]
-struct Odd {
+struct Mismatches {
     count: u64,
     /// The line of the first such cell, from 1.
     line: u64,
@@ -94,29 +94,31 @@ struct Odd {
     cell: String,
 }
 
-impl Cells {
-    pub(super) fn look_at(&mut self, cell: &str, line: u64, delimiter: u8) {
+impl TypeCounts {
+    pub(super) fn observe(&mut self, cell: &str, line: u64, delimiter: u8) {
         if cell.is_empty() {
             return;
         }
         self.count += 1;
         for (kind, odd) in KINDS.into_iter().zip(&mut self.odd) {
             if !kind.fits(cell, delimiter) {
-                odd.get_or_insert_with(|| Odd { count: 0, line, cell: visible(cell) }).count += 1;
+                odd.get_or_insert_with(|| Mismatches { count: 0, line, cell: visible(cell) })
+                    .count += 1;
             }
         }
     }
 
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> ColumnType {
         let fitting = KINDS.into_iter().zip(&self.odd).find(|(_, odd)| odd.is_none());
-        fitting.filter(|_| self.count > 0).map_or(Kind::Text, |(kind, _)| kind)
+        fitting.filter(|_| self.count > 0).map_or(ColumnType::Text, |(kind, _)| kind)
     }
 
     /// Returns a note if the column is text, although at least half of its cells have another type.
     fn note(&self, column: &str) -> Option<String> {
         let kinds = KINDS.into_iter().zip(&self.odd);
         let (kind, odd) = kinds.min_by_key(|(_, odd)| odd.as_ref().map(|odd| odd.count))?;
-        let Odd { count, line, cell } = odd.as_ref().filter(|odd| odd.count <= self.count / 2)?;
+        let Mismatches { count, line, cell } =
+            odd.as_ref().filter(|odd| odd.count <= self.count / 2)?;
         let (more, them) = match count - 1 {
             0 => (String::new(), "that cell"),
             more => (format!(" (and {more} more)"), "these cells"),
@@ -153,7 +155,7 @@ fn is_field(name: &str, allowed: Allowed) -> bool {
 }
 
 impl Column {
-    pub(super) fn new(header: &str, cells: &Cells) -> Self {
+    pub(super) fn new(header: &str, cells: &TypeCounts) -> Self {
         let header = header.trim_matches(['\u{feff}', ' ']);
         let spelled = as_field(header);
         let (name, destination) = if header.is_empty() {
@@ -163,7 +165,7 @@ impl Column {
         } else if let Some(tag) = header.strip_prefix("tags.") {
             (tag, Destination::Tag)
         } else {
-            (header, Destination::Payload(Kind::Text))
+            (header, Destination::Payload(ColumnType::Text))
         };
         let mut column = Self { name: name.to_owned(), destination, note: None };
         column.set_kind(cells);
@@ -180,7 +182,7 @@ impl Column {
     }
 
     /// Sets the type that all of its cells have.
-    pub(super) fn set_kind(&mut self, cells: &Cells) {
+    pub(super) fn set_kind(&mut self, cells: &TypeCounts) {
         if let Destination::Payload(kind) = &mut self.destination {
             (*kind, self.note) = (cells.kind(), cells.note(&self.name));
         }
@@ -237,7 +239,7 @@ impl Column {
 /// # Errors
 /// The reason why a cell is invalid.
 pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result<String, String> {
-    let (mut job, mut tags) = (Object::default(), BTreeMap::new());
+    let (mut job, mut tags) = (JsonObject::default(), BTreeMap::new());
     let filled = || columns.iter().zip(cells).filter(|(_, cell)| !cell.is_empty());
     for (column, cell) in filled() {
         match (&column.destination, &*column.name) {
@@ -254,10 +256,10 @@ pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result
             (Destination::Job, name) => job.add(name, &field(name, cell)?),
             (Destination::Payload(kind), name) => {
                 let json = match kind {
-                    Kind::Number => is_number(cell, delimiter).then(|| cell.clone()),
-                    Kind::CommaNumber => with_point(cell, delimiter),
-                    Kind::Truth => truth(cell).map(str::to_owned),
-                    Kind::Text => Some(quoted(cell)),
+                    ColumnType::Number => is_number(cell, delimiter).then(|| cell.clone()),
+                    ColumnType::CommaNumber => with_point(cell, delimiter),
+                    ColumnType::Truth => truth(cell).map(str::to_owned),
+                    ColumnType::Text => Some(quoted(cell)),
                 };
                 job.add(name, &json.ok_or_else(|| unlike(name, cell, *kind))?);
             }
@@ -288,7 +290,7 @@ pub(super) fn hint_for_table(hint: String) -> String {
 
 /// Returns the error for a cell whose type differs from the first cells of its column. That happens only with
 /// stdin: a file is read twice.
-fn unlike(name: &str, cell: &str, kind: Kind) -> String {
+fn unlike(name: &str, cell: &str, kind: ColumnType) -> String {
     let was = kind.name();
     format!(
         "`{cell}` is in the column `{name}`, whose first cells are {was}: save the table to a file and add that file, so that \
@@ -365,9 +367,9 @@ fn quoted(text: &str) -> String {
 
 /// A JSON object that keeps the order of its fields and the text of their values.
 #[derive(Default)]
-struct Object(String);
+struct JsonObject(String);
 
-impl Object {
+impl JsonObject {
     fn add(&mut self, name: &str, json: &str) {
         let separator = if self.0.is_empty() { "{" } else { "," };
         self.0.extend([separator, quoted(name).as_str(), ":", json]);
@@ -384,10 +386,10 @@ mod tests {
     use super::*;
 
     /// The cells of a column whose header is in line 1.
-    fn cells_of(given: &[&str], delimiter: u8) -> Cells {
-        let mut cells = Cells::default();
+    fn cells_of(given: &[&str], delimiter: u8) -> TypeCounts {
+        let mut cells = TypeCounts::default();
         for (cell, line) in given.iter().zip(2..) {
-            cells.look_at(cell, line, delimiter);
+            cells.observe(cell, line, delimiter);
         }
         cells
     }
@@ -433,15 +435,15 @@ mod tests {
     fn a_column_is_of_one_kind() {
         let kind_of = |given: &[&str], delimiter| cells_of(given, delimiter).kind();
         let kind = |cells: &[&str]| kind_of(cells, b',');
-        assert_eq!(kind(&["10115", "", "10117"]), Kind::Number);
-        assert_eq!(kind(&["10115", "01067"]), Kind::Text, "postal codes");
-        assert_eq!(kind(&["TRUE", "FALSE"]), Kind::Truth);
+        assert_eq!(kind(&["10115", "", "10117"]), ColumnType::Number);
+        assert_eq!(kind(&["10115", "01067"]), ColumnType::Text, "postal codes");
+        assert_eq!(kind(&["TRUE", "FALSE"]), ColumnType::Truth);
         let of_semicolons = |cells: &[&str]| kind_of(cells, b';');
-        assert_eq!(of_semicolons(&["12,5", "7"]), Kind::CommaNumber);
-        assert_eq!(of_semicolons(&["12,5", "7.5"]), Kind::Text);
-        assert_eq!(of_semicolons(&["12,5", "1,234"]), Kind::Text, "a thousand in London");
+        assert_eq!(of_semicolons(&["12,5", "7"]), ColumnType::CommaNumber);
+        assert_eq!(of_semicolons(&["12,5", "7.5"]), ColumnType::Text);
+        assert_eq!(of_semicolons(&["12,5", "1,234"]), ColumnType::Text, "a thousand in London");
         assert_eq!(with_point("-12,50", b';').as_deref(), Some("-12.50"));
-        assert_eq!(kind(&["", ""]), Kind::Text);
+        assert_eq!(kind(&["", ""]), ColumnType::Text);
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::io::BufRead;
 use serde::de::IgnoredAny;
 
 use super::{
-    fault::LineFault,
-    found::{Found, JOB_BYTES_MAX},
+    error::ImportError,
+    parsed_job::{JOB_BYTES_MAX, ParsedJob},
 };
 use crate::wire::{AddRequest, ApiError, Code};
 
@@ -16,7 +16,7 @@ const RECORD_SEPARATOR: u8 = 0x1e;
 
 /// Reads the JSON objects of a text, one after the other. Skips commas, line breaks and the brackets of a list
 /// between them.
-pub(super) struct Objects<R> {
+pub(super) struct ObjectReader<R> {
     source: R,
     /// The text read so far; everything before `taken` is processed.
     text: Vec<u8>,
@@ -31,7 +31,7 @@ pub(super) struct Objects<R> {
 
 /// Finds the end of a value.
 #[derive(Default)]
-struct Extent {
+struct ValueScanner {
     /// How many bytes it has checked.
     looked: usize,
     depth: usize,
@@ -39,19 +39,19 @@ struct Extent {
     is_escaped: bool,
 }
 
-impl<R: BufRead> Objects<R> {
+impl<R: BufRead> ObjectReader<R> {
     pub(super) fn new(source: R) -> Self {
         Self { source, text: Vec::new(), taken: 0, line: 1, in_line: 0, list: None }
     }
 
     /// Returns the next job; `None` at the end.
-    pub(super) fn next(&mut self) -> Result<Option<Found>, LineFault> {
+    pub(super) fn next(&mut self) -> Result<Option<ParsedJob>, ImportError> {
         if !self.reach_value()? {
             return match self.list {
                 None => Ok(None),
                 Some(line) => {
                     let reason = "the list that begins here has no end: the file is cut off";
-                    Err(LineFault::Bad { line, reason: reason.to_owned() })
+                    Err(ImportError::Bad { line, reason: reason.to_owned() })
                 }
             };
         }
@@ -60,13 +60,13 @@ impl<R: BufRead> Objects<R> {
         let job = AddRequest::parse(value).map_err(|error| self.error(value, error))?;
         let bytes = value.len();
         self.in_line += 1;
-        let found = Found { line: self.line, in_line: self.in_line, bytes, job };
+        let found = ParsedJob { line: self.line, in_line: self.in_line, bytes, job };
         self.take(end - self.taken);
         Ok(Some(found))
     }
 
     /// Skips the text between two values; returns `false` at the end.
-    fn reach_value(&mut self) -> Result<bool, LineFault> {
+    fn reach_value(&mut self) -> Result<bool, ImportError> {
         loop {
             let is_short = matches!(&self.text[self.taken..], [] | [0xef] | [0xef, 0xbb]);
             if is_short && self.read_on()? {
@@ -89,8 +89,8 @@ impl<R: BufRead> Objects<R> {
     }
 
     /// Returns the end of the value that begins at `taken`.
-    fn end_of_value(&mut self) -> Result<usize, LineFault> {
-        let mut extent = Extent::default();
+    fn end_of_value(&mut self) -> Result<usize, ImportError> {
+        let mut extent = ValueScanner::default();
         loop {
             let rest = &self.text[self.taken..];
             if let Some(length) = extent.end_in(rest) {
@@ -104,7 +104,7 @@ impl<R: BufRead> Objects<R> {
                     Some(error) => misspelling(&error, self.line),
                     None => format!("is longer than {JOB_BYTES_MAX} bytes"),
                 };
-                return Err(LineFault::Bad { line: self.line, reason });
+                return Err(ImportError::Bad { line: self.line, reason });
             }
             if !self.read_on()? {
                 return Ok(self.text.len());
@@ -113,10 +113,10 @@ impl<R: BufRead> Objects<R> {
     }
 
     /// Reads more; returns `false` at the end.
-    fn read_on(&mut self) -> Result<bool, LineFault> {
+    fn read_on(&mut self) -> Result<bool, ImportError> {
         self.text.drain(..self.taken);
         self.taken = 0;
-        let piece = self.source.fill_buf().map_err(|error| LineFault::of_io(self.line, error))?;
+        let piece = self.source.fill_buf().map_err(|error| ImportError::of_io(self.line, error))?;
         let length = piece.len();
         self.text.extend_from_slice(piece);
         self.source.consume(length);
@@ -132,14 +132,14 @@ impl<R: BufRead> Objects<R> {
         self.taken += length;
     }
 
-    fn error(&self, value: &[u8], error: ApiError) -> LineFault {
+    fn error(&self, value: &[u8], error: ApiError) -> ImportError {
         let is_json = error.code != Code::InvalidJson;
         let misspelt = serde_json::from_slice::<IgnoredAny>(value).err().filter(|_| !is_json);
         let reason = match misspelt {
             Some(error) => misspelling(&error, self.line),
             None => error.error,
         };
-        LineFault::Bad { line: self.line, reason }
+        ImportError::Bad { line: self.line, reason }
     }
 }
 
@@ -159,7 +159,7 @@ fn misspelling(error: &serde_json::Error, first_line: u64) -> String {
     }
 }
 
-impl Extent {
+impl ValueScanner {
     /// Returns the length of the value at the start of `text`, once it is complete. `text` grows with each
     /// call.
     fn end_in(&mut self, text: &[u8]) -> Option<usize> {
@@ -188,11 +188,11 @@ mod tests {
 
     /// The position and the payload of each job, and the error that ends them.
     fn read(text: &str) -> (Vec<(u64, u64, String)>, Option<String>) {
-        let mut objects = Objects::new(text.as_bytes());
+        let mut objects = ObjectReader::new(text.as_bytes());
         let mut found = Vec::new();
         loop {
             match objects.next() {
-                Ok(Some(Found { line, in_line, job, .. })) => {
+                Ok(Some(ParsedJob { line, in_line, job, .. })) => {
                     found.push((line, in_line, job.payload.unwrap().get().to_owned()));
                 }
                 Ok(None) => return (found, None),

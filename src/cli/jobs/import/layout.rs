@@ -6,8 +6,8 @@
 use std::io::BufRead;
 
 use super::{
-    cells::{Cells, Column},
-    fault::LineFault,
+    cells::{Column, TypeCounts},
+    error::ImportError,
     rows::{Row, Rows},
 };
 
@@ -31,7 +31,7 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Finds the layout of a table with this beginning; `is_whole` if that is the whole table.
-    pub(super) fn of(beginning: &str, is_whole: bool) -> Result<Self, LineFault> {
+    pub(super) fn of(beginning: &str, is_whole: bool) -> Result<Self, ImportError> {
         let (named, skipped) = match named_delimiter(beginning) {
             Some(delimiter) => (Some(delimiter), 1),
             None => (None, 0),
@@ -43,16 +43,16 @@ impl Layout {
         let rows: Vec<Row> = rows.into_iter().filter(|row| row.line > skipped).collect();
         let (header, rows) = header_of(&rows)?;
         let columns = header.cells.iter().enumerate().map(|(position, name)| {
-            let mut cells = Cells::default();
+            let mut cells = TypeCounts::default();
             let given = rows.iter().filter_map(|row| Some((row.cells.get(position)?, row.line)));
-            given.for_each(|(cell, line)| cells.look_at(cell, line, delimiter));
+            given.for_each(|(cell, line)| cells.observe(cell, line, delimiter));
             Column::new(name, &cells)
         });
         let mut columns: Vec<Column> = columns.collect();
         Column::find_fields_beside_payload(&mut columns);
         let problem = Column::conflict(&columns);
         if let Some(reason) = problem {
-            return Err(LineFault::Bad { line: header.line, reason });
+            return Err(ImportError::Bad { line: header.line, reason });
         }
         Ok(Self { delimiter, header: header.line, columns, has_rows: !rows.is_empty() })
     }
@@ -63,13 +63,13 @@ impl Layout {
     }
 
     /// Reads the whole table to find the types of its columns.
-    pub(super) fn look_at_all(&mut self, table: impl BufRead) -> Result<(), LineFault> {
+    pub(super) fn scan_all(&mut self, table: impl BufRead) -> Result<(), ImportError> {
         let mut rows = Rows::new(table, self.delimiter);
-        let mut columns = vec![Cells::default(); self.columns.len()];
+        let mut columns = vec![TypeCounts::default(); self.columns.len()];
         while let Some(row) = rows.next()? {
             if row.line > self.header {
                 let cells = columns.iter_mut().zip(&row.cells);
-                cells.for_each(|(column, cell)| column.look_at(cell, row.line, self.delimiter));
+                cells.for_each(|(column, cell)| column.observe(cell, row.line, self.delimiter));
             }
         }
         let columns = self.columns.iter_mut().zip(columns);
@@ -88,7 +88,7 @@ fn named_delimiter(beginning: &str) -> Option<u8> {
 }
 
 /// Finds the delimiter that splits the most rows into the same number of cells.
-fn delimiter_of(beginning: &str, is_whole: bool) -> Result<(u8, Vec<Row>), LineFault> {
+fn delimiter_of(beginning: &str, is_whole: bool) -> Result<(u8, Vec<Row>), ImportError> {
     let mut problem = None;
     let mut found: Vec<(usize, u8, Vec<Row>)> = Vec::new();
     for delimiter in DELIMITERS {
@@ -106,7 +106,7 @@ fn delimiter_of(beginning: &str, is_whole: bool) -> Result<(u8, Vec<Row>), LineF
             "cells could be separated by {}: name the delimiter in a line above the table, such as `sep=;`",
             names.join(" or ")
         );
-        return Err(LineFault::Bad { line: 1, reason });
+        return Err(ImportError::Bad { line: 1, reason });
     }
     let best = found.into_iter().find(|(alike, ..)| *alike == most);
     match (best, problem) {
@@ -132,7 +132,7 @@ fn alike(rows: &[Row]) -> usize {
 }
 
 /// Returns the first rows, without the last one if it may be cut off.
-fn first_rows(beginning: &str, delimiter: u8, is_whole: bool) -> Result<Vec<Row>, LineFault> {
+fn first_rows(beginning: &str, delimiter: u8, is_whole: bool) -> Result<Vec<Row>, ImportError> {
     let mut rows = Rows::new(beginning.as_bytes(), delimiter);
     let mut read = Vec::new();
     while read.len() < ROWS_MAX {
@@ -152,15 +152,15 @@ fn first_rows(beginning: &str, delimiter: u8, is_whole: bool) -> Result<Vec<Row>
 }
 
 /// Finds the header and the rows below it. Skips a title, which is the only cell in its row.
-fn header_of(rows: &[Row]) -> Result<(&Row, &[Row]), LineFault> {
+fn header_of(rows: &[Row]) -> Result<(&Row, &[Row]), ImportError> {
     let filled = |row: &Row| row.cells.iter().filter(|cell| !cell.is_empty()).count();
     let is_wide = rows.iter().any(|row| filled(row) > 1);
     let position = rows.iter().position(|row| !is_wide || filled(row) > 1);
     let Some((header, below)) = position.and_then(|position| rows[position..].split_first()) else {
         let reason = "found no jobs: the table has no header with column names".to_owned();
-        return Err(LineFault::Bad { line: 1, reason });
+        return Err(ImportError::Bad { line: 1, reason });
     };
-    let bad = |line, reason| Err(LineFault::Bad { line, reason });
+    let bad = |line, reason| Err(ImportError::Bad { line, reason });
     if let Some(cell) = header.cells.iter().find(|cell| is_no_name(cell)) {
         let reason = format!(
             "`{cell}` isn't a column name: the first row has to name all columns, such as `queue,to,amount`"
@@ -191,9 +191,9 @@ pub(super) fn unnamed(position: usize, cell: &str, header: u64) -> String {
 
 /// Whether a cell looks like data rather than a column name.
 fn is_no_name(cell: &str) -> bool {
-    let is_figure =
+    let is_numeric =
         cell.contains(|c: char| c.is_ascii_digit()) && !cell.contains(char::is_alphabetic);
-    is_figure || cell.contains(['@', '{', '}'])
+    is_numeric || cell.contains(['@', '{', '}'])
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use std::{io::BufRead, mem};
 
-use super::{fault::LineFault, found::JOB_BYTES_MAX};
+use super::{error::ImportError, parsed_job::JOB_BYTES_MAX};
 
 /// A row that isn't empty.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(super) struct Rows<R> {
 
 /// The position within a cell.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum At {
+enum CellState {
     Start,
     Plain,
     Quoted,
@@ -43,7 +43,7 @@ impl<R: BufRead> Rows<R> {
         Self { source, delimiter, line: 1, is_after_return: false }
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<Row>, LineFault> {
+    pub(super) fn next(&mut self) -> Result<Option<Row>, ImportError> {
         loop {
             let Some(row) = self.any_row()? else { return Ok(None) };
             if row.cells.iter().any(|cell| !cell.is_empty()) {
@@ -52,32 +52,33 @@ impl<R: BufRead> Rows<R> {
         }
     }
 
-    fn any_row(&mut self) -> Result<Option<Row>, LineFault> {
+    fn any_row(&mut self) -> Result<Option<Row>, ImportError> {
         let mut row = Row { line: self.line, ..Row::default() };
-        let (mut cell, mut at, mut quoted_since) = (Vec::new(), At::Start, 0);
+        let (mut cell, mut at, mut quoted_since) = (Vec::new(), CellState::Start, 0);
         while let Some(byte) = self.byte()? {
             if mem::take(&mut self.is_after_return) && byte == b'\n' && row.bytes == 0 {
                 continue;
             }
             row.bytes += 1;
             if row.bytes > JOB_BYTES_MAX {
-                let reason = if at == At::Quoted { UNCLOSED } else { "is too long for one job" };
-                let line = if at == At::Quoted { quoted_since } else { row.line };
-                return Err(LineFault::Bad { line, reason: reason.to_owned() });
+                let reason =
+                    if at == CellState::Quoted { UNCLOSED } else { "is too long for one job" };
+                let line = if at == CellState::Quoted { quoted_since } else { row.line };
+                return Err(ImportError::Bad { line, reason: reason.to_owned() });
             }
             match (at, byte) {
-                (At::Quoted, b'"') => at = At::Quote,
-                (At::Quoted, _) => {
+                (CellState::Quoted, b'"') => at = CellState::Quote,
+                (CellState::Quoted, _) => {
                     self.line += u64::from(byte == b'\n');
                     cell.push(byte);
                 }
-                (At::Quote, b'"') => {
+                (CellState::Quote, b'"') => {
                     cell.push(byte);
-                    at = At::Quoted;
+                    at = CellState::Quoted;
                 }
                 (_, byte) if byte == self.delimiter => {
                     row.cells.push(text(&mem::take(&mut cell), at));
-                    at = At::Start;
+                    at = CellState::Start;
                 }
                 (_, b'\n' | b'\r') => {
                     self.line += 1;
@@ -85,28 +86,28 @@ impl<R: BufRead> Rows<R> {
                     row.cells.push(text(&cell, at));
                     return Ok(Some(row));
                 }
-                (At::Start | At::Quote, b' ' | b'\t') => {}
-                (At::Start, b'"') => (at, quoted_since) = (At::Quoted, self.line),
-                (At::Quote, _) => {
+                (CellState::Start | CellState::Quote, b' ' | b'\t') => {}
+                (CellState::Start, b'"') => (at, quoted_since) = (CellState::Quoted, self.line),
+                (CellState::Quote, _) => {
                     let reason = "a quote in the middle of a cell: write it twice, `\"\"`, and put the \
                                   cell in quotes";
-                    return Err(LineFault::Bad { line: self.line, reason: reason.to_owned() });
+                    return Err(ImportError::Bad { line: self.line, reason: reason.to_owned() });
                 }
-                (At::Start | At::Plain, _) => {
+                (CellState::Start | CellState::Plain, _) => {
                     cell.push(byte);
-                    at = At::Plain;
+                    at = CellState::Plain;
                 }
             }
         }
-        if at == At::Quoted {
-            return Err(LineFault::Bad { line: quoted_since, reason: UNCLOSED.to_owned() });
+        if at == CellState::Quoted {
+            return Err(ImportError::Bad { line: quoted_since, reason: UNCLOSED.to_owned() });
         }
         row.cells.push(text(&cell, at));
         Ok(Some(row).filter(|row| row.bytes > 0))
     }
 
-    fn byte(&mut self) -> Result<Option<u8>, LineFault> {
-        let piece = self.source.fill_buf().map_err(|error| LineFault::of_io(self.line, error))?;
+    fn byte(&mut self) -> Result<Option<u8>, ImportError> {
+        let piece = self.source.fill_buf().map_err(|error| ImportError::of_io(self.line, error))?;
         let byte = piece.first().copied();
         self.source.consume(usize::from(byte.is_some()));
         Ok(byte)
@@ -115,9 +116,9 @@ impl<R: BufRead> Rows<R> {
 
 const UNCLOSED: &str = "this cell begins with a quote that is never closed";
 
-fn text(cell: &[u8], at: At) -> String {
+fn text(cell: &[u8], at: CellState) -> String {
     let text = String::from_utf8_lossy(cell);
-    if at == At::Quote { text.into_owned() } else { text.trim().to_owned() }
+    if at == CellState::Quote { text.into_owned() } else { text.trim().to_owned() }
 }
 
 #[cfg(test)]

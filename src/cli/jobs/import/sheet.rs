@@ -4,9 +4,9 @@ use std::io::BufRead;
 
 use super::{
     cells,
-    fault::LineFault,
-    found::Found,
+    error::ImportError,
     layout::{Layout, unnamed},
+    parsed_job::ParsedJob,
     rows::{Row, Rows},
 };
 use crate::wire::{AddRequest, ApiError};
@@ -22,9 +22,9 @@ impl<R: BufRead> Sheet<R> {
         Self { rows: Rows::new(source, layout.delimiter), layout }
     }
 
-    /// See [`Layout::look_at_all`].
-    pub(super) fn look_at_all(&mut self, table: impl BufRead) -> Result<(), LineFault> {
-        self.layout.look_at_all(table)
+    /// See [`Layout::scan_all`].
+    pub(super) fn scan_all(&mut self, table: impl BufRead) -> Result<(), ImportError> {
+        self.layout.scan_all(table)
     }
 
     pub(super) fn layout(&self) -> &Layout {
@@ -32,13 +32,13 @@ impl<R: BufRead> Sheet<R> {
     }
 
     /// Returns the next job; `None` at the end.
-    pub(super) fn next(&mut self) -> Result<Option<Found>, LineFault> {
+    pub(super) fn next(&mut self) -> Result<Option<ParsedJob>, ImportError> {
         loop {
             let Some(row) = self.rows.next()? else { return Ok(None) };
             if row.line > self.layout.header {
                 let job = self.job(&row);
-                let job = job.map_err(|reason| LineFault::Bad { line: row.line, reason })?;
-                return Ok(Some(Found { line: row.line, in_line: 1, bytes: row.bytes, job }));
+                let job = job.map_err(|reason| ImportError::Bad { line: row.line, reason })?;
+                return Ok(Some(ParsedJob { line: row.line, in_line: 1, bytes: row.bytes, job }));
             }
         }
     }

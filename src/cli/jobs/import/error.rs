@@ -2,11 +2,11 @@
 
 use std::io;
 
-use crate::cli::input::decoded::NotText;
+use crate::cli::input::decoded::DecodeError;
 
 /// The error that ends the reading of a file.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum LineFault {
+pub(super) enum ImportError {
     /// A line isn't a valid job.
     #[error("line {line}: {reason}")]
     Bad {
@@ -28,14 +28,14 @@ pub(super) enum LineFault {
     File(String),
 }
 
-impl LineFault {
+impl ImportError {
     /// Converts an error of the source at this line.
     pub(super) fn of_io(line: u64, source: io::Error) -> Self {
-        match source.get_ref().and_then(|inner| inner.downcast_ref::<NotText>()) {
-            Some(NotText { line: Some(line), .. }) => {
+        match source.get_ref().and_then(|inner| inner.downcast_ref::<DecodeError>()) {
+            Some(DecodeError { line: Some(line), .. }) => {
                 Self::Bad { line: *line, reason: source.to_string() }
             }
-            Some(NotText { line: None, .. }) => Self::File(source.to_string()),
+            Some(DecodeError { line: None, .. }) => Self::File(source.to_string()),
             None => Self::Io { line, source },
         }
     }

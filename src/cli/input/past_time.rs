@@ -6,7 +6,7 @@ use jiff::{
 };
 
 use super::values::milliseconds;
-use crate::{cli::output::moments::now_ms, config};
+use crate::{cli::output::times::now_ms, config};
 
 /// Reads a time in the past: how long ago (`2h`), or `03:00`, `2026-12-21`, `2026-12-21 03:00`, with `Z` or an
 /// offset for another time zone. Returns ms since the Unix epoch.

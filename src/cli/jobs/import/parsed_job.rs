@@ -6,7 +6,7 @@ use crate::wire::{AddRequest, PAYLOAD_BYTES_MAX};
 pub(super) const JOB_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + (512 << 10);
 
 /// One job of a file.
-pub(super) struct Found {
+pub(super) struct ParsedJob {
     /// The line in which it begins, from 1.
     pub(super) line: u64,
     /// Its number among the jobs that begin in that line, from 1.
