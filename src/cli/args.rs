@@ -179,7 +179,7 @@ pub(super) enum Command {
     Completions(completions::CompletionsArgs),
     /// Gossip as a worker until stdin ends. Prints nothing.
     #[command(hide = true)]
-    Gossip(gossip::GossipVerbArgs),
+    Gossip(gossip::GossipCommandArgs),
     /// Write the man pages.
     #[command(hide = true)]
     ManPages(man_pages::ManPagesArgs),

@@ -14,9 +14,9 @@ use crate::{
         output::report::{OutputStyle, Report, Table, cannot_print, print_stderr},
         server::{
             Platform, allocator,
+            control::{ConfigReloader, ServerControl},
             credentials::lacks_key,
             descriptors, logging, naming,
-            operator::{Console, Reread},
             running::Server,
         },
     },
@@ -86,15 +86,16 @@ impl ServeArgs {
             }
         };
         let named = file.or(environment.variable("QUEUE_CONFIG").map(Path::new));
-        let reread = Reread { read: Box::new(reread), has_file: named.is_some_and(Path::is_file) };
-        let console = Arc::new(Console::new(&config, logging::start(&config, style), reread));
+        let reread =
+            ConfigReloader { read: Box::new(reread), has_file: named.is_some_and(Path::is_file) };
+        let control = Arc::new(ServerControl::new(&config, logging::start(&config, style), reread));
         descriptors::raise_limit();
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         let no_threads =
             |error: std::io::Error| Failure::new(Exit::FAILED, "threads", error.to_string());
         let runtime = runtime.map_err(no_threads)?;
         runtime.spawn(huge_pages);
-        let ended = runtime.block_on(serve(&config, &console, platform));
+        let ended = runtime.block_on(serve(&config, &control, platform));
         // A read that waits for a hanging disk must not keep the process alive.
         runtime.shutdown_background();
         ended
@@ -104,20 +105,20 @@ impl ServeArgs {
 /// Serves until a signal, an operator or a failure of the node ends it.
 async fn serve(
     config: &Config,
-    console: &Arc<Console>,
+    control: &Arc<ServerControl>,
     platform: Platform,
 ) -> Result<Exit, Failure> {
     let mut signals = Signals::new()?;
     let server = tokio::select! {
         biased;
-        server = Server::start(config, Some(console), platform) => server?,
+        server = Server::start(config, Some(control), platform) => server?,
         () = signals.next() => return Ok(Exit::INTERRUPTED),
     };
     greet(config);
     tell_systemd(NotifyState::Ready);
     tokio::select! {
         () = signals.next() => {}
-        () = console.stop_requested() => {}
+        () = control.stop_requested() => {}
         () = server.locked_out() => {
             server.stop().await;
             return Err(lacks_key(config));

@@ -8,12 +8,12 @@ use super::Platform;
 use crate::node::MemoryMeter;
 
 /// A machine or container with less memory than this gets neither, bytes.
-const ROOMY_BYTES: u64 = 2 << 30;
+const LARGE_MEMORY_BYTES: u64 = 2 << 30;
 /// The variable with the time for which mimalloc keeps freed memory, ms.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 /// A server that uses this much gets huge pages, bytes.
 const FROM_BYTES: u64 = 64 << 20;
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Fits the allocator to the memory. Call it before anything is read or opened, because it may start the program again in this
 /// process: mimalloc has no safe call for its settings, and reads them only at its start.
@@ -21,7 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Turns huge pages off at once. The future turns them on when the process has grown, unless they were off before. Child
 /// processes inherit the setting, so this is not for a process that runs commands.
 pub(crate) fn fit(platform: &Platform) -> impl Future<Output = ()> + use<> {
-    let is_roomy = platform.memory_bytes() >= ROOMY_BYTES;
+    let is_roomy = platform.memory_bytes() >= LARGE_MEMORY_BYTES;
     if !is_roomy
         && env::var_os(PURGE_DELAY).is_none()
         && let Ok(program) = env::current_exe()
@@ -38,7 +38,7 @@ pub(crate) fn fit(platform: &Platform) -> impl Future<Output = ()> + use<> {
             return;
         }
         while memory.now().is_ok_and(|now| now.process_bytes < FROM_BYTES) {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         switch(true);
     }

@@ -18,16 +18,18 @@ use crate::{
 const READ_EVERY: Duration = Duration::from_secs(2);
 
 /// The files of a certificate, and their last usable contents.
-pub(super) struct CertificateFiles {
-    files: Files,
+pub(super) struct CertificateWatcher {
+    files: CertificatePaths,
     tls: Tls,
     served: Option<Contents>,
 }
 
-impl CertificateFiles {
+impl CertificateWatcher {
     /// Makes `tls` serve the configured certificate, if there is one.
     pub(super) fn serve(config: &Config, tls: Option<&Tls>) -> Result<Option<Self>, Failure> {
-        let Some((files, tls)) = Files::of(config).zip(tls.cloned()) else { return Ok(None) };
+        let Some((files, tls)) = CertificatePaths::of(config).zip(tls.cloned()) else {
+            return Ok(None);
+        };
         let mut files = Self { files, tls, served: None };
         files.read()?;
         Ok(Some(files))
@@ -63,12 +65,12 @@ impl CertificateFiles {
 
 /// Checks the configured certificate, if there is one, as a server with `tls` does at its start.
 pub(super) fn check(config: &Config, tls: Option<&Tls>) -> Result<(), Failure> {
-    let Some((files, tls)) = Files::of(config).zip(tls) else { return Ok(()) };
+    let Some((files, tls)) = CertificatePaths::of(config).zip(tls) else { return Ok(()) };
     files.parse(&files.read()?, tls).map(drop)
 }
 
 /// The files of `tls_cert_file` and `tls_key_file`.
-struct Files {
+struct CertificatePaths {
     certificate: PathBuf,
     key: PathBuf,
 }
@@ -76,7 +78,7 @@ struct Files {
 /// The contents of both files.
 type Contents = (Vec<u8>, Vec<u8>);
 
-impl Files {
+impl CertificatePaths {
     fn of(config: &Config) -> Option<Self> {
         let (certificate, key) = config.tls_cert_file.clone().zip(config.tls_key_file.clone())?;
         Some(Self { certificate, key })

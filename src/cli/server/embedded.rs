@@ -16,34 +16,34 @@ use crate::{
 /// Ports below the range that systems use for outgoing connections, so that none of those is in the way.
 const PORTS: std::ops::Range<u16> = 20_000..32_766;
 /// How many pairs of ports to try.
-const TRIES: u16 = 50;
+const ATTEMPTS: u16 = 50;
 
 /// A running server and its data.
-pub(crate) struct Embedded {
+pub(crate) struct EmbeddedServer {
     server: Server,
     /// The base URL.
     pub(crate) address: String,
-    data: Data,
+    data: DataRetention,
 }
 
 /// Whether the data is kept.
-enum Data {
+enum DataRetention {
     Kept,
     Temporary(PathBuf),
 }
 
-impl Embedded {
+impl EmbeddedServer {
     /// Starts a single voter in `data_dir`, or in a new folder that is removed at the end.
     pub(crate) async fn start(
         data_dir: Option<&Path>,
         environment: &ProcessEnvironment,
     ) -> Result<Self, Failure> {
         let (dir, data) = if let Some(dir) = data_dir {
-            (dir.to_owned(), Data::Kept)
+            (dir.to_owned(), DataRetention::Kept)
         } else {
             let name = format!("queue-run-{}", Ulid::generate());
             let dir = environment.temporary_folder().join(name);
-            (dir.clone(), Data::Temporary(dir))
+            (dir.clone(), DataRetention::Temporary(dir))
         };
         let (server, listen) = start_on_a_free_port(&dir).await?;
         Ok(Self { server, address: format!("http://{listen}"), data })
@@ -57,7 +57,7 @@ impl Embedded {
     /// Stops the server, and removes its data if it is temporary.
     pub(crate) async fn stop(self) {
         self.server.stop().await;
-        if let Data::Temporary(dir) = self.data
+        if let DataRetention::Temporary(dir) = self.data
             && let Err(error) = tokio::fs::remove_dir_all(&dir).await
         {
             tracing::warn!(dir = %dir.display(), %error, "cannot remove a temporary folder");
@@ -70,7 +70,7 @@ async fn start_on_a_free_port(dir: &Path) -> Result<(Server, SocketAddr), Failur
     let first = Ulid::generate().random() % u128::from(PORTS.end - PORTS.start);
     let first = u16::try_from(first).expect("a remainder is below its divisor");
     let mut refused = None;
-    for step in 0..TRIES {
+    for step in 0..ATTEMPTS {
         let port = PORTS.start + (first + step * 2) % (PORTS.end - PORTS.start);
         let config = config(dir, port)?;
         match Server::start(&config, None, Platform::of_machine()).await {

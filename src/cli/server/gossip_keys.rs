@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// How often to try again while gossip hasn't started.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The source of the keys.
 #[derive(Debug)]
@@ -73,13 +73,13 @@ impl KeySource {
 
 /// Keeps the keys of a server's gossip current. Clones share the source.
 #[derive(Debug, Clone)]
-pub(super) struct KeyKeeper {
+pub(super) struct KeyUpdater {
     gossip: Gossip,
     access: watch::Receiver<AccessControl>,
     source: Arc<Mutex<KeySource>>,
 }
 
-impl KeyKeeper {
+impl KeyUpdater {
     pub(super) fn new(
         gossip: Gossip,
         access: watch::Receiver<AccessControl>,
@@ -98,7 +98,7 @@ impl KeyKeeper {
     pub(super) async fn follow(mut self) {
         loop {
             self.apply();
-            if let Ok(Err(_)) = timeout(AGAIN_AFTER, self.access.changed()).await {
+            if let Ok(Err(_)) = timeout(RETRY_INTERVAL, self.access.changed()).await {
                 return;
             }
         }

@@ -26,31 +26,31 @@ const FULL_PAUSE: Duration = Duration::from_millis(10);
 
 /// Accepts lines. Never blocks and never fails.
 #[derive(Clone)]
-pub(super) struct LogLines {
-    waiting: SyncSender<Line>,
+pub(super) struct LogWriter {
+    waiting: SyncSender<LogMessage>,
     lost: Arc<AtomicU64>,
     is_journal: bool,
 }
 
-enum Line {
+enum LogMessage {
     Text(Vec<u8>),
     /// The sender waits until all earlier lines are written.
     Mark(SyncSender<()>),
 }
 
-impl Debug for LogLines {
+impl Debug for LogWriter {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("LogLines").field("lost", &self.lost).finish_non_exhaustive()
     }
 }
 
-impl LogLines {
+impl LogWriter {
     /// Starts a thread that writes lines to `to`, and ends with the last clone of this. If the system provides
     /// no thread, all lines are lost.
     pub(super) fn start(to: impl Write + Send + 'static, is_journal: bool) -> Self {
         let (waiting, lines) = sync_channel(WAITING_MAX);
         let lost = Arc::new(AtomicU64::new(0));
-        let drain = Drain { to, is_torn: false, lost: Arc::clone(&lost) };
+        let drain = WriterThread { to, is_torn: false, lost: Arc::clone(&lost) };
         drop(thread::Builder::new().name("log".to_owned()).spawn(move || drain.run(&lines)));
         Self { waiting, lost, is_journal }
     }
@@ -70,7 +70,7 @@ impl LogLines {
 
     /// Queues one line, including its line break.
     pub(super) fn line(&self, text: Vec<u8>) {
-        if self.waiting.try_send(Line::Text(text)).is_err() {
+        if self.waiting.try_send(LogMessage::Text(text)).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -79,7 +79,7 @@ impl LogLines {
     pub(super) fn flush(&self, patience: Duration) {
         let (written, is_written) = sync_channel(1);
         // If there is no space for the mark, the writer is stuck, and waiting wouldn't help.
-        if self.waiting.try_send(Line::Mark(written)).is_ok() {
+        if self.waiting.try_send(LogMessage::Mark(written)).is_ok() {
             _ = is_written.recv_timeout(patience);
         }
     }
@@ -96,13 +96,13 @@ fn priority(level: Level) -> &'static str {
 }
 
 /// Accepts the events of one level.
-pub(super) struct OfLevel {
-    lines: LogLines,
+pub(super) struct LevelWriter {
+    lines: LogWriter,
     level: Level,
 }
 
 /// `tracing` writes each event at once, as one line.
-impl Write for OfLevel {
+impl Write for LevelWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.lines.line(if self.lines.is_journal {
             // A space follows the time, which the journal's lines don't have.
@@ -118,33 +118,33 @@ impl Write for OfLevel {
     }
 }
 
-impl MakeWriter<'_> for LogLines {
-    type Writer = OfLevel;
+impl MakeWriter<'_> for LogWriter {
+    type Writer = LevelWriter;
 
-    fn make_writer(&self) -> OfLevel {
-        OfLevel { lines: self.clone(), level: Level::INFO }
+    fn make_writer(&self) -> LevelWriter {
+        LevelWriter { lines: self.clone(), level: Level::INFO }
     }
 
-    fn make_writer_for(&self, event: &Metadata<'_>) -> OfLevel {
-        OfLevel { lines: self.clone(), level: *event.level() }
+    fn make_writer_for(&self, event: &Metadata<'_>) -> LevelWriter {
+        LevelWriter { lines: self.clone(), level: *event.level() }
     }
 }
 
 /// The part that runs in the thread.
-struct Drain<W> {
+struct WriterThread<W> {
     to: W,
     /// Whether the last line may be incomplete.
     is_torn: bool,
     lost: Arc<AtomicU64>,
 }
 
-impl<W: Write> Drain<W> {
-    fn run(mut self, lines: &Receiver<Line>) {
+impl<W: Write> WriterThread<W> {
+    fn run(mut self, lines: &Receiver<LogMessage>) {
         while let Ok(line) = lines.recv() {
             match line {
-                Line::Text(text) => self.write(&text),
+                LogMessage::Text(text) => self.write(&text),
                 // The waiting thread may have given up.
-                Line::Mark(written) => drop(written.try_send(())),
+                LogMessage::Mark(written) => drop(written.try_send(())),
             }
         }
     }
@@ -187,12 +187,12 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(20);
 
     /// A writer with a scripted result for each write. It records the bytes that it accepted.
-    struct Scripted {
+    struct ScriptedWriter {
         answers: Receiver<io::Result<usize>>,
         taken: Arc<Mutex<Vec<u8>>>,
     }
 
-    impl Write for Scripted {
+    impl Write for ScriptedWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             let most =
                 self.answers.recv().map_err(|_| io::Error::from(ErrorKind::BrokenPipe))??;
@@ -209,10 +209,10 @@ mod tests {
     /// The result of a write.
     type Answers = mpsc::Sender<io::Result<usize>>;
 
-    fn scripted() -> (LogLines, Answers, Arc<Mutex<Vec<u8>>>) {
+    fn scripted() -> (LogWriter, Answers, Arc<Mutex<Vec<u8>>>) {
         let ((answer, answers), taken) = (mpsc::channel(), Arc::default());
-        let to = Scripted { answers, taken: Arc::clone(&taken) };
-        (LogLines::start(to, false), answer, taken)
+        let to = ScriptedWriter { answers, taken: Arc::clone(&taken) };
+        (LogWriter::start(to, false), answer, taken)
     }
 
     #[test]
@@ -231,7 +231,9 @@ mod tests {
         let (mut lines, answer, taken) = scripted();
         lines.is_journal = true;
         (0..3).for_each(|_| answer.send(Ok(99)).unwrap());
-        OfLevel { lines: lines.clone(), level: Level::WARN }.write_all(b"  WARN slow\n").unwrap();
+        LevelWriter { lines: lines.clone(), level: Level::WARN }
+            .write_all(b"  WARN slow\n")
+            .unwrap();
         lines.error("error: one\nerror: two\n");
         lines.line(b"hello\n".to_vec());
         lines.flush(PATIENCE);

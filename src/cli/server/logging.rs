@@ -18,16 +18,16 @@ use tracing_subscriber::{
     },
 };
 
-use super::log_lines::LogLines;
+use super::log_lines::LogWriter;
 use crate::{
     cli::output::report::{OutputStyle, print_stderr},
     config::{Config, LogFormat},
 };
 
 /// Changes the log level of the running process.
-pub(crate) struct LogControl(Box<Reload>);
+pub(crate) struct LogControl(Box<ReloadFn>);
 
-type Reload = dyn Fn(&str) -> Result<(), String> + Send + Sync;
+type ReloadFn = dyn Fn(&str) -> Result<(), String> + Send + Sync;
 
 impl fmt::Debug for LogControl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -43,25 +43,25 @@ impl LogControl {
 }
 
 /// The log of this process, once it has one.
-static LINES: OnceLock<LogLines> = OnceLock::new();
+static LINES: OnceLock<LogWriter> = OnceLock::new();
 
 /// How long to wait for the last lines to be written.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts the log. Call it once per process.
 pub(crate) fn start(config: &Config, style: OutputStyle) -> LogControl {
-    let lines = LINES.get_or_init(|| LogLines::start(stderr(), is_journal()));
+    let lines = LINES.get_or_init(|| LogWriter::start(stderr(), is_journal()));
     set_hook(Box::new(|panic| {
         lines.error(&describe(panic));
         // The process ends with this thread, even if lines still wait.
         if thread::current().name() == Some("main") {
-            lines.flush(LAST_WORDS);
+            lines.flush(FLUSH_TIMEOUT);
         }
     }));
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter(&config.log)))
         .with_writer(lines.clone())
-        .with_timer(Time { is_shown: !lines.is_journal() })
+        .with_timer(LogTimestamp { is_shown: !lines.is_journal() })
         .with_ansi(style.is_colored);
     match config.log_format {
         LogFormat::Text => {
@@ -97,11 +97,11 @@ fn is_journal() -> bool {
 }
 
 /// The time of an event.
-struct Time {
+struct LogTimestamp {
     is_shown: bool,
 }
 
-impl FormatTime for Time {
+impl FormatTime for LogTimestamp {
     fn format_time(&self, writer: &mut Writer<'_>) -> fmt::Result {
         if self.is_shown { SystemTime.format_time(writer) } else { Ok(()) }
     }
@@ -122,7 +122,7 @@ pub(crate) fn end_with(text: &str) {
             if !text.is_empty() {
                 lines.error(text);
             }
-            lines.flush(LAST_WORDS);
+            lines.flush(FLUSH_TIMEOUT);
         }
         // Without a message there is no need to wait for other writers of stderr.
         None if text.is_empty() => {}

@@ -2,6 +2,7 @@
 
 pub(crate) mod allocator;
 mod certificate;
+pub(crate) mod control;
 pub(crate) mod credentials;
 pub(crate) mod descriptors;
 pub(crate) mod embedded;
@@ -10,7 +11,6 @@ mod log_lines;
 pub(crate) mod logging;
 pub(crate) mod naming;
 mod next_start;
-pub(crate) mod operator;
 mod platform;
 pub(crate) mod running;
 

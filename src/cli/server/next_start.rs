@@ -4,7 +4,7 @@ use std::{fs, io, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::{certificate, credentials, gossip_keys::KeySource, operator::Console};
+use super::{certificate, control::ServerControl, credentials, gossip_keys::KeySource};
 use crate::{
     cli::{
         base::{Failure, files::is_stream},
@@ -19,21 +19,21 @@ use crate::{
 const READ_EVERY: Duration = Duration::from_secs(2);
 
 /// The settings, and the contents of their files. They are only checked when they have changed, because keys are slow to parse.
-type Reading = (Vec<ExplainedSetting>, Vec<Result<Vec<u8>, io::ErrorKind>>);
+type ConfigSnapshot = (Vec<ExplainedSetting>, Vec<Result<Vec<u8>, io::ErrorKind>>);
 
 /// Checks the settings and files of a running server.
-pub(super) struct NextStart {
-    console: Arc<Console>,
+pub(super) struct NextStartCheck {
+    control: Arc<ServerControl>,
     /// The settings of this start.
     config: Config,
     /// The last reading that was checked, and whether the cluster was closed then.
-    checked: Option<(Reading, bool)>,
+    checked: Option<(ConfigSnapshot, bool)>,
     error: Option<(ProblemCode, Failure)>,
 }
 
-impl NextStart {
-    pub(super) fn new(console: &Arc<Console>, config: &Config) -> Self {
-        Self { console: Arc::clone(console), config: config.clone(), checked: None, error: None }
+impl NextStartCheck {
+    pub(super) fn new(control: &Arc<ServerControl>, config: &Config) -> Self {
+        Self { control: Arc::clone(control), config: config.clone(), checked: None, error: None }
     }
 
     /// Reports each error, and its fix, as the server's problem, until the future is dropped.
@@ -50,13 +50,13 @@ impl NextStart {
                 if let Some(trouble) = &trouble {
                     tracing::warn!("{}", trouble.text);
                 }
-                self.console.set_trouble(trouble.map(|trouble| trouble.dated(Some(now), None)));
+                self.control.set_problem(trouble.map(|trouble| trouble.dated(Some(now), None)));
             }
         }
     }
 
     fn recheck(mut self, is_closed: bool) -> Self {
-        match self.console.reread_file().unwrap_or_else(|| Ok(self.config.clone())) {
+        match self.control.reread_file().unwrap_or_else(|| Ok(self.config.clone())) {
             Err(error) => {
                 (self.checked, self.error) = (None, Some((ProblemCode::SettingsUnusable, error)));
             }
@@ -80,7 +80,7 @@ impl NextStart {
     fn check(&self, next: &Config, is_closed: bool) -> Result<(), (ProblemCode, Failure)> {
         let of_settings = |error| (ProblemCode::SettingsUnusable, error);
         let keys = credentials::cluster_keys(next).map_err(of_settings)?;
-        match (&next.cluster_key_file, self.console.tls()) {
+        match (&next.cluster_key_file, self.control.tls()) {
             (None, _) if is_closed => return Err(of_settings(credentials::lacks_key(next))),
             (Some(file), Some(tls)) if !tls.has_any_of(&keys) => {
                 let reason = "has none of the keys that the server uses, so the other servers and the clients would refuse it";

@@ -12,12 +12,12 @@ use tokio::{
 
 use super::{
     Platform,
-    certificate::CertificateFiles,
+    certificate::CertificateWatcher,
+    control::ServerControl,
     credentials::{access, certificates, cluster_keys, lacks_key},
     descriptors,
-    gossip_keys::{KeyKeeper, KeySource},
-    next_start::NextStart,
-    operator::Console,
+    gossip_keys::{KeySource, KeyUpdater},
+    next_start::NextStartCheck,
 };
 use crate::{
     archive::{self, DiskArchive},
@@ -37,7 +37,7 @@ const ARCHIVE_PATIENCE: Duration = Duration::from_secs(2);
 /// How long a server without the cluster key, whose data is closed, waits to learn that the cluster was opened since.
 const OPENING_PATIENCE: Duration = Duration::from_secs(5);
 /// How often it checks meanwhile.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running node that serves HTTP.
 pub(crate) struct Server {
@@ -52,16 +52,16 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Opens the node and serves it; `console` handles an operator's requests. Writes nothing before both ports
+    /// Opens the node and serves it; `control` handles an operator's requests. Writes nothing before both ports
     /// are known to be free.
     pub(crate) async fn start(
         config: &Config,
-        console: Option<&Arc<Console>>,
+        control: Option<&Arc<ServerControl>>,
         platform: Platform,
     ) -> Result<Self, Failure> {
         let keys = cluster_keys(config)?;
         let (peer_configs, tls) = certificates(&config.node_id, config, &keys)?.unzip();
-        let certificate_files = CertificateFiles::serve(config, tls.as_ref())?;
+        let certificate_files = CertificateWatcher::serve(config, tls.as_ref())?;
         let key_source = KeySource::of(config, keys)?;
         let (gossip, access) = (gossip(config, key_source.as_ref()), access(config)?);
         let http_port = reserve("listen", config.listen)?;
@@ -70,13 +70,13 @@ impl Server {
             drop(reserve_datagrams(config.peer_listen).await?);
         }
         let archive = archive(config, &platform.space).map(Arc::new);
-        let mut options = node_options(config, gossip, console);
+        let mut options = node_options(config, gossip, control);
         let has_cluster_key = tls.is_some();
         options.has_cluster_key = has_cluster_key;
         let is_closed = Arc::clone(&options.is_closed);
         options.limits.lane_bytes = platform.in_flight_bytes(options.limits.lane_bytes);
         options.raft.in_flight_bytes = platform.in_flight_bytes(options.raft.in_flight_bytes);
-        let mut http_options = http_options(config, console, access.clone());
+        let mut http_options = http_options(config, control, access.clone());
         http_options.tls.clone_from(&tls);
         let limits = &mut http_options.limits;
         options.limits.open_files = descriptors::files_max(limits.connections_max as u64);
@@ -104,14 +104,15 @@ impl Server {
         if let Some(archive) = &archive {
             archive.start(); // Now that the data directory is known to be this node's.
         }
-        let keeper = handle.gossip().zip(key_source);
-        let keeper =
-            keeper.map(|(gossip, source)| KeyKeeper::new(gossip, handle.access_changes(), source));
-        let mut renewals: JoinSet<()> = keeper.clone().map(KeyKeeper::follow).into_iter().collect();
-        renewals.extend(certificate_files.map(CertificateFiles::follow));
-        if let Some(console) = console {
-            console.serve(access, keeper, peers.zip(tls));
-            renewals.spawn(NextStart::new(console, config).watch(handle.clone()));
+        let key_updater = handle.gossip().zip(key_source);
+        let key_updater = key_updater
+            .map(|(gossip, source)| KeyUpdater::new(gossip, handle.access_changes(), source));
+        let mut renewals: JoinSet<()> =
+            key_updater.clone().map(KeyUpdater::follow).into_iter().collect();
+        renewals.extend(certificate_files.map(CertificateWatcher::follow));
+        if let Some(control) = control {
+            control.serve(access, key_updater, peers.zip(tls));
+            renewals.spawn(NextStartCheck::new(control, config).watch(handle.clone()));
         }
         let (stop_http, stopping) = oneshot::channel();
         let shutdown = async { drop(stopping.await) };
@@ -151,7 +152,7 @@ impl Server {
             if stays_closed(&self.handle).await {
                 return;
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         std::future::pending::<()>().await;
     }
@@ -181,7 +182,7 @@ impl Server {
 async fn stays_closed(handle: &Handle) -> bool {
     let deadline = Instant::now() + OPENING_PATIENCE;
     while handle.is_closed() && !handle.status().is_ready && Instant::now() < deadline {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     handle.is_closed()
 }
@@ -258,7 +259,7 @@ pub(crate) fn raft_environment(disk: Arc<dyn raft::Disk>) -> raft::Environment {
 fn node_options(
     config: &Config,
     gossip: Option<GossipOptions>,
-    console: Option<&Arc<Console>>,
+    control: Option<&Arc<ServerControl>>,
 ) -> NodeOptions {
     let hold_upgrade = || Arc::new(config.hold_upgrade.into());
     NodeOptions {
@@ -267,7 +268,7 @@ fn node_options(
         disk_reserve_bytes: config.disk_reserve_bytes,
         memory_max_bytes: config.memory_max_bytes,
         gossip,
-        hold_upgrade: console.map_or_else(hold_upgrade, |console| console.hold_upgrade()),
+        hold_upgrade: control.map_or_else(hold_upgrade, |control| control.hold_upgrade()),
         has_cluster_key: false,
         is_closed: Arc::default(),
     }
@@ -336,7 +337,7 @@ fn bootstrap(DerivedConfig { bootstrap, seeds, .. }: &DerivedConfig) -> raft::Bo
 
 fn http_options(
     config: &Config,
-    console: Option<&Arc<Console>>,
+    control: Option<&Arc<ServerControl>>,
     access: Option<FileTokens>,
 ) -> HttpOptions {
     let hold = Duration::from_millis(config.hold_ms);
@@ -352,15 +353,15 @@ fn http_options(
         limits: http::Limits {
             body_bytes_max: bytes(config.max_body_bytes),
             connections_max: bytes(descriptors::connections_max(config.max_connections)),
-            hold: console.map_or_else(|| LeaderWait::new(hold), |console| console.hold()),
+            hold: control.map_or_else(|| LeaderWait::new(hold), |control| control.hold()),
             // Without a console the only clients are in this process, and have finished.
-            shutdown_grace: console
+            shutdown_grace: control
                 .map_or(Duration::ZERO, |_| http::Limits::default().shutdown_grace),
             idle_timeout: Duration::from_millis(config.idle_ms),
             drain_timeout: Duration::from_millis(config.drain_ms),
             ..http::Limits::default()
         },
-        operator: console.map(|console| Arc::clone(console) as Arc<dyn http::ProcessControl>),
+        operator: control.map(|control| Arc::clone(control) as Arc<dyn http::ProcessControl>),
     }
 }
 
@@ -373,7 +374,7 @@ pub(crate) fn of_open_error(error: &OpenError, data_dir: &Path) -> Failure {
             raft::OpenError::Listen { .. } => (Exit::USAGE, "address_unavailable"),
             raft::OpenError::Options(_) => (Exit::USAGE, "invalid_configuration"),
             raft::OpenError::Corrupt { .. } => (Exit::FAILED, "corrupt"),
-            raft::OpenError::Io { source, .. } if is_wrong_place(source.kind()) => {
+            raft::OpenError::Io { source, .. } if is_bad_location(source.kind()) => {
                 (Exit::USAGE, "directory_unusable")
             }
             raft::OpenError::Io { .. } => (Exit::FAILED, "io"),
@@ -390,14 +391,14 @@ pub(crate) fn of_open_error(error: &OpenError, data_dir: &Path) -> Failure {
             "make it writable: check how it is mounted and, under systemd, `ReadWritePaths=`"
                 .to_owned()
         }
-        kind if is_wrong_place(kind) => "choose a writable directory with --data-dir".to_owned(),
+        kind if is_bad_location(kind) => "choose a writable directory with --data-dir".to_owned(),
         _ => return failure,
     };
     failure.map_message(|reason| format!("{reason}: {advice}"))
 }
 
 /// Whether the directory's location or owner is the cause, and not the disk.
-fn is_wrong_place(kind: io::ErrorKind) -> bool {
+fn is_bad_location(kind: io::ErrorKind) -> bool {
     matches!(
         kind,
         io::ErrorKind::PermissionDenied

@@ -17,7 +17,7 @@ use crate::{
 #[derive(Debug, Args)]
 pub(crate) struct CompleteArgs {
     #[command(flatten)]
-    holding: settle::HoldingArgs,
+    holding: settle::ClaimedJobArgs,
     /// Result of the job: JSON, `@file`, or `-` for stdin.
     #[arg(long, value_name = "JSON")]
     result: Option<String>,

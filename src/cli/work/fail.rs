@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, Args)]
 pub(crate) struct FailArgs {
     #[command(flatten)]
-    holding: settle::HoldingArgs,
+    holding: settle::ClaimedJobArgs,
     /// Error message.
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,

@@ -16,7 +16,7 @@ use crate::{
 
 /// Gossip as a worker until stdin ends. Prints nothing.
 #[derive(Debug, Args)]
-pub(crate) struct GossipVerbArgs {
+pub(crate) struct GossipCommandArgs {
     /// The `node_id` under which the worker claims jobs.
     #[arg(long, value_name = "NAME", env = "QUEUE_WORKER", value_parser = WorkerId::parse)]
     worker: WorkerId,
@@ -24,7 +24,7 @@ pub(crate) struct GossipVerbArgs {
     gossip: GossipArgs,
 }
 
-impl GossipVerbArgs {
+impl GossipCommandArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let (end, ended) = oneshot::channel::<()>();
         // A separate thread: a read of stdin can't be cancelled, and must not keep the process alive.

@@ -35,12 +35,12 @@ const RENEW_EVERY: Duration = Duration::from_millis(GOSSIP_STEP_MS / 3);
 /// Ports below the range that systems use for outgoing connections.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// How many of these ports to try.
-const PORT_TRIES: u16 = 64;
+const PORT_ATTEMPTS: u16 = 64;
 /// How often to try again after another process took the port.
-const BIND_TRIES: u32 = 8;
+const BIND_ATTEMPTS: u32 = 8;
 
 /// How often to check whether the voters would notice this worker's death.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The gossip options of a worker.
 #[derive(Debug, Clone, Args)]
@@ -103,12 +103,12 @@ impl GossipArgs {
 }
 
 /// The gossip of a worker, running or about to start.
-pub(super) struct Gossiping {
+pub(super) struct WorkerGossip {
     task: JoinHandle<()>,
     gossip: watch::Receiver<Option<Gossip>>,
 }
 
-impl Gossiping {
+impl WorkerGossip {
     /// Starts to gossip as soon as a server says how, unless gossip is off. Until then, and if it fails, only
     /// leases decide. `is_watched` receives whether the voters would notice this worker's death at once.
     pub(super) fn start(
@@ -130,7 +130,7 @@ impl Gossiping {
                     let style = async {
                         loop {
                             is_watched.send_replace(is_watched_by_voters(&gossip.members()));
-                            sleep(LOOK_EVERY).await;
+                            sleep(CHECK_INTERVAL).await;
                         }
                     };
                     tokio::join!(style, renew_keys(&client, &gossip, &settings));
@@ -217,15 +217,17 @@ async fn begin(
         // Without keys, only gossip on this machine is possible.
         settings.keyring = keys_of_servers(client).await;
     }
-    let mut tries = 1;
+    let mut attempts = 1;
     loop {
         let options = member(name, &peers, &settings)?;
         let environment = MemberEnvironment::of_machine();
         match Gossip::of_worker(options, session.clone(), labels.clone(), environment).await {
             Ok(gossip) => return Ok(gossip),
             // Another process took the port first; the next free port is a different one.
-            Err(OpenError::Gossip(membership::OpenError::Bind { .. })) if tries < BIND_TRIES => {
-                tries += 1;
+            Err(OpenError::Gossip(membership::OpenError::Bind { .. }))
+                if attempts < BIND_ATTEMPTS =>
+            {
+                attempts += 1;
             }
             Err(error) => return Err(error.to_string()),
         }
@@ -325,7 +327,7 @@ fn own_address(seed: SocketAddr, port: Option<u16>) -> std::io::Result<SocketAdd
     }
     let width = PORTS.end - PORTS.start;
     let start = u16::try_from(std::process::id() % u32::from(width)).unwrap_or(0);
-    let tried = (0..PORT_TRIES).map(|step| PORTS.start + (start + step * 37) % width);
+    let tried = (0..PORT_ATTEMPTS).map(|step| PORTS.start + (start + step * 37) % width);
     let free = tried.map(|port| SocketAddr::new(ip, port)).find(|at| UdpSocket::bind(at).is_ok());
     free.ok_or_else(|| std::io::ErrorKind::AddrInUse.into())
 }

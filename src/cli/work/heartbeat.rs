@@ -21,7 +21,7 @@ use crate::{
 #[derive(Debug, Args)]
 pub(crate) struct HeartbeatArgs {
     #[command(flatten)]
-    holding: settle::HoldingArgs,
+    holding: settle::ClaimedJobArgs,
     /// Extend the lease to this long from now [default: as long as the claim did].
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     lease: Option<Duration>,

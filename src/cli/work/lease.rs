@@ -13,20 +13,20 @@ use crate::{
 
 /// The longest time between two heartbeats, however long the lease: a cancelled command should learn of it
 /// soon.
-const BEAT_MAX: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The longest time between a heartbeat without a response and the next.
-const AGAIN_MAX: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(3);
 
 /// The reason why a lease ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(super) enum LeaseEnd {
     /// The job was cancelled.
     Cancelled,
     /// A server said that the lease is lost, or no server responded before it ran out.
     Lost,
 }
 
-impl Ended {
+impl LeaseEnd {
     /// Returns the reason as a sentence fragment that follows the job's name.
     pub(super) const fn reason(self) -> &'static str {
         match self {
@@ -39,12 +39,12 @@ impl Ended {
 /// The end of a lease by this machine's clock. It counts from before the request that granted or extended the
 /// lease, so it is never later than in the cluster (guarantees S8).
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Term {
+pub(super) struct LeaseDeadline {
     until: Instant,
     length: Duration,
 }
 
-impl Term {
+impl LeaseDeadline {
     /// Returns the term of a lease that a request sent at `asked` granted or extended.
     pub(super) fn from(asked: Instant, lease_ms: u64) -> Self {
         let length = Duration::from_millis(lease_ms);
@@ -57,7 +57,7 @@ impl Term {
 
     /// Returns the time of the next heartbeat. Three fit into a lease, so two of them may be lost.
     fn next_beat(self) -> Instant {
-        self.until - self.length + (self.length / 3).min(BEAT_MAX)
+        self.until - self.length + (self.length / 3).min(HEARTBEAT_INTERVAL_MAX)
     }
 }
 
@@ -66,8 +66,8 @@ pub(super) async fn keep(
     client: &Client,
     worker: &WorkerId,
     work: &GrantedWork,
-    term: &mut Term,
-) -> Ended {
+    term: &mut LeaseDeadline,
+) -> LeaseEnd {
     let beats = HeartbeatRequest {
         node_id: Some(worker.clone()),
         items: vec![Beat {
@@ -85,22 +85,23 @@ pub(super) async fn keep(
         let answer = tokio::select! {
             biased;
             answer = client.heartbeat(&beats) => answer,
-            () = sleep_until(term.until) => return Ended::Lost,
+            () = sleep_until(term.until) => return LeaseEnd::Lost,
         };
         let first = answer.map(|answer| answer.value.items.into_iter().next());
         match first {
             Ok(Some(item)) if item.status == BeatStatus::Extended => {
-                *term = Term::from(sent, item.lease_expires_in_ms.unwrap_or(work.lease_ms));
+                *term =
+                    LeaseDeadline::from(sent, item.lease_expires_in_ms.unwrap_or(work.lease_ms));
                 next = term.next_beat();
             }
             Ok(Some(item)) if item.status == BeatStatus::CancelRequested => {
-                return Ended::Cancelled;
+                return LeaseEnd::Cancelled;
             }
             // No server responded: try again soon, until the lease ends.
             Err(error) if error.may_be_answered_yet() && Instant::now() < term.until => {
-                next = Instant::now() + (term.length / 10).min(AGAIN_MAX);
+                next = Instant::now() + (term.length / 10).min(RETRY_INTERVAL_MAX);
             }
-            Ok(_) | Err(_) => return Ended::Lost,
+            Ok(_) | Err(_) => return LeaseEnd::Lost,
         }
     }
 }
@@ -112,10 +113,10 @@ mod tests {
     #[test]
     fn two_of_three_heartbeats_may_be_lost() {
         let asked = Instant::now();
-        let term = Term::from(asked, 30_000);
+        let term = LeaseDeadline::from(asked, 30_000);
         assert_eq!(term.next_beat(), asked + Duration::from_secs(10));
         assert_eq!(term.until, asked + Duration::from_secs(30));
-        assert_eq!(Term::from(asked, 3_000).next_beat(), asked + Duration::from_secs(1));
-        assert_eq!(Term::from(asked, 600_000).next_beat(), asked + BEAT_MAX);
+        assert_eq!(LeaseDeadline::from(asked, 3_000).next_beat(), asked + Duration::from_secs(1));
+        assert_eq!(LeaseDeadline::from(asked, 600_000).next_beat(), asked + HEARTBEAT_INTERVAL_MAX);
     }
 }

@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, Args)]
 pub(crate) struct ReleaseArgs {
     #[command(flatten)]
-    holding: settle::HoldingArgs,
+    holding: settle::ClaimedJobArgs,
     /// Snooze the job: wait this long before a worker may claim the job again.
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     delay: Option<Duration>,

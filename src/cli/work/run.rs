@@ -16,14 +16,14 @@ use ulid::Ulid;
 
 use super::{
     child::{self, exit_of},
-    lease::{self, Ended, Term},
+    lease::{self, LeaseDeadline, LeaseEnd},
 };
 use crate::{
     cli::{
         base::{Exit, Failure, signals::Signals},
         input,
         output::report::{for_people, print_stderr},
-        server::embedded::Embedded,
+        server::embedded::EmbeddedServer,
         session::{self, Credentials},
     },
     client::{Answer, Client, ClientError, Options, fresh_job_id},
@@ -46,7 +46,7 @@ const GRACE: Duration = Duration::from_secs(5);
 /// The pause between two attempts to report the result; within each, the client has tried every server.
 const SETTLE_PAUSE: Duration = Duration::from_millis(500);
 /// Time limit for cancelling the job, and for deleting its queue, at the end.
-const CLEARING: Duration = Duration::from_secs(1);
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -130,7 +130,7 @@ impl RunArgs {
             let addresses = config.addresses.join(", ");
             print_stderr(&format!("no server answers at {addresses}: starting a temporary one\n"));
         }
-        let embedded = Embedded::start(self.data_dir.as_deref(), environment).await?;
+        let embedded = EmbeddedServer::start(self.data_dir.as_deref(), environment).await?;
         let address = embedded.address.clone();
         let client = session::client(
             std::slice::from_ref(&address),
@@ -160,7 +160,7 @@ impl RunArgs {
         let queue = QueueName::parse(&queue).expect("a ULID is 26 letters and digits");
         let ended = self.run_in(&queue, client, servers, signals).await;
         // The job itself is kept as long as any other. A leftover queue does no harm.
-        drop(timeout(CLEARING, client.delete_queue(&queue)).await);
+        drop(timeout(CLEAN_UP_TIMEOUT, client.delete_queue(&queue)).await);
         ended
     }
 
@@ -182,7 +182,7 @@ impl RunArgs {
             Ok(claimed) => claimed,
             Err(failure) => {
                 // No other process should run it, and this one may have claimed it after all.
-                drop(timeout(CLEARING, client.cancel(id)).await);
+                drop(timeout(CLEAN_UP_TIMEOUT, client.cancel(id)).await);
                 return Err(failure);
             }
         };
@@ -193,7 +193,7 @@ impl RunArgs {
             ("QUEUE_TOKEN", work.token.0.to_string()),
             ("QUEUE_ATTEMPT", work.attempt.to_string()),
         ]);
-        let job = Job { client, work: &work, started, settle_until: started };
+        let job = RunningJob { client, work: &work, started, settle_until: started };
         let mut running = match child::start(&self.command, &variables) {
             Ok(running) => running,
             Err(failure) => {
@@ -203,13 +203,13 @@ impl RunArgs {
         };
         let ended = tokio::select! {
             biased;
-            status = running.ended() => End::Command(status),
-            ended = hold(client, &worker, &work, &mut term) => End::Lease(ended),
-            () = signals.next() => End::Signal,
+            status = running.ended() => StopReason::Command(status),
+            ended = hold(client, &worker, &work, &mut term) => StopReason::Lease(ended),
+            () = signals.next() => StopReason::Signal,
         };
         match ended {
-            End::Command(status) => {
-                let job = Job { settle_until: term.until(), ..job };
+            StopReason::Command(status) => {
+                let job = RunningJob { settle_until: term.until(), ..job };
                 tokio::select! {
                     biased;
                     ended = job.settle(status) => ended,
@@ -219,13 +219,13 @@ impl RunArgs {
                     }
                 }
             }
-            End::Lease(ended) => {
+            StopReason::Lease(ended) => {
                 running.end(GRACE).await;
                 let message =
                     format!("job {} {}; its command was stopped", work.work_id, ended.reason());
                 Err(Failure::new(Exit::CONFLICT, "lost_lease", message))
             }
-            End::Signal => {
+            StopReason::Signal => {
                 // The command may clean up for longer than its lease.
                 let keep = async {
                     lease::keep(client, &worker, &work, &mut term).await;
@@ -249,7 +249,7 @@ impl RunArgs {
         queue: &QueueName,
         client: &Client,
         worker: &WorkerId,
-    ) -> Result<(GrantedWork, Term), Failure> {
+    ) -> Result<(GrantedWork, LeaseDeadline), Failure> {
         let words: Vec<_> = self.command.iter().map(|word| word.to_string_lossy()).collect();
         let payload = to_raw_value(&json!({ "command": words }));
         client
@@ -272,7 +272,7 @@ impl RunArgs {
         };
         match client.claim(claim).await?.value.work {
             Some(Work::Granted(work)) => {
-                let term = Term::from(asked, work.lease_expires_in_ms);
+                let term = LeaseDeadline::from(asked, work.lease_expires_in_ms);
                 Ok((*work, term))
             }
             Some(Work::Lost(_)) | None => {
@@ -284,14 +284,19 @@ impl RunArgs {
 }
 
 /// The reason why the command stopped running.
-enum End {
+enum StopReason {
     Command(io::Result<ExitStatus>),
-    Lease(Ended),
+    Lease(LeaseEnd),
     Signal,
 }
 
 /// Reports that the job runs, and extends its lease until it ends.
-async fn hold(client: &Client, worker: &WorkerId, work: &GrantedWork, term: &mut Term) -> Ended {
+async fn hold(
+    client: &Client,
+    worker: &WorkerId,
+    work: &GrantedWork,
+    term: &mut LeaseDeadline,
+) -> LeaseEnd {
     let say_so = async {
         // A heartbeat reports the same, so a lost `start` does no harm.
         drop(client.start(work.work_id.clone(), work.token).await);
@@ -313,7 +318,7 @@ fn worker_of_this_process() -> WorkerId {
 }
 
 /// The job while its command runs.
-struct Job<'a> {
+struct RunningJob<'a> {
     client: &'a Client,
     work: &'a GrantedWork,
     started: Instant,
@@ -321,7 +326,7 @@ struct Job<'a> {
     settle_until: Instant,
 }
 
-impl Job<'_> {
+impl RunningJob<'_> {
     /// Reports how the command ended, and returns its exit code.
     async fn settle(&self, status: io::Result<ExitStatus>) -> Result<Exit, Failure> {
         let status = match status {
@@ -344,7 +349,7 @@ impl Job<'_> {
             result: to_raw_value(&json!({ "exit_code": exit.0 })).ok(),
             then: vec![],
         };
-        self.tell(async || self.client.complete(&request).await).await?;
+        self.report(async || self.client.complete(&request).await).await?;
         self.say("completed", &format!("exit {}", exit.0));
         Ok(exit)
     }
@@ -359,11 +364,11 @@ impl Job<'_> {
             retry_in_ms: None,
             pause_share_ms: None,
         };
-        self.tell(async || self.client.fail(&request).await).await
+        self.report(async || self.client.fail(&request).await).await
     }
 
     /// Reports the result to the server; retries while that may help and the lease may still be valid.
-    async fn tell(
+    async fn report(
         &self,
         call: impl AsyncFn() -> Result<Answer<SettleResponse>, ClientError>,
     ) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ use crate::{
 
 /// The arguments that name a claimed job.
 #[derive(Debug, Args)]
-pub(super) struct HoldingArgs {
+pub(super) struct ClaimedJobArgs {
     /// Id of the job.
     #[arg(value_name = "ID", value_parser = JobId::parse)]
     pub(super) work_id: JobId,

@@ -18,7 +18,7 @@ use ulid::Ulid;
 use super::{
     child,
     event_printer::EventPrinter,
-    gossiping::{GossipArgs, Gossiping},
+    gossiping::{GossipArgs, WorkerGossip},
     post::PostArgs,
 };
 use crate::{
@@ -43,7 +43,7 @@ const PREDECESSOR_PATIENCE: Duration = Duration::from_secs(1);
 /// How much of the host's name becomes part of a worker's name.
 const HOST_BYTES_MAX: usize = 80;
 /// How long to wait for the last messages to be written.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -161,7 +161,7 @@ impl WorkerArgs {
         let command_worker =
             CommandWorker::new(client.clone(), options, Arc::new(printer.clone()), is_watched);
         let sessions = command_worker.session();
-        let gossiping = Gossiping::start(
+        let gossiping = WorkerGossip::start(
             &gossip,
             client,
             &worker,
@@ -196,7 +196,7 @@ impl WorkerArgs {
             gossiping.end().await;
         }
         drop(printer);
-        drop(timeout(LAST_WORDS, is_flushed).await);
+        drop(timeout(FLUSH_TIMEOUT, is_flushed).await);
         match ended {
             Ok(()) => Ok(Exit::OK),
             Err(WorkerError::Superseded(error)) => Err(Failure::from(error).map_message(|error| {

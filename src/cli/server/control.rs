@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use super::{
     certificate, credentials,
-    gossip_keys::{KeyKeeper, KeySource},
+    gossip_keys::{KeySource, KeyUpdater},
     logging::LogControl,
 };
 use crate::{
@@ -28,27 +28,27 @@ use crate::{
 
 /// The controls of a running `queue serve`.
 #[derive(Debug)]
-pub(crate) struct Console {
+pub(crate) struct ServerControl {
     node_id: String,
     settings: Mutex<Vec<ExplainedSetting>>,
     hold: LeaderWait,
     hold_upgrade: Arc<AtomicBool>,
     log: LogControl,
     stop: Notify,
-    reread: Reread,
-    served: OnceLock<Served>,
+    reread: ConfigReloader,
+    served: OnceLock<ReloadableParts>,
     /// The reason why the next start would fail.
     trouble: Mutex<Option<Problem>>,
 }
 
 /// Reads the configuration again, from the same sources as at the start.
-pub(crate) struct Reread {
+pub(crate) struct ConfigReloader {
     pub(crate) read: Box<dyn Fn() -> Result<Config, Failure> + Send + Sync>,
     /// Whether a regular file is among the sources. Nothing else can change.
     pub(crate) has_file: bool,
 }
 
-impl fmt::Debug for Reread {
+impl fmt::Debug for ConfigReloader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Reread")
     }
@@ -56,16 +56,16 @@ impl fmt::Debug for Reread {
 
 /// The parts of the running server whose files can be read again.
 #[derive(Debug)]
-struct Served {
+struct ReloadableParts {
     access: Option<FileTokens>,
     /// `None` if gossip is off or has no keys.
-    gossip: Option<KeyKeeper>,
+    gossip: Option<KeyUpdater>,
     /// `None` if there is no cluster key.
     tls: Option<(TlsNet, Tls)>,
 }
 
-impl Console {
-    pub(crate) fn new(config: &Config, log: LogControl, reread: Reread) -> Self {
+impl ServerControl {
+    pub(crate) fn new(config: &Config, log: LogControl, reread: ConfigReloader) -> Self {
         Self {
             node_id: config.node_id.clone(),
             settings: Mutex::new(config.derived.explained.clone()),
@@ -83,11 +83,11 @@ impl Console {
     pub(super) fn serve(
         &self,
         access: Option<FileTokens>,
-        gossip: Option<KeyKeeper>,
+        gossip: Option<KeyUpdater>,
         tls: Option<(TlsNet, Tls)>,
     ) {
         self.served
-            .set(Served { access, gossip, tls })
+            .set(ReloadableParts { access, gossip, tls })
             .expect("only one server uses these controls");
     }
 
@@ -112,7 +112,7 @@ impl Console {
     }
 
     /// Reports why the next start would fail, or that it wouldn't.
-    pub(super) fn set_trouble(&self, trouble: Option<Problem>) {
+    pub(super) fn set_problem(&self, trouble: Option<Problem>) {
         *self.trouble.lock().expect("nothing panics while the problem is locked") = trouble;
     }
 
@@ -140,7 +140,7 @@ impl Console {
     }
 }
 
-impl ProcessControl for Console {
+impl ProcessControl for ServerControl {
     fn shut_down(&self) {
         // The notification is kept for a later `stop_requested`.
         self.stop.notify_one();
@@ -216,7 +216,7 @@ impl ProcessControl for Console {
     }
 }
 
-impl Served {
+impl ReloadableParts {
     /// Uses new tokens and keys. Returns each file that is in use, and whether that worked: tokens and keys can be
     /// replaced, but not turned on or off.
     fn reload(
@@ -234,7 +234,7 @@ impl Served {
             let both = self.gossip.as_ref().zip(gossip_keys);
             files.push((
                 "gossip_key_file",
-                both.map(|(keeper, next)| keeper.replace(next)).is_some(),
+                both.map(|(key_updater, next)| key_updater.replace(next)).is_some(),
             ));
         }
         if self.tls.is_some() || certificates.is_some() {
