@@ -19,7 +19,7 @@ use crate::queue::{
 };
 
 /// The query parameters of a claim that aren't plain strings.
-const KINDS: query::Kinds = query::Kinds {
+const KINDS: query::ParameterTypes = query::ParameterTypes {
     lists: &["queues", "queue", "work_types", "work_type", "capabilities"],
     repeated: &[],
     numbers: &["session", "lease_ms", "timeout_seconds", "wait_ms", "rank", "max", "max_items"],
@@ -197,14 +197,14 @@ impl<'de> Deserialize<'de> for Work {
     // Not derived, because serde buffers untagged enums, and the buffer can't return a raw value.
     fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        struct Probe {
+        struct LostField {
             #[serde(default)]
             lost: bool,
         }
         let raw = Box::<RawValue>::deserialize(source)?;
         let work = match serde_json::from_str(raw.get()) {
-            Ok(Probe { lost: true }) => serde_json::from_str(raw.get()).map(Self::Lost),
-            Ok(Probe { lost: false }) => serde_json::from_str(raw.get()).map(Self::Granted),
+            Ok(LostField { lost: true }) => serde_json::from_str(raw.get()).map(Self::Lost),
+            Ok(LostField { lost: false }) => serde_json::from_str(raw.get()).map(Self::Granted),
             Err(error) => Err(error),
         };
         work.map_err(D::Error::custom)

@@ -18,7 +18,7 @@ pub enum Applied {
 
 /// Whether the same request may succeed later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Again {
+enum Retryable {
     Never,
     Later,
 }
@@ -47,7 +47,7 @@ macro_rules! codes {
 
             /// Whether a retry of the same request may succeed.
             pub const fn is_retryable(self) -> bool {
-                match self { $(Self::$name => matches!(Again::$again, Again::Later)),* }
+                match self { $(Self::$name => matches!(Retryable::$again, Retryable::Later)),* }
             }
 
             /// Whether the request may have had an effect.

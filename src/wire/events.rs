@@ -8,11 +8,12 @@ use serde::{Deserialize, Serialize};
 use super::{
     ApiError, AuditedCall, MemberKind,
     fields::Fields,
-    query::{self, Kinds},
+    query::{self, ParameterTypes},
 };
 use crate::queue::{AttemptEnd, JobId, JobState, QueueName, Rev, Token, WorkType};
 
-const KINDS: Kinds = Kinds { lists: &["types", "queue"], repeated: &[], numbers: &[] };
+const KINDS: ParameterTypes =
+    ParameterTypes { lists: &["types", "queue"], repeated: &[], numbers: &[] };
 
 macro_rules! types {
     ($($(#[doc = $doc:literal])* $name:ident $text:literal;)*) => {

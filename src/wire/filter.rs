@@ -120,15 +120,15 @@ impl JobFilter {
 fn states(fields: &mut Fields<'_>) -> Result<Vec<JobState>, ApiError> {
     #[derive(Deserialize)]
     #[serde(untagged)]
-    enum Named {
+    enum OneOrMany {
         One(JobState),
         Some(Vec<JobState>),
     }
     let wanted = "the name of a state, such as \"failed\", or a list of them";
     Ok(match fields.value("state", wanted)? {
         None => Vec::new(),
-        Some(Named::One(state)) => vec![state],
-        Some(Named::Some(states)) => states,
+        Some(OneOrMany::One(state)) => vec![state],
+        Some(OneOrMany::Some(states)) => states,
     })
 }
 

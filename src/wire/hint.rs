@@ -19,7 +19,7 @@ use super::{
 };
 
 /// The most mistakes in the hint of one job.
-const SLIPS_MAX: usize = 3;
+const MISTAKES_MAX: usize = 3;
 /// The most fields that are checked. Requests that people write by hand have few.
 const FIELDS_MAX: usize = 64;
 /// The most fields that an error lists.
@@ -214,7 +214,7 @@ pub(super) fn of_short_form<'job>(
             )
         })
     });
-    slips.take(SLIPS_MAX).collect()
+    slips.take(MISTAKES_MAX).collect()
 }
 
 /// 2001-09-09, in seconds since the Unix epoch and in ms. No job should run before that.

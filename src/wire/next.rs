@@ -92,13 +92,13 @@ where
     // Not derived, because serde buffers flattened structs, and the buffer can't return a raw value.
     fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        struct Next<Jobs: Default> {
+        struct NextField<Jobs: Default> {
             #[serde(default)]
             next: Jobs,
         }
         let raw = Box::<RawValue>::deserialize(source)?;
         let answer = serde_json::from_str(raw.get()).map_err(D::Error::custom)?;
-        let Next { next } = serde_json::from_str(raw.get()).map_err(D::Error::custom)?;
+        let NextField { next } = serde_json::from_str(raw.get()).map_err(D::Error::custom)?;
         Ok(Self { answer, next })
     }
 }

@@ -13,7 +13,8 @@ use crate::queue::{
     AttemptEnd, GroupName, JobId, JobState, QueueName, Rev, ShareName, Token, WorkType, WorkerId,
 };
 
-const KINDS: query::Kinds = query::Kinds { lists: &[], repeated: &[], numbers: &["wait_ms"] };
+const KINDS: query::ParameterTypes =
+    query::ParameterTypes { lists: &[], repeated: &[], numbers: &["wait_ms"] };
 
 /// The query of a read that can wait for a job's end. Other reads only have `consistency`: [`Freshness::parse`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, JsonSchema)]
@@ -41,7 +42,8 @@ pub enum Freshness {
 impl Freshness {
     /// Reads a query that may only have `consistency`.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
-        let parameters = query::parameters(query.unwrap_or_default(), query::Kinds::default())?;
+        let parameters =
+            query::parameters(query.unwrap_or_default(), query::ParameterTypes::default())?;
         let mut fields = Fields::of_parameters(&parameters)?;
         let freshness = freshness(&mut fields)?;
         fields.finish().map(|()| freshness)
@@ -274,7 +276,7 @@ impl<'de> Deserialize<'de> for GetResponse {
     // Not derived, because serde buffers flattened fields, and the buffer can't return a raw value.
     fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        struct Rest {
+        struct ExtraFields {
             dependencies: Option<Vec<RelatedJob>>,
             dependents: Option<Vec<RelatedJob>>,
             rev: Rev,
@@ -282,7 +284,7 @@ impl<'de> Deserialize<'de> for GetResponse {
         let raw = Box::<RawValue>::deserialize(source)?;
         let custom = |error| <D::Error as serde::de::Error>::custom(error);
         let job = serde_json::from_str(raw.get()).map_err(custom)?;
-        let Rest { dependencies, dependents, rev } =
+        let ExtraFields { dependencies, dependents, rev } =
             serde_json::from_str(raw.get()).map_err(custom)?;
         Ok(Self { job, dependencies, dependents, rev })
     }
