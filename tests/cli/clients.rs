@@ -5,7 +5,7 @@ use std::process::Stdio;
 use serde_json::Value;
 
 use crate::{
-    closed::Closed,
+    closed::ClosedServer,
     harness::{PATIENCE, Server, User, finish, two_ports, until},
 };
 
@@ -20,7 +20,7 @@ pub(crate) fn user_and_server() -> (User, Server) {
 /// api 4.verbs, 4.exit.0
 #[test]
 fn a_job_goes_from_add_to_completed() {
-    let (user, _server) = Closed::start();
+    let (user, _server) = ClosedServer::start();
     assert_eq!(user.queue(&["leader"]).with_code(0), "n1");
     let id = user.queue(&["add", "mail", "--payload", "{\"to\": \"a\"}"]).with_code(0);
     assert_eq!(id.len(), 26, "{id}");
@@ -44,7 +44,7 @@ fn a_job_goes_from_add_to_completed() {
 
 #[test]
 fn fail_release_and_cancel_do_what_they_say() {
-    let (user, _server) = Closed::start();
+    let (user, _server) = ClosedServer::start();
     user.queue(&["add", "--id", "a", "--max-attempts", "2"]).with_code(0);
     let claim = || {
         let line = user.queue(&["claim", "--worker", "w", "--wait", "10s"]).with_code(0);
@@ -67,7 +67,7 @@ fn fail_release_and_cancel_do_what_they_say() {
 
 #[test]
 fn a_job_added_after_others_is_handed_out_when_they_have_completed() {
-    let (user, _server) = Closed::start();
+    let (user, _server) = ClosedServer::start();
     for words in
         [&["--id", "a"][..], &["--id", "b"], &["--id", "c", "--after", "a", "--after", "b"]]
     {
@@ -88,7 +88,7 @@ fn a_job_added_after_others_is_handed_out_when_they_have_completed() {
 
 #[test]
 fn one_job_of_a_group_is_held_at_a_time() {
-    let (user, _server) = Closed::start();
+    let (user, _server) = ClosedServer::start();
     for id in ["a", "b"] {
         user.queue(&["add", "--id", id, "--group", "disk"]).with_code(0);
     }
@@ -102,7 +102,7 @@ fn one_job_of_a_group_is_held_at_a_time() {
 
 #[test]
 fn a_job_that_nobody_claims_in_time_expires() {
-    let (user, _server) = Closed::start();
+    let (user, _server) = ClosedServer::start();
     user.queue(&["add", "--id", "a", "--expires-in", "50ms"]).with_code(0);
     assert_eq!(user.queue(&["get", "a", "--wait=20s"]).with_code(7), "a expired");
     user.queue(&["claim", "--worker", "w"]).with_code(8);
@@ -110,7 +110,7 @@ fn a_job_that_nobody_claims_in_time_expires() {
 
 #[test]
 fn a_conflict_and_a_missing_job_have_their_own_codes() {
-    let (user, _server) = Closed::start();
+    let (user, _server) = ClosedServer::start();
     user.queue(&["add", "--id", "a"]).with_code(0);
     user.queue(&["claim", "--worker", "w1"]).with_code(0);
     let complaint = user.queue(&["complete", "a", "--token", "1"]).complaint(4);
@@ -128,7 +128,7 @@ fn a_conflict_and_a_missing_job_have_their_own_codes() {
 /// api 4.add.wait
 #[test]
 fn waiting_ends_when_the_job_does() {
-    let (user, _server) = Closed::start();
+    let (user, _server) = ClosedServer::start();
     let waiting = user.command(&["add", "--id", "a", "--wait"]).spawn().unwrap();
     let claimed = user.queue(&["claim", "--worker", "w", "--wait", "20s"]).with_code(0);
     let token = claimed.split_once(' ').unwrap().1;
@@ -141,7 +141,7 @@ fn waiting_ends_when_the_job_does() {
 /// api 4.claim.max
 #[test]
 fn many_jobs_are_claimed_at_once_and_printed_in_every_format() {
-    let (user, _server) = Closed::start();
+    let (user, _server) = ClosedServer::start();
     for id in ["a", "b", "c"] {
         user.queue(&["add", "--id", id]).with_code(0);
     }
@@ -159,7 +159,7 @@ fn many_jobs_are_claimed_at_once_and_printed_in_every_format() {
 /// api 4.addr.next
 #[test]
 fn no_server_is_worth_a_retry_and_the_next_address_is_tried() {
-    let (mut user, server) = Closed::start();
+    let (mut user, server) = ClosedServer::start();
     let nobody = format!("http://127.0.0.1:{}", two_ports());
     let complaint = user.queue(&["leader", "--addr", &nobody, "-o", "json"]).complaint(5);
     let error: Value = serde_json::from_str(&complaint).unwrap();

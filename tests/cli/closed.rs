@@ -10,15 +10,15 @@ use crate::{
 };
 
 /// A closed server and its operator. Fails the test at its end if a token was sent in clear.
-pub(crate) struct Closed {
+pub(crate) struct ClosedServer {
     pub(crate) operator: User,
     server: Option<Server>,
     pub(crate) port: u16,
-    /// The token of the user from [`Closed::start`].
+    /// The token of the user from [`ClosedServer::start`].
     pub(crate) token: String,
 }
 
-impl Closed {
+impl ClosedServer {
     /// Starts it. Returns a user with its address and a `q1_` token in the environment, too.
     pub(crate) fn start() -> (User, Self) {
         let mut operator = User::new();
@@ -80,7 +80,7 @@ impl Closed {
     }
 }
 
-impl Drop for Closed {
+impl Drop for ClosedServer {
     fn drop(&mut self) {
         if !thread::panicking() {
             self.assert_none_is_exposed();
@@ -104,7 +104,7 @@ fn secret_of(token: &str) -> &str {
 /// api 1.tokens.replaced
 #[test]
 fn a_worker_goes_on_with_the_new_token_in_its_file() {
-    let (user, closed) = Closed::start();
+    let (user, closed) = ClosedServer::start();
     let file = user.write("token", &closed.token);
     let script = "until [ -e go ]; do sleep 0.05; done; \"$0\" get \"$QUEUE_WORK_ID\" && cat token";
     let agent =
@@ -128,7 +128,7 @@ fn a_worker_goes_on_with_the_new_token_in_its_file() {
 /// api 4.worker.revoked
 #[test]
 fn a_worker_whose_only_token_is_revoked_ends() {
-    let (mut user, closed) = Closed::start();
+    let (mut user, closed) = ClosedServer::start();
     for id in ["short", "long"] {
         user.queue(&["add", "--id", id]).with_code(0);
     }
@@ -152,7 +152,7 @@ fn a_worker_whose_only_token_is_revoked_ends() {
 /// api 4.secrets
 #[test]
 fn no_command_shows_a_token_or_key() {
-    let (mut user, closed) = Closed::start();
+    let (mut user, closed) = ClosedServer::start();
     let (token, secret) = (&*closed.token, secret_of(&closed.token));
     let script = "if [ $QUEUE_WORK_ID = result ]; then echo \"\\\"$QUEUE_ACCESS_TOKEN\\\"\"; else env >&2; exit 1; fi";
     let agent = worker(&user, &["--no-gossip"], script);
@@ -226,7 +226,7 @@ fn the_key_of_the_service_is_used_for_its_own_cluster_only() {
         eprintln!("skipped: `unshare -rm` can't mount a folder here");
         return;
     }
-    let [(_, own), (_, other)] = [(); 2].map(|()| Closed::start());
+    let [(_, own), (_, other)] = [(); 2].map(|()| ClosedServer::start());
     let open = Server::start(&user, &user.path("data"));
     user.write(
         "etc/quorate/config.toml",

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::harness::{PATIENCE, Server, User, finish, signal, two_ports, until};
 
 /// A server with a cluster key that requires tokens, and `queue dashboard` with a token.
-struct Shown {
+struct DashboardFixture {
     user: User,
     _server: Server,
     dashboard: Option<Child>,
@@ -21,7 +21,7 @@ struct Shown {
     key: String,
 }
 
-impl Shown {
+impl DashboardFixture {
     fn new() -> Self {
         Self::with("read")
     }
@@ -109,7 +109,7 @@ impl Shown {
     }
 }
 
-impl Drop for Shown {
+impl Drop for DashboardFixture {
     fn drop(&mut self) {
         self.stop();
     }
@@ -118,7 +118,7 @@ impl Drop for Shown {
 // Claim: a browser that opens the printed address sees the page and its data, without a token of its own.
 #[test]
 fn a_browser_needs_only_the_printed_address() {
-    let mut shown = Shown::new();
+    let mut shown = DashboardFixture::new();
     let host = format!("localhost:{}", shown.port);
     let page = shown.ask(&format!("GET /?key={}", shown.key), &host, "");
     assert!(!page.contains("set-cookie"), "other ports would get it: {page}");
@@ -153,7 +153,7 @@ fn a_browser_needs_only_the_printed_address() {
 // Claim: other users of the machine, other sites and other names of this address see nothing, and nothing can be changed.
 #[test]
 fn the_dashboard_is_for_its_user_alone() {
-    let shown = Shown::with("admin");
+    let shown = DashboardFixture::with("admin");
     let (own, key) = (format!("127.0.0.1:{}", shown.port), shown.key_header());
     let wrong = key.replace(&shown.key, &"0".repeat(32));
     let (tunnel, no_port) = ("localhost:9999".to_owned(), "[::1]".to_owned());
@@ -185,7 +185,7 @@ fn the_dashboard_is_for_its_user_alone() {
 
 #[test]
 fn the_page_changes_what_its_token_allows() {
-    let shown = Shown::with("manage,add,read");
+    let shown = DashboardFixture::with("manage,add,read");
     let too_long = "x".repeat((8 << 20) + 1);
     for (first, body, status, said) in [
         ("POST /work/add", r#"{"work_id":"j"}"#, 201, r#""work_id":"j""#),
@@ -227,7 +227,7 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
     let (port, other) = (first.port, second.address.clone());
     let both = format!("{},{other}", first.address);
     user.queue(&["add", "--id", "mark", "--addr", &first.address]).with_code(0);
-    let mut shown = Shown::of(user, second, &["--addr", &both]);
+    let mut shown = DashboardFixture::of(user, second, &["--addr", &both]);
     // A dashboard stays with the second server if the first was slow to answer at its start.
     let is_at_first = || {
         let has_mark = shown.get("/work/get/mark").starts_with("HTTP/1.1 200 ");
@@ -277,7 +277,7 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
 
 #[test]
 fn a_dashboard_that_would_show_nothing_is_refused_at_once() {
-    let shown = Shown::new();
+    let shown = DashboardFixture::new();
     let token = shown.user.write("wrong", "fedcba9876543210");
     shown.user.queue(&["dashboard", "--access-token-file", &token]).complaint(6);
     let port = shown.port.to_string();
@@ -289,7 +289,7 @@ fn a_dashboard_that_would_show_nothing_is_refused_at_once() {
 // Situation: other users open connections and say nothing. Claim: they take a bounded number of places, and give them back.
 #[test]
 fn silent_connections_are_bounded() {
-    let shown = Shown::new();
+    let shown = DashboardFixture::new();
     let connect = |_| TcpStream::connect(("127.0.0.1", shown.port)).unwrap();
     let silent: Vec<TcpStream> = (0..64).map(connect).collect();
     let host = format!("localhost:{}", shown.port);

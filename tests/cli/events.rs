@@ -12,12 +12,12 @@ use serde_json::Value;
 use crate::harness::{PATIENCE, Server, User, signal, two_ports, until};
 
 /// A `queue events` under way.
-struct Listening {
+struct EventsProcess {
     child: Child,
     lines: Receiver<String>,
 }
 
-impl Listening {
+impl EventsProcess {
     /// Starts it, and waits until as many listen to the server as say so.
     fn start(user: &User, server: &Server, words: &[&str]) -> Self {
         Self::start_at(user, server, &server.address, words)
@@ -63,7 +63,7 @@ impl Listening {
     }
 }
 
-impl Drop for Listening {
+impl Drop for EventsProcess {
     fn drop(&mut self) {
         // Gone already, unless the test has failed.
         drop(self.child.kill());
@@ -88,8 +88,11 @@ fn events_prints_a_line_for_each_and_ends_after_as_many_as_were_asked_for() {
     let add = |id: &str, queue: &str| {
         user.queue(&["add", queue, "--id", id, "--addr", &server.address]).with_code(0);
     };
-    let plain =
-        Listening::start(&user, &server, &["--types", "job_*", "--queue", "mail", "--limit", "2"]);
+    let plain = EventsProcess::start(
+        &user,
+        &server,
+        &["--types", "job_*", "--queue", "mail", "--limit", "2"],
+    );
     add("a", "other");
     add("b", "mail");
     let line = plain.line();
@@ -101,7 +104,7 @@ fn events_prints_a_line_for_each_and_ends_after_as_many_as_were_asked_for() {
     assert_eq!(plain.ended(), (Some(0), String::new()));
     assert!(until(PATIENCE, || listeners(&server) == 0), "it gives its place up");
 
-    let json = Listening::start(&user, &server, &["-o", "jsonl"]);
+    let json = EventsProcess::start(&user, &server, &["-o", "jsonl"]);
     add("c", "mail");
     let event: Value = serde_json::from_str(&json.line()).unwrap();
     assert_eq!((&event["type"], &event["work_id"]), (&"job_added".into(), &"c".into()));
@@ -139,7 +142,7 @@ fn events_goes_on_at_the_next_address_and_tells_what_nobody_can_tell_any_more() 
     let (first, port) = (server(&user, "first"), two_ports());
     let addresses = format!("{},http://127.0.0.1:{port}", first.address);
     let words = ["--types", "job_added", "-o", "jsonl"];
-    let listening = Listening::start_at(&user, &first, &addresses, &words);
+    let listening = EventsProcess::start_at(&user, &first, &addresses, &words);
     let gone = first.address.clone();
     user.queue(&["add", "--id", "a", "--addr", &gone]).with_code(0);
     let event: Value = serde_json::from_str(&listening.line()).unwrap();

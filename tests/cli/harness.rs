@@ -17,13 +17,13 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// What a finished command said.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct CommandOutput {
     pub(crate) code: Option<i32>,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-impl Said {
+impl CommandOutput {
     /// Its stdout, if it ended with this code.
     #[track_caller]
     pub(crate) fn with_code(self, code: i32) -> String {
@@ -96,7 +96,7 @@ impl User {
 
     /// Runs `queue` to its end.
     #[track_caller]
-    pub(crate) fn queue(&self, words: &[&str]) -> Said {
+    pub(crate) fn queue(&self, words: &[&str]) -> CommandOutput {
         finish(self.command(words).spawn().unwrap())
     }
 }
@@ -104,7 +104,7 @@ impl User {
 /// Waits for a command's end, and kills it when that takes too long. What it says into a file is not in
 /// what it said.
 #[track_caller]
-pub(crate) fn finish(mut child: Child) -> Said {
+pub(crate) fn finish(mut child: Child) -> CommandOutput {
     let stdout = child.stdout.take().map(read_aside);
     let stderr = child.stderr.take().map(read_aside);
     let status = poll(PATIENCE, || child.try_wait().unwrap());
@@ -112,7 +112,7 @@ pub(crate) fn finish(mut child: Child) -> Said {
         child.kill().unwrap();
         child.wait().unwrap();
     }
-    let said = Said {
+    let said = CommandOutput {
         code: status.and_then(|status| status.code()),
         stdout: stdout.map(|read| read.join().unwrap()).unwrap_or_default(),
         stderr: stderr.map(|read| read.join().unwrap()).unwrap_or_default(),

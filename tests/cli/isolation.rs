@@ -15,8 +15,8 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::{Value, json};
 
 use self::{
-    calls::{Call, Side, World},
-    site::Site,
+    calls::{Call, Tenant, World},
+    site::Fixture,
 };
 use crate::harness::{PATIENCE, until};
 
@@ -25,7 +25,7 @@ const CALLS: usize = 250;
 
 #[test]
 fn each_side_gets_the_answers_that_it_gets_alone() {
-    let server = Site::start();
+    let server = Fixture::start();
     // The cluster's very first share ties with the jobs that have none, and later ones come after them. No world may get that turn.
     server
         .connect("all")
@@ -37,7 +37,7 @@ fn each_side_gets_the_answers_that_it_gets_alone() {
         let mut alone =
             ["a", "b"].map(|side| World::new(&server, &format!("{seed}{side}"), b_has_all));
         for step in 0..CALLS {
-            let side = if rng.random_bool(0.5) { Side::A } else { Side::B };
+            let side = if rng.random_bool(0.5) { Tenant::A } else { Tenant::B };
             let call = Call::draw(&mut rng, side, &both, step);
             let is_taken = both.is_taken(&call);
             let answer = both.make(&call);
@@ -58,7 +58,7 @@ fn each_side_gets_the_answers_that_it_gets_alone() {
 /// api 1.tokens.queues.keys-and-shares
 #[test]
 fn a_token_pauses_shares_and_merges_jobs_only_in_its_queues() {
-    let site = Site::start();
+    let site = Fixture::start();
     let (mut a, mut b) = (site.connect("a"), site.connect("b"));
     let job = |queue: &str, id: &str| json!({"queue": queue, "work_id": id, "payload": 1, "share": "s", "unique": "k"});
     let claim = |queue: &str| json!({"node_id": "w", "queues": [queue], "lease_ms": "10m"});
@@ -83,7 +83,7 @@ fn a_token_pauses_shares_and_merges_jobs_only_in_its_queues() {
 #[test]
 fn a_job_that_is_on_its_way_is_out_of_reach() {
     const JOBS: usize = 60;
-    let (site, next) = (Site::start(), AtomicUsize::new(0));
+    let (site, next) = (Fixture::start(), AtomicUsize::new(0));
     thread::scope(|threads| {
         for path in ["/work/cancel", "/work/cancel", "/work/add"] {
             let (mut a, next) = (site.connect("a"), &next);
@@ -110,7 +110,7 @@ fn a_job_that_is_on_its_way_is_out_of_reach() {
 // Situation: A has jobs with the tag of one schedule of B, and with the next ids of another.
 #[test]
 fn a_schedule_loses_no_run() {
-    let site = Site::start();
+    let site = Fixture::start();
     let (mut a, mut b) = (site.connect("a"), site.connect("all"));
     a.post("/work/add", &json!({"queue": "a", "tags": {"schedule": "by-tag"}}));
     let second = |ahead| jiff::Timestamp::from_second(jiff::Timestamp::now().as_second() + ahead);
@@ -130,7 +130,7 @@ fn a_schedule_loses_no_run() {
 // Situation: A's worker has the name of B's. It waits for news while B's job is cancelled, and then hangs up.
 #[test]
 fn a_worker_neither_hears_nor_ends_its_namesake() {
-    let site = Site::start();
+    let site = Fixture::start();
     let (mut a, mut b) = (site.connect("a"), site.connect("all"));
     for (queue, id) in [("a", "a-1"), ("b", "b-1"), ("b", "b-2")] {
         b.post("/work/add", &json!({"queue": queue, "work_id": id, "lease_ms": "10m"}));
@@ -169,7 +169,7 @@ fn a_worker_neither_hears_nor_ends_its_namesake() {
 // a job from B to A.
 #[test]
 fn jobs_that_others_have_linked_show_nothing_of_the_other_side() {
-    let site = Site::start();
+    let site = Fixture::start();
     let (mut a, mut b) = (site.connect("a"), site.connect("all"));
     let jobs = json!([
         {"queue": "b", "work_id": "secret-1"},
@@ -208,7 +208,7 @@ fn jobs_that_others_have_linked_show_nothing_of_the_other_side() {
 // Situation: finished jobs of both sides leave early, because the disk is short.
 #[test]
 fn a_tombstone_belongs_to_the_side_of_its_job() {
-    let mut site = Site::start();
+    let mut site = Fixture::start();
     let ends = ["a", "b"].map(|side| {
         let mut own = site.connect(side);
         own.post("/work/add", &json!({"work_id": side, "queue": side}));

@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, Said, Server, User, finish, until};
+use crate::harness::{CommandOutput, PATIENCE, Server, User, finish, until};
 
 /// A user whose commands find the server, and one job, `j`.
 fn user_and_server() -> (User, Server) {
@@ -21,7 +21,7 @@ fn user_and_server() -> (User, Server) {
 }
 
 /// Runs `queue` on a terminal, with nothing else in the environment. Its stdout and stderr are one.
-fn on_a_terminal(user: &User, words: &[&str], variables: &[(&str, &str)]) -> Said {
+fn on_a_terminal(user: &User, words: &[&str], variables: &[(&str, &str)]) -> CommandOutput {
     let line = format!("{} {}", env!("CARGO_BIN_EXE_queue"), words.join(" "));
     let mut command = Command::new("script");
     command.args(["-qec", &line, "/dev/null"]).env_clear();

@@ -20,7 +20,7 @@ use tokio_rustls::rustls::{ServerConfig, crypto, pki_types::PrivateKeyDer};
 use self::receiver::{Receiver, Reply, Request, bytes};
 use crate::{
     clients::user_and_server,
-    closed::Closed,
+    closed::ClosedServer,
     harness::{PATIENCE, User, signal, two_ports, until},
     worker::WorkerProcess,
 };
@@ -304,7 +304,7 @@ fn a_cancelled_job_and_a_second_signal_drop_the_request() {
 /// api 4.worker.post.signed
 #[test]
 fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
-    let ((mut user, closed), port, (config, ca)) = (Closed::start(), two_ports(), tls());
+    let ((mut user, closed), port, (config, ca)) = (ClosedServer::start(), two_ports(), tls());
     let create = ["token", "create", "poster", "--scope", "claim", "--queue", "mail"];
     let token = closed.operator.queue(&create).with_code(0);
     let receiver = Receiver::start(port, Some(config), |request| match request.id() {

@@ -16,7 +16,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustix::process::Signal;
 
 use crate::{
-    closed::{Closed, worker},
+    closed::{ClosedServer, worker},
     harness::{PATIENCE, User, signal, two_ports, until},
 };
 
@@ -82,7 +82,7 @@ fn workers_behind_nginx_keep_long_jobs_through_a_restart() {
         eprintln!("skipped: nginx is not installed (Debian: apt-get install nginx-light)");
         return;
     };
-    let (mut user, mut closed) = Closed::start();
+    let (mut user, mut closed) = ClosedServer::start();
     let ([certificate, key, ca], port) = (certificate(&user), two_ports());
     let block = format!(
         "server {{ listen 127.0.0.1:{port} ssl; ssl_certificate {certificate}; ssl_certificate_key {key}; keepalive_timeout 0;

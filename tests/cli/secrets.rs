@@ -15,7 +15,7 @@ use flate2::{Compression, write::GzEncoder};
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, Said, Server, User, finish, two_ports, until};
+use crate::harness::{CommandOutput, PATIENCE, Server, User, finish, two_ports, until};
 
 /// A user who is the operator of a closed server. The server's settings are in `config.toml`, and its data in `data`.
 fn closed(settings: &str, user: &mut User) -> Server {
@@ -28,7 +28,7 @@ fn closed(settings: &str, user: &mut User) -> Server {
 }
 
 /// Runs `queue` with these bytes in a pipe.
-pub(crate) fn piped(user: &User, words: &[&str], input: &[u8]) -> Said {
+pub(crate) fn piped(user: &User, words: &[&str], input: &[u8]) -> CommandOutput {
     let mut child = user.command(words).stdin(Stdio::piped()).spawn().unwrap();
     // The command may end before it has read everything.
     drop(child.stdin.take().unwrap().write_all(input));

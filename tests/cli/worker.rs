@@ -10,15 +10,15 @@ use std::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{PATIENCE, Said, Server, User, finish, has_ended, signal, until};
+use crate::harness::{CommandOutput, PATIENCE, Server, User, finish, has_ended, signal, until};
 
 /// A server with a user, and calls for the tests of workers.
-struct Site {
+struct Fixture {
     user: User,
     server: Server,
 }
 
-impl Site {
+impl Fixture {
     fn start() -> Self {
         let mut user = User::new();
         let server = Server::start(&user, &user.path("data"));
@@ -108,12 +108,12 @@ impl WorkerProcess {
 
     /// Waits until it has ended by itself.
     #[track_caller]
-    fn ended(mut self) -> Said {
+    fn ended(mut self) -> CommandOutput {
         finish(self.child.take().unwrap())
     }
 
     #[track_caller]
-    pub(crate) fn terminate(self) -> Said {
+    pub(crate) fn terminate(self) -> CommandOutput {
         self.signal(Signal::TERM);
         self.ended()
     }
@@ -138,7 +138,7 @@ fn says(path: &Path, what: &str) {
 /// api 4.worker.command, 4.worker.result
 #[test]
 fn each_job_runs_the_command_with_its_payload_and_the_last_json_line_is_its_result() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &["work", "--payload", "{\"n\": 1}", "--type", "t"]);
     site.add("b", &["work", "--payload", "[2]"]);
     let script = "p=$(cat); echo \"ran $QUEUE_WORK_ID\"; \
@@ -157,7 +157,7 @@ fn each_job_runs_the_command_with_its_payload_and_the_last_json_line_is_its_resu
 /// api 4.worker.fail
 #[test]
 fn a_command_that_fails_or_cannot_be_run_fails_the_attempt_and_says_why() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &["--max-attempts", "1"]);
     let worker = site.worker(&["--no-gossip"], "echo the disk is full >&2; exit 3");
     let job = site.until("a", "failed");
@@ -176,7 +176,7 @@ fn a_command_that_fails_or_cannot_be_run_fails_the_attempt_and_says_why() {
 // Situation: the command of a worker is mistyped, plainly or behind a shell. Claim: no job pays for it with an attempt.
 #[test]
 fn what_this_machine_cannot_run_is_given_back_and_counts_for_nothing() {
-    let site = Site::start();
+    let site = Fixture::start();
     for id in ["a", "b"] {
         site.add(id, &["--max-attempts", "1"]);
     }
@@ -205,7 +205,7 @@ fn what_this_machine_cannot_run_is_given_back_and_counts_for_nothing() {
 // it, and what the command itself has said of its progress stays.
 #[test]
 fn a_result_is_what_the_command_meant_and_anything_else_is_kept_as_its_output() {
-    let site = Site::start();
+    let site = Fixture::start();
     let script = r#"case $QUEUE_WORK_ID in
         pretty) printf '{\n "files": [\n  "a",\n  "b"\n ],\n "n": 1.10\n}\n' ;;
         lines) printf '[[1,2],\n[3,4]]' ;;
@@ -231,7 +231,7 @@ fn a_result_is_what_the_command_meant_and_anything_else_is_kept_as_its_output() 
 
 #[test]
 fn a_complaint_in_any_encoding_reaches_the_job() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &["--max-attempts", "1"]);
     let script = r"printf 'Jos\351 \360\237 \000 \033[31m' >&2; exit 1";
     let worker = site.worker(&["--no-gossip"], script);
@@ -246,7 +246,7 @@ fn a_complaint_in_any_encoding_reaches_the_job() {
 // ends is known all the same.
 #[test]
 fn a_worker_that_was_started_deaf_to_its_children_knows_how_they_end() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &[]);
     let command = site.user.command(&["worker", "--no-gossip", "--", "sh", "-c", "echo 7"]);
     let mut deaf = std::process::Command::new("env");
@@ -265,7 +265,7 @@ fn a_worker_that_was_started_deaf_to_its_children_knows_how_they_end() {
 // nothing is left of that one, and the commands' own ends are known.
 #[test]
 fn the_first_process_of_a_container_collects_the_dead() {
-    let site = Site::start();
+    let site = Fixture::start();
     let mut apart = vec!["--pid", "--fork", "--mount-proc", "--kill-child"];
     if !rustix::process::getuid().is_root() {
         apart.extend(["--user", "--map-root-user"]);
@@ -297,14 +297,14 @@ fn the_first_process_of_a_container_collects_the_dead() {
 // completes the job, which an end of its drain does not cost.
 #[test]
 fn what_a_command_did_while_no_server_was_there_is_settled_when_one_is_back() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &["--lease", "1h"]);
     let go = site.user.path("go").display().to_string();
     let started = site.user.path("started").display().to_string();
     let script = format!("touch {started}; until [ -e {go} ]; do sleep 0.02; done; echo 1");
     let (worker, said) = site.heard_worker(&["--no-gossip", "--drain", "1ms"], &script);
     site.written("started");
-    let Site { user, server } = site;
+    let Fixture { user, server } = site;
     let port = server.port;
     drop(server);
     fs::write(&go, "").unwrap();
@@ -315,7 +315,7 @@ fn what_a_command_did_while_no_server_was_there_is_settled_when_one_is_back() {
     let words = ["serve", "--listen", &listen, "--data-dir", &data, "--node-id", "n1"];
     let server = Server::spawn(&user, port, &words);
     worker.ended().with_code(0);
-    let site = Site { user, server };
+    let site = Fixture { user, server };
     let job = site.job("a");
     assert_eq!((&job["state"], &job["result"]), (&json!("completed"), &json!(1)), "{job}");
 }
@@ -329,11 +329,11 @@ fn a_worker_outlasts_the_day_on_which_access_tokens_are_switched_on() {
     user.set("QUEUE_ADDR", &server.address);
     let token = user.write("token", "stale-0123456789abcdef\n");
     user.set("QUEUE_ACCESS_TOKEN_FILE", &token);
-    let site = Site { user, server };
+    let site = Fixture { user, server };
     let (worker, said) = site.heard_worker(&["--no-gossip"], "exit 0");
     site.add("a", &[]);
     site.until("a", "completed");
-    let Site { user, server } = site;
+    let Fixture { user, server } = site;
     let port = server.port;
     server.terminate();
     let access = user.write("access", "work work-0123456789abcdef\n");
@@ -342,7 +342,7 @@ fn a_worker_outlasts_the_day_on_which_access_tokens_are_switched_on() {
     let server = Server::spawn(&user, port, &[&words[..], &["--access-file", &access]].concat());
     says(&said, "access token");
     user.write("token", "work-0123456789abcdef\n");
-    let site = Site { user, server };
+    let site = Fixture { user, server };
     site.server.await_leader(&site.user);
     site.add("b", &[]);
     site.until("b", "completed");
@@ -362,7 +362,7 @@ fn stalled() -> (PipeReader, PipeWriter) {
 // keeps its leases, and finds the results.
 #[test]
 fn a_worker_whose_output_nobody_reads_goes_on() {
-    let site = Site::start();
+    let site = Fixture::start();
     for id in ["a", "b"] {
         site.add(id, &["--lease", "3s"]);
     }
@@ -384,7 +384,7 @@ fn a_worker_whose_output_nobody_reads_goes_on() {
 /// api 4.worker.slots
 #[test]
 fn a_worker_runs_as_many_jobs_at_once_as_it_has_slots_and_keeps_their_leases() {
-    let site = Site::start();
+    let site = Fixture::start();
     for id in ["a", "b", "c"] {
         site.add(id, &["--lease", "3s"]);
     }
@@ -404,7 +404,7 @@ fn a_worker_runs_as_many_jobs_at_once_as_it_has_slots_and_keeps_their_leases() {
 /// api 4.worker.drain
 #[test]
 fn sigterm_lets_what_runs_finish_and_claims_no_more() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &[]);
     let go = site.user.path("go").display().to_string();
     let started = site.user.path("started").display().to_string();
@@ -430,7 +430,7 @@ fn sigterm_lets_what_runs_finish_and_claims_no_more() {
 /// api 4.worker.release
 #[test]
 fn a_second_signal_gives_back_what_runs_and_leaves_no_process() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &[]);
     let worker = site.worker(&["--no-gossip"], &site.long("pid"));
     let pid = site.written("pid");
@@ -453,7 +453,7 @@ fn a_second_signal_gives_back_what_runs_and_leaves_no_process() {
 
 #[test]
 fn a_terminal_that_closes_lets_what_runs_finish_however_often_it_says_so() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &[]);
     let go = site.user.path("go").display().to_string();
     let started = site.user.path("started").display().to_string();
@@ -470,7 +470,7 @@ fn a_terminal_that_closes_lets_what_runs_finish_however_often_it_says_so() {
 
 #[test]
 fn a_worker_can_be_stopped_while_no_server_answers() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &["--lease", "1h"]);
     let (worker, said) = site.heard_worker(&["--no-gossip"], &site.long("pid"));
     let pid = site.written("pid");
@@ -486,7 +486,7 @@ fn a_worker_can_be_stopped_while_no_server_answers() {
 /// api 4.worker.cancel
 #[test]
 fn a_cancelled_job_ends_its_command_and_the_worker_goes_on() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &[]);
     let script = format!("[ $QUEUE_WORK_ID = b ] && exit 0; echo up; {}", site.long("pid"));
     let worker = site.worker(&["--no-gossip"], &script);
@@ -503,7 +503,7 @@ fn a_cancelled_job_ends_its_command_and_the_worker_goes_on() {
 /// api 4.worker.stale
 #[test]
 fn a_worker_that_slept_past_its_lease_ends_its_command_and_goes_on() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &["--lease", "3s"]);
     let mark = site.user.path("second").display().to_string();
     let script = format!("[ -e {mark} ] && exit 0; {}", site.long("pid"));
@@ -527,7 +527,7 @@ fn a_worker_that_slept_past_its_lease_ends_its_command_and_goes_on() {
 /// api 4.worker.name
 #[test]
 fn a_later_worker_of_the_same_name_takes_over_and_the_earlier_one_ends() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &["--lease", "1h"]);
     let earlier = site.worker(&["--worker", "w", "--no-gossip", "--slots", "2"], &site.long("pid"));
     let pid = site.written("pid");
@@ -547,7 +547,7 @@ fn a_later_worker_of_the_same_name_takes_over_and_the_earlier_one_ends() {
 /// api 4.worker.plain
 #[test]
 fn the_job_of_a_killed_worker_that_did_not_gossip_is_handed_on_when_its_connection_ends() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &["--lease", "1h"]);
     let script = format!("echo up; {}", site.long("pid"));
     let dead = site.worker(&["--no-gossip", "--worker", "dead"], &script);
@@ -566,7 +566,7 @@ fn the_job_of_a_killed_worker_that_did_not_gossip_is_handed_on_when_its_connecti
 /// api 4.worker.drained
 #[test]
 fn a_worker_that_is_told_to_drain_claims_nothing_until_it_is_told_otherwise() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &["--lease", "3s"]);
     let go = site.user.path("go").display().to_string();
     let started = site.user.path("started").display().to_string();
@@ -596,7 +596,7 @@ fn a_worker_that_is_told_to_drain_claims_nothing_until_it_is_told_otherwise() {
 // shows it, and its error begins with what went wrong, so that all such jobs are one group.
 #[test]
 fn output_is_kept_as_a_terminal_shows_it_and_an_error_begins_with_what_went_wrong() {
-    let site = Site::start();
+    let site = Fixture::start();
     for id in ["ann", "bob"] {
         site.add(id, &["--max-attempts", "1"]);
     }
@@ -620,7 +620,7 @@ fn output_is_kept_as_a_terminal_shows_it_and_an_error_begins_with_what_went_wron
 // the next job. While that job runs, the worker claims no job ahead.
 #[test]
 fn a_time_limit_fails_the_attempt_and_frees_the_slot() {
-    let site = Site::start();
+    let site = Fixture::start();
     site.add("a", &["--max-attempts", "1", "--run-max", "500ms"]);
     site.add("b", &[]);
     site.add("c", &[]);
@@ -643,7 +643,7 @@ fn a_time_limit_fails_the_attempt_and_frees_the_slot() {
 // Situation: short jobs wait for a worker. Claim: the end of each brings the next, so there is one claim for all.
 #[test]
 fn a_worker_claims_its_next_job_when_it_ends_a_job() {
-    let site = Site::start();
+    let site = Fixture::start();
     let ids: Vec<String> = (0..20).map(|number| format!("j{number}")).collect();
     for id in &ids {
         site.add(id, &[]);

@@ -30,12 +30,12 @@ pub(crate) fn key(byte: u8) -> ClusterKey {
 }
 
 /// Three voters with a cluster key.
-pub(crate) struct Closed {
+pub(crate) struct ClosedCluster {
     pub(crate) cluster: Cluster,
     key_file: PathBuf,
 }
 
-impl Closed {
+impl ClosedCluster {
     pub(crate) fn start() -> Self {
         Self::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Steady))
     }
@@ -69,7 +69,7 @@ impl Closed {
         command.output().unwrap()
     }
 
-    /// Returns what [`Closed::try_queue`] prints. It must succeed.
+    /// Returns what [`ClosedCluster::try_queue`] prints. It must succeed.
     pub(crate) fn queue(&self, server: usize, token: Option<&str>, words: &[&str]) -> String {
         let output = self.try_queue(server, token, words);
         assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -174,7 +174,7 @@ fn is_answered(mut stream: impl Read + Write, hello: &[u8]) -> bool {
 /// api 1.closed.peers
 #[test]
 fn only_a_server_with_the_key_and_its_own_name_is_a_peer() {
-    let (closed, hello) = (Closed::start(), hello_of("n2"));
+    let (closed, hello) = (ClosedCluster::start(), hello_of("n2"));
     let port = |server: usize| &*closed.cluster.voters[server].peer;
     let as_server = |server, keys: &[ClusterKey], name| {
         let config = ServerIdentity::new(keys, name, &[]).unwrap().for_peers().dial;
@@ -183,7 +183,9 @@ fn only_a_server_with_the_key_and_its_own_name_is_a_peer() {
     let token = closed.token("admin", &["--scope", "admin"]);
     let with_token = [bearer(Some(&token)).as_bytes(), &hello].concat();
     let as_client = || {
-        [&hello, &with_token].into_iter().any(|sent| is_answered(Closed::connect(port(1)), sent))
+        [&hello, &with_token]
+            .into_iter()
+            .any(|sent| is_answered(ClosedCluster::connect(port(1)), sent))
     };
     // A server logs one refused handshake for each address, so the first three go to different servers.
     let strangers: [(usize, &str, &dyn Fn() -> bool); 4] = [
@@ -212,7 +214,7 @@ const OF_SINGLE_JOBS: &str = "/aws-key /openapi.json /work/add /work/add_batch /
 /// api 1.tokens.scopes, 1.tokens.closed
 #[test]
 fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
-    let (closed, key) = (Closed::start(), key(FIRST));
+    let (closed, key) = (ClosedCluster::start(), key(FIRST));
     let (address, operator) = (&closed.cluster.voters[1].http, key.operator_token());
     let mut tokens = vec![("admin", true, operator.to_owned())];
     for scope in ["read", "add", "claim", "manage", "work", "admin"] {
@@ -225,7 +227,7 @@ fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
     let paths = document["paths"].as_object().unwrap();
     assert!(paths.len() > 50, "{}", paths.len());
     // One connection for all, because a thousand handshakes take long.
-    let mut kept = BufReader::new(Closed::connect(address));
+    let mut kept = BufReader::new(ClosedCluster::connect(address));
     for (path, verbs) in paths {
         for (verb, operation) in verbs.as_object().unwrap() {
             let scopes = operation["x-scopes"].as_array().unwrap();
@@ -239,7 +241,7 @@ fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
                 let answer =
                     read_answer(&mut kept).unwrap_or_else(|error| panic!("{first}: {error}"));
                 if answer.is_last {
-                    kept = BufReader::new(Closed::connect(address));
+                    kept = BufReader::new(ClosedCluster::connect(address));
                 }
                 answer.status
             };

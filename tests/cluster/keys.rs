@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 
 use crate::{
-    closed::{Closed, FIRST, QUEUE, bearer, call, in_clear, key, trusting},
+    closed::{ClosedCluster, FIRST, QUEUE, bearer, call, in_clear, key, trusting},
     command_workers::WorkerProcess,
     support::{Cluster, Timers},
 };
@@ -18,7 +18,7 @@ use crate::{
 const SECOND: u8 = 0x7a;
 
 /// The text of a server's trouble with this code, if it has one.
-fn trouble(closed: &Closed, server: usize, code: &str) -> Option<String> {
+fn trouble(closed: &ClosedCluster, server: usize, code: &str) -> Option<String> {
     let status = closed.queue(server, None, &["status", "-o", "json"]);
     let status: Value = serde_json::from_str(&status).unwrap();
     let found = status["troubles"].as_array().unwrap().iter().find(|it| it["code"] == code)?;
@@ -28,7 +28,7 @@ fn trouble(closed: &Closed, server: usize, code: &str) -> Option<String> {
 /// api 1.closed.repin
 #[test]
 fn a_client_gets_the_new_pin_itself_and_status_says_who_has_not() {
-    let closed = Closed::start();
+    let closed = ClosedCluster::start();
     let reload = |keys: &[u8], with: &str| {
         closed.write_keys(keys);
         (0..3).for_each(|server| drop(closed.queue(server, Some(with), &["reload"])));
@@ -60,7 +60,8 @@ fn a_client_gets_the_new_pin_itself_and_status_says_who_has_not() {
 /// api 1.closed.theft
 #[test]
 fn after_a_theft_no_old_secret_works() {
-    let mut closed = Closed::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
+    let mut closed =
+        ClosedCluster::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
     let tokens = ["mailer", "thief"].map(|name| closed.token(name, &["--scope", "admin"]));
     closed.queue(0, Some(&tokens[0]), &["add", "--id", "kept"]);
 
@@ -95,7 +96,7 @@ fn after_a_theft_no_old_secret_works() {
 /// api 1.tokens.used
 #[test]
 fn the_list_says_which_tokens_are_used_and_which_are_exposed() {
-    let closed = Closed::start();
+    let closed = ClosedCluster::start();
     let [exposed, _, used] =
         ["exposed", "unused", "used"].map(|name| closed.token(name, &["--scope", "read"]));
     let (status, said) =
@@ -132,7 +133,7 @@ fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
         Cluster::stopped(Path::new(QUEUE), &[], &["--gossip-profile", "wan"]).on(Timers::Steady);
     // This is loopback, too, but servers take it for an address that others reach, and seal their gossip.
     cluster.set_peer_host("[::ffff:127.0.0.1]");
-    let closed = Closed::of(cluster);
+    let closed = ClosedCluster::of(cluster);
     let (cluster, operator) = (&closed.cluster, key(FIRST).operator_token().to_owned());
     let file = |name: &str, text: &str| {
         let path = cluster.directory.path().join(name);
@@ -246,7 +247,8 @@ fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
     );
 
     fs::write(&own, &expired.1).unwrap();
-    let closed = Closed::of(Cluster::stopped(Path::new(QUEUE), &[], &flags).on(Timers::Steady));
+    let closed =
+        ClosedCluster::of(Cluster::stopped(Path::new(QUEUE), &[], &flags).on(Timers::Steady));
     let dial = |config, name: &'static str| {
         let session = ClientConnection::new(config, name.try_into().unwrap()).unwrap();
         let mut stream = StreamOwned::new(session, in_clear(&closed.cluster.voters[0].http));
@@ -277,7 +279,8 @@ fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
 /// api 1.closed.mistakes
 #[test]
 fn a_copy_stays_apart_and_another_key_is_named() {
-    let mut closed = Closed::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
+    let mut closed =
+        ClosedCluster::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
     let path = |name: &str| closed.cluster.directory.path().join(name).display().to_string();
     let (backup, other_key, all) = (path("backup"), path("other.key"), closed.cluster.urls());
 

@@ -123,13 +123,13 @@ impl Load {
 }
 
 /// A client that speaks plain HTTP with one node at a time.
-struct Plain<'load> {
+struct PlainClient<'load> {
     load: &'load Load,
     callers: Vec<Caller>,
     at: usize,
 }
 
-impl<'load> Plain<'load> {
+impl<'load> PlainClient<'load> {
     fn of(load: &'load Load, number: usize) -> Self {
         let caller = |address: &String| Caller::to(std::slice::from_ref(address));
         Self { load, callers: load.addresses.iter().map(caller).collect(), at: number % 3 }
@@ -191,13 +191,13 @@ impl<'load> Plain<'load> {
 }
 
 /// A client that knows all nodes.
-struct Typed<'load> {
+struct TypedClient<'load> {
     load: &'load Load,
     client: Client,
     runtime: tokio::runtime::Runtime,
 }
 
-impl<'load> Typed<'load> {
+impl<'load> TypedClient<'load> {
     fn of(load: &'load Load) -> Self {
         let url = |address: &String| format!("http://{address}").parse().expect("a URL");
         let client = Client::new(Options {
@@ -262,16 +262,16 @@ fn unseen(mut cluster: Cluster, steps: impl FnOnce(&mut Cluster, &Load)) {
         let load = &load;
         let _failure = SetOnFailure(&load.is_aborted);
         for number in 0..PLAIN_WRITERS {
-            scope.spawn(move || Plain::of(load, number).write(number));
+            scope.spawn(move || PlainClient::of(load, number).write(number));
         }
         for number in 0..PLAIN_WORKERS {
-            scope.spawn(move || Plain::of(load, number + 1).work(number));
+            scope.spawn(move || PlainClient::of(load, number + 1).work(number));
         }
         for number in 0..TYPED_WRITERS {
-            scope.spawn(move || Typed::of(load).write(number));
+            scope.spawn(move || TypedClient::of(load).write(number));
         }
         for number in 0..TYPED_WORKERS {
-            scope.spawn(move || Typed::of(load).work(number));
+            scope.spawn(move || TypedClient::of(load).work(number));
         }
         load.progress(&cluster);
         steps(&mut cluster, load);

@@ -384,7 +384,7 @@ impl Caller {
             .get_mut()
             .write_all(request.as_bytes())
             .and_then(|()| read_answer(connection));
-        let Ok(Answered { status, body, is_last }) = answer else {
+        let Ok(RawResponse { status, body, is_last }) = answer else {
             self.next();
             return Reply::Lost;
         };
@@ -464,7 +464,7 @@ impl Caller {
     }
 }
 
-pub(crate) struct Answered {
+pub(crate) struct RawResponse {
     pub(crate) status: u16,
     body: Value,
     /// The server ends the connection with it.
@@ -472,7 +472,7 @@ pub(crate) struct Answered {
 }
 
 /// Reads one answer with a body of JSON from a kept connection.
-pub(crate) fn read_answer(connection: &mut impl BufRead) -> std::io::Result<Answered> {
+pub(crate) fn read_answer(connection: &mut impl BufRead) -> std::io::Result<RawResponse> {
     let gone = || std::io::Error::from(std::io::ErrorKind::UnexpectedEof);
     let mut line = String::new();
     if connection.read_line(&mut line)? == 0 {
@@ -494,7 +494,7 @@ pub(crate) fn read_answer(connection: &mut impl BufRead) -> std::io::Result<Answ
     let mut body = vec![0; length];
     connection.read_exact(&mut body)?;
     let body = serde_json::from_slice(&body).map_err(|_| gone())?;
-    Ok(Answered { status, body, is_last })
+    Ok(RawResponse { status, body, is_last })
 }
 
 /// The seed of a run: `QUORATE_SEED`, or a fresh one. Printed, so that a failure can be run again.

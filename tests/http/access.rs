@@ -4,14 +4,14 @@ use quorate::http::FileTokens;
 
 use tokio::io::AsyncWriteExt as _;
 
-use crate::support::{Setup, Site, read_reply};
+use crate::support::{Setup, TestNode, read_reply};
 
 const READ: (&str, &str) = ("Authorization", "Bearer read-0123456789abcdef");
 const WORK: (&str, &str) = ("Authorization", "Bearer work-0123456789abcdef");
 const ADMIN: (&str, &str) = ("Authorization", "Bearer admin-0123456789abcdef");
 const WRONG: (&str, &str) = ("Authorization", "Bearer wrong-0123456789abcdef");
 
-async fn guarded() -> Site {
+async fn guarded() -> TestNode {
     let tokens =
         "read read-0123456789abcdef\nwork work-0123456789abcdef\nadmin admin-0123456789abcdef";
     let access = Some(FileTokens::parse(tokens).unwrap());

@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::support::Site;
+use crate::support::TestNode;
 
 /// The ids of the jobs that a large claim gets, in order.
-async fn claim_ids(site: &Site) -> Vec<String> {
+async fn claim_ids(site: &TestNode) -> Vec<String> {
     let claim = site.call("/work/claim_batch", json!({"node_id": "w1", "max": 1000})).await;
     let items = claim["items"].as_array().unwrap();
     items.iter().map(|work| work["work_id"].as_str().unwrap().to_owned()).collect()
 }
 
 /// How long after its last attempt a failed job runs again, ms.
-async fn backoff_of(site: &Site, work: &Value) -> u64 {
+async fn backoff_of(site: &TestNode, work: &Value) -> u64 {
     let retrying = site.settle("fail", work, json!({})).await;
     assert_eq!(retrying["status"], "retrying");
     let job = site.job(work["work_id"].as_str().unwrap()).await;
@@ -29,7 +29,7 @@ async fn backoff_of(site: &Site, work: &Value) -> u64 {
 /// api 2.add.depends-on.default, 2.add.group.default, 2.add.expires.default
 #[tokio::test(flavor = "multi_thread")]
 async fn what_an_add_leaves_out_has_the_tables_default() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let added = site.add(json!({})).await;
     let job = site.job(added["work_id"].as_str().unwrap()).await;
     assert_eq!((&job["payload"], &job["tags"]), (&json!({}), &json!({})));
@@ -44,7 +44,7 @@ async fn what_an_add_leaves_out_has_the_tables_default() {
 /// api 2.add.payload.any, 2.add.payload.bytes, 2.add.payload.given-back, 2.add.payload.content-type
 #[tokio::test(flavor = "multi_thread")]
 async fn a_payload_is_any_json_and_comes_back_as_the_bytes_that_came() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let texts =
         ["null", "true", "-0.0", "1.50e2", r#""\u00e9""#, "[1, 2 ]", r#"{ "b":1, "a" : 2 }"#];
     for (number, text) in texts.iter().enumerate() {
@@ -64,7 +64,7 @@ async fn a_payload_is_any_json_and_comes_back_as_the_bytes_that_came() {
 /// api 2.add.shorthand, 2.add.config
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_payload_what_the_table_does_not_name_becomes_it() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let short =
         json!({"work_id": "short", "board": "hex8", "priority": 7, "tags": {"a": "b"}, "n": [1]});
     site.add(short).await;
@@ -78,7 +78,7 @@ async fn without_a_payload_what_the_table_does_not_name_becomes_it() {
 /// api 2.add.unknown-field
 #[tokio::test(flavor = "multi_thread")]
 async fn beside_a_payload_an_unknown_field_is_an_error() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.refuses("/work/add", json!({"payload": {}, "board": 1}), "board").await;
     site.refuses("/work/add", json!({"config": {}, "board": 1}), "board").await;
     site.refuses("/work/add", json!({"payload": 1, "config": 2}), "config").await;
@@ -88,7 +88,7 @@ async fn beside_a_payload_an_unknown_field_is_an_error() {
 /// api 2.add.work-id.made, 1.repeat.add-id
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_that_is_not_given_is_a_ulid_of_the_servers() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut ids = Vec::new();
     for _ in 0..3 {
         ids.push(site.add(json!({})).await["work_id"].as_str().unwrap().to_owned());
@@ -103,7 +103,7 @@ async fn an_id_that_is_not_given_is_a_ulid_of_the_servers() {
 /// api 2.add.work-id.alphabet, 2.add.queue.alphabet, 2.add.queue.slash, 2.add.work-type.alphabet
 #[tokio::test(flavor = "multi_thread")]
 async fn names_have_their_alphabets_and_lengths() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let long = |length: usize| "x".repeat(length);
     for (field, longest, good) in
         [("work_id", 128, "aZ09._:-"), ("queue", 128, "aZ09._-"), ("work_type", 64, "aZ09._-")]
@@ -126,7 +126,7 @@ async fn names_have_their_alphabets_and_lengths() {
 /// api 2.add.work-id.kept, 2.add.work-id.key
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_is_the_jobs_as_long_as_it_is_kept_whatever_has_become_of_it() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let job = json!({"work_id": "j", "payload": {"a": 1}});
     site.add(job.clone()).await;
     for state in ["pending", "claimed", "completed"] {
@@ -149,7 +149,7 @@ async fn an_id_is_the_jobs_as_long_as_it_is_kept_whatever_has_become_of_it() {
 /// api 1.error.409.id-conflict, 2.add.status
 #[tokio::test(flavor = "multi_thread")]
 async fn adding_again_answers_200_and_duplicate() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let body = r#"{"work_id":"j1","payload":{ "a" : 1.50 }}"#;
     assert_eq!(site.post("/work/add", body).await.status, 201);
     let again = site.post("/work/add", body).await;
@@ -164,7 +164,7 @@ async fn adding_again_answers_200_and_duplicate() {
 /// api 2.add.priority.range
 #[tokio::test(flavor = "multi_thread")]
 async fn a_priority_is_an_integer_from_0_to_100() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for priority in [json!(-1), json!(101), json!(1.5), json!("high"), json!([])] {
         site.refuses("/work/add", json!({"priority": priority}), "priority").await;
     }
@@ -176,7 +176,7 @@ async fn a_priority_is_an_integer_from_0_to_100() {
 /// api 2.add.priority.higher-first, 2.add.priority.fifo
 #[tokio::test(flavor = "multi_thread")]
 async fn higher_priorities_go_first_and_equal_ones_in_the_order_of_their_adds() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (work_id, priority) in [("a", 50), ("b", 0), ("c", 100), ("d", 50), ("e", 100), ("f", 0)] {
         site.add(json!({"work_id": work_id, "priority": priority})).await;
     }
@@ -186,7 +186,7 @@ async fn higher_priorities_go_first_and_equal_ones_in_the_order_of_their_adds() 
 /// api 2.add.delay.not-before, 2.state.scheduled
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delayed_job_is_scheduled_and_handed_out_no_earlier() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "later", "delay_ms": "1h"})).await;
     let job = site.job("later").await;
     assert_eq!(job["state"], "scheduled");
@@ -201,7 +201,7 @@ async fn a_delayed_job_is_scheduled_and_handed_out_no_earlier() {
 /// api 2.add.run-at
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instant_may_be_named_instead_of_a_delay() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let far = 4_102_444_800_000_u64;
     site.add(json!({"work_id": "far", "run_at_ms": far})).await;
     let job = site.job("far").await;
@@ -214,7 +214,7 @@ async fn an_instant_may_be_named_instead_of_a_delay() {
 /// api 2.add.lease.range, 2.add.lease.granted, 2.add.lease.timeout-seconds, 2.claim.lease
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_is_the_jobs_own_unless_the_claim_asks_otherwise() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for lease_ms in [99, 43_200_001] {
         site.refuses("/work/add", json!({"lease_ms": lease_ms}), "lease_ms").await;
     }
@@ -240,7 +240,7 @@ async fn a_lease_is_the_jobs_own_unless_the_claim_asks_otherwise() {
 /// api 2.add.max-attempts.range, 2.add.max-attempts.grant-counts, 2.add.max-attempts.release
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_counts_as_an_attempt_until_it_is_released() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for max_attempts in [0, 1001] {
         site.refuses("/work/add", json!({"max_attempts": max_attempts}), "max_attempts").await;
     }
@@ -259,7 +259,7 @@ async fn a_grant_counts_as_an_attempt_until_it_is_released() {
 /// api 2.add.max-attempts.lost, 2.add.max-attempts.lost-apart, 2.add.max-attempts.lost-place
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_attempt_counts_is_shown_apart_and_costs_neither_a_place_nor_a_backoff() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let backoff = json!({"initial_ms": "1h", "max_ms": "1h"});
     site.add(json!({"work_id": "a", "lease_ms": 100, "backoff": backoff})).await;
     site.claim().await;
@@ -274,7 +274,7 @@ async fn a_lost_attempt_counts_is_shown_apart_and_costs_neither_a_place_nor_a_ba
 /// api 2.add.max-attempts.last-lost
 #[tokio::test(flavor = "multi_thread")]
 async fn losing_the_last_attempt_makes_a_job_failed() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "j", "lease_ms": 100, "max_attempts": 1})).await;
     site.claim().await;
     let job = site.ended("j").await;
@@ -286,7 +286,7 @@ async fn losing_the_last_attempt_makes_a_job_failed() {
 /// api 2.add.backoff.default
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_job_backs_off_a_second_more_or_less_a_tenth_unless_it_says_otherwise() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "j"})).await;
     let work = site.claim().await;
     let backoff_ms = backoff_of(&site, &work).await;
@@ -303,7 +303,7 @@ async fn a_failed_job_backs_off_a_second_more_or_less_a_tenth_unless_it_says_oth
 }
 
 /// The backoffs of a job after each attempt.
-async fn backoffs(site: &Site, work_id: &str, backoff: Value, attempts: usize) -> Vec<u64> {
+async fn backoffs(site: &TestNode, work_id: &str, backoff: Value, attempts: usize) -> Vec<u64> {
     site.add(json!({"work_id": work_id, "max_attempts": 10, "backoff": backoff})).await;
     let mut waits = Vec::new();
     for attempt in 1..=attempts {
@@ -321,7 +321,7 @@ async fn backoffs(site: &Site, work_id: &str, backoff: Value, attempts: usize) -
 /// api 2.add.backoff.factor, 2.add.backoff.max, 2.add.backoff.thousandths
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backoff_grows_by_its_factor_to_its_maximum_in_thousandths() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (work_id, factor, attempts, expected) in [
         ("first", 3.0, 1, 100_000),
         ("second", 3.0, 2, 300_000),
@@ -346,7 +346,7 @@ async fn a_backoff_grows_by_its_factor_to_its_maximum_in_thousandths() {
 /// api 2.add.backoff.jitter
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backoffs_jitter_is_that_of_the_jobs_id_and_attempt_on_every_server() {
-    let (one, other) = tokio::join!(Site::start(), Site::start());
+    let (one, other) = tokio::join!(TestNode::start(), TestNode::start());
     let backoff = json!({"initial_ms": 1_000_000, "factor": 1, "max_ms": "1h", "jitter": 0.5});
     let mut drawn = Vec::new();
     for (work_id, attempts) in [("a", 1), ("b", 1), ("c", 2)] {
@@ -361,7 +361,7 @@ async fn a_backoffs_jitter_is_that_of_the_jobs_id_and_attempt_on_every_server() 
 /// api 2.add.expires.unclaimed, 2.add.expires.claimed, 2.state.expired
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_that_nobody_claims_in_time_expires_and_one_claimed_once_never_does() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "kept", "expires_in_ms": 30_000})).await;
     let work = site.claim().await;
     site.settle("release", &work, json!({"delay_ms": "1h"})).await;
@@ -375,7 +375,7 @@ async fn a_job_that_nobody_claims_in_time_expires_and_one_claimed_once_never_doe
 /// api 2.add.depends-on.known, 2.add.depends-on.batch, 2.add.depends-on.blocked, 2.state.blocked
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_is_blocked_until_all_it_depends_on_is_completed() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "a"})).await;
     let items = json!([{"work_id": "c", "depends_on": ["b", "a"]}, {"work_id": "b"}]);
     site.call("/work/add_batch", json!({"items": items})).await;
@@ -390,7 +390,7 @@ async fn a_job_is_blocked_until_all_it_depends_on_is_completed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_waits_for_another_and_shows_for_which() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.done("/work/add", r#"{"work_id":"first"}"#).await;
     let body = r#"{"work_id":"second","depends_on":["first"],"group":"g","expires_in_ms":"1h"}"#;
     assert_eq!(site.done("/work/add", body).await["state"], "blocked");
@@ -404,7 +404,7 @@ async fn a_job_waits_for_another_and_shows_for_which() {
 /// api 2.add.depends-on.unknown, 2.add.depends-on.itself
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dependency_that_nobody_knows_is_invalid_and_itself_a_circle() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.refuses("/work/add", json!({"work_id": "a", "depends_on": ["no"]}), "depends_on").await;
     let itself = json!({"work_id": "a", "depends_on": ["a"]}).to_string();
     site.post("/work/add", &itself).await.failed(409, "dependency_cycle");
@@ -414,7 +414,7 @@ async fn a_dependency_that_nobody_knows_is_invalid_and_itself_a_circle() {
 /// api 2.add.depends-on.fails, 2.add.depends-on.run
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dependency_that_ends_otherwise_fails_the_job_unless_it_is_to_run() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (number, how) in ["cancelled", "failed", "expired"].into_iter().enumerate() {
         let [first, fails, runs] = ["first", "fails", "runs"].map(|name| format!("{name}{number}"));
         let expires = if how == "expired" { json!(50) } else { Value::Null };
@@ -444,7 +444,7 @@ async fn a_dependency_that_ends_otherwise_fails_the_job_unless_it_is_to_run() {
 /// api 2.add.group.one, 2.add.group.add-order, 2.add.group.priority, 2.add.group.others
 #[tokio::test(flavor = "multi_thread")]
 async fn one_job_of_a_group_is_leased_at_a_time_in_the_order_of_their_adds() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (work_id, group, priority) in
         [("g1", "g", 10), ("g2", "g", 100), ("h1", "h", 20), ("h2", "h", 0)]
     {
@@ -460,7 +460,7 @@ async fn one_job_of_a_group_is_leased_at_a_time_in_the_order_of_their_adds() {
 /// api 2.add.group.head-holds, 2.add.group.finished-frees
 #[tokio::test(flavor = "multi_thread")]
 async fn a_head_that_cannot_go_yet_holds_its_group_and_a_finished_one_frees_it() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "gate", "queue": "elsewhere"})).await;
     let heads = [
         ("delayed", json!({"delay_ms": "1h"})),
@@ -490,7 +490,7 @@ async fn a_head_that_cannot_go_yet_holds_its_group_and_a_finished_one_frees_it()
 /// api 2.add.tags
 #[tokio::test(flavor = "multi_thread")]
 async fn tags_are_at_most_sixteen_strings_and_are_shown() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let tags =
         |count: usize| -> Value { (0..count).map(|n| (n.to_string(), json!("v"))).collect() };
     site.add(json!({"work_id": "j", "tags": tags(16)})).await;
@@ -504,7 +504,7 @@ async fn tags_are_at_most_sixteen_strings_and_are_shown() {
 /// api 2.add.answer
 #[tokio::test(flavor = "multi_thread")]
 async fn the_answer_to_an_add_has_the_contracts_fields() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let job = json!({"work_id": "j", "work_type": "selfplay"});
     let expected = json!({"status": "added", "work_id": "j", "queue": "default",
         "work_type": "selfplay", "priority": 50, "state": "pending", "duplicate": false, "rev": 1});
@@ -514,7 +514,7 @@ async fn the_answer_to_an_add_has_the_contracts_fields() {
 /// api 2.add-batch.answer, 2.add-batch.max
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_answers_with_the_id_of_each_item_and_has_at_most_a_thousand() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let items = json!([{"work_id": "b"}, {"work_id": "a"}]);
     let added = site.call("/work/add_batch", json!({"items": items})).await;
     let expected = json!({"status": "added", "count": 2, "work_ids": ["b", "a"], "rev": 2,
@@ -529,7 +529,7 @@ async fn a_batch_answers_with_the_id_of_each_item_and_has_at_most_a_thousand() {
 /// api 2.add-batch.all-or-nothing, 2.add-batch.index
 #[tokio::test(flavor = "multi_thread")]
 async fn one_bad_item_rejects_a_whole_batch_and_is_named() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "known"})).await;
     for (bad, status, code) in [
         (json!({"priority": 101}), 400, "invalid_argument"),
@@ -549,7 +549,7 @@ async fn one_bad_item_rejects_a_whole_batch_and_is_named() {
 /// api 2.add-batch.each, 2.add-batch.each-count
 #[tokio::test(flavor = "multi_thread")]
 async fn each_item_of_a_batch_that_is_not_atomic_answers_for_itself() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "known"})).await;
     let items = json!([{"work_id": "a"}, {"queue": "/"}, {"work_id": "known", "payload": 2},
         {"work_id": "known"}, {"work_id": "c"}]);

@@ -17,15 +17,15 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, Setup, Site, eventually};
+use crate::support::{PATIENCE, Setup, TestNode, eventually};
 
 /// A process that records its orders.
 #[derive(Debug, Default)]
-struct Notes {
+struct RecordingControl {
     told: Mutex<Vec<String>>,
 }
 
-impl ProcessControl for Notes {
+impl ProcessControl for RecordingControl {
     fn shut_down(&self) {
         self.told.lock().unwrap().push("shut down".to_owned());
     }
@@ -52,8 +52,8 @@ impl ProcessControl for Notes {
     }
 }
 
-async fn operated() -> (Site, Arc<Notes>) {
-    let notes = Arc::new(Notes::default());
+async fn operated() -> (TestNode, Arc<RecordingControl>) {
+    let notes = Arc::new(RecordingControl::default());
     let operator = Some(Arc::clone(&notes) as Arc<dyn ProcessControl>);
     let site = Setup { operator, ..Setup::default() }.start().await;
     site.until_ready().await;
@@ -97,7 +97,7 @@ async fn a_change_that_cannot_be_made_names_its_setting() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_within_another_program_takes_no_orders_to_the_process() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.post("/admin/shutdown", "").await.failed(403, "forbidden");
     site.get("/admin/config").await.failed(403, "forbidden");
     site.post("/admin/config", "{}").await.failed(403, "forbidden");
@@ -105,7 +105,7 @@ async fn a_server_within_another_program_takes_no_orders_to_the_process() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_written_when_asked_for() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.done("/work/add", r#"{"payload": 1}"#).await;
     let written = site.done("/admin/snapshot", "").await;
     let log_index = written["log_index"].as_u64().unwrap();
@@ -118,7 +118,7 @@ async fn a_snapshot_is_written_when_asked_for() {
 }
 
 /// Requests a backup, and reads the head of the answer.
-async fn begin_backup(site: &Site) -> (TcpStream, String) {
+async fn begin_backup(site: &TestNode) -> (TcpStream, String) {
     let mut stream = TcpStream::connect(site.address).await.unwrap();
     let request = "GET /admin/backup HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -153,7 +153,7 @@ fn judged(backup: &[u8]) -> Result<u64, BackupError> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_has_every_acknowledged_job_and_is_whole() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for number in 0..20 {
         let payload = "p".repeat(50_000);
         let job = json!({"work_id": format!("job-{number}"), "payload": payload});
@@ -181,7 +181,7 @@ async fn a_backup_has_every_acknowledged_job_and_is_whole() {
 async fn a_backup_of_any_node_has_what_another_has_acknowledged() {
     let mut starting = Setup::three().into_iter().map(Setup::start);
     let [one, other, third] = [(); 3].map(|()| starting.next().unwrap());
-    let sites: [Site; 3] = tokio::join!(one, other, third).into();
+    let sites: [TestNode; 3] = tokio::join!(one, other, third).into();
     for site in &sites {
         site.until_ready().await;
     }
@@ -201,7 +201,7 @@ async fn a_backup_of_any_node_has_what_another_has_acknowledged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_backup_at_a_time_and_one_that_nobody_takes_any_more_gives_its_place_up() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     // More than all buffers between the client and the server hold.
     for number in 0..24 {
         let job = json!({"payload": format!("{number}{}", "x".repeat(1_000_000))});
@@ -229,7 +229,7 @@ async fn one_backup_at_a_time_and_one_that_nobody_takes_any_more_gives_its_place
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_node_gives_no_backup() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.handle.stop().await;
     site.get("/admin/backup").await.failed(503, "shutting_down");
 }

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Setup, Site, cluster, eventually};
+use crate::support::{Setup, TestNode, cluster, eventually};
 
 /// The latest call of the audit that fits, once it is there.
-async fn audited(site: &Site, fits: impl Fn(&Value) -> bool) -> Value {
+async fn audited(site: &TestNode, fits: impl Fn(&Value) -> bool) -> Value {
     eventually("the call is in the audit", async || {
         let audit = site.get("/audit").await.json();
         audit["calls"].as_array().unwrap().iter().find(|call| fits(call)).cloned()
@@ -13,8 +13,8 @@ async fn audited(site: &Site, fits: impl Fn(&Value) -> bool) -> Value {
     .await
 }
 
-async fn start() -> Site {
-    let site = Site::start().await;
+async fn start() -> TestNode {
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     site
 }

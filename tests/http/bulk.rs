@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Site, ids};
+use crate::support::{TestNode, ids};
 
 /// Adds jobs `NAME-0`, `NAME-1`, …, which fail for good with the error `error`.
-async fn failed(site: &Site, name: &str, count: usize, error: impl Fn(usize) -> String) {
+async fn failed(site: &TestNode, name: &str, count: usize, error: impl Fn(usize) -> String) {
     for nth in 0..count {
         let work_id = format!("{name}-{nth}");
         site.add(json!({"work_id": work_id, "queue": name, "max_attempts": 1})).await;
@@ -15,17 +15,17 @@ async fn failed(site: &Site, name: &str, count: usize, error: impl Fn(usize) -> 
     }
 }
 
-async fn bulk(site: &Site, body: Value) -> Value {
+async fn bulk(site: &TestNode, body: Value) -> Value {
     site.call("/work/bulk", body).await
 }
 
-async fn count(site: &Site, query: &str) -> Value {
+async fn count(site: &TestNode, query: &str) -> Value {
     site.get(&format!("/work/count?{query}")).await.json()["count"].clone()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn those_that_failed_with_one_error_are_retried_at_once_and_the_others_stay() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     let error = |nth| match nth % 4 {
         0 => format!("no template {nth}"),
@@ -63,7 +63,7 @@ fn ids_of(answer: &Value) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_are_found_by_worker_text_and_time() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     failed(&site, "a", 1, |_| "x".into()).await;
     site.add(json!({"work_id": "b", "payload": {"to": "J\u{f6}rg"}})).await;
     let end = site.job("a-0").await["ended_at_ms"].as_u64().unwrap();
@@ -86,7 +86,7 @@ async fn jobs_are_found_by_worker_text_and_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_are_done_round_by_round_and_a_repeat_says_the_same() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     let items: Vec<Value> = (0..5).map(|nth| json!({"work_id": nth.to_string()})).collect();
     site.call("/work/add_batch", json!({"items": items})).await;
@@ -107,7 +107,7 @@ async fn many_are_done_round_by_round_and_a_repeat_says_the_same() {
 // A full queue accepts some of the jobs. Continuing reaches the others.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_has_no_room_is_not_passed_over() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     site.put("/queues/tiny", r#"{"max_jobs": 2}"#).await;
     for nth in 0..4 {
@@ -124,7 +124,7 @@ async fn what_has_no_room_is_not_passed_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_that_waits_is_changed_and_says_by_whom() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     site.add(json!({"work_id": "late", "tags": {"a": "1", "b": "2"}})).await;
     site.add(json!({"work_id": "first"})).await;
@@ -143,7 +143,7 @@ async fn a_job_that_waits_is_changed_and_says_by_whom() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_may_mean_more_than_it_says_is_refused() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (body, field) in [
         (json!({"do": "cancel"}), "where"),
         (json!({"do": "cancel", "where": {"queue": null}}), "where.queue"),

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Site};
+use crate::support::{PATIENCE, TestNode};
 
 /// Claims jobs for `w1` with these further fields. Returns the whole answer.
-async fn claim_with(site: &Site, extra: Value) -> Value {
+async fn claim_with(site: &TestNode, extra: Value) -> Value {
     let mut body = json!({"node_id": "w1"});
     body.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
     site.call("/work/claim", body).await
@@ -17,7 +17,7 @@ async fn claim_with(site: &Site, extra: Value) -> Value {
 /// api 2.claim.node-id, 2.claim.worker-id
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_names_its_worker_under_either_name() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "a"})).await;
     site.add(json!({"work_id": "b"})).await;
     site.refuses("/work/claim", json!({}), "node_id").await;
@@ -34,7 +34,7 @@ async fn a_claim_names_its_worker_under_either_name() {
 /// api 2.claim.session, 2.claim.labels
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_takes_a_session_and_labels() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({})).await;
     let claim = claim_with(&site, json!({"session": 7, "labels": {"zone": "a"}})).await;
     assert_eq!(claim["status"], "claimed");
@@ -45,7 +45,7 @@ async fn a_claim_takes_a_session_and_labels() {
 /// api 1.error.409.stale-session, 2.claim.session.later, 2.claim.session.stale
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_session_of_a_worker_ends_the_earlier_one() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "j"})).await;
     let earlier = claim_with(&site, json!({"session": 7})).await;
     let token = &earlier["work"]["token"];
@@ -64,7 +64,7 @@ async fn a_later_session_of_a_worker_ends_the_earlier_one() {
 /// api 2.claim.queues.order
 #[tokio::test(flavor = "multi_thread")]
 async fn listed_queues_are_served_in_their_order_whatever_the_priorities() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (work_id, queue, priority) in [("1", "a", 100), ("2", "b", 0), ("3", "c", 100)] {
         site.add(json!({"work_id": work_id, "queue": queue, "priority": priority})).await;
     }
@@ -80,7 +80,7 @@ async fn listed_queues_are_served_in_their_order_whatever_the_priorities() {
 /// api 2.claim.queues.all
 #[tokio::test(flavor = "multi_thread")]
 async fn without_queues_the_highest_priority_of_all_goes_first_and_then_the_oldest() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (work_id, queue, priority) in
         [("1", "a", 50), ("2", "b", 50), ("3", "a", 60), ("4", "c", 9)]
     {
@@ -94,7 +94,7 @@ async fn without_queues_the_highest_priority_of_all_goes_first_and_then_the_olde
 /// api 2.claim.work-types, 2.claim.capabilities, 2.claim.work-types.all
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_takes_the_kinds_it_names_or_all() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for kind in ["a", "b", "c", "d"] {
         site.add(json!({"work_id": kind, "work_type": kind})).await;
     }
@@ -109,7 +109,7 @@ async fn a_claim_takes_the_kinds_it_names_or_all() {
 /// api 2.claim.wait.limit, 2.claim.wait.ends
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_waits_as_long_as_it_says_and_at_most_a_minute() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.refuses("/work/claim", json!({"node_id": "w", "wait_ms": 60_001}), "wait_ms").await;
     let start = Instant::now();
     let claim = claim_with(&site, json!({"wait_ms": 200})).await;
@@ -121,7 +121,7 @@ async fn a_claim_waits_as_long_as_it_says_and_at_most_a_minute() {
 /// api 2.claim.wait.one-wakes-one
 #[tokio::test(flavor = "multi_thread")]
 async fn each_of_three_jobs_ends_one_of_three_long_polls() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let poll = async |worker: &str| {
         let body = json!({"node_id": worker, "wait_ms": "60s"});
         site.call("/work/claim", body).await["work"]["work_id"].clone()
@@ -141,7 +141,7 @@ async fn each_of_three_jobs_ends_one_of_three_long_polls() {
 /// api 2.claim.query, 2.claim.query.lists
 #[tokio::test(flavor = "multi_thread")]
 async fn query_parameters_say_what_the_body_would() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (work_id, queue, kind) in
         [("1", "a", "x"), ("2", "b", "y"), ("3", "c", "z"), ("4", "b", "z")]
     {
@@ -161,7 +161,7 @@ async fn query_parameters_say_what_the_body_would() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_may_be_a_query_and_is_repeated_under_its_id() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.done("/work/add", r#"{"work_id":"j1","work_type":"t"}"#).await;
     let path = "/work/claim?node_id=w1&capabilities=t,u&lease_ms=30s&request_id=r1";
     let first = site.done(path, "").await;
@@ -179,7 +179,7 @@ async fn a_claim_may_be_a_query_and_is_repeated_under_its_id() {
 /// api 2.claim.answer, 1.token.is-rev
 #[tokio::test(flavor = "multi_thread")]
 async fn the_answer_to_a_claim_has_the_contracts_fields() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let job = json!({"work_id": "j", "work_type": "t", "payload": {"a": 1}, "tags": {"k": "v"}});
     site.add(job).await;
     let mut claim = claim_with(&site, json!({})).await;
@@ -196,7 +196,7 @@ async fn the_answer_to_a_claim_has_the_contracts_fields() {
 /// api 2.claim.answer.empty
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_without_work_says_so() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let nothing = json!({"status": "no_work_available", "work": null, "rev": 0});
     assert_eq!(claim_with(&site, json!({})).await, nothing);
     let batch = site.call("/work/claim_batch", json!({"node_id": "w"})).await;
@@ -207,7 +207,7 @@ async fn a_claim_without_work_says_so() {
 /// api 2.claim-batch.max, 2.claim-batch.max.default
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_of_claims_gets_ten_jobs_unless_it_asks_for_up_to_a_thousand() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.call("/work/add_batch", json!({"items": vec![json!({}); 30]})).await;
     for max in [0, 1001] {
         for name in ["max", "max_items"] {
@@ -228,7 +228,7 @@ async fn a_batch_of_claims_gets_ten_jobs_unless_it_asks_for_up_to_a_thousand() {
 /// api 2.claim-batch.tokens
 #[tokio::test(flavor = "multi_thread")]
 async fn each_grant_of_a_batch_has_a_token_of_its_own_in_the_order_of_the_items() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let added = site.call("/work/add_batch", json!({"items": [{}, {}, {}]})).await;
     let claim = site.call("/work/claim_batch", json!({"node_id": "w"})).await;
     let items = claim["items"].as_array().unwrap();
@@ -243,7 +243,7 @@ async fn each_grant_of_a_batch_has_a_token_of_its_own_in_the_order_of_the_items(
 /// api 1.repeat.claim, 1.repeat.claim.lost
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_claim_gets_the_same_jobs_and_is_told_what_is_no_longer_held() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.call("/work/add_batch", json!({"items": [{"work_id": "a"}, {"work_id": "b"}, {}]})).await;
     let ask = json!({"node_id": "w", "request_id": "r", "max": 2});
     let first = site.call("/work/claim_batch", ask.clone()).await;
@@ -263,7 +263,7 @@ async fn a_repeated_claim_gets_the_same_jobs_and_is_told_what_is_no_longer_held(
 /// api 1.repeat.claim.scope, 1.repeat.claim.conflict, 1.repeat.claim.empty
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_id_is_its_workers_own_and_stands_for_the_same_arguments() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let named = json!({"request_id": "r"});
     assert_eq!(claim_with(&site, named.clone()).await["work"], Value::Null);
     site.call("/work/add_batch", json!({"items": [{"work_id": "a"}, {"work_id": "b"}]})).await;
@@ -283,7 +283,7 @@ async fn a_request_id_is_its_workers_own_and_stands_for_the_same_arguments() {
 /// api 1.repeat.claim.header
 #[tokio::test(flavor = "multi_thread")]
 async fn the_idempotency_key_of_a_claim_is_its_request_id() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.call("/work/add_batch", json!({"items": [{}, {}]})).await;
     let headers = [("Idempotency-Key", "k")];
     let body = br#"{"node_id":"w1"}"#;

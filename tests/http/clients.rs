@@ -6,7 +6,7 @@ use flate2::{Compression, write::GzEncoder};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
-use crate::support::{Site, read_reply};
+use crate::support::{TestNode, read_reply};
 
 pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
@@ -19,7 +19,7 @@ pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
 // attempt ends, and the error can be read.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_report_of_a_failure_gets_through_whatever_its_text_is() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "j", "max_attempts": 100})).await;
     let long = format!("\"{}\"", "é".repeat(16 << 10));
     for (error, shown) in [
@@ -43,7 +43,7 @@ async fn the_report_of_a_failure_gets_through_whatever_its_text_is() {
 // adding the same payload again is a duplicate.
 #[tokio::test(flavor = "multi_thread")]
 async fn half_an_emoji_is_answered_readably_and_compared_as_it_came() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let job = r#"{"work_id":"j","payload":{"a":"\ud83d"}}"#;
     assert_eq!(site.done("/work/add", job).await["duplicate"], false);
     assert_eq!(site.done("/work/add", job).await["duplicate"], true);
@@ -63,7 +63,7 @@ async fn half_an_emoji_is_answered_readably_and_compared_as_it_came() {
 /// api 2.holder.worker
 #[tokio::test(flavor = "multi_thread")]
 async fn every_call_of_a_holder_takes_the_name_of_its_worker() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let named = json!({"node_id": "w1"});
     for verb in ["release", "fail", "complete"] {
         site.add(json!({"work_id": verb, "queue": verb})).await;
@@ -78,7 +78,7 @@ async fn every_call_of_a_holder_takes_the_name_of_its_worker() {
 /// api 1.http.encoding
 #[tokio::test(flavor = "multi_thread")]
 async fn compressed_bodies_are_taken_up_to_the_bound_of_what_they_unpack_to() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let post = async |encoding: &str, body: &[u8]| {
         site.send("POST", "/work/add", &[("Content-Encoding", encoding)], body).await
     };
@@ -97,7 +97,7 @@ async fn compressed_bodies_are_taken_up_to_the_bound_of_what_they_unpack_to() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_byte_order_mark_is_passed_over_and_utf_16_told_so() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for path in ["/work/add", "/workers/w/drain"] {
         let marked = site.send("POST", path, &[], b"\xef\xbb\xbf{}\r\n").await;
         assert!(marked.status < 300, "{marked:?}");
@@ -111,7 +111,7 @@ async fn a_byte_order_mark_is_passed_over_and_utf_16_told_so() {
 /// api 1.repeat.key.quoted
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idempotency_key_in_quotes_is_the_same_key() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let add = async |key: &str| {
         site.send("POST", "/work/add", &[("Idempotency-Key", key)], b"{}").await.json()
     };
@@ -122,7 +122,7 @@ async fn an_idempotency_key_in_quotes_is_the_same_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slashes_too_many_lead_where_the_path_does_but_not_to_the_operators_calls() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for path in ["//work/add", "/work/add/", "/work//add"] {
         assert_eq!(site.post(path, "{}").await.status, 201, "{path}");
     }
@@ -137,7 +137,7 @@ async fn slashes_too_many_lead_where_the_path_does_but_not_to_the_operators_call
 // answer names the field, for all calls that add jobs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slip_is_taken_and_the_answer_has_a_hint() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let hint = |answer: &Value| answer["hint"].as_str().unwrap_or_default().to_owned();
     let added = site.add(json!({"work_id": "a", "priorty": 90})).await;
     assert!(hint(&added).contains("`priority`") && added["priority"] == 50, "{added}");
@@ -163,7 +163,7 @@ async fn a_slip_is_taken_and_the_answer_has_a_hint() {
 // out and answered.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_closes_its_side_gets_its_answer() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (head, status) in [("POST /work/add", 201), ("GET /work/get/j", 200)] {
         let body = if status == 201 { r#"{"work_id":"j"}"# } else { "" };
         let length = body.len();

@@ -13,27 +13,27 @@ use tokio::{
 
 use crate::{
     clients::gzip,
-    support::{PATIENCE, Reply, Setup, Site, encrypted, pause},
+    support::{PATIENCE, Reply, Setup, TestNode, encrypted, pause},
 };
 
-async fn closed() -> Site {
+async fn closed() -> TestNode {
     let site = Setup { key: Some(1), ..Setup::default() }.start().await;
     site.until_ready().await;
     site
 }
 
-async fn send(site: &Site, call: &str, token: &str, body: Value) -> Reply {
+async fn send(site: &TestNode, call: &str, token: &str, body: Value) -> Reply {
     let (method, path) = call.split_once(' ').unwrap();
     let body = if method == "GET" { String::new() } else { body.to_string() };
     site.send(method, path, &[("Authorization", token)], body.as_bytes()).await
 }
 
-async fn as_operator(site: &Site, call: &str, body: Value) -> Reply {
+async fn as_operator(site: &TestNode, call: &str, body: Value) -> Reply {
     send(site, call, &site.operator().1, body).await
 }
 
 /// Creates a token. Returns the value of the header that has it.
-async fn create(site: &Site, body: Value) -> String {
+async fn create(site: &TestNode, body: Value) -> String {
     let created = as_operator(site, "POST /tokens", body).await;
     assert_eq!(created.status, 201, "{created:?}");
     format!("Bearer {}", created.json()["secret"].as_str().unwrap())

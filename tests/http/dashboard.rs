@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, io::read_to_string};
 use flate2::read::GzDecoder;
 use quorate::http::FileTokens;
 
-use crate::support::{Reply, Setup, Site};
+use crate::support::{Reply, Setup, TestNode};
 
 fn text(reply: &Reply) -> &str {
     std::str::from_utf8(&reply.body).unwrap()
@@ -19,7 +19,7 @@ fn quoted_after<'text>(text: &'text str, start: &str) -> Vec<&'text str> {
 /// api 3.dashboard
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_and_all_that_it_refers_to_are_served() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let page = site.get("/").await;
     let files = [quoted_after(text(&page), " href=\"./"), quoted_after(text(&page), " src=\"./")];
     let files: BTreeSet<String> = files.iter().flatten().map(|file| format!("/{file}")).collect();
@@ -57,7 +57,7 @@ async fn the_page_comes_to_who_has_shown_no_token_yet() {
 // A browser would ignore parts that the policy forbids, and only report them in its console.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_has_nothing_that_its_policy_forbids() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let page = site.get("/").await;
     let page = text(&page);
     assert_eq!(page.matches("<script").count(), quoted_after(page, " src=\"./").len());
@@ -68,7 +68,7 @@ async fn the_page_has_nothing_that_its_policy_forbids() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_compressed_only_for_clients_that_accept_it() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for path in ["/", "/dashboard.css", "/dashboard.js"] {
         let plain = site.get(path).await;
         for (accepted, is_compressed) in [

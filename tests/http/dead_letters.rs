@@ -2,17 +2,17 @@
 
 use serde_json::{Value, json};
 
-use crate::support::Site;
+use crate::support::TestNode;
 
 /// A node whose cluster uses the newest version of the log.
-async fn site() -> Site {
-    let site = Site::start().await;
+async fn site() -> TestNode {
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     site
 }
 
 /// Adds a job that fails for good.
-async fn failed(site: &Site, work_id: &str) {
+async fn failed(site: &TestNode, work_id: &str) {
     site.done(
         "/work/add",
         &json!({"work_id": work_id, "queue": "q", "max_attempts": 1}).to_string(),

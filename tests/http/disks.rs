@@ -8,7 +8,7 @@ use std::{
 
 use quorate::node::{DiskMeter, MemoryMeter, MemorySample};
 
-/// The reserve of tests with a [`Gauge`], bytes. `ROOMY` is enough free space beside it, and `CROWDED` is too little for new jobs, but
+/// The reserve of tests with a [`FakeDiskSpace`], bytes. `ROOMY` is enough free space beside it, and `CROWDED` is too little for new jobs, but
 /// enough for all else.
 pub(crate) const RESERVE: u64 = 100 << 20;
 pub(crate) const ROOMY: u64 = 500 << 20;
@@ -16,12 +16,12 @@ pub(crate) const CROWDED: u64 = 80 << 20;
 
 /// A disk of this size, bytes, that has nothing but a node's directory. It notes how full it has been.
 #[derive(Debug)]
-pub(crate) struct Small {
+pub(crate) struct SmallDisk {
     bytes: u64,
     most_used_bytes: AtomicU64,
 }
 
-impl Small {
+impl SmallDisk {
     pub(crate) fn of(bytes: u64) -> Self {
         Self { bytes, most_used_bytes: AtomicU64::new(0) }
     }
@@ -31,7 +31,7 @@ impl Small {
     }
 }
 
-impl DiskMeter for Small {
+impl DiskMeter for SmallDisk {
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
         let used_bytes = bytes_in(directory);
         self.most_used_bytes.fetch_max(used_bytes, Ordering::Relaxed);
@@ -50,9 +50,9 @@ fn bytes_in(folder: &Path) -> u64 {
 
 /// A disk with the free space that a test sets.
 #[derive(Debug)]
-pub(crate) struct Gauge(AtomicU64);
+pub(crate) struct FakeDiskSpace(AtomicU64);
 
-impl Gauge {
+impl FakeDiskSpace {
     pub(crate) fn with(free_bytes: u64) -> Self {
         Self(AtomicU64::new(free_bytes))
     }
@@ -62,7 +62,7 @@ impl Gauge {
     }
 }
 
-impl DiskMeter for Gauge {
+impl DiskMeter for FakeDiskSpace {
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
         Ok(self.0.load(Ordering::Relaxed))
     }
@@ -70,9 +70,9 @@ impl DiskMeter for Gauge {
 
 /// A machine with 8 GB of memory, and with as much available memory as a test sets.
 #[derive(Debug)]
-pub(crate) struct MemoryGauge(AtomicU64);
+pub(crate) struct FakeMemory(AtomicU64);
 
-impl MemoryGauge {
+impl FakeMemory {
     pub(crate) fn with(available_mb: u64) -> Self {
         Self(AtomicU64::new(available_mb))
     }
@@ -82,7 +82,7 @@ impl MemoryGauge {
     }
 }
 
-impl MemoryMeter for MemoryGauge {
+impl MemoryMeter for FakeMemory {
     fn now(&self) -> io::Result<MemorySample> {
         let available_bytes = self.0.load(Ordering::Relaxed) << 20;
         Ok(MemorySample { process_bytes: 1 << 20, machine_bytes: 8 << 30, available_bytes })

@@ -3,10 +3,10 @@
 use quorate::http::{Exposure, HttpOptions, ServeError, serve};
 use serde_json::{Value, json};
 
-use crate::support::{Reply, Site};
+use crate::support::{Reply, TestNode};
 
 /// A call that fails with the error of the row.
-async fn failures(site: &Site) -> Vec<(u16, &'static str, Reply)> {
+async fn failures(site: &TestNode) -> Vec<(u16, &'static str, Reply)> {
     site.add(json!({"work_id": "j"})).await;
     let work = site.claim().await;
     site.settle("complete", &work, json!({})).await;
@@ -34,7 +34,7 @@ async fn failures(site: &Site) -> Vec<(u16, &'static str, Reply)> {
 /// api 1.error.shape, 1.error.applied.no
 #[tokio::test(flavor = "multi_thread")]
 async fn every_failure_has_the_five_fields_and_says_that_nothing_was_applied() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (status, code, reply) in failures(&site).await {
         reply.failed(status, code);
         let error = reply.json();
@@ -51,7 +51,7 @@ async fn every_failure_has_the_five_fields_and_says_that_nothing_was_applied() {
 /// api 1.error.400.json
 #[tokio::test(flavor = "multi_thread")]
 async fn what_does_not_parse_is_invalid_json() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let deep = format!(r#"{{"payload":{}{}}}"#, "[".repeat(20_000), "]".repeat(20_000));
     let bodies: [&[u8]; 7] = [
         b"",
@@ -74,7 +74,7 @@ async fn what_does_not_parse_is_invalid_json() {
 /// api 1.error.400.missing, 1.error.400.type, 1.error.400.range, 1.error.400.unknown, 1.error.field
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bad_field_is_named() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let cases = [
         ("/work/add", r#"{"priority":101}"#, "priority"),
         ("/work/add", r#"{"payload":{},"priorty":5}"#, "priorty"),
@@ -115,7 +115,7 @@ async fn a_bad_field_is_named() {
 /// api 1.error.400.unknown
 #[tokio::test(flavor = "multi_thread")]
 async fn every_call_names_an_unknown_field() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for path in [
         "add_batch",
         "claim",
@@ -145,7 +145,7 @@ async fn every_call_names_an_unknown_field() {
 /// api 1.error.400.query
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_parameter_that_a_call_does_not_take_is_named() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (path, field) in [
         ("/work/add?priority=90", "priority"),
         ("/work/add_batch?atomic=false&x=1", "atomic"),
@@ -179,7 +179,7 @@ async fn a_query_parameter_that_a_call_does_not_take_is_named() {
 /// api 1.error.404.path, 1.error.405
 #[tokio::test(flavor = "multi_thread")]
 async fn unknown_paths_and_wrong_verbs_are_errors_of_the_table() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for path in ["/work", "/work/", "/work/get/", "/work/add/", "/WORK/add", "/work/status/x"] {
         assert_eq!(site.get(path).await.failed(404, "not_found")["path"], path);
     }
@@ -197,7 +197,7 @@ async fn unknown_paths_and_wrong_verbs_are_errors_of_the_table() {
 /// api 1.error.404.job
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_job_is_not_found() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let held = r#"{"work_id":"no","token":1}"#;
     for path in ["/work/start", "/work/complete", "/work/fail", "/work/release"] {
         assert_eq!(site.post(path, held).await.failed(404, "not_found")["work_id"], "no", "{path}");
@@ -210,7 +210,7 @@ async fn an_unknown_job_is_not_found() {
 /// api 1.error.409.stale-token
 #[tokio::test(flavor = "multi_thread")]
 async fn a_spent_token_is_told_how_it_ended_and_who_holds_the_job_now() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.done("/work/add", r#"{"work_id":"j"}"#).await;
     let never_given = json!({"work_id": "j", "token": 77}).to_string();
     let nobody = site.post("/work/start", &never_given).await.failed(409, "stale_token");
@@ -237,7 +237,7 @@ async fn a_spent_token_is_told_how_it_ended_and_who_holds_the_job_now() {
 /// api 1.error.409.wrong-state
 #[tokio::test(flavor = "multi_thread")]
 async fn a_completed_job_cannot_be_cancelled() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.done("/work/add", r#"{"work_id":"j"}"#).await;
     let token = site.done("/work/claim", r#"{"node_id":"w1"}"#).await["work"]["token"].clone();
     site.done("/work/complete", &format!(r#"{{"work_id":"j","token":{token}}}"#)).await;
@@ -248,7 +248,7 @@ async fn a_completed_job_cannot_be_cancelled() {
 /// api 1.error.413.payload, 1.error.413.result
 #[tokio::test(flavor = "multi_thread")]
 async fn a_payload_and_a_result_have_their_bounds() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let unknown = json!({"work_id": "no", "token": 1, "result": "x".repeat(256 << 10)});
     site.post("/work/complete", &unknown.to_string()).await.failed(413, "payload_too_large");
     let text = |bytes: usize| "x".repeat(bytes);
@@ -278,7 +278,7 @@ async fn a_payload_and_a_result_have_their_bounds() {
 /// api 1.error.413.body
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_over_eight_mebibytes_is_refused_before_it_is_read() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let head = format!(
         "POST /work/add HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
         (8 << 20) + 1
@@ -304,7 +304,7 @@ async fn a_body_over_eight_mebibytes_is_refused_before_it_is_read() {
 /// api 1.error.409.dependency-cycle, 2.add.depends-on.circle
 #[tokio::test(flavor = "multi_thread")]
 async fn a_circle_of_dependencies_is_refused() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let itself = site.post("/work/add", r#"{"work_id":"a","depends_on":["a"]}"#).await;
     assert_eq!(itself.failed(409, "dependency_cycle")["work_id"], "a");
     let items = r#"{"work_id":"a","depends_on":["b"]},{"work_id":"b","depends_on":["a"]}"#;
@@ -316,7 +316,7 @@ async fn a_circle_of_dependencies_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_of_other_sites_are_forbidden() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let add = async |headers: &[(&str, &str)]| site.send("POST", "/work/add", headers, b"{}").await;
     let rebound = add(&[("Host", "evil.example:8770")]).await;
     assert_eq!(rebound.failed(403, "forbidden")["field"], "Host");
@@ -333,7 +333,7 @@ async fn pages_of_other_sites_are_forbidden() {
 /// api 1.error.503.shutting-down
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_node_says_that_it_is_shutting_down() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.handle.stop().await;
     let refused = site.post("/work/add", "{}").await;
     refused.failed(503, "shutting_down");
@@ -344,7 +344,7 @@ async fn a_stopped_node_says_that_it_is_shutting_down() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_port_must_be_asked_for() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut options = HttpOptions::new(([0, 0, 0, 0], 0).into());
     let refused = serve(options.clone(), site.handle.clone(), std::future::pending()).await;
     assert!(matches!(refused, Err(ServeError::Exposed { .. })));

@@ -12,7 +12,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, Setup, Site, cluster, eventually, pause};
+use crate::support::{PATIENCE, Setup, TestNode, cluster, eventually, pause};
 
 /// A stream of server-sent events.
 struct Stream {
@@ -35,7 +35,7 @@ enum Block {
 
 impl Stream {
     /// Starts to listen, and waits until the stream has begun.
-    async fn open(site: &Site, query: &str, last_event_id: Option<&str>) -> Self {
+    async fn open(site: &TestNode, query: &str, last_event_id: Option<&str>) -> Self {
         let mut socket = site.connect().await;
         let header = last_event_id.map(|id| format!("Last-Event-ID: {id}\r\n")).unwrap_or_default();
         let request = format!("GET /events{query} HTTP/1.1\r\nHost: localhost\r\n{header}\r\n");
@@ -141,7 +141,7 @@ impl Stream {
     }
 }
 
-async fn site_with(listeners: usize, events: usize) -> Site {
+async fn site_with(listeners: usize, events: usize) -> TestNode {
     let node = node::Limits { listeners, events, ..node::Limits::default() };
     let site = Setup { node, ..Setup::default() }.start().await;
     site.until_ready().await;
@@ -151,7 +151,7 @@ async fn site_with(listeners: usize, events: usize) -> Site {
 /// api 3.events.jobs, 3.events.fields
 #[tokio::test(flavor = "multi_thread")]
 async fn each_thing_that_happens_to_a_job_is_told_under_its_name() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut stream = Stream::open(&site, "", None).await;
     for header in ["content-type: text/event-stream", "cache-control: no-store"] {
         assert!(stream.head.contains(header), "{}", stream.head);
@@ -215,7 +215,7 @@ async fn each_thing_that_happens_to_a_job_is_told_under_its_name() {
 /// api 3.events.filters
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listener_gets_the_types_and_queues_that_it_asks_for() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut ends = Stream::open(&site, "?types=job_can*,job_completed&queue=mail,more", None).await;
     let mut leaders = Stream::open(&site, "?types=leader_elected", None).await;
     for (id, queue) in [("a", "other"), ("b", "mail"), ("c", "more")] {
@@ -236,7 +236,7 @@ async fn a_listener_gets_the_types_and_queues_that_it_asks_for() {
 /// api 3.events.resume
 #[tokio::test(flavor = "multi_thread")]
 async fn who_comes_back_with_the_last_id_misses_nothing() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut stream = Stream::open(&site, "", None).await;
     let begun_at = stream.id.clone();
     site.add(json!({"work_id": "a"})).await;
@@ -293,7 +293,7 @@ async fn who_falls_behind_what_is_kept_is_told_how_much_it_missed_and_goes_on() 
 /// api 3.events.gap.run
 #[tokio::test(flavor = "multi_thread")]
 async fn the_id_of_another_node_or_run_is_a_gap_and_never_another_event() {
-    let [one, other] = [Site::start().await, Site::start().await];
+    let [one, other] = [TestNode::start().await, TestNode::start().await];
     let mut stream = Stream::open(&one, "", None).await;
     one.add(json!({"work_id": "a"})).await;
     let id = stream.expect("job_added").await["id"].as_str().unwrap().to_owned();
@@ -337,7 +337,7 @@ async fn a_listener_too_many_is_told_so_until_another_one_leaves() {
 /// api 3.events.refused
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_listener_asks_for_wrongly_is_named() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (query, field) in [
         ("types=job_lost", "types"),
         ("types=zzz*", "types"),
@@ -363,7 +363,7 @@ async fn a_silent_stream_lives_and_says_so() {
         event_heartbeat: Duration::from_secs(2),
         ..Limits::default()
     };
-    let site = Site::with(http).await;
+    let site = TestNode::with(http).await;
     let mut stream = Stream::open(&site, "?types=host_*", None).await;
     let begun_at = stream.id.clone();
     site.add(json!({"work_id": "a"})).await;
@@ -411,7 +411,7 @@ async fn streams_of_one_http2_connection_may_be_silent() {
         event_heartbeat: Duration::from_secs(2),
         ..Limits::default()
     };
-    let site = Site::with(http).await;
+    let site = TestNode::with(http).await;
     let io = TokioIo::new(site.connect().await);
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io);
     let (mut sender, connection) = handshake.await.unwrap();
@@ -448,7 +448,7 @@ async fn until_told(body: &mut hyper::body::Incoming, text: &str) {
 /// api 3.events.end
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_ends_cleanly_when_its_node_stops() {
-    let mut site = Site::start().await;
+    let mut site = TestNode::start().await;
     let mut stream = Stream::open(&site, "", None).await;
     site.add(json!({"work_id": "a"})).await;
     stream.expect("job_added").await;
@@ -513,7 +513,7 @@ async fn every_node_tells_of_every_job_of_leaders_and_of_members() {
 /// api 3.events.audit
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_of_operators_are_events_for_those_who_ask_for_them() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     let mut all = Stream::open(&site, "", None).await;
     let mut audit = Stream::open(&site, "?types=audit", None).await;

@@ -2,22 +2,22 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Site, ids};
+use crate::support::{TestNode, ids};
 
-async fn start() -> Site {
-    let site = Site::start().await;
+async fn start() -> TestNode {
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     site
 }
 
-async fn get(site: &Site, path: &str) -> Value {
+async fn get(site: &TestNode, path: &str) -> Value {
     let reply = site.get(path).await;
     assert_eq!(reply.status, 200, "{path}: {reply:?}");
     reply.json()
 }
 
 /// The ids of all pages of a list.
-async fn listed(site: &Site, query: &str) -> Vec<String> {
+async fn listed(site: &TestNode, query: &str) -> Vec<String> {
     let (mut all, mut after) = (Vec::new(), String::new());
     loop {
         let page = get(site, &format!("/work/list?{query}{after}")).await;
@@ -28,7 +28,7 @@ async fn listed(site: &Site, query: &str) -> Vec<String> {
 }
 
 /// Adds the jobs `j0`, `j1`, … to the queue `q`. Every third job has the type `third`.
-async fn add_many(site: &Site, count: usize) -> Vec<String> {
+async fn add_many(site: &TestNode, count: usize) -> Vec<String> {
     let all: Vec<String> = (0..count).map(|nth| format!("j{nth}")).collect();
     let job = |(nth, id): (usize, &String)| json!({"work_id": id, "queue": "q", "work_type": if nth % 3 == 0 { "third" } else { "other" }});
     let jobs: Vec<Value> = all.iter().enumerate().map(job).collect();
@@ -38,11 +38,11 @@ async fn add_many(site: &Site, count: usize) -> Vec<String> {
     all
 }
 
-async fn claim(site: &Site, worker: &str, queue: &str) -> Value {
+async fn claim(site: &TestNode, worker: &str, queue: &str) -> Value {
     site.call("/work/claim", json!({"node_id": worker, "queues": [queue]})).await["work"].clone()
 }
 
-async fn fail(site: &Site, id: &str, queue: &str, error: &str) {
+async fn fail(site: &TestNode, id: &str, queue: &str, error: &str) {
     site.add(json!({"work_id": id, "queue": queue, "max_attempts": 1})).await;
     site.settle("fail", &claim(site, "w", queue).await, json!({"error": error})).await;
 }

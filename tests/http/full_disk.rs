@@ -8,16 +8,17 @@ use std::sync::{
 use serde_json::{Value, json};
 
 use crate::{
-    disks::{Gauge, RESERVE, ROOMY, Small},
-    support::{Setup, Site, cluster, eventually},
+    disks::{FakeDiskSpace, RESERVE, ROOMY, SmallDisk},
+    support::{Setup, TestNode, cluster, eventually},
 };
 
 const MB: u64 = 1 << 20;
 const PAYLOAD_BYTES: usize = 200_000;
 
 /// Three voters with a reserve of 8 MB, and disks of 40, 48 and 96 MB.
-async fn small_cluster() -> (Vec<Site>, [Arc<Small>; 3]) {
-    let (mut setups, disks) = (Setup::three(), [40, 48, 96].map(|mb| Arc::new(Small::of(mb * MB))));
+async fn small_cluster() -> (Vec<TestNode>, [Arc<SmallDisk>; 3]) {
+    let (mut setups, disks) =
+        (Setup::three(), [40, 48, 96].map(|mb| Arc::new(SmallDisk::of(mb * MB))));
     for (setup, disk) in setups.iter_mut().zip(&disks) {
         (setup.space, setup.disk_reserve_bytes) = (disk.clone(), 8 * MB);
     }
@@ -32,7 +33,7 @@ async fn small_cluster() -> (Vec<Site>, [Arc<Small>; 3]) {
 }
 
 /// Adds jobs until they are refused, and returns their number.
-async fn fill(site: &Site) -> u64 {
+async fn fill(site: &TestNode) -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     for added in 0..1000 {
         let id = format!("fill-{}", NEXT.fetch_add(1, Ordering::Relaxed));
@@ -125,7 +126,7 @@ async fn workers_can_end_their_jobs_but_not_fill_the_disk() {
 // Situation: other programs fill the disk until claims are refused. Claim: `why` names the disk, not the workers.
 #[tokio::test(flavor = "multi_thread")]
 async fn why_names_the_disk_that_refuses_claims() {
-    let disk = Arc::new(Gauge::with(ROOMY));
+    let disk = Arc::new(FakeDiskSpace::with(ROOMY));
     let site = Setup { space: disk.clone(), disk_reserve_bytes: RESERVE, ..Setup::default() }
         .start()
         .await;

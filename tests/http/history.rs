@@ -9,20 +9,20 @@ use quorate::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{self, Ahead, PATIENCE, Setup, Site, eventually};
+use crate::support::{self, PATIENCE, Setup, SkippingClock, TestNode, eventually};
 
 /// The time after which a finished job is in the archive, ms: the queue's retention and a little more.
 const RETENTION_MS: u64 = 3_600_000 + 1_000;
 
 /// A node with an archive, whose time the test can skip.
-struct Bench {
-    site: Site,
-    clock: Arc<Ahead>,
+struct ArchiveFixture {
+    site: TestNode,
+    clock: Arc<SkippingClock>,
     archive: Arc<DiskArchive>,
     _directory: TempDir,
 }
 
-impl Bench {
+impl ArchiveFixture {
     async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let archive = Arc::new(DiskArchive::new(Options {
@@ -33,7 +33,7 @@ impl Bench {
             space: Arc::new(FileSystem),
         }));
         archive.start();
-        let clock = Ahead::start();
+        let clock = SkippingClock::start();
         // With the first version of the log, failed jobs move to the archive with the others.
         let setup = Setup {
             archive: archive.clone(),
@@ -88,7 +88,7 @@ fn named(jobs: &[(String, bool)]) -> Vec<&str> {
 // Claim: the history continues from the state into the archive, the latest job first, and marks archived jobs.
 #[tokio::test]
 async fn history_goes_on_from_the_state_into_the_archive_newest_first() {
-    let bench = Bench::start().await;
+    let bench = ArchiveFixture::start().await;
     assert_eq!(bench.history("").await, []);
     bench.finish("a", "complete", json!({"result": {"n": 1}})).await;
     bench.finish("b", "fail", json!({"error": "boom", "retry": false})).await;
@@ -113,7 +113,7 @@ async fn history_goes_on_from_the_state_into_the_archive_newest_first() {
 
 #[tokio::test]
 async fn a_history_that_is_asked_for_wrongly_is_told_which_field() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (query, field) in [
         ("status=pending", "status"),
         ("status=done", "status"),
@@ -133,7 +133,7 @@ async fn a_history_that_is_asked_for_wrongly_is_told_which_field() {
 /// api 1.retention.archive
 #[tokio::test]
 async fn get_finds_in_the_archive_what_the_state_has_only_a_tombstone_of_or_nothing() {
-    let bench = Bench::start().await;
+    let bench = ArchiveFixture::start().await;
     bench.finish("a", "complete", json!({"result": [7]})).await;
     let before = bench.site.get("/work/get/a").await.json();
     let token = before["attempts"][0]["token"].clone();
@@ -159,7 +159,7 @@ async fn get_finds_in_the_archive_what_the_state_has_only_a_tombstone_of_or_noth
 // doesn't show the first job instead.
 #[tokio::test]
 async fn an_earlier_job_of_the_same_id_does_not_stand_for_a_tombstone() {
-    let bench = Bench::start().await;
+    let bench = ArchiveFixture::start().await;
     bench.finish("same", "fail", json!({"retry": false})).await;
     bench.archive_all(1).await;
     bench.finish("x", "complete", json!({})).await;
@@ -176,7 +176,7 @@ async fn an_earlier_job_of_the_same_id_does_not_stand_for_a_tombstone() {
 // Claim: without its archive, a node is ready and answers, and says that the archive is missing.
 #[tokio::test]
 async fn a_node_whose_archive_is_off_stays_ready_and_says_so() {
-    let bench = Bench::start().await;
+    let bench = ArchiveFixture::start().await;
     bench.finish("a", "complete", json!({})).await;
     bench.archive_all(1).await;
     let status = bench.site.get("/status").await.json();
@@ -196,7 +196,7 @@ async fn a_node_whose_archive_is_off_stays_ready_and_says_so() {
 // Claim: an answer has at most about 8 MiB of jobs, from the state and the archive together.
 #[tokio::test]
 async fn a_history_of_large_jobs_is_cut_to_what_one_answer_holds() {
-    let bench = Bench::start().await;
+    let bench = ArchiveFixture::start().await;
     let add = async |id: String| {
         let payload = "x".repeat(1_000_000);
         bench.site.done("/work/add", &json!({"work_id": id, "payload": payload}).to_string()).await;
@@ -219,7 +219,7 @@ async fn a_history_of_large_jobs_is_cut_to_what_one_answer_holds() {
 /// api 2.history
 #[tokio::test(flavor = "multi_thread")]
 async fn the_history_has_the_finished_jobs_the_newest_first() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (work_id, state) in [
         ("a", "completed"),
         ("b", "failed"),

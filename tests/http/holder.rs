@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::support::Site;
+use crate::support::TestNode;
 
 /// A node with one claimed job, `j`.
-async fn held(extra: Value) -> (Site, Value) {
-    let site = Site::start().await;
+async fn held(extra: Value) -> (TestNode, Value) {
+    let site = TestNode::start().await;
     let mut job = json!({"work_id": "j"});
     job.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
     site.add(job).await;
@@ -15,7 +15,7 @@ async fn held(extra: Value) -> (Site, Value) {
 }
 
 /// Sends a heartbeat of `w1` with these items.
-async fn beat(site: &Site, items: Value) -> Value {
+async fn beat(site: &TestNode, items: Value) -> Value {
     site.call("/work/heartbeat", json!({"node_id": "w1", "items": items})).await
 }
 
@@ -58,7 +58,7 @@ async fn a_first_heartbeat_makes_a_claimed_job_running() {
 /// api 2.heartbeat.answer, 2.heartbeat.order, 2.heartbeat.one-call
 #[tokio::test(flavor = "multi_thread")]
 async fn one_heartbeat_keeps_all_leases_of_a_worker_and_answers_in_order() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let items = json!([{"work_id": "a"}, {"work_id": "b"}, {"work_id": "c"}]);
     site.call("/work/add_batch", json!({"items": items})).await;
     let claim = site.call("/work/claim_batch", json!({"node_id": "w1"})).await;
@@ -109,7 +109,7 @@ async fn a_heartbeat_tells_of_progress() {
 /// api 2.heartbeat.max
 #[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_names_at_most_a_thousand_leases() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let many = vec![json!({"work_id": "no", "token": 1}); 1001];
     site.refuses("/work/heartbeat", json!({"node_id": "w", "items": many}), "items").await;
     let most = beat(&site, json!(many[1..])).await;
@@ -158,7 +158,7 @@ async fn one_invalid_job_of_then_rejects_the_call_and_leaves_the_lease() {
 /// api 2.complete.then.same-entry
 #[tokio::test(flavor = "multi_thread")]
 async fn the_jobs_of_then_come_with_the_completion_in_one_entry_of_the_log() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let index = async || site.get("/status").await.json()["applied_index"].as_u64().unwrap();
     for number in 0..20 {
         let [work_id, next] = ["j", "next"].map(|name| format!("{name}{number}"));
@@ -179,7 +179,7 @@ async fn the_jobs_of_then_come_with_the_completion_in_one_entry_of_the_log() {
 /// api 2.complete-batch, 2.complete-batch.max
 #[tokio::test(flavor = "multi_thread")]
 async fn complete_batch_answers_200_and_in_order_with_an_error_where_one_failed() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.call("/work/add_batch", json!({"items": [{"work_id": "a"}, {"work_id": "b"}]})).await;
     let claim = site.call("/work/claim_batch", json!({"node_id": "w1"})).await;
     let (a, b) = (lease(&claim["items"][0]), lease(&claim["items"][1]));
@@ -239,7 +239,7 @@ async fn a_failed_job_backs_off_and_then_is_failed() {
 /// api 2.fail.failed, 2.state.failed.exhausted, 2.state.failed.no-retry
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_is_failed_when_its_attempts_are_used_up_or_no_retry_is_wanted() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (max_attempts, extra) in [(1, json!({})), (3, json!({"retry": false}))] {
         let work_id = format!("of-{max_attempts}");
         site.add(json!({"work_id": work_id, "max_attempts": max_attempts})).await;
@@ -274,7 +274,7 @@ async fn a_release_may_be_delayed() {
 /// api 1.repeat.holder, 1.repeat.rev
 #[tokio::test(flavor = "multi_thread")]
 async fn each_call_of_a_holder_answers_its_repeat_as_it_did_at_the_revision_of_now() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (verb, extra) in [
         ("start", json!({})),
         ("complete", json!({"result": 1, "then": [{"work_id": "next", "queue": "later"}]})),
@@ -313,7 +313,7 @@ async fn a_repeat_is_answered_even_after_a_newer_grant_and_changes_nothing() {
 /// api 1.repeat.other-verb
 #[tokio::test(flavor = "multi_thread")]
 async fn another_verb_under_a_spent_token_is_told_how_it_ended() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (verb, other, ended_as) in [
         ("release", "complete", "released"),
         ("complete", "fail", "completed"),
@@ -346,7 +346,7 @@ async fn a_cancelled_lease_is_dead_at_once_and_its_worker_is_told() {
 /// api 1.repeat.cancel
 #[tokio::test(flavor = "multi_thread")]
 async fn cancelling_a_cancelled_job_is_a_duplicate() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "j"})).await;
     let first = site.call("/work/cancel", json!({"work_id": "j"})).await;
     let again = site.call("/work/cancel", json!({"work_id": "j"})).await;
@@ -362,7 +362,7 @@ async fn cancelling_a_cancelled_job_is_a_duplicate() {
 /// api 2.state.terminal
 #[tokio::test(flavor = "multi_thread")]
 async fn a_terminal_state_is_final() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for state in ["completed", "failed", "cancelled", "expired"] {
         let expires = if state == "expired" { json!(50) } else { Value::Null };
         site.add(json!({"work_id": state, "expires_in_ms": expires})).await;

@@ -19,7 +19,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, Site, read_reply};
+use crate::support::{PATIENCE, TestNode, read_reply};
 
 fn impatient() -> Limits {
     Limits {
@@ -56,7 +56,7 @@ async fn trickle(stream: &mut TcpStream, byte: u8) {
 /// api 1.error.nothing-else
 #[tokio::test(flavor = "multi_thread")]
 async fn random_bytes_get_an_error_of_the_table_or_nothing() {
-    let site = Site::with(impatient()).await;
+    let site = TestNode::with(impatient()).await;
     let mut runner = TestRunner::deterministic();
     for _ in 0..100 {
         let bytes = vec(any::<u8>(), 1..200).new_tree(&mut runner).unwrap().current();
@@ -71,7 +71,7 @@ async fn random_bytes_get_an_error_of_the_table_or_nothing() {
 /// api 1.error.nothing-else
 #[tokio::test(flavor = "multi_thread")]
 async fn random_json_gets_an_error_of_the_table() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut runner = TestRunner::deterministic();
     let strategy = "[\\[\\]{}\",:0-9a-z\\\\ ]{0,60}";
     for _ in 0..100 {
@@ -85,7 +85,7 @@ async fn random_json_gets_an_error_of_the_table() {
 /// api 1.error.nothing-else
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_not_http_gets_the_contracts_json() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for request in ["GET\r\n\r\n", "GET / HTTP/9.9\r\n\r\n", "G\0T / HTTP/1.1\r\n\r\n"] {
         site.raw(request.as_bytes()).await.unwrap().failed(400, "invalid_json");
     }
@@ -93,7 +93,7 @@ async fn what_is_not_http_gets_the_contracts_json() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_huge_head_is_too_large_and_says_so() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for bytes in [17 << 10, 100 << 10] {
         let request = format!(
             "GET /health HTTP/1.1\r\nHost: localhost\r\nX-Big: {}\r\n\r\n",
@@ -113,7 +113,7 @@ async fn a_huge_head_is_too_large_and_says_so() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_of_4_gib_is_refused_before_it_comes() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let post =
         |header: &str| format!("POST /work/add HTTP/1.1\r\nHost: localhost\r\n{header}\r\n\r\n");
     for bytes in [u64::from(u32::MAX), 1 << 32, 1 << 40] {
@@ -145,7 +145,7 @@ async fn a_body_of_4_gib_is_refused_before_it_comes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_connection_is_closed() {
-    let site = Site::with(impatient()).await;
+    let site = TestNode::with(impatient()).await;
     let start = Instant::now();
     assert_eq!(until_closed(&mut site.connect().await).await, b"");
     assert!(start.elapsed() >= Duration::from_secs(1));
@@ -153,7 +153,7 @@ async fn a_silent_connection_is_closed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_head_that_trickles_in_is_cut_off() {
-    let site = Site::with(impatient()).await;
+    let site = TestNode::with(impatient()).await;
     let mut stream = site.connect().await;
     stream.write_all(b"POST /work/add HTTP/1.1\r\nHost: localhost\r\nX-Slow: ").await.unwrap();
     trickle(&mut stream, b'x').await;
@@ -161,7 +161,7 @@ async fn a_head_that_trickles_in_is_cut_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_that_trickles_in_is_refused_and_cut_off() {
-    let site = Site::with(impatient()).await;
+    let site = TestNode::with(impatient()).await;
     let mut stream = site.connect().await;
     let head = "POST /work/add HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\n";
     stream.write_all(head.as_bytes()).await.unwrap();
@@ -186,7 +186,7 @@ async fn a_body_that_trickles_in_is_refused_and_cut_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kept_connection_outlives_the_head_timeout_and_not_the_idle_timeout() {
-    let site = Site::with(impatient()).await;
+    let site = TestNode::with(impatient()).await;
     let mut stream = site.connect().await;
     let request = b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let start = Instant::now();
@@ -198,7 +198,7 @@ async fn a_kept_connection_outlives_the_head_timeout_and_not_the_idle_timeout() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_reads_nothing_is_cut_off() {
-    let site = Site::with(impatient()).await;
+    let site = TestNode::with(impatient()).await;
     let payload = format!(r#"{{"work_id":"big","payload":"{}"}}"#, "x".repeat(1_000_000));
     site.done("/work/add", &payload).await;
     let mut stream = site.connect().await;
@@ -210,7 +210,7 @@ async fn a_client_that_reads_nothing_is_cut_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_beyond_the_bound_wait_for_a_place() {
-    let site = Site::with(Limits { connections_max: 2, ..Limits::default() }).await;
+    let site = TestNode::with(Limits { connections_max: 2, ..Limits::default() }).await;
     let (first, _second) = (site.connect().await, site.connect().await);
     let mut third = site.connect().await;
     third.write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
@@ -223,7 +223,7 @@ async fn connections_beyond_the_bound_wait_for_a_place() {
 /// api 1.http.versions
 #[tokio::test(flavor = "multi_thread")]
 async fn http2_is_spoken_on_the_same_port() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let stream = TokioIo::new(site.connect().await);
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
     let (mut sender, connection) = handshake.await.unwrap();
@@ -241,7 +241,7 @@ async fn http2_is_spoken_on_the_same_port() {
 /// RFC 9110 §9.3.2: the next answer follows directly after the head.
 #[tokio::test(flavor = "multi_thread")]
 async fn head_has_the_head_of_get_and_no_body() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let length = site.get("/health").await.headers["content-length"].clone();
     let mut stream = site.connect().await;
     let asks = ["HEAD /health", "HEAD /events", "GET /nowhere"];
@@ -270,7 +270,7 @@ async fn head_has_the_head_of_get_and_no_body() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_http2_client_that_keeps_its_window_shut_is_cut_off() {
-    let site = Site::with(Limits { idle_timeout: 10 * PATIENCE, ..impatient() }).await;
+    let site = TestNode::with(Limits { idle_timeout: 10 * PATIENCE, ..impatient() }).await;
     let stream = TokioIo::new(site.connect().await);
     let handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
         .initial_stream_window_size(16)
@@ -291,7 +291,7 @@ async fn an_http2_client_that_keeps_its_window_shut_is_cut_off() {
 async fn large_answers_are_refused_while_others_wait_to_be_taken() {
     let limits =
         Limits { answers_bytes_max: 500_000, idle_timeout: 10 * PATIENCE, ..Limits::default() };
-    let site = Site::with(limits).await;
+    let site = TestNode::with(limits).await;
     // The second answer would fit alone.
     for (id, bytes) in [("a", 900_000), ("b", 300_000)] {
         site.add(json!({"work_id": id, "payload": "x".repeat(bytes)})).await;
@@ -332,7 +332,7 @@ async fn large_answers_are_refused_while_others_wait_to_be_taken() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_server_answers_what_it_has_and_frees_the_port() {
-    let mut site = Site::with(impatient()).await;
+    let mut site = TestNode::with(impatient()).await;
     let mut idle = site.connect().await;
     idle.write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     read_reply(&mut idle).await.unwrap();

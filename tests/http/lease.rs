@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, Site};
+use crate::support::{PATIENCE, Setup, TestNode};
 
-async fn status(site: &Site) -> Value {
+async fn status(site: &TestNode) -> Value {
     let reply = site.get("/lease/status").await;
     assert_eq!(reply.status, 200);
     reply.json()
@@ -15,7 +15,7 @@ async fn status(site: &Site) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_voter_is_its_own_quorum() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let status = status(&site).await;
     assert_eq!((&status["leader_id"], &status["is_leader"]), (&json!("n1"), &json!(true)));
     assert_eq!(status["quorum_acknowledged_ms_ago"], 0);
@@ -28,7 +28,7 @@ async fn a_single_voter_is_its_own_quorum() {
 async fn a_leader_names_who_acknowledged_and_a_follower_only_who_leads() {
     let mut starting = Setup::three().into_iter().map(Setup::start);
     let [one, other, third] = [(); 3].map(|()| starting.next().unwrap());
-    let sites: [Site; 3] = tokio::join!(one, other, third).into();
+    let sites: [TestNode; 3] = tokio::join!(one, other, third).into();
     for site in &sites {
         site.until_ready().await;
     }

@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use crate::support::Site;
+use crate::support::TestNode;
 
 fn ids(page: &Value) -> Vec<&str> {
     let items = page["items"].as_array().unwrap().iter();
     items.map(|job| job["work_id"].as_str().unwrap()).collect()
 }
 
-async fn list(site: &Site, query: &str) -> Value {
+async fn list(site: &TestNode, query: &str) -> Value {
     let reply = site.get(&format!("/work/list?{query}")).await;
     assert_eq!(reply.status, 200, "{query}: {reply:?}");
     reply.json()
@@ -18,7 +18,7 @@ async fn list(site: &Site, query: &str) -> Value {
 /// api 2.list.answer, 2.list.order, 2.list.items
 #[tokio::test(flavor = "multi_thread")]
 async fn the_list_has_every_job_in_the_order_of_their_adds_as_get_shows_them() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.end("z", "completed").await;
     for (work_id, priority) in [("b", 1), ("a", 99)] {
         site.add(json!({"work_id": work_id, "priority": priority, "payload": {"n": 1}})).await;
@@ -34,7 +34,7 @@ async fn the_list_has_every_job_in_the_order_of_their_adds_as_get_shows_them() {
 /// api 2.list.limit, 2.list.after
 #[tokio::test(flavor = "multi_thread")]
 async fn the_list_comes_in_pages() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let items: Vec<_> = (0..250).map(|n| json!({"work_id": format!("j{n:03}")})).collect();
     site.call("/work/add_batch", json!({"items": items})).await;
     let expected: Vec<_> = (0..250).map(|n| format!("j{n:03}")).collect();
@@ -55,7 +55,7 @@ async fn the_list_comes_in_pages() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_between_two_pages_move_no_other_job() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let items: Vec<_> = (0..5).map(|n| format!(r#"{{"work_id":"j{n}","priority":{n}}}"#)).collect();
     site.done("/work/add_batch", &format!(r#"{{"items":[{}]}}"#, items.join(","))).await;
     let first = list(&site, "limit=2").await;
@@ -73,7 +73,7 @@ async fn changes_between_two_pages_move_no_other_job() {
 /// api 2.list.filters, 2.list.states
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_shows_only_what_agrees_with_everything_named() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for job in [
         r#"{"work_id":"a","queue":"q","work_type":"t","tags":{"env":"prod","team":"x","at":"1"}}"#,
         r#"{"work_id":"b","queue":"q","work_type":"u","tags":{"env":"prod","at":"1:2, 3"}}"#,
@@ -110,7 +110,7 @@ async fn a_list_shows_only_what_agrees_with_everything_named() {
 /// api 2.list.filters, 2.list.limit, 2.list.after
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bad_parameter_of_a_list_is_named() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (query, field) in [
         ("queue=%2F", "queue"),
         ("work_type=%2F", "work_type"),
@@ -130,7 +130,7 @@ async fn a_bad_parameter_of_a_list_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_holds_at_most_eight_mebibytes() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let payload = "x".repeat(1_000_000);
     for number in 0..10 {
         let body = format!(r#"{{"work_id":"j{number}","payload":"{payload}"}}"#);
@@ -149,7 +149,7 @@ async fn a_page_holds_at_most_eight_mebibytes() {
 // first page.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_is_filled_over_many_looks() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let items = vec!["{}"; 1000].join(",");
     for _ in 0..11 {
         site.done("/work/add_batch", &format!(r#"{{"items":[{items}]}}"#)).await;

@@ -7,11 +7,11 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
 use tokio::{io::AsyncWriteExt as _, time::timeout};
 
-use crate::support::{PATIENCE, Site, poll, read_reply};
+use crate::support::{PATIENCE, TestNode, poll, read_reply};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_added_job_ends_one_long_poll() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut waiting = poll(&site, "w1", "q").await;
     let early = timeout(Duration::from_millis(100), read_reply(&mut waiting)).await;
     assert!(early.is_err(), "it waits");
@@ -22,7 +22,7 @@ async fn one_added_job_ends_one_long_poll() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_poll_without_work_ends_in_time() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let start = Instant::now();
     let claim = site.done("/work/claim", r#"{"node_id":"w","wait_ms":300}"#).await;
     assert_eq!(claim["status"], "no_work_available");
@@ -34,7 +34,7 @@ async fn a_long_poll_without_work_ends_in_time() {
 /// api 2.claim.gone
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiter_whose_connection_is_gone_is_passed_over() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for round in 0..5 {
         let queue = format!("q{round}");
         let gone = poll(&site, "gone", &queue).await;
@@ -51,7 +51,7 @@ async fn a_waiter_whose_connection_is_gone_is_passed_over() {
 // it until the lease ends.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_that_nobody_can_receive_goes_back() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for round in 0..10 {
         let (queue, work_id) = (format!("q{round}"), format!("j{round}"));
         let waiting = poll(&site, "gone", &queue).await;
@@ -71,7 +71,7 @@ async fn a_grant_that_nobody_can_receive_goes_back() {
 /// api 2.claim.unwritten
 #[tokio::test(flavor = "multi_thread")]
 async fn grants_whose_answer_cannot_be_written_go_back_unless_the_worker_can_repeat_its_claim() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let payload = "x".repeat(1_000_000);
     for (queue, extra) in [("mine", ""), ("named", r#","request_id":"r1""#)] {
         for index in 0..8 {
@@ -108,7 +108,7 @@ async fn grants_whose_answer_cannot_be_written_go_back_unless_the_worker_can_rep
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reset_http2_stream_gives_its_place_up() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let stream = TokioIo::new(site.connect().await);
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
     let (mut sender, connection) = handshake.await.unwrap();
@@ -130,7 +130,7 @@ async fn a_reset_http2_stream_gives_its_place_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn get_waits_for_the_end_of_a_job() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.done("/work/add", r#"{"work_id":"j"}"#).await;
     let early = site.get("/work/get/j?wait_ms=100").await.json();
     assert_eq!(early["state"], "pending");

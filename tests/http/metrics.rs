@@ -9,7 +9,7 @@ use std::{
 use quorate::node::ProblemCode;
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, Site, eventually};
+use crate::support::{PATIENCE, Setup, TestNode, eventually};
 
 /// The series of an answer with their values, and the names of the metrics.
 struct Scrape {
@@ -18,7 +18,7 @@ struct Scrape {
 }
 
 impl Scrape {
-    async fn of(site: &Site) -> Self {
+    async fn of(site: &TestNode) -> Self {
         let reply = site.get("/metrics").await;
         assert_eq!(reply.status, 200);
         let media_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -102,7 +102,7 @@ async fn the_metrics_are_those_of_the_manual() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_are_counted_by_queue_and_state() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.done("/work/add", r#"{"queue": "mail", "payload": 1}"#).await;
     site.done("/work/add", r#"{"queue": "mail", "payload": 2}"#).await;
     site.done("/work/add", r#"{"queue": "late", "payload": 3, "delay_ms": 60000}"#).await;
@@ -130,7 +130,7 @@ async fn jobs_are_counted_by_queue_and_state() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_are_counted_by_the_template_of_their_route_and_never_by_their_path() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.get("/work/get/first").await.failed(404, "not_found");
     site.get("/work/get/second").await.failed(404, "not_found");
     site.get("/made/up").await.failed(404, "not_found");
@@ -162,7 +162,7 @@ async fn requests_are_counted_by_the_template_of_their_route_and_never_by_their_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn open_connections_are_those_that_have_not_closed() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let held = [site.connect().await, site.connect().await];
     // Includes the connection of this request. Connections of `start` may take a moment to close, and new ones to be
     // accepted.
@@ -176,7 +176,7 @@ async fn open_connections_are_those_that_have_not_closed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiting_claim_is_parked_and_the_leader_says_that_it_leads() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let claim = site.post("/work/claim", r#"{"node_id": "w", "wait_ms": 60000}"#);
     let parked = async {
         loop {

@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, time::timeout};
 
-use crate::support::{PATIENCE, Site, poll, read_reply};
+use crate::support::{PATIENCE, TestNode, poll, read_reply};
 
 /// Adds these jobs to the queue `q`, and claims the first for `w1`.
-async fn first_of(site: &Site, jobs: &[&str]) -> Value {
+async fn first_of(site: &TestNode, jobs: &[&str]) -> Value {
     for job in jobs {
         site.add(json!({"work_id": job, "queue": "q"})).await;
     }
@@ -21,7 +21,7 @@ fn next() -> Value {
 /// api 2.next.empty
 #[tokio::test(flavor = "multi_thread")]
 async fn the_end_of_a_job_brings_the_next_or_null() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let work = first_of(&site, &["a", "b", "c"]).await;
     let ended = site.settle("complete", &work, next()).await;
     assert_eq!((&ended["status"], &ended["work_id"]), (&json!("completed"), &json!("a")));
@@ -41,7 +41,7 @@ async fn the_end_of_a_job_brings_the_next_or_null() {
 /// api 2.next.batch
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_of_completions_brings_several_jobs() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let work = first_of(&site, &["a", "b", "c", "d"]).await;
     let completion = json!({"work_id": "a", "token": work["token"]});
     let next = json!({"node_id": "w1", "max": 2});
@@ -62,7 +62,7 @@ async fn a_batch_of_completions_brings_several_jobs() {
 /// api 2.next.refused-end
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_end_brings_no_job() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut work = first_of(&site, &["a", "b"]).await;
     work["token"] = json!(1);
     for body in [next(), json!({"next": {"node_id": "w1", "request_id": "r"}})] {
@@ -77,7 +77,7 @@ async fn a_refused_end_brings_no_job() {
 /// api 2.next.refused-claim
 #[tokio::test(flavor = "multi_thread")]
 async fn an_end_counts_even_if_its_claim_is_refused() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let work = first_of(&site, &["a", "b", "c"]).await;
     site.call("/work/claim", json!({"node_id": "w2", "session": 2})).await;
     let stale = json!({"next": {"node_id": "w2", "session": 1}});
@@ -89,7 +89,7 @@ async fn an_end_counts_even_if_its_claim_is_refused() {
 /// api 2.next.invalid
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_claim_refuses_the_whole_call() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let work = first_of(&site, &["a"]).await;
     for (next, field) in [
         (json!({"queues": ["q"]}), "next.node_id"),
@@ -111,7 +111,7 @@ async fn an_invalid_claim_refuses_the_whole_call() {
 /// api 2.next.repeated
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_end_brings_the_same_job() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let work = first_of(&site, &["a", "b", "c"]).await;
     let next = json!({"node_id": "w1", "request_id": "r"});
     let first = site.settle("complete", &work, json!({"next": next})).await;
@@ -131,7 +131,7 @@ async fn a_repeated_end_brings_the_same_job() {
 /// api 2.next.gone
 #[tokio::test(flavor = "multi_thread")]
 async fn a_next_job_whose_answer_cannot_be_written_goes_back() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let payload = "x".repeat(1_000_000);
     site.add(json!({"work_id": "a", "queue": "q"})).await;
     let work = site.claim().await;
@@ -164,7 +164,7 @@ async fn a_next_job_whose_answer_cannot_be_written_goes_back() {
 /// api 2.next.room
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_job_may_take_the_room_of_the_ended_job() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.put("/queues/q", r#"{"max_leased": 1}"#).await;
     for job in ["a", "b"] {
         let job = json!({"work_id": job, "queue": "q", "group": "g", "needs": {"cores": 2}});
@@ -180,7 +180,7 @@ async fn the_next_job_may_take_the_room_of_the_ended_job() {
 /// api 2.next.line
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_that_waits_keeps_its_place_beside_next() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let work = first_of(&site, &["a"]).await;
     let mut waiting = poll(&site, "w2", "q").await;
     let ended = site.settle("complete", &work, next()).await;
@@ -193,7 +193,7 @@ async fn a_claim_that_waits_keeps_its_place_beside_next() {
 /// api 2.next.paused
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_queue_and_a_draining_worker_bring_null() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let work = first_of(&site, &["a", "b", "c"]).await;
     site.call("/queues/q/pause", json!({})).await;
     let ended = site.settle("complete", &work, next()).await;
@@ -210,7 +210,7 @@ async fn a_paused_queue_and_a_draining_worker_bring_null() {
 /// api 2.next.chain
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_job_may_be_one_that_the_end_adds() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut work = first_of(&site, &["a"]).await;
     for job in ["b", "c"] {
         let end = json!({"then": [{"work_id": job, "queue": "q"}], "next": next()["next"]});

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use serde_json::{Map, Value, json};
 
-use crate::support::Site;
+use crate::support::TestNode;
 
 /// The routes of the contract, and of the dashboard.
 const ROUTES: &[&str] = &[
@@ -90,7 +90,7 @@ const ROUTES: &[&str] = &[
     "GET /admin/backup",
 ];
 
-async fn document(site: &Site) -> Value {
+async fn document(site: &TestNode) -> Value {
     site.get("/openapi.json").await.json()
 }
 
@@ -108,7 +108,7 @@ fn operations(document: &Value) -> Vec<(String, &Value)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_committed_document_is_what_the_server_answers() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/openapi.json");
     let served = serde_json::to_string_pretty(&document(&site).await).unwrap() + "\n";
     if std::env::var_os("UPDATE").is_some() {
@@ -125,7 +125,7 @@ async fn the_committed_document_is_what_the_server_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_of_the_contract_is_in_the_document() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let document = document(&site).await;
     let documented: BTreeSet<String> =
         operations(&document).into_iter().map(|(call, _)| call).collect();
@@ -135,7 +135,7 @@ async fn every_route_of_the_contract_is_in_the_document() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_documented_route_answers() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let document = document(&site).await;
     for (call, _) in operations(&document) {
         let (verb, path) = call.split_once(' ').unwrap();
@@ -149,7 +149,7 @@ async fn every_documented_route_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_document_is_well_formed() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let document = document(&site).await;
     assert_eq!(document["openapi"], "3.1.0");
     assert_references_resolve(&document, &document);
@@ -210,7 +210,7 @@ fn resolved<'document>(reference: &Value, document: &'document Value) -> &'docum
 /// must be required, and all documented fields must be accepted.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_schemas_of_requests_are_what_the_server_reads() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let document = document(&site).await;
     for (call, operation) in operations(&document) {
         let schema = &operation["requestBody"]["content"]["application/json"]["schema"];

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::{
-    disks::Gauge,
-    support::{Setup, Site, cluster, eventually},
+    disks::FakeDiskSpace,
+    support::{Setup, TestNode, cluster, eventually},
 };
 
 /// Repeats a read until its answer meets the condition, and returns that answer.
-async fn when(site: &Site, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
+async fn when(site: &TestNode, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
     eventually(path, async || Some(site.get(path).await.json()).filter(&condition)).await
 }
 
 /// Adds a job that fails for good. Returns the time of its end.
-pub(crate) async fn fail(site: &Site, queue: &str) -> Value {
+pub(crate) async fn fail(site: &TestNode, queue: &str) -> Value {
     site.add(json!({"queue": queue, "max_attempts": 1})).await;
     let claim = site.call("/work/claim", json!({"node_id": "w", "queues": [queue]})).await;
     site.settle("fail", &claim["work"], json!({"error": "x".repeat(500)})).await;
@@ -26,7 +26,7 @@ pub(crate) async fn fail(site: &Site, queue: &str) -> Value {
 /// api 3.status.headline, 3.status.since
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_has_a_short_headline_and_says_since_when() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let status = site.get("/status").await.json();
     assert_eq!(status["headline"], "All is well");
     let summary = status["summary"].as_str().unwrap();
@@ -54,7 +54,7 @@ async fn the_status_has_a_short_headline_and_says_since_when() {
 /// api 3.status.queues
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_can_have_only_the_neediest_queues() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.put("/queues/a-empty", "{}").await;
     for queue in ["b-short", "c-long", "c-long", "d-paused"] {
         site.add(json!({"queue": queue})).await;
@@ -73,7 +73,7 @@ async fn the_status_can_have_only_the_neediest_queues() {
 /// api 3.status.scopes
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_has_the_scopes_that_allow_the_callers_calls() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     let document = site.get("/openapi.json").await.json();
     let all = json!(["read", "add", "claim", "manage", "work", "admin"]);
@@ -111,7 +111,8 @@ async fn every_node_knows_the_disks_the_logs_and_the_busy_workers() {
     let mut setups = Setup::three();
     let seeds: Vec<_> = setups.iter().map(|setup| setup.peer.to_string()).collect();
     for (setup, free_gb) in setups.iter_mut().zip(1..) {
-        (setup.space, setup.gossip) = (Arc::new(Gauge::with(free_gb << 30)), Some(seeds.clone()));
+        (setup.space, setup.gossip) =
+            (Arc::new(FakeDiskSpace::with(free_gb << 30)), Some(seeds.clone()));
         setup.disk_reserve_bytes = 1000;
     }
     let mut sites = cluster(setups).await;

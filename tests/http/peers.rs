@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Setup, Site, eventually};
+use crate::support::{Setup, TestNode, eventually};
 
 /// Three voters with gossip. Each knows only the next one at the start.
-async fn three() -> Vec<Site> {
+async fn three() -> Vec<TestNode> {
     let mut setups = Setup::three();
     let peers: Vec<_> = setups.iter().map(|setup| setup.peer.to_string()).collect();
     for (number, setup) in setups.iter_mut().enumerate() {
@@ -18,7 +18,7 @@ async fn three() -> Vec<Site> {
     sites
 }
 
-async fn peers(site: &Site) -> Value {
+async fn peers(site: &TestNode) -> Value {
     let reply = site.get("/peers").await;
     assert_eq!(reply.status, 200);
     reply.json()
@@ -60,7 +60,7 @@ async fn a_node_that_gossips_is_its_own_first_member() {
 /// api 3.peers.off
 #[tokio::test(flavor = "multi_thread")]
 async fn without_gossip_there_are_no_members_and_a_leader_vouches_for_the_rest() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let off = json!({"node_id": "n1", "gossip": false, "count": 0, "peers": []});
     assert_eq!(peers(&site).await, off);
     let status = site.get("/status").await.json();

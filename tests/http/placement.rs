@@ -5,16 +5,16 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, Site, cluster, ids, pause};
+use crate::support::{PATIENCE, Setup, TestNode, cluster, ids, pause};
 
-async fn started() -> Site {
-    let site = Site::start().await;
+async fn started() -> TestNode {
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     site
 }
 
 /// The jobs that a worker got.
-async fn claim(site: &Site, worker: &str, more: Value) -> Value {
+async fn claim(site: &TestNode, worker: &str, more: Value) -> Value {
     let mut body = json!({"node_id": worker});
     body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     site.call("/work/claim", body).await["work"]["work_id"].clone()
@@ -85,7 +85,7 @@ async fn the_best_of_those_who_wait_gets_the_job_also_through_a_follower() {
 }
 
 /// The number of claims that wait at all nodes together.
-async fn parked(sites: &[Site]) -> u64 {
+async fn parked(sites: &[TestNode]) -> u64 {
     let mut parked = 0;
     for site in sites {
         let metrics = site.get("/metrics").await;
@@ -162,7 +162,7 @@ async fn a_job_that_needs_a_whole_worker_gets_one_while_small_ones_keep_coming()
 }
 
 /// The codes of the reasons why a job isn't running.
-async fn why(site: &Site, path: &str) -> Vec<String> {
+async fn why(site: &TestNode, path: &str) -> Vec<String> {
     let answer = site.get(path).await.json();
     let reasons = answer["reasons"].as_array().unwrap_or_else(|| panic!("{answer}"));
     reasons.iter().map(|reason| reason["code"].as_str().unwrap().to_owned()).collect()
@@ -280,7 +280,7 @@ async fn what_needs_a_later_version_of_the_log_is_refused_until_the_switch() {
 // A worker asks for the results of the jobs before its job. A job without dependencies has an empty list, not none.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_brings_what_its_jobs_depend_on() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "part", "priority": 99})).await;
     site.add(json!({"work_id": "whole", "depends_on": ["part"]})).await;
     let claim = json!({"node_id": "w", "dependencies": true});

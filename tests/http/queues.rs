@@ -5,38 +5,38 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tokio::{net::TcpStream, task::JoinSet, time::timeout};
 
-use crate::support::{PATIENCE, Reply, Setup, Site, cluster, poll, poll_with, read_reply};
+use crate::support::{PATIENCE, Reply, Setup, TestNode, cluster, poll, poll_with, read_reply};
 
 /// Sends a PUT for a queue. Returns the whole answer.
-async fn put(site: &Site, queue: &str, body: Value) -> Reply {
+async fn put(site: &TestNode, queue: &str, body: Value) -> Reply {
     site.send("PUT", &format!("/queues/{queue}"), &[], body.to_string().as_bytes()).await
 }
 
 /// Changes the settings of a queue. Returns the queue.
-async fn set(site: &Site, queue: &str, body: Value) -> Value {
+async fn set(site: &TestNode, queue: &str, body: Value) -> Value {
     let reply = put(site, queue, body).await;
     assert!(reply.status < 300, "{reply:?}");
     reply.json()
 }
 
-async fn queue(site: &Site, name: &str) -> Value {
+async fn queue(site: &TestNode, name: &str) -> Value {
     let reply = site.get(&format!("/queues/{name}")).await;
     assert_eq!(reply.status, 200, "{reply:?}");
     reply.json()
 }
 
-async fn rev(site: &Site) -> u64 {
+async fn rev(site: &TestNode) -> u64 {
     site.get("/work/status").await.json()["rev"].as_u64().unwrap()
 }
 
 /// Adds a job to a queue. Returns the whole answer.
-async fn add_to(site: &Site, queue: &str, work_id: &str) -> Reply {
+async fn add_to(site: &TestNode, queue: &str, work_id: &str) -> Reply {
     let body = json!({"work_id": work_id, "queue": queue, "payload": "12345678"});
     site.post("/work/add", &body.to_string()).await
 }
 
 /// Claims up to `max` jobs of a queue.
-async fn claim_from(site: &Site, queue: &str, max: usize) -> Vec<Value> {
+async fn claim_from(site: &TestNode, queue: &str, max: usize) -> Vec<Value> {
     let body = json!({"node_id": "w1", "queues": [queue], "max": max});
     let claim = site.call("/work/claim_batch", body).await;
     claim["items"].as_array().unwrap().clone()
@@ -62,7 +62,7 @@ async fn answer(waiting: &mut TcpStream) -> Value {
 /// api 2.queues.exists, 2.queues.unknown, 1.error.404.queue
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_exists_once_an_add_or_a_put_has_named_it() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (method, verb) in
         [("GET", ""), ("POST", "/pause"), ("POST", "/resume"), ("POST", "/purge"), ("DELETE", "")]
     {
@@ -96,7 +96,7 @@ async fn a_queue_exists_once_an_add_or_a_put_has_named_it() {
 /// api 2.queues.answer
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_shows_its_settings_and_its_counts() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for work_id in ["a", "b", "c"] {
         add_to(&site, "q", work_id).await;
     }
@@ -128,7 +128,7 @@ async fn a_queue_shows_its_settings_and_its_counts() {
 // Situation: a job waits, and no log entries are applied meanwhile. Claim: the job's waiting time still grows.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_queues_oldest_job_waits_on() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.done("/work/add", r#"{"queue":"q"}"#).await;
     let waits = async || {
         let all = site.get("/queues").await.json()["queues"][0].clone();
@@ -142,7 +142,7 @@ async fn an_idle_queues_oldest_job_waits_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queues_are_listed_by_name_page_by_page() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for name in ["c", "a", "b"] {
         set(&site, name, json!({})).await;
     }
@@ -166,7 +166,7 @@ async fn queues_are_listed_by_name_page_by_page() {
 /// api 2.queues.put, 2.queues.put.merges
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_changes_what_it_names_and_null_takes_a_limit_away() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let all = json!({"paused": true, "max_jobs": 5, "max_bytes": 1000, "default_lease_ms": "1m",
         "max_attempts": 7, "max_leased": 2, "rate_per_second": 9});
     let made = set(&site, "q", all).await;
@@ -187,7 +187,7 @@ async fn a_put_changes_what_it_names_and_null_takes_a_limit_away() {
 /// api 2.queues.put.checked
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_of_a_bad_or_unknown_field_is_refused_by_name_and_makes_no_queue() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (body, field) in [
         (json!({"paused": "yes"}), "paused"),
         (json!({"max_jobs": -1}), "max_jobs"),
@@ -218,7 +218,7 @@ async fn a_put_of_a_bad_or_unknown_field_is_refused_by_name_and_makes_no_queue()
 /// api 2.queues.rev
 #[tokio::test(flavor = "multi_thread")]
 async fn what_changes_a_queue_raises_the_revision_by_one_and_what_changes_nothing_does_not() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     add_to(&site, "q", "j").await;
     let before = rev(&site).await;
     assert_eq!(set(&site, "q", json!({"max_jobs": 5})).await["rev"], before + 1);
@@ -233,7 +233,7 @@ async fn what_changes_a_queue_raises_the_revision_by_one_and_what_changes_nothin
 /// api 2.queues.pause, 2.queues.resume, 2.status.paused
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_queue_takes_jobs_and_grants_none_until_it_is_resumed() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     add_to(&site, "q", "a").await;
     let [held] = &claim_from(&site, "q", 1).await[..] else { panic!("one job") };
     assert_eq!(site.done("/queues/q/pause", "{}").await["status"], "paused");
@@ -264,7 +264,7 @@ async fn a_paused_queue_takes_jobs_and_grants_none_until_it_is_resumed() {
 /// api 2.queues.purge, 2.queues.purge.tokens, 2.queues.purge.answer
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_cancels_every_unfinished_job_added_before_it() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     add_to(&site, "q", "done").await;
     let done = claim_from(&site, "q", 1).await;
     site.settle("complete", &done[0], json!({})).await;
@@ -302,7 +302,7 @@ async fn a_purge_cancels_every_unfinished_job_added_before_it() {
 /// api 2.queues.purge.many, 2.queues.purge.none
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_takes_any_number_at_once_and_of_none_it_changes_nothing() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for _ in 0..3 {
         site.call("/work/add_batch", json!({"items": vec![json!({"queue": "q"}); 1000]})).await;
     }
@@ -319,7 +319,7 @@ async fn a_purge_takes_any_number_at_once_and_of_none_it_changes_nothing() {
 /// api 2.queues.delete
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_empty_queue_is_deleted() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     set(&site, "q", json!({"max_leased": 5})).await;
     add_to(&site, "q", "j").await;
     let delete = async || site.send("DELETE", "/queues/q", &[], b"").await;
@@ -344,7 +344,7 @@ async fn only_an_empty_queue_is_deleted() {
 /// api 2.queues.max-jobs, 2.queues.max-jobs.idempotent, 1.error.429.queue-full, 1.error.429.retry-after
 #[tokio::test(flavor = "multi_thread")]
 async fn max_jobs_counts_the_unfinished_and_lets_repeats_pass() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     set(&site, "q", json!({"max_jobs": 2})).await;
     assert_eq!(add_to(&site, "q", "a").await.status, 201);
     assert_eq!(add_to(&site, "q", "b").await.status, 201);
@@ -365,7 +365,7 @@ async fn max_jobs_counts_the_unfinished_and_lets_repeats_pass() {
 /// api 2.queues.max-jobs.batch, 2.complete.then.max-jobs
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_is_held_to_max_jobs_as_a_whole_and_then_is_not_held_to_it() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     set(&site, "q", json!({"max_jobs": 2})).await;
     let items = json!([{"queue": "q"}, {"queue": "q"}, {"queue": "q"}]);
     let whole = json!({"items": items}).to_string();
@@ -381,7 +381,7 @@ async fn a_batch_is_held_to_max_jobs_as_a_whole_and_then_is_not_held_to_it() {
 /// api 2.queues.exact
 #[tokio::test(flavor = "multi_thread")]
 async fn of_many_adds_at_once_exactly_max_jobs_are_accepted() {
-    let site = std::sync::Arc::new(Site::start().await);
+    let site = std::sync::Arc::new(TestNode::start().await);
     set(&site, "q", json!({"max_jobs": 10})).await;
     let mut adds = JoinSet::new();
     for number in 0..40 {
@@ -396,7 +396,7 @@ async fn of_many_adds_at_once_exactly_max_jobs_are_accepted() {
 /// api 2.queues.max-bytes
 #[tokio::test(flavor = "multi_thread")]
 async fn max_bytes_counts_the_payloads_of_the_unfinished() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     // Each payload has ten bytes: eight letters and their quotes.
     set(&site, "q", json!({"max_bytes": 20})).await;
     for work_id in ["a", "b"] {
@@ -416,7 +416,7 @@ async fn max_bytes_counts_the_payloads_of_the_unfinished() {
 /// api 2.queues.default-lease, 2.queues.max-attempts
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_gives_its_jobs_the_lease_and_the_attempts_that_they_do_not_name() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     set(&site, "q", json!({"default_lease_ms": 5000, "max_attempts": 7})).await;
     site.add(json!({"work_id": "plain", "queue": "q"})).await;
     site.add(json!({"work_id": "own", "queue": "q", "lease_ms": 9000, "max_attempts": 2})).await;
@@ -430,7 +430,7 @@ async fn a_queue_gives_its_jobs_the_lease_and_the_attempts_that_they_do_not_name
 /// api 2.queues.max-leased
 #[tokio::test(flavor = "multi_thread")]
 async fn max_leased_bounds_what_is_held_at_a_time() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     set(&site, "q", json!({"max_leased": 2})).await;
     for work_id in ["a", "b", "c", "d", "e"] {
         add_to(&site, "q", work_id).await;
@@ -457,7 +457,7 @@ async fn max_leased_bounds_what_is_held_at_a_time() {
 /// api 2.queues.rate, 2.queues.rate.empty
 #[tokio::test(flavor = "multi_thread")]
 async fn rate_per_second_bounds_the_grants_of_a_second_and_answers_empty() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     set(&site, "q", json!({"rate_per_second": 2})).await;
     for work_id in ["a", "b", "c"] {
         add_to(&site, "q", work_id).await;
@@ -486,7 +486,7 @@ async fn rate_per_second_bounds_the_grants_of_a_second_and_answers_empty() {
 /// api 1.repeat.rest.request-id, 1.repeat.rest.header
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_under_the_same_identity_is_done_once() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     add_to(&site, "q", "a").await;
     let named = r#"{"request_id":"p1"}"#;
     assert_eq!(site.done("/queues/q/purge", named).await["count"], 1);
@@ -512,7 +512,7 @@ async fn a_purge_under_the_same_identity_is_done_once() {
 /// api 1.repeat.rest.put
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_under_the_same_request_id_is_done_once() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let named = json!({"max_jobs": 5, "request_id": "s1"});
     set(&site, "q", named.clone()).await;
     set(&site, "q", json!({"max_jobs": 6})).await;
@@ -524,7 +524,7 @@ async fn a_put_under_the_same_request_id_is_done_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_put_or_pause_answers_as_the_first_did() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let send = async |method: &str, path: &str, key: &str, body: &str| -> Reply {
         site.send(method, path, &[("Idempotency-Key", key)], body.as_bytes()).await
     };
@@ -547,7 +547,7 @@ async fn a_repeated_put_or_pause_answers_as_the_first_did() {
 // a queue with default settings, and creates none.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_that_is_repeated_after_a_delete_makes_no_queue() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let body = json!({"max_jobs": 2, "request_id": "r"});
     set(&site, "q", body.clone()).await;
     assert_eq!(site.send("DELETE", "/queues/q", &[], b"").await.status, 200);

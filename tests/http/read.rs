@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Site};
+use crate::support::{PATIENCE, TestNode};
 
 /// The names of an object's fields, in alphabetical order.
 fn names(object: &Value) -> Vec<&str> {
@@ -15,7 +15,7 @@ fn names(object: &Value) -> Vec<&str> {
 /// api 2.get.whole, 1.time.at-ms, 1.time.ms
 #[tokio::test(flavor = "multi_thread")]
 async fn get_shows_the_whole_job_and_its_times_as_integers() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let now_ms = || {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
         u64::try_from(since.as_millis()).unwrap()
@@ -45,7 +45,7 @@ async fn get_shows_the_whole_job_and_its_times_as_integers() {
 /// api 2.get.attempts, 2.get.attempts.ends
 #[tokio::test(flavor = "multi_thread")]
 async fn get_lists_the_attempts_oldest_first_and_how_each_ended() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "j", "max_attempts": 10})).await;
     let mut tokens = Vec::new();
     let first = site.claim().await;
@@ -80,7 +80,7 @@ async fn get_lists_the_attempts_oldest_first_and_how_each_ended() {
 /// api 2.get.attempts.kept
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_thirty_two_attempts_are_kept() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "j"})).await;
     let mut tokens = Vec::new();
     for _ in 0..34 {
@@ -96,7 +96,7 @@ async fn the_last_thirty_two_attempts_are_kept() {
 /// api 2.get.wait
 #[tokio::test(flavor = "multi_thread")]
 async fn get_waits_until_a_job_is_terminal_or_the_time_is_up() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "j"})).await;
     assert_eq!(site.get("/work/get/j?wait_ms=100").await.json()["state"], "pending");
     let work = site.claim().await;
@@ -110,7 +110,7 @@ async fn get_waits_until_a_job_is_terminal_or_the_time_is_up() {
 /// api 2.status.answer, 2.status.queues
 #[tokio::test(flavor = "multi_thread")]
 async fn status_counts_the_jobs_by_state_kind_and_queue() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for (queue, kind, delay) in [("a", "x", "0s"), ("a", "y", "1h"), ("b", "x", "0s")] {
         site.add(json!({"queue": queue, "work_type": kind, "delay_ms": delay})).await;
     }
@@ -130,7 +130,7 @@ async fn status_counts_the_jobs_by_state_kind_and_queue() {
 /// api 2.for-node
 #[tokio::test(flavor = "multi_thread")]
 async fn for_node_shows_what_a_worker_holds() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.call("/work/add_batch", json!({"items": [{"work_id": "a"}, {"work_id": "b"}, {}]})).await;
     site.call("/work/claim_batch", json!({"node_id": "w1", "max": 2})).await;
     let held = site.get("/work/for-node/w1").await.json();
@@ -146,7 +146,7 @@ async fn for_node_shows_what_a_worker_holds() {
 /// api 1.read.stale
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stale_read_says_that_it_is_one_on_every_read() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "j"})).await;
     for path in ["/work/get/j", "/work/status", "/work/for-node/w"] {
         let fresh = site.get(path).await;
@@ -159,7 +159,7 @@ async fn a_stale_read_says_that_it_is_one_on_every_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_shows_its_standing() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let health = site.get("/health").await.json();
     assert_eq!((&health["status"], &health["node_id"]), (&json!("ok"), &json!("n1")));
     let ready = site.get("/ready").await.json();

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, fmt::Write as _, fs, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::support::Site;
+use crate::support::TestNode;
 
 const NOTES: &str = "<!-- notes -->\n";
 /// Fields of many calls, which the top of the page describes.
@@ -17,7 +17,7 @@ const LONG_LISTS: [&str; 2] = ["EventType", "WhyCode"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_reference_is_made_from_the_document() {
-    let document = Site::start().await.get("/openapi.json").await.json();
+    let document = TestNode::start().await.get("/openapi.json").await.json();
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference.md");
     let committed = fs::read_to_string(&path).unwrap();
     // A new field can change the order of the fields after it, so the second pass settles it.

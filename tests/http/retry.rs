@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::support::Site;
+use crate::support::TestNode;
 
 /// Adds a job that fails for good.
-async fn failed(site: &Site, work_id: &str, queue: &str) {
+async fn failed(site: &TestNode, work_id: &str, queue: &str) {
     let body = format!(r#"{{"work_id":"{work_id}","queue":"{queue}","max_attempts":1}}"#);
     site.done("/work/add", &body).await;
     let claim = format!(r#"{{"node_id":"w","queues":["{queue}"]}}"#);
@@ -14,14 +14,14 @@ async fn failed(site: &Site, work_id: &str, queue: &str) {
     assert_eq!(site.done("/work/fail", &fail).await["status"], "failed");
 }
 
-async fn rev(site: &Site) -> Value {
+async fn rev(site: &TestNode) -> Value {
     site.get("/work/status").await.json()["rev"].clone()
 }
 
 /// api 2.retry.one, 2.retry.answer, 2.retry.history, 2.state.retry
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retried_job_has_a_fresh_count_of_attempts_and_its_history() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for state in ["completed", "failed", "cancelled", "expired"] {
         site.end(state, state).await;
         let retried = site.call("/work/retry", json!({"work_id": state})).await;
@@ -47,7 +47,7 @@ async fn a_retried_job_has_a_fresh_count_of_attempts_and_its_history() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_wakes_a_waiting_claim() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     failed(&site, "j", "q").await;
     let waiting = site.done("/work/claim", r#"{"node_id":"v","queues":["q"],"wait_ms":60000}"#);
     let (claim, _) = tokio::join!(waiting, site.done("/work/retry", r#"{"queue":"q"}"#));
@@ -57,7 +57,7 @@ async fn a_retry_wakes_a_waiting_claim() {
 /// api 2.retry.wrong-state, 2.retry.bulk.limit
 #[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_be_retried_says_why_and_so_does_its_dry_run() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.done("/work/add", r#"{"work_id":"j"}"#).await;
     for dry_run in [false, true] {
         let retry = async |what: &str| {
@@ -91,7 +91,7 @@ async fn what_cannot_be_retried_says_why_and_so_does_its_dry_run() {
 /// api 2.retry.bulk, 2.retry.dry-run, 2.retry.bulk.limit
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bulk_retry_takes_the_oldest_and_its_dry_run_tells_which() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for work_id in ["a", "b", "c"] {
         failed(&site, work_id, "q").await;
     }
@@ -138,7 +138,7 @@ async fn a_bulk_retry_takes_the_oldest_and_its_dry_run_tells_which() {
 /// api 1.repeat.rest.retry
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_retry_answers_as_the_first_did() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     failed(&site, "a", "q").await;
     let retry = async || {
         let headers = [("Idempotency-Key", "r1")];
@@ -165,7 +165,7 @@ async fn a_repeated_retry_answers_as_the_first_did() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_is_held_to_what_the_queue_may_have() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for work_id in ["a", "b"] {
         failed(&site, work_id, "q").await;
     }

@@ -6,12 +6,12 @@ use raft::Role;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, Site};
+use crate::support::{PATIENCE, Setup, TestNode};
 
 /// api 1.http.json
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_and_answers_are_json_in_utf_8() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let text = "żółć 漢字 🚦";
     let added = site.post("/work/add", &json!({"work_id": "j", "payload": text}).to_string()).await;
     assert_eq!(added.headers["content-type"], "application/json");
@@ -23,7 +23,7 @@ async fn bodies_and_answers_are_json_in_utf_8() {
 }
 
 /// One example of each call about jobs, queues and workers, in an order in which all succeed.
-async fn answers(site: &Site) -> Vec<(String, crate::support::Reply)> {
+async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
     site.until_upgraded().await;
     let mut replies = Vec::new();
     let mut send = async |method: &str, path: &str, body: &str| {
@@ -92,7 +92,7 @@ async fn answers(site: &Site) -> Vec<(String, crate::support::Reply)> {
 }
 
 /// The calls about jobs, queues and workers in the node's `OpenAPI` document.
-async fn documented(site: &Site) -> BTreeSet<String> {
+async fn documented(site: &TestNode) -> BTreeSet<String> {
     let document = site.get("/openapi.json").await.json();
     let paths = document["paths"].as_object().unwrap().iter();
     let calls = paths.flat_map(|(path, verbs)| {
@@ -116,7 +116,7 @@ fn is_call(call: &str, documented: &str) -> bool {
 /// api 1.rev.every, 1.header.rev, 1.header.node, 1.header.leader, 1.rev.grows
 #[tokio::test(flavor = "multi_thread")]
 async fn every_answer_carries_its_revision_and_who_gave_it() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut last = 0;
     for (path, reply) in answers(&site).await {
         let rev = reply.json()["rev"].as_u64().unwrap_or_else(|| panic!("{path}: {reply:?}"));
@@ -132,7 +132,7 @@ async fn every_answer_carries_its_revision_and_who_gave_it() {
 /// api 1.header.request-id
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_id_is_echoed_or_made() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let echoed = site.send("GET", "/work/status", &[("X-Request-Id", "mine.1")], b"").await;
     assert_eq!(echoed.headers["x-request-id"], "mine.1");
     let mut made = BTreeSet::new();
@@ -160,7 +160,7 @@ async fn the_leaders_header_is_empty_while_there_is_none() {
 /// api 1.rev.by-one, 1.rev.nothing-else
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_a_grant_and_an_expiry_raise_the_revision_by_one_and_nothing_else_does() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let rev = async || site.get("/work/status").await.json()["rev"].as_u64().unwrap();
     site.add(json!({"work_id": "j", "lease_ms": 100})).await;
     assert_eq!(rev().await, 1, "a change");
@@ -198,7 +198,7 @@ async fn an_empty_claim_never_enters_the_log() {
 /// api 1.token.grows
 #[tokio::test(flavor = "multi_thread")]
 async fn each_grant_of_a_job_has_a_greater_token_than_all_before() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "a"})).await;
     let mut last = 0;
     for _ in 0..5 {
@@ -213,7 +213,7 @@ async fn each_grant_of_a_job_has_a_greater_token_than_all_before() {
 /// api 1.time.strings
 #[tokio::test(flavor = "multi_thread")]
 async fn a_duration_may_be_a_string_in_every_request() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let backoff = json!({"initial_ms": "2s", "max_ms": "1h 5m"});
     let job = json!({"work_id": "j", "lease_ms": "1h 5m", "delay_ms": "0s", "backoff": backoff,
         "expires_in_ms": "1d"});
@@ -236,7 +236,7 @@ async fn a_duration_may_be_a_string_in_every_request() {
 /// api 1.repeat.rest.add-batch
 #[tokio::test(flavor = "multi_thread")]
 async fn adds_without_ids_are_safe_to_repeat_under_a_key() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let batch = json!({"items": [{"a": 1}, {"a": 2}], "request_id": "r"});
     let first = site.call("/work/add_batch", batch.clone()).await;
     let again = site.call("/work/add_batch", batch).await;
@@ -257,7 +257,7 @@ async fn adds_without_ids_are_safe_to_repeat_under_a_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_batch_does_nothing_and_says_at_which_revision() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let rev = site.done("/work/add", r#"{"work_id":"j"}"#).await["rev"].clone();
     let added = site.done("/work/add_batch", r#"{"items":[]}"#).await;
     let nothing = json!({"status": "added", "count": 0, "work_ids": [], "items": [], "rev": rev});
@@ -280,7 +280,7 @@ async fn a_follower_takes_every_call_and_neither_redirects_nor_refuses() {
     for site in &sites {
         site.until_ready().await;
     }
-    let follows = |site: &&Site| site.handle.status().raft.role == Role::Follower;
+    let follows = |site: &&TestNode| site.handle.status().raft.role == Role::Follower;
     let follower = sites.iter().find(follows).expect("two of three follow");
     let answers = answers(follower).await;
     for named in documented(follower).await {
@@ -298,7 +298,7 @@ async fn a_follower_takes_every_call_and_neither_redirects_nor_refuses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_seeds_commands_add_show_and_claim() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let added = site
         .post(
             "/work/add",

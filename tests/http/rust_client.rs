@@ -19,15 +19,15 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, Setup, Site, key};
+use crate::support::{PATIENCE, Setup, TestNode, key};
 
 /// A closed cluster of one node.
-struct Closed {
-    site: Site,
+struct ClosedCluster {
+    site: TestNode,
     operator: Client,
 }
 
-impl Closed {
+impl ClosedCluster {
     /// Starts it, and returns a client with a `q1_` token for `work`, too.
     async fn start() -> (Self, Client) {
         let site = Setup { key: Some(1), ..Setup::default() }.start().await;
@@ -61,7 +61,7 @@ impl Closed {
     }
 }
 
-fn client(site: &Site, access_token: Option<AccessToken>) -> Client {
+fn client(site: &TestNode, access_token: Option<AccessToken>) -> Client {
     Client::new(Options {
         addresses: vec![format!("http://{}", site.address).parse().unwrap()],
         timeout: PATIENCE,
@@ -105,7 +105,7 @@ async fn work(job: Claimed) -> Result<Value, Failure> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
-    let (closed, client) = Closed::start().await;
+    let (closed, client) = ClosedCluster::start().await;
     for does in ["computes", "stumbles", "refuses", "chains", "panics", "overflows"] {
         add(&client, does, json!({"does": does})).await;
     }
@@ -141,13 +141,13 @@ async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
 // Situation: in an open cluster, a job is cancelled while its function waits. Claim: the function is dropped, and the worker continues.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_function_of_a_cancelled_job_is_dropped() {
-    struct Noted(Arc<AtomicUsize>);
-    impl Drop for Noted {
+    struct CountOnDrop(Arc<AtomicUsize>);
+    impl Drop for CountOnDrop {
         fn drop(&mut self) {
             self.0.fetch_add(1, Ordering::SeqCst);
         }
     }
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let client = client(&site, None);
     add(&client, "long", json!({})).await;
     let dropped = Arc::new(AtomicUsize::new(0));
@@ -157,7 +157,7 @@ async fn the_function_of_a_cancelled_job_is_dropped() {
     let function = move |job: Claimed| {
         let (begun, notes) = (begun.lock().unwrap().take(), Arc::clone(&notes));
         async move {
-            let _noted = Noted(notes);
+            let _noted = CountOnDrop(notes);
             if let Some(begun) = begun {
                 begun.send(()).unwrap();
                 std::future::pending::<()>().await;
@@ -181,7 +181,7 @@ async fn the_function_of_a_cancelled_job_is_dropped() {
 // Claim: the other job goes back meanwhile, uncounted, and each runs once.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_that_cannot_begin_goes_back_uncounted() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for id in ["a", "b"] {
         site.add(json!({"work_id": id, "max_attempts": 1})).await;
     }
@@ -218,7 +218,7 @@ async fn a_job_that_cannot_begin_goes_back_uncounted() {
 // runs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_time_limit_ends_the_attempt_and_frees_the_place() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     site.add(json!({"work_id": "hangs", "payload": 1, "max_attempts": 1, "run_max_ms": 300})).await;
     site.add(json!({"work_id": "next"})).await;
@@ -242,7 +242,7 @@ async fn a_time_limit_ends_the_attempt_and_frees_the_place() {
 // job stays claimed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_claims_its_next_job_when_it_ends_a_job() {
-    let (closed, client) = Closed::start().await;
+    let (closed, client) = ClosedCluster::start().await;
     for job in 0..20 {
         add(&client, &format!("j{job}"), json!({})).await;
     }
@@ -279,7 +279,7 @@ async fn a_worker_claims_its_next_job_when_it_ends_a_job() {
 /// api 1.tokens.replaced
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_token_costs_no_job_and_no_event() {
-    let (closed, _) = Closed::start().await;
+    let (closed, _) = ClosedCluster::start().await;
     let old = closed.token("old").await;
     let source = Arc::new(Mutex::new(old.clone()));
     let read = Arc::clone(&source);
@@ -336,7 +336,7 @@ async fn a_replaced_token_costs_no_job_and_no_event() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_function_can_release_its_job_and_pause_its_share() {
     const HOUR: Duration = Duration::from_hours(1);
-    let (closed, client) = Closed::start().await;
+    let (closed, client) = ClosedCluster::start().await;
     closed.site.until_upgraded().await;
     let add = async |id: &str, share: &str| {
         let (work_id, share) = (Some(id.parse().unwrap()), Some(share.parse().unwrap()));

@@ -3,22 +3,22 @@
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Site, ids};
+use crate::support::{PATIENCE, TestNode, ids};
 
-async fn set(site: &Site, name: &str, body: Value) -> Value {
+async fn set(site: &TestNode, name: &str, body: Value) -> Value {
     let reply = site.put(&format!("/schedules/{name}"), &body.to_string()).await;
     assert!(reply.status < 300, "{body}: {reply:?}");
     reply.json()
 }
 
-async fn refused(site: &Site, body: Value) -> Value {
+async fn refused(site: &TestNode, body: Value) -> Value {
     let reply = site.put("/schedules/s", &body.to_string()).await;
     reply.failed(400, "invalid_argument")["field"].clone()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_time_has_one_job_that_says_whose_it_is() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     let job = json!({"queue": "feeds", "payload": {"url": "x"}, "tags": {"a": "b"}});
     let request = json!({"every_ms": "1s", "job": job, "request_id": "start"});
@@ -50,7 +50,7 @@ async fn each_time_has_one_job_that_says_whose_it_is() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_is_paused_run_by_hand_and_deleted() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     let nightly = json!({"cron": "0 3 * * *", "time_zone": "Europe/Berlin"});
     set(&site, "nightly", nightly.clone()).await;
@@ -80,7 +80,7 @@ async fn a_schedule_is_paused_run_by_hand_and_deleted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_would_go_wrong_at_night_is_refused_by_day() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     for (body, field) in [
         (json!({}), "cron"),

@@ -3,13 +3,13 @@
 
 use serde_json::{Value, json};
 
-use crate::support::Site;
+use crate::support::TestNode;
 
 /// The difference between a value and its schema.
-type Fault = String;
+type Mismatch = String;
 
 /// Validates values strictly, with the parts of JSON Schema that the document uses.
-fn conforms(value: &Value, schema: &Value, document: &Value) -> Result<(), Fault> {
+fn conforms(value: &Value, schema: &Value, document: &Value) -> Result<(), Mismatch> {
     let Some(schema) = schema.as_object() else { return Ok(()) };
     if let Some(reference) = schema.get("$ref").and_then(Value::as_str) {
         let pointer = reference.trim_start_matches('#');
@@ -18,7 +18,7 @@ fn conforms(value: &Value, schema: &Value, document: &Value) -> Result<(), Fault
     for key in ["anyOf", "oneOf"] {
         if let Some(choices) = schema.get(key).and_then(Value::as_array) {
             let faults = choices.iter().map(|choice| conforms(value, choice, document));
-            let faults: Vec<Fault> = faults.filter_map(Result::err).collect();
+            let faults: Vec<Mismatch> = faults.filter_map(Result::err).collect();
             if faults.len() == choices.len() {
                 return Err(format!("{value} is none of the choices: {faults:?}"));
             }
@@ -47,7 +47,7 @@ fn conforms(value: &Value, schema: &Value, document: &Value) -> Result<(), Fault
 
 type Object = serde_json::Map<String, Value>;
 
-fn fields_conform(fields: &Object, schema: &Object, document: &Value) -> Result<(), Fault> {
+fn fields_conform(fields: &Object, schema: &Object, document: &Value) -> Result<(), Mismatch> {
     for required in schema.get("required").and_then(Value::as_array).into_iter().flatten() {
         if !fields.contains_key(required.as_str().unwrap()) {
             return Err(format!("{required} is missing in {fields:?}"));
@@ -80,7 +80,7 @@ fn is_of(value: &Value, name: &str) -> bool {
 }
 
 /// Sends a request, and validates the answer with the schema for its status.
-async fn checked(site: &Site, document: &Value, call: &str, path: &str, body: &str) -> Value {
+async fn checked(site: &TestNode, document: &Value, call: &str, path: &str, body: &str) -> Value {
     let (verb, template) = call.split_once(' ').unwrap();
     let reply = site.send(verb, path, &[], body.as_bytes()).await;
     let responses = &document["paths"][template][verb.to_lowercase()]["responses"];
@@ -99,7 +99,7 @@ async fn checked(site: &Site, document: &Value, call: &str, path: &str, body: &s
 
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_are_what_the_document_says() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let document = site.get("/openapi.json").await.json();
     let ask = async |call: &str, path: &str, body: &str| {
         checked(&site, &document, call, path, body).await
@@ -153,7 +153,7 @@ async fn answers_are_what_the_document_says() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_about_queues_workers_lists_and_retries_are_what_the_document_says() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let document = site.get("/openapi.json").await.json();
     let ask = async |call: &str, path: &str, body: &str| {
         checked(&site, &document, call, path, body).await

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::support::{Setup, Site, ids, poll, read_reply};
+use crate::support::{Setup, TestNode, ids, poll, read_reply};
 
 /// Starts a server whose queue `q` has these settings and jobs.
-async fn start(settings: &str, jobs: &[&str]) -> Site {
-    let site = Site::start().await;
+async fn start(settings: &str, jobs: &[&str]) -> TestNode {
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     assert_eq!(site.put("/queues/q", settings).await.status, 201);
     add(&site, jobs).await;
@@ -16,7 +16,7 @@ async fn start(settings: &str, jobs: &[&str]) -> Site {
 }
 
 /// Adds jobs to `q`. The first letter of an id is the job's share, and `n` stands for none.
-async fn add(site: &Site, jobs: &[&str]) {
+async fn add(site: &TestNode, jobs: &[&str]) {
     let job = |id: &&str| {
         let share = Some(&id[..1]).filter(|share| *share != "n");
         json!({"queue": "q", "work_id": id, "payload": 1, "share": share, "lease_ms": "10m"})
@@ -25,7 +25,7 @@ async fn add(site: &Site, jobs: &[&str]) {
 }
 
 /// Claims all jobs that can start, which must be these. Returns them in the order of their ids.
-async fn starts(site: &Site, expected: &[&str]) -> Vec<Value> {
+async fn starts(site: &TestNode, expected: &[&str]) -> Vec<Value> {
     let mut claimed = site.call("/work/claim_batch", json!({"node_id": "w", "max": 100})).await;
     let items = claimed["items"].as_array_mut().unwrap();
     items.sort_by_key(|job| job["work_id"].to_string());
@@ -35,7 +35,7 @@ async fn starts(site: &Site, expected: &[&str]) -> Vec<Value> {
 }
 
 /// The subcode and the sentence of the first reason why a job waits.
-async fn why(site: &Site, id: &str) -> (String, String) {
+async fn why(site: &TestNode, id: &str) -> (String, String) {
     let reason = site.get(&format!("/work/why/{id}")).await.json()["reasons"][0].take();
     assert_eq!(reason["code"], "other", "{reason}");
     let text = |field: &str| reason[field].as_str().unwrap().to_owned();

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::support::Site;
+use crate::support::TestNode;
 
 /// A server on which two jobs of `mail` were completed, and one job of `-2` failed twice.
-async fn site_with_work() -> Site {
-    let site = Site::start().await;
+async fn site_with_work() -> TestNode {
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     for share in [json!("ann"), Value::Null] {
         site.add(json!({"payload": {}, "queue": "mail", "work_type": "send", "share": share}))
@@ -103,7 +103,7 @@ async fn a_spreadsheet_takes_names_in_csv_as_text() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn steps_that_are_not_kept_are_refused() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     for (path, field, way_out) in [
         ("/rates?step_ms=1000", "step_ms", "multiple of 5000"),

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Site, ids};
+use crate::support::{TestNode, ids};
 
-async fn site() -> Site {
-    let site = Site::start().await;
+async fn site() -> TestNode {
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     site
 }
@@ -14,7 +14,7 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
     (0..count).map(|nth| format!("{prefix}{nth:04}")).collect()
 }
 
-async fn add_all(site: &Site, names: &[String], job: &Value) {
+async fn add_all(site: &TestNode, names: &[String], job: &Value) {
     let with_id = |name: &String| {
         let mut job = job.clone();
         job["work_id"] = json!(name);
@@ -25,12 +25,12 @@ async fn add_all(site: &Site, names: &[String], job: &Value) {
 }
 
 /// The number of entries that the server has applied.
-async fn entries(site: &Site) -> u64 {
+async fn entries(site: &TestNode) -> u64 {
     site.get("/status").await.json()["applied_index"].as_u64().unwrap()
 }
 
 /// Adds 30 jobs with 1000 dependencies each to queue `q`, and fails them.
-async fn failed_dependents(site: &Site) -> Vec<String> {
+async fn failed_dependents(site: &TestNode) -> Vec<String> {
     let (parts, jobs) = (names("part", 1000), names("job", 30));
     add_all(site, &parts, &json!({})).await;
     add_all(site, &jobs, &json!({"queue": "q", "depends_on": parts})).await;

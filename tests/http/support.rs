@@ -60,12 +60,12 @@ pub(crate) async fn eventually<O: Outcome, F: Future<Output = O>>(
 
 /// The machine's clock, plus the time that a test has skipped.
 #[derive(Debug)]
-pub(crate) struct Ahead {
+pub(crate) struct SkippingClock {
     machine: MachineClock,
     ahead_ms: AtomicU64,
 }
 
-impl Ahead {
+impl SkippingClock {
     pub(crate) fn start() -> Arc<Self> {
         Arc::new(Self { machine: MachineClock::start(), ahead_ms: AtomicU64::new(0) })
     }
@@ -75,7 +75,7 @@ impl Ahead {
     }
 }
 
-impl Clock for Ahead {
+impl Clock for SkippingClock {
     fn monotonic_ms(&self) -> u64 {
         self.machine.monotonic_ms() + self.ahead_ms.load(Ordering::Relaxed)
     }
@@ -154,7 +154,7 @@ impl Setup {
     }
 
     /// Starts the node without waiting until it is ready.
-    pub(crate) async fn start(self) -> Site {
+    pub(crate) async fn start(self) -> TestNode {
         let directory = tempfile::tempdir().unwrap();
         let mut options = HttpOptions::new(([127, 0, 0, 1], 0).into());
         options.limits = Limits { hold: LeaderWait::new(HOLD), ..self.http.clone() };
@@ -167,7 +167,7 @@ impl Setup {
         let server = serve(options, handle.clone(), async { _ = stopped.await }).await.unwrap();
         let address = server.local_addr();
         let (stop, server) = (Some(stop), Some(server));
-        Site { address, handle, key, stop, server, _directory: directory }
+        TestNode { address, handle, key, stop, server, _directory: directory }
     }
 
     async fn open(self, directory: &TempDir) -> Handle {
@@ -219,7 +219,7 @@ impl Setup {
 }
 
 /// A node that listens on a free port.
-pub(crate) struct Site {
+pub(crate) struct TestNode {
     pub(crate) address: SocketAddr,
     pub(crate) handle: Handle,
     /// See [`Setup::key`].
@@ -229,7 +229,7 @@ pub(crate) struct Site {
     _directory: TempDir,
 }
 
-impl Site {
+impl TestNode {
     pub(crate) async fn start() -> Self {
         Self::with(Limits::default()).await
     }
@@ -364,7 +364,7 @@ impl Site {
         self.try_send(method, path, headers, body).await.expect("an answer")
     }
 
-    /// Like [`Site::send`], but returns `None` if the server closes the connection without an answer.
+    /// Like [`TestNode::send`], but returns `None` if the server closes the connection without an answer.
     pub(crate) async fn try_send(
         &self,
         method: &str,
@@ -396,7 +396,7 @@ impl Site {
         }
     }
 
-    /// Like [`Site::send`], but never with TLS.
+    /// Like [`TestNode::send`], but never with TLS.
     pub(crate) async fn send_in_clear(&self, call: &str, header: &str) -> Reply {
         let request = format!("{call} HTTP/1.1\r\nHost: localhost\r\n{header}\r\n\r\n");
         exchange(self.connect().await, request.as_bytes()).await.expect("an answer")
@@ -431,7 +431,7 @@ impl Site {
 }
 
 /// Starts three voters, and waits until they form a cluster with the newest version of the log.
-pub(crate) async fn cluster(setups: Vec<Setup>) -> Vec<Site> {
+pub(crate) async fn cluster(setups: Vec<Setup>) -> Vec<TestNode> {
     let mut sites = Vec::new();
     for setup in setups {
         sites.push(setup.start().await);
@@ -507,12 +507,12 @@ pub(crate) async fn with_stall<T>(work: impl Future<Output = T>) -> (T, bool) {
 }
 
 /// Starts a long poll for jobs of this queue. It outlasts [`PATIENCE`], so a test fails if only its end brings a job.
-pub(crate) async fn poll(site: &Site, worker: &str, queue: &str) -> TcpStream {
+pub(crate) async fn poll(site: &TestNode, worker: &str, queue: &str) -> TcpStream {
     poll_with(site, json!({"node_id": worker, "queues": [queue]})).await
 }
 
 /// Like [`poll`], with these fields of a claim.
-pub(crate) async fn poll_with(site: &Site, mut claim: Value) -> TcpStream {
+pub(crate) async fn poll_with(site: &TestNode, mut claim: Value) -> TcpStream {
     claim["wait_ms"] = json!(60_000);
     let body = claim.to_string();
     let head = format!(

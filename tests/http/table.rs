@@ -13,7 +13,7 @@ const SOURCES: [&str; 6] = [
 ];
 
 /// Whether clients can get the error today.
-enum Row {
+enum Coverage {
     /// The name of the test that causes the error.
     Met(&'static str),
     /// The reason why no client gets the error.
@@ -21,8 +21,8 @@ enum Row {
 }
 
 /// The tests of all codes. Adding a code requires adding it here.
-fn row(code: Code) -> Row {
-    use Row::{Met, Unreachable};
+fn row(code: Code) -> Coverage {
+    use Coverage::{Met, Unreachable};
     match code {
         Code::InvalidJson => Met("what_does_not_parse_is_invalid_json"),
         Code::InvalidArgument => Met("a_bad_field_is_named"),
@@ -61,13 +61,13 @@ fn body(name: &str) -> Option<&'static str> {
 fn each_row_of_the_error_table_has_a_test_through_the_socket() {
     for &code in Code::ALL {
         match row(code) {
-            Row::Met(name) => {
+            Coverage::Met(name) => {
                 let body = body(name).unwrap_or_else(|| panic!("there is no test {name}"));
                 // Finds `reply.failed(404, "not_found")` and similar checks.
                 let row = format!("{}, \"{code}\")", code.http_status());
                 assert!(body.contains(&row), "{name} does not check for {row}");
             }
-            Row::Unreachable(reason) => {
+            Coverage::Unreachable(reason) => {
                 let literal = format!("\"{code}\"");
                 let is_met = SOURCES.iter().any(|source| source.contains(&literal));
                 assert!(!is_met, "a test meets {code}, though: {reason}");

@@ -23,15 +23,15 @@ use tokio_rustls::{
     },
 };
 
-use crate::support::{PATIENCE, Setup, Site, encrypted, key};
+use crate::support::{PATIENCE, Setup, TestNode, encrypted, key};
 
-async fn closed(number: u8) -> Site {
+async fn closed(number: u8) -> TestNode {
     let site = Setup { key: Some(number), ..Setup::default() }.start().await;
     site.until_ready().await;
     site
 }
 
-fn options(site: &Site, token: &str) -> Options {
+fn options(site: &TestNode, token: &str) -> Options {
     Options {
         addresses: vec![format!("http://{}", site.address).parse().unwrap()],
         timeout: Duration::from_secs(5),
@@ -66,7 +66,7 @@ async fn another_cluster_gets_no_token() {
     let Err(ClientError::Unreachable { reason, .. }) = refused else { panic!("{refused:?}") };
     assert!(reason.contains("the cluster that the access token belongs to"), "{reason}");
     assert!(reason.contains("another cluster key"), "{reason}");
-    let in_clear = Site::start().await;
+    let in_clear = TestNode::start().await;
     let refused = Client::new(options(&in_clear, key(1).operator_token())).work_status().await;
     assert!(matches!(refused, Err(ClientError::Unreachable { .. })), "{refused:?}");
 }

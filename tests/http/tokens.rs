@@ -12,7 +12,9 @@ use quorate::node::{Clock, Consistency, MachineClock};
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
-use crate::support::{PATIENCE, Reply, Setup, Site, cluster, encrypted, eventually, read_reply};
+use crate::support::{
+    PATIENCE, Reply, Setup, TestNode, cluster, encrypted, eventually, read_reply,
+};
 
 const SCOPES: [&str; 6] = ["read", "add", "claim", "manage", "work", "admin"];
 
@@ -55,19 +57,19 @@ const WHO: &[(&str, &str)] = &[
     ),
 ];
 
-async fn start() -> Site {
-    let site = Site::start().await;
+async fn start() -> TestNode {
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     site
 }
 
 /// Creates a token with this name. Returns the value of the header that has it.
-async fn create(site: &Site, name: &str, scopes: &[&str]) -> String {
+async fn create(site: &TestNode, name: &str, scopes: &[&str]) -> String {
     let created = site.call("/tokens", json!({"name": name, "scopes": scopes})).await;
     format!("Bearer {}", created["secret"].as_str().unwrap())
 }
 
-async fn send(site: &Site, call: &str, credentials: &str) -> Reply {
+async fn send(site: &TestNode, call: &str, credentials: &str) -> Reply {
     let (method, path) = call.split_once(' ').unwrap();
     site.send(method, path, &[("Authorization", credentials)], b"{}").await
 }
@@ -192,9 +194,9 @@ async fn a_token_is_refused_from_its_expiry_on() {
 
 /// The machine's clocks, with a wall clock that a test moves ahead by some ms.
 #[derive(Debug)]
-struct Ahead(MachineClock, AtomicU64);
+struct OffsetClock(MachineClock, AtomicU64);
 
-impl Clock for Ahead {
+impl Clock for OffsetClock {
     fn monotonic_ms(&self) -> u64 {
         self.0.monotonic_ms()
     }
@@ -207,7 +209,7 @@ impl Clock for Ahead {
 /// api 1.tokens.expiry.alone
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_expires_without_a_leader() {
-    let clock = Arc::new(Ahead(MachineClock::start(), AtomicU64::new(0)));
+    let clock = Arc::new(OffsetClock(MachineClock::start(), AtomicU64::new(0)));
     let setups = Setup::three().into_iter().map(|setup| Setup { clock: clock.clone(), ..setup });
     let sites = cluster(setups.collect()).await;
     let site = sites.iter().find(|site| !site.handle.contact().is_leader).unwrap();

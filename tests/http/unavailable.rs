@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
 use crate::{
-    disks::{CROWDED, Gauge, MemoryGauge, RESERVE, ROOMY},
-    support::{PATIENCE, Reply, Setup, Site, cluster, eventually, read_reply},
+    disks::{CROWDED, FakeDiskSpace, FakeMemory, RESERVE, ROOMY},
+    support::{PATIENCE, Reply, Setup, TestNode, cluster, eventually, read_reply},
 };
 
 /// Checks that the error says that nothing happened and when to retry.
@@ -27,7 +27,7 @@ fn assert_refused(reply: &Reply, status: u16, code: &str) -> Value {
     details
 }
 
-async fn add_held(site: &Site, work_id: &str, hold_ms: &str) -> Reply {
+async fn add_held(site: &TestNode, work_id: &str, hold_ms: &str) -> Reply {
     let body = format!(r#"{{"work_id":"{work_id}"}}"#);
     site.send("POST", "/work/add", &[("X-Queue-Hold-Ms", hold_ms)], body.as_bytes()).await
 }
@@ -48,7 +48,7 @@ async fn a_node_in_no_cluster_is_not_ready() {
 }
 
 /// A long poll that is still waiting.
-async fn poll(site: &Site) -> TcpStream {
+async fn poll(site: &TestNode) -> TcpStream {
     let body = r#"{"node_id":"w","wait_ms":60000}"#;
     let bytes = body.len();
     let head =
@@ -110,8 +110,8 @@ async fn an_add_whose_disk_hangs_has_an_unknown_outcome_and_may_be_repeated() {
     assert_eq!(site.get("/work/status").await.json()["total_items"], 1);
 }
 
-async fn leader_of(sites: &[Site]) -> usize {
-    let leads = |site: &Site| site.handle.status().raft.role == Role::Leader;
+async fn leader_of(sites: &[TestNode]) -> usize {
+    let leads = |site: &TestNode| site.handle.status().raft.role == Role::Leader;
     eventually("there is a leader", async || sites.iter().position(leads)).await
 }
 
@@ -144,7 +144,7 @@ async fn a_request_is_held_without_a_leader_and_then_certainly_not_applied() {
 }
 
 /// The check `disk` in `/ready`.
-async fn disk_check(site: &Site) -> Value {
+async fn disk_check(site: &TestNode) -> Value {
     let ready = site.get("/ready").await;
     assert_eq!(ready.status, 200, "little room is no reason to go elsewhere: {ready:?}");
     let checks = ready.json()["checks"].as_array().unwrap().clone();
@@ -152,7 +152,7 @@ async fn disk_check(site: &Site) -> Value {
 }
 
 /// Waits until a node has noticed the free space of its disk.
-async fn until_it_has_room(site: &Site, has_room: bool) {
+async fn until_it_has_room(site: &TestNode, has_room: bool) {
     eventually("the node looks at its disk", async || {
         (disk_check(site).await["ok"] == has_room).then_some(())
     })
@@ -162,7 +162,7 @@ async fn until_it_has_room(site: &Site, has_room: bool) {
 /// api 1.error.503.disk-full
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nearly_full_disk_refuses_adds_and_nothing_else() {
-    let gauge = Arc::new(Gauge::with(ROOMY));
+    let gauge = Arc::new(FakeDiskSpace::with(ROOMY));
     let setup = Setup { space: gauge.clone(), disk_reserve_bytes: RESERVE, ..Setup::default() };
     let site = setup.start().await;
     site.until_ready().await;
@@ -198,7 +198,7 @@ async fn a_nearly_full_disk_refuses_adds_and_nothing_else() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_short_of_memory_refuses_adds_everywhere_and_nothing_else() {
     let mut setups = Setup::three();
-    let gauges: Vec<_> = setups.iter().map(|_| Arc::new(MemoryGauge::with(4000))).collect();
+    let gauges: Vec<_> = setups.iter().map(|_| Arc::new(FakeMemory::with(4000))).collect();
     for (setup, gauge) in setups.iter_mut().zip(&gauges) {
         setup.memory = gauge.clone();
     }
@@ -275,7 +275,7 @@ async fn a_voter_short_of_memory_refuses_adds_everywhere_and_nothing_else() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_others_filled_holds_up_nobody_while_a_majority_has_room() {
     let mut setups = Setup::three();
-    let gauges: Vec<_> = setups.iter().map(|_| Arc::new(Gauge::with(ROOMY))).collect();
+    let gauges: Vec<_> = setups.iter().map(|_| Arc::new(FakeDiskSpace::with(ROOMY))).collect();
     for (setup, gauge) in setups.iter_mut().zip(&gauges) {
         (setup.space, setup.disk_reserve_bytes) = (gauge.clone(), RESERVE);
     }

@@ -2,10 +2,10 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::support::{Setup, Site, ids};
+use crate::support::{Setup, TestNode, ids};
 
-async fn start() -> Site {
-    let site = Site::start().await;
+async fn start() -> TestNode {
+    let site = TestNode::start().await;
     site.until_upgraded().await;
     site
 }
@@ -19,11 +19,11 @@ fn job(queue: &str, id: &str, more: &Value) -> Value {
 }
 
 /// Adds such a job. Returns the id in the answer.
-async fn add(site: &Site, queue: &str, id: &str, mode: &str) -> Value {
+async fn add(site: &TestNode, queue: &str, id: &str, mode: &str) -> Value {
     site.add(job(queue, id, &json!({"on_duplicate": mode}))).await["work_id"].take()
 }
 
-async fn claim(site: &Site, queue: &str) -> Value {
+async fn claim(site: &TestNode, queue: &str) -> Value {
     site.call("/work/claim", json!({"node_id": "w", "queues": [queue]})).await["work"].take()
 }
 

@@ -9,17 +9,19 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::support::{PATIENCE, Setup, Site, cluster, eventually, pause, read_reply, with_stall};
+use crate::support::{
+    PATIENCE, Setup, TestNode, cluster, eventually, pause, read_reply, with_stall,
+};
 
 /// Longer than [`PATIENCE`], so no answer that a test gets is due to the end of a wait.
 const WAIT_MS: u64 = 60_000;
 
 /// Sends a waiting heartbeat of `w1` for these jobs.
-async fn attend(site: &Site, held: &[&Value]) -> TcpStream {
+async fn attend(site: &TestNode, held: &[&Value]) -> TcpStream {
     attend_as(site, "w1", held).await
 }
 
-async fn attend_as(site: &Site, worker: &str, held: &[&Value]) -> TcpStream {
+async fn attend_as(site: &TestNode, worker: &str, held: &[&Value]) -> TcpStream {
     let items: Vec<_> = held
         .iter()
         .map(|work| json!({"work_id": work["work_id"], "token": work["token"]}))
@@ -32,7 +34,7 @@ async fn attend_as(site: &Site, worker: &str, held: &[&Value]) -> TcpStream {
 }
 
 /// Waits until the server has received this heartbeat and extended its leases.
-async fn until_it_waits(site: &Site, stream: &mut TcpStream, work: &Value) {
+async fn until_it_waits(site: &TestNode, stream: &mut TcpStream, work: &Value) {
     site.job_when(work["work_id"].as_str().unwrap(), "state", json!("running")).await;
     let early = timeout(Duration::from_millis(50), read_reply(stream)).await;
     assert!(early.is_err(), "it waits: {early:?}");
@@ -45,7 +47,7 @@ async fn news(stream: &mut TcpStream) -> Value {
 }
 
 /// Adds a job and claims it for `w1`.
-async fn claimed(site: &Site, work_id: &str) -> Value {
+async fn claimed(site: &TestNode, work_id: &str) -> Value {
     site.add(
         json!({"work_id": work_id, "lease_ms": 3_600_000, "backoff": {"initial_ms": 3_600_000}}),
     )
@@ -80,7 +82,7 @@ async fn a_waiting_heartbeat_tells_of_a_cancelled_job_at_once_at_any_node() {
 /// api 2.heartbeat.wait.own, 2.heartbeat.wait.items
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_that_the_worker_ends_itself_are_no_news_and_lost_ones_are_answered_at_once() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let [kept, ended] = [claimed(&site, "kept").await, claimed(&site, "ended").await];
     let mut waiting = attend(&site, &[&kept, &ended]).await;
     until_it_waits(&site, &mut waiting, &ended).await;
@@ -94,7 +96,7 @@ async fn jobs_that_the_worker_ends_itself_are_no_news_and_lost_ones_are_answered
 /// api 2.heartbeat.wait.drain
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiting_heartbeat_tells_once_that_the_worker_is_to_drain() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let held = claimed(&site, "a").await;
     let mut waiting = attend(&site, &[&held]).await;
     until_it_waits(&site, &mut waiting, &held).await;
@@ -107,7 +109,7 @@ async fn a_waiting_heartbeat_tells_once_that_the_worker_is_to_drain() {
 /// api 2.heartbeat.wait.end, 2.heartbeat.wait.worker
 #[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_waits_as_long_as_it_says_and_names_its_worker() {
-    let mut site = Site::start().await;
+    let mut site = TestNode::start().await;
     let begun = Instant::now();
     let body = json!({"node_id": "w1", "items": [], "wait_ms": 200});
     let answer = site.call("/work/heartbeat", body).await;
@@ -198,7 +200,7 @@ async fn read_reply_within(stream: &mut TcpStream, wait: Duration) -> Option<Val
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_that_go_together_keep_their_leases() {
     const APART: Duration = Duration::from_secs(6);
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut connections = Vec::new();
     for number in 0..12 {
         let worker = format!("s{number}");
@@ -225,7 +227,7 @@ async fn workers_that_go_together_keep_their_leases() {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn the_machine_of_a_waiting_worker_is_probed() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let held = claimed(&site, "a").await;
     let reader = site.connect().await;
     let mut waiting = attend(&site, &[&held]).await;

@@ -5,21 +5,21 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{Site, poll, read_reply};
+use crate::support::{TestNode, poll, read_reply};
 
-async fn claim(site: &Site, worker: &str) -> Value {
+async fn claim(site: &TestNode, worker: &str) -> Value {
     site.done("/work/claim", &format!(r#"{{"node_id":"{worker}"}}"#)).await
 }
 
 /// Sends a heartbeat of `w1` without jobs. Returns whether the worker should drain.
-async fn is_to_drain(site: &Site) -> Value {
+async fn is_to_drain(site: &TestNode) -> Value {
     site.call("/work/heartbeat", json!({"node_id": "w1", "items": []})).await["drain"].clone()
 }
 
 /// api 2.workers.list, 2.workers.get, 2.workers.labels
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_is_shown_once_it_was_granted_a_job() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     assert_eq!(claim(&site, "idle").await["status"], "no_work_available");
     assert_eq!(site.get("/workers/idle").await.failed(404, "not_found")["node_id"], "idle");
     site.call("/work/add_batch", json!({"items": [{}, {}]})).await;
@@ -45,7 +45,7 @@ async fn a_worker_is_shown_once_it_was_granted_a_job() {
 /// api 2.workers.unknown, 1.error.404.node
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_worker_is_not_found() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.get("/workers/nobody").await.failed(404, "not_found");
     let odd = site.get("/workers/a%20b").await;
     assert_eq!(odd.failed(400, "invalid_argument")["field"], "node_id");
@@ -53,7 +53,7 @@ async fn an_unknown_worker_is_not_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_are_listed_by_name_page_by_page() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     for worker in ["c", "a", "b"] {
         site.done("/work/add", "{}").await;
         claim(&site, worker).await;
@@ -75,7 +75,7 @@ async fn workers_are_listed_by_name_page_by_page() {
 /// api 2.workers.drain, 2.workers.drain.told
 #[tokio::test(flavor = "multi_thread")]
 async fn a_draining_worker_is_told_at_its_next_heartbeat_and_gets_no_more_work() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.call("/work/add_batch", json!({"items": [{"work_id": "a"}, {"work_id": "b"}]})).await;
     let held = site.claim().await;
     assert_eq!(is_to_drain(&site).await, false);
@@ -103,7 +103,7 @@ async fn a_draining_worker_is_told_at_its_next_heartbeat_and_gets_no_more_work()
 /// api 2.workers.resume
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_is_resumed_gets_work_again() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "a"})).await;
     let draining = site.done("/workers/w1/drain", "").await;
     let again = site.done("/workers/w1/drain", "").await;
@@ -118,7 +118,7 @@ async fn a_worker_that_is_resumed_gets_work_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_may_be_drained_before_it_is_known() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.done("/work/add", r#"{"work_id":"j"}"#).await;
     site.done("/workers/w/drain", r#"{"request_id":"r1"}"#).await;
     assert_eq!(claim(&site, "w").await["status"], "no_work_available");
@@ -132,7 +132,7 @@ async fn a_worker_may_be_drained_before_it_is_known() {
 // first worker gets one after it is resumed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_draining_worker_keeps_no_job_from_those_who_wait_behind_it() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     let mut first = poll(&site, "w", "q").await;
     let early = timeout(Duration::from_millis(150), read_reply(&mut first)).await;
     assert!(early.is_err(), "it waits");

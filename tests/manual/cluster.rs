@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use crate::{page::Page, proxies, secrets, site::Site};
+use crate::{page::Page, proxies, secrets, site::TestNetwork};
 
 #[test]
 fn the_page_about_clusters_works_as_written() {
@@ -19,7 +19,7 @@ fn the_page_about_clusters_works_as_written() {
 }
 
 fn with_the_package(page: &Page, security: &Page) {
-    let site = Site::with_cluster(page);
+    let site = TestNetwork::with_cluster(page);
     let token = site.machine(2).run(&page.block("token create app"));
     do_a_job(page, &site, &token);
     call_with_curl(security, &site, &token);
@@ -30,7 +30,7 @@ fn with_the_package(page: &Page, security: &Page) {
     add_and_remove_servers(page, &site);
 }
 
-fn do_a_job(page: &Page, site: &Site, token: &str) {
+fn do_a_job(page: &Page, site: &TestNetwork, token: &str) {
     let client = site.client();
     let _worker = client.start(&page.block("queue worker -- cat").with("q1_…", token));
     let completed = "sudo queue list --state completed -o jsonl | jq -c .payload";
@@ -38,7 +38,7 @@ fn do_a_job(page: &Page, site: &Site, token: &str) {
     client.try_sh("queue list").complaint(6);
 }
 
-fn call_with_curl(page: &Page, site: &Site, token: &str) {
+fn call_with_curl(page: &Page, site: &TestNetwork, token: &str) {
     let (n2, client) = (site.machine(2), site.client().with("QUEUE_ACCESS_TOKEN", token));
     n2.run(&page.block("queue ca"));
     n2.copy("cluster.pem", &client);
@@ -46,7 +46,7 @@ fn call_with_curl(page: &Page, site: &Site, token: &str) {
     assert!(status.contains(r#""completed":1"#), "{status}");
 }
 
-fn show_the_dashboard(page: &Page, site: &Site, token: &str) {
+fn show_the_dashboard(page: &Page, site: &TestNetwork, token: &str) {
     let client = site.client();
     let dashboard = client.start(&page.block("queue dashboard").with("q1_…", token));
     let printed = dashboard.await_output("http://");
@@ -55,7 +55,7 @@ fn show_the_dashboard(page: &Page, site: &Site, token: &str) {
     assert!(shown.contains("dashboard.js"), "{shown}");
 }
 
-fn read_the_audit(page: &Page, site: &Site, token: &str) {
+fn read_the_audit(page: &Page, site: &TestNetwork, token: &str) {
     let n1 = site.machine(1);
     let audit = n1.start(&page.block("queue audit"));
     let metrics =
@@ -66,7 +66,7 @@ fn read_the_audit(page: &Page, site: &Site, token: &str) {
     audit.await_output("audited");
 }
 
-fn add_and_remove_servers(page: &Page, site: &Site) {
+fn add_and_remove_servers(page: &Page, site: &TestNetwork) {
     let ([n1, n2, _], n4) = (site.servers(), site.machine(4));
     n1.copy("/etc/quorate/cluster.key", &n4);
     n4.write("/etc/quorate/config.toml", &n4.text_of(&page.block("peer_advertise =")));
@@ -81,7 +81,7 @@ fn add_and_remove_servers(page: &Page, site: &Site) {
 }
 
 fn without_the_package(page: &Page) {
-    let site = Site::new();
+    let site = TestNetwork::new();
     let n1 = site.machine(1);
     n1.run(&page.block("--cluster cluster.key"));
     let _servers = site.servers().map(|server| {

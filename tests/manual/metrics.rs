@@ -2,18 +2,18 @@
 
 use crate::{
     page::{Page, read},
-    site::{PROXY, Site, installed},
+    site::{PROXY, TestNetwork, installed},
 };
 
 #[test]
 fn the_page_about_metrics_works_as_written() {
-    let (page, site) = (Page::named("metrics"), Site::with_cluster(&Page::named("cluster")));
+    let (page, site) = (Page::named("metrics"), TestNetwork::with_cluster(&Page::named("cluster")));
     show_the_usage(&page, &site);
     scrape(&page, &site);
     page.finish();
 }
 
-fn show_the_usage(page: &Page, site: &Site) {
+fn show_the_usage(page: &Page, site: &TestNetwork) {
     site.machine(1).sh(
         "sudo queue add --share ann; job=$(sudo queue claim --worker w); sudo queue complete ${job% *} --token ${job#* }",
     );
@@ -25,7 +25,7 @@ fn show_the_usage(page: &Page, site: &Site) {
 }
 
 // Claim: Prometheus gets the metrics of all servers and knows the alerts, and its token never travels in clear.
-fn scrape(page: &Page, site: &Site) {
+fn scrape(page: &Page, site: &TestNetwork) {
     let (n1, monitor) = (site.machine(1), site.machine(PROXY));
     n1.run(&page.block("token create prometheus"));
     let Some(program) = installed("prometheus") else {

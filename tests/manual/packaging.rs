@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     page::{Block, Page, read},
-    site::{Machine, PROXY, Site},
+    site::{Machine, PROXY, TestNetwork},
 };
 
 const MANIFEST: &str = "packaging/kubernetes/quorate.yaml";
@@ -22,7 +22,7 @@ fn every_block_about_packages_runs_as_root_or_is_marked() {
 // their certificates under each name that Kubernetes gives the Service and the pod. KEDA's call and the workers' command work, too.
 #[test]
 fn the_pods_have_certificates_for_all_their_names_and_workers_do_a_job() {
-    let site = Site::new();
+    let site = TestNetwork::new();
     let (pods, client) = (site.servers(), site.client());
     let key = client.sh("queue keygen --cluster");
     let _running = pods.each_ref().map(|pod| {
@@ -76,7 +76,7 @@ fn the_pods_have_certificates_for_all_their_names_and_workers_do_a_job() {
 // something run again, as at each `up`. Claim: the cluster is closed, and the worker does a job with the first key and token.
 #[test]
 fn the_services_of_compose_do_a_job() {
-    let site = Site::new();
+    let site = TestNetwork::new();
     let compose: Value = serde_saphyr::from_str(&read(COMPOSE)).unwrap();
     let volumes = site.machine(PROXY).folder;
     let service = |name: &str, machine: &Machine<'_>| {

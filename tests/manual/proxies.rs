@@ -7,12 +7,12 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use crate::{
     harness::until,
     page::Page,
-    site::{Machine, PATIENCE, PROXY, Running, Site, installed},
+    site::{BackgroundCommand, Machine, PATIENCE, PROXY, TestNetwork, installed},
 };
 
 const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
 
-pub(crate) fn all(page: &Page, security: &Page, site: &Site) {
+pub(crate) fn all(page: &Page, security: &Page, site: &TestNetwork) {
     let client = site.client_with_token("far", "work");
     for server in site.servers() {
         // Here the servers listen on loopback, so they must know the address that clients dial, too.
@@ -35,7 +35,7 @@ pub(crate) fn all(page: &Page, security: &Page, site: &Site) {
 }
 
 // Claim: a client with a token gets through, and one that asks for another name doesn't.
-fn pass_tls_through(page: &Page, site: &Site, client: &Machine<'_>) {
+fn pass_tls_through(page: &Page, site: &TestNetwork, client: &Machine<'_>) {
     let proxy = site.machine(PROXY);
     let stream = proxy.text_of(&page.block("ssl_preread"));
     let _nginx = nginx(&proxy, &format!("load_module {STREAM_MODULE}; events {{}} {stream}"));
@@ -45,7 +45,7 @@ fn pass_tls_through(page: &Page, site: &Site, client: &Machine<'_>) {
 
 // Claim: clients and the dashboard work through nginx, which has another port than the servers. Operators' calls don't, and nginx
 // refuses the servers of another cluster.
-fn end_https(page: &Page, site: &Site, client: &Machine<'_>) {
+fn end_https(page: &Page, site: &TestNetwork, client: &Machine<'_>) {
     let (n1, proxy) = (site.machine(1), site.machine(PROXY));
     client.write("company.pem", &certify(&proxy, "/etc/nginx"));
     proxy.write("/etc/nginx/cluster.pem", &n1.sh("sudo queue ca"));
@@ -78,7 +78,7 @@ fn end_https(page: &Page, site: &Site, client: &Machine<'_>) {
 }
 
 // Claim: a browser gets the company's certificate, and a client with a token still gets the cluster's.
-fn serve_browsers(page: &Page, site: &Site, client: &Machine<'_>) {
+fn serve_browsers(page: &Page, site: &TestNetwork, client: &Machine<'_>) {
     let n1 = site.machine(1);
     client.write("company.pem", &certify(&n1, "/etc/quorate"));
     n1.add_settings(&page.block("tls_cert_file"));
@@ -98,7 +98,7 @@ fn do_a_job(client: &Machine<'_>) {
 }
 
 /// Starts nginx as a single process, and waits until it listens.
-fn nginx(proxy: &Machine<'_>, settings: &str) -> Running {
+fn nginx(proxy: &Machine<'_>, settings: &str) -> BackgroundCommand {
     proxy.write("nginx.conf", &format!("daemon off; master_process off; pid pid; {settings}"));
     proxy.write("pid", "");
     let program = installed("nginx").unwrap().display().to_string();

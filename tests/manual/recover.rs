@@ -3,13 +3,13 @@
 use crate::{
     harness::until,
     page::Page,
-    site::{Machine, PATIENCE, Site},
+    site::{Machine, PATIENCE, TestNetwork},
 };
 
 #[test]
 fn the_page_about_recovery_works_as_written() {
     let page = Page::named("recover");
-    let site = Site::with_cluster(&Page::named("cluster"));
+    let site = TestNetwork::with_cluster(&Page::named("cluster"));
     let mailer = site.client_with_token("mailer", "work");
     mailer.sh("queue add --id first");
     one_server_loses_its_data(&page, &site);
@@ -18,7 +18,7 @@ fn the_page_about_recovery_works_as_written() {
     page.finish();
 }
 
-fn one_server_loses_its_data(page: &Page, site: &Site) {
+fn one_server_loses_its_data(page: &Page, site: &TestNetwork) {
     let [n1, n2, _] = site.servers();
     n2.run(&page.block("node.damaged"));
     // While the others still hear the old server, the page promises a conflict.
@@ -29,7 +29,7 @@ fn one_server_loses_its_data(page: &Page, site: &Site) {
     assert_eq!(n1.voters(), "n1,n2,n3");
 }
 
-fn most_servers_lose_their_data(page: &Page, site: &Site, mailer: &Machine<'_>) {
+fn most_servers_lose_their_data(page: &Page, site: &TestNetwork, mailer: &Machine<'_>) {
     let [n1, n2, n3] = site.servers();
     mailer.sh("queue add --id second --addr 10.0.0.1:8770");
     for server in [&n2, &n3] {
@@ -49,7 +49,7 @@ fn most_servers_lose_their_data(page: &Page, site: &Site, mailer: &Machine<'_>) 
     assert_eq!(mailer.sh("queue list --addr 10.0.0.3:8770"), "first\nsecond");
 }
 
-fn everything_but_a_backup_is_lost(page: &Page, site: &Site, mailer: &Machine<'_>) {
+fn everything_but_a_backup_is_lost(page: &Page, site: &TestNetwork, mailer: &Machine<'_>) {
     let n1 = site.machine(1);
     mailer.sh("queue add --id third");
     n1.run(&page.block("backup last.backup"));

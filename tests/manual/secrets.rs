@@ -1,9 +1,9 @@
 //! The sections of `docs/security.md` that make or replace keys and tokens.
 
-use crate::{page::Page, site::Site};
+use crate::{page::Page, site::TestNetwork};
 
 // Situation: a worker has a job while its token is replaced. Claim: the job runs once, and the worker takes the next.
-pub(crate) fn replace_a_token(page: &Page, site: &Site) {
+pub(crate) fn replace_a_token(page: &Page, site: &TestNetwork) {
     let (n1, client) = (site.machine(1), site.client());
     let listed = n1.run(&page.block("token create mailer --scope"));
     assert!(listed.lines().any(|name| name == "mailer"), "{listed}");
@@ -27,7 +27,7 @@ pub(crate) fn replace_a_token(page: &Page, site: &Site) {
 
 // Situation: an open cluster gets an access file, and is then closed. Claim: it keeps its jobs, and then requires a token.
 pub(crate) fn close(page: &Page) {
-    let site = Site::new();
+    let site = TestNetwork::new();
     let (servers, client) = (site.servers(), site.client());
     let n1 = &servers[0];
     let access = page.block("# Grafana");
@@ -66,12 +66,12 @@ pub(crate) fn close(page: &Page) {
 }
 
 pub(crate) fn keys(page: &Page) {
-    let site = Site::with_cluster(&Page::named("cluster"));
+    let site = TestNetwork::with_cluster(&Page::named("cluster"));
     change_the_key(page, &site);
     after_a_theft(page, &site);
 }
 
-fn spread_a_new_key(page: &Page, site: &Site) {
+fn spread_a_new_key(page: &Page, site: &TestNetwork) {
     let [n1, n2, n3] = site.servers();
     n1.run(&page.block("keygen --cluster /etc/quorate/new.key"));
     for server in [n2, n3] {
@@ -80,7 +80,7 @@ fn spread_a_new_key(page: &Page, site: &Site) {
 }
 
 // Claim: a client is served after each step on each server, and the old pin works no more at the end.
-fn change_the_key(page: &Page, site: &Site) {
+fn change_the_key(page: &Page, site: &TestNetwork) {
     let mailer = site.client_with_token("mailer", "work");
     mailer.sh("cp mailer.token old.token");
     let on_every_server = |words| {
@@ -101,7 +101,7 @@ fn change_the_key(page: &Page, site: &Site) {
 }
 
 // Situation: n3 is stolen, and keeps running. Claim: its key and all tokens are worthless afterwards, and the jobs are there.
-fn after_a_theft(page: &Page, site: &Site) {
+fn after_a_theft(page: &Page, site: &TestNetwork) {
     let [n1, n2, n3] = site.servers();
     let jobs = n1.sh("sudo queue count");
     spread_a_new_key(page, site);

@@ -20,7 +20,7 @@ use test_support::free_port;
 
 use crate::{
     foreign,
-    harness::{Said, until},
+    harness::{CommandOutput, until},
     page::{Block, Page, root},
 };
 
@@ -44,13 +44,13 @@ const CLIENT: u8 = 5;
 pub(crate) const PROXY: u8 = 6;
 
 /// Some machines in a network of their own. Their servers end with it.
-pub(crate) struct Site {
+pub(crate) struct TestNetwork {
     folder: TempDir,
     /// An address without its last number: `127.1.2.`.
     network: String,
 }
 
-impl Site {
+impl TestNetwork {
     /// Machines on which nothing runs.
     pub(crate) fn new() -> Self {
         let site = Self { folder: tempfile::tempdir().unwrap(), network: free_network() };
@@ -125,7 +125,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for TestNetwork {
     fn drop(&mut self) {
         for machine in (1..=MACHINES).map(|number| self.machine(number)) {
             let Ok(pid) = fs::read_to_string(machine.folder.join("quorate.pid")) else { continue };
@@ -167,7 +167,7 @@ pub(crate) fn installed(program: &str) -> Option<PathBuf> {
 /// A machine, and the variables of a shell there. Texts for it have the manual's addresses and paths.
 #[derive(Clone)]
 pub(crate) struct Machine<'site> {
-    site: &'site Site,
+    site: &'site TestNetwork,
     pub(crate) number: u8,
     /// Its `/`, which is also where its shell starts.
     pub(crate) folder: PathBuf,
@@ -218,13 +218,13 @@ impl Machine<'_> {
     }
 
     #[track_caller]
-    pub(crate) fn try_block(&self, block: &Block) -> Said {
+    pub(crate) fn try_block(&self, block: &Block) -> CommandOutput {
         self.start(block).finish()
     }
 
     /// Starts a block that doesn't end by itself.
     #[track_caller]
-    pub(crate) fn start(&self, block: &Block) -> Running {
+    pub(crate) fn start(&self, block: &Block) -> BackgroundCommand {
         self.spawn(&self.text_of(block))
     }
 
@@ -235,7 +235,7 @@ impl Machine<'_> {
     }
 
     #[track_caller]
-    pub(crate) fn try_sh(&self, script: &str) -> Said {
+    pub(crate) fn try_sh(&self, script: &str) -> CommandOutput {
         self.start_sh(script).finish()
     }
 
@@ -251,7 +251,7 @@ impl Machine<'_> {
     }
 
     /// Starts commands of the test's own.
-    pub(crate) fn start_sh(&self, script: &str) -> Running {
+    pub(crate) fn start_sh(&self, script: &str) -> BackgroundCommand {
         self.spawn(&self.localize(script))
     }
 
@@ -313,7 +313,7 @@ impl Machine<'_> {
         self.await_ready();
     }
 
-    fn spawn(&self, script: &str) -> Running {
+    fn spawn(&self, script: &str) -> BackgroundCommand {
         let output = [(); 2].map(|()| NamedTempFile::new_in(&self.folder).unwrap());
         let [stdout, stderr] = output.each_ref().map(|file| file.as_file().try_clone().unwrap());
         let bin = self.site.folder.path().join("bin");
@@ -332,18 +332,18 @@ impl Machine<'_> {
             .stdin(Stdio::null())
             .stdout(stdout)
             .stderr(stderr);
-        Running { child: shell.spawn().unwrap(), output }
+        BackgroundCommand { child: shell.spawn().unwrap(), output }
     }
 }
 
 /// Commands that run beside the test. Killed when dropped.
-pub(crate) struct Running {
+pub(crate) struct BackgroundCommand {
     child: Child,
     /// Their stdout and stderr.
     output: [NamedTempFile; 2],
 }
 
-impl Running {
+impl BackgroundCommand {
     /// Waits until their output has these words, and returns it.
     #[track_caller]
     pub(crate) fn await_output(&self, words: &str) -> String {
@@ -364,15 +364,15 @@ impl Running {
     }
 
     #[track_caller]
-    pub(crate) fn finish(mut self) -> Said {
+    pub(crate) fn finish(mut self) -> CommandOutput {
         let has_ended = until(PATIENCE, || self.child.try_wait().unwrap().is_some());
         assert!(has_ended, "it did not end: {}", self.output());
         let [stdout, stderr] = self.printed();
-        Said { code: self.child.wait().unwrap().code(), stdout, stderr }
+        CommandOutput { code: self.child.wait().unwrap().code(), stdout, stderr }
     }
 }
 
-impl Drop for Running {
+impl Drop for BackgroundCommand {
     fn drop(&mut self) {
         if self.child.try_wait().unwrap().is_none() {
             _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);

@@ -6,12 +6,12 @@ use serde_json::json;
 
 use crate::{
     page::Page,
-    site::{Machine, Site},
+    site::{Machine, TestNetwork},
 };
 
 #[test]
 fn the_page_about_troubleshooting_works_as_written() {
-    let (page, site) = (Page::named("troubleshooting"), Site::with_server());
+    let (page, site) = (Page::named("troubleshooting"), TestNetwork::with_server());
     let client = site.client_with_token("helpdesk", "work,manage");
     client.write("cluster.pem", &site.machine(1).sh("sudo queue ca"));
     what_failed(&page, &client);

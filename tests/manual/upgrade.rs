@@ -1,16 +1,16 @@
 //! `docs/upgrade.md`. `jepsen-like upgrade` tries the upgrade itself, from each release.
 
-use crate::{page::Page, site::Site};
+use crate::{page::Page, site::TestNetwork};
 
 #[test]
 fn the_page_about_upgrades_works_as_written() {
-    let (page, site) = (Page::named("upgrade"), Site::with_server());
+    let (page, site) = (Page::named("upgrade"), TestNetwork::with_server());
     keep_the_way_back(&page, &site);
     take_the_jobs_along(&page, &site);
     page.finish();
 }
 
-fn keep_the_way_back(page: &Page, site: &Site) {
+fn keep_the_way_back(page: &Page, site: &TestNetwork) {
     let (n1, admin) = (site.machine(1), site.client_with_token("admin", "admin"));
     admin.write("cluster.pem", &n1.sh("sudo queue ca"));
     let is_held = "curl -fsS --cacert cluster.pem --oauth2-bearer \"$(cat admin.token)\" https://10.0.0.1:8770/admin/config \
@@ -23,7 +23,7 @@ fn keep_the_way_back(page: &Page, site: &Site) {
 }
 
 // Claim: the unfinished jobs arrive with their fields, in their order, and depend only on jobs that came along.
-fn take_the_jobs_along(page: &Page, old: &Site) {
+fn take_the_jobs_along(page: &Page, old: &TestNetwork) {
     let before = old.client_with_token("mover", "work");
     before.sh(
         "queue add --id done; job=$(queue claim --worker w); queue complete done --token ${job#* }
@@ -33,7 +33,7 @@ fn take_the_jobs_along(page: &Page, old: &Site) {
     );
     before.run(&page.block("queue list"));
     before.run(&page.block("jq -cs"));
-    let new = Site::with_server();
+    let new = TestNetwork::with_server();
     let after = new.client_with_token("mover", "work");
     before.copy("jobs.ndjson", &after);
     after.run(&page.block("queue add"));

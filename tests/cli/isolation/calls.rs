@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde_json::{Value, json};
 
-use super::site::{Connection, Site};
+use super::site::{Connection, Fixture};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum Tenant {
     A,
     B,
 }
 
 #[derive(Debug)]
 pub(super) struct Call {
-    side: Side,
+    side: Tenant,
     path: String,
     /// `null` for a `GET`.
     body: Value,
@@ -30,11 +30,11 @@ pub(super) struct World {
     operator: Connection,
     /// The job and the token of each grant to each side.
     grants: [Vec<(String, Value)>; 2],
-    owners: BTreeMap<String, Side>,
+    owners: BTreeMap<String, Tenant>,
 }
 
 impl World {
-    pub(super) fn new(site: &Site, name: &str, b_has_all: bool) -> Self {
+    pub(super) fn new(site: &Fixture, name: &str, b_has_all: bool) -> Self {
         let (mark, mut operator) = (format!("-{name}-"), site.connect("all"));
         let schedule = json!({"cron": "0 0 29 2 *", "job": {"queue": format!("b{mark}1")}});
         operator.send("PUT", &format!("/schedules/s{mark}"), &schedule);
@@ -47,7 +47,7 @@ impl World {
         call.new_id().is_some_and(|id| self.is_foreign(id, call.side))
     }
 
-    fn is_foreign(&self, id: &str, side: Side) -> bool {
+    fn is_foreign(&self, id: &str, side: Tenant) -> bool {
         self.owners.get(id).is_some_and(|owner| *owner != side)
     }
 
@@ -106,9 +106,9 @@ fn comparable(value: Value) -> Value {
 }
 
 /// The choices for one call.
-struct Draw<'draw> {
+struct CallGenerator<'draw> {
     rng: &'draw mut StdRng,
-    side: Side,
+    side: Tenant,
     world: &'draw World,
     step: usize,
 }
@@ -121,15 +121,15 @@ impl Call {
     }
 
     /// Draws the next call of a side in the world that has both.
-    pub(super) fn draw(rng: &mut StdRng, side: Side, world: &World, step: usize) -> Self {
-        let mut draw = Draw { rng, side, world, step };
+    pub(super) fn draw(rng: &mut StdRng, side: Tenant, world: &World, step: usize) -> Self {
+        let mut draw = CallGenerator { rng, side, world, step };
         let call = |path: &str, body| Self { side, path: path.to_owned(), body, grant: None };
         match draw.rng.random_range(0..20) {
             0..6 => call("/work/add", draw.job()),
             6..10 => call("/work/claim_batch", draw.claim()),
             10 => call("/work/cancel", json!({"work_id": draw.id()})),
             11..14 => call(&format!("/work/get/{}?related=true", draw.id()), Value::Null),
-            14 if side == Side::B => {
+            14 if side == Tenant::B => {
                 call("/schedules/s@/run", json!({"request_id": format!("r@{}", step / 50)}))
             }
             // The id of one of the schedule's next runs.
@@ -142,18 +142,18 @@ impl Call {
     }
 }
 
-impl Draw<'_> {
+impl CallGenerator<'_> {
     fn name(&mut self, kind: &str, count: usize) -> String {
         format!("{kind}@{}", self.rng.random_range(0..count))
     }
 
     fn queue(&mut self) -> String {
-        self.name(if self.side == Side::A { "a" } else { "b" }, 2)
+        self.name(if self.side == Tenant::A { "a" } else { "b" }, 2)
     }
 
     /// A token for all queues sees the other side's jobs by right, so it doesn't name them.
     fn is_limited(&self) -> bool {
-        self.side == Side::A || !self.world.b_has_all
+        self.side == Tenant::A || !self.world.b_has_all
     }
 
     /// One of the latest ids, whoever has it.

@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{
 
 use crate::harness::{PATIENCE, Server, User, two_ports};
 
-pub(super) struct Site {
+pub(super) struct Fixture {
     server: Option<Server>,
     user: User,
     port: u16,
@@ -24,7 +24,7 @@ pub(super) struct Site {
     tokens: BTreeMap<&'static str, String>,
 }
 
-impl Site {
+impl Fixture {
     #[expect(deprecated, reason = "aws-lc-rs makes the build much larger")]
     pub(super) fn start() -> Self {
         let other = std::env::var_os("QUORATE_UNDER_TEST");

@@ -56,7 +56,7 @@ pub(super) fn bytes(status: u16, headers: &str, body: &[u8]) -> Vec<u8> {
 }
 
 #[derive(Default)]
-struct Seen {
+struct RequestLog {
     requests: Vec<Request>,
     /// Each connection, until it has ended.
     connections: Vec<Option<TcpStream>>,
@@ -66,7 +66,7 @@ struct Seen {
 pub(super) struct Receiver {
     listener: TcpListener,
     accepting: Option<JoinHandle<()>>,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<RequestLog>>,
 }
 
 impl Receiver {
@@ -76,7 +76,7 @@ impl Receiver {
         script: fn(&Request) -> Reply,
     ) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
-        let seen = Arc::new(Mutex::new(Seen::default()));
+        let seen = Arc::new(Mutex::new(RequestLog::default()));
         let (listening, seeing) = (listener.try_clone().unwrap(), Arc::clone(&seen));
         let accept = move || {
             for (number, stream) in listening.incoming().map_while(Result::ok).enumerate() {
@@ -131,7 +131,7 @@ fn serve(
     stream: impl Read + Write,
     connection: usize,
     script: fn(&Request) -> Reply,
-    seen: &Mutex<Seen>,
+    seen: &Mutex<RequestLog>,
 ) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     loop {

@@ -12,7 +12,7 @@ use tokio::{
 use tokio_rustls::client::TlsStream;
 
 use super::{body, code, handle, redrive, succeeded, visible_in};
-use crate::support::{Reply, Setup, Site, encrypted, eventually, read_reply};
+use crate::support::{Reply, Setup, TestNode, encrypted, eventually, read_reply};
 
 /// A program with an AWS key, and its connection.
 struct SignedClient {
@@ -23,21 +23,21 @@ struct SignedClient {
     stream: TlsStream<TcpStream>,
 }
 
-async fn start() -> Site {
+async fn start() -> TestNode {
     let site = Setup { key: Some(1), ..Setup::default() }.start().await;
     site.until_ready().await;
     site.until_upgraded().await;
     site
 }
 
-async fn as_operator(site: &Site, method: &str, path: &str, body: &Value) -> Value {
+async fn as_operator(site: &TestNode, method: &str, path: &str, body: &Value) -> Value {
     let (name, token) = site.operator();
     let body = if body.is_null() { String::new() } else { body.to_string() };
     site.send(method, path, &[(name, &token)], body.as_bytes()).await.json()
 }
 
 impl SignedClient {
-    async fn new(site: &Site, token: Value) -> Self {
+    async fn new(site: &TestNode, token: Value) -> Self {
         let created = as_operator(site, "POST", "/tokens", &token).await;
         let bearer = format!("Bearer {}", created["secret"].as_str().unwrap());
         let key = site.send("GET", "/aws-key", &[("Authorization", &bearer)], b"").await.json();
@@ -84,7 +84,7 @@ impl SignedClient {
     }
 
     /// The code of a call that is refused for its key. The server closes the connection after some of them.
-    async fn denied(&self, site: &Site, change: impl FnOnce(String) -> String) -> String {
+    async fn denied(&self, site: &TestNode, change: impl FnOnce(String) -> String) -> String {
         let request =
             change(self.request("SendMessage", &body("q", json!({"MessageBody": "one"}))));
         code(&site.raw(request.as_bytes()).await.unwrap(), 403)

@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::support::{Ahead, Reply, Setup, Site};
+use crate::support::{Reply, Setup, SkippingClock, TestNode};
 
 /// An open server whose time a test can skip.
 struct SqsServer {
-    site: Site,
-    clock: Arc<Ahead>,
+    site: TestNode,
+    clock: Arc<SkippingClock>,
 }
 
 impl SqsServer {
     async fn start() -> Self {
-        let clock = Ahead::start();
+        let clock = SkippingClock::start();
         let site = Setup { clock: clock.clone(), ..Setup::default() }.start().await;
         site.until_ready().await;
         site.until_upgraded().await;

@@ -14,14 +14,14 @@ use crate::harness::{PATIENCE, Server, User, finish, signal, until};
 
 /// What went through a relay.
 #[derive(Default)]
-struct Passed {
+struct RelayLog {
     heartbeats: usize,
     /// Whether a heartbeat came while the claim that was called back had no answer yet; `None` as long
     /// as none was called back.
     beat_meanwhile: Option<bool>,
 }
 
-type Record = Arc<(Mutex<Passed>, Condvar)>;
+type Record = Arc<(Mutex<RelayLog>, Condvar)>;
 
 /// Hands requests on to a server. A claim that does not wait, as one that is called back, is handed on
 /// once a heartbeat has come after it, or its client has given it up.
@@ -64,7 +64,7 @@ fn serve(mut client: TcpStream, server: &str, record: &Record) -> Option<()> {
 fn await_heartbeat(client: &TcpStream, record: &Record) -> bool {
     let passed = record.0.lock().unwrap();
     let before = passed.heartbeats;
-    let none_yet = |passed: &mut Passed| passed.heartbeats == before;
+    let none_yet = |passed: &mut RelayLog| passed.heartbeats == before;
     drop(record.1.wait_timeout_while(passed, PATIENCE, none_yet).unwrap());
     client.set_nonblocking(true).unwrap();
     let is_there = client.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);

@@ -6,7 +6,7 @@ use quorate::http::Limits;
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
-use crate::support::{PATIENCE, Reply, Site, pause, read_reply};
+use crate::support::{PATIENCE, Reply, TestNode, pause, read_reply};
 
 /// Much longer than the test takes, for long polls that the server ends early.
 const WAIT_MS: u64 = 60_000;
@@ -27,7 +27,7 @@ fn is_last(reply: &Reply) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kept_connection_ends_with_an_answer() {
     let limits = Limits { shutdown_grace: 10 * PATIENCE, ..Limits::default() };
-    let mut site = Site::with(limits).await;
+    let mut site = TestNode::with(limits).await;
     let (mut kept, mut idle) = (site.connect().await, site.connect().await);
     assert!(!is_last(&ask(&mut idle, "/health").await));
     assert!(!is_last(&ask(&mut kept, "/health").await));
@@ -44,7 +44,7 @@ async fn a_kept_connection_ends_with_an_answer() {
 // HTTP/2. Claim: both get an answer at once.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_waits_is_answered_when_the_server_stops() {
-    let mut site = Site::start().await;
+    let mut site = TestNode::start().await;
     site.done("/work/add", r#"{"work_id":"j"}"#).await;
     let mut waiting = site.connect().await;
     let stream = TokioIo::new(site.connect().await);

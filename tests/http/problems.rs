@@ -13,21 +13,21 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::{
-    disks::{CROWDED, Gauge, RESERVE, ROOMY},
+    disks::{CROWDED, FakeDiskSpace, RESERVE, ROOMY},
     overview::fail,
-    support::{PATIENCE, Reply, Setup, Site, cluster, eventually, pause, poll, with_stall},
+    support::{PATIENCE, Reply, Setup, TestNode, cluster, eventually, pause, poll, with_stall},
 };
 
 /// The machine's clocks, with a wall clock that tests can move forward.
 #[derive(Debug)]
-struct Forward {
+struct OffsetClock {
     machine: MachineClock,
     by_ms: AtomicU64,
 }
 
 const HOUR_MS: u64 = 3_600_000;
 
-impl Forward {
+impl OffsetClock {
     fn start() -> Arc<Self> {
         Arc::new(Self { machine: MachineClock::start(), by_ms: AtomicU64::new(0) })
     }
@@ -37,7 +37,7 @@ impl Forward {
     }
 }
 
-impl Clock for Forward {
+impl Clock for OffsetClock {
     fn monotonic_ms(&self) -> u64 {
         self.machine.monotonic_ms()
     }
@@ -48,27 +48,27 @@ impl Clock for Forward {
 }
 
 /// The troubles with this code, as this node reports them.
-async fn told(site: &Site, code: &str) -> Vec<Value> {
+async fn told(site: &TestNode, code: &str) -> Vec<Value> {
     let status = site.get("/status").await.json();
     let troubles = status["troubles"].as_array().expect("it says what is wrong").iter();
     troubles.filter(|trouble| trouble["code"] == code).cloned().collect()
 }
 
 /// The subjects of these troubles.
-async fn subjects(site: &Site, code: &str) -> Vec<String> {
+async fn subjects(site: &TestNode, code: &str) -> Vec<String> {
     let troubles = told(site, code).await;
     troubles.iter().map(|trouble| trouble["subject"].as_str().unwrap().to_owned()).collect()
 }
 
-async fn oldest(site: &Site, queue: &str) -> u64 {
+async fn oldest(site: &TestNode, queue: &str) -> u64 {
     let status = site.get("/status").await.json();
     status["work"]["queues"][queue]["oldest_pending_ms"].as_u64().expect("a job is pending")
 }
 
 /// Three voters whose disks have this many free bytes, and the disks.
-async fn with_disks(free_bytes: u64) -> (Vec<Site>, Vec<Arc<Gauge>>) {
+async fn with_disks(free_bytes: u64) -> (Vec<TestNode>, Vec<Arc<FakeDiskSpace>>) {
     let mut setups = Setup::three();
-    let gauges: Vec<_> = setups.iter().map(|_| Arc::new(Gauge::with(free_bytes))).collect();
+    let gauges: Vec<_> = setups.iter().map(|_| Arc::new(FakeDiskSpace::with(free_bytes))).collect();
     for (setup, gauge) in setups.iter_mut().zip(&gauges) {
         (setup.space, setup.disk_reserve_bytes) = (gauge.clone(), RESERVE);
     }
@@ -80,15 +80,16 @@ async fn with_disks(free_bytes: u64) -> (Vec<Site>, Vec<Arc<Gauge>>) {
     (sites, gauges)
 }
 
-async fn leader_of(sites: &[Site]) -> usize {
-    let label = |site: &Site| site.handle.status().raft.me.label;
+async fn leader_of(sites: &[TestNode]) -> usize {
+    let label = |site: &TestNode| site.handle.status().raft.me.label;
     let leader = || sites.iter().position(|site| site.handle.leader() == Some(label(site)));
     eventually("there is a leader", async || leader()).await
 }
 
 /// Adds jobs at every node until all know another leader. Fails with the first refusal.
-async fn add_until_another_leads(sites: &[Site], label: &str) -> Result<(), Reply> {
-    let knows_another = |site: &Site| site.handle.leader().is_some_and(|leader| leader != label);
+async fn add_until_another_leads(sites: &[TestNode], label: &str) -> Result<(), Reply> {
+    let knows_another =
+        |site: &TestNode| site.handle.leader().is_some_and(|leader| leader != label);
     let adding = async {
         while !sites.iter().all(knows_another) {
             for site in sites {
@@ -211,7 +212,7 @@ async fn while_all_disks_are_short_adds_are_refused_by_name() {
 // time doesn't start when it was added.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_waits_from_when_it_could_run() {
-    let clock = Forward::start();
+    let clock = OffsetClock::start();
     let site = Setup { clock: clock.clone(), ..Setup::default() }.start().await;
     site.until_ready().await;
     let run_at_ms = clock.wall_ms() + 2 * HOUR_MS - 60_000;
@@ -238,7 +239,7 @@ async fn a_job_waits_from_when_it_could_run() {
 // Situation: a queue is full, so a schedule can't add its job.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_that_cannot_add_its_job_is_told() {
-    let clock = Forward::start();
+    let clock = OffsetClock::start();
     let site = Setup { clock: clock.clone(), ..Setup::default() }.start().await;
     site.until_upgraded().await;
     site.add(json!({"work_id": "a", "queue": "small"})).await;
@@ -256,7 +257,7 @@ async fn a_schedule_that_cannot_add_its_job_is_told() {
 // Situation: a worker got a job an hour ago, and waits for another one in a long poll.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_waits_for_work_is_seen_now() {
-    let clock = Forward::start();
+    let clock = OffsetClock::start();
     let site = Setup { clock: clock.clone(), ..Setup::default() }.start().await;
     site.until_ready().await;
     site.add(json!({"work_id": "j"})).await;
@@ -273,7 +274,7 @@ async fn a_worker_that_waits_for_work_is_seen_now() {
 // Claim: there is no trouble until jobs fail. Then a trouble names the queue and the command that retries the jobs.
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_letters_and_failures_in_a_row_are_told_until_they_are_mended() {
-    let site = Site::start().await;
+    let site = TestNode::start().await;
     site.add(json!({"work_id": "fine", "queue": "mail"})).await;
     assert_eq!(site.get("/status").await.json()["troubles"], json!([]));
     site.claim().await;
@@ -303,7 +304,7 @@ async fn dead_letters_and_failures_in_a_row_are_told_until_they_are_mended() {
 /// api 3.status.recent-first
 #[tokio::test(flavor = "multi_thread")]
 async fn failures_of_the_last_minutes_come_before_older_troubles() {
-    let clock = Forward::start();
+    let clock = OffsetClock::start();
     let site = Setup { clock: clock.clone(), ..Setup::default() }.start().await;
     site.until_ready().await;
     let since_at_ms = fail(&site, "old").await;
