@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn payloads_have_any_length_and_tell_when_they_were_due() {
+    fn payloads_have_any_length_and_record_when_they_were_due() {
         for bytes in [18, 128, 65_600, 1_000_000] {
             let payload = RawValue::from_string(filled(1_790_000_000_000_000, bytes)).unwrap();
             assert_eq!((payload.get().len(), due(&payload)), (bytes, Some(1_790_000_000_000_000)));
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_refused_rests_as_long_as_it_is_told() {
+    fn a_refused_caller_pauses_as_long_as_the_response_says() {
         let refused = ApiError::new(Code::RateLimited, "No.").with("retry_after_ms", 70);
         let body = serde_json::to_vec(&refused).unwrap();
         let told = ("rate_limited".to_owned(), Duration::from_millis(70));

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_of_a_file_is_reported_and_named() {
+    fn every_error_of_a_file_is_reported_and_named() {
         let errors = yaml(
             "drainms: 3\nvoters: n1\nnodes: {n1: {port: 70000, host: a}, n2: {port: 1}, n3: 4}\nwhat: 1\n",
         )
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_file_gives_nothing_and_a_missing_one_is_a_fault() {
+    fn an_empty_file_gives_nothing_and_a_missing_one_is_an_error() {
         assert_eq!(yaml("# nothing\n").unwrap().values.len(), 0);
         let problem = ConfigFile::read(Path::new("/nonexistent/cluster.yaml")).unwrap_err();
         assert!(problem.to_string().starts_with("config: cannot read /nonexistent/cluster.yaml"));

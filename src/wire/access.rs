@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_a_cluster_is_told_from_others() {
+    fn a_token_of_a_cluster_is_distinguished_from_others() {
         let token = AccessToken::generate();
         assert!(token.is_long_secret() && token != AccessToken::generate());
         assert_eq!(AccessToken::of_cluster(&token.credentials()), Some(token));
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_in_place_of_a_files_name_is_told_from_a_path() {
+    fn a_token_given_as_a_file_name_is_distinguished_from_a_path() {
         let pinned = AccessToken::generate().with_pin(&"a".repeat(52));
         let signed = ["a".repeat(30), "b".repeat(30), "c".repeat(30)].join(".");
         for token in [pinned.as_str(), "h9Vd3Kf6Yp0LrNe5\n", "h9Vd3Kf6/p0LrNe5+A==", &signed] {

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_command_reports_is_told_from_what_it_prints() {
+    fn a_commands_progress_is_distinguished_from_its_output() {
         for (progress, is_its_own) in [
             ("null", false),
             (r#"{"log": "x"}"#, false),

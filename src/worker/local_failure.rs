@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_shell_cannot_find_is_the_machines_fault_unless_the_job_has_named_it() {
+    fn a_missing_program_is_a_local_failure_unless_the_job_has_named_it() {
         for complaint in [
             "sh: 1: convert: not found",
             "bash: line 1: convert: command not found",

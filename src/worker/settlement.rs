@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_says_what_was_complained_of_last_and_how_it_ended() {
+    fn a_failure_has_the_last_error_line_and_the_exit_status() {
         let error = |settlement: &Settlement| settlement.detail().unwrap();
         assert_eq!(
             error(&ended(3, "x", "no disk")),
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_does_not_take_is_left_out_and_the_rest_is_told() {
+    fn what_a_server_refuses_is_left_out_and_the_rest_is_reported() {
         let refused = |code| ClientError::Api(Box::new(ApiError::new(code, "It is too deep.")));
         let result = to_raw_value(&1).ok();
         let complete = Settlement::Complete { result, remark: Diagnostics::default() };

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_names_its_variable() {
+    fn an_error_names_its_variable() {
         let told = |addresses, file: Option<&str>| {
             Options::of(addresses, None, file.map(str::to_owned)).unwrap_err().to_string()
         };

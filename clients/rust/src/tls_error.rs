@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_that_does_not_know_the_clusters_name_is_told_it() {
+    fn the_error_for_a_proxy_that_lacks_the_clusters_name_has_that_name() {
         let closed = io::Error::from(io::ErrorKind::UnexpectedEof);
         let refused = io::Error::other(TlsError::AlertReceived(AlertDescription::UnrecognisedName));
         for error in [closed, refused] {

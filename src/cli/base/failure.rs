@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_of_a_configuration_is_a_line() {
+    fn each_error_of_a_configuration_is_a_line() {
         let failure = Failure::usage("a: is wrong\nb: is too");
         assert_eq!(failure.render(false), "error: a: is wrong\nerror: b: is too\n");
     }

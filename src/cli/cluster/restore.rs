@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_is_too_small_is_told_what_it_needs() {
+    fn a_disk_that_is_too_small_gets_an_error_with_the_needed_size() {
         assert_eq!(check_free_space(100 << 20, 100 << 20, 0), Ok(()));
         let failure = check_free_space(100 << 20, 60 << 20, 150 << 20).unwrap_err();
         let expected =

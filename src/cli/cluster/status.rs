@@ -154,7 +154,7 @@ mod tests {
 
     // Claim: what is wrong comes first for people, and last for programs, which count lines.
     #[test]
-    fn troubles_come_first_in_words() {
+    fn problems_come_first_as_sentences() {
         let body = |troubles: &str| {
             format!(
                 r#"{{"node_id":"n1","role":"leader","leader_id":"n1","term":2,"alive_peers":1,"voters":["n1"],

@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn an_import_id_leaves_room_for_the_line() {
+    fn an_import_id_leaves_space_for_the_line() {
         assert!(import_id("2026-11-20").is_ok());
         assert!(import_id(&"x".repeat(101)).is_err());
         assert!(import_id("a b").is_err());

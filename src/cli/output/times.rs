@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_told_from_now() {
+    fn times_are_shown_relative_to_now() {
         assert_eq!(from_now(1_000, 64_000), "1 min 3 s ago");
         assert_eq!(from_now(64_000, 1_000), "in 1 min 3 s");
     }

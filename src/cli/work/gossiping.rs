@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_this_machine_nothing_is_said_unsealed() {
+    fn gossip_beyond_this_machine_is_always_encrypted() {
         let members = peers(&MEMBERS.replace("ADDRESS", "192.0.2.1:8771"));
         let refused = member("w2", &members, &GossipSettings::default());
         assert!(refused.unwrap_err().contains("--gossip-key-file"));
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn its_port_and_what_the_others_are_told_can_be_chosen() {
+    fn its_port_and_advertised_address_can_be_chosen() {
         let settings = |advertise: Option<&str>| GossipSettings {
             port: Some(21_234),
             advertise: advertise.map(str::to_owned),

@@ -188,7 +188,7 @@ fn labels_are_those_of_the_nodes_entry() {
 }
 
 #[test]
-fn all_faults_are_reported_at_once_one_line_each() {
+fn all_errors_are_reported_at_once_one_line_each() {
     let flags = [("listen", "nowhere"), ("drain_ms", "2h"), ("timing", "fast")];
     let variables = [
         ("QUEUE_SEGMENT_BYTES", "1"),

@@ -97,7 +97,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn the_process_is_told_of_under_the_names_that_every_exporter_has() {
+    fn process_metrics_have_the_names_that_every_exporter_uses() {
         let text = metrics();
         let value = |name: &str| {
             let line = text.lines().find_map(|line| line.strip_prefix(&format!("{name} ")));

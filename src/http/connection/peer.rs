@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_others_can_point_here_is_told_from_an_address() {
+    fn a_name_that_others_can_point_here_is_distinguished_from_an_address() {
         for host in ["localhost:8770", "LocalHost", "127.0.0.1", "[::1]:8770", "10.1.2.3:8770"] {
             assert!(is_address_or_localhost(host), "{host}");
         }

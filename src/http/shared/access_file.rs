@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_in_a_token_file_is_reported_with_its_line() {
+    fn an_error_in_a_token_file_is_reported_with_its_line() {
         let good = "# of the dashboards\nread  0123456789abcdef\n\nadmin\tfedcba9876543210\n";
         assert_eq!(FileTokens::parse(good).unwrap().tokens().len(), 2);
         for (text, error) in [

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_read_says_how_fresh_and_how_patient_it_is() {
+fn a_read_has_a_consistency_and_a_wait() {
     let read = ReadQuery::parse(Some("wait_ms=5s&consistency=stale")).unwrap();
     assert_eq!(read, ReadQuery { wait_ms: Some(5000), freshness: Freshness::Stale });
     assert_eq!(ReadQuery::parse(None).unwrap(), ReadQuery::default());

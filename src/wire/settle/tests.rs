@@ -76,7 +76,7 @@ fn the_reason_of_a_failure_gets_through_whatever_it_holds() {
 }
 
 #[test]
-fn a_report_that_cannot_be_mended_is_refused_for_its_first_fault() {
+fn a_report_that_cannot_be_repaired_is_refused_for_its_first_error() {
     for body in [&b"{\"work_id\":\"j\",\"error\":\"\xff\"}"[..], b"{\"token\":1", b"", b"{\xff}"] {
         assert_eq!(FailRequest::parse(body).unwrap_err().code, Code::InvalidJson);
     }

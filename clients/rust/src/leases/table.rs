@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn two_of_three_heartbeats_may_be_lost_and_the_shortest_lease_sets_the_pace() {
+    fn two_of_three_heartbeats_may_be_lost_and_the_shortest_lease_sets_the_interval() {
         let (mut table, _hears) = table(&[(1, 600_000)]);
         assert_eq!(table.next_beat(), Some(NOW + seconds(10)));
         table.hold(&work((2, 3_000)), NOW);
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_or_cancelled_job_is_told_and_another_token_means_nothing() {
+    fn a_lost_or_cancelled_job_is_reported_and_another_token_is_ignored() {
         for (status, why) in
             [(BeatStatus::Lost, Lost::Taken), (BeatStatus::CancelRequested, Lost::Cancelled)]
         {

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_named_by_its_place() {
+    fn an_error_names_its_position() {
         for (text, before, complaint) in [
             ("{}\n{\"a\": }\n", 1, "line 2: is not JSON: expected value, at column 7"),
             ("{\n \"a\": 1\n \"b\": 2\n}\n", 0, "line 1: the object that begins here is not JSON"),

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quote_that_is_not_closed_is_a_fault_where_it_opens() {
+    fn an_unclosed_quote_is_an_error_where_it_opens() {
         assert!(
             read("a\nb,\"c\nd\n").unwrap_err().starts_with("line 2: this cell begins with a quote")
         );
