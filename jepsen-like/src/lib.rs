@@ -13,7 +13,6 @@
 //! history. Neither the library nor the binary imports a crate of the server, so they share no bug with it.
 
 mod bounds;
-pub mod chance;
 pub mod checker;
 pub mod classify;
 pub mod downstream;
@@ -22,6 +21,7 @@ mod hashed;
 pub mod history;
 mod judge;
 mod linear;
+pub mod random;
 mod replay;
 pub mod watch;
 pub mod workload;

@@ -9,7 +9,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -182,9 +182,9 @@ fn quoted(word: String) -> String {
 /// A new random seed.
 pub(crate) fn fresh_seed() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut chance = Chance::of(now.as_secs() ^ u64::from(now.subsec_nanos()) << 20);
+    let mut random = SeededRng::of(now.as_secs() ^ u64::from(now.subsec_nanos()) << 20);
     // Short enough to type.
-    chance.next() >> 32
+    random.next() >> 32
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 
 use std::hash::{DefaultHasher, Hasher as _};
 
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 use serde_json::Value;
 
 /// The longest texts that the API accepts, bytes. The limits of JSON values include the two quotes.
@@ -34,8 +34,8 @@ pub(crate) struct Text {
 
 impl Text {
     /// A text of this length with a random stamp.
-    pub(crate) const fn of(len: usize, chance: &mut Chance) -> Self {
-        Self { stamp: chance.below(STAMPS), len }
+    pub(crate) const fn of(len: usize, random: &mut SeededRng) -> Self {
+        Self { stamp: random.below(STAMPS), len }
     }
 
     /// The text as a JSON string.
@@ -52,10 +52,10 @@ impl Text {
 }
 
 /// Draws a length from `least` to `most`. Each doubling is equally likely, so most texts are short.
-pub(crate) fn any_length(least: usize, most: usize, chance: &mut Chance) -> usize {
+pub(crate) fn any_length(least: usize, most: usize, random: &mut SeededRng) -> usize {
     let doublings = (most / least).ilog2() + 1;
-    let from = least << chance.below(doublings.into());
-    (from + usize::try_from(chance.below(from as u64)).expect("below a length")).min(most)
+    let from = least << random.below(doublings.into());
+    (from + usize::try_from(random.below(from as u64)).expect("below a length")).min(most)
 }
 
 /// Finds the first whole stamp in a part of a file. Returns its offset and its number.
@@ -116,9 +116,9 @@ mod tests {
 
     #[test]
     fn lengths_reach_both_ends_and_are_mostly_short() {
-        let mut chance = Chance::of(1);
+        let mut random = SeededRng::of(1);
         let mut lengths: Vec<_> =
-            (0..1_001).map(|_| any_length(16, ERROR_MAX, &mut chance)).collect();
+            (0..1_001).map(|_| any_length(16, ERROR_MAX, &mut random)).collect();
         lengths.sort_unstable();
         assert_eq!((lengths[0], lengths[1_000]), (16, ERROR_MAX));
         assert!(lengths[500] < 2_000);

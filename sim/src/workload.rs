@@ -6,8 +6,8 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use jepsen_like::{
-    chance::Chance,
     history::{Failure, Function},
+    random::SeededRng,
     workload::{self, Board, Call, Client as _, Habits, Workload},
 };
 use membership::Keyring;
@@ -88,7 +88,7 @@ struct Client {
     recorder: Recorder,
     process: Process,
     rng: StdRng,
-    chance: Chance,
+    random: SeededRng,
     phase: watch::Receiver<Phase>,
     board: Arc<Board>,
     rounds: Arc<Rounds>,
@@ -124,7 +124,7 @@ impl Clients {
             recorder: self.recorder.clone(),
             process: self.recorder.process(self.host),
             rng: self.rng(number),
-            chance: Chance::of(self.seed.wrapping_mul(37).wrapping_add(number)),
+            random: SeededRng::of(self.seed.wrapping_mul(37).wrapping_add(number)),
             phase: self.phase.clone(),
             board: Arc::clone(&self.board),
             rounds: Arc::clone(&self.rounds),
@@ -197,11 +197,11 @@ impl Client {
 
     /// Those of its next operation: of all workloads, as far as the log knows their commands.
     fn habits(&mut self) -> &'static Habits {
-        if self.has_conditions() && self.chance.below(4) == 0 {
+        if self.has_conditions() && self.random.below(4) == 0 {
             self.recorder.count(PLACED);
-            Workload::Placement.habits(&mut self.chance)
+            Workload::Placement.habits(&mut self.random)
         } else {
-            Workload::Mixed.habits(&mut self.chance)
+            Workload::Mixed.habits(&mut self.random)
         }
     }
 
@@ -287,8 +287,8 @@ impl Client {
 }
 
 impl workload::Client for Client {
-    fn chance(&mut self) -> &mut Chance {
-        &mut self.chance
+    fn random(&mut self) -> &mut SeededRng {
+        &mut self.random
     }
 
     fn board(&self) -> Arc<Board> {

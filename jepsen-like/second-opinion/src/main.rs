@@ -19,9 +19,9 @@ use search::{Order, search};
 
 /// The model of a job, as Porcupine wants it.
 #[derive(Debug, Clone)]
-struct OneJob;
+struct JobModel;
 
-impl Model for OneJob {
+impl Model for JobModel {
     type State = Job;
     type Op = Call;
     type Metadata = ();
@@ -36,7 +36,7 @@ impl Model for OneJob {
 }
 
 /// The same calls for Porcupine. One that is indeterminate ends after all others: there it is always right.
-fn operations(calls: &[Call]) -> Vec<Operation<OneJob>> {
+fn operations(calls: &[Call]) -> Vec<Operation<JobModel>> {
     let place = |place: u64| i64::try_from(place).expect("a small history");
     let operation = |call: &Call| Operation {
         client_id: None,
@@ -49,9 +49,9 @@ fn operations(calls: &[Call]) -> Vec<Operation<OneJob>> {
 }
 
 /// `SplitMix64`.
-struct Chance(u64);
+struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -97,9 +97,9 @@ impl Chance {
 
 fn main() -> ExitCode {
     let histories = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(20_000);
-    let (mut chance, mut with_an_order) = (Chance(1), 0_u64);
+    let (mut random, mut with_an_order) = (SeededRng(1), 0_u64);
     for _ in 0..histories {
-        let calls = chance.calls();
+        let calls = random.calls();
         let ours = search(&calls);
         let porcupine = check_operations(&operations(&calls));
         if (ours == Order::Found) != porcupine {

@@ -24,7 +24,7 @@ use crate::{
     recorder::Recorder,
     texts::shorten,
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 use jepsen_like::workload::{self, Board, Call, Client, Workload};
 
 /// Longer than a node holds a request.
@@ -131,7 +131,7 @@ impl Scene {
 /// A client that records its calls in the history.
 pub(crate) struct Caller {
     pub(super) scene: Arc<Scene>,
-    pub(super) chance: Chance,
+    pub(super) random: SeededRng,
     /// Unique among the clients.
     pub(super) name: String,
     /// The client's own node, its current node, and when it left its own.
@@ -163,7 +163,7 @@ impl Caller {
         let home = number % scene.nodes.len();
         Self {
             scene: Arc::clone(scene),
-            chance: Chance::of(seed),
+            random: SeededRng::of(seed),
             name: format!("{}c{number}", scene.prefix),
             home,
             at: home,
@@ -204,7 +204,7 @@ impl Caller {
     pub(super) async fn produce(mut self) {
         self.token.clone_from(&self.scene.work_token);
         while self.rest().await {
-            let habits = self.scene.workload.habits(&mut self.chance);
+            let habits = self.scene.workload.habits(&mut self.random);
             workload::produce(&mut self, habits).await;
         }
     }
@@ -213,14 +213,14 @@ impl Caller {
     pub(super) async fn work(mut self) {
         self.token.clone_from(&self.scene.work_token);
         while self.rest().await {
-            let habits = self.scene.workload.habits(&mut self.chance);
+            let habits = self.scene.workload.habits(&mut self.random);
             workload::work(&mut self, habits).await;
         }
     }
 
     /// Waits until the next operation is due. Returns `false` when the run is over.
     pub(super) async fn rest(&mut self) -> bool {
-        let due = self.pace.due(Instant::now(), &mut self.chance);
+        let due = self.pace.due(Instant::now(), &mut self.random);
         sleep_until(due.into()).await;
         !self.is_over()
     }
@@ -408,8 +408,8 @@ fn claimed_next(invoke: Event, end: Kind, err: Option<&Failure>, body: &mut Valu
 }
 
 impl Client for Caller {
-    fn chance(&mut self) -> &mut Chance {
-        &mut self.chance
+    fn random(&mut self) -> &mut SeededRng {
+        &mut self.random
     }
 
     fn board(&self) -> Arc<Board> {
@@ -446,7 +446,7 @@ impl Client for Caller {
     }
 
     fn claims_next(&mut self) -> bool {
-        self.scene.knows_next && self.chance.below(2) == 0
+        self.scene.knows_next && self.random.below(2) == 0
     }
 
     async fn answer_to_both(&mut self, end: &Call, claim: &Call) -> Option<Value> {

@@ -2,7 +2,7 @@
 //!
 //! The texts follow from the call, so a repeated call has the same ones. The history gets their hashes.
 
-use jepsen_like::{chance::Chance, history::Function, workload::Call};
+use jepsen_like::{history::Function, random::SeededRng, workload::Call};
 use serde_json::{Map, Value};
 
 use crate::texts::{self, RECORDED_MAX, Text, any_length};
@@ -23,10 +23,10 @@ pub(super) fn lengthened(call: &Call, seed: u64) -> Option<Call> {
         Function::Heartbeat => ("progress", texts::PROGRESS_MAX),
         _ => return None,
     };
-    let mut chance = Chance::of(seed ^ texts::hash(&call.body.to_string()));
-    let text = length(most, &mut chance).map(|len| (field, Text::of(len, &mut chance).json()));
-    let has_tags = call.f == Function::Add && chance.below(TAGS_EVERY) == 0;
-    let tags = has_tags.then(|| ("tags", tags(&mut chance)));
+    let mut random = SeededRng::of(seed ^ texts::hash(&call.body.to_string()));
+    let text = length(most, &mut random).map(|len| (field, Text::of(len, &mut random).json()));
+    let has_tags = call.f == Function::Add && random.below(TAGS_EVERY) == 0;
+    let tags = has_tags.then(|| ("tags", tags(&mut random)));
     let mut longer = None;
     for (field, mut value) in text.into_iter().chain(tags) {
         let longer = longer.get_or_insert_with(|| call.clone());
@@ -37,18 +37,18 @@ pub(super) fn lengthened(call: &Call, seed: u64) -> Option<Call> {
     longer
 }
 
-fn length(most: usize, chance: &mut Chance) -> Option<usize> {
-    if chance.below(LONG_EVERY) == 0 {
-        return Some(any_length(MEDIUM_MAX, most, chance));
+fn length(most: usize, random: &mut SeededRng) -> Option<usize> {
+    if random.below(LONG_EVERY) == 0 {
+        return Some(any_length(MEDIUM_MAX, most, random));
     }
-    (chance.below(MEDIUM_EVERY) == 0).then(|| any_length(RECORDED_MAX + 1, MEDIUM_MAX, chance))
+    (random.below(MEDIUM_EVERY) == 0).then(|| any_length(RECORDED_MAX + 1, MEDIUM_MAX, random))
 }
 
-fn tags(chance: &mut Chance) -> Value {
-    let count = any_length(1, texts::TAGS_MAX, chance);
+fn tags(random: &mut SeededRng) -> Value {
+    let count = any_length(1, texts::TAGS_MAX, random);
     let tag = |number| {
-        let len = any_length(1, texts::TAG_MAX, chance);
-        (format!("tag{number}"), Text::of(len, chance).json())
+        let len = any_length(1, texts::TAG_MAX, random);
+        (format!("tag{number}"), Text::of(len, random).json())
     };
     (0..count).map(tag).collect::<Map<_, _>>().into()
 }

@@ -30,7 +30,7 @@ impl Caller {
         let mut purges: Vec<(Instant, Call)> = Vec::new();
         while self.rest().await {
             self.count().await;
-            match self.chance.below(20) {
+            match self.random.below(20) {
                 0..=2 => self.pause().await,
                 3 => {
                     let purge = self.on_some_queue(Function::Purge);
@@ -42,7 +42,7 @@ impl Caller {
                     purges.retain(|(purged, _)| purged.elapsed() < REPEATED);
                     if !purges.is_empty() {
                         // Not recorded: if this cancels a job, no purge in the history explains it.
-                        let (_, purge) = self.chance.one_of(&purges);
+                        let (_, purge) = self.random.one_of(&purges);
                         drop(self.send(purge).await);
                     }
                 }
@@ -62,7 +62,7 @@ impl Caller {
     async fn pause(&mut self) {
         let pause = self.on_some_queue(Function::Pause);
         self.ask(&pause).await;
-        sleep(Duration::from_millis(self.chance.below(PAUSED_MS))).await;
+        sleep(Duration::from_millis(self.random.below(PAUSED_MS))).await;
         let queue = pause.queue.expect("it is of a queue");
         for _ in 0..INSISTS {
             let resume = Call::on_queue(Function::Resume, &queue, self.fresh());
@@ -73,8 +73,8 @@ impl Caller {
     }
 
     fn on_some_queue(&mut self, f: Function) -> Call {
-        let habits = self.scene.workload.habits(&mut self.chance);
-        let queue = format!("{}{}", self.scene.prefix, self.chance.one_of(habits.queues));
+        let habits = self.scene.workload.habits(&mut self.random);
+        let queue = format!("{}{}", self.scene.prefix, self.random.one_of(habits.queues));
         let request = self.fresh();
         Call::on_queue(f, &queue, request)
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// Time without responses beyond this isn't made up for.
 const BEHIND_MAX: Duration = Duration::from_secs(5);
@@ -28,8 +28,8 @@ impl Pace {
     }
 
     /// When the next is due: for each that was made, between none and two periods after the last.
-    pub(super) fn due(&mut self, now: Instant, chance: &mut Chance) -> Instant {
-        let hundredths = u32::try_from(chance.below(201)).expect("small");
+    pub(super) fn due(&mut self, now: Instant, random: &mut SeededRng) -> Instant {
+        let hundredths = u32::try_from(random.below(201)).expect("small");
         let earned = self.period * self.made.max(1) * hundredths / 100;
         self.made = 0;
         self.due = (self.due + earned).max(now.checked_sub(BEHIND_MAX).unwrap_or(now));
@@ -43,9 +43,9 @@ mod tests {
 
     /// How many calls of a client that takes so long for each are made in this time.
     fn count(pace: &mut Pace, mut now: Instant, lasts: Duration, takes: Duration) -> u32 {
-        let (mut chance, end, mut count) = (Chance::of(1), now + lasts, 0);
+        let (mut random, end, mut count) = (SeededRng::of(1), now + lasts, 0);
         while now < end {
-            now = now.max(pace.due(now, &mut chance)) + takes;
+            now = now.max(pace.due(now, &mut random)) + takes;
             pace.count();
             count += 1;
         }

@@ -18,7 +18,7 @@ pub(crate) enum Means {
     /// Links are cut.
     Rules,
     /// Datagrams are dropped at random.
-    Chance,
+    PacketLoss,
     /// Packets are read, held and sent on by the harness. Takes namespaces.
     Switch,
 }
@@ -45,11 +45,11 @@ impl Means {
                 let why = "proxies pass bytes, not packets";
                 return Err(network::obstacle().unwrap_or_else(|| why.to_owned()));
             }
-            Self::Rules | Self::Chance | Self::Switch => {}
+            Self::Rules | Self::PacketLoss | Self::Switch => {}
         }
         let tried = Bench::set_up(way).and_then(|mut bench| match self {
             Self::Signals | Self::TestBuild | Self::Mounts | Self::Rules => bench.cut(),
-            Self::Chance => bench.lose(),
+            Self::PacketLoss => bench.lose(),
             Self::Switch => bench.delay(),
         });
         tried.map_err(|failure: Failure| failure.to_string()).flatten()

@@ -13,7 +13,7 @@ use std::{
 };
 
 use jepsen_like::{
-    chance::Chance,
+    random::SeededRng,
     watch::{Message, MessageCall, Messages, Record},
 };
 use serde_json::{Value, json};
@@ -56,7 +56,7 @@ struct Client {
     recorder: Arc<Recorder>,
     name: String,
     made: u64,
-    chance: Chance,
+    random: SeededRng,
     calls: BTreeMap<String, Message>,
 }
 
@@ -77,7 +77,7 @@ impl Door {
                 recorder: Arc::clone(recorder),
                 name: format!("d{number}"),
                 made: 0,
-                chance: Chance::of(seed.rotate_left(7) ^ number as u64),
+                random: SeededRng::of(seed.rotate_left(7) ^ number as u64),
                 calls: BTreeMap::new(),
             })
         };
@@ -172,7 +172,7 @@ impl Client {
             for queue in [STANDARD, FIFO, DEAD] {
                 for message in self.receive(queue) {
                     // A message of a group that waits for its timeout holds up the others, so that is rarer.
-                    match self.chance.below(if queue == FIFO { 20 } else { 8 }) {
+                    match self.random.below(if queue == FIFO { 20 } else { 8 }) {
                         0 => {}
                         1 => late.push((Instant::now() + LATE, queue, message)),
                         2 | 3 => {

@@ -16,7 +16,7 @@ use crate::{
     cluster::{Cluster, Victim},
     exit::Failure,
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// How long a process may take to end.
 const SIGNAL_LIMIT: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
     process.signal(Signal::KILL)?;
     process.wait_exit(SIGNAL_LIMIT);
     let log = cluster.data_dir(node).join("log");
-    let flipped = flip(&log, &mut Chance::of(drawn.number));
+    let flipped = flip(&log, &mut SeededRng::of(drawn.number));
     let flipped = flipped.map_err(Failure::harness(log.display().to_string()))?;
     Ok(Begun::new(cluster, &[node], Flipped { node, file: flipped }))
 }
@@ -71,7 +71,7 @@ impl Fault for Flipped {
 }
 
 /// Flips one bit of what a log has held for a while: in the first half of one of its files.
-fn flip(log: &Path, chance: &mut Chance) -> io::Result<Option<(PathBuf, Vec<u8>)>> {
+fn flip(log: &Path, random: &mut SeededRng) -> io::Result<Option<(PathBuf, Vec<u8>)>> {
     let files = fs::read_dir(log)?.map(|file| file.map(|file| file.path()));
     let mut files = files.collect::<io::Result<Vec<_>>>()?;
     files.retain(|file| file.extension().is_some_and(|end| end == "log"));
@@ -79,15 +79,15 @@ fn flip(log: &Path, chance: &mut Chance) -> io::Result<Option<(PathBuf, Vec<u8>)
     if files.is_empty() {
         return Ok(None);
     }
-    let file = chance.one_of(&files).clone();
+    let file = random.one_of(&files).clone();
     let held = fs::read(&file)?;
     let used = held.iter().rposition(|byte| *byte != 0).unwrap_or(0);
     if used < 4 * HEADER {
         return Ok(None);
     }
-    let place = HEADER as u64 + chance.below((used / 2 - HEADER) as u64);
+    let place = HEADER as u64 + random.below((used / 2 - HEADER) as u64);
     let mut flipped = held.clone();
-    flipped[usize::try_from(place).expect("below a length")] ^= 1 << chance.below(8);
+    flipped[usize::try_from(place).expect("below a length")] ^= 1 << random.below(8);
     fs::write(&file, flipped)?;
     Ok(Some((file, held)))
 }
@@ -102,7 +102,7 @@ mod tests {
         let file = folder.path().join("0000000001.log");
         let held: Vec<u8> = [vec![7; 1_000], vec![0; 4_000]].concat();
         fs::write(&file, &held).unwrap();
-        let (found, before) = flip(folder.path(), &mut Chance::of(3)).unwrap().unwrap();
+        let (found, before) = flip(folder.path(), &mut SeededRng::of(3)).unwrap().unwrap();
         assert_eq!((&found, &before), (&file, &held));
         let flipped = fs::read(&file).unwrap();
         let bits = held.iter().zip(&flipped).map(|(one, other)| (one ^ other).count_ones());
@@ -113,6 +113,6 @@ mod tests {
     #[test]
     fn a_log_that_holds_nothing_yet_is_left_alone() {
         let folder = tempfile::tempdir().unwrap();
-        assert!(flip(folder.path(), &mut Chance::of(3)).unwrap().is_none());
+        assert!(flip(folder.path(), &mut SeededRng::of(3)).unwrap().is_none());
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     network::{self, Way},
     setup::tell,
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// The average time of a fault and the pause after it.
 const TAKES: Duration = Duration::from_secs(5);
@@ -115,7 +115,7 @@ impl Site {
             }
         }
         choice.tell_what_is_missing();
-        choice.keep(time, &mut Chance::of(seed));
+        choice.keep(time, &mut SeededRng::of(seed));
         choice
     }
 }
@@ -133,10 +133,10 @@ impl Choice {
     }
 
     /// Drops random classes until the rest fits into the time. Many short runs then cover all classes.
-    fn keep(&mut self, time: Duration, chance: &mut Chance) {
+    fn keep(&mut self, time: Duration, random: &mut SeededRng) {
         let room = usize::try_from(time.as_secs() / TAKES.as_secs()).unwrap_or(usize::MAX).max(1);
         while self.classes.len() > room {
-            let place = chance.below(self.classes.len() as u64);
+            let place = random.below(self.classes.len() as u64);
             let class = self.classes.remove(usize::try_from(place).expect("it was a length"));
             self.left_out.insert(class.name(), "the run is too short for all classes".to_owned());
         }
@@ -152,7 +152,7 @@ mod tests {
         let all = Class::value_variants().to_vec();
         let kept = |seconds, seed| {
             let mut choice = Choice { classes: all.clone(), ..Choice::default() };
-            choice.keep(Duration::from_secs(seconds), &mut Chance::of(seed));
+            choice.keep(Duration::from_secs(seconds), &mut SeededRng::of(seed));
             assert_eq!(choice.classes.len() + choice.left_out.len(), all.len());
             choice.classes
         };

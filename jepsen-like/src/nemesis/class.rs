@@ -107,7 +107,7 @@ impl Class {
             | Self::Ring
             | Self::Flap
             | Self::Stale => Means::Rules,
-            Self::Loss => Means::Chance,
+            Self::Loss => Means::PacketLoss,
             Self::Delay | Self::Jumble | Self::Slow | Self::Gossip => Means::Switch,
         }
     }

@@ -12,7 +12,7 @@ use crate::{
     cluster::{Cluster, Control, Order},
     exit::Failure,
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// The jumps of a wall clock, ms.
 const JUMPS_MS: [i64; 6] = [-3_600_000, -2_000, -100, 100, 2_000, 3_600_000];
@@ -23,11 +23,11 @@ const FAST: [i64; 2] = [1_100, 2_000];
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
-    let mut chance = Chance::of(drawn.number);
-    let (order, number) = match chance.below(4) {
-        0 | 1 => (Order::WallOffset, *chance.one_of(&JUMPS_MS)),
-        2 => (Order::Rate, *chance.one_of(&SLOW)),
-        _ => (Order::Rate, *chance.one_of(&FAST)),
+    let mut random = SeededRng::of(drawn.number);
+    let (order, number) = match random.below(4) {
+        0 | 1 => (Order::WallOffset, *random.one_of(&JUMPS_MS)),
+        2 => (Order::Rate, *random.one_of(&SLOW)),
+        _ => (Order::Rate, *random.one_of(&FAST)),
     };
     let is_fast = order == Order::Rate && number > 1_000;
     let node = if is_fast { follower(cluster, drawn)? } else { drawn.victim(cluster) };

@@ -11,7 +11,7 @@ use crate::{
     exit::Failure,
     network::{Effect, Rule},
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// How long a flapping node is cut off, and how long it is connected in between.
 const FLAP: Duration = Duration::from_millis(150);
@@ -72,9 +72,9 @@ fn cut(
     drawn: &Drawn,
     shape: impl FnOnce(&[usize]) -> (Vec<usize>, Vec<Pair>),
 ) -> Result<Begun, Failure> {
-    let (mut chance, mut order) = (Chance::of(drawn.number), vec![]);
+    let (mut random, mut order) = (SeededRng::of(drawn.number), vec![]);
     for node in 0..cluster.nodes.len() {
-        let place = chance.below(order.len() as u64 + 1);
+        let place = random.below(order.len() as u64 + 1);
         order.insert(usize::try_from(place).expect("few"), node);
     }
     let (nodes, pairs) = shape(&order);

@@ -7,7 +7,7 @@ use crate::{
     cluster::{Cluster, Order, Victim},
     exit::Failure,
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// The delays of an fsync, ms.
 const DELAYS_MS: [i64; 4] = [20, 100, 300, 1_000];
@@ -18,7 +18,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(10);
 pub(super) fn slow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
     let node = drawn.victim(cluster);
     let before = cluster.effects(node, Order::SyncDelay).unwrap_or(0);
-    cluster.order(node, Order::SyncDelay, *Chance::of(drawn.number).one_of(&DELAYS_MS))?;
+    cluster.order(node, Order::SyncDelay, *SeededRng::of(drawn.number).one_of(&DELAYS_MS))?;
     Ok(Begun::new(cluster, &[node], Slow { node, before }))
 }
 

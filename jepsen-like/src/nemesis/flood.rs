@@ -13,7 +13,7 @@ use crate::{
     exit::Failure,
     network::{Datagram, RawSocket, Tap},
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// How often the flood takes new datagrams from the tap.
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ impl Flood {
 }
 
 fn run(orders: &Orders, tap: &Tap, socket: &RawSocket, is_over: &AtomicBool) -> Sent {
-    let mut chance = Chance::of(orders.seed);
+    let mut random = SeededRng::of(orders.seed);
     let mut sent = Sent::default();
     let begun = Instant::now();
     // For each node: all get the same number.
@@ -74,7 +74,7 @@ fn run(orders: &Orders, tap: &Tap, socket: &RawSocket, is_over: &AtomicBool) -> 
         let number = usize::try_from(count).expect("a run is not that long");
         let kind = Forgery::ALL[number % Forgery::ALL.len()];
         for material in &material {
-            let Some(datagram) = material.forge(kind, &mut chance) else { continue };
+            let Some(datagram) = material.forge(kind, &mut random) else { continue };
             if socket.send(&datagram) {
                 *sent.by_kind.entry(kind).or_default() += 1;
                 *sent.by_node.entry(*datagram.to.ip()).or_default() += 1;

@@ -3,7 +3,7 @@
 use std::net::SocketAddrV4;
 
 use crate::network::Datagram;
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// The longest that is made: one that needs no fragments on any path.
 const LENGTH_MAX: u64 = 1400;
@@ -64,50 +64,50 @@ pub(super) struct Material {
 
 impl Material {
     /// Makes a datagram of this kind; `None` without a suitable recorded one.
-    pub(super) fn forge(&self, kind: Forgery, chance: &mut Chance) -> Option<Datagram> {
+    pub(super) fn forge(&self, kind: Forgery, random: &mut SeededRng) -> Option<Datagram> {
         let heard = match kind {
             Forgery::Garbage => {
-                let from = *one_of(&self.others, chance)?;
-                return Some(Datagram { from, to: self.to, payload: garbage(chance) });
+                let from = *one_of(&self.others, random)?;
+                return Some(Datagram { from, to: self.to, payload: garbage(random) });
             }
             Forgery::Truncated | Forgery::Flipped | Forgery::Replayed => &self.own,
             Forgery::Redirected => &self.of_others,
             Forgery::WrongKey => &self.strange,
         };
-        let mut forged = Datagram { to: self.to, ..one_of(heard, chance)?.clone() };
+        let mut forged = Datagram { to: self.to, ..one_of(heard, random)?.clone() };
         match kind {
             Forgery::Truncated => {
-                let length = index(forged.payload.len(), chance)?;
+                let length = index(forged.payload.len(), random)?;
                 forged.payload.truncate(length);
             }
             Forgery::Flipped => {
-                let at = index(forged.payload.len(), chance)?;
-                forged.payload[at] ^= 1 << chance.below(8);
+                let at = index(forged.payload.len(), random)?;
+                forged.payload[at] ^= 1 << random.below(8);
             }
-            Forgery::WrongKey => forged.from = *one_of(&self.others, chance)?,
+            Forgery::WrongKey => forged.from = *one_of(&self.others, random)?,
             Forgery::Garbage | Forgery::Replayed | Forgery::Redirected => {}
         }
         Some(forged)
     }
 }
 
-fn garbage(chance: &mut Chance) -> Vec<u8> {
-    let length = usize::try_from(chance.below(LENGTH_MAX + 1)).expect("it is short");
+fn garbage(random: &mut SeededRng) -> Vec<u8> {
+    let length = usize::try_from(random.below(LENGTH_MAX + 1)).expect("it is short");
     let mut bytes = Vec::with_capacity(length + 8);
     while bytes.len() < length {
-        bytes.extend(chance.next().to_le_bytes());
+        bytes.extend(random.next().to_le_bytes());
     }
     bytes.truncate(length);
     bytes
 }
 
-fn one_of<'a, T>(choices: &'a [T], chance: &mut Chance) -> Option<&'a T> {
-    (!choices.is_empty()).then(|| chance.one_of(choices))
+fn one_of<'a, T>(choices: &'a [T], random: &mut SeededRng) -> Option<&'a T> {
+    (!choices.is_empty()).then(|| random.one_of(choices))
 }
 
-fn index(length: usize, chance: &mut Chance) -> Option<usize> {
+fn index(length: usize, random: &mut SeededRng) -> Option<usize> {
     let length = u64::try_from(length).ok().filter(|length| *length > 0)?;
-    usize::try_from(chance.below(length)).ok()
+    usize::try_from(random.below(length)).ok()
 }
 
 #[cfg(test)]
@@ -136,9 +136,9 @@ mod tests {
 
     #[test]
     fn every_kind_goes_to_the_node_in_the_name_of_another_member() {
-        let mut chance = Chance::of(7);
+        let mut random = SeededRng::of(7);
         for kind in Forgery::ALL {
-            let forged = material().forge(kind, &mut chance).unwrap();
+            let forged = material().forge(kind, &mut random).unwrap();
             assert_eq!(forged.to, at(1), "{kind:?}");
             assert!(material().others.contains(&forged.from), "{kind:?}");
         }
@@ -146,8 +146,8 @@ mod tests {
 
     #[test]
     fn what_was_heard_is_cut_changed_or_sent_as_it_was() {
-        let mut chance = Chance::of(7);
-        let mut forge = |kind| material().forge(kind, &mut chance).unwrap().payload;
+        let mut random = SeededRng::of(7);
+        let mut forge = |kind| material().forge(kind, &mut random).unwrap().payload;
         for _ in 0..100 {
             assert!(forge(Forgery::Truncated).len() < b"for one".len());
             let flipped = forge(Forgery::Flipped);
@@ -163,9 +163,9 @@ mod tests {
     #[test]
     fn of_nothing_that_was_heard_nothing_is_made() {
         let deaf = Material { own: vec![], of_others: vec![], strange: vec![], ..material() };
-        let mut chance = Chance::of(7);
+        let mut random = SeededRng::of(7);
         let made: Vec<_> =
-            Forgery::ALL.iter().filter(|kind| deaf.forge(**kind, &mut chance).is_some()).collect();
+            Forgery::ALL.iter().filter(|kind| deaf.forge(**kind, &mut random).is_some()).collect();
         assert_eq!(made, [&Forgery::Garbage]);
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     cluster::{Cluster, Order, Victim, ended_by},
     exit::Failure,
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// How long a process may take to end.
 const SIGNAL_LIMIT: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ pub(super) fn cut_power(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, F
     let hit = if drawn.hits_leader {
         count
     } else {
-        *Chance::of(drawn.number).one_of(&[1, count / 2 + 1])
+        *SeededRng::of(drawn.number).one_of(&[1, count / 2 + 1])
     };
     kill(cluster, drawn, hit)
 }

@@ -6,7 +6,7 @@ use jepsen_like::watch::{Fault, Record, is_change};
 
 use super::{Begun, Class, Drawn, Evidence, leader};
 use crate::{cluster::Cluster, exit::Failure, recorder::Recorder, report::Happened, setup::tell};
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// The possible lengths of a fault, ms.
 const LASTS_MS: [u64; 5] = [300, 1_000, 2_000, 3_000, LONGEST_MS];
@@ -19,7 +19,7 @@ pub(crate) struct Nemesis<'a> {
     classes: &'a [Class],
     recorder: &'a Recorder,
     is_verbose: bool,
-    chance: Chance,
+    random: SeededRng,
     /// The classes that were not drawn since all were.
     left: Vec<Class>,
     /// A fault that left no evidence, and comes next.
@@ -53,8 +53,8 @@ impl<'a> Nemesis<'a> {
         recorder: &'a Recorder,
         is_verbose: bool,
     ) -> Self {
-        let (chance, left, happened) = (Chance::of(seed), vec![], vec![]);
-        Self { classes, recorder, is_verbose, chance, left, again: None, happened }
+        let (random, left, happened) = (SeededRng::of(seed), vec![], vec![]);
+        Self { classes, recorder, is_verbose, random, left, again: None, happened }
     }
 
     /// Whether there are faults to inject.
@@ -75,7 +75,7 @@ impl<'a> Nemesis<'a> {
         changing: Option<&str>,
     ) -> Result<Duration, Failure> {
         let planned = self.again.take().unwrap_or_else(|| {
-            plan(&mut self.chance, &mut self.left, self.classes, self.recorder.begun())
+            plan(&mut self.random, &mut self.left, self.classes, self.recorder.begun())
         });
         let Planned { class, drawn, lasts, rest } = planned;
         let leads = leader(cluster).map(|index| cluster.nodes[index].label.clone());
@@ -126,17 +126,17 @@ impl<'a> Nemesis<'a> {
 }
 
 /// The next fault: of the classes that were not drawn yet, while there are any.
-fn plan(chance: &mut Chance, left: &mut Vec<Class>, all: &[Class], epoch: Instant) -> Planned {
+fn plan(random: &mut SeededRng, left: &mut Vec<Class>, all: &[Class], epoch: Instant) -> Planned {
     if left.is_empty() {
         *left = all.to_vec();
     }
-    let place = usize::try_from(chance.below(left.len() as u64)).expect("it was a length");
+    let place = usize::try_from(random.below(left.len() as u64)).expect("it was a length");
     let class = left.swap_remove(place);
     Planned {
         class,
-        drawn: Drawn { hits_leader: chance.below(2) == 0, number: chance.next(), epoch },
-        lasts: Duration::from_millis(*chance.one_of(&LASTS_MS)),
-        rest: Duration::from_millis(*chance.one_of(&REST_MS)),
+        drawn: Drawn { hits_leader: random.below(2) == 0, number: random.next(), epoch },
+        lasts: Duration::from_millis(*random.one_of(&LASTS_MS)),
+        rest: Duration::from_millis(*random.one_of(&REST_MS)),
     }
 }
 
@@ -156,10 +156,10 @@ mod tests {
     #[test]
     fn every_class_comes_before_any_comes_again() {
         let all = [Class::Kill, Class::Pause, Class::Term];
-        let (mut chance, mut left, epoch) = (Chance::of(7), vec![], Instant::now());
+        let (mut random, mut left, epoch) = (SeededRng::of(7), vec![], Instant::now());
         for _ in 0..5 {
             let mut drawn: Vec<Class> =
-                (0..3).map(|_| plan(&mut chance, &mut left, &all, epoch).class).collect();
+                (0..3).map(|_| plan(&mut random, &mut left, &all, epoch).class).collect();
             drawn.sort();
             assert_eq!(drawn, all);
         }
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_short_fault_without_evidence_comes_once_more_and_longer() {
-        let drawn = plan(&mut Chance::of(7), &mut vec![], &[Class::Loss], Instant::now());
+        let drawn = plan(&mut SeededRng::of(7), &mut vec![], &[Class::Loss], Instant::now());
         let short = Planned { lasts: Duration::from_millis(300), ..drawn };
         let none = Evidence::None("2 datagrams were lost".to_owned());
         let again = short.again(&none).unwrap();

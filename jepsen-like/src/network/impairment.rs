@@ -8,7 +8,7 @@ use std::{
 
 use super::packet::Packet;
 use crate::measure::Distribution;
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// The longest backlog of a slow link. Further packets are lost, as in a router with a full queue.
 const BACKLOG: Duration = Duration::from_millis(500);
@@ -53,7 +53,7 @@ impl Handled {
 /// The impaired links, and the state of each.
 pub(super) struct Links {
     impairment: Impairment,
-    chance: Chance,
+    random: SeededRng,
     /// By sender and receiver.
     lines: BTreeMap<(Ipv4Addr, Ipv4Addr), Line>,
 }
@@ -69,7 +69,7 @@ struct Line {
 
 impl Links {
     pub(super) const fn new(impairment: Impairment, seed: u64) -> Self {
-        Self { impairment, chance: Chance::of(seed), lines: BTreeMap::new() }
+        Self { impairment, random: SeededRng::of(seed), lines: BTreeMap::new() }
     }
 
     /// Returns the times at which the packet leaves: none, one or two.
@@ -81,7 +81,7 @@ impl Links {
     ) -> Vec<(Instant, Packet)> {
         let Impairment { late: [least, most], overtaking, doubled, corrupted, rate } =
             self.impairment;
-        let mut hits = |percent: u8| self.chance.below(100) < u64::from(percent);
+        let mut hits = |percent: u8| self.random.below(100) < u64::from(percent);
         let (overtakes, is_doubled, is_corrupted) =
             (hits(overtaking), hits(doubled), hits(corrupted));
         let line =
@@ -100,7 +100,7 @@ impl Links {
         if is_corrupted {
             handled.corrupted += 1;
             let body = packet.body_at();
-            let bit = self.chance.below((packet.bytes.len() - body).max(1) as u64 * 8);
+            let bit = self.random.below((packet.bytes.len() - body).max(1) as u64 * 8);
             let at = body + usize::try_from(bit / 8).expect("a packet is below 64 KiB");
             if let Some(byte) = packet.bytes.get_mut(at) {
                 *byte ^= 1 << (bit % 8);
@@ -111,7 +111,7 @@ impl Links {
             passed
         } else {
             let spread = u64::try_from(most.saturating_sub(least).as_micros()).expect("short");
-            let late = least + Duration::from_micros(self.chance.below(spread + 1));
+            let late = least + Duration::from_micros(self.random.below(spread + 1));
             line.last = line.last.max(passed + late);
             line.last
         };

@@ -39,7 +39,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{Effect, Rule};
 use crate::{cluster::free_port, exit::Failure};
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// How many nodes can be added before the first is served.
 const LEGS: usize = 16;
@@ -205,10 +205,10 @@ impl Table {
         })
     }
 
-    fn fate_of_datagram(&self, from: Ipv4Addr, to: Ipv4Addr, chance: &mut Chance) -> Fate {
+    fn fate_of_datagram(&self, from: Ipv4Addr, to: Ipv4Addr, random: &mut SeededRng) -> Fate {
         self.first(from, to, |effect| match effect {
             Effect::Drop | Effect::DropUdp => Fate::Stays,
-            Effect::LoseUdp(percent) if chance.below(100) < percent.into() => Fate::Stays,
+            Effect::LoseUdp(percent) if random.below(100) < percent.into() => Fate::Stays,
             Effect::LoseUdp(_) | Effect::CountUdp | Effect::DropTcp | Effect::ResetTcp => {
                 Fate::Passes
             }
@@ -373,7 +373,7 @@ async fn pass_datagrams(
     nodes: Arc<Nodes>,
     rules: watch::Receiver<Arc<Table>>,
 ) {
-    let (mut datagram, mut chance) = (vec![0; PIECE], Chance::of(to.listen.port().into()));
+    let (mut datagram, mut random) = (vec![0; PIECE], SeededRng::of(to.listen.port().into()));
     loop {
         // An error refers to an earlier datagram without a receiver.
         let Ok((length, source)) = socket.recv_from(&mut datagram).await else { continue };
@@ -381,7 +381,7 @@ async fn pass_datagrams(
         let sender = nodes.find(|node| node.listen == source);
         let from = sender.map_or(Ipv4Addr::LOCALHOST, |node| node.address);
         let table = Arc::clone(&rules.borrow());
-        if table.fate_of_datagram(from, to.address, &mut chance) == Fate::Passes {
+        if table.fate_of_datagram(from, to.address, &mut random) == Fate::Passes {
             drop(socket.send_to(&datagram[..length], to.listen).await);
         }
     }

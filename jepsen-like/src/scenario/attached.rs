@@ -10,7 +10,7 @@ use std::{
 };
 
 use hyper::Method;
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 use super::{
     RunArgs,
@@ -101,7 +101,7 @@ fn greatest_term(scene: &Scene, questions: &mut Questions) -> Result<u64, Failur
 fn go_wrong(arguments: &RunArgs, seed: u64, begun: Instant) -> Vec<Happened> {
     let end = BASELINE + arguments.time;
     let (faults, heals) = (&arguments.attach.fault_cmd, &arguments.attach.heal_cmd);
-    let (mut chance, mut happened) = (Chance::of(seed), vec![]);
+    let (mut random, mut happened) = (SeededRng::of(seed), vec![]);
     std::thread::sleep(BASELINE);
     for turn in (0..faults.len()).cycle() {
         if begun.elapsed() >= end {
@@ -109,7 +109,7 @@ fn go_wrong(arguments: &RunArgs, seed: u64, begun: Instant) -> Vec<Happened> {
         }
         let from = begun.elapsed();
         let failure = call(&faults[turn]);
-        std::thread::sleep(Duration::from_millis(*chance.one_of(&LASTS_MS)));
+        std::thread::sleep(Duration::from_millis(*random.one_of(&LASTS_MS)));
         // One command may heal all faults.
         let heal = heals.get(turn).or(heals.first());
         let unhealed = heal.and_then(|heal| Some(format!("{heal}: {}", call(heal)?)));
@@ -123,7 +123,7 @@ fn go_wrong(arguments: &RunArgs, seed: u64, begun: Instant) -> Vec<Happened> {
             misbehaved: false,
             note: failure.or(unhealed),
         });
-        std::thread::sleep(Duration::from_millis(*chance.one_of(&LASTS_MS)));
+        std::thread::sleep(Duration::from_millis(*random.one_of(&LASTS_MS)));
     }
     std::thread::sleep(end.saturating_sub(begun.elapsed()));
     happened

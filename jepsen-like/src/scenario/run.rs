@@ -6,7 +6,7 @@ use std::{
 };
 
 use jepsen_like::{
-    chance::Chance,
+    random::SeededRng,
     watch::{Drained, Expectation, Expected, Record},
 };
 use serde_json::{Value, json};
@@ -240,7 +240,7 @@ impl Run<'_> {
         nemesis: &mut Nemesis<'_>,
     ) -> Result<(), Failure> {
         let end = self.recorder.begun() + BASELINE + self.arguments.time;
-        let mut chance = Chance::of(self.seed.wrapping_add(1));
+        let mut random = SeededRng::of(self.seed.wrapping_add(1));
         while Instant::now() < end || nemesis.repeats() {
             if self.recorder.is_violated() {
                 tell("a promise is broken: no more faults");
@@ -249,7 +249,7 @@ impl Run<'_> {
             // A fault on a node that is still starting would test nothing.
             cluster.wait_up("every node serves before the next fault")?;
             if self.hardships.has(Hardship::Damage) {
-                let damaged = damage_payloads(cluster, &mut chance);
+                let damaged = damage_payloads(cluster, &mut random);
                 self.conditions.met(Condition::DamageWhileRunning, damaged);
             }
             let rest = if nemesis.is_wanted() { nemesis.next(cluster, None)? } else { BASELINE };

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::call::Call;
-use crate::chance::Chance;
+use crate::random::SeededRng;
 
 /// How many adds of each workload are remembered.
 const RECENT: usize = 100;
@@ -42,10 +42,10 @@ impl Board {
     }
 
     /// The add of one of the last `depth` jobs of a workload.
-    pub fn one_of(&self, workload: &str, depth: usize, chance: &mut Chance) -> Option<Call> {
+    pub fn one_of(&self, workload: &str, depth: usize, random: &mut SeededRng) -> Option<Call> {
         let inner = self.inner();
         let recent = inner.recent.get(workload)?;
-        let back = chance.below(recent.len().min(depth) as u64);
+        let back = random.below(recent.len().min(depth) as u64);
         recent.iter().rev().nth(usize::try_from(back).expect("it was a length")).cloned()
     }
 
@@ -68,13 +68,13 @@ mod tests {
 
     #[test]
     fn the_last_jobs_are_remembered_and_counted() {
-        let (board, mut chance) = (Board::default(), Chance::of(3));
-        assert!(board.one_of("hot", 10, &mut chance).is_none());
+        let (board, mut random) = (Board::default(), SeededRng::of(3));
+        assert!(board.one_of("hot", 10, &mut random).is_none());
         for number in 0..=RECENT {
             board.on_add("hot", &Call::add("q", &number.to_string(), json!({})));
         }
         assert_eq!(board.open("q"), RECENT as u64 + 1);
-        let latest = board.one_of("hot", 1, &mut chance).unwrap();
+        let latest = board.one_of("hot", 1, &mut random).unwrap();
         assert_eq!(latest.job, Some(RECENT.to_string()));
         assert_eq!(board.inner().recent["hot"].len(), RECENT);
         board.on_counts(BTreeMap::new());

@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 
 use super::{Habits, dedupe, delays, dependencies, groups, hot_job, placement, plain, priorities};
-use crate::chance::Chance;
+use crate::random::SeededRng;
 
 /// The kind of most jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -38,7 +38,7 @@ const ALL: [&Habits; 7] = [
 
 impl Workload {
     /// Picks the profile for a client's next operation.
-    pub fn habits(self, chance: &mut Chance) -> &'static Habits {
+    pub fn habits(self, random: &mut SeededRng) -> &'static Habits {
         let own = match self {
             Self::Mixed => None,
             Self::HotJob => Some(&hot_job::HABITS),
@@ -49,7 +49,7 @@ impl Workload {
             Self::Dedupe => Some(&dedupe::HABITS),
             Self::Placement => Some(&placement::HABITS),
         };
-        own.filter(|_| chance.below(5) > 0).unwrap_or_else(|| *chance.one_of(&ALL))
+        own.filter(|_| random.below(5) > 0).unwrap_or_else(|| *random.one_of(&ALL))
     }
 
     /// The queues of all workloads, without a run's prefix.
@@ -73,9 +73,9 @@ mod tests {
 
     #[test]
     fn a_workload_by_name_has_most_of_the_work_and_every_other_some() {
-        let mut chance = Chance::of(1);
+        let mut random = SeededRng::of(1);
         let drawn: Vec<&str> =
-            (0..10_000).map(|_| Workload::Groups.habits(&mut chance).name).collect();
+            (0..10_000).map(|_| Workload::Groups.habits(&mut random).name).collect();
         let count = |name| drawn.iter().filter(|drawn| **drawn == name).count();
         assert!((7_900..8_600).contains(&count("groups")), "{}", count("groups"));
         assert!(ALL.iter().all(|habits| count(habits.name) > 100));

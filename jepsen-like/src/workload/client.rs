@@ -5,12 +5,12 @@ use std::{future::ready, sync::Arc, time::Duration};
 use serde_json::Value;
 
 use super::{Board, Call};
-use crate::chance::Chance;
+use crate::random::SeededRng;
 
 /// A client that sends the calls of a workload.
 pub trait Client {
     /// The source of its random choices.
-    fn chance(&mut self) -> &mut Chance;
+    fn random(&mut self) -> &mut SeededRng;
     /// The shared knowledge of all clients.
     fn board(&self) -> Arc<Board>;
     /// A name that is unique among the clients.

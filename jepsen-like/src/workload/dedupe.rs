@@ -29,5 +29,5 @@ pub(super) const HABITS: Habits = Habits {
         (1, Deed::Vanish),
     ]),
     job: |_, _, _| json!({"max_attempts": 5}),
-    claim: |chance| json!({"queues": ["dedupe"], "lease_ms": short_lease(chance)}),
+    claim: |random| json!({"queues": ["dedupe"], "lease_ms": short_lease(random)}),
 };

@@ -8,7 +8,7 @@ use super::{
     habits::{Deed, Habits, STEPS, short_lease},
     shares::Shares,
 };
-use crate::chance::Chance;
+use crate::random::SeededRng;
 
 pub(super) const HABITS: Habits = Habits {
     name: "delays",
@@ -25,16 +25,16 @@ pub(super) const HABITS: Habits = Habits {
         (1, Deed::Vanish),
     ]),
     job,
-    claim: |chance| json!({"queues": ["delays"], "lease_ms": short_lease(chance)}),
+    claim: |random| json!({"queues": ["delays"], "lease_ms": short_lease(random)}),
 };
 
-fn job(chance: &mut Chance, _: &BTreeSet<String>, now_ms: u64) -> Value {
+fn job(random: &mut SeededRng, _: &BTreeSet<String>, now_ms: u64) -> Value {
     let mut job = json!({
         "max_attempts": 4,
-        "backoff": {"initial_ms": 100 + chance.below(400), "factor": 2, "max_ms": 1_500, "jitter": 0},
+        "backoff": {"initial_ms": 100 + random.below(400), "factor": 2, "max_ms": 1_500, "jitter": 0},
     });
-    let wait_ms = 50 + chance.below(1_500);
-    match chance.below(4) {
+    let wait_ms = 50 + random.below(1_500);
+    match random.below(4) {
         0 => {}
         1 => job["run_at_ms"] = (now_ms + wait_ms).into(),
         _ => job["delay_ms"] = wait_ms.into(),

@@ -8,7 +8,7 @@ use super::{
     habits::{Deed, Habits, Step, short_lease},
     shares::Shares,
 };
-use crate::chance::Chance;
+use crate::random::SeededRng;
 
 pub(super) const HABITS: Habits = Habits {
     name: "dependencies",
@@ -31,15 +31,15 @@ pub(super) const HABITS: Habits = Habits {
         (1, Deed::Vanish),
     ]),
     job,
-    claim: |chance| json!({"queues": ["dependencies"], "lease_ms": short_lease(chance)}),
+    claim: |random| json!({"queues": ["dependencies"], "lease_ms": short_lease(random)}),
 };
 
 /// Half of the jobs have no dependency. Otherwise one failure would reach all of them in the end.
-fn job(chance: &mut Chance, older: &BTreeSet<String>, _: u64) -> Value {
+fn job(random: &mut SeededRng, older: &BTreeSet<String>, _: u64) -> Value {
     let mut job = json!({"max_attempts": 3});
-    if chance.below(2) == 0 && !older.is_empty() {
+    if random.below(2) == 0 && !older.is_empty() {
         job["depends_on"] = json!(older);
-        if chance.below(3) == 0 {
+        if random.below(3) == 0 {
             job["on_dependency_failure"] = "run".into();
         }
     }

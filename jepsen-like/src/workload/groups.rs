@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::habits::{DEEDS, Habits, STEPS, short_lease};
-use crate::chance::Chance;
+use crate::random::SeededRng;
 
 /// The number of groups.
 const GROUPS: u64 = 12;
@@ -18,20 +18,20 @@ pub(super) const HABITS: Habits = Habits {
     steps: STEPS,
     deeds: DEEDS,
     job,
-    claim: |chance| {
+    claim: |random| {
         let queues = [json!(["groups"]), json!(["groups-too", "groups"])];
-        json!({"queues": chance.one_of(&queues), "lease_ms": short_lease(chance)})
+        json!({"queues": random.one_of(&queues), "lease_ms": short_lease(random)})
     },
 };
 
-fn job(chance: &mut Chance, _: &BTreeSet<String>, _: u64) -> Value {
-    let mut job = json!({"max_attempts": 3, "priority": chance.one_of(&[20, 50, 80])});
-    if chance.below(8) > 0 {
-        job["group"] = format!("g{}", chance.below(GROUPS)).into();
+fn job(random: &mut SeededRng, _: &BTreeSet<String>, _: u64) -> Value {
+    let mut job = json!({"max_attempts": 3, "priority": random.one_of(&[20, 50, 80])});
+    if random.below(8) > 0 {
+        job["group"] = format!("g{}", random.below(GROUPS)).into();
     }
-    if chance.below(8) == 0 {
+    if random.below(8) == 0 {
         // The job blocks its group meanwhile.
-        job["delay_ms"] = chance.below(500).into();
+        job["delay_ms"] = random.below(500).into();
     }
     job
 }

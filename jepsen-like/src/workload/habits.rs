@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::shares::Shares;
-use crate::chance::Chance;
+use crate::random::SeededRng;
 
 /// The operations of one workload's clients, and how often each comes.
 #[derive(Debug)]
@@ -24,9 +24,9 @@ pub struct Habits {
     pub deeds: Shares<Deed>,
     /// Makes the content of a job without its payload, from up to two other jobs of the workload and the wall clock,
     /// ms.
-    pub job: fn(&mut Chance, &BTreeSet<String>, u64) -> Value,
+    pub job: fn(&mut SeededRng, &BTreeSet<String>, u64) -> Value,
     /// Makes the conditions of a claim. Without queues it claims from all.
-    pub claim: fn(&mut Chance) -> Value,
+    pub claim: fn(&mut SeededRng) -> Value,
 }
 
 /// An action of a producer.
@@ -101,6 +101,6 @@ pub(super) const DEEDS: Shares<Deed> = Shares(&[
 ]);
 
 /// A lease that a worker may well oversleep, ms.
-pub(super) fn short_lease(chance: &mut Chance) -> u64 {
-    200 + chance.below(700)
+pub(super) fn short_lease(random: &mut SeededRng) -> u64 {
+    200 + random.below(700)
 }

@@ -25,5 +25,5 @@ pub(super) const HABITS: Habits = Habits {
         (2, Deed::Vanish),
     ]),
     job: |_, _, _| json!({"max_attempts": 1_000}),
-    claim: |chance| json!({"queues": ["hot"], "lease_ms": 100 + chance.below(200)}),
+    claim: |random| json!({"queues": ["hot"], "lease_ms": 100 + random.below(200)}),
 };

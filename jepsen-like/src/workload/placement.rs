@@ -8,7 +8,7 @@ use super::{
     habits::{Deed, Habits, STEPS, short_lease},
     shares::Shares,
 };
-use crate::chance::Chance;
+use crate::random::SeededRng;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 const SHARES: [&str; 3] = ["ann", "ben", "eve"];
@@ -31,23 +31,23 @@ pub(super) const HABITS: Habits = Habits {
         (2, Deed::Oversleep),
         (1, Deed::Vanish),
     ]),
-    job: |chance, older, _| {
-        let mut job = json!({"priority": chance.one_of(&[50, 50, 50, 90]), "max_attempts": 4});
-        match chance.below(4) {
+    job: |random, older, _| {
+        let mut job = json!({"priority": random.one_of(&[50, 50, 50, 90]), "max_attempts": 4});
+        match random.below(4) {
             0 => {}
-            1 => job["needs"] = json!({"zone": chance.one_of(&ZONES)}),
-            2 => job["needs"] = json!({"cores": 1 + chance.below(3)}),
-            _ => job["needs"] = json!({"zone": chance.one_of(&ZONES), "cores": 1}),
+            1 => job["needs"] = json!({"zone": random.one_of(&ZONES)}),
+            2 => job["needs"] = json!({"cores": 1 + random.below(3)}),
+            _ => job["needs"] = json!({"zone": random.one_of(&ZONES), "cores": 1}),
         }
-        if chance.below(3) > 0 {
-            job["share"] = (*chance.one_of(&SHARES)).into();
+        if random.below(3) > 0 {
+            job["share"] = (*random.one_of(&SHARES)).into();
         }
-        match chance.below(8) {
+        match random.below(8) {
             0 if older.len() == 2 => {
                 (job["depends_on"], job["depends_min"]) =
-                    (json!(older), (1 + chance.below(2)).into());
+                    (json!(older), (1 + random.below(2)).into());
             }
-            1 => job["run_max_ms"] = (300 + chance.below(900)).into(),
+            1 => job["run_max_ms"] = (300 + random.below(900)).into(),
             _ => {}
         }
         job
@@ -55,10 +55,10 @@ pub(super) const HABITS: Habits = Habits {
     claim,
 };
 
-fn claim(chance: &mut Chance) -> Value {
-    let mut claim = json!({"queues": ["placement"], "lease_ms": short_lease(chance)});
-    if chance.below(5) > 0 {
-        let (one, other) = (chance.one_of(&ZONES), chance.one_of(&ZONES));
+fn claim(random: &mut SeededRng) -> Value {
+    let mut claim = json!({"queues": ["placement"], "lease_ms": short_lease(random)});
+    if random.below(5) > 0 {
+        let (one, other) = (random.one_of(&ZONES), random.one_of(&ZONES));
         claim["capacity"] = json!({"zone": [one, other], "cores": 3});
     }
     claim

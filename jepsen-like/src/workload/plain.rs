@@ -11,9 +11,9 @@ pub(super) const HABITS: Habits = Habits {
     memory: 50,
     steps: STEPS,
     deeds: DEEDS,
-    job: |chance, _, _| {
-        let delay_ms = if chance.below(5) == 0 { 200 + chance.below(400) } else { 0 };
+    job: |random, _, _| {
+        let delay_ms = if random.below(5) == 0 { 200 + random.below(400) } else { 0 };
         json!({"delay_ms": delay_ms, "max_attempts": 6})
     },
-    claim: |chance| json!({"queues": ["plain"], "lease_ms": short_lease(chance)}),
+    claim: |random| json!({"queues": ["plain"], "lease_ms": short_lease(random)}),
 };

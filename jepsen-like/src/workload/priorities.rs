@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::habits::{DEEDS, Habits, STEPS, short_lease};
-use crate::chance::Chance;
+use crate::random::SeededRng;
 
 const QUEUES: [&str; 3] = ["first", "second", "third"];
 const TYPES: [&str; 3] = ["red", "green", "blue"];
@@ -15,33 +15,33 @@ pub(super) const HABITS: Habits = Habits {
     memory: 50,
     steps: STEPS,
     deeds: DEEDS,
-    job: |chance, _, _| {
+    job: |random, _, _| {
         json!({
-            "priority": chance.one_of(&[0, 10, 49, 50, 50, 51, 90, 100]),
-            "work_type": chance.one_of(&TYPES),
+            "priority": random.one_of(&[0, 10, 49, 50, 50, 51, 90, 100]),
+            "work_type": random.one_of(&TYPES),
             "max_attempts": 4,
         })
     },
     claim,
 };
 
-fn claim(chance: &mut Chance) -> Value {
-    let mut claim = json!({"lease_ms": short_lease(chance)});
-    if chance.below(4) > 0 {
-        claim["queues"] = some_of(&QUEUES, chance);
+fn claim(random: &mut SeededRng) -> Value {
+    let mut claim = json!({"lease_ms": short_lease(random)});
+    if random.below(4) > 0 {
+        claim["queues"] = some_of(&QUEUES, random);
     }
-    if chance.below(2) == 0 {
-        claim["work_types"] = some_of(&TYPES, chance);
+    if random.below(2) == 0 {
+        claim["work_types"] = some_of(&TYPES, random);
     }
     claim
 }
 
 /// Picks one or more of them, in any order.
-fn some_of(all: &[&str], chance: &mut Chance) -> Value {
+fn some_of(all: &[&str], random: &mut SeededRng) -> Value {
     let mut left = all.to_vec();
-    let count = 1 + chance.below(all.len() as u64);
+    let count = 1 + random.below(all.len() as u64);
     let drawn = (0..count).map(|_| {
-        let place = usize::try_from(chance.below(left.len() as u64)).expect("it was a length");
+        let place = usize::try_from(random.below(left.len() as u64)).expect("it was a length");
         left.swap_remove(place)
     });
     drawn.collect()
@@ -53,9 +53,9 @@ mod tests {
 
     #[test]
     fn some_of_them_are_at_least_one_and_none_twice() {
-        let mut chance = Chance::of(9);
+        let mut random = SeededRng::of(9);
         for _ in 0..100 {
-            let some = some_of(&TYPES, &mut chance);
+            let some = some_of(&TYPES, &mut random);
             let some: Vec<&str> =
                 some.as_array().unwrap().iter().filter_map(Value::as_str).collect();
             let known = TYPES.iter().filter(|one| some.contains(one)).count();

@@ -8,8 +8,8 @@ use super::{Call, Client, Habits, Step};
 
 /// Runs one step of a producer.
 pub async fn produce(client: &mut impl Client, habits: &'static Habits) {
-    let old = client.board().one_of(habits.name, habits.memory, client.chance());
-    let step = *habits.steps.draw(client.chance());
+    let old = client.board().one_of(habits.name, habits.memory, client.random());
+    let step = *habits.steps.draw(client.random());
     let call = match (step, old) {
         (Step::Add, old) => match new_job(client, habits) {
             Some(add) => add,
@@ -37,14 +37,14 @@ pub async fn produce(client: &mut impl Client, habits: &'static Habits) {
 /// The add of a job that there has never been; none while its queue has enough.
 fn new_job(client: &mut impl Client, habits: &'static Habits) -> Option<Call> {
     let (board, prefix) = (client.board(), client.prefix().to_owned());
-    let queue = format!("{prefix}{}", client.chance().one_of(habits.queues));
+    let queue = format!("{prefix}{}", client.random().one_of(habits.queues));
     if board.open(&queue) >= habits.open_max {
         return None;
     }
-    let older = [(); 2].map(|()| board.one_of(habits.name, habits.memory, client.chance())?.job);
+    let older = [(); 2].map(|()| board.one_of(habits.name, habits.memory, client.random())?.job);
     let older: BTreeSet<String> = older.into_iter().flatten().collect();
     let now_ms = client.now_ms();
-    let mut args = (habits.job)(client.chance(), &older, now_ms);
+    let mut args = (habits.job)(client.random(), &older, now_ms);
     args["payload"] = payload(client, 0);
     if let Some(group) = args["group"].as_str() {
         args["group"] = format!("{prefix}{group}").into();
@@ -60,8 +60,8 @@ fn new_job(client: &mut impl Client, habits: &'static Habits) -> Option<Call> {
 
 /// A number from `least` on. One in four is a text that is so long that servers store it in a file.
 fn payload(client: &mut impl Client, least: u64) -> Value {
-    let number = least + client.chance().below(1_000);
-    if client.chance().below(4) == 0 { format!("{number:0>300}").into() } else { number.into() }
+    let number = least + client.random().below(1_000);
+    if client.random().below(4) == 0 { format!("{number:0>300}").into() } else { number.into() }
 }
 
 fn with_other_content(client: &mut impl Client, add: Call) -> Call {

@@ -1,6 +1,6 @@
 //! Weighted random choices.
 
-use crate::chance::Chance;
+use crate::random::SeededRng;
 
 /// Choices with their weights.
 #[derive(Debug, Clone, Copy)]
@@ -8,9 +8,9 @@ pub struct Shares<T: 'static>(pub(super) &'static [(u64, T)]);
 
 impl<T> Shares<T> {
     /// Picks one of them.
-    pub fn draw(&self, chance: &mut Chance) -> &'static T {
+    pub fn draw(&self, random: &mut SeededRng) -> &'static T {
         let all: u64 = self.0.iter().map(|(share, _)| share).sum();
-        let mut drawn = chance.below(all);
+        let mut drawn = random.below(all);
         for (share, choice) in self.0 {
             match drawn.checked_sub(*share) {
                 None => return choice,
@@ -27,8 +27,8 @@ mod tests {
 
     #[test]
     fn each_comes_as_often_as_its_share_says() {
-        let (shares, mut chance) = (Shares(&[(1, 'a'), (0, 'b'), (3, 'c')]), Chance::of(5));
-        let drawn: Vec<char> = (0..4_000).map(|_| *shares.draw(&mut chance)).collect();
+        let (shares, mut random) = (Shares(&[(1, 'a'), (0, 'b'), (3, 'c')]), SeededRng::of(5));
+        let drawn: Vec<char> = (0..4_000).map(|_| *shares.draw(&mut random)).collect();
         let count = |choice| drawn.iter().filter(|drawn| **drawn == choice).count();
         assert!((900..1_100).contains(&count('a')), "{}", count('a'));
         assert_eq!((count('b'), count('a') + count('c')), (0, 4_000));

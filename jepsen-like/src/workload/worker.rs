@@ -23,7 +23,7 @@ pub struct Held {
 pub async fn work(client: &mut impl Client, habits: &'static Habits) {
     let mut next = claim(client, habits, None).await;
     while let Some(held) = next.take() {
-        let deed = *habits.deeds.draw(client.chance());
+        let deed = *habits.deeds.draw(client.random());
         if deed == Deed::Complete && client.claims_next() {
             next = complete_and_claim(client, habits, &held).await;
         } else {
@@ -47,9 +47,9 @@ fn a_claim(
     habits: &'static Habits,
     agent: Option<(u64, Duration)>,
 ) -> Call {
-    let mut args = (habits.claim)(client.chance());
+    let mut args = (habits.claim)(client.random());
     args["node_id"] = client.name().into();
-    args["wait_ms"] = client.chance().below(300).into();
+    args["wait_ms"] = client.random().below(300).into();
     if let Some((session, lease)) = agent {
         args["session"] = session.into();
         args["lease_ms"] = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX).into();
@@ -111,14 +111,14 @@ async fn act(client: &mut impl Client, habits: &'static Habits, deed: Deed, held
             }
         }
         Deed::Fail => {
-            let retry_in_ms = client.chance().below(600);
+            let retry_in_ms = client.random().below(600);
             call(client, Function::Fail, json!({"retry_in_ms": retry_in_ms})).await;
         }
         Deed::BackOff => call(client, Function::Fail, json!({})).await,
         Deed::GiveUp => call(client, Function::Fail, json!({"retry": false})).await,
         Deed::Release => call(client, Function::Release, json!({})).await,
         Deed::Postpone => {
-            let delay_ms = client.chance().below(400);
+            let delay_ms = client.random().below(400);
             call(client, Function::Release, json!({"delay_ms": delay_ms})).await;
         }
         Deed::Renew => {
@@ -127,7 +127,7 @@ async fn act(client: &mut impl Client, habits: &'static Habits, deed: Deed, held
             complete(client, held, None).await;
         }
         Deed::Oversleep => {
-            let times = u32::try_from(client.chance().below(3)).expect("few") + 2;
+            let times = u32::try_from(client.random().below(3)).expect("few") + 2;
             client.sleep(held.lease * times).await;
             call(client, Function::Heartbeat, json!({})).await;
             complete(client, held, None).await;

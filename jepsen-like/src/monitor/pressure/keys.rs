@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jepsen_like::{
-    chance::Chance,
+    random::SeededRng,
     watch::{Key, KeyAdd, KeyJob, Mode},
 };
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ pub(super) type Sent = (String, Mode, KeyAdd);
 /// A producer that adds jobs with `unique` keys.
 pub(super) struct Caller {
     pub(super) asker: Asker,
-    pub(super) chance: Chance,
+    pub(super) random: SeededRng,
     pub(super) sent: Vec<Sent>,
 }
 
@@ -31,7 +31,7 @@ impl Caller {
     /// add was answered.
     pub(super) fn add(&mut self, number: usize, keys: u64) -> bool {
         let place = number % Mode::ALL.len();
-        let key = format!("{place}/{}", self.chance.below(keys));
+        let key = format!("{place}/{}", self.random.below(keys));
         let id = format!("{KEYS}-{number}");
         let add = KeyAdd { id, sent_ms: now_ms(), answered_ms: None, answers: vec![] };
         self.sent.push((key, Mode::ALL[place], add));

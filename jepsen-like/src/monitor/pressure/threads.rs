@@ -10,7 +10,7 @@ use std::{
 };
 
 use hyper::Method;
-use jepsen_like::{chance::Chance, watch::Record};
+use jepsen_like::{random::SeededRng, watch::Record};
 use serde_json::{Value, json};
 
 use super::{
@@ -181,12 +181,12 @@ impl Shared {
     }
 
     fn worker(&self, number: usize) -> Result<Worker, Failure> {
-        Ok(Worker::new(self.asker(number)?, number, Chance::of(!self.seed ^ number as u64)))
+        Ok(Worker::new(self.asker(number)?, number, SeededRng::of(!self.seed ^ number as u64)))
     }
 
     fn call(&self, asker: Asker, number: usize, is_over: &AtomicBool) -> Vec<Sent> {
         let mut caller =
-            Caller { asker, chance: Chance::of(self.seed ^ number as u64), sent: vec![] };
+            Caller { asker, random: SeededRng::of(self.seed ^ number as u64), sent: vec![] };
         while !is_over.load(Relaxed) {
             let next = take(&self.adds, self.adds_allowed.load(Relaxed));
             let is_answered = next.is_some_and(|number| caller.add(number, self.orders.keys));

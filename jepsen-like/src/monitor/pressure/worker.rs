@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 use serde_json::{Value, json};
 
 use super::SHARES;
@@ -33,13 +33,13 @@ pub(super) struct Worker {
     pub(super) asker: Asker,
     pub(super) grants: Grants,
     name: String,
-    chance: Chance,
+    random: SeededRng,
     claims: u64,
 }
 
 impl Worker {
-    pub(super) fn new(asker: Asker, number: usize, chance: Chance) -> Self {
-        Self { asker, grants: Grants::new(), name: format!("presser-{number}"), chance, claims: 0 }
+    pub(super) fn new(asker: Asker, number: usize, random: SeededRng) -> Self {
+        Self { asker, grants: Grants::new(), name: format!("presser-{number}"), random, claims: 0 }
     }
 
     /// Claims up to `max` jobs, holds them for a moment, and ends them. Returns their ids.
@@ -49,7 +49,7 @@ impl Worker {
             "request_id": format!("{}-{}", self.name, self.claims)});
         let asked_ms = now_ms();
         let (_, answer) = self.asker.ask("/work/claim_batch", &claim).unwrap_or_default();
-        std::thread::sleep(Duration::from_millis(*self.chance.one_of(&HOLD_MS)));
+        std::thread::sleep(Duration::from_millis(*self.random.one_of(&HOLD_MS)));
         let jobs = answer["items"].as_array().map_or(&[][..], Vec::as_slice);
         let (mut completed, mut pausing) = (vec![], vec![]);
         for job in jobs {
@@ -59,7 +59,7 @@ impl Worker {
                 let share = job["payload"].as_str().unwrap_or_default().to_owned();
                 self.grants.insert(token, Granted { share, asked_ms, pause_until_ms: None });
             }
-            if queue == SHARES && self.chance.below(PAUSE_ONE_IN) == 0 {
+            if queue == SHARES && self.random.below(PAUSE_ONE_IN) == 0 {
                 pausing.push((token, holding));
             } else {
                 completed.push(holding);
@@ -76,9 +76,9 @@ impl Worker {
 
     /// Fails or releases a job, and pauses its share.
     fn pause(&mut self, token: u64, mut holding: Value) {
-        let ms = *self.chance.one_of(&PAUSE_MS);
+        let ms = *self.random.one_of(&PAUSE_MS);
         holding["pause_share_ms"] = ms.into();
-        let path = if self.chance.below(2) == 0 {
+        let path = if self.random.below(2) == 0 {
             holding["retry_in_ms"] = 0.into();
             "/work/fail"
         } else {

@@ -15,7 +15,7 @@ use crate::{
         agents::{LIMIT, QUEUE, completions, ends_of, finish, next_holder},
     },
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// A hanging worker stays stopped for at least this long. The cluster notices it much earlier.
 const STOPPED_FOR: Duration = Duration::from_secs(3);
@@ -29,15 +29,15 @@ pub(crate) fn run(
     setting: &Setting<'_>,
     fault: MemberFault,
     number: u16,
-    chance: &mut Chance,
+    random: &mut SeededRng,
 ) -> Result<Trial, Failure> {
     let recorder = &setting.stage.recorder;
     let everyone: Vec<usize> = (0..cluster.nodes.len()).collect();
-    let asked = *chance.one_of(&everyone);
+    let asked = *random.one_of(&everyone);
     let load = setting.start_load(cluster, &everyone)?;
-    let holder = usize::try_from(chance.below(2)).expect("below 2");
+    let holder = usize::try_from(random.below(2)).expect("below 2");
     let job = one_holds_a_job(cluster, setting, number, holder)?;
-    sleep(ASKS_WITHIN + Duration::from_millis(chance.below(JITTER_MS)));
+    sleep(ASKS_WITHIN + Duration::from_millis(random.below(JITTER_MS)));
     let load_rate = load.as_ref().map_or(0.0, Load::rate);
 
     let injected = fault.inject(cluster, Victim::Agent(holder), recorder.begun())?;

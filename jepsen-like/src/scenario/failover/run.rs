@@ -23,7 +23,7 @@ use crate::{
     scenario::play::{Stage, conclude, measure},
     setup::{Setup, tell},
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// The faults of the table, with a row for each.
 const OF_NODES: [&[MemberFault]; 6] =
@@ -109,7 +109,7 @@ fn run_trials(
     setting: &Setting<'_>,
     (row, asked): (&Row, u16),
 ) -> Result<Vec<Trial>, Failure> {
-    let mut chance = Chance::of(setting.stage.seed);
+    let mut random = SeededRng::of(setting.stage.seed);
     if row.target == Target::Worker {
         agents::start(cluster)?;
     }
@@ -124,8 +124,8 @@ fn run_trials(
         let next = if number <= asked { faults.next() } else { again.pop_front() };
         let Some(fault) = next else { break };
         let trial = match row.target {
-            Target::Worker => handover::run(cluster, setting, fault, number, &mut chance)?,
-            target => trial::run(cluster, setting, (fault, target), number, &mut chance)?,
+            Target::Worker => handover::run(cluster, setting, fault, number, &mut random)?,
+            target => trial::run(cluster, setting, (fault, target), number, &mut random)?,
         };
         if setting.stage.is_verbose {
             tell(&line(&trial, asked));

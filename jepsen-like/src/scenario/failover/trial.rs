@@ -15,7 +15,7 @@ use crate::{
     recorder::Recorder,
     scenario::play::Stage,
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// The interval of the writer on one network.
 const WRITE_EVERY: Duration = Duration::from_millis(5);
@@ -125,16 +125,16 @@ pub(super) fn run(
     setting: &Setting<'_>,
     (fault, target): (MemberFault, Target),
     number: u16,
-    chance: &mut Chance,
+    random: &mut SeededRng,
 ) -> Result<Trial, Failure> {
     let leader = cluster.wait_settled("the cluster is settled before a trial")?;
     let but = |node: usize| -> Vec<usize> {
         (0..cluster.nodes.len()).filter(|other| *other != node).collect()
     };
     let hits_leader = target == Target::Leader;
-    let node = if hits_leader { leader } else { *chance.one_of(&but(leader)) };
+    let node = if hits_leader { leader } else { *random.one_of(&but(leader)) };
     let survivors = but(node);
-    let writer_at = *chance.one_of(&survivors);
+    let writer_at = *random.one_of(&survivors);
     let load = setting.start_load(cluster, &survivors)?;
     let (recorder, prefix) =
         (&setting.stage.recorder, format!("w{}-{number}-", setting.stage.seed));
@@ -146,7 +146,7 @@ pub(super) fn run(
         let acknowledged = writer.look(|writes| writes.iter().filter(is_ok).count());
         (acknowledged as u128 >= WRITES_BEFORE.as_millis() / every.as_millis()).then_some(())
     })?;
-    sleep(Duration::from_millis(chance.below(JITTER_MS)));
+    sleep(Duration::from_millis(random.below(JITTER_MS)));
     let load_rate = load.as_ref().map_or(0.0, Load::rate);
 
     let leads = cluster.leader_among(&survivors);

@@ -1,7 +1,7 @@
 //! The filler's calls. Each keeps the ledger up to date.
 
 use hyper::Method;
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -89,8 +89,8 @@ impl Growth {
     }
 
     /// A length up to that limit.
-    pub(super) fn any_len(self, chance: &mut Chance) -> usize {
-        any_length((self.len_max() / 1_024).max(1), self.len_max(), chance)
+    pub(super) fn any_len(self, random: &mut SeededRng) -> usize {
+        any_length((self.len_max() / 1_024).max(1), self.len_max(), random)
     }
 }
 
@@ -150,14 +150,14 @@ impl Filler<'_> {
     }
 
     fn tags(&mut self, len: usize) -> Value {
-        let tag = |number| (format!("tag{number}"), Text::of(len, &mut self.chance).json());
+        let tag = |number| (format!("tag{number}"), Text::of(len, &mut self.random).json());
         (0..texts::TAGS_MAX).map(tag).collect::<Map<_, _>>().into()
     }
 
     /// Makes a job for each of these queues, with a payload of this length.
     pub(super) fn jobs(&mut self, queues: &[&'static str], len: usize) -> Vec<Value> {
         let job = |queue: &&'static str| {
-            let (id, payload) = (self.fresh(), Text::of(len, &mut self.chance));
+            let (id, payload) = (self.fresh(), Text::of(len, &mut self.random));
             self.ledger.on_add(&id, queue, payload);
             json!({"work_id": id, "queue": queue, "payload": payload.json(), "max_attempts": 1000})
         };
@@ -190,7 +190,7 @@ impl Filler<'_> {
     /// Adds jobs that stay until a purge.
     pub(super) fn add_payloads(&mut self, count: usize, len: usize) -> Result<Reply, Failure> {
         let queues: Vec<_> =
-            (0..count).map(|_| *self.chance.one_of(&[LARGE, LARGE, SMALL])).collect();
+            (0..count).map(|_| *self.random.one_of(&[LARGE, LARGE, SMALL])).collect();
         let jobs = self.jobs(&queues, len);
         self.add(&jobs)
     }
@@ -229,7 +229,7 @@ impl Filler<'_> {
     /// Reports a progress of this length for each job.
     pub(super) fn heartbeat(&mut self, held: &[Held], len: usize) -> Result<Reply, Failure> {
         let item =
-            |job: &Held| job.with(json!({"progress": Text::of(len, &mut self.chance).json()}));
+            |job: &Held| job.with(json!({"progress": Text::of(len, &mut self.random).json()}));
         let beat = json!({"node_id": WORKER, "items": held.iter().map(item).collect::<Vec<_>>()});
         let reply = self.post("heartbeat", "/work/heartbeat", &beat)?;
         self.note_longest("progress", len, reply.is_done());
@@ -246,14 +246,14 @@ impl Filler<'_> {
         if fields["retry"] == false {
             self.set_fate(&job.id, Fate::Unsure);
         }
-        fields["error"] = Text::of(len, &mut self.chance).json();
+        fields["error"] = Text::of(len, &mut self.random).json();
         let reply = self.post("fail", "/work/fail", &job.with(fields))?;
         self.note_longest("error", len, reply.is_done());
         Ok(reply)
     }
 
     fn completion(&mut self, job: &Held, len: usize) -> Value {
-        let result = Text::of(len, &mut self.chance);
+        let result = Text::of(len, &mut self.random);
         self.ledger.update(&job.id, |job| {
             job.fate = Fate::Unsure;
             job.results.push(result);
@@ -307,7 +307,7 @@ impl Filler<'_> {
     fn change(&mut self, len: usize) -> Result<bool, Failure> {
         let ids = self.some_bulk_jobs(1);
         let Some(id) = ids.first() else { return Ok(false) };
-        let (payload, request) = (Text::of(len, &mut self.chance), self.fresh());
+        let (payload, request) = (Text::of(len, &mut self.random), self.fresh());
         let change = json!({"work_id": id, "payload": payload.json(), "request_id": request});
         let is_done = self.post("change", "/work/change", &change)?.is_done();
         self.on_changed(&ids, payload, is_done);
@@ -316,7 +316,7 @@ impl Filler<'_> {
 
     /// Gives up to `count` jobs a new payload of this length with one command.
     pub(super) fn change_payloads(&mut self, count: usize, len: usize) -> Result<bool, Failure> {
-        let (ids, payload) = (self.some_bulk_jobs(count), Text::of(len, &mut self.chance));
+        let (ids, payload) = (self.some_bulk_jobs(count), Text::of(len, &mut self.random));
         if ids.is_empty() {
             return Ok(false);
         }
@@ -329,7 +329,7 @@ impl Filler<'_> {
 
     fn some_bulk_jobs(&mut self, count: usize) -> Vec<String> {
         let mut ids = self.ledger.open_in(BULK);
-        let first = self.chance.below(ids.len().max(1) as u64);
+        let first = self.random.below(ids.len().max(1) as u64);
         ids.rotate_left(usize::try_from(first).expect("below a length"));
         ids.truncate(count);
         ids
@@ -370,7 +370,7 @@ impl Filler<'_> {
     /// Sets a schedule whose job has a payload of this length, and runs it once.
     fn run_schedule(&mut self, len: usize) -> Result<bool, Failure> {
         let path = format!("/schedules/{TIMED}");
-        let job = json!({"queue": TIMED, "payload": Text::of(len, &mut self.chance).json()});
+        let job = json!({"queue": TIMED, "payload": Text::of(len, &mut self.random).json()});
         let set = json!({"cron": "@yearly", "job": job});
         let is_set = self.call("set schedule", (Method::PUT, &path), &set)?.is_done();
         Ok(self.order("run schedule", &format!("{path}/run"))?.is_done() && is_set)

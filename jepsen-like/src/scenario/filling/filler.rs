@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use hyper::Method;
 use jepsen_like::{
-    chance::Chance,
+    random::SeededRng,
     watch::{Expectation, Expected, Record},
 };
 use serde_json::Value;
@@ -35,7 +35,7 @@ pub(in crate::scenario) struct Filler<'a> {
     pub(super) recorder: &'a Recorder,
     pub(super) hardships: &'a Hardships,
     pub(super) conditions: &'a mut Conditions,
-    pub(super) chance: Chance,
+    pub(super) random: SeededRng,
     pub(super) ledger: Ledger,
     /// The nodes that a fault has hit. No call goes to them.
     pub(super) avoided: Vec<String>,
@@ -74,7 +74,7 @@ impl<'a> Filler<'a> {
             recorder,
             hardships,
             conditions,
-            chance: Chance::of(!seed),
+            random: SeededRng::of(!seed),
             ledger: Ledger::default(),
             avoided: vec![],
             added_bytes: 0,

@@ -82,13 +82,13 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
-    use jepsen_like::chance::Chance;
+    use jepsen_like::random::SeededRng;
     use serde_json::json;
 
     use super::*;
 
     fn ledger(fate: Fate) -> (Ledger, Text) {
-        let (mut ledger, text) = (Ledger::default(), Text::of(500, &mut Chance::of(1)));
+        let (mut ledger, text) = (Ledger::default(), Text::of(500, &mut SeededRng::of(1)));
         ledger.on_add("a", "q", text);
         ledger.update("a", |job| job.fate = fate);
         (ledger, text)
@@ -106,7 +106,7 @@ mod tests {
         let good = json!({"work_id": "a", "state": "pending", "payload": text.json()});
         assert_eq!(open.check(&good), Ok(()));
         assert!(ledger(Fate::Ended).0.check(&good).is_err());
-        let other = Text::of(500, &mut Chance::of(2)).json();
+        let other = Text::of(500, &mut SeededRng::of(2)).json();
         let wrong = [
             ("payload", other.clone()),
             ("result", other),

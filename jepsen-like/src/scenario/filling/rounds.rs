@@ -74,7 +74,7 @@ impl Filler<'_> {
 
     fn disk_round(&mut self, classes: &[Class]) -> Result<(), Failure> {
         let has_disks = self.hardships.has(Hardship::DiskLimit);
-        let starts_in_bulk = self.chance.below(2) == 0;
+        let starts_in_bulk = self.random.below(2) == 0;
         if has_disks && starts_in_bulk {
             self.step("change more payloads than fit", Self::change_too_much)?;
         }
@@ -218,7 +218,7 @@ impl Filler<'_> {
         class: Class,
         act: impl FnOnce(&mut Self, &[String]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let (hits_leader, number) = (self.chance.below(2) == 0, self.chance.next());
+        let (hits_leader, number) = (self.random.below(2) == 0, self.random.next());
         let drawn = Drawn { hits_leader, number, epoch: self.recorder.begun() };
         let from_ms = self.now_ms();
         let Begun { nodes, fault, .. } = class.begin(self.cluster, &drawn)?;
@@ -244,7 +244,7 @@ impl Filler<'_> {
         let mix = |filler: &mut Self, hit: &[String]| {
             filler.avoided = hit.to_vec();
             for growth in Growth::ALL {
-                let len = growth.any_len(&mut filler.chance);
+                let len = growth.any_len(&mut filler.random);
                 filler.grow(growth, len)?;
             }
             filler.retry_jobs()
@@ -253,7 +253,7 @@ impl Filler<'_> {
         if fitting.is_empty() || self.cluster.nodes.len() < 3 {
             return mix(self, &[]).map(|()| "without a fault".to_owned());
         }
-        let class = *self.chance.one_of(&fitting);
+        let class = *self.random.one_of(&fitting);
         self.under_fault(class, mix).map(|()| format!("under the fault `{}`", class.name()))
     }
 
@@ -279,7 +279,7 @@ impl Filler<'_> {
     }
 
     fn add_any_payloads(&mut self) -> Result<Reply, Failure> {
-        let len = *self.chance.one_of(&[20_000, 100_000, 100_000, 300_000, PAYLOAD_MAX]);
+        let len = *self.random.one_of(&[20_000, 100_000, 100_000, 300_000, PAYLOAD_MAX]);
         self.add_payloads(PAYLOAD_MAX / len, len)
     }
 
@@ -325,7 +325,7 @@ impl Filler<'_> {
     /// kind, and ends the held jobs.
     fn press(&mut self, bytes: u64, held: &[Held]) -> Result<String, Failure> {
         use Growth::{Change, Progress, Results, Schedule, Then};
-        let growth = *self.chance.one_of(&[Results, Results, Progress, Then, Change, Schedule]);
+        let growth = *self.random.one_of(&[Results, Results, Progress, Then, Change, Schedule]);
         let before = self.added_bytes;
         while self.added_bytes < before + bytes && self.grow(growth, growth.len_max())? {}
         let mebibytes = (self.added_bytes - before) / MIB;
@@ -358,7 +358,7 @@ impl Filler<'_> {
 
     fn damage(&mut self, condition: Condition) {
         if self.hardships.has(Hardship::Damage) {
-            let damaged = damage_payloads(self.cluster, &mut self.chance);
+            let damaged = damage_payloads(self.cluster, &mut self.random);
             self.conditions.met(condition, damaged);
         }
     }

@@ -25,7 +25,7 @@ use crate::{
     },
     setup::tell,
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// The interval of the writer.
 const WRITE_EVERY: Duration = Duration::from_millis(20);
@@ -96,10 +96,10 @@ fn kill_again_and_again(
 ) -> Result<Vec<Trial>, Failure> {
     // Under such a loss gossip may never be whole.
     let setting = Setting { stage, load: 0, completed: Arc::default(), waits_for_gossip: false };
-    let mut chance = Chance::of(stage.seed);
+    let mut random = SeededRng::of(stage.seed);
     let mut trials = vec![];
     for number in 1..=u16::MAX {
-        let trial = handover::run(cluster, &setting, MemberFault::Kill, number, &mut chance)?;
+        let trial = handover::run(cluster, &setting, MemberFault::Kill, number, &mut random)?;
         if stage.is_verbose {
             tell(&format!("  handover {number}: {:?} ms, {:?}", trial.gap_ms, trial.cause));
         }

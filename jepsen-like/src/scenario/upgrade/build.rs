@@ -40,7 +40,7 @@ impl Stage<'_> {
             self.cluster.wait_ready("all nodes are ready before the next one is changed")?;
             let gone = self.stop(index)?;
             self.cluster.nodes[index].program = Some(to.binary.path.clone());
-            let is_hit = self.nemesis.is_wanted() && self.chance.below(2) == 0;
+            let is_hit = self.nemesis.is_wanted() && self.random.below(2) == 0;
             let (away, rest) = self.bring_back(gone, to.word, class, is_hit)?;
             longest = longest.max(away);
             if is_hit {

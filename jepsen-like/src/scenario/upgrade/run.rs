@@ -29,7 +29,7 @@ use crate::{
     setup::{Circumstances, Setup, tell},
     verdict::Verdict,
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// Before the name of everything that the clients make.
 const CLIENTS: &str = "load-";
@@ -94,7 +94,7 @@ fn work(
         begun: recorder.begun(),
         nemesis: Nemesis::new(&choice.classes, seed, recorder, arguments.cluster.verbose),
         processes: Processes::default(),
-        chance: Chance::of(seed.wrapping_add(1)),
+        random: SeededRng::of(seed.wrapping_add(1)),
         has_clients: false,
         steps: vec![],
     };

@@ -7,7 +7,7 @@ use crate::{
     cluster::Cluster, exit::Failure, monitor::Processes, nemesis::Nemesis, recorder::Recorder,
     report::Step, setup::tell, verdict::Verdict,
 };
-use jepsen_like::chance::Chance;
+use jepsen_like::random::SeededRng;
 
 /// How long clients work after a change without faults.
 const QUIET: Duration = Duration::from_secs(1);
@@ -20,7 +20,7 @@ pub(super) struct Stage<'a> {
     pub(super) nemesis: Nemesis<'a>,
     pub(super) processes: Processes,
     /// Decides whether a fault comes during a change or after it.
-    pub(super) chance: Chance,
+    pub(super) random: SeededRng,
     /// Whether clients work.
     pub(super) has_clients: bool,
     pub(super) steps: Vec<Step>,

@@ -2,9 +2,9 @@
 
 /// `SplitMix64`: all random choices of a run depend only on its seed.
 #[derive(Debug, Clone)]
-pub struct Chance(u64);
+pub struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     /// Creates a generator from a seed.
     pub const fn of(seed: u64) -> Self {
         Self(seed)
@@ -38,8 +38,8 @@ mod tests {
     #[test]
     fn the_same_seed_makes_the_same_choices() {
         let choices = |seed| {
-            let mut chance = Chance::of(seed);
-            (0..20).map(|_| *chance.one_of(&[1, 2, 3, 4, 5])).collect::<Vec<_>>()
+            let mut random = SeededRng::of(seed);
+            (0..20).map(|_| *random.one_of(&[1, 2, 3, 4, 5])).collect::<Vec<_>>()
         };
         assert_eq!(choices(7), choices(7));
         assert_ne!(choices(7), choices(8));
@@ -48,8 +48,8 @@ mod tests {
     // Reference values of the published algorithm, seed 1234567.
     #[test]
     fn it_is_splitmix64() {
-        let mut chance = Chance::of(1_234_567);
-        assert_eq!(chance.next(), 6_457_827_717_110_365_317);
-        assert_eq!(chance.next(), 3_203_168_211_198_807_973);
+        let mut random = SeededRng::of(1_234_567);
+        assert_eq!(random.next(), 6_457_827_717_110_365_317);
+        assert_eq!(random.next(), 3_203_168_211_198_807_973);
     }
 }
