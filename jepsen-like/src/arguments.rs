@@ -22,11 +22,11 @@ was tested; 254 bad arguments, or impossible on this machine or server; 255 harn
 #[command(name = "jepsen-like", version, after_help = EXIT_CODES, max_term_width = 100)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
-    pub(crate) verb: Verb,
+    pub(crate) verb: HarnessCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum HarnessCommand {
     /// Test which faults this machine can inject, and report what the others require
     Doctor {
         /// Output format
@@ -116,7 +116,7 @@ pub(crate) struct FailoverArgs {
     pub(crate) cluster: ClusterArgs,
     /// Fault to inject
     #[arg(long, value_enum)]
-    pub(crate) fault: FaultWord,
+    pub(crate) fault: FaultArg,
     /// Node to hit; the worker faults hit the worker with the job
     #[arg(long, value_enum, default_value_t = Target::Leader)]
     pub(crate) target: Target,
@@ -154,7 +154,7 @@ pub(crate) struct MatrixArgs {
 
 /// The value of `--fault`: one fault, or all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum FaultWord {
+pub(crate) enum FaultArg {
     /// `kill -9`.
     Kill,
     /// SIGSTOP.
@@ -185,7 +185,7 @@ pub(crate) enum FaultWord {
     All,
 }
 
-impl FaultWord {
+impl FaultArg {
     /// The faults that trials take in turn, and whether they hit workers. `None`: the whole table.
     pub(crate) fn faults(self) -> Option<(Vec<MemberFault>, bool)> {
         let of_nodes = |faults: &[MemberFault]| Some((faults.to_vec(), false));
@@ -234,7 +234,7 @@ mod tests {
         let words = "jepsen-like failover --nodes 5 --fault oneway --load 64 --trials 20 --target \
                      follower --gap-goal none -o json";
         let arguments = Arguments::try_parse_from(words.split_whitespace()).unwrap();
-        let Verb::Failover(failover) = arguments.verb else { panic!("it is failover") };
+        let HarnessCommand::Failover(failover) = arguments.verb else { panic!("it is failover") };
         assert_eq!(
             failover.fault.faults(),
             Some((vec![MemberFault::OneWayOut, MemberFault::OneWayIn], false))
@@ -245,9 +245,9 @@ mod tests {
 
     #[test]
     fn every_fault_has_a_word() {
-        for word in FaultWord::value_variants() {
+        for word in FaultArg::value_variants() {
             let faults = word.faults().map(|(faults, _)| faults.len());
-            assert_eq!(faults.is_none(), *word == FaultWord::All, "{word:?}");
+            assert_eq!(faults.is_none(), *word == FaultArg::All, "{word:?}");
         }
     }
 

@@ -13,24 +13,24 @@ use tokio::{
     task::LocalSet,
 };
 
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// The handle of a background thread. Dropping it stops the thread.
-pub(crate) struct Background<T = ()> {
+pub(crate) struct BackgroundThread<T = ()> {
     is_over: Arc<AtomicBool>,
     thread: Option<JoinHandle<T>>,
 }
 
-impl<T: Send + 'static> Background<T> {
+impl<T: Send + 'static> BackgroundThread<T> {
     /// `work` ends soon after its flag is set.
     pub(crate) fn start(
         name: &str,
         work: impl FnOnce(Arc<AtomicBool>) -> T + Send + 'static,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let is_over = Arc::<AtomicBool>::default();
         let told = Arc::clone(&is_over);
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || work(told));
-        let thread = thread.map_err(Failure::harness(format!("starting the thread {name}")))?;
+        let thread = thread.map_err(RunError::harness(format!("starting the thread {name}")))?;
         Ok(Self { is_over, thread: Some(thread) })
     }
 
@@ -38,13 +38,13 @@ impl<T: Send + 'static> Background<T> {
     pub(crate) fn start_async<F: Future<Output = T>>(
         name: &str,
         work: impl FnOnce(Arc<AtomicBool>) -> F + Send + 'static,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let runtime = runtime()?;
         Self::start(name, move |is_over| LocalSet::new().block_on(&runtime, work(is_over)))
     }
 }
 
-impl<T> Background<T> {
+impl<T> BackgroundThread<T> {
     /// Ends the thread and waits for it. Returns `None` if it panicked.
     pub(crate) fn finish(mut self) -> Option<T> {
         self.end()
@@ -56,16 +56,16 @@ impl<T> Background<T> {
     }
 }
 
-impl<T> Drop for Background<T> {
+impl<T> Drop for BackgroundThread<T> {
     fn drop(&mut self) {
         drop(self.end());
     }
 }
 
 /// A runtime for one thread.
-pub(crate) fn runtime() -> Result<Runtime, Failure> {
+pub(crate) fn runtime() -> Result<Runtime, RunError> {
     Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(Failure::harness("starting a runtime"))
+        .map_err(RunError::harness("starting a runtime"))
 }

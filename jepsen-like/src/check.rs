@@ -14,19 +14,19 @@ use jepsen_like::{
 };
 
 use crate::{
-    exit::{self, Failure},
-    setup::say,
+    exit::{self, RunError},
+    setup::print_stdout,
 };
 
 /// The exit code.
-pub(crate) fn check(path: &Path) -> Result<u8, Failure> {
-    let named = || Failure::harness(path.display().to_string());
+pub(crate) fn check(path: &Path) -> Result<u8, RunError> {
+    let named = || RunError::harness(path.display().to_string());
     let file = File::open(path).map_err(named())?;
     let findings =
         judge_history(BufReader::new(file)).map_err(|error| named()(io::Error::other(error)))?;
     let mut text = vec![];
-    report(&mut text, &findings).map_err(Failure::harness("report"))?;
-    say(&String::from_utf8_lossy(&text));
+    report(&mut text, &findings).map_err(RunError::harness("report"))?;
+    print_stdout(&String::from_utf8_lossy(&text));
     Ok(exit_code(Overall::of(&findings)))
 }
 

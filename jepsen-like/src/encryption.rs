@@ -20,13 +20,13 @@ use tokio_rustls::{
     },
 };
 
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// Set before the nodes of a cluster start. A process has one cluster at a time.
-static ENCRYPTION: RwLock<Option<Arc<Encryption>>> = RwLock::new(None);
+static ENCRYPTION: RwLock<Option<Arc<TlsClient>>> = RwLock::new(None);
 
 /// How to reach the nodes with TLS.
-pub(crate) struct Encryption {
+pub(crate) struct TlsClient {
     connector: TlsConnector,
     name: ServerName<'static>,
     /// The operator's token.
@@ -35,25 +35,25 @@ pub(crate) struct Encryption {
 }
 
 /// Lets all further connections use TLS and the operator's token, which follow from the key in this file. Returns the key.
-pub(crate) fn encrypt(key_file: &Path) -> Result<ClusterKey, Failure> {
-    let unreadable = || Failure::Unable(format!("{} has no cluster key", key_file.display()));
+pub(crate) fn encrypt(key_file: &Path) -> Result<ClusterKey, RunError> {
+    let unreadable = || RunError::Unable(format!("{} has no cluster key", key_file.display()));
     let text = std::fs::read_to_string(key_file).map_err(|_| unreadable())?;
     let line = text.lines().find(|line| !line.starts_with('#')).ok_or_else(unreadable)?;
     let digits = |at: usize| u8::from_str_radix(line.get(2 * at..2 * at + 2)?, 16).ok();
     let bytes: Option<Vec<u8>> = (0..tls::KEY_BYTES).map(digits).collect();
     let secret = bytes.and_then(|bytes| bytes.try_into().ok()).ok_or_else(unreadable)?;
     let key = ClusterKey::derive(&secret);
-    let encryption = Some(Arc::new(Encryption::with(&key)));
+    let encryption = Some(Arc::new(TlsClient::with(&key)));
     *ENCRYPTION.write().unwrap_or_else(PoisonError::into_inner) = encryption;
     Ok(key)
 }
 
 /// How to reach the nodes, if they have a cluster key.
-pub(crate) fn encryption() -> Option<Arc<Encryption>> {
+pub(crate) fn encryption() -> Option<Arc<TlsClient>> {
     ENCRYPTION.read().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
-impl Encryption {
+impl TlsClient {
     #[expect(deprecated, reason = "the other provider makes the build much larger")]
     fn with(key: &ClusterKey) -> Self {
         let authority = CertificateDer::from_pem_slice(key.authority_pem().as_bytes());

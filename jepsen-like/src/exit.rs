@@ -15,7 +15,7 @@ pub(crate) const HARNESS_ERROR: u8 = 255;
 
 /// The reason why a run stopped early.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum RunError {
     /// This machine or the server under test can't do it.
     #[error("{0}")]
     Unable(String),
@@ -31,7 +31,7 @@ pub(crate) enum Failure {
     Cluster(String),
 }
 
-impl Failure {
+impl RunError {
     /// For `map_err`: adds the step that failed to an IO error.
     pub(crate) fn harness(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let what = what.into();

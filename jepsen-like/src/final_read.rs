@@ -17,7 +17,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::hashed::ByName;
+use crate::hashed::NameMap;
 
 /// The server keeps this many attempts of a job.
 pub const ATTEMPTS_KEPT: usize = 32;
@@ -116,7 +116,7 @@ impl JobView {
 #[derive(Debug, Clone, Default)]
 pub struct NodeRead {
     /// Its jobs by id.
-    pub(crate) jobs: ByName<Arc<JobView>>,
+    pub(crate) jobs: NameMap<Arc<JobView>>,
     /// Ids that it listed more than once.
     pub repeated: BTreeSet<String>,
     lines: u64,

@@ -6,13 +6,13 @@ use std::{
 };
 
 /// The hashes, and so the order, are the same in every process. The same history gives the same report.
-type Hasher = BuildHasherDefault<DefaultHasher>;
+type StableHasher = BuildHasherDefault<DefaultHasher>;
 
-/// A hash map with a deterministic order. See [`Hasher`].
-pub(crate) type Hashed<K, V> = HashMap<K, V, Hasher>;
+/// A hash map with a deterministic order. See [`StableHasher`].
+pub(crate) type StableHashMap<K, V> = HashMap<K, V, StableHasher>;
 
 /// A hash map keyed by name.
-pub(crate) type ByName<V> = Hashed<String, V>;
+pub(crate) type NameMap<V> = StableHashMap<String, V>;
 
 /// Borrowed names.
-pub(crate) type NameSet<'a> = HashSet<&'a str, Hasher>;
+pub(crate) type NameSet<'a> = HashSet<&'a str, StableHasher>;

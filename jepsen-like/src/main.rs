@@ -13,7 +13,6 @@ mod background;
 mod check;
 mod client;
 mod cluster;
-mod deadline;
 mod doctor;
 mod encryption;
 mod exit;
@@ -32,15 +31,16 @@ mod sweeper;
 mod table;
 mod texts;
 mod verdict;
+mod watchdog;
 
 use std::{
     io::{self, Write as _},
     process::ExitCode,
 };
 
-use arguments::{Arguments, Verb};
+use arguments::{Arguments, HarnessCommand};
 use clap::{Parser as _, error::ErrorKind};
-use exit::Failure;
+use exit::RunError;
 use mimalloc::MiMalloc;
 
 #[global_allocator]
@@ -49,7 +49,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 fn main() -> ExitCode {
     match Arguments::try_parse() {
         Ok(arguments) => ExitCode::from(run(&arguments.verb).unwrap_or_else(|failure| {
-            complain(&failure.to_string());
+            print_error(&failure.to_string());
             failure.code()
         })),
         Err(help) if matches!(help.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
@@ -63,33 +63,35 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(verb: &Verb) -> Result<u8, Failure> {
-    if cfg!(not(target_os = "linux")) && !matches!(verb, Verb::Check { .. } | Verb::Report { .. }) {
+fn run(verb: &HarnessCommand) -> Result<u8, RunError> {
+    if cfg!(not(target_os = "linux"))
+        && !matches!(verb, HarnessCommand::Check { .. } | HarnessCommand::Report { .. })
+    {
         let lack = io::Error::other("only `check` and `report` work on other systems");
-        return Err(Failure::harness("running servers needs Linux")(lack));
+        return Err(RunError::harness("running servers needs Linux")(lack));
     }
     match verb {
-        Verb::Check { file } => check::check(file),
-        Verb::Doctor { output } => doctor::doctor(*output),
-        Verb::Report { path } => report::report(path),
-        Verb::Run(arguments) => scenario::run(arguments),
-        Verb::Upgrade(arguments) => scenario::upgrade(arguments),
-        Verb::Failover(arguments) => scenario::failover(arguments),
-        Verb::FailoverMatrix(arguments) => scenario::matrix(arguments),
-        Verb::Mutants(arguments) => mutants::mutants(arguments),
-        Verb::Soak(arguments) => scenario::soak(arguments),
-        Verb::Loss(arguments) => scenario::loss(arguments),
-        Verb::RefusePair(arguments) => scenario::refuse_pair(arguments),
-        Verb::Garbage(arguments) => scenario::garbage(arguments),
-        Verb::KeysAndShares(arguments) => scenario::keys_and_shares(arguments),
-        Verb::Sweep => {
+        HarnessCommand::Check { file } => check::check(file),
+        HarnessCommand::Doctor { output } => doctor::doctor(*output),
+        HarnessCommand::Report { path } => report::report(path),
+        HarnessCommand::Run(arguments) => scenario::run(arguments),
+        HarnessCommand::Upgrade(arguments) => scenario::upgrade(arguments),
+        HarnessCommand::Failover(arguments) => scenario::failover(arguments),
+        HarnessCommand::FailoverMatrix(arguments) => scenario::matrix(arguments),
+        HarnessCommand::Mutants(arguments) => mutants::mutants(arguments),
+        HarnessCommand::Soak(arguments) => scenario::soak(arguments),
+        HarnessCommand::Loss(arguments) => scenario::loss(arguments),
+        HarnessCommand::RefusePair(arguments) => scenario::refuse_pair(arguments),
+        HarnessCommand::Garbage(arguments) => scenario::garbage(arguments),
+        HarnessCommand::KeysAndShares(arguments) => scenario::keys_and_shares(arguments),
+        HarnessCommand::Sweep => {
             sweeper::sweep(io::stdin().lock());
             Ok(exit::VALID)
         }
     }
 }
 
-fn complain(complaint: &str) {
+fn print_error(complaint: &str) {
     // The exit code shows the failure even when stderr is closed.
     drop(writeln!(io::stderr(), "{complaint}"));
 }

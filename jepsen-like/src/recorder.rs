@@ -18,15 +18,15 @@ use jepsen_like::{
 };
 use serde_json::Value;
 
-use crate::{exit::Failure, report::HISTORY};
+use crate::{exit::RunError, report::HISTORY};
 
 /// Shared by all clients of a run.
 pub(crate) struct Recorder {
     begun: Instant,
-    inner: Mutex<Inner>,
+    inner: Mutex<RecorderState>,
 }
 
-struct Inner {
+struct RecorderState {
     judge: Judge,
     broken: Option<HistoryError>,
     unwritten: Option<io::Error>,
@@ -39,11 +39,11 @@ struct Inner {
 
 impl Recorder {
     /// Makes the folder of a run, with its history in it.
-    pub(crate) fn new(folder: &Path, begun: Instant) -> Result<Self, Failure> {
+    pub(crate) fn new(folder: &Path, begun: Instant) -> Result<Self, RunError> {
         let file = folder.join(HISTORY);
         let out = fs::create_dir_all(folder).and_then(|()| File::create(&file));
-        let out = out.map_err(Failure::harness(file.display().to_string()))?;
-        let inner = Inner {
+        let out = out.map_err(RunError::harness(file.display().to_string()))?;
+        let inner = RecorderState {
             judge: Judge::default(),
             broken: None,
             unwritten: None,
@@ -55,7 +55,7 @@ impl Recorder {
         Ok(Self { begun, inner: Mutex::new(inner) })
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> MutexGuard<'_, RecorderState> {
         self.inner.lock().expect("nobody panics under this lock")
     }
 
@@ -139,21 +139,21 @@ impl Recorder {
     }
 
     /// Ends the history, and returns the verdicts.
-    pub(crate) fn finish(&self) -> Result<Vec<Finding>, Failure> {
+    pub(crate) fn finish(&self) -> Result<Vec<Finding>, RunError> {
         let mut inner = self.inner();
         inner.is_over = true;
         if let Some(error) = inner.broken.take() {
-            return Err(Failure::harness("the history is not sound")(io::Error::other(error)));
+            return Err(RunError::harness("the history is not sound")(io::Error::other(error)));
         }
         let flushed = inner.out.flush().err();
         if let Some(error) = inner.unwritten.take().or(flushed) {
-            return Err(Failure::harness("writing the history")(error));
+            return Err(RunError::harness("writing the history")(error));
         }
         Ok(std::mem::take(&mut inner.judge).finish())
     }
 }
 
-impl Inner {
+impl RecorderState {
     fn write(&mut self, record: &impl serde::Serialize) {
         if self.is_over {
             return;

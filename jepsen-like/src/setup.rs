@@ -15,14 +15,14 @@ use serde::{Deserialize, Serialize};
 use crate::{
     arguments::{ClusterArgs, Format},
     cluster::{Binary, Cluster, Plan, Sizes},
-    exit::Failure,
+    exit::RunError,
     measure::Machine,
     network::{self, Distance, Way},
     sweeper::Sweeper,
 };
 
 /// Everything that is decided before the first cluster starts.
-pub(crate) struct Setup {
+pub(crate) struct RunSetup {
     pub(crate) plan: Plan,
     pub(crate) sweeper: Arc<Sweeper>,
     pub(crate) machine: Machine,
@@ -35,7 +35,7 @@ pub(crate) struct Setup {
 
 /// The environment of a run, for its report.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Circumstances {
+pub(crate) struct RunEnvironment {
     pub(crate) seed: u64,
     pub(crate) nodes: u8,
     pub(crate) binary: String,
@@ -44,10 +44,10 @@ pub(crate) struct Circumstances {
     pub(crate) reproduce: String,
 }
 
-impl Setup {
+impl RunSetup {
     /// Finds the binary, measures the machine, and enters namespaces if the run needs them. To enter them, it replaces
     /// this process by a new one inside.
-    pub(crate) fn begin(verb: &str, arguments: &ClusterArgs, way: Way) -> Result<Self, Failure> {
+    pub(crate) fn begin(verb: &str, arguments: &ClusterArgs, way: Way) -> Result<Self, RunError> {
         let way = if arguments.netns { Way::Namespaces } else { way };
         let binary = Binary::find(arguments.queue_bin.as_deref())?;
         if way == Way::Namespaces {
@@ -57,8 +57,8 @@ impl Setup {
         let machine = Machine::look(&disk)?;
         let sweeper = Arc::new(Sweeper::start()?);
         let seed = arguments.seed.unwrap_or_else(fresh_seed);
-        tell(&format!("{}: {}", binary.path.display(), binary.version));
-        tell(&format!("{machine}; seed {seed}"));
+        print_progress(&format!("{}: {}", binary.path.display(), binary.version));
+        print_progress(&format!("{machine}; seed {seed}"));
         let plan = Plan {
             nodes: arguments.nodes,
             binary,
@@ -76,13 +76,13 @@ impl Setup {
         Ok(Self { plan, sweeper, machine, seed, is_verbose, folder, keeps_directories })
     }
 
-    /// Like [`Setup::begin`], for nodes that may be far apart.
+    /// Like [`RunSetup::begin`], for nodes that may be far apart.
     pub(crate) fn begin_apart(
         verb: &str,
         arguments: &ClusterArgs,
         way: Way,
         distance: Option<Distance>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let mut setup = Self::begin(verb, arguments, distance.map_or(way, |_| Way::Namespaces))?;
         setup.plan.distance = distance;
         Ok(setup)
@@ -91,18 +91,18 @@ impl Setup {
     /// Starts a cluster for `act`. Keeps its directory on request, and after a failure for its logs.
     pub(crate) fn with_cluster<T>(
         &self,
-        act: impl FnOnce(&mut Cluster) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        act: impl FnOnce(&mut Cluster) -> Result<T, RunError>,
+    ) -> Result<T, RunError> {
         let mut cluster = Cluster::start(&self.plan, &self.sweeper)?;
         let result = act(&mut cluster);
         if self.keeps_directories || result.is_err() {
-            tell(&format!("kept: {}", cluster.keep_directory().display()));
+            print_progress(&format!("kept: {}", cluster.keep_directory().display()));
         }
         result
     }
 
-    pub(crate) fn circumstances(&self) -> Circumstances {
-        Circumstances {
+    pub(crate) fn circumstances(&self) -> RunEnvironment {
+        RunEnvironment {
             seed: self.seed,
             nodes: self.plan.nodes,
             binary: self.plan.binary.version.clone(),
@@ -119,7 +119,7 @@ impl Setup {
     }
 }
 
-impl fmt::Display for Circumstances {
+impl fmt::Display for RunEnvironment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, nodes, binary, machine, network, reproduce } = self;
         writeln!(f, "{nodes} voters, {binary}, {network}\n{machine}")?;
@@ -144,19 +144,19 @@ pub(crate) fn print(report: &impl Serialize, text: impl FnOnce() -> String, form
             text
         }
     };
-    say(&text);
+    print_stdout(&text);
 }
 
 /// Writes to stdout. If that fails, the exit code still has the verdict.
-pub(crate) fn say(text: &str) {
+pub(crate) fn print_stdout(text: &str) {
     let mut out = io::stdout().lock();
     if let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        tell(&format!("can't print the report: {error}"));
+        print_progress(&format!("can't print the report: {error}"));
     }
 }
 
 /// Prints progress to stderr.
-pub(crate) fn tell(line: &str) {
+pub(crate) fn print_progress(line: &str) {
     // The run continues when stderr is closed.
     drop(writeln!(io::stderr(), "{line}"));
 }

@@ -21,10 +21,10 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::{cluster::start_time, exit::Failure, network::run_tool};
+use crate::{cluster::start_time, exit::RunError, network::run_tool};
 
 /// The hidden subcommand that runs the binary as its own sweeper.
-pub(crate) const VERB: &str = "sweep";
+pub(crate) const SUBCOMMAND: &str = "sweep";
 
 /// The handle of this run's sweeper process. Dropping it starts the cleanup, and waits for it.
 pub(crate) struct Sweeper {
@@ -34,18 +34,18 @@ pub(crate) struct Sweeper {
 
 impl Sweeper {
     /// Starts one. It has its own process group, so that Ctrl-C does not reach it.
-    pub(crate) fn start() -> Result<Self, Failure> {
-        let program = std::env::current_exe().map_err(Failure::harness("own path"))?;
-        Self::by(Command::new(program).arg(VERB))
+    pub(crate) fn start() -> Result<Self, RunError> {
+        let program = std::env::current_exe().map_err(RunError::harness("own path"))?;
+        Self::by(Command::new(program).arg(SUBCOMMAND))
     }
 
     /// Starts another program as the sweeper, for tests.
-    pub(crate) fn by(command: &mut Command) -> Result<Self, Failure> {
+    pub(crate) fn by(command: &mut Command) -> Result<Self, RunError> {
         let mut process = command
             .stdin(Stdio::piped())
             .process_group(0)
             .spawn()
-            .map_err(Failure::harness("starting the sweeper"))?;
+            .map_err(RunError::harness("starting the sweeper"))?;
         Ok(Self { pipe: Mutex::new(process.stdin.take()), process })
     }
 
@@ -85,7 +85,7 @@ impl Drop for Sweeper {
 
 /// The sweeper's main function: reads until the pipe closes, then cleans up.
 pub(crate) fn sweep(lines: impl BufRead) {
-    let mut left = Left::default();
+    let mut left = PendingCleanup::default();
     for line in lines.lines().map_while(Result::ok) {
         left.on_line(&line);
     }
@@ -107,14 +107,14 @@ pub(crate) fn unmount(directory: &Path) {
 
 /// Everything that the sweeper must clean up.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Left {
+struct PendingCleanup {
     /// Process groups by the id of their first process, which started then.
     groups: BTreeMap<u32, u64>,
     directories: BTreeSet<PathBuf>,
     mounts: BTreeSet<PathBuf>,
 }
 
-impl Left {
+impl PendingCleanup {
     fn on_line(&mut self, line: &str) {
         let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
         match verb {
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn what_was_forgotten_or_kept_is_not_swept() {
-        let mut left = Left::default();
+        let mut left = PendingCleanup::default();
         for line in [
             "watch 7 100",
             "watch 8 101",
@@ -152,7 +152,7 @@ mod tests {
         ] {
             left.on_line(line);
         }
-        let expected = Left {
+        let expected = PendingCleanup {
             groups: BTreeMap::from([(8, 101)]),
             directories: BTreeSet::from([PathBuf::from("/a b")]),
             mounts: BTreeSet::new(),

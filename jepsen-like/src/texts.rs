@@ -27,12 +27,12 @@ pub(crate) const RECORDED_MAX: usize = 400;
 
 /// A long text, described by its stamp and its length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Text {
+pub(crate) struct StampedText {
     stamp: u64,
     pub(crate) len: usize,
 }
 
-impl Text {
+impl StampedText {
     /// A text of this length with a random stamp.
     pub(crate) const fn of(len: usize, random: &mut SeededRng) -> Self {
         Self { stamp: random.below(STAMPS), len }
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn any_part_of_a_text_has_its_stamp() {
-        let text = Text { stamp: 4711, len: 100 }.json();
+        let text = StampedText { stamp: 4711, len: 100 }.json();
         let bytes = text.as_str().unwrap().as_bytes();
         assert_eq!(bytes.len(), 100);
         for part in bytes.windows(2 * STAMP_BYTES) {
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn one_wrong_byte_changes_the_record_of_a_text() {
-        let text = Text { stamp: 1, len: 5_000 };
+        let text = StampedText { stamp: 1, len: 5_000 };
         let wrong = Value::from(text.json().as_str().unwrap().replacen('1', "2", 1));
         assert!(text.is(&text.json()) && !text.is(&wrong));
         let mut both = json!({"items": [text.json(), wrong, "short"]});

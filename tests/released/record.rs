@@ -62,7 +62,7 @@ fn record_programs(release: &Release, queue: &Path, commit: &str) {
     fs::write(release.path("cluster.yaml"), committed(commit, "config/cluster.yaml")).unwrap();
     fs::copy(here().join("scripts/jobs.ndjson"), release.path("jobs.ndjson")).unwrap();
 
-    // The same as variables, and the help of each verb: `  VERB  what it does`, in groups.
+    // The same as variables, and the help of each verb: `  SUBCOMMAND  what it does`, in groups.
     let variables = settings.iter().filter_map(|line| line.split_once(" = "));
     let variables = variables.filter(|(_, value)| *value != "[]");
     let variables = variables

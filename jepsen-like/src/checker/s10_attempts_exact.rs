@@ -19,7 +19,7 @@ use serde_json::Value;
 use super::{Checker, Finding, Promise, verdict::Ledger, wait::Wait};
 use crate::{
     final_read::{Attempt, End, FinalRead, JobView},
-    hashed::{ByName, Hashed},
+    hashed::{NameMap, StableHashMap},
     history::{Event, Function, Kind, Operation},
 };
 
@@ -27,17 +27,17 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct AttemptsExact {
     /// By job and token: the first response with that grant.
-    grants: ByName<BTreeMap<u64, Operation>>,
+    grants: NameMap<BTreeMap<u64, Operation>>,
     /// The tokens in responses to claims, of grants and of lost jobs.
     answered: BTreeSet<u64>,
     /// By worker: its claims with no response yet, or an indeterminate one.
-    unanswered: ByName<u64>,
+    unanswered: NameMap<u64>,
     /// By worker: its claims that were refused because its session had ended.
-    stale: ByName<u64>,
+    stale: NameMap<u64>,
     /// By job: the greatest `max_attempts` of its adds; `None` if an add has none.
-    most: ByName<Option<u64>>,
+    most: NameMap<Option<u64>>,
     /// By job and token: the backoff that the holder requested.
-    backoffs: Hashed<(String, u64), Wait>,
+    backoffs: StableHashMap<(String, u64), Wait>,
     retried: BTreeSet<String>,
     ledger: Ledger,
 }

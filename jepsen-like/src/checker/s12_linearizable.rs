@@ -17,7 +17,7 @@ use super::{Checker, Finding, Promise, request::Request, verdict::Ledger};
 use crate::{
     bounds::may_make_anew,
     final_read::FinalRead,
-    hashed::{ByName, Hashed},
+    hashed::{NameMap, StableHashMap},
     history::{Event, Function, Kind, Operation},
     linear::{Call, Known, Order, calls, search},
 };
@@ -29,8 +29,8 @@ pub struct Linearizable {
     /// By process: its open operation, and the latest response before it.
     open: BTreeMap<u64, (Arc<Event>, Option<Latest>)>,
     /// The first invocation of each claim.
-    claims: Hashed<Request, Arc<Event>>,
-    jobs: ByName<Vec<Known>>,
+    claims: StableHashMap<Request, Arc<Event>>,
+    jobs: NameMap<Vec<Known>>,
     /// Left out.
     unclear: BTreeSet<String>,
     ledger: Ledger,

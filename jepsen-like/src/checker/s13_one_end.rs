@@ -13,7 +13,7 @@ use super::{Checker, Finding, Promise, verdict::Ledger};
 use crate::{
     bounds::may_make_anew,
     final_read::{FinalRead, JobView},
-    hashed::{ByName, Hashed},
+    hashed::{NameMap, StableHashMap},
     history::{Event, Function, Kind, Operation},
 };
 
@@ -23,7 +23,7 @@ const TERMINAL: [&str; 4] = ["completed", "failed", "cancelled", "expired"];
 #[derive(Debug, Default)]
 pub struct OneEnd {
     /// By job: the first response that shows its end, and the state in it.
-    ended: ByName<(Operation, &'static str)>,
+    ended: NameMap<(Operation, &'static str)>,
     /// The jobs that were retried or recreated.
     reopened: BTreeSet<String>,
     ledger: Ledger,
@@ -61,7 +61,7 @@ impl Checker for OneEnd {
 
     fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
         let Self { ended, reopened, mut ledger } = *self;
-        let mut states: Hashed<&str, (&str, &str)> = Hashed::default();
+        let mut states: StableHashMap<&str, (&str, &str)> = StableHashMap::default();
         for (node, job) in read.jobs() {
             if is_over(job) {
                 let known = *states.entry(&job.work_id).or_insert((node, &job.state));

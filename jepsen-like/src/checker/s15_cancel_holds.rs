@@ -13,7 +13,7 @@ use super::{Checker, Finding, Promise, closed_queues::ClosedQueues, verdict::Led
 use crate::{
     bounds::may_make_anew,
     final_read::FinalRead,
-    hashed::ByName,
+    hashed::NameMap,
     history::{Event, Function, Kind, Operation},
 };
 
@@ -21,11 +21,11 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct CancelHolds {
     /// By job: the acknowledged cancel.
-    cancelled: ByName<Operation>,
+    cancelled: NameMap<Operation>,
     /// By job: its retries with no response yet, or an indeterminate one.
-    retries: ByName<u64>,
+    retries: NameMap<u64>,
     /// By job: the position of the response to its last retry in the history.
-    retried_at: ByName<u64>,
+    retried_at: NameMap<u64>,
     queues: ClosedQueues,
     claims_since: bool,
     ledger: Ledger,

@@ -16,7 +16,7 @@ use std::{
 use super::{Checker, Finding, Promise, verdict::Ledger};
 use crate::{
     final_read::FinalRead,
-    hashed::{ByName, NameSet},
+    hashed::{NameMap, NameSet},
     history::{Event, Function, Kind, Operation},
 };
 
@@ -26,7 +26,7 @@ pub struct DurableAdd {
     /// By producer, in the order of their acknowledgement.
     acknowledged: BTreeMap<u64, Vec<(String, Operation)>>,
     /// Jobs whose add was invoked and not refused.
-    asked: ByName<u64>,
+    asked: NameMap<u64>,
     nodes: BTreeSet<String>,
 }
 

@@ -15,14 +15,14 @@ use super::{
     verdict::{Counts, Ledger},
 };
 use crate::{
-    hashed::ByName,
+    hashed::NameMap,
     history::{Event, Function, Kind, Operation},
 };
 
 /// Checks S20.
 #[derive(Debug, Default)]
 pub struct InTurn {
-    jobs: ByName<Job>,
+    jobs: NameMap<Job>,
     /// Whether there was a purge, or a retry without a job.
     is_purged: bool,
     is_retried: bool,

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::{Checker, Finding, Promise, verdict::Ledger};
 use crate::{
     final_read::{FinalRead, JobView},
-    hashed::ByName,
+    hashed::NameMap,
     history::{Event, Function, Kind, Operation},
 };
 
@@ -22,10 +22,10 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct NoPhantom {
     /// By job: the requested payloads by invocation, without the refused ones so far.
-    adds: ByName<BTreeMap<u64, Option<Value>>>,
-    completes: ByName<BTreeMap<u64, Value>>,
+    adds: NameMap<BTreeMap<u64, Option<Value>>>,
+    completes: NameMap<BTreeMap<u64, Value>>,
     /// By job: each distinct payload, with its first appearance.
-    seen: ByName<Vec<(Option<Value>, Operation)>>,
+    seen: NameMap<Vec<(Option<Value>, Operation)>>,
     ledger: Ledger,
 }
 

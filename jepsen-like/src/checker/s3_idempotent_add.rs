@@ -13,14 +13,14 @@ use super::{Checker, Finding, Promise, verdict::Ledger};
 use crate::{
     bounds::may_make_anew,
     final_read::FinalRead,
-    hashed::ByName,
+    hashed::NameMap,
     history::{Event, Function, Kind, Operation},
 };
 
 /// Checks S3.
 #[derive(Debug, Default)]
 pub struct IdempotentAdd {
-    keys: ByName<Key>,
+    keys: NameMap<Key>,
     ledger: Ledger,
 }
 

@@ -17,14 +17,14 @@ use serde_json::Value;
 use super::{Checker, Finding, Promise, verdict::Ledger};
 use crate::{
     final_read::{FinalRead, JobView},
-    hashed::ByName,
+    hashed::NameMap,
     history::{Event, Function, Kind, Operation},
 };
 
 /// Checks S4.
 #[derive(Debug, Default)]
 pub struct CompletedOnce {
-    jobs: ByName<Completions>,
+    jobs: NameMap<Completions>,
     retried: BTreeSet<String>,
     ledger: Ledger,
 }

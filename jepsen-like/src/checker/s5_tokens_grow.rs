@@ -16,7 +16,7 @@ use std::{
 use super::{Checker, Finding, Promise, request::Request, verdict::Ledger};
 use crate::{
     final_read::{FinalRead, JobView},
-    hashed::Hashed,
+    hashed::StableHashMap,
     history::{Event, Function, Operation},
 };
 
@@ -26,7 +26,7 @@ pub struct TokensGrow {
     /// By token: the first grant that returned it.
     issued: BTreeMap<u64, (Request, Operation)>,
     /// By request: the greatest grant that had returned when it was first invoked.
-    floors: Hashed<Request, Option<u64>>,
+    floors: StableHashMap<Request, Option<u64>>,
     greatest: Option<u64>,
     ledger: Ledger,
 }
@@ -82,7 +82,7 @@ impl Checker for TokensGrow {
     fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
         let Self { issued, mut ledger, .. } = *self;
         for (_, node) in read.distinct() {
-            let mut owners: Hashed<u64, &str> = issued
+            let mut owners: StableHashMap<u64, &str> = issued
                 .iter()
                 .filter_map(|(token, (_, first))| Some((*token, first.job()?)))
                 .collect();
@@ -96,7 +96,7 @@ impl Checker for TokensGrow {
     }
 }
 
-fn judge_log<'a>(job: &'a JobView, owners: &mut Hashed<u64, &'a str>, ledger: &mut Ledger) {
+fn judge_log<'a>(job: &'a JobView, owners: &mut StableHashMap<u64, &'a str>, ledger: &mut Ledger) {
     let id = job.work_id.as_str();
     for pair in job.attempts.windows(2) {
         let (older, newer) = (pair[0].token, pair[1].token);

@@ -17,7 +17,7 @@ use std::{
 use super::{Checker, Finding, Promise, verdict::Ledger};
 use crate::{
     final_read::{End, FinalRead, JobView},
-    hashed::{ByName, Hashed},
+    hashed::{NameMap, StableHashMap},
     history::{Event, Function, Kind, Operation},
 };
 
@@ -25,9 +25,9 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct StaleTokenDead {
     /// By job and token: the first claim that returned that grant.
-    grants: ByName<BTreeMap<u64, Operation>>,
+    grants: NameMap<BTreeMap<u64, Operation>>,
     /// By function, job and token: how many timely calls were invoked, without the refused ones so far.
-    timely: Hashed<(Function, String, u64), u64>,
+    timely: StableHashMap<(Function, String, u64), u64>,
     retried: BTreeSet<String>,
     ledger: Ledger,
 }

@@ -19,7 +19,7 @@ use super::{Checker, Finding, Promise, request::Request, verdict::Ledger};
 use crate::{
     bounds::{ms, not_before},
     final_read::{End, FinalRead},
-    hashed::{ByName, Hashed},
+    hashed::{NameMap, StableHashMap},
     history::{Event, Function, Kind, Operation},
 };
 
@@ -27,9 +27,9 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct LeaseNotEarly {
     /// The first invocation of each claim.
-    claims: Hashed<Request, Arc<Event>>,
+    claims: StableHashMap<Request, Arc<Event>>,
     /// By job and token.
-    leases: ByName<BTreeMap<u64, Lease>>,
+    leases: NameMap<BTreeMap<u64, Lease>>,
     /// The jobs with `run_max_ms`.
     bounded: BTreeSet<String>,
     ledger: Ledger,

@@ -22,14 +22,14 @@ use super::{
 };
 use crate::{
     final_read::FinalRead,
-    hashed::ByName,
+    hashed::NameMap,
     history::{Event, Function, Kind, Operation},
 };
 
 /// Checks S9.
 #[derive(Debug, Default)]
 pub struct DelayNotEarly {
-    jobs: ByName<Job>,
+    jobs: NameMap<Job>,
     retried: BTreeSet<String>,
     ledger: Ledger,
 }

@@ -8,7 +8,7 @@ use std::{
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::caller::{Caller, Scene};
-use crate::{background::Background, exit::Failure};
+use crate::{background::BackgroundThread, exit::RunError};
 
 /// One of this many clients adds jobs. The others claim them, and mostly wait for work or oversleep.
 const CLIENTS_A_PRODUCER: usize = 4;
@@ -18,7 +18,7 @@ const LOOK: Duration = Duration::from_millis(250);
 /// The running clients. Dropping this stops them, and waits until each has finished its current call.
 pub(crate) struct Crowd {
     scene: Arc<Scene>,
-    _thread: Background,
+    _thread: BackgroundThread,
 }
 
 impl Crowd {
@@ -28,7 +28,7 @@ impl Crowd {
     pub(crate) const SIZE_MAX: u16 = 1_000;
 
     /// Starts this many clients and an operator, which together try `rate` operations per second.
-    pub(crate) fn start(scene: &Arc<Scene>, clients: u16, rate: u32) -> Result<Self, Failure> {
+    pub(crate) fn start(scene: &Arc<Scene>, clients: u16, rate: u32) -> Result<Self, RunError> {
         let period = Duration::from_secs(1) * u32::from(clients) / rate;
         let clients = usize::from(clients);
         Self::of(scene, move |scene| {
@@ -45,9 +45,9 @@ impl Crowd {
     pub(super) fn of(
         scene: &Arc<Scene>,
         begin: impl FnOnce(&Arc<Scene>) -> Vec<JoinHandle<()>> + Send + 'static,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let shared = Arc::clone(scene);
-        let thread = Background::start_async("clients", move |_| async move {
+        let thread = BackgroundThread::start_async("clients", move |_| async move {
             for client in begin(&shared) {
                 drop(client.await);
             }

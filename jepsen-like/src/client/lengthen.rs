@@ -5,7 +5,7 @@
 use jepsen_like::{history::Function, random::SeededRng, workload::Call};
 use serde_json::{Map, Value};
 
-use crate::texts::{self, RECORDED_MAX, Text, any_length};
+use crate::texts::{self, RECORDED_MAX, StampedText, any_length};
 
 /// One of this many texts has up to [`MEDIUM_MAX`] bytes, and one of this many any length up to its limit.
 const MEDIUM_EVERY: u64 = 12;
@@ -24,7 +24,8 @@ pub(super) fn lengthened(call: &Call, seed: u64) -> Option<Call> {
         _ => return None,
     };
     let mut random = SeededRng::of(seed ^ texts::hash(&call.body.to_string()));
-    let text = length(most, &mut random).map(|len| (field, Text::of(len, &mut random).json()));
+    let text =
+        length(most, &mut random).map(|len| (field, StampedText::of(len, &mut random).json()));
     let has_tags = call.f == Function::Add && random.below(TAGS_EVERY) == 0;
     let tags = has_tags.then(|| ("tags", tags(&mut random)));
     let mut longer = None;
@@ -48,7 +49,7 @@ fn tags(random: &mut SeededRng) -> Value {
     let count = any_length(1, texts::TAGS_MAX, random);
     let tag = |number| {
         let len = any_length(1, texts::TAG_MAX, random);
-        (format!("tag{number}"), Text::of(len, random).json())
+        (format!("tag{number}"), StampedText::of(len, random).json())
     };
     (0..count).map(tag).collect::<Map<_, _>>().into()
 }

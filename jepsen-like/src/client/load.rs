@@ -20,7 +20,7 @@ use super::{
     caller::{Caller, Scene},
     crowd::Crowd,
 };
-use crate::{exit::Failure, http::failure_of, recorder::Recorder};
+use crate::{exit::RunError, http::failure_of, recorder::Recorder};
 
 /// The jobs that all loads of a cluster have completed.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ impl Load {
         nodes: Vec<(String, SocketAddr)>,
         clients: u16,
         completed: &Arc<Completed>,
-    ) -> Result<Option<Self>, Failure> {
+    ) -> Result<Option<Self>, RunError> {
         if clients == 0 {
             return Ok(None);
         }

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     background::runtime,
-    exit::Failure,
+    exit::RunError,
     http::{Answer, Connection, NoAnswer, failure_of},
     monitor,
     texts::shorten,
@@ -42,26 +42,26 @@ pub(crate) struct Questions {
 }
 
 impl Questions {
-    pub(crate) fn new(scene: &Arc<Scene>) -> Result<Self, Failure> {
+    pub(crate) fn new(scene: &Arc<Scene>) -> Result<Self, RunError> {
         Ok(Self { scene: Arc::clone(scene), runtime: runtime()?, connection: None })
     }
 
     /// A write through each node, and through no other.
-    pub(crate) fn write_through_each(&self) -> Result<(), Failure> {
+    pub(crate) fn write_through_each(&self) -> Result<(), RunError> {
         for (index, (label, _)) in self.scene.nodes.iter().enumerate() {
             let number = usize::from(Crowd::SIZE_MAX) + 1 + index;
             let caller = Caller::new(&self.scene, number, Duration::ZERO);
             let writing = caller.write_through(index, PATIENCE);
             if !LocalSet::new().block_on(&self.runtime, writing) {
                 let limit = PATIENCE.as_secs();
-                return Err(Failure::Cluster(format!("{label} took no write within {limit} s")));
+                return Err(RunError::Cluster(format!("{label} took no write within {limit} s")));
             }
         }
         Ok(())
     }
 
     /// Every job of the run as each node has it: the final read.
-    pub(crate) fn read_each(&mut self) -> Result<(), Failure> {
+    pub(crate) fn read_each(&mut self) -> Result<(), RunError> {
         let queues = if self.scene.is_alone {
             vec![String::new()]
         } else {
@@ -84,7 +84,7 @@ impl Questions {
     }
 
     /// How many jobs are on this page.
-    fn on_page(&self, label: &str, page: &Value) -> Result<u64, Failure> {
+    fn on_page(&self, label: &str, page: &Value) -> Result<u64, RunError> {
         let mut count = 0;
         let items = page["items"].as_array().into_iter().flatten();
         // S21, S22, S27, S28 and S31 judge the others.
@@ -94,7 +94,7 @@ impl Questions {
             let mut item = item.clone();
             shorten(&mut item);
             let job = JobView::deserialize(&item).map_err(|error| {
-                Failure::Cluster(format!("{label} has a job that is none: {error}: {item}"))
+                RunError::Cluster(format!("{label} has a job that is none: {error}: {item}"))
             })?;
             count += 1;
             self.scene.recorder.final_job(JobLine { node: label.to_owned(), job });
@@ -103,12 +103,12 @@ impl Questions {
     }
 
     /// Repeats a call until the node responds.
-    pub(crate) fn ask(&mut self, node: usize, path: &str) -> Result<Value, Failure> {
+    pub(crate) fn ask(&mut self, node: usize, path: &str) -> Result<Value, RunError> {
         Ok(self.ask_until(node, path, Answer::is_ok)?.json())
     }
 
     /// Like `ask`, but returns `None` if there is no such thing.
-    pub(crate) fn find(&mut self, node: usize, path: &str) -> Result<Option<Value>, Failure> {
+    pub(crate) fn find(&mut self, node: usize, path: &str) -> Result<Option<Value>, RunError> {
         let answer = self.ask_until(node, path, |answer| answer.is_ok() || answer.status == 404)?;
         Ok(answer.is_ok().then(|| answer.json()))
     }
@@ -118,7 +118,7 @@ impl Questions {
         node: usize,
         path: &str,
         is_answer: fn(&Answer) -> bool,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<Answer, RunError> {
         let begun = Instant::now();
         loop {
             let result = self.call(node, Method::GET, path);
@@ -130,7 +130,7 @@ impl Questions {
                 let (label, limit) = (&self.scene.nodes[node].0, PATIENCE.as_secs());
                 let complaint =
                     format!("{label} did not answer {path} within {limit} s: {failure}");
-                return Err(Failure::Cluster(complaint));
+                return Err(RunError::Cluster(complaint));
             }
             std::thread::sleep(PAUSE);
         }

@@ -22,7 +22,7 @@ use super::{
     PAYLOAD_BYTES,
     caller::{Caller, Ending, Scene},
 };
-use crate::{background::Background, exit::Failure, recorder::Recorder};
+use crate::{background::BackgroundThread, exit::RunError, recorder::Recorder};
 
 /// The interval at which each open connection is used again. It is shorter than the idle limit and longer than most
 /// stalls, so that every waiting write has a connection.
@@ -32,7 +32,7 @@ const ROUND: Duration = Duration::from_millis(320);
 pub(crate) struct Writer {
     pub(crate) node: String,
     writes: Arc<Mutex<Vec<Write>>>,
-    background: Background,
+    background: BackgroundThread,
 }
 
 /// One write. Times are ns of the history.
@@ -66,13 +66,13 @@ impl Writer {
         node: (String, SocketAddr),
         every: Duration,
         prefix: String,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let label = node.0.clone();
         let scene = Arc::new(Scene { prefix, ..Scene::new(recorder, [node], 0) });
         let writes = Arc::<Mutex<Vec<Write>>>::default();
         let (connected, is_connected) = mpsc::channel();
         let written = Arc::clone(&writes);
-        let background = Background::start_async("writer", move |is_over| async move {
+        let background = BackgroundThread::start_async("writer", move |is_over| async move {
             let mut idle = VecDeque::new();
             for number in 0..(ROUND.as_millis() / every.as_millis().max(1)).max(1) {
                 let number = usize::try_from(number).expect("few");
@@ -85,7 +85,7 @@ impl Writer {
             let _ = connected.send(());
             write_on_time(&scene, every, &written, idle, &is_over).await;
         })?;
-        let failed = || Failure::Cluster(format!("the writer cannot connect to {label}"));
+        let failed = || RunError::Cluster(format!("the writer cannot connect to {label}"));
         is_connected.recv().map_err(|_| failed())?;
         Ok(Self { node: label, writes, background })
     }

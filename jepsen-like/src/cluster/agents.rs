@@ -3,7 +3,7 @@
 use std::{fs, net::Ipv4Addr, process::Stdio};
 
 use super::{Cluster, Process};
-use crate::{exit::Failure, network::Network};
+use crate::{exit::RunError, network::Network};
 
 /// The number of the first command worker's link to the hub. The nodes have lower numbers.
 const FIRST_LEG: u8 = 101;
@@ -30,9 +30,9 @@ pub(crate) struct Orders {
 
 impl Cluster {
     /// Starts one more command worker.
-    pub(crate) fn add_agent(&mut self, orders: Orders) -> Result<(), Failure> {
+    pub(crate) fn add_agent(&mut self, orders: Orders) -> Result<(), RunError> {
         if !self.binary.has_agents {
-            return Err(Failure::Unable("this `queue` has no agents (`queue worker`)".to_owned()));
+            return Err(RunError::Unable("this `queue` has no agents (`queue worker`)".to_owned()));
         }
         let number = u8::try_from(self.agents.len()).expect("workers are few") + 1;
         let name = format!("w{number}");
@@ -45,13 +45,13 @@ impl Cluster {
     }
 
     /// Starts a command worker again, under its name.
-    pub(crate) fn start_agent(&mut self, index: usize) -> Result<(), Failure> {
+    pub(crate) fn start_agent(&mut self, index: usize) -> Result<(), RunError> {
         self.agents[index].process = Some(self.agent_process(index)?);
         Ok(())
     }
 
     /// Starts a second process with the name of a running command worker.
-    pub(crate) fn start_twin(&mut self, victim: Victim) -> Result<(), Failure> {
+    pub(crate) fn start_twin(&mut self, victim: Victim) -> Result<(), RunError> {
         let Victim::Agent(index) = victim else { unreachable!("only workers have twins") };
         self.agents[index].twin = Some(self.agent_process(index)?);
         Ok(())
@@ -64,14 +64,14 @@ impl Cluster {
         agent.process = agent.twin.take();
     }
 
-    fn agent_process(&self, index: usize) -> Result<Process, Failure> {
+    fn agent_process(&self, index: usize) -> Result<Process, RunError> {
         let agent = &self.agents[index];
         let log_path = self.log_path(&agent.name);
         let log = fs::OpenOptions::new()
             .create(true)
             .append(true)
             .open(&log_path)
-            .map_err(Failure::harness(log_path.display().to_string()))?;
+            .map_err(RunError::harness(log_path.display().to_string()))?;
         let urls: Vec<String> =
             self.nodes.iter().map(|node| format!("http://{}", node.http)).collect();
         let mut command = self.command_at(&agent.name);
@@ -105,17 +105,17 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn process_of(&mut self, victim: Victim) -> Result<&mut Process, Failure> {
+    pub(crate) fn process_of(&mut self, victim: Victim) -> Result<&mut Process, RunError> {
         let name = self.name_of(victim).to_owned();
         let process = match victim {
             Victim::Node(index) => &mut self.nodes[index].process,
             Victim::Agent(index) => &mut self.agents[index].process,
         };
-        process.as_mut().ok_or_else(|| Failure::Cluster(format!("{name} does not run")))
+        process.as_mut().ok_or_else(|| RunError::Cluster(format!("{name} does not run")))
     }
 
     /// Starts a victim again whose process has ended.
-    pub(crate) fn restart(&mut self, victim: Victim) -> Result<(), Failure> {
+    pub(crate) fn restart(&mut self, victim: Victim) -> Result<(), RunError> {
         match victim {
             Victim::Node(index) => {
                 self.check_stays_up(&self.nodes[index])?;

@@ -6,7 +6,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// The `queue` binary under test.
 #[derive(Debug, Clone)]
@@ -25,14 +25,14 @@ pub(crate) struct Binary {
 impl Binary {
     /// The server's test build: the one that was named, else `cargo run` brings it up to date. It is of the
     /// simulation's workspace, the only one with planted bugs.
-    pub(crate) fn test_build(named: Option<&Path>) -> Result<PathBuf, Failure> {
+    pub(crate) fn test_build(named: Option<&Path>) -> Result<PathBuf, RunError> {
         if let Some(path) = named {
             return Ok(path.to_owned());
         }
         let workspace = build("../sim", &["--bin", "faulty"])?.ok_or_else(|| {
             let how =
                 "name the test build: (cd sim && cargo build --bin faulty), then --test-build";
-            Failure::Unable(format!("{how} sim/target/debug/faulty"))
+            RunError::Unable(format!("{how} sim/target/debug/faulty"))
         })?;
         let target = env::var_os("CARGO_TARGET_DIR");
         let target = target.map_or_else(|| workspace.join("target"), PathBuf::from);
@@ -40,14 +40,14 @@ impl Binary {
     }
 
     /// Finds the named binary, or the one beside this program, which `cargo run` first rebuilds.
-    pub(crate) fn find(named: Option<&Path>) -> Result<Self, Failure> {
+    pub(crate) fn find(named: Option<&Path>) -> Result<Self, RunError> {
         let path = match named {
             Some(path) => path.to_owned(),
             None => beside_this_program()?,
         };
         let version = says(&path, &["--version"]).ok_or_else(|| {
             let path = path.display();
-            Failure::Unable(format!(
+            RunError::Unable(format!(
                 "can't run {path}: build it (cargo build --release), or name a `queue` with --queue-bin"
             ))
         })?;
@@ -63,8 +63,8 @@ impl Binary {
     }
 }
 
-fn beside_this_program() -> Result<PathBuf, Failure> {
-    let program = env::current_exe().map_err(Failure::harness("own path"))?;
+fn beside_this_program() -> Result<PathBuf, RunError> {
+    let program = env::current_exe().map_err(RunError::harness("own path"))?;
     let folder = program.parent().unwrap_or(Path::new("."));
     let profile = match folder.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "dev",
@@ -76,7 +76,7 @@ fn beside_this_program() -> Result<PathBuf, Failure> {
 
 /// Builds a package if `cargo run` started this program, which its environment variables show. `folder` is relative to
 /// this package. Returns the output directory.
-fn build(folder: &str, what: &[&str]) -> Result<Option<PathBuf>, Failure> {
+fn build(folder: &str, what: &[&str]) -> Result<Option<PathBuf>, RunError> {
     let (Some(cargo), Some(manifests)) = (env::var_os("CARGO"), env::var_os("CARGO_MANIFEST_DIR"))
     else {
         return Ok(None);
@@ -88,11 +88,11 @@ fn build(folder: &str, what: &[&str]) -> Result<Option<PathBuf>, Failure> {
         .current_dir(&folder)
         .stdin(Stdio::null())
         .status()
-        .map_err(Failure::harness("running cargo"))?;
+        .map_err(RunError::harness("running cargo"))?;
     if built.success() {
         Ok(Some(folder))
     } else {
-        Err(Failure::Unable(format!("the build failed: cargo build {}", what.join(" "))))
+        Err(RunError::Unable(format!("the build failed: cargo build {}", what.join(" "))))
     }
 }
 

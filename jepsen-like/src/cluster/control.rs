@@ -9,7 +9,7 @@ use tokio::{net::TcpStream, runtime::Runtime};
 
 use crate::{
     background::runtime,
-    exit::Failure,
+    exit::RunError,
     http::{Answer, Connection, Head, NoAnswer},
 };
 
@@ -27,7 +27,7 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    pub(crate) fn new() -> Result<Self, Failure> {
+    pub(crate) fn new() -> Result<Self, RunError> {
         Ok(Self { runtime: runtime()?, connections: RefCell::default(), token: None })
     }
 

@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use super::Cluster;
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// How many jobs are added at once.
 const BATCH: usize = 100;
 
 impl Cluster {
     /// Adds jobs of these ids, of a type named like their queue; adding them again would change nothing.
-    pub(crate) fn add_jobs(&self, queue: &str, ids: &[String]) -> Result<(), Failure> {
+    pub(crate) fn add_jobs(&self, queue: &str, ids: &[String]) -> Result<(), RunError> {
         for ids in ids.chunks(BATCH) {
             let items: Vec<Value> = ids
                 .iter()
@@ -35,14 +35,14 @@ impl Cluster {
     }
 
     /// Waits for a job's completion, and gives it.
-    pub(crate) fn await_completion(&self, asked: usize, id: &str) -> Result<Value, Failure> {
+    pub(crate) fn await_completion(&self, asked: usize, id: &str) -> Result<Value, RunError> {
         self.eventually("a job is completed", || {
             Some(self.job(asked, id)).filter(|job| job["state"] == "completed")
         })
     }
 
     /// Waits until every node sees every command worker alive, if there is gossip.
-    pub(crate) fn wait_gossip(&self) -> Result<(), Failure> {
+    pub(crate) fn wait_gossip(&self) -> Result<(), RunError> {
         self.eventually("every node's gossip has all agents alive", || {
             let sees_all = |node: &super::Node| {
                 // No such path, or no gossip: leases decide, and that is what will be measured.

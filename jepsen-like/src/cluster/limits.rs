@@ -14,7 +14,7 @@ use std::{
 };
 
 use crate::{
-    exit::Failure,
+    exit::RunError,
     network::{has_own_mounts, run_tool},
     sweeper::{Sweeper, unmount},
 };
@@ -45,7 +45,7 @@ impl Limits {
         directory: &Path,
         sizes: &Sizes,
         sweeper: &Sweeper,
-    ) -> Result<Option<Self>, Failure> {
+    ) -> Result<Option<Self>, RunError> {
         if *sizes == Sizes::default() {
             return Ok(None);
         }
@@ -57,7 +57,7 @@ impl Limits {
         if let Some(bytes) = sizes.memory {
             // With huge pages, memory would count that a node has never touched. Children inherit this.
             crate::linux::disable_huge_pages()
-                .map_err(Failure::harness("turning huge pages off"))?;
+                .map_err(RunError::harness("turning huge pages off"))?;
             limits.limit_memory(bytes)?;
             let groups = limits.folder.join("groups");
             run_tool("mount", &["--bind", &groups.to_string_lossy(), "/sys/fs/cgroup"])?;
@@ -66,17 +66,17 @@ impl Limits {
     }
 
     /// Sets the memory limit for the nodes that start from now on.
-    pub(crate) fn limit_memory(&mut self, bytes: u64) -> Result<(), Failure> {
+    pub(crate) fn limit_memory(&mut self, bytes: u64) -> Result<(), RunError> {
         self.sizes.memory = Some(bytes);
         let groups = self.folder.join("groups");
         let write = |file: &&str| fs::write(groups.join(file), format!("{bytes}\n"));
         fs::create_dir_all(groups.join("memory"))
             .and_then(|()| LIMIT_FILES.iter().try_for_each(write))
-            .map_err(Failure::harness(groups.display().to_string()))
+            .map_err(RunError::harness(groups.display().to_string()))
     }
 
     /// Gives a node its disk, unless it has one.
-    pub(super) fn add_disk(&mut self, node: &str) -> Result<(), Failure> {
+    pub(super) fn add_disk(&mut self, node: &str) -> Result<(), RunError> {
         if self.sizes.disks.is_empty() || self.disk_of(node).is_some() {
             return Ok(());
         }
@@ -91,7 +91,7 @@ impl Limits {
     }
 
     /// Makes all disks larger by this many bytes.
-    pub(crate) fn grow_disks(&mut self, bytes: u64) -> Result<(), Failure> {
+    pub(crate) fn grow_disks(&mut self, bytes: u64) -> Result<(), RunError> {
         self.sizes.disks.iter_mut().for_each(|size| *size += bytes);
         self.mounted.iter().enumerate().try_for_each(|(place, node)| {
             let options = format!("remount,{}", self.size_option(place));
@@ -112,7 +112,7 @@ impl Drop for Limits {
     }
 }
 
-fn mount(folder: &Path, options: &str) -> Result<(), Failure> {
-    fs::create_dir_all(folder).map_err(Failure::harness(folder.display().to_string()))?;
+fn mount(folder: &Path, options: &str) -> Result<(), RunError> {
+    fs::create_dir_all(folder).map_err(RunError::harness(folder.display().to_string()))?;
     run_tool("mount", &["-t", "tmpfs", "-o", options, "jepsen-like", &folder.to_string_lossy()])
 }

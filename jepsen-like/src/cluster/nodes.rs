@@ -16,9 +16,9 @@ use serde_json::Value;
 
 use super::{Agent, Binary, Control, Limits, Process, Sizes};
 use crate::{
-    exit::Failure,
+    exit::RunError,
     network::{Distance, Network, Proxies, Way, run_tool},
-    setup::tell,
+    setup::print_progress,
     sweeper::Sweeper,
 };
 
@@ -117,12 +117,12 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Starts all nodes and waits until they are one settled cluster.
-    pub(crate) fn start(plan: &Plan, sweeper: &Arc<Sweeper>) -> Result<Self, Failure> {
+    pub(crate) fn start(plan: &Plan, sweeper: &Arc<Sweeper>) -> Result<Self, RunError> {
         let mut builder = tempfile::Builder::new();
         let builder = builder.prefix("jepsen-like-");
         let folder = plan.folder.clone().unwrap_or_else(std::env::temp_dir);
         let directory =
-            builder.tempdir_in(&folder).map_err(Failure::harness(folder.display().to_string()))?;
+            builder.tempdir_in(&folder).map_err(RunError::harness(folder.display().to_string()))?;
         sweeper.remove(directory.path());
         let mut network = Network::new(plan.way)?;
         let nodes =
@@ -199,7 +199,7 @@ impl Cluster {
                     (self.data_dir(index), self.directory().join(&self.nodes[index].label));
                 let copied =
                     run_tool("cp", &["-a", &from.to_string_lossy(), &to.to_string_lossy()]);
-                copied.unwrap_or_else(|failure| tell(&failure.to_string()));
+                copied.unwrap_or_else(|failure| print_progress(&failure.to_string()));
             }
         }
         self.directory.disable_cleanup(true);
@@ -251,16 +251,16 @@ impl Cluster {
     }
 
     /// Waits until every node is ready.
-    pub(crate) fn wait_ready(&self, what: &str) -> Result<(), Failure> {
+    pub(crate) fn wait_ready(&self, what: &str) -> Result<(), RunError> {
         self.all_answer("/ready", what)
     }
 
     /// Waits until every node serves, whether there is a leader or not.
-    pub(crate) fn wait_up(&self, what: &str) -> Result<(), Failure> {
+    pub(crate) fn wait_up(&self, what: &str) -> Result<(), RunError> {
         self.all_answer("/health", what)
     }
 
-    fn all_answer(&self, path: &str, what: &str) -> Result<(), Failure> {
+    fn all_answer(&self, path: &str, what: &str) -> Result<(), RunError> {
         self.eventually(what, || {
             let answers = |node: &Node| self.control.get(node.http, path).is_some();
             self.nodes.iter().all(answers).then_some(())
@@ -269,7 +269,7 @@ impl Cluster {
 
     /// Waits until every node is ready, all agree on the leader, and all have the same applied index. That happens once
     /// there is no traffic.
-    pub(crate) fn wait_settled(&self, what: &str) -> Result<usize, Failure> {
+    pub(crate) fn wait_settled(&self, what: &str) -> Result<usize, RunError> {
         self.wait_ready(what)?;
         self.eventually(what, || {
             let leader = self.leader()?;
@@ -288,7 +288,7 @@ impl Cluster {
         &self,
         what: &str,
         mut ask: impl FnMut() -> Option<T>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, RunError> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             if let Some(answer) = ask() {
@@ -296,7 +296,7 @@ impl Cluster {
             }
             self.nodes.iter().try_for_each(|node| self.check_stays_up(node))?;
             if Instant::now() > deadline {
-                return Err(Failure::Cluster(format!(
+                return Err(RunError::Cluster(format!(
                     "not within {} s: {what}\n{}",
                     PATIENCE.as_secs(),
                     self.last_lines()
@@ -307,9 +307,13 @@ impl Cluster {
     }
 
     /// Fails if the node must stay up and has stopped by itself.
-    pub(super) fn check_stays_up(&self, node: &Node) -> Result<(), Failure> {
+    pub(super) fn check_stays_up(&self, node: &Node) -> Result<(), RunError> {
         if self.must_stay_up && node.process.as_ref().is_some_and(Process::has_stopped_by_itself) {
-            return Err(Failure::Cluster(format!("{} stopped\n{}", node.label, self.last_lines())));
+            return Err(RunError::Cluster(format!(
+                "{} stopped\n{}",
+                node.label,
+                self.last_lines()
+            )));
         }
         Ok(())
     }
@@ -331,7 +335,7 @@ impl Cluster {
     }
 }
 
-pub(super) fn place(network: &mut Network, number: u8) -> Result<Node, Failure> {
+pub(super) fn place(network: &mut Network, number: u8) -> Result<Node, RunError> {
     let label = format!("n{number}");
     let local = || SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
     let (address, http, listen, peer) = match network {

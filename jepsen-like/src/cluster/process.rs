@@ -11,7 +11,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-use crate::{background::Background, exit::Failure, sweeper::Sweeper};
+use crate::{background::BackgroundThread, exit::RunError, sweeper::Sweeper};
 
 /// The interval for polling the memory of a process with a limit.
 const MEMORY_EVERY: Duration = Duration::from_millis(20);
@@ -23,16 +23,16 @@ pub(crate) struct Process {
     /// Whether the harness has ended it, or has made a fault that justifies its end.
     may_stop: Cell<bool>,
     /// Kills it above its memory limit, and then returns the bytes that it had.
-    memory_watch: Option<Background<Option<u64>>>,
+    memory_watch: Option<BackgroundThread<Option<u64>>>,
 }
 
 impl Process {
-    pub(crate) fn start(command: &mut Command, sweeper: &Arc<Sweeper>) -> Result<Self, Failure> {
+    pub(crate) fn start(command: &mut Command, sweeper: &Arc<Sweeper>) -> Result<Self, RunError> {
         let program = command.get_program().to_string_lossy().into_owned();
         let child = command
             .process_group(0)
             .spawn()
-            .map_err(Failure::harness(format!("starting {program}")))?;
+            .map_err(RunError::harness(format!("starting {program}")))?;
         sweeper.watch(child.id());
         Ok(Self {
             child,
@@ -47,10 +47,10 @@ impl Process {
     }
 
     /// Kills the process when its own memory exceeds this many bytes.
-    pub(crate) fn limit_memory(&mut self, bytes_max: u64) -> Result<(), Failure> {
+    pub(crate) fn limit_memory(&mut self, bytes_max: u64) -> Result<(), RunError> {
         let (id, pid) = (self.pid(), Pid::from_child(&self.child));
         let started = start_time(id);
-        let watch = Background::start("memory", move |is_over| {
+        let watch = BackgroundThread::start("memory", move |is_over| {
             while !is_over.load(Ordering::Relaxed) {
                 let status = fs::read_to_string(format!("/proc/{id}/status")).ok()?;
                 let bytes = bytes_of(&status, "RssAnon:")?;
@@ -91,12 +91,12 @@ impl Process {
     }
 
     /// Sends a signal; the kernel has taken it when this returns.
-    pub(crate) fn signal(&self, signal: Signal) -> Result<(), Failure> {
+    pub(crate) fn signal(&self, signal: Signal) -> Result<(), RunError> {
         if signal == Signal::KILL || signal == Signal::TERM {
             self.may_stop();
         }
         kill_process(Pid::from_child(&self.child), signal).map_err(|error| {
-            Failure::harness(format!("signalling process {}", self.pid()))(io::Error::from(error))
+            RunError::harness(format!("signalling process {}", self.pid()))(io::Error::from(error))
         })
     }
 

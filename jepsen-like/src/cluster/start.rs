@@ -9,11 +9,11 @@ use std::{
 };
 
 use super::{Cluster, Process};
-use crate::{encryption::encrypt, exit::Failure, network::Network};
+use crate::{encryption::encrypt, exit::RunError, network::Network};
 
 impl Cluster {
     /// Makes a gossip key, which nodes require when other machines can reach them.
-    pub(super) fn protect_gossip(&mut self) -> Result<(), Failure> {
+    pub(super) fn protect_gossip(&mut self) -> Result<(), RunError> {
         if self.network.has_namespaces() && self.binary.has_gossip_keys {
             self.gossip_key = Some(self.make_key("gossip.key", &[])?);
         }
@@ -21,7 +21,7 @@ impl Cluster {
     }
 
     /// Makes a cluster key for the nodes and for all connections of this process.
-    pub(super) fn encrypt(&mut self) -> Result<(), Failure> {
+    pub(super) fn encrypt(&mut self) -> Result<(), RunError> {
         let key = self.make_key("servers.key", &["--cluster"])?;
         let cluster_key = encrypt(&key)?;
         if let Network::Proxies(proxies) = &self.network {
@@ -32,7 +32,7 @@ impl Cluster {
     }
 
     /// Lets the binary write a new key into a file of this name.
-    pub(super) fn make_key(&self, name: &str, flags: &[&str]) -> Result<PathBuf, Failure> {
+    pub(super) fn make_key(&self, name: &str, flags: &[&str]) -> Result<PathBuf, RunError> {
         let key = self.directory.path().join(name);
         let made = Command::new(&self.binary.path)
             .arg("keygen")
@@ -41,9 +41,9 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .status()
-            .map_err(Failure::harness("queue keygen"))?;
+            .map_err(RunError::harness("queue keygen"))?;
         if !made.success() {
-            return Err(Failure::Unable("`queue keygen` makes no gossip key".to_owned()));
+            return Err(RunError::Unable("`queue keygen` makes no gossip key".to_owned()));
         }
         Ok(key)
     }
@@ -55,7 +55,7 @@ impl Cluster {
     }
 
     /// Starts one node; its log goes on in `LABEL.log`.
-    pub(crate) fn start_node(&mut self, index: usize) -> Result<(), Failure> {
+    pub(crate) fn start_node(&mut self, index: usize) -> Result<(), RunError> {
         if let Some(limits) = &mut self.limits {
             limits.add_disk(&self.nodes[index].label)?;
         }
@@ -67,9 +67,9 @@ impl Cluster {
             .create(true)
             .append(true)
             .open(&log_path)
-            .map_err(Failure::harness(log_path.display().to_string()))?;
+            .map_err(RunError::harness(log_path.display().to_string()))?;
         let orders = self.orders_of(index);
-        fs::create_dir_all(&orders).map_err(Failure::harness(orders.display().to_string()))?;
+        fs::create_dir_all(&orders).map_err(RunError::harness(orders.display().to_string()))?;
         let founders = if node.is_founder { self.founders } else { 0 };
         let seeds: Vec<String> = self.nodes.iter().map(|node| node.peer.to_string()).collect();
         let program = node.program.as_ref().unwrap_or(&self.binary.path);

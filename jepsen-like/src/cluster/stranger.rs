@@ -4,7 +4,7 @@
 use std::{fs, net::Ipv4Addr, process::Stdio};
 
 use super::{Cluster, Process, nodes::HTTP_PORT};
-use crate::{exit::Failure, network::Network};
+use crate::{exit::RunError, network::Network};
 
 /// Its name, and the number of its link to the hub.
 const NAME: &str = "stranger";
@@ -19,10 +19,10 @@ pub(crate) struct Stranger {
 
 impl Cluster {
     /// Starts the node; there can be only one. It requires the hub, because gossip isn't encrypted without it.
-    pub(crate) fn add_stranger(&mut self) -> Result<Stranger, Failure> {
+    pub(crate) fn add_stranger(&mut self) -> Result<Stranger, RunError> {
         if !self.binary.has_gossip_keys {
             let why = "this `queue` can't encrypt its gossip (serve --gossip-key-file)";
-            return Err(Failure::Unable(why.to_owned()));
+            return Err(RunError::Unable(why.to_owned()));
         }
         let key = self.make_key("stranger.key", &[])?;
         let Network::Hub(hub) = &mut self.network else {
@@ -31,7 +31,7 @@ impl Cluster {
         let address = hub.add_leg(NAME, LEG)?;
         let log_path = self.log_path(NAME);
         let log = fs::File::create(&log_path)
-            .map_err(Failure::harness(log_path.display().to_string()))?;
+            .map_err(RunError::harness(log_path.display().to_string()))?;
         let seeds: Vec<String> = self.nodes.iter().map(|node| node.peer.to_string()).collect();
         let mut command = self.command_at(NAME);
         command

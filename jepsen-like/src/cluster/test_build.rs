@@ -4,7 +4,7 @@
 use std::{fs, path::PathBuf};
 
 use super::Cluster;
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// A fault setting of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,11 +40,11 @@ impl Cluster {
     }
 
     /// Applies a fault setting to a node, until it is withdrawn.
-    pub(crate) fn order(&self, node: usize, order: Order, number: i64) -> Result<(), Failure> {
+    pub(crate) fn order(&self, node: usize, order: Order, number: i64) -> Result<(), RunError> {
         let folder = self.orders_of(node);
         let (file, new) = (folder.join(order.file()), folder.join("new"));
         let written = fs::write(&new, number.to_string()).and_then(|()| fs::rename(&new, &file));
-        written.map_err(Failure::harness(file.display().to_string()))
+        written.map_err(RunError::harness(file.display().to_string()))
     }
 
     /// Removes a fault setting, if it is still there.

@@ -12,14 +12,14 @@ use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 use serde_json::Value;
 
 use super::{Cluster, nodes::place};
-use crate::{exit::Failure, http::Answer, network::inside};
+use crate::{exit::RunError, http::Answer, network::inside};
 
 /// How long one request waits for a change of voters.
 const LIMIT: Duration = Duration::from_secs(10);
 
 impl Cluster {
     /// Starts one more node, which waits to be given a vote.
-    pub(crate) fn add_node(&mut self) -> Result<(), Failure> {
+    pub(crate) fn add_node(&mut self) -> Result<(), RunError> {
         self.last_number += 1;
         let mut node = place(&mut self.network, self.last_number)?;
         node.is_founder = false;
@@ -33,18 +33,18 @@ impl Cluster {
     }
 
     /// Kills a node and deletes its directory. Under its name it can start again as an unknown node.
-    pub(crate) fn lose_directory(&mut self, index: usize) -> Result<(), Failure> {
+    pub(crate) fn lose_directory(&mut self, index: usize) -> Result<(), RunError> {
         self.check_stays_up(&self.nodes[index])?;
         let node = &mut self.nodes[index];
         node.process = None;
         node.is_founder = false;
         node.lives.home.fetch_add(1, Ordering::SeqCst);
         let directory = self.data_dir(index);
-        fs::remove_dir_all(&directory).map_err(Failure::harness(directory.display().to_string()))
+        fs::remove_dir_all(&directory).map_err(RunError::harness(directory.display().to_string()))
     }
 
     /// The names of the voters, as a node has them.
-    pub(crate) fn voters(&self, asked: usize) -> Result<Vec<String>, Failure> {
+    pub(crate) fn voters(&self, asked: usize) -> Result<Vec<String>, RunError> {
         self.eventually("a node names the voters", || {
             let status = self.control.get(self.nodes[asked].http, "/status")?;
             serde_json::from_value(status["voters"].clone()).ok()
@@ -53,7 +53,7 @@ impl Cluster {
 
     /// Repeats a request to change voters, the leader or settings until it succeeds. A final refusal is an error of the
     /// cluster, not of the harness.
-    pub(crate) fn change(&self, path: &str, body: &Value, asked: usize) -> Result<(), Failure> {
+    pub(crate) fn change(&self, path: &str, body: &Value, asked: usize) -> Result<(), RunError> {
         let answer = self.eventually(&format!("{path} {body}"), || {
             let answer = self.ask_at_home(asked, (Method::POST, path), body)?;
             // Still under way, or without a leader.
@@ -63,7 +63,7 @@ impl Cluster {
             return Ok(());
         }
         let (status, said) = (answer.status, answer.json());
-        Err(Failure::Cluster(format!("{path} {body}: {status} {said}")))
+        Err(RunError::Cluster(format!("{path} {body}: {status} {said}")))
     }
 
     /// Makes a call that a node accepts only from its own machine: from its namespace if it has one.

@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     cluster::free_port,
-    exit::Failure,
+    exit::RunError,
     network::{Effect, Impairment, Network, Proxies, Rule, Way, inside},
 };
 
@@ -33,7 +33,7 @@ pub(super) struct Bench {
 }
 
 impl Bench {
-    pub(super) fn set_up(way: Way) -> Result<Self, Failure> {
+    pub(super) fn set_up(way: Way) -> Result<Self, RunError> {
         let mut network = Network::new(way)?;
         let addresses = match &mut network {
             Network::Hub(hub) => [hub.add_leg(LEGS[0], 1)?, hub.add_leg(LEGS[1], 2)?],
@@ -46,7 +46,7 @@ impl Bench {
             let receiver = UdpSocket::bind(listener.local_addr()?)?;
             Ok((listener, receiver))
         })?;
-        let mut found_at = listener.local_addr().map_err(Failure::harness("a listener"))?;
+        let mut found_at = listener.local_addr().map_err(RunError::harness("a listener"))?;
         let source = SocketAddr::from((from, free_port()));
         // Proxies identify a connection by the caller's advertised address.
         let mut introduction = String::new();
@@ -63,11 +63,12 @@ impl Bench {
             sender.connect(found_at)?;
             Ok((stream, sender))
         })?;
-        let (mut far, _) = listener.accept().map_err(Failure::harness("accepting a connection"))?;
+        let (mut far, _) =
+            listener.accept().map_err(RunError::harness("accepting a connection"))?;
         far.set_nodelay(true)
             .and_then(|()| far.set_read_timeout(Some(LIMIT)))
             .and_then(|()| far.read_exact(&mut vec![0; introduction.len()]))
-            .map_err(Failure::harness("a connection"))?;
+            .map_err(RunError::harness("a connection"))?;
         Ok(Self { network, addresses, near, far, sender, _receiver: receiver })
     }
 
@@ -87,7 +88,7 @@ impl Bench {
     }
 
     /// A cut takes packets, and nothing comes through it.
-    pub(super) fn cut(&mut self) -> Result<Result<String, String>, Failure> {
+    pub(super) fn cut(&mut self) -> Result<Result<String, String>, RunError> {
         self.network.set(self.there(Effect::Drop))?;
         let answer = self.round_trip();
         let taken: u64 = self.network.packets()?.iter().map(|(_, packets)| packets).sum();
@@ -102,11 +103,11 @@ impl Bench {
     }
 
     /// A share of the datagrams is lost.
-    pub(super) fn lose(&mut self) -> Result<Result<String, String>, Failure> {
+    pub(super) fn lose(&mut self) -> Result<Result<String, String>, RunError> {
         let effects = [Effect::CountUdp, Effect::LoseUdp(LOST_PERCENT)];
         self.network.set(effects.map(|effect| self.there(effect)).concat())?;
         for _ in 0..DATAGRAMS {
-            self.sender.send(b"?").map_err(Failure::harness("sending a datagram"))?;
+            self.sender.send(b"?").map_err(RunError::harness("sending a datagram"))?;
         }
         let begun = Instant::now();
         let (all, lost) = loop {
@@ -125,8 +126,8 @@ impl Bench {
     }
 
     /// Tests that packets are delayed as requested.
-    pub(super) fn delay(&mut self) -> Result<Result<String, String>, Failure> {
-        let failed = || Failure::harness("a round trip");
+    pub(super) fn delay(&mut self) -> Result<Result<String, String>, RunError> {
+        let failed = || RunError::harness("a round trip");
         let before = self.round_trip().map_err(failed())?;
         let late = Impairment { late: [LATE, LATE], ..Impairment::default() };
         self.network.impair(self.there(Effect::Drop), late, 0)?;
@@ -152,10 +153,10 @@ fn at<T: Send>(
     is_isolated: bool,
     leg: &str,
     act: impl FnOnce() -> io::Result<T> + Send,
-) -> Result<T, Failure> {
+) -> Result<T, RunError> {
     if is_isolated {
         inside(leg, act)
     } else {
-        act().map_err(Failure::harness("a trial's sockets"))
+        act().map_err(RunError::harness("a trial's sockets"))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::bench::Bench;
 use crate::{
-    exit::Failure,
+    exit::RunError,
     network::{self, Way},
 };
 
@@ -52,6 +52,6 @@ impl Means {
             Self::PacketLoss => bench.lose(),
             Self::Switch => bench.delay(),
         });
-        tried.map_err(|failure: Failure| failure.to_string()).flatten()
+        tried.map_err(|failure: RunError| failure.to_string()).flatten()
     }
 }

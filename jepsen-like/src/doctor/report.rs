@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::{
     arguments::Format,
-    exit::{self, Failure},
+    exit::{self, RunError},
     measure::Machine,
     nemesis,
     network::{self, Way},
@@ -30,7 +30,7 @@ struct Row {
 }
 
 /// Prints which faults can be made here; the exit code.
-pub(crate) fn doctor(format: Format) -> Result<u8, Failure> {
+pub(crate) fn doctor(format: Format) -> Result<u8, RunError> {
     let way = if network::obstacle().is_none() {
         network::enter()?;
         Way::Namespaces

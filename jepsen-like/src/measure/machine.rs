@@ -10,7 +10,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::Distribution;
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// How many fsyncs are timed before a run.
 const SYNCS: usize = 40;
@@ -30,10 +30,10 @@ pub(crate) struct Machine {
 
 impl Machine {
     /// Inspects the machine, and the disk of `folder`.
-    pub(crate) fn look(folder: &Path) -> Result<Self, Failure> {
+    pub(crate) fn look(folder: &Path) -> Result<Self, RunError> {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let load_average = read("/proc/loadavg");
-        let syncs = time_syncs(folder).map_err(Failure::harness(folder.display().to_string()))?;
+        let syncs = time_syncs(folder).map_err(RunError::harness(folder.display().to_string()))?;
         Ok(Self {
             cores: std::thread::available_parallelism().map_or(0, usize::from),
             load_average: load_average.split(' ').next().unwrap_or_default().to_owned(),

@@ -4,7 +4,7 @@ use hyper::Method;
 use jepsen_like::watch::{Audited, Record};
 use serde_json::Value;
 
-use crate::{cluster::Cluster, exit::Failure, recorder::Recorder};
+use crate::{cluster::Cluster, exit::RunError, recorder::Recorder};
 
 const AUDIT: &str = "/audit?limit=1000";
 /// How many later calls may push a call out.
@@ -13,7 +13,7 @@ const KEPT: u64 = 10_000;
 const FIELDS: [&str; 5] = ["number", "at_ms", "node_id", "method", "path"];
 
 /// The calls that the audit has before the faults, once it has the end of this access token.
-pub(crate) fn begin(cluster: &Cluster, token: &str) -> Result<Vec<Value>, Failure> {
+pub(crate) fn begin(cluster: &Cluster, token: &str) -> Result<Vec<Value>, RunError> {
     let path = format!("/tokens/{token}");
     cluster.eventually("the audit has the end of an access token", || {
         let audit = audit(cluster, 0, AUDIT)?;
@@ -28,14 +28,14 @@ pub(crate) fn finish(
     cluster: &Cluster,
     recorder: &Recorder,
     before: &[Value],
-) -> Result<(), Failure> {
+) -> Result<(), RunError> {
     let number = |call: &Value| call[0].as_u64().unwrap_or(0);
     let next = before.iter().map(number).max().unwrap_or(0) + 1;
     for (index, node) in cluster.nodes.iter().enumerate() {
         let read = |path: &str| {
             let audit = cluster.eventually("the audit is read", || audit(cluster, index, path))?;
             let calls = audit["calls"].as_array().into_iter().flatten();
-            Ok::<Vec<_>, Failure>(calls.map(named).collect())
+            Ok::<Vec<_>, RunError>(calls.map(named).collect())
         };
         let last = read(AUDIT)?.first().map_or(0, number);
         let found = read(&format!("{AUDIT}&after={next}"))?;

@@ -20,9 +20,9 @@ use serde_json::{Value, json};
 
 use super::{asker::Asker, leftovers::Leftovers};
 use crate::{
-    background::Background,
+    background::BackgroundThread,
     cluster::{Cluster, Control},
-    exit::Failure,
+    exit::RunError,
     recorder::Recorder,
 };
 
@@ -43,8 +43,8 @@ const SWITCH: Duration = Duration::from_secs(10);
 
 /// The running clients.
 pub(crate) struct Door {
-    senders: Vec<Background<Vec<Message>>>,
-    receivers: Vec<Background<BTreeMap<String, Message>>>,
+    senders: Vec<BackgroundThread<Vec<Message>>>,
+    receivers: Vec<BackgroundThread<BTreeMap<String, Message>>>,
     /// What the threads that have ended noted: the messages of each sender, and the calls by the message's body.
     sent: Vec<Vec<Message>>,
     calls: Vec<BTreeMap<String, Message>>,
@@ -68,11 +68,11 @@ impl Door {
         recorder: &Arc<Recorder>,
         token: Option<&String>,
         seed: u64,
-    ) -> Result<Option<Self>, Failure> {
+    ) -> Result<Option<Self>, RunError> {
         let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
         let client = |number: usize| {
             let control = Control::new()?.with_token(token.cloned());
-            Ok::<_, Failure>(Client {
+            Ok::<_, RunError>(Client {
                 asker: Asker::new(control, nodes.clone(), number),
                 recorder: Arc::clone(recorder),
                 name: format!("d{number}"),
@@ -97,11 +97,14 @@ impl Door {
         let (mut senders, mut receivers) = (vec![], vec![]);
         for (number, queue) in SENDERS.into_iter().enumerate() {
             let client = client(number)?;
-            senders.push(Background::start("sender", move |is_over| client.send(queue, &is_over))?);
+            senders.push(BackgroundThread::start("sender", move |is_over| {
+                client.send(queue, &is_over)
+            })?);
         }
         for number in 0..RECEIVERS {
             let client = client(SENDERS.len() + number)?;
-            receivers.push(Background::start("receiver", move |is_over| client.work(&is_over))?);
+            receivers
+                .push(BackgroundThread::start("receiver", move |is_over| client.work(&is_over))?);
         }
         Ok(Some(Self { senders, receivers, sent: vec![], calls: vec![], last }))
     }

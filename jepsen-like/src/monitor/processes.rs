@@ -12,7 +12,7 @@ use jepsen_like::watch::{Complaint, Ended, Record};
 
 use crate::{
     cluster::{Cluster, Victim},
-    exit::Failure,
+    exit::RunError,
     recorder::Recorder,
 };
 
@@ -39,7 +39,7 @@ impl Processes {
         &mut self,
         cluster: &mut Cluster,
         recorder: &Recorder,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RunError> {
         for (name, log) in cluster.logs() {
             self.read_log(&log, &name, recorder);
         }

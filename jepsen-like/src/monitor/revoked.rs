@@ -4,7 +4,7 @@ use hyper::Method;
 use jepsen_like::watch::{Record, Revoked};
 use serde_json::json;
 
-use crate::{cluster::Cluster, exit::Failure, recorder::Recorder};
+use crate::{cluster::Cluster, exit::RunError, recorder::Recorder};
 
 /// The tokens, in the order in which they are revoked.
 pub(crate) const NAMES: [&str; 2] = ["early", "late"];
@@ -13,7 +13,7 @@ const REFUSED: u16 = 401;
 const NOT_FOUND: u16 = 404;
 
 /// Creates both tokens, and revokes the first. `false` in a release without such tokens.
-pub(crate) fn begin(cluster: &Cluster) -> Result<bool, Failure> {
+pub(crate) fn begin(cluster: &Cluster) -> Result<bool, RunError> {
     for name in NAMES {
         let create =
             json!({"name": name, "scopes": ["read"], "secret": secret(name), "request_id": name});
@@ -29,7 +29,7 @@ pub(crate) fn begin(cluster: &Cluster) -> Result<bool, Failure> {
 }
 
 /// Revokes the second token, and writes down whether each node refuses both.
-pub(crate) fn finish(cluster: &Cluster, recorder: &Recorder) -> Result<(), Failure> {
+pub(crate) fn finish(cluster: &Cluster, recorder: &Recorder) -> Result<(), RunError> {
     revoke(cluster, NAMES[1])?;
     for node in &cluster.nodes {
         for name in NAMES {
@@ -47,7 +47,7 @@ pub(crate) fn finish(cluster: &Cluster, recorder: &Recorder) -> Result<(), Failu
     Ok(())
 }
 
-fn revoke(cluster: &Cluster, name: &str) -> Result<(), Failure> {
+fn revoke(cluster: &Cluster, name: &str) -> Result<(), RunError> {
     let (path, body) = (format!("/tokens/{name}"), json!({"request_id": format!("{name}-end")}));
     cluster.eventually("an access token is revoked", || {
         let revoked = cluster.ask_at_home(0, (Method::DELETE, &path), &body)?;

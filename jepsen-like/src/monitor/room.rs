@@ -21,9 +21,9 @@ use serde_json::{Value, json};
 
 use super::asker::{Asker, LIMIT};
 use crate::{
-    background::Background,
+    background::BackgroundThread,
     cluster::{Cluster, Control},
-    exit::Failure,
+    exit::RunError,
     recorder::Recorder,
 };
 
@@ -40,11 +40,11 @@ const BETWEEN_ROUNDS: Duration = Duration::from_millis(40);
 const CATCHING_UP: Duration = Duration::from_secs(10);
 
 /// The handle of the worker's thread.
-pub(crate) struct Tenant(Background<Option<(Vec<u64>, Vec<u64>)>>);
+pub(crate) struct Tenant(BackgroundThread<Option<(Vec<u64>, Vec<u64>)>>);
 
 impl Tenant {
     /// Makes the queue, and begins. The cluster has to know `reserve_after_ms`.
-    pub(crate) fn start(cluster: &Cluster) -> Result<Self, Failure> {
+    pub(crate) fn start(cluster: &Cluster) -> Result<Self, RunError> {
         let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
         let set = json!({"private": true, "reserve_after_ms": RESERVE_AFTER_MS}).to_string();
         cluster.eventually("a queue keeps workers free", || {
@@ -63,7 +63,7 @@ impl Tenant {
             }
             Some(rounds.finish())
         };
-        Background::start("room", work).map(Self)
+        BackgroundThread::start("room", work).map(Self)
     }
 
     /// Waits until the pending large job has been granted, and records the results.

@@ -21,9 +21,9 @@ use tokio::{
 
 use super::{elections::Elections, members::Members, presence::Presence};
 use crate::{
-    background::Background,
+    background::BackgroundThread,
     cluster::{Cluster, Lives, Node},
-    exit::Failure,
+    exit::RunError,
     http::Connection,
     recorder::Recorder,
 };
@@ -39,7 +39,7 @@ const AGREEMENT: Duration = Duration::from_secs(20);
 pub(crate) struct Sampler {
     seen: Arc<Mutex<Seen>>,
     nodes: UnboundedSender<Sampled>,
-    background: Background,
+    background: BackgroundThread,
 }
 
 /// The observations of all nodes.
@@ -65,7 +65,7 @@ struct Sampled {
 
 impl Sampler {
     /// Polls all current nodes.
-    pub(crate) fn start(cluster: &Cluster, recorder: &Arc<Recorder>) -> Result<Self, Failure> {
+    pub(crate) fn start(cluster: &Cluster, recorder: &Arc<Recorder>) -> Result<Self, RunError> {
         Self::of(cluster, recorder, &[])
     }
 
@@ -73,7 +73,7 @@ impl Sampler {
     pub(crate) fn with_members(
         cluster: &Cluster,
         recorder: &Arc<Recorder>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let sampler = Self::of(cluster, recorder, &cluster.labels())?;
         cluster.eventually("every node answers before the run", || {
             sampler.so_far().answered.covers(&cluster.labels()).then_some(())
@@ -90,11 +90,11 @@ impl Sampler {
         cluster: &Cluster,
         recorder: &Arc<Recorder>,
         members: &[String],
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let (nodes, mut come) = unbounded_channel();
         let seen = Arc::<Mutex<Seen>>::default();
         let (recorder, counted) = (Arc::clone(recorder), Arc::clone(&seen));
-        let background = Background::start_async("sampler", move |is_over| async move {
+        let background = BackgroundThread::start_async("sampler", move |is_over| async move {
             let mut looking = JoinSet::new();
             while let Some(node) = come.recv().await {
                 let (recorder, counted) = (Arc::clone(&recorder), Arc::clone(&counted));

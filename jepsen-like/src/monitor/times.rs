@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use super::asker::now_ms;
 use crate::{
-    background::Background,
+    background::BackgroundThread,
     cluster::{Cluster, Control},
-    exit::Failure,
+    exit::RunError,
     recorder::Recorder,
 };
 
@@ -37,12 +37,12 @@ pub(crate) struct Timetable {
     asked_at: u64,
     first_ms: u64,
     /// The longest time by which a job was early, ms.
-    ahead_ms: Background<u64>,
+    ahead_ms: BackgroundThread<u64>,
 }
 
 impl Timetable {
     /// Sets the schedule; `None` in a release without schedules.
-    pub(crate) fn start(cluster: &Cluster) -> Result<Option<Self>, Failure> {
+    pub(crate) fn start(cluster: &Cluster) -> Result<Option<Self>, RunError> {
         let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
         let put = |path: &str, body: &Value| {
             let body = body.to_string().into();
@@ -58,7 +58,7 @@ impl Timetable {
             (answer.status < 300 || answer.status == NOT_FOUND).then_some(answer)
         })?;
         let Some(first_ms) = next_ms(&answer.json()) else { return Ok(None) };
-        let ahead_ms = Background::start("times", move |is_over| {
+        let ahead_ms = BackgroundThread::start("times", move |is_over| {
             let mut ahead_ms = 0;
             let Ok(control) = Control::new() else { return ahead_ms };
             while !is_over.load(Ordering::Relaxed) {
@@ -76,7 +76,7 @@ impl Timetable {
     }
 
     /// Pauses the schedule once it has caught up, and writes down which times have a job.
-    pub(crate) fn finish(self, cluster: &Cluster, recorder: &Recorder) -> Result<(), Failure> {
+    pub(crate) fn finish(self, cluster: &Cluster, recorder: &Recorder) -> Result<(), RunError> {
         let (control, node) = (&cluster.control, cluster.nodes[0].http);
         let begun = Instant::now();
         let has_caught_up = || {

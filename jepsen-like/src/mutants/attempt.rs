@@ -9,7 +9,7 @@ use std::{
 use serde_json::Value;
 
 use super::list::{Host, Mutant};
-use crate::{exit::Failure, setup::tell};
+use crate::{exit::RunError, setup::print_progress};
 
 /// The variable that names the planted bug of the servers, and the one that names the harness's.
 const SERVER_VARIABLE: &str = "MUTANT";
@@ -32,9 +32,9 @@ pub(super) fn attempt(
     is_planted: bool,
     seed: u64,
     test_build: &Path,
-) -> Result<Ended, Failure> {
-    let store = tempfile::tempdir().map_err(Failure::harness("a folder for a run"))?;
-    let program = std::env::current_exe().map_err(Failure::harness("own path"))?;
+) -> Result<Ended, RunError> {
+    let store = tempfile::tempdir().map_err(RunError::harness("a folder for a run"))?;
+    let program = std::env::current_exe().map_err(RunError::harness("own path"))?;
     let mut command = Command::new(program);
     command
         .args([
@@ -62,13 +62,17 @@ pub(super) fn attempt(
         };
         command.env(variable, mutant.name);
     }
-    let output = command.output().map_err(Failure::harness("starting a run"))?;
+    let output = command.output().map_err(RunError::harness("starting a run"))?;
     let report = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
     let complaints = String::from_utf8_lossy(&output.stderr);
     let panic = panic_in(store.path());
     let why = panic.or_else(|| accusers(&report)).unwrap_or_else(|| complaint(&complaints));
     if !is_planted && !output.status.success() {
-        tell(&format!("without {}: {why}; kept: {}", mutant.name, store.keep().display()));
+        print_progress(&format!(
+            "without {}: {why}; kept: {}",
+            mutant.name,
+            store.keep().display()
+        ));
     }
     Ok(Ended { code: output.status.code(), why })
 }

@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     cluster::Binary,
-    exit::{self, Failure},
-    setup::{say, tell},
+    exit::{self, RunError},
+    setup::{print_progress, print_stdout},
     table::Table,
 };
 
@@ -22,11 +22,11 @@ use crate::{
 const IS_PLANTED: bool = false;
 
 /// The exit code: valid when each was caught, and its seed is valid without it.
-pub(crate) fn mutants(arguments: &MutantsArgs) -> Result<u8, Failure> {
+pub(crate) fn mutants(arguments: &MutantsArgs) -> Result<u8, RunError> {
     let chosen = chosen(arguments)?;
     if !IS_PLANTED {
         let how = "this tree has no planted bugs: sim/planted/copy.sh makes a copy that does";
-        return Err(Failure::Unable(how.to_owned()));
+        return Err(RunError::Unable(how.to_owned()));
     }
     let test_build = Binary::test_build(arguments.test_build.as_deref())?;
     let share = arguments.budget / u32::try_from(chosen.len()).expect("they are few");
@@ -35,7 +35,7 @@ pub(crate) fn mutants(arguments: &MutantsArgs) -> Result<u8, Failure> {
     let mut controls = Controls::new();
     for mutant in chosen {
         let row = Row::of(mutant, arguments.seed, share, &test_build, &mut controls)?;
-        tell(&format!(
+        print_progress(&format!(
             "{}: {} (seed {}, {} s)",
             mutant.name,
             row.by(),
@@ -52,7 +52,7 @@ pub(crate) fn mutants(arguments: &MutantsArgs) -> Result<u8, Failure> {
             row.without(),
         ]);
     }
-    say(&table.to_string());
+    print_stdout(&table.to_string());
     Ok(code)
 }
 
@@ -62,10 +62,10 @@ fn worse(one: u8, other: u8) -> u8 {
     by_weight.into_iter().find(|code| [one, other].contains(code)).unwrap_or(exit::VALID)
 }
 
-fn chosen(arguments: &MutantsArgs) -> Result<Vec<&'static Mutant>, Failure> {
+fn chosen(arguments: &MutantsArgs) -> Result<Vec<&'static Mutant>, RunError> {
     let is_known = |name: &&String| MUTANTS.iter().any(|mutant| mutant.name == name.as_str());
     if let Some(name) = arguments.only.iter().find(|name| !is_known(name)) {
-        return Err(Failure::Unable(format!("unknown bug {name}")));
+        return Err(RunError::Unable(format!("unknown bug {name}")));
     }
     let is_chosen = |mutant: &&Mutant| match &arguments.only[..] {
         [] => true,
@@ -96,7 +96,7 @@ impl Row {
         share: Duration,
         test_build: &Path,
         controls: &mut Controls,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let begun = Instant::now();
         let expected = i32::from(match mutant.host {
             Host::Server => exit::VIOLATED,
@@ -117,7 +117,7 @@ impl Row {
                 return Ok(Self { caught: Some(ended), seed, took, control: Some(control) });
             }
             if ended.code == Some(i32::from(exit::BAD_ARGUMENTS)) {
-                return Err(Failure::Unable(ended.why));
+                return Err(RunError::Unable(ended.why));
             }
             if took >= share {
                 return Ok(Self { caught: None, seed, took, control: None });

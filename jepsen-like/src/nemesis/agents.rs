@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::{
     cluster::{Cluster, Orders, holder_of},
-    exit::Failure,
+    exit::RunError,
 };
 
 /// The queue of their jobs.
@@ -25,9 +25,9 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(45);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Starts the two.
-pub(crate) fn start(cluster: &mut Cluster) -> Result<(), Failure> {
+pub(crate) fn start(cluster: &mut Cluster) -> Result<(), RunError> {
     let directory = done_directory(cluster);
-    fs::create_dir_all(&directory).map_err(Failure::harness(directory.display().to_string()))?;
+    fs::create_dir_all(&directory).map_err(RunError::harness(directory.display().to_string()))?;
     let directory = directory.display();
     let script = format!(
         "until [ -e {directory}/$QUEUE_WORK_ID ] || [ ! -d {directory} ]; do sleep 0.1; done; echo {{}}"
@@ -40,9 +40,9 @@ pub(crate) fn start(cluster: &mut Cluster) -> Result<(), Failure> {
 }
 
 /// Lets the command of a job end.
-pub(crate) fn finish(cluster: &Cluster, job: &str) -> Result<(), Failure> {
+pub(crate) fn finish(cluster: &Cluster, job: &str) -> Result<(), RunError> {
     let mark = done_directory(cluster).join(job);
-    fs::write(&mark, "").map_err(Failure::harness(mark.display().to_string()))
+    fs::write(&mark, "").map_err(RunError::harness(mark.display().to_string()))
 }
 
 fn done_directory(cluster: &Cluster) -> PathBuf {

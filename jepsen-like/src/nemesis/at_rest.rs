@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
     cluster::{Cluster, Victim},
-    exit::Failure,
+    exit::RunError,
 };
 use jepsen_like::random::SeededRng;
 
@@ -23,14 +23,14 @@ const SIGNAL_LIMIT: Duration = Duration::from_secs(5);
 /// The size of a file's header.
 const HEADER: usize = 64;
 
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let node = drawn.victim(cluster);
     let process = cluster.process_of(Victim::Node(node))?;
     process.signal(Signal::KILL)?;
     process.wait_exit(SIGNAL_LIMIT);
     let log = cluster.data_dir(node).join("log");
     let flipped = flip(&log, &mut SeededRng::of(drawn.number));
-    let flipped = flipped.map_err(Failure::harness(log.display().to_string()))?;
+    let flipped = flipped.map_err(RunError::harness(log.display().to_string()))?;
     Ok(Begun::new(cluster, &[node], Flipped { node, file: flipped }))
 }
 
@@ -41,7 +41,7 @@ struct Flipped {
 }
 
 impl Fault for Flipped {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let node = Victim::Node(self.node);
         cluster.restart(node)?;
         let Some((file, held)) = self.file else {
@@ -60,7 +60,7 @@ impl Fault for Flipped {
             return Ok(Evidence::InForce);
         }
         let said = cluster.last_lines_of(&cluster.nodes[self.node].label, 3);
-        fs::write(&file, held).map_err(Failure::harness(file.display().to_string()))?;
+        fs::write(&file, held).map_err(RunError::harness(file.display().to_string()))?;
         cluster.restart(node)?;
         Ok(if said.contains("corrupt") {
             Evidence::InForce

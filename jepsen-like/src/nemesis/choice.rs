@@ -7,9 +7,9 @@ use clap::ValueEnum as _;
 use super::Class;
 use crate::{
     doctor::Means,
-    exit::Failure,
+    exit::RunError,
     network::{self, Way},
-    setup::tell,
+    setup::print_progress,
 };
 use jepsen_like::random::SeededRng;
 
@@ -36,7 +36,7 @@ pub(crate) fn classes_by_means() -> BTreeMap<Means, Vec<String>> {
 }
 
 /// The network that the named faults need, or the best one available.
-pub(crate) fn way(named: &[Class], by_proxies: bool) -> Result<Way, Failure> {
+pub(crate) fn way(named: &[Class], by_proxies: bool) -> Result<Way, RunError> {
     let means: Vec<Means> = named.iter().map(|class| class.means()).collect();
     if by_proxies {
         return Ok(Way::Proxies);
@@ -46,9 +46,9 @@ pub(crate) fn way(named: &[Class], by_proxies: bool) -> Result<Way, Failure> {
     }
     match network::obstacle() {
         None => Ok(Way::Namespaces),
-        Some(obstacle) if means.contains(&Means::Switch) => Err(Failure::Unable(obstacle)),
+        Some(obstacle) if means.contains(&Means::Switch) => Err(RunError::Unable(obstacle)),
         Some(obstacle) => {
-            tell(&format!(
+            print_progress(&format!(
                 "{obstacle}\nconnecting the nodes through proxies instead: they can cut links and lose datagrams, but not \
                  delay, duplicate or damage packets"
             ));
@@ -97,11 +97,11 @@ impl Site {
     }
 
     /// Chooses these classes. Fails if one can't be injected.
-    pub(crate) fn choose_named(&mut self, named: &[Class]) -> Result<Choice, Failure> {
+    pub(crate) fn choose_named(&mut self, named: &[Class]) -> Result<Choice, RunError> {
         let refused = named.iter().find_map(|class| Some((class, self.obstacle(*class)?)));
         refused.map_or_else(
             || Ok(Choice { classes: named.to_vec(), are_named: true, ..Choice::default() }),
-            |(class, why)| Err(Failure::Unable(format!("{}: {why}", class.name()))),
+            |(class, why)| Err(RunError::Unable(format!("{}: {why}", class.name()))),
         )
     }
 
@@ -128,7 +128,7 @@ impl Choice {
             by_reason.entry(why).or_default().push(class);
         }
         for (why, classes) in by_reason {
-            tell(&format!("left out: {}: {why}", classes.join(", ")));
+            print_progress(&format!("left out: {}: {why}", classes.join(", ")));
         }
     }
 

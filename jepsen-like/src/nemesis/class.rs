@@ -6,7 +6,7 @@ use super::{
     Begun, Drawn, MemberFault, at_rest, clock, cuts, disk, full_disk, gossip, impaired, loss,
     nodes, stale, voters, worker,
 };
-use crate::{cluster::Cluster, doctor::Means, exit::Failure};
+use crate::{cluster::Cluster, doctor::Means, exit::RunError};
 
 /// A class of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -132,7 +132,7 @@ impl Class {
     }
 
     /// Injects the fault.
-    pub(crate) fn begin(self, cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+    pub(crate) fn begin(self, cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
         match self {
             Self::Kill => nodes::one(cluster, drawn, MemberFault::Kill),
             Self::KillMany => nodes::kill_many(cluster, drawn),

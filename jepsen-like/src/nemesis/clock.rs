@@ -8,9 +8,9 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
-    background::Background,
+    background::BackgroundThread,
     cluster::{Cluster, Control, Order},
-    exit::Failure,
+    exit::RunError,
 };
 use jepsen_like::random::SeededRng;
 
@@ -22,7 +22,7 @@ const FAST: [i64; 2] = [1_100, 2_000];
 /// The interval for polling a node whose clock is fast.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let mut random = SeededRng::of(drawn.number);
     let (order, number) = match random.below(4) {
         0 | 1 => (Order::WallOffset, *random.one_of(&JUMPS_MS)),
@@ -37,7 +37,7 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
     Ok(Begun::new(cluster, &[node], Bent { node, order, before, guard }))
 }
 
-fn follower(cluster: &Cluster, drawn: &Drawn) -> Result<usize, Failure> {
+fn follower(cluster: &Cluster, drawn: &Drawn) -> Result<usize, RunError> {
     let leader = cluster.eventually("all nodes know the leader", || cluster.leader())?;
     let any = drawn.any_of(cluster);
     Ok(if any == leader { (any + 1) % cluster.nodes.len() } else { any })
@@ -47,11 +47,11 @@ struct Bent {
     node: usize,
     order: Order,
     before: u64,
-    guard: Option<Background>,
+    guard: Option<BackgroundThread>,
 }
 
 impl Fault for Bent {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let effects = cluster.effects(self.node, self.order).unwrap_or(0);
         drop(self.guard);
         cluster.withdraw(self.node, self.order);
@@ -64,9 +64,9 @@ impl Fault for Bent {
 }
 
 /// Looks at a node and withdraws its fast clock when it leads.
-fn guard(cluster: &Cluster, node: usize) -> Result<Background, Failure> {
+fn guard(cluster: &Cluster, node: usize) -> Result<BackgroundThread, RunError> {
     let (http, withdraw) = (cluster.nodes[node].http, cluster.withdrawal(node, Order::Rate));
-    Background::start("guard", move |is_over| {
+    BackgroundThread::start("guard", move |is_over| {
         let Ok(control) = Control::new() else { return withdraw() };
         while !is_over.load(Ordering::Relaxed) {
             let election = control.get(http, "/election/status");

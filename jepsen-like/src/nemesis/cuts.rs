@@ -8,7 +8,7 @@ use std::{
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
     cluster::Cluster,
-    exit::Failure,
+    exit::RunError,
     network::{Effect, Rule},
 };
 use jepsen_like::random::SeededRng;
@@ -22,7 +22,7 @@ const FLAPS_MIN: usize = 3;
 type Pair = (usize, usize);
 
 /// Two halves that can't reach each other. With an odd number of nodes, one half is larger.
-pub(super) fn split(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn split(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     cut(cluster, drawn, |order| {
         let (few, many) = order.split_at(order.len() / 2);
         (few.to_vec(), between(few, many))
@@ -30,7 +30,7 @@ pub(super) fn split(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
 }
 
 /// Two halves that can't reach each other, and one node that reaches both.
-pub(super) fn bridge(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn bridge(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     cut(cluster, drawn, |order| {
         let (few, many) = order[1..].split_at((order.len() - 1) / 2);
         (few.to_vec(), between(few, many))
@@ -38,17 +38,17 @@ pub(super) fn bridge(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Fail
 }
 
 /// Every node reaches a majority, and no two the same one.
-pub(super) fn ring(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn ring(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     cut(cluster, drawn, |order| (order.to_vec(), far_in_a_ring(order)))
 }
 
 /// Cuts two nodes off from each other, but from no other node.
-pub(super) fn part(cluster: &mut Cluster, one: usize, other: usize) -> Result<(), Failure> {
+pub(super) fn part(cluster: &mut Cluster, one: usize, other: usize) -> Result<(), RunError> {
     lose(cluster, &[(one, other)], Effect::Drop)
 }
 
 /// The datagrams of a node are lost, or all datagrams: gossip stops, Raft goes on.
-pub(super) fn gossip(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn gossip(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let (victim, count) = (drawn.victim(cluster), cluster.nodes.len());
     let (nodes, pairs) = if drawn.coin() {
         ((0..count).collect(), every_pair(count).collect())
@@ -71,7 +71,7 @@ fn cut(
     cluster: &mut Cluster,
     drawn: &Drawn,
     shape: impl FnOnce(&[usize]) -> (Vec<usize>, Vec<Pair>),
-) -> Result<Begun, Failure> {
+) -> Result<Begun, RunError> {
     let (mut random, mut order) = (SeededRng::of(drawn.number), vec![]);
     for node in 0..cluster.nodes.len() {
         let place = random.below(order.len() as u64 + 1);
@@ -106,7 +106,7 @@ fn far_in_a_ring(order: &[usize]) -> Vec<Pair> {
 }
 
 /// Makes a rule for each direction of each pair. Those of the first direction come first.
-fn lose(cluster: &mut Cluster, pairs: &[Pair], effect: Effect) -> Result<(), Failure> {
+fn lose(cluster: &mut Cluster, pairs: &[Pair], effect: Effect) -> Result<(), RunError> {
     let addresses: Vec<Ipv4Addr> = cluster.addresses();
     let rule = |from: usize, to: usize| Rule { from: addresses[from], to: addresses[to], effect };
     let there = pairs.iter().map(|(one, other)| rule(*one, *other));
@@ -116,7 +116,7 @@ fn lose(cluster: &mut Cluster, pairs: &[Pair], effect: Effect) -> Result<(), Fai
 }
 
 /// Heals all, and returns how many packets were lost in each direction.
-fn heal(cluster: &mut Cluster) -> Result<[u64; 2], Failure> {
+fn heal(cluster: &mut Cluster) -> Result<[u64; 2], RunError> {
     let packets = cluster.network.packets()?;
     cluster.network.heal()?;
     let lost: Vec<u64> = packets.into_iter().map(|(_, packets)| packets).collect();
@@ -128,7 +128,7 @@ fn heal(cluster: &mut Cluster) -> Result<[u64; 2], Failure> {
 pub(super) struct Cut;
 
 impl Fault for Cut {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let [there, back] = heal(cluster)?;
         Ok(if there > 0 && back > 0 {
             Evidence::InForce
@@ -147,7 +147,7 @@ struct Flap {
 }
 
 impl Fault for Flap {
-    fn last(&mut self, cluster: &mut Cluster, time: Duration) -> Result<(), Failure> {
+    fn last(&mut self, cluster: &mut Cluster, time: Duration) -> Result<(), RunError> {
         let begun = Instant::now();
         while begun.elapsed() < time || self.turns < FLAPS_MIN {
             lose(cluster, &self.pairs, Effect::Drop)?;
@@ -159,7 +159,7 @@ impl Fault for Flap {
         Ok(())
     }
 
-    fn end(self: Box<Self>, _: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, _: &mut Cluster) -> Result<Evidence, RunError> {
         Ok(if self.felt >= FLAPS_MIN {
             Evidence::InForce
         } else {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
     cluster::{Cluster, Order, Victim},
-    exit::Failure,
+    exit::RunError,
 };
 use jepsen_like::random::SeededRng;
 
@@ -15,7 +15,7 @@ const DELAYS_MS: [i64; 4] = [20, 100, 300, 1_000];
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
 /// Each fsync takes longer.
-pub(super) fn slow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn slow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let node = drawn.victim(cluster);
     let before = cluster.effects(node, Order::SyncDelay).unwrap_or(0);
     cluster.order(node, Order::SyncDelay, *SeededRng::of(drawn.number).one_of(&DELAYS_MS))?;
@@ -28,7 +28,7 @@ struct Slow {
 }
 
 impl Fault for Slow {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let delayed = cluster.effects(self.node, Order::SyncDelay).unwrap_or(0);
         cluster.withdraw(self.node, Order::SyncDelay);
         Ok(if delayed > self.before {
@@ -40,7 +40,7 @@ impl Fault for Slow {
 }
 
 /// An fsync fails: the node must stop by itself and say why.
-pub(super) fn error(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn error(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let node = drawn.victim(cluster);
     let address = cluster.nodes[node].http;
     cluster.eventually("a node is ready before its disk fails", || {
@@ -54,7 +54,7 @@ pub(super) fn error(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
 struct Failed(usize);
 
 impl Fault for Failed {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let node = Victim::Node(self.0);
         let status = cluster.process_of(node)?.wait_exit(STOP_LIMIT);
         let was_told = cluster.effects(self.0, Order::FailSync).is_some_and(|times| times > 0);

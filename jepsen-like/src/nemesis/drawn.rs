@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::Evidence;
-use crate::{cluster::Cluster, exit::Failure};
+use crate::{cluster::Cluster, exit::RunError};
 
 /// The randomly chosen parameters of a fault.
 #[derive(Debug, Clone, Copy)]
@@ -28,13 +28,13 @@ pub(crate) struct Begun {
 /// A fault in force.
 pub(crate) trait Fault {
     /// Lets this time pass; a fault that comes and goes does so meanwhile.
-    fn last(&mut self, _: &mut Cluster, time: Duration) -> Result<(), Failure> {
+    fn last(&mut self, _: &mut Cluster, time: Duration) -> Result<(), RunError> {
         std::thread::sleep(time);
         Ok(())
     }
 
     /// Checks whether the fault was in force, and undoes it.
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure>;
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError>;
 }
 
 impl Begun {

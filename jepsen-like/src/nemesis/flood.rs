@@ -9,8 +9,8 @@ use std::{
 
 use super::forgery::{Forgery, Material};
 use crate::{
-    background::Background,
-    exit::Failure,
+    background::BackgroundThread,
+    exit::RunError,
     network::{Datagram, RawSocket, Tap},
 };
 use jepsen_like::random::SeededRng;
@@ -29,7 +29,7 @@ pub(crate) struct Sent {
 }
 
 /// A running flood.
-pub(crate) struct Flood(Background<Sent>);
+pub(crate) struct Flood(BackgroundThread<Sent>);
 
 /// The settings of a flood.
 pub(crate) struct Orders {
@@ -42,9 +42,10 @@ pub(crate) struct Orders {
 }
 
 impl Flood {
-    pub(crate) fn start(orders: Orders, tap: Tap) -> Result<Self, Failure> {
+    pub(crate) fn start(orders: Orders, tap: Tap) -> Result<Self, RunError> {
         let socket = RawSocket::open()?;
-        Background::start("flood", move |is_over| run(&orders, &tap, &socket, &is_over)).map(Self)
+        BackgroundThread::start("flood", move |is_over| run(&orders, &tap, &socket, &is_over))
+            .map(Self)
     }
 
     /// Ends it. What it sent is with the nodes.

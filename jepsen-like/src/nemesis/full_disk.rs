@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
     cluster::{Cluster, Node, Order, Process, Victim},
-    exit::Failure,
+    exit::RunError,
 };
 
 const QUEUE: &str = "no-room";
@@ -31,7 +31,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(8);
 /// The system's words for a write to a full disk.
 const NO_SPACE: &str = "No space left";
 
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let id = format!("{QUEUE}-{:016x}", drawn.number);
     let job = json!({"work_id": id, "queue": QUEUE, "private": true, "payload": 1, "priority": 99});
     let claim = json!({"node_id": QUEUE, "queues": [QUEUE], "lease_ms": 600_000, "request_id": id});
@@ -49,7 +49,7 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
 }
 
 /// Fills all disks, and checks that an add is refused and that the completion passes.
-fn try_calls(cluster: &Cluster, completion: &Value) -> Result<Evidence, Failure> {
+fn try_calls(cluster: &Cluster, completion: &Value) -> Result<Evidence, RunError> {
     let is_small = cluster.variables.contains_key("QUEUE_DISK_RESERVE_BYTES");
     let left_bytes = if is_small { LEFT_BYTES.0 } else { LEFT_BYTES.1 };
     let take_all = || (0..cluster.nodes.len()).try_for_each(|node| take(cluster, node, left_bytes));
@@ -81,11 +81,11 @@ fn try_calls(cluster: &Cluster, completion: &Value) -> Result<Evidence, Failure>
 struct Full(Evidence);
 
 impl Fault for Full {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         for node in 0..cluster.nodes.len() {
             cluster.withdraw(node, Order::FreeBytes);
             if let Some(file) = cluster.disk_of(node).map(|disk| disk.join(FILE)) {
-                fs::remove_file(&file).map_err(Failure::harness(file.display().to_string()))?;
+                fs::remove_file(&file).map_err(RunError::harness(file.display().to_string()))?;
             }
         }
         let mut evidence = self.0;
@@ -107,7 +107,7 @@ impl Fault for Full {
 
 /// Waits for a node that has stopped. Returns `None` once all nodes have applied a new entry: a node can't do that
 /// after a failed write.
-fn next_stop(cluster: &Cluster) -> Result<Option<usize>, Failure> {
+fn next_stop(cluster: &Cluster) -> Result<Option<usize>, RunError> {
     cluster.eventually("all nodes work again on disks with room", || {
         let has_ended = |node: &Node| node.process.as_ref().is_some_and(Process::has_ended);
         if let Some(node) = cluster.nodes.iter().position(has_ended) {
@@ -120,13 +120,13 @@ fn next_stop(cluster: &Cluster) -> Result<Option<usize>, Failure> {
 }
 
 /// Takes all of a node's disk except this many bytes. Without small disks, the test build only reports that.
-fn take(cluster: &Cluster, node: usize, left_bytes: u64) -> Result<(), Failure> {
+fn take(cluster: &Cluster, node: usize, left_bytes: u64) -> Result<(), RunError> {
     let Some(disk) = cluster.disk_of(node) else {
         return cluster.order(node, Order::FreeBytes, left_bytes.cast_signed());
     };
     match fill(&disk, left_bytes) {
         Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
-        filled => filled.map_err(Failure::harness(disk.display().to_string())),
+        filled => filled.map_err(RunError::harness(disk.display().to_string())),
     }
 }
 

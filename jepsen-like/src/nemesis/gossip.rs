@@ -5,7 +5,7 @@ use std::{net::SocketAddrV4, time::Duration};
 use super::{Begun, Drawn, Evidence, Fault, Flood, FloodOrders};
 use crate::{
     cluster::{Cluster, Victim},
-    exit::Failure,
+    exit::RunError,
     monitor::metrics,
     network::Tap,
 };
@@ -19,7 +19,7 @@ const TURNED_AWAY_MIN: f64 = 20.0;
 /// The node's names for rejected datagrams.
 const FATES: [&str; 6] = ["malformed", "unopened", "stale", "replayed", "copies", "refused"];
 
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let all: Vec<usize> = (0..cluster.nodes.len()).collect();
     let address = |index: &usize| {
         let port = cluster.nodes[*index].peer.port();
@@ -40,7 +40,7 @@ struct Forged {
 }
 
 impl Fault for Forged {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         drop(self.flood.finish());
         let after = turned_away(cluster);
         let spared = self.before.iter().zip(&after).position(|(b, a)| a - b < TURNED_AWAY_MIN);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
     cluster::Cluster,
-    exit::Failure,
+    exit::RunError,
     network::{Effect, Handled, Impairment, Rule},
 };
 
@@ -19,7 +19,7 @@ const SLOW: u32 = 125_000;
 const PACKETS_MIN: usize = 20;
 
 /// Packets are late: on all links, or on those of one node, both ways or one way.
-pub(super) fn delay(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn delay(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let victim = drawn.victim(cluster);
     let all = cluster.addresses();
     let node = [all[victim]];
@@ -39,7 +39,7 @@ pub(super) fn delay(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
 }
 
 /// On all links, packets overtake each other, come twice, or come with one bit changed.
-pub(super) fn jumble(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn jumble(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let impairment = Impairment {
         late: OVERTAKEN,
         overtaking: 20,
@@ -56,7 +56,7 @@ pub(super) fn jumble(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Fail
 }
 
 /// All links are slow.
-pub(super) fn slow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn slow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let impairment = Impairment { rate: Some(SLOW), ..Impairment::default() };
     everywhere(cluster, drawn, impairment, |handled| {
         // 1500 bytes take 12 ms.
@@ -78,7 +78,7 @@ fn everywhere(
     drawn: &Drawn,
     impairment: Impairment,
     doubt: Doubt,
-) -> Result<Begun, Failure> {
+) -> Result<Begun, RunError> {
     let all = cluster.addresses();
     let nodes = every_node(cluster);
     begin(cluster, drawn, &nodes, Rule::between(&all, &all, Effect::Drop), impairment, doubt)
@@ -91,7 +91,7 @@ fn begin(
     rules: Vec<Rule>,
     impairment: Impairment,
     doubt: Doubt,
-) -> Result<Begun, Failure> {
+) -> Result<Begun, RunError> {
     cluster.network.impair(rules, impairment, drawn.number)?;
     Ok(Begun::new(cluster, nodes, Impaired(doubt)))
 }
@@ -99,7 +99,7 @@ fn begin(
 struct Impaired(Doubt);
 
 impl Fault for Impaired {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let handled = cluster.network.handled();
         cluster.network.heal()?;
         let few = (handled.held.len() < PACKETS_MIN)

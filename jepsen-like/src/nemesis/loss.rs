@@ -3,7 +3,7 @@
 use super::{Begun, Evidence, Fault};
 use crate::{
     cluster::Cluster,
-    exit::Failure,
+    exit::RunError,
     network::{Effect, Rule},
 };
 
@@ -12,7 +12,7 @@ const LOSS_PERCENT: u8 = 60;
 /// How many datagrams must be lost as evidence.
 const LOST_MIN: u64 = 20;
 
-pub(super) fn begin(cluster: &mut Cluster) -> Result<Begun, Failure> {
+pub(super) fn begin(cluster: &mut Cluster) -> Result<Begun, RunError> {
     let all = cluster.addresses();
     let rules = Rule::between(&all, &all, Effect::LoseUdp(LOSS_PERCENT));
     cluster.network.set(rules)?;
@@ -23,7 +23,7 @@ pub(super) fn begin(cluster: &mut Cluster) -> Result<Begun, Failure> {
 struct Loss;
 
 impl Fault for Loss {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let lost: u64 = cluster.network.packets()?.iter().map(|(_, packets)| packets).sum();
         cluster.network.heal()?;
         Ok(if lost >= LOST_MIN {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     cluster::{Cluster, Victim, ended_by},
-    exit::Failure,
+    exit::RunError,
     network::{Effect, Rule},
 };
 
@@ -104,7 +104,7 @@ impl MemberFault {
         cluster: &mut Cluster,
         victim: Victim,
         epoch: Instant,
-    ) -> Result<Injected, Failure> {
+    ) -> Result<Injected, RunError> {
         let begun = epoch.elapsed();
         match self {
             Self::Kill => cluster.process_of(victim)?.signal(Signal::KILL)?,
@@ -139,7 +139,7 @@ impl MemberFault {
 
 impl Injected {
     /// Checks whether the fault is in force, at the end of the observation and before healing.
-    pub(crate) fn evidence(&self, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    pub(crate) fn evidence(&self, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         match self.fault {
             MemberFault::Kill => {
                 let status = cluster.process_of(self.victim)?.wait_exit(SIGNAL_LIMIT);
@@ -186,7 +186,7 @@ impl Injected {
     }
 
     /// Undoes it.
-    pub(crate) fn heal(&self, cluster: &mut Cluster) -> Result<(), Failure> {
+    pub(crate) fn heal(&self, cluster: &mut Cluster) -> Result<(), RunError> {
         match self.fault {
             MemberFault::Kill | MemberFault::Term => cluster.restart(self.victim),
             MemberFault::Stop => cluster.process_of(self.victim)?.signal(Signal::CONT),
@@ -204,7 +204,7 @@ impl Injected {
 }
 
 /// Checks that packets were lost in each direction of the cut.
-fn packets_lost(cluster: &Cluster) -> Result<Evidence, Failure> {
+fn packets_lost(cluster: &Cluster) -> Result<Evidence, RunError> {
     let lost = cluster.network.packets()?;
     Ok(idle_direction(&lost).map_or(Evidence::InForce, Evidence::None))
 }

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use super::{Begun, Drawn, Evidence, Fault, Injected, MemberFault};
 use crate::{
     cluster::{Cluster, Order, Victim, ended_by},
-    exit::Failure,
+    exit::RunError,
 };
 use jepsen_like::random::SeededRng;
 
@@ -19,7 +19,7 @@ pub(super) fn one(
     cluster: &mut Cluster,
     drawn: &Drawn,
     fault: MemberFault,
-) -> Result<Begun, Failure> {
+) -> Result<Begun, RunError> {
     let victim = drawn.victim(cluster);
     let injected = fault.inject(cluster, Victim::Node(victim), drawn.epoch)?;
     Ok(Begun::new(cluster, &[victim], injected))
@@ -27,7 +27,7 @@ pub(super) fn one(
 
 /// SIGTERM to a node that is ready: one that is still opening its directory is interrupted, and says so
 /// by its exit code.
-pub(super) fn term(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn term(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let victim = drawn.victim(cluster);
     let address = cluster.nodes[victim].http;
     cluster.eventually("a node is ready before it is told to leave", || {
@@ -38,7 +38,7 @@ pub(super) fn term(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failur
 }
 
 /// A majority at once, or all.
-pub(super) fn kill_many(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn kill_many(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let count = cluster.nodes.len();
     let killed = if drawn.hits_leader { count } else { count / 2 + 1 };
     kill(cluster, drawn, killed)
@@ -46,11 +46,11 @@ pub(super) fn kill_many(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, F
 
 /// Cuts the power of one node, a majority or all. In a test build, data that wasn't fsynced doesn't survive the
 /// process.
-pub(super) fn cut_power(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn cut_power(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let count = cluster.nodes.len();
     if (0..count).any(|node| cluster.effects(node, Order::FailSync).is_none()) {
         let what = "`power` needs the server's test build: --test-build";
-        return Err(Failure::Unable(what.to_owned()));
+        return Err(RunError::Unable(what.to_owned()));
     }
     let hit = if drawn.hits_leader {
         count
@@ -60,7 +60,7 @@ pub(super) fn cut_power(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, F
     kill(cluster, drawn, hit)
 }
 
-fn kill(cluster: &mut Cluster, drawn: &Drawn, killed: usize) -> Result<Begun, Failure> {
+fn kill(cluster: &mut Cluster, drawn: &Drawn, killed: usize) -> Result<Begun, RunError> {
     let (count, first) = (cluster.nodes.len(), drawn.any_of(cluster));
     let victims: Vec<usize> = (0..killed).map(|step| (first + step) % count).collect();
     for victim in &victims {
@@ -70,7 +70,7 @@ fn kill(cluster: &mut Cluster, drawn: &Drawn, killed: usize) -> Result<Begun, Fa
 }
 
 impl Fault for Injected {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let evidence = self.evidence(cluster)?;
         self.heal(cluster)?;
         Ok(evidence)
@@ -81,7 +81,7 @@ impl Fault for Injected {
 struct Killed(Vec<usize>);
 
 impl Fault for Killed {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let mut alive = vec![];
         for victim in self.0.into_iter().map(Victim::Node) {
             let status = cluster.process_of(victim)?.wait_exit(SIGNAL_LIMIT);

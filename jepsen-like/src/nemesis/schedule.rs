@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use jepsen_like::watch::{Fault, Record, is_change};
 
 use super::{Begun, Class, Drawn, Evidence, leader};
-use crate::{cluster::Cluster, exit::Failure, recorder::Recorder, report::Happened, setup::tell};
+use crate::{
+    cluster::Cluster, exit::RunError, recorder::Recorder, report::Happened, setup::print_progress,
+};
 use jepsen_like::random::SeededRng;
 
 /// The possible lengths of a fault, ms.
@@ -73,7 +75,7 @@ impl<'a> Nemesis<'a> {
         &mut self,
         cluster: &mut Cluster,
         changing: Option<&str>,
-    ) -> Result<Duration, Failure> {
+    ) -> Result<Duration, RunError> {
         let planned = self.again.take().unwrap_or_else(|| {
             plan(&mut self.random, &mut self.left, self.classes, self.recorder.begun())
         });
@@ -107,7 +109,7 @@ impl<'a> Nemesis<'a> {
         &mut self,
         cluster: &mut Cluster,
         lasts: Duration,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RunError> {
         let drawn = Drawn { hits_leader: true, number: 0, epoch: self.recorder.begun() };
         self.again = Some(Planned { class: Class::Kill, drawn, lasts, rest: Duration::ZERO });
         self.next(cluster, None).map(drop)
@@ -118,7 +120,7 @@ impl<'a> Nemesis<'a> {
         let happened = Happened::from(&fault).with(evidence);
         let fault = Fault { in_force: happened.in_force, ..fault };
         if self.is_verbose && !is_change(&happened.class) {
-            tell(&format!("  {happened}"));
+            print_progress(&format!("  {happened}"));
         }
         self.happened.push(happened);
         self.recorder.watch(|_| Some(Record::Fault(fault)));

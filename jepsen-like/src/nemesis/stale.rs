@@ -10,10 +10,10 @@ use super::{
 };
 use crate::{
     cluster::{Cluster, Victim},
-    exit::Failure,
+    exit::RunError,
 };
 
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let leads = cluster.eventually("somebody leads", || leader(cluster))?;
     let (count, any) = (cluster.nodes.len(), drawn.any_of(cluster));
     let behind = if any == leads { (any + 1) % count } else { any };
@@ -28,7 +28,7 @@ struct Stale {
 }
 
 impl Fault for Stale {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let leads = leader(cluster).unwrap_or(self.leads);
         let killed = MemberFault::Kill.inject(cluster, Victim::Node(leads), self.epoch)?;
         let has_died = killed.evidence(cluster)?;

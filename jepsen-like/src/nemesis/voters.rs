@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::{Begun, Drawn, Evidence, Fault, leader};
-use crate::{cluster::Cluster, exit::Failure};
+use crate::{cluster::Cluster, exit::RunError};
 
 /// Makes one of three changes, which `end` undoes. The cluster then has the same voters as before.
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     match drawn.number % 3 {
         0 => grow(cluster, drawn),
         1 => part(cluster, drawn),
@@ -17,7 +17,7 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
 }
 
 /// Two more, one after the other.
-fn grow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+fn grow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let first = cluster.nodes.len();
     let mut slowest = Duration::ZERO;
     for index in [first, first + 1] {
@@ -36,7 +36,7 @@ struct Grown {
 }
 
 impl Fault for Grown {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let count = cluster.voters(0)?.len();
         let last = self.first + 1;
         if self.leads {
@@ -52,7 +52,7 @@ impl Fault for Grown {
 }
 
 /// Removes a voter, or the leader if requested. It returns with an empty directory.
-fn part(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+fn part(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let victim = drawn.victim(cluster);
     let took = remove(cluster, victim)?;
     cluster.lose_directory(victim)?;
@@ -62,7 +62,7 @@ fn part(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
 struct Parted(usize);
 
 impl Fault for Parted {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let Self(victim) = *self;
         let count = cluster.voters(another(cluster, victim))?.len();
         cluster.start_node(victim)?;
@@ -72,7 +72,7 @@ impl Fault for Parted {
 }
 
 /// A voter dies with its directory, and a fresh one takes its place.
-fn replace(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+fn replace(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let victim = drawn.victim(cluster);
     cluster.lose_directory(victim)?;
     cluster.start_node(victim)?;
@@ -86,7 +86,7 @@ fn replace(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
 struct Replaced(usize);
 
 impl Fault for Replaced {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let Self(victim) = *self;
         let address = cluster.nodes[victim].http;
         cluster.eventually("the voter that replaced another is ready", || {
@@ -97,7 +97,7 @@ impl Fault for Replaced {
 }
 
 /// Gives a node that runs a vote; how long that took.
-fn add(cluster: &Cluster, index: usize) -> Result<Duration, Failure> {
+fn add(cluster: &Cluster, index: usize) -> Result<Duration, RunError> {
     let begun = Instant::now();
     let node = &cluster.nodes[index];
     let body = json!({"node_id": node.label, "peer_addr": node.peer.to_string()});
@@ -109,7 +109,7 @@ fn add(cluster: &Cluster, index: usize) -> Result<Duration, Failure> {
 }
 
 /// Takes a voter's vote; how long that took.
-fn remove(cluster: &Cluster, index: usize) -> Result<Duration, Failure> {
+fn remove(cluster: &Cluster, index: usize) -> Result<Duration, RunError> {
     let begun = Instant::now();
     let body = json!({"node_id": cluster.nodes[index].label});
     cluster.change("/cluster/remove", &body, another(cluster, index))?;

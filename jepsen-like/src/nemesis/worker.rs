@@ -3,11 +3,11 @@
 use super::{Begun, Drawn, Evidence, Fault, Injected, MemberFault, agents};
 use crate::{
     cluster::{Cluster, Victim, holder_of},
-    exit::Failure,
+    exit::RunError,
 };
 
 /// The command worker that holds a job is killed, or hung, and another one waits for work.
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
+pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     if cluster.agents.is_empty() {
         agents::start(cluster)?;
     }
@@ -33,7 +33,7 @@ struct Orphaned {
 }
 
 impl Fault for Orphaned {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let evidence = self.injected.evidence(cluster)?;
         agents::finish(cluster, &self.job)?;
         self.injected.heal(cluster)?;

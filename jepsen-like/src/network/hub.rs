@@ -13,7 +13,7 @@ use super::{
     rules::{Rule, packets, script},
     switch::Switch,
 };
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// This process's own network namespace, once [`super::enter`] has made it the hub.
 pub(crate) struct Hub {
@@ -33,7 +33,7 @@ impl Hub {
 
     /// Creates a namespace with this name and one link to the hub. Returns its address. Names and numbers (1–250) must
     /// be unique.
-    pub(crate) fn add_leg(&mut self, name: &str, number: u8) -> Result<Ipv4Addr, Failure> {
+    pub(crate) fn add_leg(&mut self, name: &str, number: u8) -> Result<Ipv4Addr, RunError> {
         let (address, gateway) = (address_of(number), Ipv4Addr::new(10, 77, number, 254));
         let (inner, outer) = (format!("{address}/24"), format!("{gateway}/24"));
         let link = format!("leg{number}");
@@ -52,7 +52,7 @@ impl Hub {
 
     /// Delays the packets between the nodes with these numbers from now on. Of the faults, only those that drop all packets of a
     /// protocol work on such links.
-    pub(crate) fn set_apart(&mut self, nodes: u8, distance: Distance) -> Result<(), Failure> {
+    pub(crate) fn set_apart(&mut self, nodes: u8, distance: Distance) -> Result<(), RunError> {
         let addresses: Vec<_> = (1..=nodes).map(address_of).collect();
         for (seed, (rules, delay)) in (0..).zip(distance.links(&addresses)) {
             self.long_links.extend(rules.iter().cloned());
@@ -69,7 +69,7 @@ impl Hub {
         rules: Vec<Rule>,
         impairment: Impairment,
         seed: u64,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RunError> {
         let switch = Switch::start(rules.clone(), impairment, seed)?;
         self.set(rules)?;
         switch.turn_on();
@@ -83,8 +83,8 @@ impl Hub {
     }
 
     /// Puts these rules, and no other, in force: all at once. No link is impaired any more.
-    pub(crate) fn set(&mut self, rules: Vec<Rule>) -> Result<(), Failure> {
-        let failed = || Failure::harness("iptables-restore");
+    pub(crate) fn set(&mut self, rules: Vec<Rule>) -> Result<(), RunError> {
+        let failed = || RunError::harness("iptables-restore");
         let mut process = Command::new("iptables-restore")
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -105,21 +105,21 @@ impl Hub {
     }
 
     /// No rules: every packet passes.
-    pub(crate) fn heal(&mut self) -> Result<(), Failure> {
+    pub(crate) fn heal(&mut self) -> Result<(), RunError> {
         if self.rules.is_empty() { Ok(()) } else { self.set(vec![]) }
     }
 
     /// How many packets matched each rule since it came into force, in the order of the rules.
-    pub(crate) fn packets(&self) -> Result<Vec<(Rule, u64)>, Failure> {
+    pub(crate) fn packets(&self) -> Result<Vec<(Rule, u64)>, RunError> {
         let output = Command::new("iptables")
             .args(["-L", "FORWARD", "-nvx"])
             .stdin(Stdio::null())
             .output()
-            .map_err(Failure::harness("iptables -L"))?;
+            .map_err(RunError::harness("iptables -L"))?;
         let counts = packets(&String::from_utf8_lossy(&output.stdout));
         if counts.len() != self.rules.len() + self.long_links.len() {
             let wrong = format!("shows {} rules of {}", counts.len(), self.rules.len());
-            return Err(Failure::harness("iptables -L")(std::io::Error::other(wrong)));
+            return Err(RunError::harness("iptables -L")(std::io::Error::other(wrong)));
         }
         Ok(self.rules.iter().cloned().zip(counts).collect())
     }

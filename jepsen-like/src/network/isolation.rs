@@ -7,7 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::{exit::Failure, linux};
+use crate::{exit::RunError, linux};
 
 /// Set in the program that runs inside.
 const INSIDE: &str = "JEPSEN_LIKE_ISOLATED";
@@ -31,7 +31,7 @@ pub(crate) fn mount_obstacle() -> Option<String> {
 }
 
 /// Like [`enter`], but keeps the machine's network.
-pub(crate) fn enter_mounts() -> Result<(), Failure> {
+pub(crate) fn enter_mounts() -> Result<(), RunError> {
     if has_own_mounts() { Ok(()) } else { Err(start_again(&["--mount"], OWN_MOUNTS)) }
 }
 
@@ -70,18 +70,18 @@ pub(crate) fn obstacle() -> Option<String> {
 
 /// Makes sure of a network and a mount namespace of the run's own. Does not return unless this process
 /// is inside already: it is replaced by one that is.
-pub(crate) fn enter() -> Result<(), Failure> {
+pub(crate) fn enter() -> Result<(), RunError> {
     if is_isolated() {
         return prepare();
     }
     if let Some(obstacle) = obstacle() {
-        return Err(Failure::Unable(obstacle));
+        return Err(RunError::Unable(obstacle));
     }
     Err(start_again(&["--net", "--mount"], INSIDE))
 }
 
 /// Replaces this process by one in new namespaces, with this variable set. Returns only on failure.
-fn start_again(namespaces: &[&str], variable: &str) -> Failure {
+fn start_again(namespaces: &[&str], variable: &str) -> RunError {
     let error = env::current_exe().map(|program| {
         Command::new("unshare")
             .args(as_user())
@@ -92,7 +92,7 @@ fn start_again(namespaces: &[&str], variable: &str) -> Failure {
             .env(variable, "1")
             .exec()
     });
-    Failure::harness("starting again in a namespace")(error.unwrap_or_else(|error| error))
+    RunError::harness("starting again in a namespace")(error.unwrap_or_else(|error| error))
 }
 
 /// Users who aren't root become root in a user namespace.
@@ -104,7 +104,7 @@ fn as_user() -> &'static [&'static str] {
 pub(crate) fn inside<T: Send>(
     leg: &str,
     act: impl FnOnce() -> io::Result<T> + Send,
-) -> Result<T, Failure> {
+) -> Result<T, RunError> {
     let enter_and_act = || {
         let namespace = fs::File::open(Path::new("/run/netns").join(leg))?;
         linux::enter_network(&namespace)?;
@@ -113,7 +113,7 @@ pub(crate) fn inside<T: Send>(
     // A thread of its own is in it, and ends with it.
     std::thread::scope(|scope| scope.spawn(enter_and_act).join())
         .expect("what is done in a namespace does not panic")
-        .map_err(Failure::harness(format!("in the namespace {leg}")))
+        .map_err(RunError::harness(format!("in the namespace {leg}")))
 }
 
 fn lacks(tool: &str, package: &str) -> Option<String> {
@@ -131,25 +131,25 @@ fn lacks(tool: &str, package: &str) -> Option<String> {
 }
 
 /// The names of namespaces go below a `/run` that only this run sees; the hub forwards.
-fn prepare() -> Result<(), Failure> {
+fn prepare() -> Result<(), RunError> {
     run("mount", &["-t", "tmpfs", "jepsen-like", "/run"])?;
-    fs::create_dir_all("/run/netns").map_err(Failure::harness("/run/netns"))?;
+    fs::create_dir_all("/run/netns").map_err(RunError::harness("/run/netns"))?;
     run("ip", &["link", "set", "lo", "up"])?;
     let forward = Path::new("/proc/sys/net/ipv4/ip_forward");
-    fs::write(forward, "1").map_err(Failure::harness(forward.display().to_string()))
+    fs::write(forward, "1").map_err(RunError::harness(forward.display().to_string()))
 }
 
 /// Runs a tool, and fails if it fails.
-pub(crate) fn run(tool: &str, arguments: &[&str]) -> Result<(), Failure> {
+pub(crate) fn run(tool: &str, arguments: &[&str]) -> Result<(), RunError> {
     let what = || format!("{tool} {}", arguments.join(" "));
     let output = Command::new(tool)
         .args(arguments)
         .stdin(Stdio::null())
         .output()
-        .map_err(Failure::harness(what()))?;
+        .map_err(RunError::harness(what()))?;
     if output.status.success() {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(Failure::harness(what())(io::Error::other(said)))
+    Err(RunError::harness(what())(io::Error::other(said)))
 }

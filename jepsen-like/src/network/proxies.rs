@@ -38,7 +38,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{Effect, Rule};
-use crate::{cluster::free_port, exit::Failure};
+use crate::{cluster::free_port, exit::RunError};
 use jepsen_like::random::SeededRng;
 
 /// How many nodes can be added before the first is served.
@@ -103,8 +103,8 @@ enum Fate {
 }
 
 impl Proxies {
-    pub(crate) fn start() -> Result<Self, Failure> {
-        let failed = || Failure::harness("starting the proxies");
+    pub(crate) fn start() -> Result<Self, RunError> {
+        let failed = || RunError::harness("starting the proxies");
         let (rules, in_force) = watch::channel(Arc::default());
         let (legs, mut added) = mpsc::channel::<Leg>(LEGS);
         let nodes = Arc::<Nodes>::default();
@@ -141,7 +141,7 @@ impl Proxies {
         label: &str,
         address: Ipv4Addr,
         listen: SocketAddr,
-    ) -> Result<SocketAddr, Failure> {
+    ) -> Result<SocketAddr, RunError> {
         let found_at = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let (label, advertised) = (label.to_owned(), found_at.to_string());
         let node =
@@ -152,10 +152,10 @@ impl Proxies {
             socket.set_nonblocking(true)?;
             Ok(Leg { listener, socket, node: Arc::clone(&node) })
         };
-        let leg = bound().map_err(Failure::harness(format!("a proxy at {found_at}")))?;
+        let leg = bound().map_err(RunError::harness(format!("a proxy at {found_at}")))?;
         self.nodes.all.lock().unwrap_or_else(PoisonError::into_inner).push(node);
         self.legs.try_send(leg).map_err(|_| {
-            Failure::harness("the proxies have ended")(io::ErrorKind::BrokenPipe.into())
+            RunError::harness("the proxies have ended")(io::ErrorKind::BrokenPipe.into())
         })?;
         Ok(found_at)
     }

@@ -8,16 +8,16 @@ use std::{
 use rustix::net::{AddressFamily, SendFlags, SocketType, ipproto, sendto, socket};
 
 use super::Datagram;
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// A raw socket of the hub, from which a datagram goes out under whatever sender it names.
 pub(crate) struct RawSocket(OwnedFd);
 
 impl RawSocket {
-    pub(crate) fn open() -> Result<Self, Failure> {
+    pub(crate) fn open() -> Result<Self, RunError> {
         socket(AddressFamily::INET, SocketType::RAW, Some(ipproto::RAW))
             .map(Self)
-            .map_err(|error| Failure::harness("a raw socket")(error.into()))
+            .map_err(|error| RunError::harness("a raw socket")(error.into()))
     }
 
     /// Whether the kernel accepted it.

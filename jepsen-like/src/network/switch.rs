@@ -20,7 +20,7 @@ use super::{
     packet::Packet,
     tap::packet_socket,
 };
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// The size of the kernel's buffer for the switch, in bytes.
 const ROOM: usize = 16 << 20;
@@ -65,12 +65,12 @@ impl Switch {
         rules: Vec<Rule>,
         impairment: Impairment,
         seed: u64,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let input = packet_socket()?;
         // Beyond the system's limit where that is allowed, else as far as it goes.
         if crate::linux::force_receive_buffer(&input, ROOM).is_err() {
             sockopt::set_socket_recv_buffer_size(&input, ROOM)
-                .map_err(|error| Failure::harness("room for packets")(error.into()))?;
+                .map_err(|error| RunError::harness("room for packets")(error.into()))?;
         }
         let output = RawSocket::open()?;
         let shared = Arc::<Shared>::default();
@@ -80,7 +80,7 @@ impl Switch {
             std::thread::Builder::new()
                 .name(name.to_owned())
                 .spawn(act)
-                .map_err(Failure::harness("starting the switch"))
+                .map_err(RunError::harness("starting the switch"))
         };
         let threads = vec![
             start("switch-in", Box::new(move || take(&input, &rules, links, &taking)))?,

@@ -14,7 +14,7 @@ use std::{
 use rustix::net::{RecvFlags, recv, sockopt};
 
 use super::Datagram;
-use crate::{background::Background, exit::Failure, linux};
+use crate::{background::BackgroundThread, exit::RunError, linux};
 
 /// How many datagrams of each sender are kept. Newer ones replace older ones.
 const KEPT: usize = 512;
@@ -26,17 +26,17 @@ type Kept = BTreeMap<Ipv4Addr, VecDeque<Datagram>>;
 /// A running tap, which keeps what is sent to one UDP port.
 pub(crate) struct Tap {
     kept: Arc<Mutex<Kept>>,
-    _thread: Background,
+    _thread: BackgroundThread,
 }
 
 impl Tap {
     /// Starts one in this process's network namespace.
-    pub(crate) fn start(port: u16) -> Result<Self, Failure> {
+    pub(crate) fn start(port: u16) -> Result<Self, RunError> {
         let socket = packet_socket()?;
         let kept = Arc::<Mutex<Kept>>::default();
         let heard = Arc::clone(&kept);
         let listen = move |is_over: Arc<AtomicBool>| listen(&socket, port, &is_over, &heard);
-        Ok(Self { kept, _thread: Background::start("tap", listen)? })
+        Ok(Self { kept, _thread: BackgroundThread::start("tap", listen)? })
     }
 
     /// The latest datagrams of a sender.
@@ -48,9 +48,9 @@ impl Tap {
 
 /// A socket that sees every IPv4 packet that comes into this process's network namespace, and not what
 /// leaves it: a socket for one protocol sees what comes in. Whoever reads it is woken now and then.
-pub(super) fn packet_socket() -> Result<OwnedFd, Failure> {
-    let failed = |error: rustix::io::Errno| Failure::harness("a packet socket")(error.into());
-    let socket = linux::open_packet_socket().map_err(Failure::harness("a packet socket"))?;
+pub(super) fn packet_socket() -> Result<OwnedFd, RunError> {
+    let failed = |error: rustix::io::Errno| RunError::harness("a packet socket")(error.into());
+    let socket = linux::open_packet_socket().map_err(RunError::harness("a packet socket"))?;
     sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(WAIT)).map_err(failed)?;
     Ok(socket)
 }

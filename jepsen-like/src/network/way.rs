@@ -3,7 +3,7 @@
 use std::io;
 
 use super::{Handled, Hub, Impairment, Proxies, Rule};
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// How the nodes of a run are connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(crate) enum Network {
 }
 
 impl Network {
-    pub(crate) fn new(way: Way) -> Result<Self, Failure> {
+    pub(crate) fn new(way: Way) -> Result<Self, RunError> {
         Ok(match way {
             Way::Loopback => Self::Loopback,
             Way::Namespaces => Self::Hub(Hub::new()),
@@ -38,7 +38,7 @@ impl Network {
     }
 
     /// Puts these rules, and no other, in force: all at once. No link is impaired any more.
-    pub(crate) fn set(&mut self, rules: Vec<Rule>) -> Result<(), Failure> {
+    pub(crate) fn set(&mut self, rules: Vec<Rule>) -> Result<(), RunError> {
         match self {
             Self::Loopback => Err(cannot("cuts a link")),
             Self::Hub(hub) => hub.set(rules),
@@ -55,7 +55,7 @@ impl Network {
         rules: Vec<Rule>,
         impairment: Impairment,
         seed: u64,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RunError> {
         match self {
             Self::Hub(hub) => hub.impair(rules, impairment, seed),
             Self::Loopback | Self::Proxies(_) => Err(cannot("impairs a link")),
@@ -71,7 +71,7 @@ impl Network {
     }
 
     /// No rules: every packet passes.
-    pub(crate) fn heal(&mut self) -> Result<(), Failure> {
+    pub(crate) fn heal(&mut self) -> Result<(), RunError> {
         match self {
             Self::Loopback => Ok(()),
             Self::Hub(hub) => hub.heal(),
@@ -83,7 +83,7 @@ impl Network {
     }
 
     /// How many packets matched each rule since it came into force, in the order of the rules.
-    pub(crate) fn packets(&self) -> Result<Vec<(Rule, u64)>, Failure> {
+    pub(crate) fn packets(&self) -> Result<Vec<(Rule, u64)>, RunError> {
         match self {
             Self::Loopback => Ok(vec![]),
             Self::Hub(hub) => hub.packets(),
@@ -93,6 +93,6 @@ impl Network {
 }
 
 /// The harness checks the abilities of the machine before it picks a fault.
-fn cannot(what: &str) -> Failure {
-    Failure::harness(format!("nothing here {what}"))(io::ErrorKind::Unsupported.into())
+fn cannot(what: &str) -> RunError {
+    RunError::harness(format!("nothing here {what}"))(io::ErrorKind::Unsupported.into())
 }

@@ -16,8 +16,8 @@ use super::{
     violation,
 };
 use crate::{
-    exit::{self, Failure},
-    setup::tell,
+    exit::{self, RunError},
+    setup::print_progress,
     verdict::Verdict,
 };
 
@@ -27,7 +27,7 @@ const RESULTS: &str = "results.json";
 pub(crate) const PAGE: &str = "report.html";
 
 /// Completes the results from the history in `folder`, and writes `results.json` and `report.html` there.
-pub(crate) fn write(folder: &Path, results: &mut Results) -> Result<(), Failure> {
+pub(crate) fn write(folder: &Path, results: &mut Results) -> Result<(), RunError> {
     let history = folder.join(HISTORY);
     let trace = complete(results, &history)?;
     let text = serde_json::to_string_pretty(results).expect("results serialize");
@@ -36,7 +36,7 @@ pub(crate) fn write(folder: &Path, results: &mut Results) -> Result<(), Failure>
 }
 
 /// `jepsen-like report PATH`: makes the page of a stored run again, or judges a bare history and makes its page.
-pub(crate) fn report(path: &Path) -> Result<u8, Failure> {
+pub(crate) fn report(path: &Path) -> Result<u8, RunError> {
     let is_folder = path.is_dir();
     let (history, file) = if is_folder {
         (path.join(HISTORY), path.join(PAGE))
@@ -55,19 +55,19 @@ pub(crate) fn report(path: &Path) -> Result<u8, Failure> {
     };
     let trace = complete(&mut results, &history)?;
     draw(&history, &results, &trace, &file)?;
-    tell(&format!("{}: {}", file.display(), page::headline(&results)));
+    print_progress(&format!("{}: {}", file.display(), page::headline(&results)));
     Ok(exit::VALID)
 }
 
 /// Adds to the results what only the history has.
-fn complete(results: &mut Results, history: &Path) -> Result<Trace, Failure> {
+fn complete(results: &mut Results, history: &Path) -> Result<Trace, RunError> {
     let trace = trace::read(open(history)?).map_err(named(history))?;
     results.version = VERSION;
     count::add(results, &trace);
     Ok(trace)
 }
 
-fn draw(history: &Path, results: &Results, trace: &Trace, file: &Path) -> Result<(), Failure> {
+fn draw(history: &Path, results: &Results, trace: &Trace, file: &Path) -> Result<(), RunError> {
     let broken = results.promises.iter().filter(|promise| promise.verdict == Verdict::Missed);
     let draw =
         |promise| violation::draw(promise, &results.faults, open(history)?).map_err(named(history));
@@ -75,16 +75,16 @@ fn draw(history: &Path, results: &Results, trace: &Trace, file: &Path) -> Result
     put(file, &page::page(results, &trace.operations, &violations))
 }
 
-fn open(path: &Path) -> Result<BufReader<File>, Failure> {
+fn open(path: &Path) -> Result<BufReader<File>, RunError> {
     File::open(path).map(BufReader::new).map_err(named(path))
 }
 
-fn put(path: &Path, text: &str) -> Result<(), Failure> {
+fn put(path: &Path, text: &str) -> Result<(), RunError> {
     fs::write(path, text).map_err(named(path))
 }
 
 /// For `map_err`: adds the path to an error.
-fn named<E: Into<Box<dyn Error + Send + Sync>>>(path: &Path) -> impl FnOnce(E) -> Failure {
+fn named<E: Into<Box<dyn Error + Send + Sync>>>(path: &Path) -> impl FnOnce(E) -> RunError {
     let path = path.display().to_string();
-    move |error| Failure::harness(path)(io::Error::other(error))
+    move |error| RunError::harness(path)(io::Error::other(error))
 }

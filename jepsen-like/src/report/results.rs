@@ -13,12 +13,12 @@ use serde_json::Value;
 
 use super::check::Check;
 use crate::{
-    exit::Failure,
+    exit::RunError,
     measure::as_number,
     nemesis::{Choice, Evidence},
     recorder::Recorder,
     scenario::Row,
-    setup::Circumstances,
+    setup::RunEnvironment,
     verdict::Verdict,
 };
 
@@ -71,7 +71,7 @@ pub(crate) struct Results {
     pub(crate) requires_conditions: bool,
     /// `None` for a bare history.
     #[serde(flatten)]
-    pub(crate) circumstances: Option<Circumstances>,
+    pub(crate) circumstances: Option<RunEnvironment>,
 }
 
 /// How often a run met one condition.
@@ -190,7 +190,7 @@ impl Results {
         recorder: &Recorder,
         choice: &Choice,
         faults: Vec<Happened>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let mut classes: BTreeMap<String, [u64; 2]> =
             choice.classes.iter().map(|class| (class.name(), [0, 0])).collect();
         for fault in faults.iter().filter(|fault| !is_change(&fault.class)) {
@@ -207,7 +207,7 @@ impl Results {
     }
 
     /// Ends the history: the promises, and the times without a write.
-    pub(crate) fn observed(recorder: &Recorder) -> Result<Self, Failure> {
+    pub(crate) fn observed(recorder: &Recorder) -> Result<Self, RunError> {
         let gaps = recorder.gaps().into_iter().map(Gap::from).collect();
         let promises = recorder.finish()?.iter().map(Promise::from).collect();
         Ok(Self { promises, gaps, ..Self::default() })

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::Args;
 
 use super::{attach::AttachArgs, hardships::Hardship};
-use crate::{arguments::ClusterArgs, cluster::Binary, exit::Failure, nemesis::Class};
+use crate::{arguments::ClusterArgs, cluster::Binary, exit::RunError, nemesis::Class};
 use jepsen_like::workload::Workload;
 
 #[derive(Debug, Clone, Args)]
@@ -52,7 +52,7 @@ pub(crate) struct RunArgs {
 
 impl RunArgs {
     /// Replaces the server by its test build if `--test-build` is set.
-    pub(super) fn with_server(&self) -> Result<Self, Failure> {
+    pub(super) fn with_server(&self) -> Result<Self, RunError> {
         let mut decided = self.clone();
         if let Some(named) = &self.test_build {
             decided.cluster.queue_bin = Some(Binary::test_build(named.as_deref())?);

@@ -8,7 +8,7 @@ use std::{
 
 use clap::Args;
 
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AttachArgs {
@@ -41,16 +41,19 @@ pub(crate) struct BaseUrl {
 }
 
 impl AttachArgs {
-    pub(super) fn token(&self) -> Result<Option<String>, Failure> {
+    pub(super) fn token(&self) -> Result<Option<String>, RunError> {
         let Some(file) = &self.token_file else { return Ok(None) };
         let text =
-            fs::read_to_string(file).map_err(Failure::harness(file.display().to_string()))?;
+            fs::read_to_string(file).map_err(RunError::harness(file.display().to_string()))?;
         let token = text.lines().next().unwrap_or_default().trim().to_owned();
         let is_sound = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
         if is_sound {
             Ok(Some(token))
         } else {
-            Err(Failure::Unable(format!("{} has no valid token in its first line", file.display())))
+            Err(RunError::Unable(format!(
+                "{} has no valid token in its first line",
+                file.display()
+            )))
         }
     }
 }

@@ -19,12 +19,12 @@ use super::{
 };
 use crate::{
     client::{Crowd, Questions, Scene},
-    exit::Failure,
+    exit::RunError,
     measure::Machine,
     nemesis::Choice,
     recorder::Recorder,
     report::{Happened, Results},
-    setup::{Circumstances, folder, fresh_seed, reproduce, tell},
+    setup::{RunEnvironment, folder, fresh_seed, print_progress, reproduce},
 };
 
 /// The time limit for a command.
@@ -35,11 +35,11 @@ const LASTS_MS: [u64; 4] = [1_000, 2_000, 3_000, 5_000];
 const HELD: Duration = Duration::from_secs(6);
 
 /// The exit code.
-pub(super) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
+pub(super) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
     let attach = &arguments.attach;
     if attach.heal_cmd.len() > 1 && attach.heal_cmd.len() != attach.fault_cmd.len() {
         let complaint = "give --heal-cmd once, or as often as --fault-cmd";
-        return Err(Failure::Unable(complaint.to_owned()));
+        return Err(RunError::Unable(complaint.to_owned()));
     }
     let seed = arguments.cluster.seed.unwrap_or_else(fresh_seed);
     let folder = folder(&arguments.cluster.store, "run", seed);
@@ -57,20 +57,20 @@ pub(super) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
     let mut questions = Questions::new(&scene)?;
     let version = questions.ask(0, "/status")?["version"].as_str().unwrap_or("?").to_owned();
     let first_term = greatest_term(&scene, &mut questions)?;
-    tell(&format!("queue {version}; all names of this run start with {}", scene.prefix));
+    print_progress(&format!("queue {version}; all names of this run start with {}", scene.prefix));
     let crowd = Crowd::start(&scene, Crowd::SIZE, arguments.rate)?;
     let happened = go_wrong(arguments, seed, begun);
     let seconds = begun.elapsed().as_secs_f64();
     drop(crowd);
     std::thread::sleep(HELD);
-    tell(
+    print_progress(
         "final read: writing through each node, then reading every job of this run from each node",
     );
     let result = questions.write_through_each().and_then(|()| questions.read_each());
     leave_nothing(&scene, &mut questions);
     result?;
     let terms_begun = greatest_term(&scene, &mut questions)?.saturating_sub(first_term);
-    let circumstances = Circumstances {
+    let circumstances = RunEnvironment {
         seed,
         nodes: u8::try_from(scene.nodes.len()).unwrap_or(u8::MAX),
         binary: format!("queue {version}"),
@@ -88,7 +88,7 @@ pub(super) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
     Ok(conclude(&keep(results, &folder)?, arguments.cluster.output))
 }
 
-fn greatest_term(scene: &Scene, questions: &mut Questions) -> Result<u64, Failure> {
+fn greatest_term(scene: &Scene, questions: &mut Questions) -> Result<u64, RunError> {
     let mut greatest = 0;
     for node in 0..scene.nodes.len() {
         let election = questions.ask(node, "/election/status")?;
@@ -166,7 +166,7 @@ fn leave_nothing(scene: &Scene, questions: &mut Questions) {
         let purged = questions.call(0, Method::POST, &format!("/queues/{queue}/purge"));
         let is_left = !matches!(&purged, Ok(answer) if answer.is_ok() || answer.status == 404);
         if is_left {
-            tell(&format!("can't empty the queue {queue}: it may still have jobs"));
+            print_progress(&format!("can't empty the queue {queue}: it may still have jobs"));
         }
         // A queue that can't be deleted is at least empty.
         drop(questions.call(0, Method::DELETE, &format!("/queues/{queue}")));

@@ -8,7 +8,7 @@ use super::RunArgs;
 use crate::{
     cluster::{Plan, Sizes},
     network,
-    setup::tell,
+    setup::print_progress,
 };
 
 pub(super) const MIB: u64 = 1 << 20;
@@ -130,7 +130,7 @@ impl Hardships {
         }
         for (hardship, why) in &self.left_out {
             if let Some(value) = hardship.to_possible_value() {
-                tell(&format!("left out: {}: {why}", value.get_name()));
+                print_progress(&format!("left out: {}: {why}", value.get_name()));
             }
         }
         plan.must_stay_up = true;

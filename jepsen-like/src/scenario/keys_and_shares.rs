@@ -14,13 +14,13 @@ use super::{
 use crate::{
     arguments::ClusterArgs,
     cluster::Cluster,
-    exit::Failure,
+    exit::RunError,
     monitor::{Orders, Pressure, Processes, Sampler, record_last_samples},
     nemesis::Nemesis,
     network::Way,
     recorder::Recorder,
     report::{Check, Results},
-    setup::Setup,
+    setup::RunSetup,
 };
 
 /// How long a leader stays down, and the time before each kill: longer than a period of a share.
@@ -63,8 +63,8 @@ pub(crate) struct KeysAndSharesArgs {
 }
 
 /// The exit code.
-pub(crate) fn keys_and_shares(arguments: &KeysAndSharesArgs) -> Result<u8, Failure> {
-    let mut setup = Setup::begin("keys-and-shares", &arguments.cluster, Way::Loopback)?;
+pub(crate) fn keys_and_shares(arguments: &KeysAndSharesArgs) -> Result<u8, RunError> {
+    let mut setup = RunSetup::begin("keys-and-shares", &arguments.cluster, Way::Loopback)?;
     // Then the killed leaders start from snapshots, which must have the merged adds, periods and pauses.
     setup.plan.variables.extend(SMALL_SETTINGS);
     let results = play(&setup, &setup.folder, |cluster, recorder| {
@@ -92,12 +92,12 @@ impl KeysAndSharesArgs {
         cluster: &mut Cluster,
         recorder: &Arc<Recorder>,
         seed: u64,
-    ) -> Result<Results, Failure> {
+    ) -> Result<Results, RunError> {
         let token = self.cluster.encrypted.then(|| work_token(cluster)).transpose()?;
         let sampler = Sampler::start(cluster, recorder)?;
         let unable = "this `queue` refuses limits for shares; they need release 0.4";
         let pressure = Pressure::start(cluster, self.orders(), token, seed)?;
-        let pressure = pressure.ok_or_else(|| Failure::Unable(unable.to_owned()))?;
+        let pressure = pressure.ok_or_else(|| RunError::Unable(unable.to_owned()))?;
         let first_term = cluster.greatest_term();
         let mut nemesis = Nemesis::new(&[], seed, recorder, self.cluster.verbose);
         let (adds, kills) = (usize::from(self.adds) * Mode::ALL.len(), usize::from(self.kills));
@@ -134,7 +134,7 @@ impl KeysAndSharesArgs {
 }
 
 /// Waits until this many adds have begun. Fails if none begins for a minute.
-fn wait_for_adds(pressure: &Pressure, count: usize, cluster: &Cluster) -> Result<(), Failure> {
+fn wait_for_adds(pressure: &Pressure, count: usize, cluster: &Cluster) -> Result<(), RunError> {
     loop {
         let begun = pressure.adds();
         if begun >= count {

@@ -5,10 +5,10 @@ use std::{fs, path::Path, sync::Arc, time::Instant};
 use crate::{
     arguments::Format,
     cluster::Cluster,
-    exit::Failure,
+    exit::RunError,
     recorder::Recorder,
     report::{self, Results},
-    setup::{Setup, print, tell},
+    setup::{RunSetup, print, print_progress},
 };
 
 /// The context of a scenario that measures, besides its cluster.
@@ -20,10 +20,10 @@ pub(super) struct Stage {
 
 /// Starts a cluster for `act`. Its history, logs, results and page stay in `folder`.
 pub(super) fn play(
-    setup: &Setup,
+    setup: &RunSetup,
     folder: &Path,
-    act: impl FnOnce(&mut Cluster, &Arc<Recorder>) -> Result<Results, Failure>,
-) -> Result<Results, Failure> {
+    act: impl FnOnce(&mut Cluster, &Arc<Recorder>) -> Result<Results, RunError>,
+) -> Result<Results, RunError> {
     let results = setup.with_cluster(|cluster| {
         let recorder = Arc::new(Recorder::new(folder, Instant::now())?);
         let result = act(cluster, &recorder);
@@ -39,10 +39,10 @@ pub(super) fn play(
 
 /// Like [`play`], for a scenario that has measurements and no verdict on the promises.
 pub(super) fn measure(
-    setup: &Setup,
+    setup: &RunSetup,
     folder: &Path,
-    act: impl FnOnce(&mut Cluster, &Stage) -> Result<Results, Failure>,
-) -> Result<Results, Failure> {
+    act: impl FnOnce(&mut Cluster, &Stage) -> Result<Results, RunError>,
+) -> Result<Results, RunError> {
     play(setup, folder, |cluster, recorder| {
         let recorder = Arc::clone(recorder);
         let stage = Stage { recorder, seed: setup.seed, is_verbose: setup.is_verbose };
@@ -52,10 +52,10 @@ pub(super) fn measure(
 }
 
 /// Stores the results and their page.
-pub(super) fn keep(mut results: Results, folder: &Path) -> Result<Results, Failure> {
+pub(super) fn keep(mut results: Results, folder: &Path) -> Result<Results, RunError> {
     results.verdict = results.judged();
     report::write(folder, &mut results)?;
-    tell(&format!("kept: {}", folder.join(report::PAGE).display()));
+    print_progress(&format!("kept: {}", folder.join(report::PAGE).display()));
     Ok(results)
 }
 

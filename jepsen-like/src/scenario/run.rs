@@ -21,8 +21,7 @@ use super::{
 use crate::{
     client::{Crowd, Questions, Scene},
     cluster::{Cluster, Process, Victim},
-    deadline::Deadline,
-    exit::{self, Failure},
+    exit::{self, RunError},
     monitor::{
         Door, Orders, Pressure, Processes, Sampler, Tenant, Timetable, audited,
         record_last_samples, revoked,
@@ -31,7 +30,8 @@ use crate::{
     network::{self, Way},
     recorder::Recorder,
     report::Results,
-    setup::{Setup, tell},
+    setup::{RunSetup, print_progress},
+    watchdog::Watchdog,
 };
 
 /// How long the clients work before the first fault.
@@ -44,7 +44,7 @@ const SECOND_START: Duration = Duration::from_secs(5);
 const OVERTIME: Duration = Duration::from_mins(20);
 
 /// The exit code.
-pub(crate) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
+pub(crate) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
     if !arguments.attach.addr.is_empty() {
         return attached::run(arguments);
     }
@@ -54,7 +54,7 @@ pub(crate) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
     if hardships.needs_mounts() && way != Way::Namespaces && !arguments.cluster.netns {
         network::enter_mounts()?;
     }
-    let mut setup = Setup::begin("run", &arguments.cluster, way)?;
+    let mut setup = RunSetup::begin("run", &arguments.cluster, way)?;
     hardships.add_to(&mut setup.plan, arguments, setup.seed);
     let site = Site::new(setup.plan.nodes, setup.plan.way, arguments.test_build.is_some());
     let mut site = site.with_disks(hardships.has(Hardship::DiskLimit));
@@ -83,20 +83,20 @@ pub(crate) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
 /// Ends the process if a broken server keeps the run going. The sweeper then ends the nodes. The history and the logs stay.
 fn deadline(
     time: Duration,
-    setup: &Setup,
+    setup: &RunSetup,
     cluster: &Cluster,
     recorder: &Arc<Recorder>,
-) -> Result<Deadline, Failure> {
+) -> Result<Watchdog, RunError> {
     let limit = time.saturating_mul(3).saturating_add(OVERTIME);
     let (sweeper, recorder) = (Arc::clone(&setup.sweeper), Arc::clone(recorder));
     let (logs, history) = (cluster.directory().to_owned(), setup.folder.clone());
-    Deadline::start(limit, move || {
+    Watchdog::start(limit, move || {
         sweeper.keep(&logs);
-        tell(&format!("the run didn't end within {} s", limit.as_secs()));
-        tell(&format!("kept: {} and {}", logs.display(), history.display()));
+        print_progress(&format!("the run didn't end within {} s", limit.as_secs()));
+        print_progress(&format!("kept: {} and {}", logs.display(), history.display()));
         let code = if recorder.is_violated() { exit::VIOLATED } else { exit::HARNESS_ERROR };
         if let Err(failure) = recorder.finish() {
-            tell(&failure.to_string());
+            print_progress(&failure.to_string());
         }
         std::process::exit(code.into());
     })
@@ -116,7 +116,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Plays both parts. If a node stops or the filling fails, the results have everything up to then.
-    fn judge(mut self, cluster: &mut Cluster) -> Result<Results, Failure> {
+    fn judge(mut self, cluster: &mut Cluster) -> Result<Results, RunError> {
         let recorder = self.recorder;
         let work_token = self.hardships.has(Hardship::Encryption).then(|| work_token(cluster));
         let work_token = work_token.transpose()?;
@@ -131,7 +131,7 @@ impl Run<'_> {
         match played {
             Ok(()) => record_last_samples(cluster, recorder),
             Err(failure) if has_stopped(cluster) => self.on_failure(cluster, &failure)?,
-            Err(failure @ Failure::Cluster(_)) if is_filled => {
+            Err(failure @ RunError::Cluster(_)) if is_filled => {
                 self.on_failure(cluster, &failure)?;
             }
             Err(failure) => return Err(failure),
@@ -149,7 +149,7 @@ impl Run<'_> {
     }
 
     /// The first part: clients work under faults, and then every job is read.
-    fn work(&mut self, cluster: &mut Cluster, work_token: Option<String>) -> Result<(), Failure> {
+    fn work(&mut self, cluster: &mut Cluster, work_token: Option<String>) -> Result<(), RunError> {
         let recorder = self.recorder;
         let scene = Arc::new(Scene {
             workload: self.arguments.workload,
@@ -169,7 +169,7 @@ impl Run<'_> {
         let mut pressure = self.press(cluster, scene.work_token.clone())?;
         let mut door = Door::start(cluster, recorder, scene.work_token.as_ref(), self.seed)?;
         if door.is_none() {
-            tell("left out: S31: this `queue` refuses the calls of SQS");
+            print_progress("left out: S31: this `queue` refuses the calls of SQS");
         }
         let has_tokens = revoked::begin(cluster)?;
         let audit = has_tokens.then(|| audited::begin(cluster, revoked::NAMES[0])).transpose()?;
@@ -196,7 +196,7 @@ impl Run<'_> {
         door.iter_mut().for_each(Door::stop);
         drain(cluster, recorder, asked, None)?;
         self.results.terms_begun = cluster.greatest_term().saturating_sub(first_term);
-        tell(
+        print_progress(
             "all faults are healed; final read: starting a new term, writing through each node, then reading every job from each node",
         );
         begin_a_term(cluster)?;
@@ -220,15 +220,21 @@ impl Run<'_> {
     }
 
     /// Starts the traffic for S27 and S28, or says why it is left out.
-    fn press(&self, cluster: &Cluster, token: Option<String>) -> Result<Option<Pressure>, Failure> {
+    fn press(
+        &self,
+        cluster: &Cluster,
+        token: Option<String>,
+    ) -> Result<Option<Pressure>, RunError> {
         if self.choice.classes.contains(&Class::Clock) {
-            tell("left out: S27 and S28: they compare the nodes' clocks, which `clock` changes");
+            print_progress(
+                "left out: S27 and S28: they compare the nodes' clocks, which `clock` changes",
+            );
             return Ok(None);
         }
         let pressure = Pressure::start(cluster, Orders::LIGHT, token, self.seed)?;
         match &pressure {
             Some(pressure) => pressure.allow(usize::MAX),
-            None => tell("left out: S27 and S28: this `queue` refuses limits for shares"),
+            None => print_progress("left out: S27 and S28: this `queue` refuses limits for shares"),
         }
         Ok(pressure)
     }
@@ -238,12 +244,12 @@ impl Run<'_> {
         &mut self,
         cluster: &mut Cluster,
         nemesis: &mut Nemesis<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RunError> {
         let end = self.recorder.begun() + BASELINE + self.arguments.time;
         let mut random = SeededRng::of(self.seed.wrapping_add(1));
         while Instant::now() < end || nemesis.repeats() {
             if self.recorder.is_violated() {
-                tell("a promise is broken: no more faults");
+                print_progress("a promise is broken: no more faults");
                 break;
             }
             // A fault on a node that is still starting would test nothing.
@@ -260,8 +266,8 @@ impl Run<'_> {
     }
 
     /// The second part: one client fills the cluster. A long run does that several times.
-    fn fill(&mut self, cluster: &mut Cluster, work_token: Option<String>) -> Result<(), Failure> {
-        tell("filling the cluster until it refuses, and emptying it again");
+    fn fill(&mut self, cluster: &mut Cluster, work_token: Option<String>) -> Result<(), RunError> {
+        print_progress("filling the cluster until it refuses, and emptying it again");
         let counted = (self.hardships, &mut self.conditions);
         let mut filler = Filler::new(cluster, self.recorder, counted, work_token, self.seed)?;
         let played = filler.play(&self.choice.classes, self.arguments.time / 8);
@@ -271,8 +277,8 @@ impl Run<'_> {
     }
 
     /// Records a violation of S25. Nodes that have stopped get one more start, to show whether they can.
-    fn on_failure(&mut self, cluster: &mut Cluster, failure: &Failure) -> Result<(), Failure> {
-        tell(&failure.to_string());
+    fn on_failure(&mut self, cluster: &mut Cluster, failure: &RunError) -> Result<(), RunError> {
+        print_progress(&failure.to_string());
         if has_stopped(cluster) {
             self.processes.look(cluster, self.recorder)?;
             let begun = Instant::now();
@@ -280,7 +286,7 @@ impl Run<'_> {
                 std::thread::sleep(Duration::from_millis(50));
             }
             if has_stopped(cluster) {
-                tell("a node stops again after its next start");
+                print_progress("a node stops again after its next start");
             }
         }
         let (what, failure) = (Expectation::Serves, Some(failure.first_line()));
@@ -295,7 +301,7 @@ fn has_stopped(cluster: &Cluster) -> bool {
 }
 
 /// Creates the access token of producers and workers, and waits until every node accepts it.
-pub(super) fn work_token(cluster: &Cluster) -> Result<String, Failure> {
+pub(super) fn work_token(cluster: &Cluster) -> Result<String, RunError> {
     let secret = format!("q0_{:-<32}", "work");
     let create =
         json!({"name": "work", "scopes": ["work"], "secret": secret, "request_id": "work"});
@@ -313,7 +319,7 @@ pub(super) fn drain(
     recorder: &Recorder,
     asked: u64,
     others: Option<&str>,
-) -> Result<(), Failure> {
+) -> Result<(), RunError> {
     let (t, begun) = (recorder.now(), Instant::now());
     loop {
         let leased = cluster.eventually("the jobs are counted", || {
@@ -336,7 +342,7 @@ fn leased(status: &Value, others: Option<&str>) -> u64 {
 }
 
 /// Kills the leader. Entries of the old term then commit before the next write, or never.
-pub(super) fn begin_a_term(cluster: &mut Cluster) -> Result<(), Failure> {
+pub(super) fn begin_a_term(cluster: &mut Cluster) -> Result<(), RunError> {
     let leader = cluster.eventually("all nodes know the leader", || cluster.leader())?;
     let term = cluster.greatest_term();
     let leader = Victim::Node(leader);

@@ -20,9 +20,9 @@ use super::{
     worker::{Grants, Worker},
 };
 use crate::{
-    background::Background,
+    background::BackgroundThread,
     cluster::{Cluster, Control},
-    exit::Failure,
+    exit::RunError,
     http::Answer,
     monitor::{
         asker::{Asker, LIMIT},
@@ -72,8 +72,8 @@ impl Orders {
 /// The running traffic.
 pub(crate) struct Pressure {
     shared: Arc<Shared>,
-    callers: Vec<Background<Vec<Sent>>>,
-    workers: Vec<Background<Grants>>,
+    callers: Vec<BackgroundThread<Vec<Sent>>>,
+    workers: Vec<BackgroundThread<Grants>>,
     /// What the threads that have ended noted.
     sent: Vec<Sent>,
     grants: Grants,
@@ -101,7 +101,7 @@ impl Pressure {
         orders: Orders,
         token: Option<String>,
         seed: u64,
-    ) -> Result<Option<Self>, Failure> {
+    ) -> Result<Option<Self>, RunError> {
         let limits = json!({"private": true, "share_max_leased": orders.max_leased,
             "share_rate": orders.rate, "share_rate_period_ms": shares::PERIOD_MS});
         if !set_queue(cluster, SHARES, &limits)?
@@ -123,13 +123,13 @@ impl Pressure {
         for number in 0..orders.callers {
             let (asker, shared) = (shared.asker(number)?, Arc::clone(&shared));
             let call = move |is_over: Arc<AtomicBool>| shared.call(asker, number, &is_over);
-            callers.push(Background::start("keys", call)?);
+            callers.push(BackgroundThread::start("keys", call)?);
         }
         for number in 0..orders.key_workers + orders.share_workers {
             let queue = if number < orders.key_workers { KEYS } else { SHARES };
             let (worker, shared) = (shared.worker(number)?, Arc::clone(&shared));
             let work = move |is_over: Arc<AtomicBool>| shared.work(worker, queue, &is_over);
-            workers.push(Background::start("presser", work)?);
+            workers.push(BackgroundThread::start("presser", work)?);
         }
         Ok(Some(Self { shared, callers, workers, sent: vec![], grants: Grants::new() }))
     }
@@ -152,7 +152,7 @@ impl Pressure {
     }
 
     /// Claims the jobs that still wait, and records every key and share. The cluster must be healed.
-    pub(crate) fn finish(mut self, cluster: &Cluster, recorder: &Recorder) -> Result<(), Failure> {
+    pub(crate) fn finish(mut self, cluster: &Cluster, recorder: &Recorder) -> Result<(), RunError> {
         self.stop();
         let orders = &self.shared.orders;
         let mut worker = self.shared.worker(orders.key_workers + orders.share_workers)?;
@@ -176,11 +176,11 @@ impl Pressure {
 }
 
 impl Shared {
-    fn asker(&self, number: usize) -> Result<Asker, Failure> {
+    fn asker(&self, number: usize) -> Result<Asker, RunError> {
         Ok(Asker::new(Control::new()?.with_token(self.token.clone()), self.nodes.clone(), number))
     }
 
-    fn worker(&self, number: usize) -> Result<Worker, Failure> {
+    fn worker(&self, number: usize) -> Result<Worker, RunError> {
         Ok(Worker::new(self.asker(number)?, number, SeededRng::of(!self.seed ^ number as u64)))
     }
 
@@ -219,7 +219,7 @@ fn take(next: &AtomicUsize, allowed: usize) -> Option<usize> {
 }
 
 /// Returns whether the cluster accepts these settings.
-fn set_queue(cluster: &Cluster, queue: &str, settings: &Value) -> Result<bool, Failure> {
+fn set_queue(cluster: &Cluster, queue: &str, settings: &Value) -> Result<bool, RunError> {
     let begun = Instant::now();
     let is_refusal = |status| status == 400 || status == 409 && begun.elapsed() > SWITCH;
     cluster.eventually("a queue is set", || {
@@ -231,7 +231,7 @@ fn set_queue(cluster: &Cluster, queue: &str, settings: &Value) -> Result<bool, F
 }
 
 /// Every job of a queue, oldest first.
-fn list(cluster: &Cluster, queue: &str) -> Result<Vec<Value>, Failure> {
+fn list(cluster: &Cluster, queue: &str) -> Result<Vec<Value>, RunError> {
     let (mut jobs, mut after) = (vec![], String::new());
     loop {
         let mut page = get(cluster, &format!("/work/list?queue={queue}&limit=1000{after}"))?;
@@ -241,7 +241,7 @@ fn list(cluster: &Cluster, queue: &str) -> Result<Vec<Value>, Failure> {
     }
 }
 
-fn get(cluster: &Cluster, path: &str) -> Result<Value, Failure> {
+fn get(cluster: &Cluster, path: &str) -> Result<Value, RunError> {
     cluster.eventually(&format!("GET {path} is answered"), || {
         let answer =
             cluster.control.call(cluster.nodes[0].http, Method::GET, path, "".into(), LIMIT);

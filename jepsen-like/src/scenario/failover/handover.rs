@@ -9,7 +9,7 @@ use super::{Outcome, Setting, Trial, trial::to_a_tenth};
 use crate::{
     client::Load,
     cluster::{Cluster, Victim, holder_of},
-    exit::Failure,
+    exit::RunError,
     nemesis::{
         Evidence, MemberFault,
         agents::{LIMIT, QUEUE, completions, ends_of, finish, next_holder},
@@ -30,7 +30,7 @@ pub(crate) fn run(
     fault: MemberFault,
     number: u16,
     random: &mut SeededRng,
-) -> Result<Trial, Failure> {
+) -> Result<Trial, RunError> {
     let recorder = &setting.stage.recorder;
     let everyone: Vec<usize> = (0..cluster.nodes.len()).collect();
     let asked = *random.one_of(&everyone);
@@ -96,9 +96,9 @@ fn outcome(evidence: Evidence, has_ended: bool, complaint: Option<String>) -> Ou
 }
 
 /// Whether the log of the returned worker says that it lost the job.
-fn says_lost(cluster: &Cluster, agent: usize, job: &str) -> Result<bool, Failure> {
+fn says_lost(cluster: &Cluster, agent: usize, job: &str) -> Result<bool, RunError> {
     let path = cluster.log_path(&cluster.agents[agent].name);
-    let log = fs::read_to_string(&path).map_err(Failure::harness(path.display().to_string()))?;
+    let log = fs::read_to_string(&path).map_err(RunError::harness(path.display().to_string()))?;
     Ok(is_lost_by(&log, job))
 }
 
@@ -115,7 +115,7 @@ fn one_holds_a_job(
     setting: &Setting<'_>,
     number: u16,
     holder: usize,
-) -> Result<String, Failure> {
+) -> Result<String, RunError> {
     let (mut ids, holders) = both_hold(cluster, setting, number, ["a", "b"])?;
     if setting.waits_for_gossip {
         cluster.wait_gossip()?;
@@ -132,7 +132,7 @@ fn both_hold(
     setting: &Setting<'_>,
     number: u16,
     letters: [&str; 2],
-) -> Result<([String; 2], [String; 2]), Failure> {
+) -> Result<([String; 2], [String; 2]), RunError> {
     let ids = letters.map(|letter| format!("handover-{}-{number}-{letter}", setting.stage.seed));
     cluster.add_jobs(QUEUE, &ids)?;
     let holders = cluster.eventually("each agent holds a job", || {
@@ -150,7 +150,7 @@ fn is_back(
     setting: &Setting<'_>,
     number: u16,
     job: &str,
-) -> Result<(Value, Option<String>), Failure> {
+) -> Result<(Value, Option<String>), RunError> {
     let (ids, _) = both_hold(cluster, setting, number, ["c", "d"])?;
     for id in &ids {
         finish(cluster, id)?;

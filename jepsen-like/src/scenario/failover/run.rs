@@ -11,7 +11,7 @@ use super::{
 use crate::{
     arguments::{ClusterArgs, FailoverArgs, MatrixArgs},
     cluster::Cluster,
-    exit::Failure,
+    exit::RunError,
     nemesis::{
         MemberFault::{
             self, Kill, OneWayIn, OneWayOut, Partition, Restart, Stop, TcpCut, Term, Twin,
@@ -21,7 +21,7 @@ use crate::{
     network::{Distance, Way},
     report::Results,
     scenario::play::{Stage, conclude, measure},
-    setup::{Setup, tell},
+    setup::{RunSetup, print_progress},
 };
 use jepsen_like::random::SeededRng;
 
@@ -31,7 +31,7 @@ const OF_NODES: [&[MemberFault]; 6] =
 const OF_WORKERS: [MemberFault; 5] = [Kill, Stop, Partition, Restart, Twin];
 
 /// `failover`: the exit code.
-pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, Failure> {
+pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, RunError> {
     let FailoverArgs { cluster, fault, target, load, round_trip, trials, gap_goal } = arguments;
     let gap_goal = round_trip.map_or(*gap_goal, |distance| gap_goal.at(distance.longest()));
     let Some((faults, is_of_workers)) = fault.faults() else {
@@ -45,11 +45,11 @@ pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, Failure> {
 }
 
 /// `failover-matrix`: the exit code.
-pub(crate) fn matrix(arguments: &MatrixArgs) -> Result<u8, Failure> {
+pub(crate) fn matrix(arguments: &MatrixArgs) -> Result<u8, RunError> {
     matrix_apart(arguments, None)
 }
 
-fn matrix_apart(arguments: &MatrixArgs, distance: Option<Distance>) -> Result<u8, Failure> {
+fn matrix_apart(arguments: &MatrixArgs, distance: Option<Distance>) -> Result<u8, RunError> {
     let MatrixArgs { cluster, load, trials, quick, gap_goal } = arguments;
     let row = |faults: &[_], target, load| Row::new(faults, target, load, *gap_goal);
     let of_nodes = [Target::Leader, Target::Follower].into_iter().flat_map(|target| {
@@ -68,10 +68,10 @@ fn run(
     distance: Option<Distance>,
     rows: Vec<Row>,
     trials: u16,
-) -> Result<u8, Failure> {
+) -> Result<u8, RunError> {
     let needs_hub = rows.iter().flat_map(|row| &row.faults).any(|f| f.is_of_the_network());
     let way = if needs_hub { Way::Namespaces } else { Way::Loopback };
-    let setup = Setup::begin_apart("failover", arguments, way, distance)?;
+    let setup = RunSetup::begin_apart("failover", arguments, way, distance)?;
     let mut all = Results::default();
     for row in rows {
         let folder = format!("{}-{}-{}", row.fault_name(), target(row.target), row.load);
@@ -94,8 +94,8 @@ fn fill(
     stage: &Stage,
     mut row: Row,
     trials: u16,
-) -> Result<Results, Failure> {
-    tell(&format!("{}, {} clients, {trials} trials", row.name(), row.load));
+) -> Result<Results, RunError> {
+    print_progress(&format!("{}, {} clients, {trials} trials", row.name(), row.load));
     let setting =
         Setting { stage, load: row.load, completed: Arc::default(), waits_for_gossip: true };
     row.trials = run_trials(cluster, &setting, (&row, trials))?;
@@ -108,7 +108,7 @@ fn run_trials(
     cluster: &mut Cluster,
     setting: &Setting<'_>,
     (row, asked): (&Row, u16),
-) -> Result<Vec<Trial>, Failure> {
+) -> Result<Vec<Trial>, RunError> {
     let mut random = SeededRng::of(setting.stage.seed);
     if row.target == Target::Worker {
         agents::start(cluster)?;
@@ -128,7 +128,7 @@ fn run_trials(
             target => trial::run(cluster, setting, (fault, target), number, &mut random)?,
         };
         if setting.stage.is_verbose {
-            tell(&line(&trial, asked));
+            print_progress(&line(&trial, asked));
         }
         if matches!(trial.outcome, Outcome::Void(_)) {
             again.push_back(fault);

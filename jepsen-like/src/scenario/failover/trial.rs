@@ -9,7 +9,7 @@ use super::Target;
 use crate::{
     client::{Completed, Load, Requests, Write, Writer, first_after, pauses},
     cluster::{Cluster, Victim},
-    exit::Failure,
+    exit::RunError,
     measure::in_ms,
     nemesis::{Evidence, Injected, MemberFault},
     recorder::Recorder,
@@ -113,7 +113,7 @@ impl Setting<'_> {
         &self,
         cluster: &Cluster,
         nodes: &[usize],
-    ) -> Result<Option<Load>, Failure> {
+    ) -> Result<Option<Load>, RunError> {
         let nodes = cluster.addressed(nodes.iter().copied());
         Load::start(&self.stage.recorder, nodes, self.load, &self.completed)
     }
@@ -126,7 +126,7 @@ pub(super) fn run(
     (fault, target): (MemberFault, Target),
     number: u16,
     random: &mut SeededRng,
-) -> Result<Trial, Failure> {
+) -> Result<Trial, RunError> {
     let leader = cluster.wait_settled("the cluster is settled before a trial")?;
     let but = |node: usize| -> Vec<usize> {
         (0..cluster.nodes.len()).filter(|other| *other != node).collect()
@@ -168,7 +168,7 @@ fn pass(
     writer: &Writer,
     (fault, node): (MemberFault, usize),
     survivors: &[usize],
-) -> Result<Passed, Failure> {
+) -> Result<Passed, RunError> {
     let injected = fault.inject(cluster, Victim::Node(node), recorder.begun())?;
     let [begun, in_force] =
         [injected.begun, injected.in_force].map(|time| recorder.at(recorder.begun() + time));

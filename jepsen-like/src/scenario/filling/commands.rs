@@ -9,9 +9,9 @@ use super::{
     ledger::Fate,
 };
 use crate::{
-    exit::Failure,
+    exit::RunError,
     scenario::conditions::Condition,
-    texts::{self, Text, any_length},
+    texts::{self, StampedText, any_length},
 };
 
 /// The payloads of these two queues alternate in the files. The first has two thirds of them.
@@ -96,7 +96,7 @@ impl Growth {
 
 impl Filler<'_> {
     /// Adds up to about a MiB in one way, with texts of this length. Returns whether the cluster accepted that.
-    pub(super) fn grow(&mut self, growth: Growth, len: usize) -> Result<bool, Failure> {
+    pub(super) fn grow(&mut self, growth: Growth, len: usize) -> Result<bool, RunError> {
         let count = (STEP_BYTES / len).clamp(1, 100);
         match growth {
             Growth::Payloads => Ok(self.add_payloads(count, len)?.is_done()),
@@ -138,8 +138,8 @@ impl Filler<'_> {
     fn with_jobs(
         &mut self,
         count: usize,
-        work: impl FnOnce(&mut Self, &[Held]) -> Result<bool, Failure>,
-    ) -> Result<bool, Failure> {
+        work: impl FnOnce(&mut Self, &[Held]) -> Result<bool, RunError>,
+    ) -> Result<bool, RunError> {
         let held = self.hold(count)?;
         if held.is_empty() { Ok(false) } else { work(self, &held) }
     }
@@ -150,14 +150,14 @@ impl Filler<'_> {
     }
 
     fn tags(&mut self, len: usize) -> Value {
-        let tag = |number| (format!("tag{number}"), Text::of(len, &mut self.random).json());
+        let tag = |number| (format!("tag{number}"), StampedText::of(len, &mut self.random).json());
         (0..texts::TAGS_MAX).map(tag).collect::<Map<_, _>>().into()
     }
 
     /// Makes a job for each of these queues, with a payload of this length.
     pub(super) fn jobs(&mut self, queues: &[&'static str], len: usize) -> Vec<Value> {
         let job = |queue: &&'static str| {
-            let (id, payload) = (self.fresh(), Text::of(len, &mut self.random));
+            let (id, payload) = (self.fresh(), StampedText::of(len, &mut self.random));
             self.ledger.on_add(&id, queue, payload);
             json!({"work_id": id, "queue": queue, "payload": payload.json(), "max_attempts": 1000})
         };
@@ -165,7 +165,7 @@ impl Filler<'_> {
     }
 
     /// Adds jobs in one call.
-    pub(super) fn add(&mut self, jobs: &[Value]) -> Result<Reply, Failure> {
+    pub(super) fn add(&mut self, jobs: &[Value]) -> Result<Reply, RunError> {
         let reply = match jobs {
             [job] => self.post("add", "/work/add", job)?,
             _ => self.post("add_batch", "/work/add_batch", &json!({"items": jobs}))?,
@@ -188,7 +188,7 @@ impl Filler<'_> {
     }
 
     /// Adds jobs that stay until a purge.
-    pub(super) fn add_payloads(&mut self, count: usize, len: usize) -> Result<Reply, Failure> {
+    pub(super) fn add_payloads(&mut self, count: usize, len: usize) -> Result<Reply, RunError> {
         let queues: Vec<_> =
             (0..count).map(|_| *self.random.one_of(&[LARGE, LARGE, SMALL])).collect();
         let jobs = self.jobs(&queues, len);
@@ -196,7 +196,7 @@ impl Filler<'_> {
     }
 
     /// Claims up to `count` jobs to work on.
-    pub(super) fn hold(&mut self, count: usize) -> Result<Vec<Held>, Failure> {
+    pub(super) fn hold(&mut self, count: usize) -> Result<Vec<Held>, RunError> {
         self.claim(WORK, count, LEASE_MS)
     }
 
@@ -206,7 +206,7 @@ impl Filler<'_> {
         queue: &str,
         count: usize,
         lease_ms: u64,
-    ) -> Result<Vec<Held>, Failure> {
+    ) -> Result<Vec<Held>, RunError> {
         let mut claim = json!({"node_id": WORKER, "queues": [queue], "lease_ms": lease_ms,
             "request_id": self.fresh()});
         let reply = if count == 1 {
@@ -220,16 +220,19 @@ impl Filler<'_> {
         let granted =
             jobs.filter_map(|job| Some((job, job["work_id"].as_str()?, job["token"].as_u64()?)));
         let held = granted.map(|(job, id, token)| {
-            self.ledger.check(job).map_err(|why| Failure::Cluster(format!("in a claim, {why}")))?;
+            self.ledger
+                .check(job)
+                .map_err(|why| RunError::Cluster(format!("in a claim, {why}")))?;
             Ok(Held { id: id.to_owned(), token })
         });
         held.collect()
     }
 
     /// Reports a progress of this length for each job.
-    pub(super) fn heartbeat(&mut self, held: &[Held], len: usize) -> Result<Reply, Failure> {
-        let item =
-            |job: &Held| job.with(json!({"progress": Text::of(len, &mut self.random).json()}));
+    pub(super) fn heartbeat(&mut self, held: &[Held], len: usize) -> Result<Reply, RunError> {
+        let item = |job: &Held| {
+            job.with(json!({"progress": StampedText::of(len, &mut self.random).json()}))
+        };
         let beat = json!({"node_id": WORKER, "items": held.iter().map(item).collect::<Vec<_>>()});
         let reply = self.post("heartbeat", "/work/heartbeat", &beat)?;
         self.note_longest("progress", len, reply.is_done());
@@ -242,18 +245,18 @@ impl Filler<'_> {
         job: &Held,
         len: usize,
         mut fields: Value,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, RunError> {
         if fields["retry"] == false {
             self.set_fate(&job.id, Fate::Unsure);
         }
-        fields["error"] = Text::of(len, &mut self.random).json();
+        fields["error"] = StampedText::of(len, &mut self.random).json();
         let reply = self.post("fail", "/work/fail", &job.with(fields))?;
         self.note_longest("error", len, reply.is_done());
         Ok(reply)
     }
 
     fn completion(&mut self, job: &Held, len: usize) -> Value {
-        let result = Text::of(len, &mut self.random);
+        let result = StampedText::of(len, &mut self.random);
         self.ledger.update(&job.id, |job| {
             job.fate = Fate::Unsure;
             job.results.push(result);
@@ -268,7 +271,7 @@ impl Filler<'_> {
         job: &Held,
         len: usize,
         then: &[Value],
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, RunError> {
         let mut completion = self.completion(job, len);
         let kind = if then.is_empty() { "complete" } else { "complete with then" };
         if !then.is_empty() {
@@ -287,7 +290,7 @@ impl Filler<'_> {
     }
 
     /// Completes jobs in one call. Returns whether each result was accepted.
-    fn complete_all(&mut self, held: &[Held], len: usize) -> Result<bool, Failure> {
+    fn complete_all(&mut self, held: &[Held], len: usize) -> Result<bool, RunError> {
         let items: Vec<Value> = held.iter().map(|job| self.completion(job, len)).collect();
         let reply =
             self.post("complete_batch", "/work/complete_batch", &json!({"items": items}))?;
@@ -304,10 +307,10 @@ impl Filler<'_> {
     }
 
     /// Gives one job a new payload of this length.
-    fn change(&mut self, len: usize) -> Result<bool, Failure> {
+    fn change(&mut self, len: usize) -> Result<bool, RunError> {
         let ids = self.some_bulk_jobs(1);
         let Some(id) = ids.first() else { return Ok(false) };
-        let (payload, request) = (Text::of(len, &mut self.random), self.fresh());
+        let (payload, request) = (StampedText::of(len, &mut self.random), self.fresh());
         let change = json!({"work_id": id, "payload": payload.json(), "request_id": request});
         let is_done = self.post("change", "/work/change", &change)?.is_done();
         self.on_changed(&ids, payload, is_done);
@@ -315,8 +318,8 @@ impl Filler<'_> {
     }
 
     /// Gives up to `count` jobs a new payload of this length with one command.
-    pub(super) fn change_payloads(&mut self, count: usize, len: usize) -> Result<bool, Failure> {
-        let (ids, payload) = (self.some_bulk_jobs(count), Text::of(len, &mut self.random));
+    pub(super) fn change_payloads(&mut self, count: usize, len: usize) -> Result<bool, RunError> {
+        let (ids, payload) = (self.some_bulk_jobs(count), StampedText::of(len, &mut self.random));
         if ids.is_empty() {
             return Ok(false);
         }
@@ -335,7 +338,7 @@ impl Filler<'_> {
         ids
     }
 
-    fn on_changed(&mut self, ids: &[String], payload: Text, is_certain: bool) {
+    fn on_changed(&mut self, ids: &[String], payload: StampedText, is_certain: bool) {
         for id in ids {
             self.ledger.update(id, |job| {
                 job.payloads.retain(|_| !is_certain);
@@ -349,7 +352,7 @@ impl Filler<'_> {
         &mut self,
         kind: &'static str,
         mut body: Value,
-    ) -> Result<Option<usize>, Failure> {
+    ) -> Result<Option<usize>, RunError> {
         let mut count = 0;
         loop {
             body["request_id"] = self.fresh().into();
@@ -368,22 +371,22 @@ impl Filler<'_> {
     }
 
     /// Sets a schedule whose job has a payload of this length, and runs it once.
-    fn run_schedule(&mut self, len: usize) -> Result<bool, Failure> {
+    fn run_schedule(&mut self, len: usize) -> Result<bool, RunError> {
         let path = format!("/schedules/{TIMED}");
-        let job = json!({"queue": TIMED, "payload": Text::of(len, &mut self.random).json()});
+        let job = json!({"queue": TIMED, "payload": StampedText::of(len, &mut self.random).json()});
         let set = json!({"cron": "@yearly", "job": job});
         let is_set = self.call("set schedule", (Method::PUT, &path), &set)?.is_done();
         Ok(self.order("run schedule", &format!("{path}/run"))?.is_done() && is_set)
     }
 
     /// Sends a command that needs nothing but its path.
-    pub(super) fn order(&mut self, kind: &'static str, path: &str) -> Result<Reply, Failure> {
+    pub(super) fn order(&mut self, kind: &'static str, path: &str) -> Result<Reply, RunError> {
         let body = json!({"request_id": self.fresh()});
         self.post(kind, path, &body)
     }
 
     /// Purges a queue, which must always pass.
-    pub(super) fn purge(&mut self, queue: &str) -> Result<(), Failure> {
+    pub(super) fn purge(&mut self, queue: &str) -> Result<(), RunError> {
         let reply = self.order("purge queue", &format!("/queues/{queue}/purge"))?;
         self.must_pass("a purge", &reply)?;
         self.ledger.open_in(queue).iter().for_each(|id| self.set_fate(id, Fate::Ended));

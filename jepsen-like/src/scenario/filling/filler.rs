@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::{commands::QUEUES, ledger::Ledger};
 use crate::{
     cluster::{Cluster, Control},
-    exit::Failure,
+    exit::RunError,
     http::Answer,
     recorder::Recorder,
     report::{Happened, Step},
@@ -68,7 +68,7 @@ impl<'a> Filler<'a> {
         (hardships, conditions): (&'a Hardships, &'a mut Conditions),
         work_token: Option<String>,
         seed: u64,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         Ok(Self {
             cluster,
             recorder,
@@ -98,7 +98,7 @@ impl<'a> Filler<'a> {
         kind: &'static str,
         path: &str,
         body: &Value,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, RunError> {
         self.call(kind, (Method::POST, path), body)
     }
 
@@ -108,7 +108,7 @@ impl<'a> Filler<'a> {
         kind: &'static str,
         (method, path): (Method, &str),
         body: &Value,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, RunError> {
         let body = Bytes::from(body.to_string());
         let Self { cluster, worker, avoided, at, .. } = self;
         let is_work = path.starts_with("/work/") && path != "/work/bulk";
@@ -144,16 +144,16 @@ impl<'a> Filler<'a> {
             // Only the state of a job can stand in the way of a valid call.
             Reply::Refused(_) if status == 404 || status == 409 => {}
             Reply::Refused(answer) => {
-                return Err(Failure::Cluster(format!("a valid `{kind}` got {status} {answer}")));
+                return Err(RunError::Cluster(format!("a valid `{kind}` got {status} {answer}")));
             }
         }
         Ok(reply)
     }
 
     /// Checks the reply to a call that must pass however full the cluster is.
-    pub(super) fn must_pass(&self, what: &str, reply: &Reply) -> Result<(), Failure> {
+    pub(super) fn must_pass(&self, what: &str, reply: &Reply) -> Result<(), RunError> {
         if !matches!(reply, Reply::Done(_)) {
-            return Err(Failure::Cluster(format!("{what} must always pass, but got {reply:?}")));
+            return Err(RunError::Cluster(format!("{what} must always pass, but got {reply:?}")));
         }
         self.held(Expectation::Passes);
         Ok(())
@@ -166,10 +166,10 @@ impl<'a> Filler<'a> {
 
     /// Lists all jobs at each node with these further parameters, and compares them with the ledger. Returns how many
     /// jobs the last node listed.
-    pub(super) fn read_each(&self, parameters: &str) -> Result<usize, Failure> {
+    pub(super) fn read_each(&self, parameters: &str) -> Result<usize, RunError> {
         let mut listed = BTreeSet::new();
         for node in &self.cluster.nodes {
-            let wrong = |why| Failure::Cluster(format!("at {}, {why}", node.label));
+            let wrong = |why| RunError::Cluster(format!("at {}, {why}", node.label));
             listed.clear();
             for queue in QUEUES {
                 let mut after = Some(String::new());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use crate::texts::{Text, shorten};
+use crate::texts::{StampedText, shorten};
 
 const FINISHED: [&str; 4] = ["completed", "failed", "cancelled", "expired"];
 
@@ -25,8 +25,8 @@ pub(super) struct Entry {
     pub(super) queue: &'static str,
     pub(super) fate: Fate,
     /// The texts that its payload and its result may be.
-    pub(super) payloads: Vec<Text>,
-    pub(super) results: Vec<Text>,
+    pub(super) payloads: Vec<StampedText>,
+    pub(super) results: Vec<StampedText>,
 }
 
 /// The jobs by id.
@@ -35,7 +35,7 @@ pub(super) struct Ledger(BTreeMap<String, Entry>);
 
 impl Ledger {
     /// Notes a job whose add is about to be sent.
-    pub(super) fn on_add(&mut self, id: &str, queue: &'static str, payload: Text) {
+    pub(super) fn on_add(&mut self, id: &str, queue: &'static str, payload: StampedText) {
         let entry = Entry { queue, fate: Fate::Unsure, payloads: vec![payload], results: vec![] };
         self.0.insert(id.to_owned(), entry);
     }
@@ -87,8 +87,8 @@ mod tests {
 
     use super::*;
 
-    fn ledger(fate: Fate) -> (Ledger, Text) {
-        let (mut ledger, text) = (Ledger::default(), Text::of(500, &mut SeededRng::of(1)));
+    fn ledger(fate: Fate) -> (Ledger, StampedText) {
+        let (mut ledger, text) = (Ledger::default(), StampedText::of(500, &mut SeededRng::of(1)));
         ledger.on_add("a", "q", text);
         ledger.update("a", |job| job.fate = fate);
         (ledger, text)
@@ -106,7 +106,7 @@ mod tests {
         let good = json!({"work_id": "a", "state": "pending", "payload": text.json()});
         assert_eq!(open.check(&good), Ok(()));
         assert!(ledger(Fate::Ended).0.check(&good).is_err());
-        let other = Text::of(500, &mut SeededRng::of(2)).json();
+        let other = StampedText::of(500, &mut SeededRng::of(2)).json();
         let wrong = [
             ("payload", other.clone()),
             ("result", other),

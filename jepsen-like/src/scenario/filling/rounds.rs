@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     cluster::Victim,
-    exit::Failure,
+    exit::RunError,
     nemesis::{Begun, Class, Drawn, damage_payloads},
     report::{Happened, Step},
     scenario::{
@@ -53,7 +53,7 @@ impl Filler<'_> {
         &mut self,
         classes: &[Class],
         time: Duration,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RunError> {
         let end = Instant::now() + time;
         self.step("send every kind of command", |filler| {
             filler.set_queues()?;
@@ -72,7 +72,7 @@ impl Filler<'_> {
         if self.hardships.has(Hardship::MemoryLimit) { self.memory_round() } else { Ok(()) }
     }
 
-    fn disk_round(&mut self, classes: &[Class]) -> Result<(), Failure> {
+    fn disk_round(&mut self, classes: &[Class]) -> Result<(), RunError> {
         let has_disks = self.hardships.has(Hardship::DiskLimit);
         let starts_in_bulk = self.random.below(2) == 0;
         if has_disks && starts_in_bulk {
@@ -95,7 +95,7 @@ impl Filler<'_> {
         self.step("purge all jobs", Self::purge_all)
     }
 
-    fn memory_round(&mut self) -> Result<(), Failure> {
+    fn memory_round(&mut self) -> Result<(), RunError> {
         let mut held = vec![];
         self.step("fill the memory", |filler| {
             filler.restart_all(|filler| {
@@ -121,8 +121,8 @@ impl Filler<'_> {
     fn step(
         &mut self,
         name: &str,
-        act: impl FnOnce(&mut Self) -> Result<String, Failure>,
-    ) -> Result<(), Failure> {
+        act: impl FnOnce(&mut Self) -> Result<String, RunError>,
+    ) -> Result<(), RunError> {
         let from_ms = self.now_ms();
         let result = act(self);
         let (verdict, note) = match &result {
@@ -139,7 +139,7 @@ impl Filler<'_> {
     }
 
     /// Adds short jobs to change in bulk, and enough to work on for this many bytes of results.
-    fn supply(&mut self, result_bytes: u64) -> Result<(), Failure> {
+    fn supply(&mut self, result_bytes: u64) -> Result<(), RunError> {
         let to_work = 60 + usize::try_from(result_bytes).unwrap_or(0) / PROGRESS_MAX;
         let to_change = BULK_JOBS.saturating_sub(self.ledger.open_in(BULK).len());
         for queues in [vec![WORK; to_work], vec![BULK; to_change]].concat().chunks(BULK_JOBS) {
@@ -152,8 +152,8 @@ impl Filler<'_> {
     /// Repeats an add until the cluster has freed space for it.
     fn insist(
         &mut self,
-        mut add: impl FnMut(&mut Self) -> Result<Reply, Failure>,
-    ) -> Result<(), Failure> {
+        mut add: impl FnMut(&mut Self) -> Result<Reply, RunError>,
+    ) -> Result<(), RunError> {
         let begun = Instant::now();
         loop {
             match add(self)? {
@@ -161,7 +161,7 @@ impl Filler<'_> {
                 reply if begun.elapsed() > ROOM_LIMIT => {
                     let seconds = ROOM_LIMIT.as_secs();
                     let why = format!("{seconds} s after a purge, an add still gets {reply:?}");
-                    return Err(Failure::Cluster(why));
+                    return Err(RunError::Cluster(why));
                 }
                 _ => std::thread::sleep(PAUSE),
             }
@@ -169,13 +169,13 @@ impl Filler<'_> {
     }
 
     /// Waits until the cluster accepts a job with the longest payload.
-    fn await_room(&mut self) -> Result<(), Failure> {
+    fn await_room(&mut self) -> Result<(), RunError> {
         let jobs = self.jobs(&[SMALL], PAYLOAD_MAX);
         self.insist(|filler| filler.add(&jobs))
     }
 
     /// Purges these queues, and waits until the cluster accepts jobs.
-    fn purge_and_add(&mut self, queues: &[&str]) -> Result<String, Failure> {
+    fn purge_and_add(&mut self, queues: &[&str]) -> Result<String, RunError> {
         queues.iter().try_for_each(|queue| self.purge(queue))?;
         let begun = Instant::now();
         self.await_room()?;
@@ -184,12 +184,12 @@ impl Filler<'_> {
         Ok(format!("an add was accepted after {:.1} s", begun.elapsed().as_secs_f64()))
     }
 
-    fn purge_all(&mut self) -> Result<String, Failure> {
+    fn purge_all(&mut self) -> Result<String, RunError> {
         self.purge_and_add(&[&QUEUES[..], &[TIMED]].concat())
     }
 
     /// Leaves a third of the payloads in each file, and adds jobs until the nodes compact their files.
-    fn purge_most(&mut self) -> Result<String, Failure> {
+    fn purge_most(&mut self) -> Result<String, RunError> {
         let compactions =
             |filler: &Self| filler.conditions.count(Condition::Compaction, filler.cluster);
         let (before, begun) = (compactions(self), Instant::now());
@@ -204,7 +204,7 @@ impl Filler<'_> {
     }
 
     /// Sends one short command that asks for 300 MiB of payloads.
-    fn change_too_much(&mut self) -> Result<String, Failure> {
+    fn change_too_much(&mut self) -> Result<String, RunError> {
         self.purge_all()?;
         self.supply(0)?;
         let was =
@@ -216,8 +216,8 @@ impl Filler<'_> {
     fn under_fault(
         &mut self,
         class: Class,
-        act: impl FnOnce(&mut Self, &[String]) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        act: impl FnOnce(&mut Self, &[String]) -> Result<(), RunError>,
+    ) -> Result<(), RunError> {
         let (hits_leader, number) = (self.random.below(2) == 0, self.random.next());
         let drawn = Drawn { hits_leader, number, epoch: self.recorder.begun() };
         let from_ms = self.now_ms();
@@ -231,7 +231,7 @@ impl Filler<'_> {
         self.cluster.wait_ready("all nodes are ready after a fault")
     }
 
-    fn lose_the_disks(&mut self) -> Result<String, Failure> {
+    fn lose_the_disks(&mut self) -> Result<String, RunError> {
         self.under_fault(Class::DiskFull, |filler, _| {
             // The claim's entry goes to the disk without a byte left, too. It needs a majority without that node.
             if filler.cluster.nodes.len() > 2 { filler.hold(1).map(drop) } else { Ok(()) }
@@ -240,7 +240,7 @@ impl Filler<'_> {
     }
 
     /// Sends texts of random sizes in every way, under one of the run's faults if one fits.
-    fn mix(&mut self, classes: &[Class]) -> Result<String, Failure> {
+    fn mix(&mut self, classes: &[Class]) -> Result<String, RunError> {
         let mix = |filler: &mut Self, hit: &[String]| {
             filler.avoided = hit.to_vec();
             for growth in Growth::ALL {
@@ -261,8 +261,8 @@ impl Filler<'_> {
     fn fill(
         &mut self,
         bytes_max: u64,
-        add: fn(&mut Self) -> Result<Reply, Failure>,
-    ) -> Result<String, Failure> {
+        add: fn(&mut Self) -> Result<Reply, RunError>,
+    ) -> Result<String, RunError> {
         let before = self.added_bytes;
         loop {
             let reply = add(self)?;
@@ -271,20 +271,20 @@ impl Filler<'_> {
                 Reply::Done(_) if self.added_bytes - before <= bytes_max => {}
                 Reply::Full(_) => return Ok(format!("refused after {mebibytes} MiB")),
                 Reply::Done(_) => {
-                    return Err(Failure::Cluster(format!("no refusal in {mebibytes} MiB")));
+                    return Err(RunError::Cluster(format!("no refusal in {mebibytes} MiB")));
                 }
-                Reply::Refused(why) => return Err(Failure::Cluster(format!("an add got {why}"))),
+                Reply::Refused(why) => return Err(RunError::Cluster(format!("an add got {why}"))),
             }
         }
     }
 
-    fn add_any_payloads(&mut self) -> Result<Reply, Failure> {
+    fn add_any_payloads(&mut self) -> Result<Reply, RunError> {
         let len = *self.random.one_of(&[20_000, 100_000, 100_000, 300_000, PAYLOAD_MAX]);
         self.add_payloads(PAYLOAD_MAX / len, len)
     }
 
     /// Adds jobs, and holds them with a long progress. Unlike a payload, that stays in memory.
-    fn add_progress(&mut self) -> Result<Reply, Failure> {
+    fn add_progress(&mut self) -> Result<Reply, RunError> {
         let jobs = self.jobs(&[WORK; 8], SHORT);
         let reply = self.add(&jobs)?;
         if reply.is_done() {
@@ -295,7 +295,7 @@ impl Filler<'_> {
     }
 
     /// Adds payloads while one node is down, so that it needs a snapshot when the disks are full.
-    fn fill_disks(&mut self) -> Result<String, Failure> {
+    fn fill_disks(&mut self) -> Result<String, RunError> {
         let disks = self.cluster.limits.as_ref().map(|limits| limits.sizes.disks.clone());
         let disks = disks.unwrap_or_default();
         // The smallest disk stays, or the others could accept more than fits on the absent node.
@@ -323,7 +323,7 @@ impl Filler<'_> {
 
     /// Sends one kind of long text to a full cluster, until it refuses or has taken `bytes`. Then tries every other
     /// kind, and ends the held jobs.
-    fn press(&mut self, bytes: u64, held: &[Held]) -> Result<String, Failure> {
+    fn press(&mut self, bytes: u64, held: &[Held]) -> Result<String, RunError> {
         use Growth::{Change, Progress, Results, Schedule, Then};
         let growth = *self.random.one_of(&[Results, Results, Progress, Then, Change, Schedule]);
         let before = self.added_bytes;
@@ -340,8 +340,8 @@ impl Filler<'_> {
     /// Kills all nodes, does something while they are down, and starts them again.
     fn restart_all(
         &mut self,
-        meanwhile: impl FnOnce(&mut Self) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        meanwhile: impl FnOnce(&mut Self) -> Result<(), RunError>,
+    ) -> Result<(), RunError> {
         let nodes = (0..self.cluster.nodes.len()).map(Victim::Node);
         for node in nodes.clone() {
             self.cluster.process_of(node)?.signal(Signal::KILL)?;
@@ -364,7 +364,7 @@ impl Filler<'_> {
     }
 
     /// Damages payloads before and after a kill of all nodes. Then claims and reads must get the right payloads.
-    fn restart_damaged(&mut self, is_full: bool) -> Result<String, Failure> {
+    fn restart_damaged(&mut self, is_full: bool) -> Result<String, RunError> {
         // Without a snapshot, a start would write the payloads again from the log. A node may lack the space for one.
         for node in
             self.cluster.nodes.iter().filter(|_| !self.hardships.has(Hardship::SmallSettings))

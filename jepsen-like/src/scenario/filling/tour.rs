@@ -8,14 +8,14 @@ use super::{
     filler::Filler,
     ledger::Fate,
 };
-use crate::{exit::Failure, scenario::conditions::Condition, texts};
+use crate::{exit::RunError, scenario::conditions::Condition, texts};
 
 /// How many held jobs [`Filler::end_jobs`] needs.
 pub(super) const JOBS_TO_END: usize = 4;
 
 impl Filler<'_> {
     /// Creates the queues. They are private, so that no other worker gets their jobs.
-    pub(super) fn set_queues(&mut self) -> Result<(), Failure> {
+    pub(super) fn set_queues(&mut self) -> Result<(), RunError> {
         for queue in QUEUES.into_iter().chain([TIMED]) {
             let path = format!("/queues/{queue}");
             self.call("set queue", (Method::PUT, &path), &json!({"private": true}))?;
@@ -24,7 +24,7 @@ impl Filler<'_> {
     }
 
     /// Sends every kind of command, with the longest texts that it may have.
-    pub(super) fn tour(&mut self) -> Result<(), Failure> {
+    pub(super) fn tour(&mut self) -> Result<(), RunError> {
         for growth in Growth::ALL {
             self.grow(growth, growth.len_max())?;
         }
@@ -53,10 +53,10 @@ impl Filler<'_> {
     }
 
     /// Ends held jobs in every way. Each of these calls must pass, however full the cluster is.
-    pub(super) fn end_jobs(&mut self, held: &[Held]) -> Result<(), Failure> {
+    pub(super) fn end_jobs(&mut self, held: &[Held]) -> Result<(), RunError> {
         let [completed, failed, released, cancelled] = held else {
             let count = held.len();
-            return Err(Failure::Cluster(format!(
+            return Err(RunError::Cluster(format!(
                 "a claim got {count} of {JOBS_TO_END} ready jobs"
             )));
         };
@@ -80,14 +80,14 @@ impl Filler<'_> {
     }
 
     /// Like [`Filler::end_jobs`], on a cluster that refuses adds.
-    pub(super) fn end_jobs_while_full(&mut self, held: &[Held]) -> Result<(), Failure> {
+    pub(super) fn end_jobs_while_full(&mut self, held: &[Held]) -> Result<(), RunError> {
         self.end_jobs(held)?;
         self.conditions.met(Condition::ResultWhileFull, 1);
         Ok(())
     }
 
     /// Fails some jobs for good. Then retries, cancels and discards them, alone and in bulk.
-    pub(super) fn retry_jobs(&mut self) -> Result<(), Failure> {
+    pub(super) fn retry_jobs(&mut self) -> Result<(), RunError> {
         let held = self.hold(6)?;
         for job in &held {
             self.fail(job, texts::ERROR_MAX, json!({"retry": false}))?;

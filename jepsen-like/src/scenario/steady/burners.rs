@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     cluster::{Process, cpu_ticks},
-    exit::Failure,
+    exit::RunError,
     report::Check,
     sweeper::Sweeper,
 };
@@ -25,7 +25,7 @@ pub(super) struct Burners {
 }
 
 impl Burners {
-    pub(super) fn start(count: u16, sweeper: &Arc<Sweeper>) -> Result<Self, Failure> {
+    pub(super) fn start(count: u16, sweeper: &Arc<Sweeper>) -> Result<Self, RunError> {
         let start = |_| {
             let mut command = Command::new("sh");
             command

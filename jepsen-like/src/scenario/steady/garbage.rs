@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     cluster::{Cluster, Node, Process, Stranger, Victim, resident_bytes},
-    exit::Failure,
+    exit::RunError,
     measure::{as_number, percent},
     monitor::metrics,
     nemesis::{Flood, FloodOrders, Forgery, Sent},
@@ -39,13 +39,13 @@ const ARRIVED_MIN: f64 = 90.0;
 const RATE_MIN: f64 = 90.0;
 
 /// The exit code.
-pub(crate) fn garbage(arguments: &GarbageArgs) -> Result<u8, Failure> {
+pub(crate) fn garbage(arguments: &GarbageArgs) -> Result<u8, RunError> {
     trouble("garbage", &arguments.cluster, Way::Namespaces, |cluster, stage| {
         run(cluster, stage, arguments)
     })
 }
 
-fn run(cluster: &mut Cluster, stage: &Stage, arguments: &GarbageArgs) -> Result<Played, Failure> {
+fn run(cluster: &mut Cluster, stage: &Stage, arguments: &GarbageArgs) -> Result<Played, RunError> {
     let nodes: Vec<SocketAddrV4> = (0..cluster.nodes.len())
         .map(|index| {
             let address = cluster.address_of(Victim::Node(index));

@@ -6,7 +6,7 @@ use jepsen_like::final_read::{End, JobView};
 
 use crate::{
     cluster::{Cluster, Orders},
-    exit::Failure,
+    exit::RunError,
     measure::percent,
     report::Check,
 };
@@ -27,7 +27,7 @@ pub(super) struct Leases {
 
 impl Leases {
     /// Starts this many command workers with `slots` leases each.
-    pub(super) fn start(cluster: &mut Cluster, agents: u16, slots: u16) -> Result<Self, Failure> {
+    pub(super) fn start(cluster: &mut Cluster, agents: u16, slots: u16) -> Result<Self, RunError> {
         let before = cluster.agents.len();
         let script = format!("sleep {}; echo {{}}", HOLD.as_secs());
         for _ in 0..agents {
@@ -46,7 +46,7 @@ impl Leases {
         cluster: &Cluster,
         seed: u64,
         time: Duration,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RunError> {
         let rounds = time.as_secs() / HOLD.as_secs() + 2;
         let count = rounds * u64::from(self.places);
         self.ids = (0..count).map(|number| format!("lease-{seed}-{number}")).collect();
@@ -54,7 +54,7 @@ impl Leases {
     }
 
     /// Reads the attempts of all jobs after ending the held ones.
-    pub(super) fn read(&self, cluster: &Cluster) -> Result<Tally, Failure> {
+    pub(super) fn read(&self, cluster: &Cluster) -> Result<Tally, RunError> {
         let mut tally = Tally::default();
         for id in &self.ids {
             let job = cluster.eventually("a job is read that agents had", || {

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     cluster::{Agent, Cluster, Process},
-    exit::Failure,
+    exit::RunError,
     measure::{Distribution, as_number, percent},
     nemesis::{MemberFault, agents},
     network::{Effect, Rule, Way},
@@ -23,7 +23,7 @@ use crate::{
         failover::{Outcome, Setting, Trial, handover, prove_nothing},
         play::Stage,
     },
-    setup::tell,
+    setup::print_progress,
 };
 use jepsen_like::random::SeededRng;
 
@@ -39,13 +39,13 @@ const DATAGRAMS_MIN: u64 = 300;
 const SHARE_OFF_MAX: f64 = 4.0;
 
 /// The exit code.
-pub(crate) fn loss(arguments: &LossArgs) -> Result<u8, Failure> {
+pub(crate) fn loss(arguments: &LossArgs) -> Result<u8, RunError> {
     trouble("loss", &arguments.cluster, Way::Namespaces, |cluster, stage| {
         run(cluster, stage, arguments)
     })
 }
 
-fn run(cluster: &mut Cluster, stage: &Stage, arguments: &LossArgs) -> Result<Played, Failure> {
+fn run(cluster: &mut Cluster, stage: &Stage, arguments: &LossArgs) -> Result<Played, RunError> {
     let LossArgs { udp, minutes, load, agents: living, slots, .. } = arguments;
     let leader = cluster.wait_settled("the cluster is settled before the run")?;
     agents::start(cluster)?;
@@ -93,7 +93,7 @@ fn kill_again_and_again(
     cluster: &mut Cluster,
     stage: &Stage,
     deadline: Instant,
-) -> Result<Vec<Trial>, Failure> {
+) -> Result<Vec<Trial>, RunError> {
     // Under such a loss gossip may never be whole.
     let setting = Setting { stage, load: 0, completed: Arc::default(), waits_for_gossip: false };
     let mut random = SeededRng::of(stage.seed);
@@ -101,7 +101,10 @@ fn kill_again_and_again(
     for number in 1..=u16::MAX {
         let trial = handover::run(cluster, &setting, MemberFault::Kill, number, &mut random)?;
         if stage.is_verbose {
-            tell(&format!("  handover {number}: {:?} ms, {:?}", trial.gap_ms, trial.cause));
+            print_progress(&format!(
+                "  handover {number}: {:?} ms, {:?}",
+                trial.gap_ms, trial.cause
+            ));
         }
         trials.push(trial);
         let left = deadline.saturating_duration_since(Instant::now());
@@ -114,7 +117,7 @@ fn kill_again_and_again(
 }
 
 /// Checks the share of datagrams that were lost.
-fn evidence(cluster: &Cluster, asked: u8) -> Result<Check, Failure> {
+fn evidence(cluster: &Cluster, asked: u8) -> Result<Check, RunError> {
     let packets = cluster.network.packets()?;
     let sum = |counted: fn(Effect) -> bool| -> u64 {
         packets.iter().filter(|(rule, _)| counted(rule.effect)).map(|(_, packets)| packets).sum()

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     cluster::{Cluster, Victim},
-    exit::Failure,
+    exit::RunError,
     network::{Effect, Rule, Way},
     report::Check,
 };
@@ -20,10 +20,10 @@ use crate::{
 const WRITE_EVERY: Duration = Duration::from_millis(20);
 
 /// The exit code.
-pub(crate) fn refuse_pair(arguments: &RefusePairArgs) -> Result<u8, Failure> {
+pub(crate) fn refuse_pair(arguments: &RefusePairArgs) -> Result<u8, RunError> {
     let RefusePairArgs { cluster: common, pair: of, minutes, load } = arguments;
     if common.nodes < 3 {
-        return Err(Failure::Unable("needs at least 3 nodes".to_owned()));
+        return Err(RunError::Unable("needs at least 3 nodes".to_owned()));
     }
     trouble("refuse-pair", common, Way::Namespaces, |cluster, stage| {
         let leader = cluster.wait_settled("the cluster is settled before the run")?;
@@ -76,7 +76,7 @@ fn chosen(leader: usize, nodes: usize, pair: Pair) -> [usize; 2] {
 }
 
 /// Checks that both kept trying and were refused.
-fn evidence(cluster: &Cluster) -> Result<Check, Failure> {
+fn evidence(cluster: &Cluster) -> Result<Check, RunError> {
     let refused = cluster.network.packets()?;
     let told: Vec<String> =
         refused.iter().map(|(rule, packets)| format!("{packets} of {}", rule.from)).collect();

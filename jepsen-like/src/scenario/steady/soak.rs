@@ -8,7 +8,7 @@ use super::{
     stage::{Played, trouble_in},
     traffic::Traffic,
 };
-use crate::{exit::Failure, network::Way, report::Check, setup::Setup};
+use crate::{exit::RunError, network::Way, report::Check, setup::RunSetup};
 
 /// The interval of the writer whose latency is reported.
 const WRITE_EVERY: Duration = Duration::from_millis(5);
@@ -16,9 +16,9 @@ const WRITE_EVERY: Duration = Duration::from_millis(5);
 const READ_PAUSE: Duration = Duration::from_secs(1);
 
 /// The exit code.
-pub(crate) fn soak(arguments: &SoakArgs) -> Result<u8, Failure> {
+pub(crate) fn soak(arguments: &SoakArgs) -> Result<u8, RunError> {
     let SoakArgs { cluster: common, minutes, load, round_trip, burn } = arguments;
-    let setup = Setup::begin_apart("soak", common, Way::Loopback, *round_trip)?;
+    let setup = RunSetup::begin_apart("soak", common, Way::Loopback, *round_trip)?;
     trouble_in(&setup, "soak", common, |cluster, stage| {
         let leader = cluster.wait_settled("the cluster is settled before the run")?;
         // Through a follower, so that the latency includes the way to the leader.

@@ -8,11 +8,11 @@ use super::traffic::Traffic;
 use crate::{
     arguments::ClusterArgs,
     cluster::Cluster,
-    exit::Failure,
+    exit::RunError,
     network::Way,
     report::{Check, Results},
     scenario::play::{Stage, conclude, measure},
-    setup::{Setup, tell},
+    setup::{RunSetup, print_progress},
     verdict::Verdict,
 };
 
@@ -37,18 +37,18 @@ pub(super) fn trouble(
     verb: &str,
     arguments: &ClusterArgs,
     way: Way,
-    act: impl FnOnce(&mut Cluster, &Stage) -> Result<Played, Failure>,
-) -> Result<u8, Failure> {
-    trouble_in(&Setup::begin(verb, arguments, way)?, verb, arguments, act)
+    act: impl FnOnce(&mut Cluster, &Stage) -> Result<Played, RunError>,
+) -> Result<u8, RunError> {
+    trouble_in(&RunSetup::begin(verb, arguments, way)?, verb, arguments, act)
 }
 
 /// Like [`trouble`], in a run that has begun.
 pub(super) fn trouble_in(
-    setup: &Setup,
+    setup: &RunSetup,
     verb: &str,
     arguments: &ClusterArgs,
-    act: impl FnOnce(&mut Cluster, &Stage) -> Result<Played, Failure>,
-) -> Result<u8, Failure> {
+    act: impl FnOnce(&mut Cluster, &Stage) -> Result<Played, RunError>,
+) -> Result<u8, RunError> {
     let results = measure(setup, &setup.folder, |cluster, stage| {
         let Played { name, nodes, from, until, checks } = act(cluster, stage)?;
         if !nodes.is_empty() {
@@ -83,7 +83,9 @@ impl Stage {
                 told = Instant::now();
                 let (seconds, seen) = (begun.elapsed().as_secs_f64(), traffic.sampler.so_far());
                 let (elections, members) = (seen.elections.count(), seen.members.count());
-                tell(&format!("  {seconds:.0} s: {elections} elections, {members} member changes"));
+                print_progress(&format!(
+                    "  {seconds:.0} s: {elections} elections, {members} member changes"
+                ));
             }
         }
     }

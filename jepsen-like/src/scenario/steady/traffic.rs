@@ -7,7 +7,7 @@ use jepsen_like::watch::Span;
 use crate::{
     client::{Completed, Load, Requests, Write, Writer, pauses},
     cluster::Cluster,
-    exit::Failure,
+    exit::RunError,
     measure::{Distribution, percent},
     monitor::{Sampler, Seen},
     report::Check,
@@ -46,7 +46,7 @@ impl Traffic {
         stage: &Stage,
         (writers, every): (&[usize], Duration),
         load: u16,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let (recorder, completed) = (&stage.recorder, Arc::default());
         let sampler = Sampler::with_members(cluster, recorder)?;
         let all = cluster.addressed(0..cluster.nodes.len());

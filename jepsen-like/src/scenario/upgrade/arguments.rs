@@ -7,7 +7,7 @@ use clap::Args;
 use crate::{
     arguments::ClusterArgs,
     client::Crowd,
-    exit::Failure,
+    exit::RunError,
     nemesis::{self, Class},
     network::Way,
 };
@@ -77,21 +77,21 @@ pub(crate) struct UpgradeArgs {
 
 impl UpgradeArgs {
     /// The classes of faults to inject.
-    pub(super) fn classes(&self) -> Result<Vec<Class>, Failure> {
+    pub(super) fn classes(&self) -> Result<Vec<Class>, RunError> {
         if self.no_faults {
             return Ok(vec![]);
         }
         match self.faults.iter().find(|class| UNFIT.contains(class)) {
             Some(class) => {
                 let name = class.name();
-                Err(Failure::Unable(format!("`upgrade` can't inject {name}; use `run`")))
+                Err(RunError::Unable(format!("`upgrade` can't inject {name}; use `run`")))
             }
             None => Ok(self.faults.clone()),
         }
     }
 
     /// The network that these faults need.
-    pub(super) fn way(&self) -> Result<Way, Failure> {
+    pub(super) fn way(&self) -> Result<Way, RunError> {
         let classes = self.classes()?;
         if classes.is_empty() { Ok(Way::Loopback) } else { nemesis::way(&classes, false) }
     }
@@ -107,12 +107,12 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::arguments::{Arguments, Verb};
+    use crate::arguments::{Arguments, HarnessCommand};
 
     fn read(words: &str) -> Option<UpgradeArgs> {
         let words = format!("jepsen-like upgrade --from a --to b {words}");
         match Arguments::try_parse_from(words.split_whitespace()).ok()?.verb {
-            Verb::Upgrade(arguments) => Some(arguments),
+            HarnessCommand::Upgrade(arguments) => Some(arguments),
             _ => None,
         }
     }

@@ -8,9 +8,9 @@ use jepsen_like::watch::Fault;
 use super::stage::Stage;
 use crate::{
     cluster::{Binary, Process, Victim},
-    exit::Failure,
+    exit::RunError,
     nemesis::{self, Evidence, Injected, MemberFault},
-    setup::tell,
+    setup::print_progress,
 };
 
 /// A binary that nodes run.
@@ -34,7 +34,7 @@ pub(super) struct Gone {
 impl Stage<'_> {
     /// Restarts each node on this build, one after the other, while clients work. `class` is the name of this change in
     /// the history.
-    pub(super) fn change_each(&mut self, to: &Build, class: &str) -> Result<String, Failure> {
+    pub(super) fn change_each(&mut self, to: &Build, class: &str) -> Result<String, RunError> {
         let mut longest = Duration::ZERO;
         for index in 0..self.cluster.nodes.len() {
             self.cluster.wait_ready("all nodes are ready before the next one is changed")?;
@@ -59,7 +59,7 @@ impl Stage<'_> {
     }
 
     /// Sends SIGTERM to a node, and waits until it has exited.
-    pub(super) fn stop(&mut self, index: usize) -> Result<Gone, Failure> {
+    pub(super) fn stop(&mut self, index: usize) -> Result<Gone, RunError> {
         let leads = nemesis::leader(self.cluster) == Some(index);
         let told = self.recorder.now();
         let victim = Victim::Node(index);
@@ -76,7 +76,7 @@ impl Stage<'_> {
         word: &str,
         class: &str,
         is_hit: bool,
-    ) -> Result<(Duration, Duration), Failure> {
+    ) -> Result<(Duration, Duration), RunError> {
         let Gone { index, leads, told, ended, stopped, evidence } = gone;
         let label = self.cluster.nodes[index].label.clone();
         stopped.heal(self.cluster)?;
@@ -87,7 +87,7 @@ impl Stage<'_> {
         let [left, started, away] =
             [ended - told, ready - ended, ready - told].map(Duration::from_nanos);
         let hit = if is_hit { ", with a fault meanwhile" } else { "" };
-        tell(&format!(
+        print_progress(&format!(
             "   {label}: left in {:.1} s, ready on {word} {:.1} s later{hit}",
             left.as_secs_f64(),
             started.as_secs_f64()
@@ -108,7 +108,7 @@ impl Stage<'_> {
     }
 
     /// Waits until a node is ready, or has ended: a build that cannot read a directory says so.
-    fn wait_until_ready(&self, index: usize, word: &str) -> Result<(), Failure> {
+    fn wait_until_ready(&self, index: usize, word: &str) -> Result<(), RunError> {
         let node = &self.cluster.nodes[index];
         let label = &node.label;
         let is_ready = self.cluster.eventually(&format!("{label} is ready on {word}"), || {
@@ -121,6 +121,6 @@ impl Stage<'_> {
             return Ok(());
         }
         let last = self.cluster.last_lines_of(label, 1);
-        Err(Failure::Cluster(format!("{label} does not start on {word}: {last}")))
+        Err(RunError::Cluster(format!("{label} does not start on {word}: {last}")))
     }
 }

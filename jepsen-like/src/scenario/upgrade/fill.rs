@@ -11,7 +11,7 @@ use super::{
     stage::Said,
     stock::{self, LONG_MS, SOON_MS, Shelf},
 };
-use crate::{cluster::Cluster, exit::Failure, http::Answer};
+use crate::{cluster::Cluster, exit::RunError, http::Answer};
 
 /// The most that one call takes.
 const BATCH: usize = 1_000;
@@ -28,7 +28,7 @@ pub(super) const LOSER: &str = "stock-loser";
 pub(super) const PURGE: &str = "stock-purge";
 
 /// Adds this many jobs, and brings each into its state.
-pub(super) fn fill(cluster: &Cluster, jobs: u32) -> Result<Said, Failure> {
+pub(super) fn fill(cluster: &Cluster, jobs: u32) -> Result<Said, RunError> {
     for shelf in Shelf::ALL {
         set_queue(cluster, shelf.queue(), &stock::settings())?;
     }
@@ -66,13 +66,13 @@ pub(super) fn fill(cluster: &Cluster, jobs: u32) -> Result<Said, Failure> {
 }
 
 /// Sets what a queue is held to.
-pub(super) fn set_queue(cluster: &Cluster, queue: &str, settings: &Value) -> Result<(), Failure> {
+pub(super) fn set_queue(cluster: &Cluster, queue: &str, settings: &Value) -> Result<(), RunError> {
     let answer = ask(cluster, 0, &Method::PUT, &format!("/queues/{queue}"), settings)?;
     succeeded(&answer, queue).map(drop)
 }
 
 /// Adds jobs.
-pub(super) fn add(cluster: &Cluster, jobs: impl Iterator<Item = Value>) -> Result<(), Failure> {
+pub(super) fn add(cluster: &Cluster, jobs: impl Iterator<Item = Value>) -> Result<(), RunError> {
     let mut jobs = jobs.peekable();
     while jobs.peek().is_some() {
         let items: Vec<Value> = jobs.by_ref().take(BATCH).collect();
@@ -86,7 +86,7 @@ fn claim_all(
     shelf: Shelf,
     worker: &str,
     lease_ms: u64,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Vec<Value>, RunError> {
     claim(cluster, shelf.queue(), worker, lease_ms, usize::MAX)
 }
 
@@ -97,7 +97,7 @@ fn claim(
     worker: &str,
     lease_ms: u64,
     most: usize,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Vec<Value>, RunError> {
     let mut held: Vec<Value> = vec![];
     while held.len() < most {
         let max = (most - held.len()).min(BATCH);
@@ -129,21 +129,21 @@ fn merged(mut item: Value, fields: &Value) -> Value {
 }
 
 /// A worker's report that a job has failed. If its lease ran out before, that is as good.
-fn report(cluster: &Cluster, job: Value, how: &Value) -> Result<(), Failure> {
+fn report(cluster: &Cluster, job: Value, how: &Value) -> Result<(), RunError> {
     ask(cluster, 0, &Method::POST, "/work/fail", &merged(job, how)).map(drop)
 }
 
 /// The first node's response to a successful call.
-pub(super) fn done(cluster: &Cluster, path: &str, body: &Value) -> Result<Value, Failure> {
+pub(super) fn done(cluster: &Cluster, path: &str, body: &Value) -> Result<Value, RunError> {
     succeeded(&ask(cluster, 0, &Method::POST, path, body)?, path)
 }
 
-fn succeeded(answer: &Answer, what: &str) -> Result<Value, Failure> {
+fn succeeded(answer: &Answer, what: &str) -> Result<Value, RunError> {
     let said = answer.json();
     if answer.is_ok() {
         return Ok(said);
     }
-    Err(Failure::Cluster(format!("{what}: {} {said}", answer.status)))
+    Err(RunError::Cluster(format!("{what}: {} {said}", answer.status)))
 }
 
 /// Repeats a call until the response is final.
@@ -153,7 +153,7 @@ pub(super) fn ask(
     method: &Method,
     path: &str,
     body: &Value,
-) -> Result<Answer, Failure> {
+) -> Result<Answer, RunError> {
     let address = cluster.nodes[node].http;
     cluster.eventually(&format!("{method} {path}"), || {
         let sent = if body.is_null() { Bytes::new() } else { body.to_string().into() };

@@ -11,7 +11,7 @@ use super::{
     fill::{PURGE, add, ask, done, set_queue},
     stock::{LONG_MS, Shelf},
 };
-use crate::{cluster::Cluster, exit::Failure, recorder::Recorder};
+use crate::{cluster::Cluster, exit::RunError, recorder::Recorder};
 
 /// Their queues, and their workers.
 pub(super) const QUEUES: [&str; 3] = ["stock-heirs", "stock-paused", "stock-full"];
@@ -41,7 +41,7 @@ struct Trial {
 }
 
 /// Prepares the work to be ended after the upgrade.
-pub(super) fn prepare(cluster: &Cluster) -> Result<(), Failure> {
+pub(super) fn prepare(cluster: &Cluster) -> Result<(), RunError> {
     let [heirs, paused, full] = QUEUES;
     add(cluster, jobs().into_iter())?;
     set_queue(cluster, paused, &json!({"paused": true}))?;
@@ -72,8 +72,8 @@ pub(super) fn try_all(
     cluster: &Cluster,
     recorder: &Recorder,
     filled: Instant,
-) -> Result<(), Failure> {
-    let token = |job: &str| -> Result<Value, Failure> {
+) -> Result<(), RunError> {
+    let token = |job: &str| -> Result<Value, RunError> {
         let answer = ask(cluster, 0, &Method::GET, &format!("/work/get/{job}"), &Value::Null)?;
         Ok(answer.json()["token"].take())
     };

@@ -10,7 +10,7 @@ use super::{
     heirs,
     stock::Shelf,
 };
-use crate::{client::Questions, exit::Failure, recorder::Recorder};
+use crate::{client::Questions, exit::RunError, recorder::Recorder};
 
 /// How many jobs are read at once.
 const PAGE: usize = 1_000;
@@ -26,7 +26,7 @@ pub(super) fn take(
     recorder: &Recorder,
     (node, label): (usize, &str),
     known: Option<&Names>,
-) -> Result<Names, Failure> {
+) -> Result<Names, RunError> {
     let keep = |kind: StockKind, name: &str, value: Option<Value>| {
         let (node, name, is_after) = (label.to_owned(), name.to_owned(), known.is_some());
         recorder.watch(|t| Some(Record::Stock(Stock { t, node, is_after, kind, name, value })));

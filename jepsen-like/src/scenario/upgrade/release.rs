@@ -9,7 +9,7 @@ use super::{
     rules::Rules,
     stage::{Said, Stage},
 };
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// The environment variable that holds the upgrade back.
 pub(super) const HOLD: (&str, &str) = ("QUEUE_HOLD_UPGRADE", "true");
@@ -31,7 +31,7 @@ impl Stage<'_> {
         held: u64,
         newest: u64,
         is_away: bool,
-    ) -> Result<Said, Failure> {
+    ) -> Result<Said, RunError> {
         // Whoever starts again from now on holds nothing back.
         self.cluster.variables.remove(HOLD.0);
         let last = self.cluster.nodes.len() - 1;
@@ -66,12 +66,12 @@ impl Stage<'_> {
         })
     }
 
-    fn release_one(&self, index: usize) -> Result<(), Failure> {
+    fn release_one(&self, index: usize) -> Result<(), RunError> {
         self.cluster.change("/admin/config", &json!({"hold_upgrade": "false"}), index)
     }
 
     /// Starts a voter that was down while the others switched to this log version.
-    fn catch_up(&mut self, gone: Gone, ahead: u64) -> Result<Said, Failure> {
+    fn catch_up(&mut self, gone: Gone, ahead: u64) -> Result<Said, RunError> {
         let (index, label) = (gone.index, self.cluster.nodes[gone.index].label.clone());
         let (away, _) = self.bring_back(gone, "NEW", AWAY, false)?;
         let back = Instant::now();

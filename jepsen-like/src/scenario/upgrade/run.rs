@@ -17,7 +17,7 @@ use super::{
 use crate::{
     client::{Crowd, Questions, Scene},
     cluster::{Binary, Cluster},
-    exit::Failure,
+    exit::RunError,
     monitor::{Processes, Sampler, record_last_samples},
     nemesis::{Choice, Nemesis, Site},
     recorder::Recorder,
@@ -26,7 +26,7 @@ use crate::{
         play::{conclude, play},
         run::{BASELINE, begin_a_term, drain},
     },
-    setup::{Circumstances, Setup, tell},
+    setup::{RunEnvironment, RunSetup, print_progress},
     verdict::Verdict,
 };
 use jepsen_like::random::SeededRng;
@@ -39,23 +39,23 @@ const AFTERWARDS: usize = 4;
 const HELD: Duration = Duration::from_secs(6);
 
 /// The exit code.
-pub(crate) fn upgrade(arguments: &UpgradeArgs) -> Result<u8, Failure> {
-    let setup = Setup::begin("upgrade", &arguments.cluster_on_old(), arguments.way()?)?;
+pub(crate) fn upgrade(arguments: &UpgradeArgs) -> Result<u8, RunError> {
+    let setup = RunSetup::begin("upgrade", &arguments.cluster_on_old(), arguments.way()?)?;
     let new = Build { word: "NEW", binary: Binary::find(Some(&arguments.to))? };
     let old = Build { word: "OLD", binary: setup.plan.binary.clone() };
     for Build { word, binary } in [&old, &new] {
-        tell(&format!("{word} is {}: {}", binary.path.display(), binary.version));
+        print_progress(&format!("{word} is {}: {}", binary.path.display(), binary.version));
     }
     let mut site = Site::new(setup.plan.nodes, setup.plan.way, false);
     let choice = site.choose_named(&arguments.classes()?)?;
     let results = play(&setup, &setup.folder, |cluster, recorder| {
         let results = work(cluster, recorder, (arguments, &choice), (&old, &new), setup.seed)?;
         let binary = format!("{}, then {}", old.binary.version, new.binary.version);
-        let circumstances = Some(Circumstances { binary, ..setup.circumstances() });
+        let circumstances = Some(RunEnvironment { binary, ..setup.circumstances() });
         Ok(Results { circumstances, ..results })
     })?;
     let code = conclude(&results, arguments.cluster.output);
-    tell(&last_word(&results));
+    print_progress(&last_word(&results));
     Ok(code)
 }
 
@@ -81,7 +81,7 @@ fn work(
     (arguments, choice): (&UpgradeArgs, &Choice),
     builds: (&Build, &Build),
     seed: u64,
-) -> Result<Results, Failure> {
+) -> Result<Results, RunError> {
     // The clients don't touch the jobs of the fixture.
     let nodes = cluster.addressed(0..cluster.nodes.len());
     let scene = Scene::new(recorder, nodes, seed);
@@ -107,7 +107,7 @@ fn work(
             stage.processes.look(stage.cluster, recorder)?;
         }
         // Its step has the reason, and the report has everything up to then.
-        Err(Failure::Cluster(why)) => tell(&why),
+        Err(RunError::Cluster(why)) => print_progress(&why),
         Err(failure) => return Err(failure),
     }
     let terms_begun = stage.cluster.greatest_term().saturating_sub(first_term);
@@ -122,7 +122,7 @@ fn go_through(
     scene: &Arc<Scene>,
     arguments: &UpgradeArgs,
     builds: (&Build, &Build),
-) -> Result<(), Failure> {
+) -> Result<(), RunError> {
     stage.step("fill a cluster on OLD", |stage| fill(stage.cluster, arguments.jobs))?;
     let filled = Instant::now();
     let crowd = Crowd::start(scene, arguments.clients, arguments.rate)?;
@@ -150,7 +150,7 @@ fn change(
     stage: &mut Stage<'_>,
     is_away: bool,
     (old, new): (&Build, &Build),
-) -> Result<(), Failure> {
+) -> Result<(), RunError> {
     let held = stage.rules()?.iter().map(|rules| rules.in_force).max().unwrap_or(1);
     stage.cluster.variables.extend([HOLD]);
     for (name, to, class) in [
@@ -180,7 +180,7 @@ fn change(
 }
 
 /// Stops the clients, and waits for their open work.
-fn finish(stage: &mut Stage<'_>, crowd: Crowd) -> Result<(), Failure> {
+fn finish(stage: &mut Stage<'_>, crowd: Crowd) -> Result<(), RunError> {
     stage.cluster.wait_ready("all nodes are ready once everything is done")?;
     let asked = stage.recorder.now();
     drop(crowd);

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use super::rules::Rules;
 use crate::{
-    cluster::Cluster, exit::Failure, monitor::Processes, nemesis::Nemesis, recorder::Recorder,
-    report::Step, setup::tell, verdict::Verdict,
+    cluster::Cluster, exit::RunError, monitor::Processes, nemesis::Nemesis, recorder::Recorder,
+    report::Step, setup::print_progress, verdict::Verdict,
 };
 use jepsen_like::random::SeededRng;
 
@@ -40,8 +40,8 @@ impl Stage<'_> {
     pub(super) fn step_if_sound(
         &mut self,
         name: &str,
-        act: impl FnOnce(&mut Self) -> Result<Said, Failure>,
-    ) -> Result<(), Failure> {
+        act: impl FnOnce(&mut Self) -> Result<Said, RunError>,
+    ) -> Result<(), RunError> {
         if self.recorder.is_violated() {
             self.leave_out(name, "a promise is already broken", Verdict::Unknown);
             return Ok(());
@@ -53,9 +53,9 @@ impl Stage<'_> {
     pub(super) fn step(
         &mut self,
         name: &str,
-        act: impl FnOnce(&mut Self) -> Result<Said, Failure>,
-    ) -> Result<(), Failure> {
-        tell(&format!("{}. {name}", self.steps.len() + 1));
+        act: impl FnOnce(&mut Self) -> Result<Said, RunError>,
+    ) -> Result<(), RunError> {
+        print_progress(&format!("{}. {name}", self.steps.len() + 1));
         let (from, has_clients) = (self.begun.elapsed(), self.has_clients);
         let result = act(self);
         let (verdict, note) = match &result {
@@ -68,7 +68,7 @@ impl Stage<'_> {
             }
         };
         let until = self.begun.elapsed();
-        tell(&format!("   {:.1} s: {note}", until.saturating_sub(from).as_secs_f64()));
+        print_progress(&format!("   {:.1} s: {note}", until.saturating_sub(from).as_secs_f64()));
         let (name, from_ms, until_ms) = (name.to_owned(), in_ms(from), in_ms(until));
         let step = Step { name, from_ms, until_ms, verdict, note, has_clients, ..Step::default() };
         self.steps.push(step);
@@ -77,7 +77,7 @@ impl Stage<'_> {
 
     /// Adds a step to the report that isn't needed or possible.
     pub(super) fn leave_out(&mut self, name: &str, why: &str, verdict: Verdict) {
-        tell(&format!("{}. {name}\n   left out: {why}", self.steps.len() + 1));
+        print_progress(&format!("{}. {name}\n   left out: {why}", self.steps.len() + 1));
         let (name, note, now) =
             (name.to_owned(), format!("left out: {why}"), in_ms(self.begun.elapsed()));
         let step = Step { name, note, verdict, from_ms: now, until_ms: now, ..Step::default() };
@@ -85,7 +85,7 @@ impl Stage<'_> {
     }
 
     /// Lets clients work for a moment, and injects the next fault, if any.
-    pub(super) fn go_on(&mut self) -> Result<(), Failure> {
+    pub(super) fn go_on(&mut self) -> Result<(), RunError> {
         if self.nemesis.is_wanted() {
             self.cluster.wait_up("every node serves before the next fault")?;
             let rest = self.nemesis.next(self.cluster, None)?;
@@ -97,7 +97,7 @@ impl Stage<'_> {
     }
 
     /// The log version that each node follows, and the newest that it knows.
-    pub(super) fn rules(&self) -> Result<Vec<Rules>, Failure> {
+    pub(super) fn rules(&self) -> Result<Vec<Rules>, RunError> {
         self.cluster.eventually("every node says which rules it follows", || {
             let nodes = self.cluster.nodes.iter();
             nodes
@@ -107,7 +107,7 @@ impl Stage<'_> {
     }
 
     /// The result, unless a node follows a newer log version than `held`.
-    pub(super) fn unless_strayed(&self, done: String, held: u64) -> Result<Said, Failure> {
+    pub(super) fn unless_strayed(&self, done: String, held: u64) -> Result<Said, RunError> {
         let rules = self.rules()?;
         let stray = rules.iter().zip(&self.cluster.nodes).find(|(rules, _)| rules.in_force != held);
         Ok(stray.map_or(Said::Done(done), |(rules, node)| {

@@ -5,19 +5,19 @@ use std::{
     time::Duration,
 };
 
-use crate::exit::Failure;
+use crate::exit::RunError;
 
 /// Calls a function on its own thread unless it is dropped in time.
-pub(crate) struct Deadline {
+pub(crate) struct Watchdog {
     _is_wanted: mpsc::Sender<()>,
 }
 
-impl Deadline {
+impl Watchdog {
     /// Calls `give_up` after `limit`. Fails if no thread can be started.
     pub(crate) fn start(
         limit: Duration,
         give_up: impl FnOnce() + Send + 'static,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RunError> {
         let (sender, receiver) = mpsc::channel();
         let wait = move || {
             if receiver.recv_timeout(limit) == Err(RecvTimeoutError::Timeout) {
@@ -25,7 +25,7 @@ impl Deadline {
             }
         };
         let thread = std::thread::Builder::new().name("deadline".to_owned()).spawn(wait);
-        thread.map_err(Failure::harness("starting the thread deadline"))?;
+        thread.map_err(RunError::harness("starting the thread deadline"))?;
         Ok(Self { _is_wanted: sender })
     }
 }
@@ -36,9 +36,9 @@ mod tests {
 
     const LONG: Duration = Duration::from_mins(1);
 
-    fn start(limit: Duration) -> (Deadline, mpsc::Receiver<()>) {
+    fn start(limit: Duration) -> (Watchdog, mpsc::Receiver<()>) {
         let (sender, given_up) = mpsc::channel();
-        (Deadline::start(limit, move || sender.send(()).unwrap()).unwrap(), given_up)
+        (Watchdog::start(limit, move || sender.send(()).unwrap()).unwrap(), given_up)
     }
 
     #[test]
