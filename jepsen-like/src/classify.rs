@@ -226,7 +226,7 @@ mod tests {
 
     // Whatever breaks the contract may have been applied, and rejects the run.
     #[test]
-    fn an_answer_outside_the_contract_is_unexpected() {
+    fn a_response_outside_the_contract_is_unexpected() {
         let outside = [
             Outcome::Answered { status: 500, body: None },
             Outcome::Answered { status: 200, body: None },

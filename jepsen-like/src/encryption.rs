@@ -74,7 +74,7 @@ impl TlsClient {
     }
 
     /// Counts a call that was answered.
-    pub(crate) fn on_answer(&self) {
+    pub(crate) fn on_response(&self) {
         self.calls.fetch_add(1, Ordering::Relaxed);
     }
 

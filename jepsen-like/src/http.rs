@@ -19,7 +19,7 @@ use crate::encryption::encryption;
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
 /// The method, the path and the further headers of a request.
-pub(crate) type Head<'a> = (Method, &'a str, &'a [(&'a str, &'a str)]);
+pub(crate) type RequestHead<'a> = (Method, &'a str, &'a [(&'a str, &'a str)]);
 
 /// One connection. It is unusable after a call without a response.
 pub(crate) struct Connection {
@@ -33,14 +33,14 @@ pub(crate) struct Connection {
 
 /// A whole response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(crate) body: Bytes,
 }
 
 /// The reason why a request got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum NoAnswer {
+pub(crate) enum TransportError {
     /// The connection couldn't be opened.
     NotConnected,
     /// The connection ended first.
@@ -51,20 +51,23 @@ pub(crate) enum NoAnswer {
 
 impl Connection {
     /// Must be called on a tokio runtime, whose task the connection then is.
-    pub(crate) async fn open(address: SocketAddr) -> Result<Self, NoAnswer> {
+    pub(crate) async fn open(address: SocketAddr) -> Result<Self, TransportError> {
         let connecting = timeout(CONNECT_LIMIT, TcpStream::connect(address)).await;
-        let Ok(Ok(stream)) = connecting else { return Err(NoAnswer::NotConnected) };
+        let Ok(Ok(stream)) = connecting else { return Err(TransportError::NotConnected) };
         Self::over(stream, address).await
     }
 
     /// Over a stream that is connected to that address already.
-    pub(crate) async fn over(stream: TcpStream, address: SocketAddr) -> Result<Self, NoAnswer> {
+    pub(crate) async fn over(
+        stream: TcpStream,
+        address: SocketAddr,
+    ) -> Result<Self, TransportError> {
         drop(stream.set_nodelay(true));
         let (sender, token) = match encryption() {
             None => (begin(stream).await?, None),
             Some(encryption) => {
                 let begun = timeout(CONNECT_LIMIT, encryption.begin(stream)).await;
-                let Ok(Ok(stream)) = begun else { return Err(NoAnswer::NotConnected) };
+                let Ok(Ok(stream)) = begun else { return Err(TransportError::NotConnected) };
                 (begin(stream).await?, Some(encryption.token.clone()))
             }
         };
@@ -88,17 +91,17 @@ impl Connection {
         path: &str,
         body: Bytes,
         limit: Duration,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         self.call_with((method, path, &[]), body, limit).await
     }
 
     /// Like [`Connection::call`], with more headers.
     pub(crate) async fn call_with(
         &mut self,
-        (method, path, headers): Head<'_>,
+        (method, path, headers): RequestHead<'_>,
         body: Bytes,
         limit: Duration,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         let mut request = Request::builder()
             .method(method)
             .uri(path)
@@ -117,21 +120,21 @@ impl Connection {
             let response = self.sender.send_request(request).await?;
             let (status, is_last) = (response.status().as_u16(), is_last(response.headers()));
             let body = response.into_body().collect().await?.to_bytes();
-            Ok((Answer { status, body }, is_last))
+            Ok((HttpResponse { status, body }, is_last))
         };
-        let exchanged = timeout(limit, exchange).await.map_err(|_| NoAnswer::TimedOut)?;
-        let (answer, is_last) = exchanged.map_err(|_: hyper::Error| NoAnswer::Lost)?;
+        let exchanged = timeout(limit, exchange).await.map_err(|_| TransportError::TimedOut)?;
+        let (answer, is_last) = exchanged.map_err(|_: hyper::Error| TransportError::Lost)?;
         self.is_over |= is_last;
-        encryption().inspect(|encryption| encryption.on_answer());
+        encryption().inspect(|encryption| encryption.on_response());
         Ok(answer)
     }
 }
 
 async fn begin(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-) -> Result<http1::SendRequest<Full<Bytes>>, NoAnswer> {
+) -> Result<http1::SendRequest<Full<Bytes>>, TransportError> {
     let handshake = http1::handshake(TokioIo::new(stream)).await;
-    let (sender, connection) = handshake.map_err(|_| NoAnswer::NotConnected)?;
+    let (sender, connection) = handshake.map_err(|_| TransportError::NotConnected)?;
     tokio::spawn(connection);
     Ok(sender)
 }
@@ -142,7 +145,7 @@ fn is_last(headers: &HeaderMap) -> bool {
     connection.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"))
 }
 
-impl Answer {
+impl HttpResponse {
     /// The body, `null` when it is not JSON.
     pub(crate) fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
@@ -155,7 +158,7 @@ impl Answer {
 }
 
 /// The name under which a failed call is counted, such as `503 no_leader` or `timed out`; `None` for a success.
-pub(crate) fn failure_of(result: &Result<Answer, NoAnswer>) -> Option<String> {
+pub(crate) fn failure_of(result: &Result<HttpResponse, TransportError>) -> Option<String> {
     match result {
         Ok(answer) if answer.is_ok() => None,
         Ok(answer) => {
@@ -163,9 +166,9 @@ pub(crate) fn failure_of(result: &Result<Answer, NoAnswer>) -> Option<String> {
             let code = body["code"].as_str().unwrap_or("without a code");
             Some(format!("{} {code}", answer.status))
         }
-        Err(NoAnswer::NotConnected) => Some("not connected".to_owned()),
-        Err(NoAnswer::Lost) => Some("connection lost".to_owned()),
-        Err(NoAnswer::TimedOut) => Some("timed out".to_owned()),
+        Err(TransportError::NotConnected) => Some("not connected".to_owned()),
+        Err(TransportError::Lost) => Some("connection lost".to_owned()),
+        Err(TransportError::TimedOut) => Some("timed out".to_owned()),
     }
 }
 
@@ -178,17 +181,17 @@ mod tests {
 
     use super::*;
 
-    fn answer(status: u16, body: &'static str) -> Answer {
-        Answer { status, body: Bytes::from_static(body.as_bytes()) }
+    fn answer(status: u16, body: &'static str) -> HttpResponse {
+        HttpResponse { status, body: Bytes::from_static(body.as_bytes()) }
     }
 
     #[test]
-    fn every_answer_but_success_is_a_failure_by_name() {
+    fn every_error_response_is_counted_by_name() {
         assert_eq!(failure_of(&Ok(answer(201, "{}"))), None);
         let refused = Ok(answer(503, r#"{"code":"no_leader"}"#));
         assert_eq!(failure_of(&refused).as_deref(), Some("503 no_leader"));
         assert_eq!(failure_of(&Ok(answer(500, "oh"))).as_deref(), Some("500 without a code"));
-        assert_eq!(failure_of(&Err(NoAnswer::TimedOut)).as_deref(), Some("timed out"));
+        assert_eq!(failure_of(&Err(TransportError::TimedOut)).as_deref(), Some("timed out"));
     }
 
     /// Serves one connection: sends these responses, one per request, and then closes it.
@@ -210,7 +213,11 @@ mod tests {
         address
     }
 
-    fn calls(address: SocketAddr, count: usize, limit: Duration) -> Vec<Result<Answer, NoAnswer>> {
+    fn calls(
+        address: SocketAddr,
+        count: usize,
+        limit: Duration,
+    ) -> Vec<Result<HttpResponse, TransportError>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let mut connection = Connection::open(address).await.unwrap();
@@ -223,10 +230,13 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_is_kept_for_the_next_call_and_its_end_is_a_lost_answer() {
+    fn a_connection_is_reused_and_its_end_is_a_lost_response() {
         let ok = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}";
         let results = calls(serve(Box::leak(Box::new([ok, ok]))), 3, Duration::from_secs(20));
-        assert_eq!(results, [Ok(answer(200, "{}")), Ok(answer(200, "{}")), Err(NoAnswer::Lost)]);
+        assert_eq!(
+            results,
+            [Ok(answer(200, "{}")), Ok(answer(200, "{}")), Err(TransportError::Lost)]
+        );
     }
 
     #[test]
@@ -248,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_has_ended_with_the_answer_that_says_so() {
+    fn a_connection_ends_with_the_response_that_closes_it() {
         let address = serve(&["HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"]);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
@@ -262,7 +272,7 @@ mod tests {
     #[test]
     fn silence_ends_at_the_deadline() {
         let results = calls(serve(&[]), 1, Duration::from_millis(50));
-        assert_eq!(results, [Err(NoAnswer::TimedOut)]);
+        assert_eq!(results, [Err(TransportError::TimedOut)]);
     }
 
     #[test]
@@ -270,6 +280,6 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let opened = runtime.block_on(Connection::open(address));
-        assert_eq!(opened.err(), Some(NoAnswer::NotConnected));
+        assert_eq!(opened.err(), Some(TransportError::NotConnected));
     }
 }

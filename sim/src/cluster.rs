@@ -52,7 +52,7 @@ const STALE: Duration = Duration::from_secs(1);
 /// How long a host is down whose process has ended.
 const RESTART: Duration = Duration::from_millis(100);
 /// How much later than one host's delayed responses the next host's arrive.
-const BETWEEN_ANSWERS: Duration = Duration::from_millis(5);
+const BETWEEN_RESPONSES: Duration = Duration::from_millis(5);
 /// No bit is flipped in a log that is shorter.
 const FLIP_BYTES_MIN: u64 = 4 << 10;
 /// How many packets wait at a socket: turmoil panics at the next one.
@@ -130,7 +130,7 @@ pub struct Counts {
     /// Leaders that crashed as a follower came back that was behind.
     pub stale: u64,
     /// Leaders whose responses were late.
-    pub late_answers: u64,
+    pub late_responses: u64,
     /// Fsyncs made to fail.
     pub failed_syncs: u64,
     /// Disks that were slow.
@@ -496,7 +496,7 @@ impl Cluster<'_> {
                 self.cut(schedule::cuts(fault, place, self.size()), until);
                 self.leader_dies_at = Some(until);
             }
-            Fault::LateAnswers => leader.into_iter().for_each(|to| self.delay_answers(to, lasts)),
+            Fault::LateAnswers => leader.into_iter().for_each(|to| self.delay_responses(to, lasts)),
             Fault::SlowDisk(victim, ms) => {
                 let place = hit(victim);
                 self.note(&format!("the disk of {} takes {ms} ms for {lasts:?}", HOSTS[place]));
@@ -538,13 +538,13 @@ impl Cluster<'_> {
     }
 
     /// Delays the responses to the leader, so that they arrive one after the other.
-    fn delay_answers(&mut self, leader: HostIndex, lasts: Duration) {
+    fn delay_responses(&mut self, leader: HostIndex, lasts: Duration) {
         self.note(&format!("answers to {} take {lasts:?}", HOSTS[leader]));
-        self.counts.late_answers += 1;
+        self.counts.late_responses += 1;
         let mut until = self.elapsed() + lasts;
         for place in (0..self.size()).filter(|place| *place != leader) {
-            self.reach.delay_answers(place, leader, until);
-            until += BETWEEN_ANSWERS;
+            self.reach.delay_responses(place, leader, until);
+            until += BETWEEN_RESPONSES;
         }
     }
 

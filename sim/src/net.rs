@@ -67,12 +67,12 @@ impl Reach {
     }
 
     /// Delays one host's responses to another until this time.
-    pub fn delay_answers(&self, from: HostIndex, to: HostIndex, until: Duration) {
+    pub fn delay_responses(&self, from: HostIndex, to: HostIndex, until: Duration) {
         self.0.lock().expect("nothing panics in here").late.insert((from, to), until);
     }
 
     /// How long the responses of one host to another are still under way.
-    fn answers_arrive_in(&self, from: HostIndex, to: HostIndex) -> Option<Duration> {
+    fn responses_arrive_in(&self, from: HostIndex, to: HostIndex) -> Option<Duration> {
         let until = *self.0.lock().expect("nothing panics in here").late.get(&(from, to))?;
         let left = until.saturating_sub(turmoil::sim_elapsed()?);
         (!left.is_zero()).then_some(left)
@@ -121,7 +121,7 @@ impl Net for SimNet {
                 }
                 Fate::Open => {
                     let stream = TcpStream::connect(address).await?;
-                    let answers = Answers {
+                    let answers = ResponseDelay {
                         reach: self.reach.clone(),
                         ends: (to, self.place),
                         arrival: None,
@@ -162,25 +162,25 @@ impl Listener for SimListener {
 fn counted(
     stream: TcpStream,
     deliveries: &Deliveries,
-    dialled: Option<(Answers, Recorder)>,
+    dialled: Option<(ResponseDelay, Recorder)>,
 ) -> Box<dyn Connection> {
     let (answers, first_write) = dialled.unzip();
     Box::new(Counted { stream, deliveries: Arc::clone(deliveries), answers, first_write })
 }
 
 /// Delays the responses on a connection to the host that opened it.
-struct Answers {
+struct ResponseDelay {
     reach: Reach,
     /// The host that responds, and the one that it responds to.
     ends: (HostIndex, HostIndex),
     arrival: Option<Pin<Box<Sleep>>>,
 }
 
-impl Answers {
+impl ResponseDelay {
     /// Ready while none is under way.
     fn poll_arrived(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let (from, to) = self.ends;
-        while let Some(left) = self.reach.answers_arrive_in(from, to) {
+        while let Some(left) = self.reach.responses_arrive_in(from, to) {
             let arrival = self.arrival.insert(Box::pin(sleep(left)));
             ready!(arrival.as_mut().poll(context));
         }
@@ -193,7 +193,7 @@ struct Counted {
     stream: TcpStream,
     deliveries: Deliveries,
     /// `None` where it was accepted.
-    answers: Option<Answers>,
+    answers: Option<ResponseDelay>,
     /// Counts a handshake. `None` where it was accepted, and after the first write.
     first_write: Option<Recorder>,
 }

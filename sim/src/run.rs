@@ -70,7 +70,7 @@ pub const RARE: [&str; 8] = [
     FLIPS_REFUSED,
     HANDED_ON,
     LEADER_PARTITIONS,
-    LATE_ANSWERS,
+    LATE_RESPONSES,
     DATAGRAMS_LOST,
     DATAGRAMS_REPEATED,
     DATAGRAMS_OVERTAKEN,
@@ -84,7 +84,7 @@ const REFUSED_WRITES: &str = "writes to full disks";
 /// Leaders that were cut off.
 const LEADER_PARTITIONS: &str = "leader partitions";
 /// Leaders that were replaced while responses to them were under way.
-const LATE_ANSWERS: &str = "late answers";
+const LATE_RESPONSES: &str = "late answers";
 /// The datagram faults that hit gossip.
 const DATAGRAMS_LOST: &str = "datagrams lost";
 const DATAGRAMS_REPEATED: &str = "datagrams repeated";
@@ -355,7 +355,7 @@ impl Run<'_> {
             ("splits", counts.splits),
             ("clock jumps", counts.jumps),
             ("stale followers", counts.stale),
-            (LATE_ANSWERS, counts.late_answers),
+            (LATE_RESPONSES, counts.late_responses),
             ("failed syncs", counts.failed_syncs),
             ("hashes agreed", self.oracle.agreed),
             ("snapshot index", self.oracle.snapshot_index),

@@ -202,7 +202,7 @@ pub fn plan(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec
     if has_changes(seed) {
         story.extend(spread(rng, &CHANGES, from, until));
     }
-    story.extend(late_answers(rng, seed, from, until));
+    story.extend(late_responses(rng, seed, from, until));
     story.sort_by_key(|planned| planned.at);
     story
 }
@@ -223,10 +223,10 @@ fn spread(rng: &mut StdRng, faults: &[Fault], from: Duration, until: Duration) -
 }
 
 /// How long a leader is cut off after the first of its late responses have come.
-const AFTER_ANSWERS: Duration = Duration::from_millis(100);
+const AFTER_RESPONSES: Duration = Duration::from_millis(100);
 
 /// Twice, a leader is replaced while responses to it are under way, and gets them before it hears of its successor.
-fn late_answers(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec<Planned> {
+fn late_responses(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec<Planned> {
     let lease = Duration::from_millis(timers(seed).0.election_max_ms);
     // Without responses it takes no write once its lease is over: by then the others have its whole log.
     let before_cut = lease.mul_f64(1.1);
@@ -234,11 +234,11 @@ fn late_answers(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) ->
     let lasts = lease.mul_f64(3.6);
     let half = until.saturating_sub(from) / 2;
     let pair = |begins: Duration| {
-        let room = half.saturating_sub(lasts + AFTER_ANSWERS);
+        let room = half.saturating_sub(lasts + AFTER_RESPONSES);
         let at = begins + room.mul_f64(rng.random_range(0.0..1.0));
         let cut_off = Planned {
             at: at + before_cut,
-            lasts: lasts.saturating_sub(before_cut) + AFTER_ANSWERS,
+            lasts: lasts.saturating_sub(before_cut) + AFTER_RESPONSES,
             fault: Fault::Isolate(Victim::Leader),
         };
         [Planned { at, lasts, fault: Fault::LateAnswers }, cut_off]

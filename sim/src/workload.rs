@@ -75,7 +75,7 @@ pub fn is_checked(queue: &QueueName) -> bool {
 
 /// The reason why a command has no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum NoAnswer {
+enum CommandError {
     /// A voter is short of disk space or memory.
     Full,
     /// The rules rejected it, it wasn't applied for another reason, or its outcome is unknown.
@@ -266,15 +266,15 @@ impl Client {
     }
 
     /// Like [`Client::ask`], for a command that isn't in the history. Leaves out a command that the log doesn't know yet.
-    async fn answer(&self, command: Command) -> Result<CommandReply, NoAnswer> {
+    async fn answer(&self, command: Command) -> Result<CommandReply, CommandError> {
         if command.since() > self.handle.log_version().in_force {
-            return Err(NoAnswer::Other);
+            return Err(CommandError::Other);
         }
         for _ in 0..=REPEATS {
             match self.submit(command.clone()).await {
-                Ok(Ok(Outcome { result, .. })) => return result.map_err(|_| NoAnswer::Other),
+                Ok(Ok(Outcome { result, .. })) => return result.map_err(|_| CommandError::Other),
                 Ok(Err(Unavailable::NotApplied(Reason::DiskFull | Reason::MemoryFull))) => {
-                    return Err(NoAnswer::Full);
+                    return Err(CommandError::Full);
                 }
                 Ok(Err(Unavailable::NotApplied(_))) => break,
                 Ok(Err(Unavailable::OutcomeUnknown)) | Err(_) => {
@@ -282,7 +282,7 @@ impl Client {
                 }
             }
         }
-        Err(NoAnswer::Other)
+        Err(CommandError::Other)
     }
 }
 
@@ -316,7 +316,7 @@ impl workload::Client for Client {
         self.handle.wall_ms()
     }
 
-    async fn answer_to(&mut self, call: &Call) -> Option<Value> {
+    async fn execute(&mut self, call: &Call) -> Option<Value> {
         let Ending::Ok { res, .. } = self.ask(call).await else { return None };
         if call.f == Function::Get {
             self.recorder.count(READS);
@@ -408,7 +408,7 @@ fn new_job(queue: &str, id: JobId) -> NewJob {
 }
 
 /// As `jepsen_like::classify`, for a call in the same process.
-fn ending(answer: commands::Answered) -> Ending {
+fn ending(answer: commands::SubmitResult) -> Ending {
     match answer {
         Err(_) => Ending::Info(failure("timeout", true)),
         Ok(Err(Unavailable::OutcomeUnknown)) => Ending::Info(failure("outcome_unknown", true)),

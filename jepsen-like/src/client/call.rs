@@ -6,21 +6,21 @@ use jepsen_like::{
 };
 use serde_json::Value;
 
-use crate::http::{Answer, NoAnswer};
+use crate::http::{HttpResponse, TransportError};
 
 /// The entry for the history, and the body of a success.
 pub(super) fn judged(
     f: Function,
-    result: Result<Answer, NoAnswer>,
+    result: Result<HttpResponse, TransportError>,
 ) -> (Kind, Option<Failure>, Value) {
     let outcome = match result {
         Ok(answer) => {
             let body = serde_json::from_slice(&answer.body).ok();
             Outcome::Answered { status: answer.status, body }
         }
-        Err(NoAnswer::NotConnected) => Outcome::NotConnected,
-        Err(NoAnswer::Lost) => Outcome::Closed(Sent::Perhaps),
-        Err(NoAnswer::TimedOut) => Outcome::TimedOut(Sent::Perhaps),
+        Err(TransportError::NotConnected) => Outcome::NotConnected,
+        Err(TransportError::Lost) => Outcome::Closed(Sent::Perhaps),
+        Err(TransportError::TimedOut) => Outcome::TimedOut(Sent::Perhaps),
     };
     let class = classify(f, &outcome);
     // A refusal by the rules is a response: there is no such job.
@@ -54,8 +54,8 @@ mod tests {
 
     use super::*;
 
-    fn answer(status: u16, body: &Value) -> Answer {
-        Answer { status, body: body.to_string().into() }
+    fn answer(status: u16, body: &Value) -> HttpResponse {
+        HttpResponse { status, body: body.to_string().into() }
     }
 
     #[test]
@@ -71,9 +71,9 @@ mod tests {
 
     #[test]
     fn what_nobody_answered_is_unknown_and_a_read_of_it_nothing() {
-        assert_eq!(judged(Function::Add, Err(NoAnswer::TimedOut)).0, Kind::Info);
-        assert_eq!(judged(Function::Add, Err(NoAnswer::NotConnected)).0, Kind::Fail);
-        assert_eq!(judged(Function::Get, Err(NoAnswer::Lost)).0, Kind::Fail);
+        assert_eq!(judged(Function::Add, Err(TransportError::TimedOut)).0, Kind::Info);
+        assert_eq!(judged(Function::Add, Err(TransportError::NotConnected)).0, Kind::Fail);
+        assert_eq!(judged(Function::Get, Err(TransportError::Lost)).0, Kind::Fail);
     }
 
     #[test]
@@ -85,6 +85,6 @@ mod tests {
         };
         assert_eq!(kind(refused(404, "not_found")).as_deref(), Some("not_read"));
         assert_eq!(kind(refused(503, "no_leader")).as_deref(), Some(UNSERVED));
-        assert_eq!(kind(Err(NoAnswer::TimedOut)).as_deref(), Some(UNSERVED));
+        assert_eq!(kind(Err(TransportError::TimedOut)).as_deref(), Some(UNSERVED));
     }
 }

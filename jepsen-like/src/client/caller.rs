@@ -18,7 +18,7 @@ use tokio::time::{sleep, sleep_until};
 
 use super::{call::judged, downstream::Downstream, lengthen::lengthened, pace::Pace};
 use crate::{
-    http::{Answer, Connection, NoAnswer, failure_of},
+    http::{Connection, HttpResponse, TransportError, failure_of},
     monitor,
     nemesis::agents,
     recorder::Recorder,
@@ -94,7 +94,7 @@ impl Scene {
         }
     }
 
-    pub(crate) async fn connect(&self, node: usize) -> Result<Connection, NoAnswer> {
+    pub(crate) async fn connect(&self, node: usize) -> Result<Connection, TransportError> {
         let connection = Connection::open(self.nodes[node].1).await?;
         Ok(connection.with_token(self.token.clone()))
     }
@@ -274,7 +274,7 @@ impl Caller {
             Ok(connection) => self.send_over(connection, &sent).await,
             Err(error) => Err(error),
         };
-        if !matches!(result, Err(NoAnswer::NotConnected)) {
+        if !matches!(result, Err(TransportError::NotConnected)) {
             self.pace.count();
         }
         let failure = failure_of(&result);
@@ -338,13 +338,13 @@ impl Caller {
     }
 
     /// Makes one try that isn't recorded.
-    pub(super) async fn send(&mut self, call: &Call) -> Result<Answer, NoAnswer> {
+    pub(super) async fn send(&mut self, call: &Call) -> Result<HttpResponse, TransportError> {
         let connection = self.connection().await?;
         self.send_over(connection, call).await
     }
 
     /// The kept connection, or a new one. A node that has ended it, or takes none, is left for the next.
-    async fn connection(&mut self) -> Result<Connection, NoAnswer> {
+    async fn connection(&mut self) -> Result<Connection, TransportError> {
         match self.connection.take() {
             Some((kept, _)) if kept.has_ended() => self.leave(),
             Some((kept, since)) if since.elapsed() < IDLE_MAX => return Ok(kept),
@@ -357,7 +357,7 @@ impl Caller {
             }
         }
         sleep(PAUSE).await;
-        Err(NoAnswer::NotConnected)
+        Err(TransportError::NotConnected)
     }
 
     /// Leaves a node that does not respond as it should, too.
@@ -365,7 +365,7 @@ impl Caller {
         &mut self,
         mut connection: Connection,
         call: &Call,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         let (method, body) = match &call.body {
             Value::Null => (Method::GET, Bytes::new()),
             body => (Method::POST, body.to_string().into()),
@@ -438,7 +438,7 @@ impl Client for Caller {
         u64::try_from(now.as_millis()).unwrap_or_default()
     }
 
-    async fn answer_to(&mut self, call: &Call) -> Option<Value> {
+    async fn execute(&mut self, call: &Call) -> Option<Value> {
         match self.ask(call).await {
             Ending::Ok(answer) => Some(answer),
             Ending::Fail(_) | Ending::Info(_) => None,
@@ -449,7 +449,7 @@ impl Client for Caller {
         self.scene.knows_next && self.random.below(2) == 0
     }
 
-    async fn answer_to_both(&mut self, end: &Call, claim: &Call) -> Option<Value> {
+    async fn execute_with_claim(&mut self, end: &Call, claim: &Call) -> Option<Value> {
         self.ask_both(end, Some(claim)).await.1
     }
 

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     background::runtime,
     exit::RunError,
-    http::{Answer, Connection, NoAnswer, failure_of},
+    http::{Connection, HttpResponse, TransportError, failure_of},
     monitor,
     texts::shorten,
 };
@@ -104,7 +104,7 @@ impl Questions {
 
     /// Repeats a call until the node responds.
     pub(crate) fn ask(&mut self, node: usize, path: &str) -> Result<Value, RunError> {
-        Ok(self.ask_until(node, path, Answer::is_ok)?.json())
+        Ok(self.ask_until(node, path, HttpResponse::is_ok)?.json())
     }
 
     /// Like `ask`, but returns `None` if there is no such thing.
@@ -117,8 +117,8 @@ impl Questions {
         &mut self,
         node: usize,
         path: &str,
-        is_answer: fn(&Answer) -> bool,
-    ) -> Result<Answer, RunError> {
+        is_answer: fn(&HttpResponse) -> bool,
+    ) -> Result<HttpResponse, RunError> {
         let begun = Instant::now();
         loop {
             let result = self.call(node, Method::GET, path);
@@ -142,7 +142,7 @@ impl Questions {
         node: usize,
         method: Method,
         path: &str,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         let kept = self.connection.take().filter(|(kept, _)| *kept == node);
         let (scene, runtime) = (&self.scene, &self.runtime);
         let (connection, answer) = runtime.block_on(async {

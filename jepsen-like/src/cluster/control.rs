@@ -10,7 +10,7 @@ use tokio::{net::TcpStream, runtime::Runtime};
 use crate::{
     background::runtime,
     exit::RunError,
-    http::{Answer, Connection, Head, NoAnswer},
+    http::{Connection, HttpResponse, RequestHead, TransportError},
 };
 
 /// A node that does not respond within this is taken for one that cannot.
@@ -53,7 +53,7 @@ impl Control {
         address: SocketAddr,
         path: &str,
         token: String,
-    ) -> Result<u16, NoAnswer> {
+    ) -> Result<u16, TransportError> {
         self.runtime.block_on(async {
             let mut connection = Connection::open(address).await?.with_token(Some(token));
             let answer = connection.call(Method::GET, path, Bytes::new(), LIMIT).await?;
@@ -72,7 +72,7 @@ impl Control {
         address: SocketAddr,
         path: &str,
         body: &Value,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         self.post_within(address, path, body, LIMIT)
     }
 
@@ -83,7 +83,7 @@ impl Control {
         path: &str,
         body: &Value,
         limit: Duration,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         self.call(address, Method::POST, path, body.to_string().into(), limit)
     }
 
@@ -95,10 +95,10 @@ impl Control {
         (method, path): (Method, &str),
         body: &Value,
         limit: Duration,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         self.runtime.block_on(async {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
-            let stream = stream.map_err(|_| NoAnswer::NotConnected)?;
+            let stream = stream.map_err(|_| TransportError::NotConnected)?;
             let mut connection = Connection::over(stream, address).await?;
             connection.call(method, path, body.to_string().into(), limit).await
         })
@@ -111,7 +111,7 @@ impl Control {
         path: &str,
         body: Bytes,
         limit: Duration,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         self.call_with(address, (method, path, &[]), body, limit)
     }
 
@@ -119,15 +119,15 @@ impl Control {
     pub(crate) fn call_with(
         &self,
         address: SocketAddr,
-        head: Head<'_>,
+        head: RequestHead<'_>,
         body: Bytes,
         limit: Duration,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         self.runtime.block_on(async {
             let kept = self.connections.borrow_mut().remove(&address);
             if let Some(mut connection) = kept {
                 match connection.call_with(head.clone(), body.clone(), limit).await {
-                    Err(NoAnswer::Lost) => {}
+                    Err(TransportError::Lost) => {}
                     result => return self.keep(address, connection, result),
                 }
             }
@@ -141,8 +141,8 @@ impl Control {
         &self,
         address: SocketAddr,
         connection: Connection,
-        result: Result<Answer, NoAnswer>,
-    ) -> Result<Answer, NoAnswer> {
+        result: Result<HttpResponse, TransportError>,
+    ) -> Result<HttpResponse, TransportError> {
         if result.is_ok() {
             self.connections.borrow_mut().insert(address, connection);
         }

@@ -12,7 +12,7 @@ use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 use serde_json::Value;
 
 use super::{Cluster, nodes::place};
-use crate::{exit::RunError, http::Answer, network::inside};
+use crate::{exit::RunError, http::HttpResponse, network::inside};
 
 /// How long one request waits for a change of voters.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -72,7 +72,7 @@ impl Cluster {
         asked: usize,
         (method, path): (Method, &str),
         body: &Value,
-    ) -> Option<Answer> {
+    ) -> Option<HttpResponse> {
         let (label, address) = (&self.nodes[asked].label, self.nodes[asked].http);
         if !self.network.has_namespaces() {
             return self.control.call(address, method, path, body.to_string().into(), LIMIT).ok();

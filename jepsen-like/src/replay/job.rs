@@ -147,7 +147,7 @@ impl JobNotes {
     }
 
     /// A call about this job was answered: `Ok` or `Fail`.
-    pub(super) fn on_answer(&mut self, operation: &Operation) {
+    pub(super) fn on_response(&mut self, operation: &Operation) {
         let (invoke, completion) = (&operation.invoke, &operation.completion);
         let is_refused = completion.kind == Kind::Fail;
         if is_refused || !completion.is_duplicate() {

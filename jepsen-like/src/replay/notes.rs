@@ -129,7 +129,7 @@ impl Replay {
         let is_about_one = !matches!(invoke.f, Function::Add | Function::Claim);
         let Some(job) = invoke.job.as_deref().filter(|_| is_about_one) else { return };
         if let Some(number) = self.names.known(job) {
-            self.jobs[number as usize].on_answer(operation);
+            self.jobs[number as usize].on_response(operation);
         } else if let Some(call) =
             self.early.iter().position(|(about, f)| about == job && *f == invoke.f)
         {

@@ -25,13 +25,13 @@ pub trait Client {
     fn now_ms(&self) -> u64;
     /// Makes a call, and repeats it under the same identity while its outcome is unknown. Returns the response of a
     /// success.
-    fn answer_to(&mut self, call: &Call) -> impl Future<Output = Option<Value>>;
+    fn execute(&mut self, call: &Call) -> impl Future<Output = Option<Value>>;
     /// Whether to claim the next job with the completion of this one.
     fn claims_next(&mut self) -> bool {
         false
     }
     /// Makes a call that ends a job, together with a claim. Returns the response to the claim.
-    fn answer_to_both(
+    fn execute_with_claim(
         &mut self,
         _end: &Call,
         _claim: &Call,

@@ -31,7 +31,7 @@ pub async fn produce(client: &mut impl Client, habits: &'static Habits) {
             }
         }
     };
-    client.answer_to(&call).await;
+    client.execute(&call).await;
 }
 
 /// The add of a job that there has never been; none while its queue has enough.

@@ -69,7 +69,7 @@ fn a_claim(
 }
 
 async fn claimed(client: &mut impl Client, claim: Call) -> Option<Held> {
-    let work = client.answer_to(&claim).await?;
+    let work = client.execute(&claim).await?;
     held(&work, claim)
 }
 
@@ -147,14 +147,14 @@ async fn complete_and_claim(
     for claim in [&mut claim.args, &mut claim.body] {
         claim.as_object_mut()?.remove("wait_ms");
     }
-    let work = client.answer_to_both(&complete, &claim).await?;
+    let work = client.execute_with_claim(&complete, &claim).await?;
     held(&work, claim)
 }
 
 /// Completes a job, and perhaps has others follow.
 pub async fn complete(client: &mut impl Client, held: &Held, then: Option<Value>) {
     let call = completion(client, held, then);
-    client.answer_to(&call).await;
+    client.execute(&call).await;
 }
 
 fn completion(client: &mut impl Client, held: &Held, then: Option<Value>) -> Call {
@@ -170,5 +170,5 @@ fn completion(client: &mut impl Client, held: &Held, then: Option<Value>) -> Cal
 /// A call of the holder.
 async fn ask(client: &mut impl Client, f: Function, held: &Held, args: Value) {
     let call = Call::of_holder(f, client.name(), &held.job, held.token, args);
-    client.answer_to(&call).await;
+    client.execute(&call).await;
 }

@@ -66,11 +66,11 @@ pub const COMMANDS: [&str; 43] = [
 ];
 
 /// The response to one attempt.
-pub(super) type Answered = Result<Result<Outcome, Unavailable>, Elapsed>;
+pub(super) type SubmitResult = Result<Result<Outcome, Unavailable>, Elapsed>;
 
 impl Client {
     /// Returns a future that submits a command once.
-    pub(super) fn submit(&self, command: Command) -> impl Future<Output = Answered> + use<> {
+    pub(super) fn submit(&self, command: Command) -> impl Future<Output = SubmitResult> + use<> {
         let (handle, recorder) = (self.handle.clone(), self.recorder.clone());
         let rounds = Arc::clone(&self.rounds);
         let is_limited = self.made.is_multiple_of(4)

@@ -17,7 +17,7 @@ use rand::RngExt;
 use tokio::time;
 
 use self::rounds::{Stage, Target};
-use super::{Client, HOLD, NoAnswer, name, new_job};
+use super::{Client, CommandError, HOLD, name, new_job};
 use crate::{
     conditions::{ADDS_AFTER_PURGES, LONGEST_PAYLOADS},
     texts::{mark_of, text},
@@ -104,7 +104,7 @@ impl Client {
             }
             Target::Memory => (0..16).map(|_| self.tagged_job()).collect(),
         };
-        if self.add(jobs).await == Err(NoAnswer::Full) {
+        if self.add(jobs).await == Err(CommandError::Full) {
             self.rounds.on_refused();
         }
     }
@@ -136,7 +136,7 @@ impl Client {
         is_taken
     }
 
-    async fn add(&mut self, jobs: Vec<NewJob>) -> Result<(), NoAnswer> {
+    async fn add(&mut self, jobs: Vec<NewJob>) -> Result<(), CommandError> {
         let has_longest = jobs.iter().any(|job| job.payload.bytes.len() == PAYLOAD_BYTES_MAX);
         self.answer(Command::Add(Add { jobs })).await?;
         if has_longest {

@@ -23,7 +23,7 @@ use crate::{
     background::BackgroundThread,
     cluster::{Cluster, Control},
     exit::RunError,
-    http::Answer,
+    http::HttpResponse,
     monitor::{
         asker::{Asker, LIMIT},
         leftovers::Leftovers,
@@ -245,6 +245,6 @@ fn get(cluster: &Cluster, path: &str) -> Result<Value, RunError> {
     cluster.eventually(&format!("GET {path} is answered"), || {
         let answer =
             cluster.control.call(cluster.nodes[0].http, Method::GET, path, "".into(), LIMIT);
-        answer.ok().filter(Answer::is_ok).map(|answer| answer.json())
+        answer.ok().filter(HttpResponse::is_ok).map(|answer| answer.json())
     })
 }

@@ -14,7 +14,7 @@ use super::{commands::QUEUES, ledger::Ledger};
 use crate::{
     cluster::{Cluster, Control},
     exit::RunError,
-    http::Answer,
+    http::HttpResponse,
     recorder::Recorder,
     report::{Happened, Step},
     scenario::{
@@ -184,7 +184,7 @@ impl<'a> Filler<'a> {
                             Bytes::new(),
                             CALL_LIMIT,
                         );
-                        answer.ok().filter(Answer::is_ok).map(|answer| answer.json())
+                        answer.ok().filter(HttpResponse::is_ok).map(|answer| answer.json())
                     })?;
                     for job in page["items"].as_array().into_iter().flatten() {
                         self.ledger.check(job).map_err(wrong)?;

@@ -11,7 +11,7 @@ use super::{
     stage::Said,
     stock::{self, LONG_MS, SOON_MS, Shelf},
 };
-use crate::{cluster::Cluster, exit::RunError, http::Answer};
+use crate::{cluster::Cluster, exit::RunError, http::HttpResponse};
 
 /// The most that one call takes.
 const BATCH: usize = 1_000;
@@ -138,7 +138,7 @@ pub(super) fn done(cluster: &Cluster, path: &str, body: &Value) -> Result<Value,
     succeeded(&ask(cluster, 0, &Method::POST, path, body)?, path)
 }
 
-fn succeeded(answer: &Answer, what: &str) -> Result<Value, RunError> {
+fn succeeded(answer: &HttpResponse, what: &str) -> Result<Value, RunError> {
     let said = answer.json();
     if answer.is_ok() {
         return Ok(said);
@@ -153,7 +153,7 @@ pub(super) fn ask(
     method: &Method,
     path: &str,
     body: &Value,
-) -> Result<Answer, RunError> {
+) -> Result<HttpResponse, RunError> {
     let address = cluster.nodes[node].http;
     cluster.eventually(&format!("{method} {path}"), || {
         let sent = if body.is_null() { Bytes::new() } else { body.to_string().into() };

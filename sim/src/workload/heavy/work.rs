@@ -18,7 +18,7 @@ use crate::{
         LONGEST_ERRORS, LONGEST_PROGRESS, LONGEST_RESULTS, RESULTS_SHORTENED, RESULTS_WHILE_FULL,
     },
     texts::text,
-    workload::{Client, HOLD, NoAnswer, PATIENCE, commands::SHORT_RESULT_BYTES, name},
+    workload::{Client, CommandError, HOLD, PATIENCE, commands::SHORT_RESULT_BYTES, name},
 };
 
 /// The length of a lease, ms.
@@ -92,7 +92,7 @@ impl Client {
             Command::Complete(complete)
         };
         let mut answer = self.answer(command).await;
-        if answer == Err(NoAnswer::Full) {
+        if answer == Err(CommandError::Full) {
             let result = Some(text("result", SHORT_RESULT_BYTES));
             let short = Complete { holding, result, then: Vec::new() };
             answer = self.answer(Command::Complete(short)).await;
