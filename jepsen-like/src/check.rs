@@ -7,7 +7,7 @@ use std::{
 };
 
 use jepsen_like::{
-    Overall,
+    OverallVerdict,
     checker::{Finding, Verdict},
     history::write_line,
     judge_history,
@@ -27,7 +27,7 @@ pub(crate) fn check(path: &Path) -> Result<u8, RunError> {
     let mut text = vec![];
     report(&mut text, &findings).map_err(RunError::harness("report"))?;
     print_stdout(&String::from_utf8_lossy(&text));
-    Ok(exit_code(Overall::of(&findings)))
+    Ok(exit_code(OverallVerdict::of(&findings)))
 }
 
 fn report(out: &mut impl Write, findings: &[Finding]) -> io::Result<()> {
@@ -43,10 +43,10 @@ fn report(out: &mut impl Write, findings: &[Finding]) -> io::Result<()> {
     Ok(())
 }
 
-const fn exit_code(overall: Overall) -> u8 {
+const fn exit_code(overall: OverallVerdict) -> u8 {
     match overall {
-        Overall::Valid => exit::VALID,
-        Overall::Violated => exit::VIOLATED,
-        Overall::Unknown => exit::UNKNOWN,
+        OverallVerdict::Valid => exit::VALID,
+        OverallVerdict::Violated => exit::VIOLATED,
+        OverallVerdict::Unknown => exit::UNKNOWN,
     }
 }

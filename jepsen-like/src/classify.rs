@@ -13,11 +13,11 @@
 
 use serde_json::Value;
 
-use crate::history::{Event, Failure, Function, Kind};
+use crate::history::{Event, EventKind, OperationError, OperationKind};
 
 /// Whether any byte of the request may have reached the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sent {
+pub enum SendState {
     /// Certainly none.
     Nothing,
     /// Some, perhaps all.
@@ -26,15 +26,15 @@ pub enum Sent {
 
 /// The outcome that the client saw.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Outcome {
+pub enum HttpOutcome {
     /// The connection was refused, or the host not found.
     NotConnected,
     /// The client's deadline passed.
-    TimedOut(Sent),
+    TimedOut(SendState),
     /// The connection was reset.
-    Reset(Sent),
+    Reset(SendState),
     /// The connection ended before the response was whole.
-    Closed(Sent),
+    Closed(SendState),
     /// A whole response; `None` when its body is not JSON.
     Answered {
         /// The HTTP status.
@@ -46,9 +46,9 @@ pub enum Outcome {
 
 /// How a call is recorded in the history.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Class {
-    /// A completion of this kind; with its failure unless it is [`Kind::Ok`].
-    Completed(Kind, Option<Failure>),
+pub enum Classification {
+    /// A completion of this kind; with its failure unless it is [`EventKind::Ok`].
+    Completed(EventKind, Option<OperationError>),
     /// Nothing: a read that failed. The recorder drops its invocation too.
     Dropped,
 }
@@ -73,47 +73,47 @@ const REFUSALS: &[(u16, &[&str])] = &[
 ];
 
 /// Says what an outcome of `function` is.
-pub fn classify(function: Function, outcome: &Outcome) -> Class {
+pub fn classify(function: OperationKind, outcome: &HttpOutcome) -> Classification {
     let completed = match outcome {
-        Outcome::NotConnected => failed("refused", Sent::Nothing),
-        Outcome::TimedOut(sent) => failed("timeout", *sent),
-        Outcome::Reset(sent) => failed("reset", *sent),
-        Outcome::Closed(sent) => failed("closed", *sent),
-        Outcome::Answered { status, body } => answered(*status, body.as_ref()),
+        HttpOutcome::NotConnected => failed("refused", SendState::Nothing),
+        HttpOutcome::TimedOut(sent) => failed("timeout", *sent),
+        HttpOutcome::Reset(sent) => failed("reset", *sent),
+        HttpOutcome::Closed(sent) => failed("closed", *sent),
+        HttpOutcome::Answered { status, body } => answered(*status, body.as_ref()),
     };
     match completed {
-        (Kind::Ok, _) => Class::Completed(Kind::Ok, None),
+        (EventKind::Ok, _) => Classification::Completed(EventKind::Ok, None),
         // A broken contract is worth knowing of a read too.
         (kind, failure) if !function.is_read() || failure.kind == UNEXPECTED => {
-            Class::Completed(kind, Some(failure))
+            Classification::Completed(kind, Some(failure))
         }
-        _ => Class::Dropped,
+        _ => Classification::Dropped,
     }
 }
 
-fn failed(kind: &str, sent: Sent) -> (Kind, Failure) {
+fn failed(kind: &str, sent: SendState) -> (EventKind, OperationError) {
     match sent {
-        Sent::Nothing => (Kind::Fail, Failure { kind: kind.into(), sent: false }),
-        Sent::Perhaps => (Kind::Info, Failure { kind: kind.into(), sent: true }),
+        SendState::Nothing => (EventKind::Fail, OperationError { kind: kind.into(), sent: false }),
+        SendState::Perhaps => (EventKind::Info, OperationError { kind: kind.into(), sent: true }),
     }
 }
 
-fn answered(status: u16, body: Option<&Value>) -> (Kind, Failure) {
+fn answered(status: u16, body: Option<&Value>) -> (EventKind, OperationError) {
     let text = |field: &str| body.and_then(|body| body.get(field)).and_then(Value::as_str);
-    let failure = |kind: &str| Failure { kind: kind.to_owned(), sent: true };
+    let failure = |kind: &str| OperationError { kind: kind.to_owned(), sent: true };
     match (status, text("code"), text("applied")) {
-        (200 | 201, None, _) if body.is_some_and(Value::is_object) => (Kind::Ok, failure("")),
-        (504, Some(code @ "outcome_unknown"), Some("unknown")) => (Kind::Info, failure(code)),
+        (200 | 201, None, _) if body.is_some_and(Value::is_object) => (EventKind::Ok, failure("")),
+        (504, Some(code @ "outcome_unknown"), Some("unknown")) => (EventKind::Info, failure(code)),
         (_, Some(code), Some("no")) if status_of(code) == Some(status) => {
-            (Kind::Fail, failure(code))
+            (EventKind::Fail, failure(code))
         }
-        _ => (Kind::Info, failure(UNEXPECTED)),
+        _ => (EventKind::Info, failure(UNEXPECTED)),
     }
 }
 
 /// Whether the cluster didn't take the call: no node responded, or none could. (A call that its rules refuse was
 /// taken.)
-pub fn is_turned_away(failure: &Failure) -> bool {
+pub fn is_unavailable(failure: &OperationError) -> bool {
     let is_busy = status_of(&failure.kind).is_some_and(|status| status >= 429);
     !failure.sent || failure.kind == UNSERVED || is_busy
 }
@@ -124,7 +124,7 @@ pub fn is_turned_away(failure: &Failure) -> bool {
 /// still an `info`, because the server may have claimed a job and released it again.
 pub fn is_unanswered(completion: &Event) -> bool {
     let is_refused = completion.err.as_ref().is_some_and(|err| status_of(&err.kind).is_some());
-    matches!(completion.kind, Kind::Info | Kind::Invoke) && !is_refused
+    matches!(completion.kind, EventKind::Info | EventKind::Invoke) && !is_refused
 }
 
 /// The HTTP status of a refusal; `None` for any other code.
@@ -140,11 +140,11 @@ mod tests {
 
     #[test]
     fn what_the_rules_refuse_is_not_turned_away() {
-        let failure = |kind: &str, sent| Failure { kind: kind.to_owned(), sent };
-        assert!(is_turned_away(&failure("refused", false)));
-        assert!(is_turned_away(&failure("no_leader", true)));
-        assert!(is_turned_away(&failure(UNSERVED, true)));
-        assert!(!is_turned_away(&failure("stale_token", true)));
+        let failure = |kind: &str, sent| OperationError { kind: kind.to_owned(), sent };
+        assert!(is_unavailable(&failure("refused", false)));
+        assert!(is_unavailable(&failure("no_leader", true)));
+        assert!(is_unavailable(&failure(UNSERVED, true)));
+        assert!(!is_unavailable(&failure("stale_token", true)));
     }
 
     /// The server's own document: what it says is not applied is a refusal here, and nothing else is.
@@ -169,43 +169,45 @@ mod tests {
         assert_eq!(known, documented);
     }
 
-    fn error(status: u16, code: &str, applied: &str) -> Outcome {
+    fn error(status: u16, code: &str, applied: &str) -> HttpOutcome {
         let body = json!({"error": "a sentence", "code": code, "retryable": false,
             "applied": applied, "details": {}});
-        Outcome::Answered { status, body: Some(body) }
+        HttpOutcome::Answered { status, body: Some(body) }
     }
 
-    fn kind(class: &Class) -> (Kind, &str) {
+    fn kind(class: &Classification) -> (EventKind, &str) {
         match class {
-            Class::Completed(kind, failure) => (*kind, failure.as_ref().map_or("", |f| &f.kind)),
-            Class::Dropped => panic!("dropped"),
+            Classification::Completed(kind, failure) => {
+                (*kind, failure.as_ref().map_or("", |f| &f.kind))
+            }
+            Classification::Dropped => panic!("dropped"),
         }
     }
 
-    fn write(outcome: &Outcome) -> Class {
-        classify(Function::Complete, outcome)
+    fn write(outcome: &HttpOutcome) -> Classification {
+        classify(OperationKind::Complete, outcome)
     }
 
     #[test]
     fn what_was_never_sent_has_failed() {
-        assert_eq!(kind(&write(&Outcome::NotConnected)), (Kind::Fail, "refused"));
-        for outcome in [Outcome::TimedOut, Outcome::Reset, Outcome::Closed] {
-            assert_eq!(kind(&write(&outcome(Sent::Nothing))).0, Kind::Fail);
+        assert_eq!(kind(&write(&HttpOutcome::NotConnected)), (EventKind::Fail, "refused"));
+        for outcome in [HttpOutcome::TimedOut, HttpOutcome::Reset, HttpOutcome::Closed] {
+            assert_eq!(kind(&write(&outcome(SendState::Nothing))).0, EventKind::Fail);
         }
     }
 
     #[test]
     fn what_was_lost_after_sending_is_unknown() {
-        for outcome in [Outcome::TimedOut, Outcome::Reset, Outcome::Closed] {
-            assert_eq!(kind(&write(&outcome(Sent::Perhaps))).0, Kind::Info);
+        for outcome in [HttpOutcome::TimedOut, HttpOutcome::Reset, HttpOutcome::Closed] {
+            assert_eq!(kind(&write(&outcome(SendState::Perhaps))).0, EventKind::Info);
         }
     }
 
     #[test]
     fn success_is_ok() {
         for status in [200, 201] {
-            let outcome = Outcome::Answered { status, body: Some(json!({"rev": 1})) };
-            assert_eq!(write(&outcome), Class::Completed(Kind::Ok, None));
+            let outcome = HttpOutcome::Answered { status, body: Some(json!({"rev": 1})) };
+            assert_eq!(write(&outcome), Classification::Completed(EventKind::Ok, None));
         }
     }
 
@@ -213,7 +215,7 @@ mod tests {
     fn every_refusal_of_the_table_has_failed() {
         for (status, codes) in REFUSALS {
             for code in *codes {
-                assert_eq!(kind(&write(&error(*status, code, "no"))), (Kind::Fail, *code));
+                assert_eq!(kind(&write(&error(*status, code, "no"))), (EventKind::Fail, *code));
             }
         }
     }
@@ -221,17 +223,17 @@ mod tests {
     #[test]
     fn a_lost_outcome_is_unknown() {
         let class = write(&error(504, "outcome_unknown", "unknown"));
-        assert_eq!(kind(&class), (Kind::Info, "outcome_unknown"));
+        assert_eq!(kind(&class), (EventKind::Info, "outcome_unknown"));
     }
 
     // Whatever breaks the contract may have been applied, and rejects the run.
     #[test]
     fn a_response_outside_the_contract_is_unexpected() {
         let outside = [
-            Outcome::Answered { status: 500, body: None },
-            Outcome::Answered { status: 200, body: None },
-            Outcome::Answered { status: 200, body: Some(json!([])) },
-            Outcome::Answered { status: 204, body: Some(json!({})) },
+            HttpOutcome::Answered { status: 500, body: None },
+            HttpOutcome::Answered { status: 200, body: None },
+            HttpOutcome::Answered { status: 200, body: Some(json!([])) },
+            HttpOutcome::Answered { status: 204, body: Some(json!({})) },
             error(200, "stale_token", "no"),
             error(409, "stale_token", "unknown"),
             error(409, "no_such_code", "no"),
@@ -239,14 +241,14 @@ mod tests {
             error(504, "outcome_unknown", "no"),
         ];
         for outcome in outside {
-            assert_eq!(kind(&write(&outcome)), (Kind::Info, UNEXPECTED), "{outcome:?}");
+            assert_eq!(kind(&write(&outcome)), (EventKind::Info, UNEXPECTED), "{outcome:?}");
         }
     }
 
     #[test]
     fn a_failed_read_is_dropped() {
-        for outcome in [Outcome::TimedOut(Sent::Perhaps), error(503, "no_leader", "no")] {
-            assert_eq!(classify(Function::Get, &outcome), Class::Dropped);
+        for outcome in [HttpOutcome::TimedOut(SendState::Perhaps), error(503, "no_leader", "no")] {
+            assert_eq!(classify(OperationKind::Get, &outcome), Classification::Dropped);
         }
     }
 }

@@ -24,7 +24,7 @@ pub const ATTEMPTS_KEPT: usize = 32;
 
 /// One job in a node's final read.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct JobLine {
+pub struct FinalJobRecord {
     /// The node that responded.
     pub node: String,
     /// The job that it returned.
@@ -33,7 +33,7 @@ pub struct JobLine {
 
 /// The end of a node's final read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReadEnd {
+pub struct FinalEndRecord {
     /// The node that responded.
     pub node: String,
     /// The revision of the read.
@@ -76,7 +76,7 @@ pub struct Attempt {
     pub ended_at_ms: Option<u64>,
     /// The kind of its end; `None` while it lasts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub end: Option<End>,
+    pub end: Option<AttemptOutcome>,
     /// The error that the holder reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -85,7 +85,7 @@ pub struct Attempt {
 /// The ways in which an attempt can end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum End {
+pub enum AttemptOutcome {
     /// By `complete`.
     Completed,
     /// By `fail`.
@@ -108,7 +108,7 @@ impl JobView {
 
     /// The attempts that ended as completed.
     pub fn completed(&self) -> impl Iterator<Item = &Attempt> {
-        self.attempts.iter().filter(|attempt| attempt.end == Some(End::Completed))
+        self.attempts.iter().filter(|attempt| attempt.end == Some(AttemptOutcome::Completed))
     }
 }
 
@@ -122,7 +122,7 @@ pub struct NodeRead {
     lines: u64,
     /// How many of its jobs are identical to those of the first node.
     shared: u64,
-    end: Option<ReadEnd>,
+    end: Option<FinalEndRecord>,
 }
 
 impl NodeRead {
@@ -143,8 +143,8 @@ pub struct FinalRead {
 
 impl FinalRead {
     /// Takes one job.
-    pub fn on_job(&mut self, line: JobLine) {
-        let JobLine { node, job } = line;
+    pub fn on_job(&mut self, line: FinalJobRecord) {
+        let FinalJobRecord { node, job } = line;
         let first = self.first.get_or_insert_with(|| node.clone());
         let known = self.nodes.get(first).filter(|_| *first != node);
         let known = known.and_then(|first| first.jobs.get(&job.work_id));
@@ -159,7 +159,7 @@ impl FinalRead {
     }
 
     /// Takes the end of a node's read.
-    pub fn on_end(&mut self, end: ReadEnd) {
+    pub fn on_end(&mut self, end: FinalEndRecord) {
         let node = self.nodes.entry(end.node.clone()).or_default();
         node.end = Some(end);
     }

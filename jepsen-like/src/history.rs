@@ -21,7 +21,7 @@ use serde_json::Value;
 
 use crate::{
     downstream::StoreWrite,
-    final_read::{JobLine, ReadEnd},
+    final_read::{FinalEndRecord, FinalJobRecord},
     watch::Record,
 };
 
@@ -40,9 +40,9 @@ pub struct Event {
     pub node: String,
     /// Invocation or how it completed.
     #[serde(rename = "type")]
-    pub kind: Kind,
+    pub kind: EventKind,
     /// The operation.
-    pub f: Function,
+    pub f: OperationKind,
     /// The client's request id: repeats of one claim share it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub req: Option<String>,
@@ -66,13 +66,13 @@ pub struct Event {
     pub res: Value,
     /// Why it is `fail` or `info`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub err: Option<Failure>,
+    pub err: Option<OperationError>,
 }
 
 /// Invocation, or how an operation completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum EventKind {
     /// About to be sent.
     Invoke,
     /// It succeeded.
@@ -86,7 +86,7 @@ pub enum Kind {
 /// The operations of the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Function {
+pub enum OperationKind {
     /// Adds one job under the id `job`.
     Add,
     /// Leases at most one job; `ok` without `job` means that none was ready.
@@ -119,14 +119,14 @@ pub enum Function {
     Purge,
 }
 
-impl Function {
+impl OperationKind {
     /// Whether it changes nothing. Then its failure means nothing.
     pub fn is_read(self) -> bool {
         matches!(self, Self::Get | Self::List | Self::Status)
     }
 }
 
-impl std::fmt::Display for Function {
+impl std::fmt::Display for OperationKind {
     /// The name in the history.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.serialize(f)
@@ -136,7 +136,7 @@ impl std::fmt::Display for Function {
 /// Why an operation is not `ok`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Failure {
+pub struct OperationError {
     /// The API's error code, or the transport's (`timeout`, `refused`, …).
     pub kind: String,
     /// Whether any byte of the request may have reached the node.
@@ -158,8 +158,10 @@ impl Event {
     /// `complete`. A job without an id is left out: the workload names all of its jobs.
     pub fn added_jobs(&self) -> Vec<(&str, &Value)> {
         match self.f {
-            Function::Add => self.job.as_deref().map(|job| (job, &self.args)).into_iter().collect(),
-            Function::Complete => self
+            OperationKind::Add => {
+                self.job.as_deref().map(|job| (job, &self.args)).into_iter().collect()
+            }
+            OperationKind::Complete => self
                 .args
                 .get("then")
                 .and_then(Value::as_array)
@@ -177,7 +179,7 @@ impl Event {
 pub struct Operation {
     /// The invocation.
     pub invoke: Arc<Event>,
-    /// The completion. Its kind is never [`Kind::Invoke`].
+    /// The completion. Its kind is never [`EventKind::Invoke`].
     pub completion: Arc<Event>,
 }
 
@@ -193,14 +195,14 @@ impl Operation {
     }
 
     /// The kind of its end.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> EventKind {
         self.completion.kind
     }
 
     /// The grant in the response of a claim that got (or still holds) a job.
     pub fn grant(&self) -> Option<(&str, u64)> {
-        let is_grant = self.invoke.f == Function::Claim
-            && self.kind() == Kind::Ok
+        let is_grant = self.invoke.f == OperationKind::Claim
+            && self.kind() == EventKind::Ok
             && !self.completion.is_lost();
         is_grant.then(|| Some((self.completion.job.as_deref()?, self.completion.tok?)))?
     }
@@ -208,13 +210,13 @@ impl Operation {
 
 /// The content of one line.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Line {
+pub enum HistoryLine {
     /// An event.
     Event(Event),
     /// One job of a node's final read.
-    FinalJob(JobLine),
+    FinalJob(FinalJobRecord),
     /// The end of a node's final read.
-    FinalEnd(ReadEnd),
+    FinalEnd(FinalEndRecord),
     /// A record besides the events, such as a sample or a fault.
     Watched(Record),
     /// A write to the store downstream.
@@ -275,7 +277,7 @@ pub enum HistoryError {
 }
 
 /// Reads records until the end; blank lines are skipped.
-pub fn read_lines(source: impl BufRead) -> impl Iterator<Item = Result<Line, HistoryError>> {
+pub fn read_lines(source: impl BufRead) -> impl Iterator<Item = Result<HistoryLine, HistoryError>> {
     (1u64..)
         .zip(source.lines())
         .filter(|(_, text)| text.as_ref().map_or(true, |text| !text.trim().is_empty()))
@@ -285,7 +287,7 @@ pub fn read_lines(source: impl BufRead) -> impl Iterator<Item = Result<Line, His
         })
 }
 
-fn parse_line(text: &str) -> Result<Line, serde_json::Error> {
+fn parse_line(text: &str) -> Result<HistoryLine, serde_json::Error> {
     #[derive(Deserialize)]
     struct Tag<'a> {
         #[serde(rename = "type", borrow)]
@@ -295,12 +297,12 @@ fn parse_line(text: &str) -> Result<Line, serde_json::Error> {
     }
     let tag: Tag<'_> = serde_json::from_str(text)?;
     Ok(match &*tag.kind {
-        "final_job" => Line::FinalJob(serde_json::from_str(text)?),
-        "final_end" => Line::FinalEnd(serde_json::from_str(text)?),
-        "write" => Line::Write(serde_json::from_str(text)?),
-        "note" => Line::Note(tag.text),
-        kind if Record::is_type(kind) => Line::Watched(serde_json::from_str(text)?),
-        _ => Line::Event(serde_json::from_str(text)?),
+        "final_job" => HistoryLine::FinalJob(serde_json::from_str(text)?),
+        "final_end" => HistoryLine::FinalEnd(serde_json::from_str(text)?),
+        "write" => HistoryLine::Write(serde_json::from_str(text)?),
+        "note" => HistoryLine::Note(tag.text),
+        kind if Record::is_type(kind) => HistoryLine::Watched(serde_json::from_str(text)?),
+        _ => HistoryLine::Event(serde_json::from_str(text)?),
     })
 }
 
@@ -315,7 +317,7 @@ pub fn write_line(out: &mut impl Write, record: &impl Serialize) -> io::Result<(
 
 /// An event as the checkers get it: an invocation, or a completion paired with its invocation.
 #[derive(Debug, Clone)]
-pub enum Step {
+pub enum PairedEvent {
     /// An operation begins.
     Invoked(Arc<Event>),
     /// An operation ends.
@@ -324,18 +326,18 @@ pub enum Step {
 
 /// Pairs invocations with completions, and rejects malformed histories.
 #[derive(Debug, Default)]
-pub struct Pairing {
+pub struct EventPairer {
     open: BTreeMap<u64, Arc<Event>>,
     retired: BTreeSet<u64>,
     last: Option<(u64, u64)>,
 }
 
-impl Pairing {
+impl EventPairer {
     /// Takes the next event.
     ///
     /// # Errors
     /// When the history is not well-formed; nothing is judged after that.
-    pub fn step(&mut self, event: Event) -> Result<Step, HistoryError> {
+    pub fn step(&mut self, event: Event) -> Result<PairedEvent, HistoryError> {
         let (i, process) = (event.i, event.process);
         if self.last.is_some_and(|(last_i, last_t)| i <= last_i || event.t < last_t) {
             return Err(HistoryError::OutOfOrder { i });
@@ -345,19 +347,19 @@ impl Pairing {
             return Err(HistoryError::Retired { i, process });
         }
         let event = Arc::new(event);
-        if event.kind == Kind::Invoke {
+        if event.kind == EventKind::Invoke {
             return match self.open.insert(process, Arc::clone(&event)) {
                 Some(_) => Err(HistoryError::AlreadyOpen { i, process }),
-                None => Ok(Step::Invoked(event)),
+                None => Ok(PairedEvent::Invoked(event)),
             };
         }
         let Some(invoke) = self.open.remove(&process).filter(|invoke| invoke.f == event.f) else {
             return Err(HistoryError::NotOpen { i, process });
         };
-        if event.kind == Kind::Info {
+        if event.kind == EventKind::Info {
             self.retired.insert(process);
         }
-        Ok(Step::Completed(Operation { invoke, completion: event }))
+        Ok(PairedEvent::Completed(Operation { invoke, completion: event }))
     }
 
     /// The operations that never completed: they count as `info`.

@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, io::BufRead, sync::Mutex, thread};
 use crate::{
     checker::{self, Checker, FencedWrite, Finding, InTurn, Verdict},
     downstream::StoreWrite,
-    final_read::{FinalRead, JobLine, ReadEnd},
-    history::{Event, HistoryError, Kind, Line, Pairing, Step, read_lines},
+    final_read::{FinalEndRecord, FinalJobRecord, FinalRead},
+    history::{Event, EventKind, EventPairer, HistoryError, HistoryLine, PairedEvent, read_lines},
     replay::Replay,
     watch::{GapRow, Record, Watched, is_change},
 };
@@ -20,8 +20,8 @@ const INFO_SHARE_PERCENT_MAX: u64 = 20;
 const EVENTS_AT_ONCE: usize = 50_000;
 
 /// Checks a history incrementally.
-pub struct Judge {
-    pairing: Pairing,
+pub struct HistoryChecker {
+    pairing: EventPairer,
     checkers: Vec<Box<dyn Checker>>,
     /// Checks the promises that concern the whole queue.
     replay: Option<Replay>,
@@ -37,7 +37,7 @@ pub struct Judge {
 
 /// The verdict on a whole run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Overall {
+pub enum OverallVerdict {
     /// Every promise was tested and held.
     Valid,
     /// A promise was broken. Outranks unknown: a proof must never be masked.
@@ -46,7 +46,7 @@ pub enum Overall {
     Unknown,
 }
 
-impl Overall {
+impl OverallVerdict {
     /// The verdict on all findings together.
     pub fn of(findings: &[Finding]) -> Self {
         let any = |is: fn(&Verdict) -> bool| findings.iter().any(|finding| is(&finding.verdict));
@@ -60,14 +60,14 @@ impl Overall {
     }
 }
 
-impl Default for Judge {
+impl Default for HistoryChecker {
     /// With every checker.
     fn default() -> Self {
         Self { replay: Some(Replay::default()), ..Self::of(checker::all()) }
     }
 }
 
-impl Judge {
+impl HistoryChecker {
     /// With these checkers, and without what has to know of every pause and purge.
     pub fn with(checkers: Vec<Box<dyn Checker>>) -> Self {
         let mut judge = Self::of(checkers);
@@ -78,7 +78,7 @@ impl Judge {
 
     fn of(checkers: Vec<Box<dyn Checker>>) -> Self {
         Self {
-            pairing: Pairing::default(),
+            pairing: EventPairer::default(),
             checkers,
             replay: None,
             nodes: BTreeSet::new(),
@@ -106,9 +106,9 @@ impl Judge {
     /// Takes the next events, in their order. Of many at once two threads share the work.
     ///
     /// # Errors
-    /// As [`Judge::on_event`].
+    /// As [`HistoryChecker::on_event`].
     pub fn on_events(&mut self, events: Vec<Event>) -> Result<(), HistoryError> {
-        let steps: Result<Vec<Step>, _> =
+        let steps: Result<Vec<PairedEvent>, _> =
             events.into_iter().map(|event| self.step(event)).collect();
         let steps = steps?;
         let half = self.checkers.len() / 2;
@@ -122,21 +122,21 @@ impl Judge {
     }
 
     /// Pairs the next event, and counts what is judged of the whole run.
-    fn step(&mut self, event: Event) -> Result<Step, HistoryError> {
+    fn step(&mut self, event: Event) -> Result<PairedEvent, HistoryError> {
         if !self.nodes.contains(&event.node) {
             self.nodes.insert(event.node.clone());
         }
         let step = self.pairing.step(event)?;
         match &step {
-            Step::Invoked(invoke) => {
+            PairedEvent::Invoked(invoke) => {
                 self.writes += u64::from(!invoke.f.is_read());
                 self.downstream.on_invoke(invoke);
                 self.in_turn.on_invoke(invoke);
             }
-            Step::Completed(operation) => {
+            PairedEvent::Completed(operation) => {
                 let completion = &operation.completion;
                 let is_write = !completion.f.is_read();
-                self.infos += u64::from(is_write && completion.kind == Kind::Info);
+                self.infos += u64::from(is_write && completion.kind == EventKind::Info);
                 let kind = completion.err.as_ref().map(|failure| failure.kind.as_str());
                 self.unexpected += u64::from(kind == Some("unexpected_response"));
                 self.watched.on_completion(operation);
@@ -148,12 +148,12 @@ impl Judge {
     }
 
     /// Takes one job of a node's final read.
-    pub fn on_final_job(&mut self, line: JobLine) {
+    pub fn on_final_job(&mut self, line: FinalJobRecord) {
         self.read.on_job(line);
     }
 
     /// Takes the end of a node's final read.
-    pub fn on_final_end(&mut self, end: ReadEnd) {
+    pub fn on_final_end(&mut self, end: FinalEndRecord) {
         self.read.on_end(end);
     }
 
@@ -212,12 +212,12 @@ impl Judge {
 }
 
 /// Passes the events to each of these checkers.
-fn show(checkers: &mut [Box<dyn Checker>], steps: &[Step]) {
+fn show(checkers: &mut [Box<dyn Checker>], steps: &[PairedEvent]) {
     for checker in checkers {
         for step in steps {
             match step {
-                Step::Invoked(invoke) => checker.on_invoke(invoke),
-                Step::Completed(operation) => checker.on_completion(operation),
+                PairedEvent::Invoked(invoke) => checker.on_invoke(invoke),
+                PairedEvent::Completed(operation) => checker.on_completion(operation),
             }
         }
     }
@@ -249,20 +249,22 @@ fn finish(
 /// # Errors
 /// When it cannot be read or is not well-formed.
 pub fn judge_history(source: impl BufRead) -> Result<Vec<Finding>, HistoryError> {
-    let mut judge = Judge::default();
+    let mut judge = HistoryChecker::default();
     let mut events = Vec::new();
     for line in read_lines(source) {
         let line = line?;
-        if events.len() >= EVENTS_AT_ONCE || !matches!(line, Line::Event(_)) && !events.is_empty() {
+        if events.len() >= EVENTS_AT_ONCE
+            || !matches!(line, HistoryLine::Event(_)) && !events.is_empty()
+        {
             judge.on_events(std::mem::take(&mut events))?;
         }
         match line {
-            Line::Event(event) => events.push(event),
-            Line::FinalJob(job) => judge.on_final_job(job),
-            Line::FinalEnd(end) => judge.on_final_end(end),
-            Line::Watched(record) => judge.on_watched(record),
-            Line::Write(write) => judge.on_write(write),
-            Line::Note(_) => {}
+            HistoryLine::Event(event) => events.push(event),
+            HistoryLine::FinalJob(job) => judge.on_final_job(job),
+            HistoryLine::FinalEnd(end) => judge.on_final_end(end),
+            HistoryLine::Watched(record) => judge.on_watched(record),
+            HistoryLine::Write(write) => judge.on_write(write),
+            HistoryLine::Note(_) => {}
         }
     }
     judge.on_events(events)?;

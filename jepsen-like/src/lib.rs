@@ -26,4 +26,4 @@ mod replay;
 pub mod watch;
 pub mod workload;
 
-pub use judge::{Judge, Overall, judge_history};
+pub use judge::{HistoryChecker, OverallVerdict, judge_history};

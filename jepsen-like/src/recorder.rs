@@ -9,10 +9,10 @@ use std::{
 };
 
 use jepsen_like::{
-    Judge,
+    HistoryChecker,
     checker::Finding,
     downstream::StoreWrite,
-    final_read::{JobLine, ReadEnd},
+    final_read::{FinalEndRecord, FinalJobRecord},
     history::{Event, HistoryError, write_line},
     watch::{GapRow, Record},
 };
@@ -27,7 +27,7 @@ pub(crate) struct Recorder {
 }
 
 struct RecorderState {
-    judge: Judge,
+    judge: HistoryChecker,
     broken: Option<HistoryError>,
     unwritten: Option<io::Error>,
     out: BufWriter<File>,
@@ -44,7 +44,7 @@ impl Recorder {
         let out = fs::create_dir_all(folder).and_then(|()| File::create(&file));
         let out = out.map_err(RunError::harness(file.display().to_string()))?;
         let inner = RecorderState {
-            judge: Judge::default(),
+            judge: HistoryChecker::default(),
             broken: None,
             unwritten: None,
             out: BufWriter::new(out),
@@ -125,14 +125,14 @@ impl Recorder {
     }
 
     /// Adds one job of a node's final read.
-    pub(crate) fn final_job(&self, line: JobLine) {
+    pub(crate) fn final_job(&self, line: FinalJobRecord) {
         let mut inner = self.inner();
         inner.write(&tagged(&line, "final_job"));
         inner.judge.on_final_job(line);
     }
 
     /// Adds the end of a node's final read.
-    pub(crate) fn final_end(&self, end: ReadEnd) {
+    pub(crate) fn final_end(&self, end: FinalEndRecord) {
         let mut inner = self.inner();
         inner.write(&tagged(&end, "final_end"));
         inner.judge.on_final_end(end);

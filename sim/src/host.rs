@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use jepsen_like::final_read::{JobLine, ReadEnd};
+use jepsen_like::final_read::{FinalEndRecord, FinalJobRecord};
 use membership::{Keyring, TimingProfile};
 use quorate::{
     node::{
@@ -239,9 +239,14 @@ impl Body {
             handed_on.for_each(|_| self.recorder.count(HANDED_ON));
         }
         for job in checked {
-            self.recorder.final_job(JobLine { node: self.name.to_owned(), job: job_view(&job) });
+            self.recorder
+                .final_job(FinalJobRecord { node: self.name.to_owned(), job: job_view(&job) });
         }
-        self.recorder.final_end(ReadEnd { node: self.name.to_owned(), rev: view.rev.0, jobs });
+        self.recorder.final_end(FinalEndRecord {
+            node: self.name.to_owned(),
+            rev: view.rev.0,
+            jobs,
+        });
         Ok(())
     }
 }

@@ -44,7 +44,7 @@ use std::{
 };
 
 use jepsen_like::{
-    Overall,
+    OverallVerdict,
     checker::{Finding, Verdict},
 };
 use mimalloc::MiMalloc;
@@ -199,9 +199,9 @@ fn judge(order: &One) -> Result<(Outcome, Vec<Finding>), RecorderError> {
 }
 
 fn verdict(outcome: &Outcome, findings: &[Finding]) -> u8 {
-    match (&outcome.inside, Overall::of(findings)) {
-        (Err(_), _) | (_, Overall::Violated) => VIOLATED,
-        (Ok(()), Overall::Valid) if outcome.untested().is_empty() => VALID,
+    match (&outcome.inside, OverallVerdict::of(findings)) {
+        (Err(_), _) | (_, OverallVerdict::Violated) => VIOLATED,
+        (Ok(()), OverallVerdict::Valid) if outcome.untested().is_empty() => VALID,
         _ => UNKNOWN,
     }
 }

@@ -9,10 +9,10 @@ use std::{
 };
 
 use jepsen_like::{
-    Judge,
+    HistoryChecker,
     checker::{self, Finding},
-    final_read::{JobLine, ReadEnd},
-    history::{Event, Failure, Function, HistoryError, Kind, write_line},
+    final_read::{FinalEndRecord, FinalJobRecord},
+    history::{Event, EventKind, HistoryError, OperationError, OperationKind, write_line},
     workload::Call,
 };
 use serde_json::Value;
@@ -28,7 +28,7 @@ impl fmt::Debug for Recorder {
 }
 
 struct Inner {
-    judge: Judge,
+    judge: HistoryChecker,
     broken: Option<HistoryError>,
     next_event: u64,
     next_process: u64,
@@ -96,9 +96,9 @@ pub enum Ending {
         res: Value,
     },
     /// It certainly did not.
-    Fail(Failure),
+    Fail(OperationError),
     /// Nobody knows.
-    Info(Failure),
+    Info(OperationError),
 }
 
 /// A logical process: one operation at a time, retired by the first whose outcome is unknown.
@@ -113,7 +113,7 @@ impl Recorder {
     pub fn new(trace: Option<Box<dyn Write + Send>>) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             // Without the replay of the whole queue: the history lacks what the operator does to it.
-            judge: Judge::with(checker::all()),
+            judge: HistoryChecker::with(checker::all()),
             broken: None,
             next_event: 0,
             next_process: 0,
@@ -146,7 +146,7 @@ impl Recorder {
     }
 
     /// Takes one job of a node's final read.
-    pub fn final_job(&self, line: JobLine) {
+    pub fn final_job(&self, line: FinalJobRecord) {
         let mut inner = self.inner();
         if inner.trace.is_some() {
             let mut record = serde_json::to_value(&line).expect("a job is plain data");
@@ -157,7 +157,7 @@ impl Recorder {
     }
 
     /// Takes the end of a node's final read.
-    pub fn final_end(&self, end: ReadEnd) {
+    pub fn final_end(&self, end: FinalEndRecord) {
         let mut inner = self.inner();
         let mut record = serde_json::to_value(&end).expect("an end is plain data");
         record["type"] = "final_end".into();
@@ -220,10 +220,10 @@ impl Recorder {
         event.t = event.t.max(inner.last_t);
         inner.last_t = event.t;
         match event.kind {
-            Kind::Invoke => {}
-            Kind::Ok => inner.completed[0] += 1,
-            Kind::Fail => inner.completed[1] += 1,
-            Kind::Info => inner.completed[2] += 1,
+            EventKind::Invoke => {}
+            EventKind::Ok => inner.completed[0] += 1,
+            EventKind::Fail => inner.completed[1] += 1,
+            EventKind::Info => inner.completed[2] += 1,
         }
         inner.trace(&event);
         if inner.broken.is_none() {
@@ -236,27 +236,28 @@ impl Process {
     /// Runs one operation: records that it begins, asks, and records how it ended.
     pub async fn run(
         &mut self,
-        f: Function,
+        f: OperationKind,
         call: Asked,
         ask: impl Future<Output = Ending>,
     ) -> Ending {
         let (job, tok) = (call.job.clone(), call.tok);
-        self.recorder.record(self.event(Kind::Invoke, f, call));
+        self.recorder.record(self.event(EventKind::Invoke, f, call));
         let ending = ask.await;
         let mut event = match &ending {
             Ending::Ok { rev, grant, res } => {
-                let mut event = self.event(Kind::Ok, f, Asked { job, tok, ..Asked::default() });
+                let mut event =
+                    self.event(EventKind::Ok, f, Asked { job, tok, ..Asked::default() });
                 (event.rev, event.res) = (Some(*rev), res.clone());
                 if let Some((job, token)) = grant {
                     (event.job, event.tok) = (Some(job.clone()), Some(*token));
                 }
                 event
             }
-            Ending::Fail(failure) => self.failure(Kind::Fail, f, job, tok, failure),
-            Ending::Info(failure) => self.failure(Kind::Info, f, job, tok, failure),
+            Ending::Fail(failure) => self.failure(EventKind::Fail, f, job, tok, failure),
+            Ending::Info(failure) => self.failure(EventKind::Info, f, job, tok, failure),
         };
         event.t = now();
-        let is_unknown = event.kind == Kind::Info;
+        let is_unknown = event.kind == EventKind::Info;
         self.recorder.record(event);
         if is_unknown {
             *self = self.recorder.process(&self.node);
@@ -266,18 +267,18 @@ impl Process {
 
     fn failure(
         &self,
-        kind: Kind,
-        f: Function,
+        kind: EventKind,
+        f: OperationKind,
         job: Option<String>,
         tok: Option<u64>,
-        failure: &Failure,
+        failure: &OperationError,
     ) -> Event {
         let mut event = self.event(kind, f, Asked { job, tok, ..Asked::default() });
         event.err = Some(failure.clone());
         event
     }
 
-    fn event(&self, kind: Kind, f: Function, call: Asked) -> Event {
+    fn event(&self, kind: EventKind, f: OperationKind, call: Asked) -> Event {
         Event {
             i: 0,
             t: now(),

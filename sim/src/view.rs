@@ -1,6 +1,6 @@
 //! A job in the words of the history.
 
-use jepsen_like::final_read::{Attempt, End, JobView};
+use jepsen_like::final_read::{Attempt, AttemptOutcome, JobView};
 use quorate::queue::{self, AttemptEnd};
 use serde_json::Value;
 
@@ -31,13 +31,13 @@ fn attempt(attempt: &queue::AttemptView) -> Attempt {
     }
 }
 
-fn end(end: AttemptEnd) -> End {
+fn end(end: AttemptEnd) -> AttemptOutcome {
     match end {
-        AttemptEnd::Completed => End::Completed,
-        AttemptEnd::Failed => End::Failed,
-        AttemptEnd::Released => End::Released,
-        AttemptEnd::Expired => End::Expired,
-        AttemptEnd::WorkerDown => End::WorkerDown,
-        AttemptEnd::Cancelled => End::Cancelled,
+        AttemptEnd::Completed => AttemptOutcome::Completed,
+        AttemptEnd::Failed => AttemptOutcome::Failed,
+        AttemptEnd::Released => AttemptOutcome::Released,
+        AttemptEnd::Expired => AttemptOutcome::Expired,
+        AttemptEnd::WorkerDown => AttemptOutcome::WorkerDown,
+        AttemptEnd::Cancelled => AttemptOutcome::Cancelled,
     }
 }

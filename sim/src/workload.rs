@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use jepsen_like::{
-    history::{Failure, Function},
+    history::{OperationError, OperationKind},
     random::SeededRng,
     workload::{self, Board, Call, Client as _, Habits, Workload},
 };
@@ -251,8 +251,8 @@ impl Client {
         for _ in 0..=REPEATS {
             let (handle, asked) = (&self.handle, Asked::of(call));
             last = match call.f {
-                Function::Get => self.process.run(call.f, asked, read(handle, call)).await,
-                Function::Claim => self.process.run(call.f, asked, claim(handle, call)).await,
+                OperationKind::Get => self.process.run(call.f, asked, read(handle, call)).await,
+                OperationKind::Claim => self.process.run(call.f, asked, claim(handle, call)).await,
                 _ => {
                     let submitted = self.submit(command_of(call));
                     self.process.run(call.f, asked, async { ending(submitted.await) }).await
@@ -318,7 +318,7 @@ impl workload::Client for Client {
 
     async fn execute(&mut self, call: &Call) -> Option<Value> {
         let Ending::Ok { res, .. } = self.ask(call).await else { return None };
-        if call.f == Function::Get {
+        if call.f == OperationKind::Get {
             self.recorder.count(READS);
         }
         Some(res)
@@ -370,26 +370,28 @@ fn command_of(call: &Call) -> Command {
     let body = body(call);
     let holding = || LeaseRef { job: named_job(call), token: Token(call.token.expect(VALID)) };
     match call.f {
-        Function::Add => {
+        OperationKind::Add => {
             let mut request = AddRequest::parse(&body).expect(VALID);
             let id = request.work_id.take().expect(VALID);
             command::add_one(id, request)
         }
-        Function::Start => Command::Start(holding()),
-        Function::Heartbeat => {
+        OperationKind::Start => Command::Start(holding()),
+        OperationKind::Heartbeat => {
             let request = HeartbeatRequest::parse(&body).expect(VALID);
             Command::Heartbeat(command::heartbeat(request))
         }
-        Function::Complete => {
+        OperationKind::Complete => {
             let request = CompleteRequest::parse(&body).expect(VALID);
             command::complete(request, || unreachable!("each job that follows has an id"))
         }
-        Function::Fail => Command::Fail(command::fail(FailRequest::parse(&body).expect(VALID))),
-        Function::Release => {
+        OperationKind::Fail => {
+            Command::Fail(command::fail(FailRequest::parse(&body).expect(VALID)))
+        }
+        OperationKind::Release => {
             Command::Release(command::release(ReleaseRequest::parse(&body).expect(VALID)))
         }
-        Function::Cancel => Command::Cancel(Cancel { job: named_job(call) }),
-        Function::Retry => Command::Operate(Operation {
+        OperationKind::Cancel => Command::Cancel(Cancel { job: named_job(call) }),
+        OperationKind::Retry => Command::Operate(Operation {
             request_id: name(call.request.as_deref().expect(VALID), RequestId::parse),
             action: Action::RetryJob(named_job(call)),
         }),
@@ -422,8 +424,8 @@ fn ending(answer: commands::SubmitResult) -> Ending {
     }
 }
 
-fn failure(kind: &str, sent: bool) -> Failure {
-    Failure { kind: kind.to_owned(), sent }
+fn failure(kind: &str, sent: bool) -> OperationError {
+    OperationError { kind: kind.to_owned(), sent }
 }
 
 fn answered(rev: u64, answer: CommandReply) -> Ending {

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jepsen_like::history::Function;
+use jepsen_like::history::OperationKind;
 use serde_json::{Value, json};
 
 use crate::{
@@ -74,7 +74,7 @@ fn every_job_survives_the_death_of_each_voter_twice_over() {
 
     let mut client = recorder.client(Caller::to(&addresses));
     let again = Call {
-        function: Function::Add,
+        function: OperationKind::Add,
         job: Some(&jobs[0]),
         token: None,
         request: None,
@@ -132,7 +132,7 @@ impl Drain {
             let is_forgotten = claim.wrapping_add(self.seed).is_multiple_of(FORGOTTEN);
             let request = format!("{}-{number}-{claim}", self.seed);
             let (status, answer) = client.insist(&Call {
-                function: Function::Claim,
+                function: OperationKind::Claim,
                 job: None,
                 token: None,
                 request: Some(&request),
@@ -155,7 +155,7 @@ impl Drain {
     /// Completes under a token; counts it when this call did it.
     fn complete(&self, client: &mut Client<'_>, job: &str, token: u64) {
         let (status, answer) = client.insist(&Call {
-            function: Function::Complete,
+            function: OperationKind::Complete,
             job: Some(job),
             token: Some(token),
             request: None,

@@ -9,11 +9,11 @@ use std::{
 };
 
 use jepsen_like::{
-    Judge,
+    HistoryChecker,
     checker::{Finding, Promise, Verdict},
-    classify::{Class, Outcome, Sent, classify},
-    final_read::{JobLine, ReadEnd},
-    history::{Event, Failure, Function, Kind},
+    classify::{Classification, HttpOutcome, SendState, classify},
+    final_read::{FinalEndRecord, FinalJobRecord},
+    history::{Event, EventKind, OperationError, OperationKind},
 };
 use serde_json::{Value, json};
 
@@ -29,7 +29,7 @@ pub(crate) struct Recorder {
 /// What one call is about, as the history wants it.
 #[derive(Debug)]
 pub(crate) struct Call<'a> {
-    pub(crate) function: Function,
+    pub(crate) function: OperationKind,
     pub(crate) job: Option<&'a str>,
     pub(crate) token: Option<u64>,
     pub(crate) request: Option<&'a str>,
@@ -64,7 +64,7 @@ impl Recorder {
     ) -> Vec<Event> {
         jobs.map(|(job, args)| {
             let call = Call {
-                function: Function::Add,
+                function: OperationKind::Add,
                 job: Some(&job),
                 token: None,
                 request: None,
@@ -78,7 +78,7 @@ impl Recorder {
     /// Notes that all of those adds were acknowledged.
     pub(crate) fn on_added(&self, adding: &[Event]) {
         for invoke in adding {
-            self.push(Event { kind: Kind::Ok, args: Value::Null, ..invoke.clone() });
+            self.push(Event { kind: EventKind::Ok, args: Value::Null, ..invoke.clone() });
         }
     }
 
@@ -88,7 +88,7 @@ impl Recorder {
             t: 0,
             process,
             node: node.to_owned(),
-            kind: Kind::Invoke,
+            kind: EventKind::Invoke,
             f: call.function,
             req: call.request.map(str::to_owned),
             q: None,
@@ -112,7 +112,7 @@ impl Recorder {
 
     /// Reads every job from every node and has the whole history judged.
     pub(crate) fn judge(self, addresses: &[String], jobs: &[String]) -> Vec<Finding> {
-        let mut judge = Judge::default();
+        let mut judge = HistoryChecker::default();
         for event in self.events.into_inner().expect("no recorder panicked") {
             judge.on_event(event).expect("a well-formed history");
         }
@@ -124,9 +124,13 @@ impl Recorder {
                 assert_eq!(status, 200, "{id}: {job}");
                 rev = job["rev"].as_u64().expect("a revision");
                 let job = serde_json::from_value(job).expect("a job as the contract has it");
-                judge.on_final_job(JobLine { node: address.clone(), job });
+                judge.on_final_job(FinalJobRecord { node: address.clone(), job });
             }
-            judge.on_final_end(ReadEnd { node: address.clone(), rev, jobs: jobs.len() as u64 });
+            judge.on_final_end(FinalEndRecord {
+                node: address.clone(),
+                rev,
+                jobs: jobs.len() as u64,
+            });
         }
         judge.finish()
     }
@@ -159,27 +163,27 @@ impl Client<'_> {
     fn complete(&mut self, invoke: &Event, reply: &Reply) {
         let outcome = match reply {
             Reply::Answer { status, body } => {
-                Outcome::Answered { status: *status, body: Some(body.clone()) }
+                HttpOutcome::Answered { status: *status, body: Some(body.clone()) }
             }
-            Reply::NotSent => Outcome::NotConnected,
-            Reply::Lost => Outcome::Closed(Sent::Perhaps),
+            Reply::NotSent => HttpOutcome::NotConnected,
+            Reply::Lost => HttpOutcome::Closed(SendState::Perhaps),
         };
-        let (kind, err): (Kind, Option<Failure>) = match classify(invoke.f, &outcome) {
-            Class::Completed(kind, failure) => (kind, failure),
-            Class::Dropped => unreachable!("only writes are recorded"),
+        let (kind, err): (EventKind, Option<OperationError>) = match classify(invoke.f, &outcome) {
+            Classification::Completed(kind, failure) => (kind, failure),
+            Classification::Dropped => unreachable!("only writes are recorded"),
         };
         let mut event = Event { kind, err, args: Value::Null, ..invoke.clone() };
-        if let (Kind::Ok, Reply::Answer { body, .. }) = (kind, reply) {
+        if let (EventKind::Ok, Reply::Answer { body, .. }) = (kind, reply) {
             event.rev = body["rev"].as_u64();
             event.res = body.clone();
-            if invoke.f == Function::Claim {
+            if invoke.f == OperationKind::Claim {
                 event.res = body["work"].clone();
                 event.job = body["work"]["work_id"].as_str().map(str::to_owned);
                 event.tok = body["work"]["token"].as_u64();
             }
         }
         self.recorder.push(event);
-        if kind == Kind::Info {
+        if kind == EventKind::Info {
             self.process = self.recorder.process();
         }
     }

@@ -13,7 +13,7 @@ use std::{collections::HashMap, sync::Arc};
 use serde_json::Value;
 
 use super::Counts;
-use crate::history::{Event, Function, Kind, Operation};
+use crate::history::{Event, EventKind, Operation, OperationKind};
 
 /// Tracks the pauses, resumes and purges of all queues.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ struct Queue {
 
 impl ClosedQueues {
     pub(super) fn on_invoke(&mut self, invoke: &Arc<Event>) {
-        if let (Function::Resume, Some(name)) = (invoke.f, &invoke.q) {
+        if let (OperationKind::Resume, Some(name)) = (invoke.f, &invoke.q) {
             let queue = self.queues.entry(name.clone()).or_default();
             queue.paused = None;
             queue.resumes.push(Arc::clone(invoke));
@@ -42,7 +42,9 @@ impl ClosedQueues {
 
     pub(super) fn on_completion(&mut self, operation: &Operation, counts: &mut Counts) {
         let (invoke, completion) = (&operation.invoke, &operation.completion);
-        if let (Function::Add, Kind::Ok, Some(job)) = (invoke.f, completion.kind, &invoke.job) {
+        if let (OperationKind::Add, EventKind::Ok, Some(job)) =
+            (invoke.f, completion.kind, &invoke.job)
+        {
             if let Some(queue) = queue_of(operation)
                 && !self.jobs.contains_key(job)
             {
@@ -51,27 +53,27 @@ impl ClosedQueues {
             return;
         }
         let Some(name) = &invoke.q else { return };
-        let is_new = completion.kind == Kind::Ok && !completion.is_duplicate();
+        let is_new = completion.kind == EventKind::Ok && !completion.is_duplicate();
         match invoke.f {
-            Function::Pause if is_new => {
+            OperationKind::Pause if is_new => {
                 let queue = self.queues.entry(name.clone()).or_default();
                 if queue.resumes.is_empty() {
                     counts.add("paused");
                     queue.paused = Some(operation.clone());
                 }
             }
-            Function::Purge if is_new => {
+            OperationKind::Purge if is_new => {
                 counts.add("purged");
                 self.queues.entry(name.clone()).or_default().purged = Some(operation.clone());
             }
-            Function::Resume => {
+            OperationKind::Resume => {
                 let queue = self.queues.entry(name.clone()).or_default();
                 queue.resumes.retain(|resume| match completion.kind {
-                    Kind::Ok => {
+                    EventKind::Ok => {
                         resume.i != invoke.i && (resume.req != invoke.req || resume.req.is_none())
                     }
-                    Kind::Fail => resume.i != invoke.i,
-                    Kind::Info | Kind::Invoke => true,
+                    EventKind::Fail => resume.i != invoke.i,
+                    EventKind::Info | EventKind::Invoke => true,
                 });
             }
             _ => {}

@@ -18,9 +18,9 @@ use serde_json::Value;
 
 use super::{Checker, Finding, Promise, verdict::Ledger, wait::Wait};
 use crate::{
-    final_read::{Attempt, End, FinalRead, JobView},
+    final_read::{Attempt, AttemptOutcome, FinalRead, JobView},
     hashed::{NameMap, StableHashMap},
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 /// Checks S10.
@@ -50,11 +50,13 @@ impl Checker for AttemptsExact {
             *most = most.zip(asked).map(|(one, other)| one.max(other));
         }
         match (invoke.f, &invoke.job, invoke.tok) {
-            (Function::Claim, ..) => *self.unanswered.entry(worker_of(invoke)).or_default() += 1,
-            (Function::Retry, Some(id), _) => {
+            (OperationKind::Claim, ..) => {
+                *self.unanswered.entry(worker_of(invoke)).or_default() += 1
+            }
+            (OperationKind::Retry, Some(id), _) => {
                 self.retried.insert(id.clone());
             }
-            (Function::Fail, Some(id), Some(token)) => {
+            (OperationKind::Fail, Some(id), Some(token)) => {
                 // A `fail` that names no time leaves it to the job's own backoff.
                 let asked = invoke.args.get("retry_in_ms").and_then(Value::as_u64).unwrap_or(0);
                 let wait = self.backoffs.entry((id.clone(), token));
@@ -67,8 +69,8 @@ impl Checker for AttemptsExact {
     fn on_completion(&mut self, operation: &Operation) {
         let (invoke, kind) = (&operation.invoke, operation.kind());
         match invoke.f {
-            Function::Claim => {
-                if kind != Kind::Info {
+            OperationKind::Claim => {
+                if kind != EventKind::Info {
                     let unanswered = self.unanswered.entry(worker_of(invoke)).or_default();
                     *unanswered = unanswered.saturating_sub(1);
                 }
@@ -82,7 +84,7 @@ impl Checker for AttemptsExact {
                     known.or_insert_with(|| operation.clone());
                 }
             }
-            Function::Fail => {
+            OperationKind::Fail => {
                 let key = invoke.job.clone().zip(invoke.tok);
                 if let Some(wait) = key.and_then(|key| self.backoffs.get_mut(&key)) {
                     wait.on_completion(kind);
@@ -107,7 +109,7 @@ impl Checker for AttemptsExact {
                 let silent = job.attempts.iter().filter(|log| !self.answered.contains(&log.token));
                 for log in silent {
                     *unexplained.entry(&log.node_id).or_default() += 1;
-                    let is_orphaned = log.end == Some(End::WorkerDown);
+                    let is_orphaned = log.end == Some(AttemptOutcome::WorkerDown);
                     *orphaned.entry(&log.node_id).or_default() += u64::from(is_orphaned);
                 }
             }
@@ -190,7 +192,7 @@ impl AttemptsExact {
 
 /// The number of the attempt that follows.
 fn number_after(log: &Attempt) -> u32 {
-    if log.end == Some(End::Released) { log.attempt } else { log.attempt + 1 }
+    if log.end == Some(AttemptOutcome::Released) { log.attempt } else { log.attempt + 1 }
 }
 
 fn worker_of(invoke: &Event) -> String {

@@ -18,7 +18,7 @@ use crate::{
     bounds::may_make_anew,
     final_read::FinalRead,
     hashed::{NameMap, StableHashMap},
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
     linear::{Call, Known, Order, calls, search},
 };
 
@@ -42,7 +42,7 @@ type Latest = (u64, Arc<Event>);
 impl Checker for Linearizable {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         self.open.insert(invoke.process, (Arc::clone(invoke), self.latest.clone()));
-        if invoke.f == Function::Claim {
+        if invoke.f == OperationKind::Claim {
             self.claims.entry(Request::of(invoke)).or_insert_with(|| Arc::clone(invoke));
         }
         for (job, _) in invoke.added_jobs() {
@@ -56,10 +56,10 @@ impl Checker for Linearizable {
     fn on_completion(&mut self, operation: &Operation) {
         let completion = &operation.completion;
         let before = self.open.remove(&completion.process).and_then(|(_, before)| before);
-        if let (Kind::Ok, Some(rev)) = (completion.kind, completion.rev) {
+        if let (EventKind::Ok, Some(rev)) = (completion.kind, completion.rev) {
             self.judge_rev(operation, rev, before);
         }
-        let answer = (completion.kind != Kind::Info).then(|| Arc::clone(completion));
+        let answer = (completion.kind != EventKind::Info).then(|| Arc::clone(completion));
         self.know(&operation.invoke, answer, operation.job());
     }
 
@@ -105,12 +105,12 @@ impl Linearizable {
     /// Files an operation under the jobs that it affects.
     fn know(&mut self, invoke: &Arc<Event>, answer: Option<Arc<Event>>, job: Option<&str>) {
         let first = match invoke.f {
-            Function::Claim => self.claims.get(&Request::of(invoke)).unwrap_or(invoke),
+            OperationKind::Claim => self.claims.get(&Request::of(invoke)).unwrap_or(invoke),
             _ => invoke,
         };
         let known = Known { invoke: Arc::clone(invoke), answer, first: Arc::clone(first) };
         let then = match invoke.f {
-            Function::Complete => invoke.added_jobs(),
+            OperationKind::Complete => invoke.added_jobs(),
             _ => vec![],
         };
         for (job, _) in then {
@@ -123,10 +123,11 @@ impl Linearizable {
 }
 
 fn judge(job: &str, known: &[Known], calls: &[(Call, Option<usize>)], ledger: &mut Ledger) {
-    let is_retried = known.iter().any(|known| known.invoke.f == Function::Retry);
+    let is_retried = known.iter().any(|known| known.invoke.f == OperationKind::Retry);
     let is_repeated = known.iter().any(|known| {
         let answer = known.answer.as_ref();
-        known.invoke.f == Function::Complete && answer.is_some_and(|answer| answer.is_duplicate())
+        known.invoke.f == OperationKind::Complete
+            && answer.is_some_and(|answer| answer.is_duplicate())
     });
     // A repeated completion after a retry gets the old response.
     if is_retried && is_repeated {

@@ -14,7 +14,7 @@ use crate::{
     bounds::may_make_anew,
     final_read::{FinalRead, JobView},
     hashed::{NameMap, StableHashMap},
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 const TERMINAL: [&str; 4] = ["completed", "failed", "cancelled", "expired"];
@@ -31,7 +31,7 @@ pub struct OneEnd {
 
 impl Checker for OneEnd {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
-        if invoke.f == Function::Retry {
+        if invoke.f == OperationKind::Retry {
             self.reopened.extend(invoke.job.clone());
         }
         for (job, _) in invoke.added_jobs() {
@@ -47,10 +47,10 @@ impl Checker for OneEnd {
             self.on_grant(job, operation);
             return;
         }
-        let (Kind::Ok, Some(job)) = (operation.kind(), &operation.invoke.job) else { return };
+        let (EventKind::Ok, Some(job)) = (operation.kind(), &operation.invoke.job) else { return };
         match operation.invoke.f {
-            Function::Complete => self.on_end(job, operation, "completed"),
-            Function::Cancel => self.on_end(job, operation, "cancelled"),
+            OperationKind::Complete => self.on_end(job, operation, "completed"),
+            OperationKind::Cancel => self.on_end(job, operation, "cancelled"),
             _ => {}
         }
     }

@@ -14,7 +14,7 @@ use crate::{
     bounds::may_make_anew,
     final_read::FinalRead,
     hashed::NameMap,
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 /// Checks S15.
@@ -34,7 +34,7 @@ pub struct CancelHolds {
 impl Checker for CancelHolds {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         self.queues.on_invoke(invoke);
-        if let (Function::Retry, Some(job)) = (invoke.f, &invoke.job) {
+        if let (OperationKind::Retry, Some(job)) = (invoke.f, &invoke.job) {
             self.cancelled.remove(job);
             *self.retries.entry(job.clone()).or_default() += 1;
         }
@@ -54,11 +54,11 @@ impl Checker for CancelHolds {
         self.queues.on_completion(operation, &mut self.ledger.counts);
         let Some(job) = &operation.invoke.job else { return };
         match (operation.invoke.f, operation.kind()) {
-            (Function::Cancel, Kind::Ok) if !self.may_be_put_back(job, operation) => {
+            (OperationKind::Cancel, EventKind::Ok) if !self.may_be_put_back(job, operation) => {
                 self.ledger.counts.add("cancelled");
                 self.cancelled.insert(job.clone(), operation.clone());
             }
-            (Function::Retry, Kind::Ok | Kind::Fail) => {
+            (OperationKind::Retry, EventKind::Ok | EventKind::Fail) => {
                 let open = self.retries.entry(job.clone()).or_default();
                 *open = open.saturating_sub(1);
                 self.retried_at.insert(job.clone(), operation.completion.i);

@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{Finding, Promise, request::Request, verdict::Ledger};
 use crate::{
     downstream::StoreWrite,
-    history::{Event, Function, Operation},
+    history::{Event, Operation, OperationKind},
 };
 
 /// Checks S19.
@@ -31,7 +31,7 @@ pub struct FencedWrite {
 impl FencedWrite {
     /// An operation begins.
     pub fn on_invoke(&mut self, invoke: &Arc<Event>) {
-        if invoke.f == Function::Claim && invoke.req.is_some() {
+        if invoke.f == OperationKind::Claim && invoke.req.is_some() {
             let claim = self.claims.entry(Request::of(invoke));
             claim.or_insert_with(|| (Arc::clone(invoke), None));
         }

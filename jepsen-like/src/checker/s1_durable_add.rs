@@ -17,7 +17,7 @@ use super::{Checker, Finding, Promise, verdict::Ledger};
 use crate::{
     final_read::FinalRead,
     hashed::{NameMap, NameSet},
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 /// Checks S1.
@@ -42,19 +42,19 @@ impl Checker for DurableAdd {
 
     fn on_completion(&mut self, operation: &Operation) {
         let is_repeat =
-            operation.invoke.f == Function::Complete && operation.completion.is_duplicate();
+            operation.invoke.f == OperationKind::Complete && operation.completion.is_duplicate();
         for (job, _) in operation.invoke.added_jobs() {
             match operation.kind() {
-                Kind::Ok if is_repeat => {}
-                Kind::Ok => self
+                EventKind::Ok if is_repeat => {}
+                EventKind::Ok => self
                     .acknowledged
                     .entry(operation.invoke.process)
                     .or_default()
                     .push((job.to_owned(), operation.clone())),
-                Kind::Fail => {
+                EventKind::Fail => {
                     self.asked.entry(job.to_owned()).and_modify(|count| *count -= 1);
                 }
-                Kind::Info | Kind::Invoke => {}
+                EventKind::Info | EventKind::Invoke => {}
             }
         }
     }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     hashed::NameMap,
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 /// Checks S20.
@@ -76,11 +76,11 @@ impl InTurn {
             self.add(id, content);
         }
         match (invoke.f, &invoke.job) {
-            (Function::Complete, Some(id)) => self.job(id).completes += 1,
-            (Function::Cancel, Some(id)) => self.job(id).cancels += 1,
-            (Function::Retry, Some(id)) => self.job(id).is_retried = true,
-            (Function::Retry, None) => self.is_retried = true,
-            (Function::Purge, _) => self.is_purged = true,
+            (OperationKind::Complete, Some(id)) => self.job(id).completes += 1,
+            (OperationKind::Cancel, Some(id)) => self.job(id).cancels += 1,
+            (OperationKind::Retry, Some(id)) => self.job(id).is_retried = true,
+            (OperationKind::Retry, None) => self.is_retried = true,
+            (OperationKind::Purge, _) => self.is_purged = true,
             _ => {}
         }
     }
@@ -90,12 +90,12 @@ impl InTurn {
         if let Some((id, _)) = operation.grant() {
             self.judge(id, operation);
             self.job(id).may_have_failed = true;
-        } else if operation.kind() == Kind::Fail
+        } else if operation.kind() == EventKind::Fail
             && let Some(id) = &operation.invoke.job
         {
             match operation.invoke.f {
-                Function::Complete => self.job(id).completes -= 1,
-                Function::Cancel => self.job(id).cancels -= 1,
+                OperationKind::Complete => self.job(id).completes -= 1,
+                OperationKind::Cancel => self.job(id).cancels -= 1,
                 _ => {}
             }
         }

@@ -15,7 +15,7 @@ use super::{Checker, Finding, Promise, verdict::Ledger};
 use crate::{
     final_read::{FinalRead, JobView},
     hashed::NameMap,
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 /// Checks S2.
@@ -35,7 +35,7 @@ impl Checker for NoPhantom {
             let payload = content.get("payload").cloned();
             self.adds.entry(job.to_owned()).or_default().insert(invoke.i, payload);
         }
-        if let (Function::Complete, Some(job)) = (invoke.f, &invoke.job) {
+        if let (OperationKind::Complete, Some(job)) = (invoke.f, &invoke.job) {
             let result = result_of(invoke);
             self.completes.entry(job.clone()).or_default().insert(invoke.i, result);
         }
@@ -43,9 +43,9 @@ impl Checker for NoPhantom {
 
     fn on_completion(&mut self, operation: &Operation) {
         match operation.kind() {
-            Kind::Ok => self.on_sight(operation),
-            Kind::Fail => self.on_refusal(&operation.invoke),
-            Kind::Info | Kind::Invoke => {}
+            EventKind::Ok => self.on_sight(operation),
+            EventKind::Fail => self.on_refusal(&operation.invoke),
+            EventKind::Info | EventKind::Invoke => {}
         }
     }
 
@@ -68,7 +68,7 @@ impl Checker for NoPhantom {
 
 impl NoPhantom {
     fn on_sight(&mut self, operation: &Operation) {
-        let is_sight = operation.grant().is_some() || operation.invoke.f == Function::Get;
+        let is_sight = operation.grant().is_some() || operation.invoke.f == OperationKind::Get;
         let (true, Some(job)) = (is_sight, operation.job()) else { return };
         let payload = operation.completion.res.get("payload").cloned();
         if !self.has_origin(job, payload.as_ref()) {
@@ -85,7 +85,7 @@ impl NoPhantom {
         for (job, _) in invoke.added_jobs() {
             self.adds.entry(job.to_owned()).or_default().remove(&invoke.i);
         }
-        if let (Function::Complete, Some(job)) = (invoke.f, &invoke.job) {
+        if let (OperationKind::Complete, Some(job)) = (invoke.f, &invoke.job) {
             self.completes.entry(job.clone()).or_default().remove(&invoke.i);
         }
     }

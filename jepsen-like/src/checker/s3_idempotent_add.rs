@@ -14,7 +14,7 @@ use crate::{
     bounds::may_make_anew,
     final_read::FinalRead,
     hashed::NameMap,
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 /// Checks S3.
@@ -36,21 +36,21 @@ impl Checker for IdempotentAdd {
 
     fn on_completion(&mut self, operation: &Operation) {
         // The history doesn't have the responses for each job of `then` in a `complete`.
-        let (Function::Add, Some(job)) = (operation.invoke.f, &operation.invoke.job) else {
+        let (OperationKind::Add, Some(job)) = (operation.invoke.f, &operation.invoke.job) else {
             return;
         };
         match operation.kind() {
-            Kind::Ok => {
+            EventKind::Ok => {
                 let key = self.keys.entry(job.clone()).or_default();
                 key.on_accepted(job, operation, &mut self.ledger);
             }
-            Kind::Fail => {
+            EventKind::Fail => {
                 let kind = operation.completion.err.as_ref().map(|error| error.kind.as_str());
                 if kind == Some("id_conflict") {
                     self.ledger.counts.add("conflicts_refused");
                 }
             }
-            Kind::Info | Kind::Invoke => {}
+            EventKind::Info | EventKind::Invoke => {}
         }
     }
 

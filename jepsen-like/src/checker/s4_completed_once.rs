@@ -18,7 +18,7 @@ use super::{Checker, Finding, Promise, verdict::Ledger};
 use crate::{
     final_read::{FinalRead, JobView},
     hashed::NameMap,
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 /// Checks S4.
@@ -43,10 +43,10 @@ impl Checker for CompletedOnce {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         match (invoke.f, &invoke.job, invoke.tok) {
             // A retry without a job is a bulk retry. The history doesn't have its jobs.
-            (Function::Retry, Some(job), _) => {
+            (OperationKind::Retry, Some(job), _) => {
                 self.retried.insert(job.clone());
             }
-            (Function::Complete, Some(job), Some(token)) => {
+            (OperationKind::Complete, Some(job), Some(token)) => {
                 let asked = &mut self.jobs.entry(job.clone()).or_default().asked;
                 asked.entry(token).or_default().insert(invoke.i, result_of(invoke));
             }
@@ -55,7 +55,7 @@ impl Checker for CompletedOnce {
     }
 
     fn on_completion(&mut self, operation: &Operation) {
-        if operation.invoke.f != Function::Complete {
+        if operation.invoke.f != OperationKind::Complete {
             return;
         }
         let (Some(job), Some(token)) = (&operation.invoke.job, operation.invoke.tok) else {
@@ -63,10 +63,10 @@ impl Checker for CompletedOnce {
         };
         let completions = self.jobs.entry(job.clone()).or_default();
         match operation.kind() {
-            Kind::Fail => {
+            EventKind::Fail => {
                 completions.asked.entry(token).or_default().remove(&operation.invoke.i);
             }
-            Kind::Ok => {
+            EventKind::Ok => {
                 completions.acknowledged.entry(token).or_insert_with(|| operation.clone());
                 if operation.completion.is_duplicate() {
                     self.ledger.counts.add("repeated");
@@ -75,7 +75,7 @@ impl Checker for CompletedOnce {
                     completions.first.get_or_insert_with(|| operation.clone());
                 }
             }
-            Kind::Info | Kind::Invoke => {}
+            EventKind::Info | EventKind::Invoke => {}
         }
     }
 

@@ -17,7 +17,7 @@ use super::{Checker, Finding, Promise, request::Request, verdict::Ledger};
 use crate::{
     final_read::{FinalRead, JobView},
     hashed::StableHashMap,
-    history::{Event, Function, Operation},
+    history::{Event, Operation, OperationKind},
 };
 
 /// Checks S5.
@@ -33,7 +33,7 @@ pub struct TokensGrow {
 
 impl Checker for TokensGrow {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
-        if invoke.f == Function::Claim {
+        if invoke.f == OperationKind::Claim {
             self.floors.entry(Request::of(invoke)).or_insert(self.greatest);
         }
     }

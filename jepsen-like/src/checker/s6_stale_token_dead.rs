@@ -16,9 +16,9 @@ use std::{
 
 use super::{Checker, Finding, Promise, verdict::Ledger};
 use crate::{
-    final_read::{End, FinalRead, JobView},
+    final_read::{AttemptOutcome, FinalRead, JobView},
     hashed::{NameMap, StableHashMap},
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 /// Checks S6.
@@ -27,7 +27,7 @@ pub struct StaleTokenDead {
     /// By job and token: the first claim that returned that grant.
     grants: NameMap<BTreeMap<u64, Operation>>,
     /// By function, job and token: how many timely calls were invoked, without the refused ones so far.
-    timely: StableHashMap<(Function, String, u64), u64>,
+    timely: StableHashMap<(OperationKind, String, u64), u64>,
     retried: BTreeSet<String>,
     ledger: Ledger,
 }
@@ -35,7 +35,7 @@ pub struct StaleTokenDead {
 impl Checker for StaleTokenDead {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         let Some(job) = &invoke.job else { return };
-        if invoke.f == Function::Retry {
+        if invoke.f == OperationKind::Retry {
             self.retried.insert(job.clone());
         }
         let Some(token) = invoke.tok else { return };
@@ -98,12 +98,12 @@ impl StaleTokenDead {
         let newer = self.newer_grant(job, token, &operation.invoke).cloned();
         let call = (operation.invoke.f, job.to_owned(), token);
         match (operation.kind(), newer) {
-            (Kind::Fail, None) => {
+            (EventKind::Fail, None) => {
                 self.timely.entry(call).and_modify(|count| *count -= 1);
             }
-            (Kind::Fail, Some(_)) => self.ledger.counts.add("stale_refused"),
-            (Kind::Ok, None) => self.ledger.counts.add("used"),
-            (Kind::Ok, Some(newer)) => {
+            (EventKind::Fail, Some(_)) => self.ledger.counts.add("stale_refused"),
+            (EventKind::Ok, None) => self.ledger.counts.add("used"),
+            (EventKind::Ok, Some(newer)) => {
                 let had_succeeded = self.timely.get(&call).is_some_and(|count| *count > 0);
                 if operation.completion.is_duplicate() && had_succeeded {
                     self.ledger.counts.add("stale_repeats");
@@ -115,14 +115,16 @@ impl StaleTokenDead {
                     );
                 }
             }
-            (Kind::Info | Kind::Invoke, _) => {}
+            (EventKind::Info | EventKind::Invoke, _) => {}
         }
     }
 }
 
 fn judge_log(node: &str, job: &JobView, ledger: &mut Ledger) {
     let Some((_, older)) = job.attempts.split_last() else { return };
-    if let Some(attempt) = older.iter().find(|attempt| attempt.end == Some(End::Completed)) {
+    if let Some(attempt) =
+        older.iter().find(|attempt| attempt.end == Some(AttemptOutcome::Completed))
+    {
         let (id, token) = (&job.work_id, attempt.token);
         ledger.violate(
             &[],

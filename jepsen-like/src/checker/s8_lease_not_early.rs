@@ -18,9 +18,9 @@ use serde_json::Value;
 use super::{Checker, Finding, Promise, request::Request, verdict::Ledger};
 use crate::{
     bounds::{ms, not_before},
-    final_read::{End, FinalRead},
+    final_read::{AttemptOutcome, FinalRead},
     hashed::{NameMap, StableHashMap},
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 /// Checks S8.
@@ -48,7 +48,7 @@ struct Lease {
 
 impl Checker for LeaseNotEarly {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
-        if invoke.f == Function::Claim {
+        if invoke.f == OperationKind::Claim {
             self.claims.entry(Request::of(invoke)).or_insert_with(|| Arc::clone(invoke));
         }
         let added = invoke.added_jobs();
@@ -62,8 +62,8 @@ impl Checker for LeaseNotEarly {
         } else if let (Some(job), Some(token)) = (&operation.invoke.job, operation.invoke.tok)
             && let Some(lease) = self.leases.get_mut(job).and_then(|leases| leases.get_mut(&token))
         {
-            let is_renewal = operation.invoke.f == Function::Heartbeat;
-            if !(is_renewal && operation.kind() == Kind::Ok && self.bounded.contains(job)) {
+            let is_renewal = operation.invoke.f == OperationKind::Heartbeat;
+            if !(is_renewal && operation.kind() == EventKind::Ok && self.bounded.contains(job)) {
                 lease.on_use(operation, &mut self.ledger);
             }
         }
@@ -78,7 +78,8 @@ impl Checker for LeaseNotEarly {
         let ran_out: BTreeSet<(&str, u64)> = read
             .jobs()
             .flat_map(|(_, job)| {
-                let expired = job.attempts.iter().filter(|log| log.end == Some(End::Expired));
+                let expired =
+                    job.attempts.iter().filter(|log| log.end == Some(AttemptOutcome::Expired));
                 expired.map(|log| (job.work_id.as_str(), log.token))
             })
             .collect();
@@ -118,7 +119,7 @@ impl Lease {
     fn on_use(&mut self, operation: &Operation, ledger: &mut Ledger) {
         let invoke = &operation.invoke;
         match (invoke.f, operation.kind()) {
-            (Function::Heartbeat, Kind::Ok) => {
+            (OperationKind::Heartbeat, EventKind::Ok) => {
                 let asked = invoke.args.get("lease_ms").and_then(Value::as_u64);
                 let until = not_before(invoke.t, asked.unwrap_or(self.granted_ms));
                 // A heartbeat never shortens the lease.
@@ -127,7 +128,7 @@ impl Lease {
                     ledger.counts.add("renewed");
                 }
             }
-            (_, Kind::Fail) if is_gone(&operation.completion) => {
+            (_, EventKind::Fail) if is_gone(&operation.completion) => {
                 self.gone.get_or_insert_with(|| Arc::clone(&operation.completion));
             }
             _ => {}

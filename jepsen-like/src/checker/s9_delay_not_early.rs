@@ -23,7 +23,7 @@ use super::{
 use crate::{
     final_read::FinalRead,
     hashed::NameMap,
-    history::{Event, Function, Kind, Operation},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 /// Checks S9.
@@ -53,10 +53,10 @@ impl Checker for DelayNotEarly {
             job.adds.insert(invoke.i, (Arc::clone(invoke), delay_of(content)));
         }
         match (invoke.f, &invoke.job, invoke.tok) {
-            (Function::Retry, Some(id), _) => {
+            (OperationKind::Retry, Some(id), _) => {
                 self.retried.insert(id.clone());
             }
-            (Function::Release, Some(id), Some(token)) => {
+            (OperationKind::Release, Some(id), Some(token)) => {
                 let delay = delay_of(&invoke.args);
                 let releases = &mut self.jobs.entry(id.clone()).or_default().releases;
                 let wait = releases.entry(token).or_insert_with(|| Wait::new(invoke, delay));
@@ -73,14 +73,14 @@ impl Checker for DelayNotEarly {
             grants.entry(token).or_insert_with(|| Arc::clone(&operation.completion));
             return;
         }
-        if kind == Kind::Fail {
+        if kind == EventKind::Fail {
             for (id, _) in invoke.added_jobs() {
                 if let Some(job) = self.jobs.get_mut(id) {
                     job.adds.remove(&invoke.i);
                 }
             }
         }
-        if let (Function::Release, Some(id), Some(token)) = (invoke.f, &invoke.job, invoke.tok)
+        if let (OperationKind::Release, Some(id), Some(token)) = (invoke.f, &invoke.job, invoke.tok)
             && let Some(job) = self.jobs.get_mut(id)
             && let Some(wait) = job.releases.get_mut(&token)
         {

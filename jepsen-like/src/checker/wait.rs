@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::verdict::Ledger;
 use crate::{
     bounds::{ms, not_before},
-    history::{Event, Kind},
+    history::{Event, EventKind},
 };
 
 /// The time that all calls of one function with one token requested. Any of them may have taken effect, so this is the
@@ -27,8 +27,8 @@ impl Wait {
     }
 
     /// Counts the end of one of these calls.
-    pub(super) fn on_completion(&mut self, kind: Kind) {
-        self.is_answered |= kind == Kind::Ok;
+    pub(super) fn on_completion(&mut self, kind: EventKind) {
+        self.is_answered |= kind == EventKind::Ok;
     }
 
     /// Judges the next grant of the job. Whether there was anything to judge.

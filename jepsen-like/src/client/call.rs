@@ -1,8 +1,8 @@
 //! The meaning of responses to calls.
 
 use jepsen_like::{
-    classify::{Class, Outcome, Sent, UNSERVED, classify},
-    history::{Failure, Function, Kind},
+    classify::{Classification, HttpOutcome, SendState, UNSERVED, classify},
+    history::{EventKind, OperationError, OperationKind},
 };
 use serde_json::Value;
 
@@ -10,35 +10,37 @@ use crate::http::{HttpResponse, TransportError};
 
 /// The entry for the history, and the body of a success.
 pub(super) fn judged(
-    f: Function,
+    f: OperationKind,
     result: Result<HttpResponse, TransportError>,
-) -> (Kind, Option<Failure>, Value) {
+) -> (EventKind, Option<OperationError>, Value) {
     let outcome = match result {
         Ok(answer) => {
             let body = serde_json::from_slice(&answer.body).ok();
-            Outcome::Answered { status: answer.status, body }
+            HttpOutcome::Answered { status: answer.status, body }
         }
-        Err(TransportError::NotConnected) => Outcome::NotConnected,
-        Err(TransportError::Lost) => Outcome::Closed(Sent::Perhaps),
-        Err(TransportError::TimedOut) => Outcome::TimedOut(Sent::Perhaps),
+        Err(TransportError::NotConnected) => HttpOutcome::NotConnected,
+        Err(TransportError::Lost) => HttpOutcome::Closed(SendState::Perhaps),
+        Err(TransportError::TimedOut) => HttpOutcome::TimedOut(SendState::Perhaps),
     };
     let class = classify(f, &outcome);
     // A refusal by the rules is a response: there is no such job.
-    let is_served = matches!(outcome, Outcome::Answered { status, .. } if status < 429);
+    let is_served = matches!(outcome, HttpOutcome::Answered { status, .. } if status < 429);
     let body = match outcome {
-        Outcome::Answered { body: Some(body), .. } => body,
+        HttpOutcome::Answered { body: Some(body), .. } => body,
         _ => Value::Null,
     };
     match class {
-        Class::Completed(Kind::Ok, _) if f == Function::Heartbeat && !is_extended(&body) => {
-            let failure = Failure { kind: "lost".to_owned(), sent: true };
-            (Kind::Fail, Some(failure), Value::Null)
+        Classification::Completed(EventKind::Ok, _)
+            if f == OperationKind::Heartbeat && !is_extended(&body) =>
+        {
+            let failure = OperationError { kind: "lost".to_owned(), sent: true };
+            (EventKind::Fail, Some(failure), Value::Null)
         }
-        Class::Completed(kind, failure) => (kind, failure, body),
-        Class::Dropped => {
+        Classification::Completed(kind, failure) => (kind, failure, body),
+        Classification::Dropped => {
             let kind = if is_served { "not_read" } else { UNSERVED };
-            let failure = Failure { kind: kind.to_owned(), sent: true };
-            (Kind::Fail, Some(failure), Value::Null)
+            let failure = OperationError { kind: kind.to_owned(), sent: true };
+            (EventKind::Fail, Some(failure), Value::Null)
         }
     }
 }
@@ -62,23 +64,26 @@ mod tests {
     fn a_heartbeat_that_was_told_that_its_lease_is_lost_has_failed() {
         let beat = |status: &str| {
             let body = json!({"items": [{"work_id": "a", "token": 3, "status": status}], "rev": 4});
-            judged(Function::Heartbeat, Ok(answer(200, &body))).0
+            judged(OperationKind::Heartbeat, Ok(answer(200, &body))).0
         };
-        assert_eq!(beat("extended"), Kind::Ok);
-        assert_eq!(beat("lost"), Kind::Fail);
-        assert_eq!(beat("cancel_requested"), Kind::Fail);
+        assert_eq!(beat("extended"), EventKind::Ok);
+        assert_eq!(beat("lost"), EventKind::Fail);
+        assert_eq!(beat("cancel_requested"), EventKind::Fail);
     }
 
     #[test]
     fn what_nobody_answered_is_unknown_and_a_read_of_it_nothing() {
-        assert_eq!(judged(Function::Add, Err(TransportError::TimedOut)).0, Kind::Info);
-        assert_eq!(judged(Function::Add, Err(TransportError::NotConnected)).0, Kind::Fail);
-        assert_eq!(judged(Function::Get, Err(TransportError::Lost)).0, Kind::Fail);
+        assert_eq!(judged(OperationKind::Add, Err(TransportError::TimedOut)).0, EventKind::Info);
+        assert_eq!(
+            judged(OperationKind::Add, Err(TransportError::NotConnected)).0,
+            EventKind::Fail
+        );
+        assert_eq!(judged(OperationKind::Get, Err(TransportError::Lost)).0, EventKind::Fail);
     }
 
     #[test]
     fn a_read_of_nothing_was_served_and_one_without_an_answer_was_not() {
-        let kind = |result| judged(Function::Get, result).1.map(|failure| failure.kind);
+        let kind = |result| judged(OperationKind::Get, result).1.map(|failure| failure.kind);
         let refused = |status, code| {
             let body = json!({"error": "", "code": code, "retryable": false, "applied": "no"});
             Ok(answer(status, &body))

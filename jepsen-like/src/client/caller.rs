@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use hyper::Method;
-use jepsen_like::history::{Event, Failure, Function, Kind};
+use jepsen_like::history::{Event, EventKind, OperationError, OperationKind};
 use serde_json::{Map, Value, json};
 use tokio::time::{sleep, sleep_until};
 
@@ -259,13 +259,13 @@ impl Caller {
         let longer = self.scene.has_long_texts.then(|| lengthened(call, self.scene.seed)).flatten();
         let call = longer.as_ref().unwrap_or(call);
         let connection = self.connection().await;
-        let invoke = self.event(call, Kind::Invoke);
+        let invoke = self.event(call, EventKind::Invoke);
         self.scene.recorder.record(Event { args: call.args.clone(), ..invoke.clone() });
         let (mut sent, mut claiming) = (call.clone(), None);
         if let Some(claim) = claim {
             // In the history it is an operation of its own, and so has a process of its own.
             let process = self.scene.recorder.process();
-            let invoke = Event { process, ..self.event(claim, Kind::Invoke) };
+            let invoke = Event { process, ..self.event(claim, EventKind::Invoke) };
             self.scene.recorder.record(Event { args: claim.args.clone(), ..invoke.clone() });
             sent.body["next"] = claim.body.clone();
             claiming = Some(invoke);
@@ -284,33 +284,35 @@ impl Caller {
         let rev = body["rev"].as_u64();
         let next = claiming.and_then(|invoke| {
             let claimed = claimed_next(invoke, kind, event.err.as_ref(), &mut body);
-            let work = (claimed.kind == Kind::Ok).then(|| claimed.res.clone());
+            let work = (claimed.kind == EventKind::Ok).then(|| claimed.res.clone());
             self.scene.recorder.record(claimed);
             work
         });
         let res = match call.f {
-            Function::Claim => body["work"].take(),
-            Function::Status => self.scene.own_counts(&body),
+            OperationKind::Claim => body["work"].take(),
+            OperationKind::Status => self.scene.own_counts(&body),
             // The rest of it stands in the fields of the event, and a long run has very many of these.
-            Function::Complete | Function::Start if body["duplicate"] != true => Value::Null,
+            OperationKind::Complete | OperationKind::Start if body["duplicate"] != true => {
+                Value::Null
+            }
             _ => body,
         };
-        if kind == Kind::Ok {
+        if kind == EventKind::Ok {
             self.scene.long_texts.fetch_add(longer.is_some().into(), Ordering::Relaxed);
             event.rev = rev;
-            if matches!(call.f, Function::Claim | Function::Add) {
+            if matches!(call.f, OperationKind::Claim | OperationKind::Add) {
                 event.job = res["work_id"].as_str().map(str::to_owned);
             }
-            if call.f == Function::Claim {
+            if call.f == OperationKind::Claim {
                 event.tok = res["token"].as_u64();
             }
             event.res.clone_from(&res);
         }
         self.ended = self.scene.recorder.record(event);
         let ending = match kind {
-            Kind::Ok => Ending::Ok(res),
-            Kind::Fail => Ending::Fail(failure.unwrap_or_default()),
-            Kind::Info | Kind::Invoke => {
+            EventKind::Ok => Ending::Ok(res),
+            EventKind::Fail => Ending::Fail(failure.unwrap_or_default()),
+            EventKind::Info | EventKind::Invoke => {
                 self.process = self.scene.recorder.process();
                 Ending::Info(failure.unwrap_or_default())
             }
@@ -318,7 +320,7 @@ impl Caller {
         (ending, next)
     }
 
-    fn event(&self, call: &Call, kind: Kind) -> Event {
+    fn event(&self, call: &Call, kind: EventKind) -> Event {
         Event {
             i: 0,
             t: 0,
@@ -386,24 +388,29 @@ impl Caller {
 }
 
 /// The end of a claim that was made with the end of a job. Takes the claimed job out of the response.
-fn claimed_next(invoke: Event, end: Kind, err: Option<&Failure>, body: &mut Value) -> Event {
+fn claimed_next(
+    invoke: Event,
+    end: EventKind,
+    err: Option<&OperationError>,
+    body: &mut Value,
+) -> Event {
     let work = body["next"].take();
-    let failure = |kind: &str| Some(Failure { kind: kind.to_owned(), sent: true });
+    let failure = |kind: &str| Some(OperationError { kind: kind.to_owned(), sent: true });
     match end {
-        Kind::Ok if work.is_object() => {
+        EventKind::Ok if work.is_object() => {
             let tok = work["token"].as_u64();
             let job = work["work_id"].as_str().map(str::to_owned);
             // The response has the revision of the end. The claim came after it, and its token is its revision unless
             // an earlier call had made the claim.
             let rev = tok.max(body["rev"].as_u64());
-            Event { kind: Kind::Ok, job, tok, rev, res: work, ..invoke }
+            Event { kind: EventKind::Ok, job, tok, rev, res: work, ..invoke }
         }
-        Kind::Ok => Event { kind: Kind::Fail, err: failure("no_next"), ..invoke },
-        Kind::Fail if err.is_some_and(|err| !err.sent) => {
-            Event { kind: Kind::Fail, err: err.cloned(), ..invoke }
+        EventKind::Ok => Event { kind: EventKind::Fail, err: failure("no_next"), ..invoke },
+        EventKind::Fail if err.is_some_and(|err| !err.sent) => {
+            Event { kind: EventKind::Fail, err: err.cloned(), ..invoke }
         }
         // The server releases the job that it claimed together with a refused completion.
-        _ => Event { kind: Kind::Info, err: err.cloned(), ..invoke },
+        _ => Event { kind: EventKind::Info, err: err.cloned(), ..invoke },
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The texts follow from the call, so a repeated call has the same ones. The history gets their hashes.
 
-use jepsen_like::{history::Function, random::SeededRng, workload::Call};
+use jepsen_like::{history::OperationKind, random::SeededRng, workload::Call};
 use serde_json::{Map, Value};
 
 use crate::texts::{self, RECORDED_MAX, StampedText, any_length};
@@ -17,16 +17,16 @@ const TAGS_EVERY: u64 = 16;
 /// The call with a long text, if it draws one.
 pub(super) fn lengthened(call: &Call, seed: u64) -> Option<Call> {
     let (field, most) = match call.f {
-        Function::Add => ("payload", texts::PAYLOAD_MAX),
-        Function::Complete => ("result", texts::RESULT_MAX),
-        Function::Fail => ("error", texts::ERROR_MAX),
-        Function::Heartbeat => ("progress", texts::PROGRESS_MAX),
+        OperationKind::Add => ("payload", texts::PAYLOAD_MAX),
+        OperationKind::Complete => ("result", texts::RESULT_MAX),
+        OperationKind::Fail => ("error", texts::ERROR_MAX),
+        OperationKind::Heartbeat => ("progress", texts::PROGRESS_MAX),
         _ => return None,
     };
     let mut random = SeededRng::of(seed ^ texts::hash(&call.body.to_string()));
     let text =
         length(most, &mut random).map(|len| (field, StampedText::of(len, &mut random).json()));
-    let has_tags = call.f == Function::Add && random.below(TAGS_EVERY) == 0;
+    let has_tags = call.f == OperationKind::Add && random.below(TAGS_EVERY) == 0;
     let tags = has_tags.then(|| ("tags", tags(&mut random)));
     let mut longer = None;
     for (field, mut value) in text.into_iter().chain(tags) {

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jepsen_like::{history::Function, workload::Call};
+use jepsen_like::{history::OperationKind, workload::Call};
 use serde_json::{Value, json};
 
 use super::{
@@ -109,7 +109,7 @@ impl Caller {
                 continue;
             };
             let args = json!({"result": number});
-            let complete = Call::of_holder(Function::Complete, &self.name, job, token, args);
+            let complete = Call::of_holder(OperationKind::Complete, &self.name, job, token, args);
             let answer = self.request(&complete, &requests).await;
             if answer.is_some_and(|answer| answer["duplicate"] != true) {
                 completed.on_completed(job);

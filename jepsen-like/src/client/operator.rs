@@ -7,7 +7,7 @@ use std::{
 };
 
 use jepsen_like::{
-    history::Function,
+    history::OperationKind,
     workload::{Call, Client as _},
 };
 use serde_json::Value;
@@ -33,7 +33,7 @@ impl Caller {
             match self.random.below(20) {
                 0..=2 => self.pause().await,
                 3 => {
-                    let purge = self.on_some_queue(Function::Purge);
+                    let purge = self.on_some_queue(OperationKind::Purge);
                     if matches!(self.ask(&purge).await, Ending::Ok(_)) {
                         purges.push((Instant::now(), purge));
                     }
@@ -60,19 +60,19 @@ impl Caller {
     }
 
     async fn pause(&mut self) {
-        let pause = self.on_some_queue(Function::Pause);
+        let pause = self.on_some_queue(OperationKind::Pause);
         self.ask(&pause).await;
         sleep(Duration::from_millis(self.random.below(PAUSED_MS))).await;
         let queue = pause.queue.expect("it is of a queue");
         for _ in 0..INSISTS {
-            let resume = Call::on_queue(Function::Resume, &queue, self.fresh());
+            let resume = Call::on_queue(OperationKind::Resume, &queue, self.fresh());
             if matches!(self.ask(&resume).await, Ending::Ok(_)) {
                 return;
             }
         }
     }
 
-    fn on_some_queue(&mut self, f: Function) -> Call {
+    fn on_some_queue(&mut self, f: OperationKind) -> Call {
         let habits = self.scene.workload.habits(&mut self.random);
         let queue = format!("{}{}", self.scene.prefix, self.random.one_of(habits.queues));
         let request = self.fresh();

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use hyper::Method;
-use jepsen_like::final_read::{JobLine, JobView, ReadEnd};
+use jepsen_like::final_read::{FinalEndRecord, FinalJobRecord, JobView};
 use serde::Deserialize as _;
 use serde_json::Value;
 use tokio::{runtime::Runtime, task::LocalSet};
@@ -78,7 +78,7 @@ impl Questions {
                     after = page["next"].as_str().map(|next| format!("&after={next}"));
                 }
             }
-            self.scene.recorder.final_end(ReadEnd { node: label.clone(), rev, jobs });
+            self.scene.recorder.final_end(FinalEndRecord { node: label.clone(), rev, jobs });
         }
         Ok(())
     }
@@ -97,7 +97,7 @@ impl Questions {
                 RunError::Cluster(format!("{label} has a job that is none: {error}: {item}"))
             })?;
             count += 1;
-            self.scene.recorder.final_job(JobLine { node: label.to_owned(), job });
+            self.scene.recorder.final_job(FinalJobRecord { node: label.to_owned(), job });
         }
         Ok(count)
     }

@@ -1,13 +1,13 @@
 use super::*;
 
-fn event(i: u64, process: u64, kind: Kind) -> Event {
+fn event(i: u64, process: u64, kind: EventKind) -> Event {
     Event {
         i,
         t: i * 10,
         process,
         node: "n1".into(),
         kind,
-        f: Function::Add,
+        f: OperationKind::Add,
         req: None,
         q: None,
         job: Some("j".into()),
@@ -21,12 +21,12 @@ fn event(i: u64, process: u64, kind: Kind) -> Event {
 
 #[test]
 fn a_written_event_reads_back_the_same() {
-    let mut written = event(7, 3, Kind::Info);
-    written.err = Some(Failure { kind: "timeout".into(), sent: true });
+    let mut written = event(7, 3, EventKind::Info);
+    written.err = Some(OperationError { kind: "timeout".into(), sent: true });
     let mut bytes = Vec::new();
     write_line(&mut bytes, &written).unwrap();
-    let read: Vec<Line> = read_lines(&bytes[..]).map(Result::unwrap).collect();
-    assert_eq!(read, [Line::Event(written)]);
+    let read: Vec<HistoryLine> = read_lines(&bytes[..]).map(Result::unwrap).collect();
+    assert_eq!(read, [HistoryLine::Event(written)]);
 }
 
 #[test]
@@ -39,38 +39,38 @@ fn an_unknown_field_is_refused_with_its_line() {
 
 #[test]
 fn a_process_with_an_info_is_retired() {
-    let mut pairing = Pairing::default();
-    pairing.step(event(1, 1, Kind::Invoke)).unwrap();
-    pairing.step(event(2, 1, Kind::Info)).unwrap();
-    let error = pairing.step(event(3, 1, Kind::Invoke)).unwrap_err();
+    let mut pairing = EventPairer::default();
+    pairing.step(event(1, 1, EventKind::Invoke)).unwrap();
+    pairing.step(event(2, 1, EventKind::Info)).unwrap();
+    let error = pairing.step(event(3, 1, EventKind::Invoke)).unwrap_err();
     assert!(matches!(error, HistoryError::Retired { i: 3, process: 1 }));
 }
 
 #[test]
 fn a_process_has_one_operation_at_a_time() {
-    let mut pairing = Pairing::default();
-    pairing.step(event(1, 1, Kind::Invoke)).unwrap();
-    let error = pairing.step(event(2, 1, Kind::Invoke)).unwrap_err();
+    let mut pairing = EventPairer::default();
+    pairing.step(event(1, 1, EventKind::Invoke)).unwrap();
+    let error = pairing.step(event(2, 1, EventKind::Invoke)).unwrap_err();
     assert!(matches!(error, HistoryError::AlreadyOpen { .. }));
 }
 
 #[test]
 fn a_completion_needs_its_invocation() {
-    let error = Pairing::default().step(event(1, 1, Kind::Ok)).unwrap_err();
+    let error = EventPairer::default().step(event(1, 1, EventKind::Ok)).unwrap_err();
     assert!(matches!(error, HistoryError::NotOpen { .. }));
 }
 
 #[test]
 fn time_never_goes_back() {
-    let mut pairing = Pairing::default();
-    pairing.step(event(2, 1, Kind::Invoke)).unwrap();
-    let error = pairing.step(event(1, 2, Kind::Invoke)).unwrap_err();
+    let mut pairing = EventPairer::default();
+    pairing.step(event(2, 1, EventKind::Invoke)).unwrap();
+    let error = pairing.step(event(1, 2, EventKind::Invoke)).unwrap_err();
     assert!(matches!(error, HistoryError::OutOfOrder { i: 1 }));
 }
 
 #[test]
 fn what_never_completed_stays_open() {
-    let mut pairing = Pairing::default();
-    pairing.step(event(1, 1, Kind::Invoke)).unwrap();
+    let mut pairing = EventPairer::default();
+    pairing.step(event(1, 1, EventKind::Invoke)).unwrap();
     assert_eq!(pairing.open().count(), 1);
 }

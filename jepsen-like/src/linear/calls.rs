@@ -15,8 +15,8 @@ use serde_json::Value;
 use super::job::{Call, Did};
 use crate::{
     bounds::not_before,
-    final_read::{End, JobView},
-    history::{Event, Function, Kind},
+    final_read::{AttemptOutcome, JobView},
+    history::{Event, EventKind, OperationKind},
 };
 
 /// One recorded operation on the job.
@@ -57,15 +57,18 @@ impl Leases {
     fn of(known: &[Known], log: &JobView) -> Self {
         let released: BTreeSet<u64> = known
             .iter()
-            .filter(|known| known.invoke.f == Function::Release)
+            .filter(|known| known.invoke.f == OperationKind::Release)
             .filter_map(|known| known.invoke.tok)
             .collect();
         let ends_in_time = |token: u64| {
             let log = log.attempts.iter().find(|log| log.token == token);
             log.is_some_and(|log| match log.end {
-                Some(End::WorkerDown | End::Cancelled) => false,
-                Some(End::Released) => released.contains(&token),
-                Some(End::Expired | End::Completed | End::Failed) | None => true,
+                Some(AttemptOutcome::WorkerDown | AttemptOutcome::Cancelled) => false,
+                Some(AttemptOutcome::Released) => released.contains(&token),
+                Some(
+                    AttemptOutcome::Expired | AttemptOutcome::Completed | AttemptOutcome::Failed,
+                )
+                | None => true,
             })
         };
         let granted = known.iter().filter_map(|known| {
@@ -88,14 +91,14 @@ impl Leases {
 fn grant_of(known: &Known) -> Option<u64> {
     let answer = known.answer.as_ref()?;
     let is_grant =
-        known.invoke.f == Function::Claim && answer.kind == Kind::Ok && !answer.is_lost();
+        known.invoke.f == OperationKind::Claim && answer.kind == EventKind::Ok && !answer.is_lost();
     answer.tok.filter(|_| is_grant)
 }
 
 /// The effect of an operation on the job, or its possible effect. `None`: no visible effect.
 fn did(job: &str, known: &Known, leases: &Leases) -> Option<Did> {
     let (invoke, answer) = (&known.invoke, known.answer.as_deref());
-    if invoke.f == Function::Claim {
+    if invoke.f == OperationKind::Claim {
         let token = grant_of(known)?;
         return Some(Did::Claim {
             token,
@@ -104,22 +107,22 @@ fn did(job: &str, known: &Known, leases: &Leases) -> Option<Did> {
     }
     if invoke.job.as_deref() != Some(job) {
         // For a job that a completion adds.
-        let is_refused = answer.is_some_and(|answer| answer.kind == Kind::Fail);
+        let is_refused = answer.is_some_and(|answer| answer.kind == EventKind::Fail);
         return (!is_refused).then_some(Did::CreateOrFind);
     }
     match answer {
-        Some(answer) if answer.kind == Kind::Fail => {
+        Some(answer) if answer.kind == EventKind::Fail => {
             let kind = answer.err.as_ref().map(|failure| failure.kind.as_str());
             let is_stale = matches!(kind, Some("stale_token" | "lost" | "lease_lost"));
             is_stale.then_some(())?;
             Some(Did::FindStale { token: invoke.tok? })
         }
         Some(answer) if answer.is_duplicate() => found(invoke),
-        Some(answer) if invoke.f == Function::Get => seen(&answer.res),
-        Some(_) if matches!(invoke.f, Function::Start | Function::Heartbeat) => {
+        Some(answer) if invoke.f == OperationKind::Get => seen(&answer.res),
+        Some(_) if matches!(invoke.f, OperationKind::Start | OperationKind::Heartbeat) => {
             let token = invoke.tok?;
             let asked = invoke.args.get("lease_ms").and_then(Value::as_u64);
-            let is_beat = invoke.f == Function::Heartbeat;
+            let is_beat = invoke.f == OperationKind::Heartbeat;
             let until = if is_beat { leases.not_before(token, invoke.t, asked) } else { 0 };
             Some(Did::Hold { token, not_before: until })
         }
@@ -130,38 +133,39 @@ fn did(job: &str, known: &Known, leases: &Leases) -> Option<Did> {
 /// Whether the effect may come from this operation, its repeat by the node, or an earlier one. Then the response is as
 /// good as indeterminate.
 fn is_doubtful(answer: &Event) -> bool {
-    let is_doubtful = matches!(answer.f, Function::Fail | Function::Release | Function::Retry);
+    let is_doubtful =
+        matches!(answer.f, OperationKind::Fail | OperationKind::Release | OperationKind::Retry);
     is_doubtful && answer.is_duplicate()
 }
 
 /// The effect of an operation that is no repeat.
 fn would_do(invoke: &Event) -> Option<Did> {
     Some(match invoke.f {
-        Function::Add => Did::Create,
-        Function::Complete => Did::Complete { token: invoke.tok? },
-        Function::Fail | Function::Release => Did::Free { token: invoke.tok? },
-        Function::Cancel => Did::Cancel,
-        Function::Retry => Did::Retry,
+        OperationKind::Add => Did::Create,
+        OperationKind::Complete => Did::Complete { token: invoke.tok? },
+        OperationKind::Fail | OperationKind::Release => Did::Free { token: invoke.tok? },
+        OperationKind::Cancel => Did::Cancel,
+        OperationKind::Retry => Did::Retry,
         // A possible extension of a lease is no reason for it to last, and reads have no effect.
-        Function::Start
-        | Function::Heartbeat
-        | Function::Claim
-        | Function::Get
-        | Function::List
-        | Function::Status
+        OperationKind::Start
+        | OperationKind::Heartbeat
+        | OperationKind::Claim
+        | OperationKind::Get
+        | OperationKind::List
+        | OperationKind::Status
         // They are about no single job: `untold` has what a purge may do to one.
-        | Function::Pause
-        | Function::Resume
-        | Function::Purge => return None,
+        | OperationKind::Pause
+        | OperationKind::Resume
+        | OperationKind::Purge => return None,
     })
 }
 
 /// The state that a repeat shows. Nodes repeat calls like clients do, so this may be the only response.
 fn found(invoke: &Event) -> Option<Did> {
     Some(match invoke.f {
-        Function::Add => Did::CreateOrFind,
-        Function::Complete => Did::CompleteOrFind { token: invoke.tok? },
-        Function::Cancel => Did::CancelOrFind,
+        OperationKind::Add => Did::CreateOrFind,
+        OperationKind::Complete => Did::CompleteOrFind { token: invoke.tok? },
+        OperationKind::Cancel => Did::CancelOrFind,
         _ => return would_do(invoke),
     })
 }
@@ -184,8 +188,8 @@ fn untold(known: &[Known], job: &JobView) -> Vec<Did> {
     let silent = job.attempts.iter().filter(|log| !answered.contains(&log.token));
     let mut untold: Vec<Did> =
         silent.map(|log| Did::Claim { token: log.token, not_before: 0 }).collect();
-    let is_cut_off = job.attempts.iter().any(|log| log.end == Some(End::Cancelled));
-    let retries = known.iter().filter(|known| known.invoke.f == Function::Retry).count();
+    let is_cut_off = job.attempts.iter().any(|log| log.end == Some(AttemptOutcome::Cancelled));
+    let retries = known.iter().filter(|known| known.invoke.f == OperationKind::Retry).count();
     // A retry may have put back what a purge had cancelled.
     if is_cut_off || job.state == "cancelled" || retries > 0 {
         untold.extend(std::iter::repeat_n(Did::Cancel, retries + 1));

@@ -12,8 +12,8 @@ use super::{
 };
 use crate::{
     bounds::may_make_anew,
-    final_read::{Attempt, End, JobView},
-    history::{Event, Function, Kind, Operation},
+    final_read::{Attempt, AttemptOutcome, JobView},
+    history::{Event, EventKind, Operation, OperationKind},
 };
 
 /// The content of a job, as far as the model needs it.
@@ -138,10 +138,10 @@ impl JobNotes {
         }
     }
 
-    pub(super) fn on_invoke(&mut self, f: Function) {
+    pub(super) fn on_invoke(&mut self, f: OperationKind) {
         match f {
-            Function::Cancel => self.untold_cancels += 1,
-            Function::Retry => self.untold_retries += 1,
+            OperationKind::Cancel => self.untold_cancels += 1,
+            OperationKind::Retry => self.untold_retries += 1,
             _ => {}
         }
     }
@@ -149,11 +149,11 @@ impl JobNotes {
     /// A call about this job was answered: `Ok` or `Fail`.
     pub(super) fn on_response(&mut self, operation: &Operation) {
         let (invoke, completion) = (&operation.invoke, &operation.completion);
-        let is_refused = completion.kind == Kind::Fail;
+        let is_refused = completion.kind == EventKind::Fail;
         if is_refused || !completion.is_duplicate() {
             match invoke.f {
-                Function::Cancel => self.untold_cancels -= 1,
-                Function::Retry => self.untold_retries -= 1,
+                OperationKind::Cancel => self.untold_cancels -= 1,
+                OperationKind::Retry => self.untold_retries -= 1,
                 _ => {}
             }
         }
@@ -163,20 +163,22 @@ impl JobNotes {
         let asked = |field: &str| invoke.args.get(field).and_then(Value::as_u64).unwrap_or(0);
         let ended = |to| What::Went { from: States::LEASED, to };
         let what = match invoke.f {
-            Function::Start | Function::Heartbeat => What::Seen(States::RUNNING),
-            Function::Complete if invoke.added_jobs().is_empty() => ended(States::COMPLETED),
-            Function::Complete => What::Seen(States::COMPLETED),
-            Function::Fail => ended(match completion.res.get("status").and_then(Value::as_str) {
-                Some("retrying") => States::SCHEDULED.or(States::PENDING),
-                Some("failed") => States::FAILED,
-                _ => after_end(End::Failed),
-            }),
-            Function::Release if asked("delay_ms") > 0 => ended(States::SCHEDULED),
-            Function::Release => ended(States::PENDING),
-            Function::Cancel => What::Went { from: States::UNFINISHED, to: States::CANCELLED },
-            Function::Retry if is_dry(invoke) => return,
-            Function::Retry => What::Went { from: States::ENDED, to: self.put_back() },
-            Function::Get => match state_in(&completion.res) {
+            OperationKind::Start | OperationKind::Heartbeat => What::Seen(States::RUNNING),
+            OperationKind::Complete if invoke.added_jobs().is_empty() => ended(States::COMPLETED),
+            OperationKind::Complete => What::Seen(States::COMPLETED),
+            OperationKind::Fail => {
+                ended(match completion.res.get("status").and_then(Value::as_str) {
+                    Some("retrying") => States::SCHEDULED.or(States::PENDING),
+                    Some("failed") => States::FAILED,
+                    _ => after_end(AttemptOutcome::Failed),
+                })
+            }
+            OperationKind::Release if asked("delay_ms") > 0 => ended(States::SCHEDULED),
+            OperationKind::Release => ended(States::PENDING),
+            OperationKind::Cancel => What::Went { from: States::UNFINISHED, to: States::CANCELLED },
+            OperationKind::Retry if is_dry(invoke) => return,
+            OperationKind::Retry => What::Went { from: States::ENDED, to: self.put_back() },
+            OperationKind::Get => match state_in(&completion.res) {
                 Some(states) => What::Seen(states),
                 None => return,
             },
@@ -310,13 +312,13 @@ fn unleased(attempt: &Attempt) -> States {
 }
 
 /// The possible states after an attempt with this end.
-fn after_end(end: End) -> States {
+fn after_end(end: AttemptOutcome) -> States {
     match end {
-        End::Completed => States::COMPLETED,
-        End::Failed => States::SCHEDULED.or(States::PENDING).or(States::FAILED),
-        End::Released => States::SCHEDULED.or(States::PENDING),
-        End::Expired | End::WorkerDown => States::PENDING.or(States::FAILED),
-        End::Cancelled => States::CANCELLED,
+        AttemptOutcome::Completed => States::COMPLETED,
+        AttemptOutcome::Failed => States::SCHEDULED.or(States::PENDING).or(States::FAILED),
+        AttemptOutcome::Released => States::SCHEDULED.or(States::PENDING),
+        AttemptOutcome::Expired | AttemptOutcome::WorkerDown => States::PENDING.or(States::FAILED),
+        AttemptOutcome::Cancelled => States::CANCELLED,
     }
 }
 

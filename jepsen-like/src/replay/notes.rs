@@ -14,7 +14,7 @@ use super::{
 use crate::{
     checker::Finding,
     final_read::FinalRead,
-    history::{Event, Function, Kind, Operation, Step},
+    history::{Event, EventKind, Operation, OperationKind, PairedEvent},
 };
 
 /// A run takes at most this many revisions before its history begins, for tokens and settings. They are no past with jobs.
@@ -28,7 +28,7 @@ pub(crate) struct Replay {
     /// By the number of the job's name.
     pub(super) jobs: Vec<JobNotes>,
     /// Calls that are under way about a job whose add comes later.
-    early: Vec<(String, Function)>,
+    early: Vec<(String, OperationKind)>,
     /// By the number of the queue's name.
     pub(super) queues: BTreeMap<u32, QueueCalls>,
     /// The greatest revision that was answered.
@@ -65,11 +65,11 @@ pub(super) struct Use {
 
 impl Replay {
     /// Takes what has happened next.
-    pub(crate) fn on_steps(&mut self, steps: &[Step]) {
+    pub(crate) fn on_steps(&mut self, steps: &[PairedEvent]) {
         for step in steps {
             match step {
-                Step::Invoked(invoke) => self.on_invoke(invoke),
-                Step::Completed(operation) => self.on_completion(operation),
+                PairedEvent::Invoked(invoke) => self.on_invoke(invoke),
+                PairedEvent::Completed(operation) => self.on_completion(operation),
             }
         }
     }
@@ -78,7 +78,7 @@ impl Replay {
         let added = invoke.added_jobs();
         self.asked += 1 + added.len() as u64;
         for (job, content) in added {
-            let queue = invoke.q.as_deref().filter(|_| invoke.f == Function::Add);
+            let queue = invoke.q.as_deref().filter(|_| invoke.f == OperationKind::Add);
             let content = Content::of(queue, content, &mut self.labels);
             let number = self.names.number(job) as usize;
             if let Some(notes) = self.jobs.get_mut(number) {
@@ -95,30 +95,36 @@ impl Replay {
             self.jobs.push(notes);
         }
         match (invoke.f, &invoke.q, &invoke.job) {
-            (Function::Pause | Function::Resume | Function::Purge, Some(queue), _) => {
+            (
+                OperationKind::Pause | OperationKind::Resume | OperationKind::Purge,
+                Some(queue),
+                _,
+            ) => {
                 let queue = self.labels.queues.number(queue);
                 self.queues.entry(queue).or_default().on_invoke(invoke, self.latest);
             }
-            (Function::Cancel | Function::Retry, _, Some(job)) => match self.names.known(job) {
-                Some(number) => self.jobs[number as usize].on_invoke(invoke.f),
-                None => self.early.push((job.clone(), invoke.f)),
-            },
+            (OperationKind::Cancel | OperationKind::Retry, _, Some(job)) => {
+                match self.names.known(job) {
+                    Some(number) => self.jobs[number as usize].on_invoke(invoke.f),
+                    None => self.early.push((job.clone(), invoke.f)),
+                }
+            }
             _ => {}
         }
     }
 
     fn on_completion(&mut self, operation: &Operation) {
         let (invoke, completion) = (&operation.invoke, &operation.completion);
-        if let (Function::Pause | Function::Resume | Function::Purge, Some(queue)) =
+        if let (OperationKind::Pause | OperationKind::Resume | OperationKind::Purge, Some(queue)) =
             (invoke.f, &invoke.q)
         {
             let queue = self.labels.queues.number(queue);
             self.queues.entry(queue).or_default().on_completion(operation);
         }
-        if completion.kind == Kind::Info {
+        if completion.kind == EventKind::Info {
             return;
         }
-        if completion.kind == Kind::Ok {
+        if completion.kind == EventKind::Ok {
             self.on_ok(operation);
         } else {
             for (job, _) in invoke.added_jobs() {
@@ -126,7 +132,7 @@ impl Replay {
                 self.jobs[number].on_refused();
             }
         }
-        let is_about_one = !matches!(invoke.f, Function::Add | Function::Claim);
+        let is_about_one = !matches!(invoke.f, OperationKind::Add | OperationKind::Claim);
         let Some(job) = invoke.job.as_deref().filter(|_| is_about_one) else { return };
         if let Some(number) = self.names.known(job) {
             self.jobs[number as usize].on_response(operation);
@@ -144,14 +150,14 @@ impl Replay {
         self.latest = self.latest.max(rev);
         for (job, content) in invoke.added_jobs() {
             let queue = invoke.q.as_deref().or_else(|| text(&completion.res, "queue"));
-            let is_alone = invoke.f == Function::Add;
+            let is_alone = invoke.f == OperationKind::Add;
             let content = Content::of(queue.filter(|_| is_alone), content, &mut self.labels);
             let number = self.names.number(job) as usize;
             self.jobs[number].on_added(content, operation, is_alone);
         }
         match invoke.f {
-            Function::Claim if !completion.is_lost() => self.on_claim(operation, rev),
-            Function::Status => {
+            OperationKind::Claim if !completion.is_lost() => self.on_claim(operation, rev),
+            OperationKind::Status => {
                 self.counts_others |= invoke.args.get("prefix").is_none();
                 self.counts.push((rev, operation.clone()));
             }

@@ -6,7 +6,7 @@
 
 use serde_json::Value;
 
-use crate::history::{Event, Function, Kind, Operation};
+use crate::history::{Event, EventKind, Operation, OperationKind};
 
 /// The state of a queue for claims.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) struct QueueCalls(Vec<Call>);
 /// All tries of one call.
 #[derive(Debug)]
 struct Call {
-    f: Function,
+    f: OperationKind,
     request: Option<String>,
     /// The greatest revision that had been answered when it was first asked.
     asked_after: u64,
@@ -68,17 +68,19 @@ impl QueueCalls {
         let Some(call) = self.0.iter_mut().rev().find(same) else { return };
         match (completion.kind, completion.rev) {
             // It found no job, so its revision is that of the change before it.
-            (Kind::Ok, _) if completion.res.get("count") == Some(&Value::from(0)) => call.open -= 1,
-            (Kind::Ok, Some(rev)) if !completion.is_duplicate() => call.at = Some(rev),
-            (Kind::Ok, rev) => call.by = Some(rev.unwrap_or(u64::MAX)),
-            (Kind::Fail, _) => call.open -= 1,
-            (Kind::Info | Kind::Invoke, _) => {}
+            (EventKind::Ok, _) if completion.res.get("count") == Some(&Value::from(0)) => {
+                call.open -= 1
+            }
+            (EventKind::Ok, Some(rev)) if !completion.is_duplicate() => call.at = Some(rev),
+            (EventKind::Ok, rev) => call.by = Some(rev.unwrap_or(u64::MAX)),
+            (EventKind::Fail, _) => call.open -= 1,
+            (EventKind::Info | EventKind::Invoke, _) => {}
         }
     }
 
     /// The revisions at which it was purged, in order.
     pub(super) fn purges(&self) -> Vec<u64> {
-        let purges = self.0.iter().filter(|call| call.f == Function::Purge);
+        let purges = self.0.iter().filter(|call| call.f == OperationKind::Purge);
         let mut at: Vec<u64> = purges.filter_map(|call| call.at).collect();
         at.sort_unstable();
         at
@@ -86,15 +88,15 @@ impl QueueCalls {
 
     /// Whether it may have been purged at an unknown revision.
     pub(super) fn has_untold_purge(&self) -> bool {
-        self.0.iter().any(|call| call.f == Function::Purge && call.blur().is_some())
+        self.0.iter().any(|call| call.f == OperationKind::Purge && call.blur().is_some())
     }
 
     /// The states of the queue, with the revision at which each begins. It begins open.
     pub(super) fn changes(&self) -> Vec<(u64, Openness)> {
-        let calls = || self.0.iter().filter(|call| call.f != Function::Purge);
+        let calls = || self.0.iter().filter(|call| call.f != OperationKind::Purge);
         let blurs: Vec<(u64, u64)> = calls().filter_map(Call::blur).collect();
         let told = calls().filter_map(|call| {
-            let is_paused = call.f == Function::Pause;
+            let is_paused = call.f == OperationKind::Pause;
             Some((call.at?, if is_paused { Openness::Paused } else { Openness::Open }))
         });
         let mut changes: Vec<(u64, Openness)> = told

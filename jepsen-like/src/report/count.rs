@@ -6,7 +6,7 @@ use std::{
 };
 
 use jepsen_like::{
-    history::Function,
+    history::OperationKind,
     watch::{Pauses, Span},
 };
 
@@ -23,8 +23,9 @@ pub(super) fn add(results: &mut Results, trace: &Trace) {
     if results.faults.is_empty() {
         results.faults = trace.faults.iter().map(Happened::from).collect();
     }
-    let functions: BTreeSet<Function> = operations.iter().map(|operation| operation.f).collect();
-    let ends = |f: Function| {
+    let functions: BTreeSet<OperationKind> =
+        operations.iter().map(|operation| operation.f).collect();
+    let ends = |f: OperationKind| {
         let all: Vec<_> = operations.iter().filter(|operation| operation.f == f).collect();
         (f.to_string(), ends(&all))
     };
@@ -84,7 +85,7 @@ fn add_to_gaps(results: &mut Results, trace: &Trace) {
 /// Counts the requests in each step of an upgrade, and finds the longest time without an acknowledged write.
 fn add_to_steps(results: &mut Results, operations: &[Operation]) {
     // A claim may have found nothing, and then it wrote nothing.
-    let is_write = |f: Function| !f.is_read() && f != Function::Claim;
+    let is_write = |f: OperationKind| !f.is_read() && f != OperationKind::Claim;
     let writes = operations.iter().filter(|one| one.outcome == Outcome::Ok && is_write(one.f));
     let ended = writes.map(|one| Duration::from_secs_f64(one.ended / 1_000.0).as_nanos());
     let ended = ended.map(|ns| u64::try_from(ns).unwrap_or(u64::MAX));
@@ -131,7 +132,7 @@ mod tests {
     use super::*;
     use crate::report::results::{Gap, Reign, Step};
 
-    fn one(f: Function, outcome: Outcome, sent: f64, ended: f64) -> Operation {
+    fn one(f: OperationKind, outcome: Outcome, sent: f64, ended: f64) -> Operation {
         Operation { f, outcome, sent, ended }
     }
 
@@ -154,7 +155,7 @@ mod tests {
             });
             serde_json::from_value(row).unwrap()
         };
-        let sent = |sent, outcome| one(Function::Add, outcome, sent, 900.0);
+        let sent = |sent, outcome| one(OperationKind::Add, outcome, sent, 900.0);
         let operations = vec![
             sent(350.0, Outcome::Ok),
             sent(99.0, Outcome::Unknown),
@@ -179,12 +180,12 @@ mod tests {
     #[test]
     fn a_step_has_what_was_sent_in_it_and_its_longest_time_without_a_write() {
         let operations = [
-            one(Function::Add, Outcome::Ok, 90.0, 150.0),
-            one(Function::Add, Outcome::Ok, 200.0, 300.0),
-            one(Function::Add, Outcome::Failed, 400.0, 410.0),
-            one(Function::Claim, Outcome::Ok, 500.0, 510.0),
-            one(Function::Cancel, Outcome::Refused, 600.0, 610.0),
-            one(Function::Add, Outcome::Ok, 950.0, 960.0),
+            one(OperationKind::Add, Outcome::Ok, 90.0, 150.0),
+            one(OperationKind::Add, Outcome::Ok, 200.0, 300.0),
+            one(OperationKind::Add, Outcome::Failed, 400.0, 410.0),
+            one(OperationKind::Claim, Outcome::Ok, 500.0, 510.0),
+            one(OperationKind::Cancel, Outcome::Refused, 600.0, 610.0),
+            one(OperationKind::Add, Outcome::Ok, 950.0, 960.0),
         ];
         let step = Step { from_ms: 100, until_ms: 900, has_clients: true, ..Step::default() };
         let mut results = Results { steps: vec![step], ..Results::default() };
@@ -209,8 +210,8 @@ mod tests {
             ..Results::default()
         };
         let operations = vec![
-            one(Function::Add, Outcome::Ok, 980.0, 1_310.0),
-            one(Function::Add, Outcome::Ok, 1_400.0, 1_405.0),
+            one(OperationKind::Add, Outcome::Ok, 980.0, 1_310.0),
+            one(OperationKind::Add, Outcome::Ok, 1_400.0, 1_405.0),
         ];
         let leaders = vec![reign(1, "n1", 0, 990), reign(2, "n2", 1_300, 9_000)];
         let faults = vec![fault(true, 0), fault(false, 0)];

@@ -134,7 +134,7 @@ fn coverage(results: &Results) -> String {
 
 #[cfg(test)]
 mod tests {
-    use jepsen_like::history::Function;
+    use jepsen_like::history::OperationKind;
 
     use super::*;
     use crate::report::{
@@ -183,7 +183,8 @@ mod tests {
             coverage: [(evil.clone(), 0), (format!("{evil}2"), 2)].into(),
             ..Results::default()
         };
-        let operation = Operation { f: Function::Add, outcome: Outcome::Ok, sent: 1.0, ended: 2.0 };
+        let operation =
+            Operation { f: OperationKind::Add, outcome: Outcome::Ok, sent: 1.0, ended: 2.0 };
         let page = page(&results, &[operation], &[picture]);
         assert!(page.contains("&lt;script&gt;alert(1)"), "it is told all the same");
         assert!(!page.contains("<script") && !page.contains("<img"), "{page}");

@@ -207,12 +207,12 @@ fn rates(operations: &[Operation], time: Time, top: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use jepsen_like::history::Function;
+    use jepsen_like::history::OperationKind;
 
     use super::*;
 
     fn operation(outcome: Outcome, sent: f64, took: f64) -> Operation {
-        Operation { f: Function::Add, outcome, sent, ended: sent + took }
+        Operation { f: OperationKind::Add, outcome, sent, ended: sent + took }
     }
 
     // Situation: 10,000 adds of 5 ms at the same time, and single ones that were slow, failed or are unknown. Claim: the

@@ -3,8 +3,11 @@
 use std::{collections::BTreeMap, io::BufRead};
 
 use jepsen_like::{
-    classify::{is_turned_away, is_unanswered},
-    history::{self, Event, Function, HistoryError, Kind, Line, Pairing, Step, read_lines},
+    classify::{is_unanswered, is_unavailable},
+    history::{
+        self, Event, EventKind, EventPairer, HistoryError, HistoryLine, OperationKind, PairedEvent,
+        read_lines,
+    },
     watch::{Fault, Record},
 };
 
@@ -14,7 +17,7 @@ use crate::measure::in_ms;
 /// One operation that has ended.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Operation {
-    pub(super) f: Function,
+    pub(super) f: OperationKind,
     pub(super) outcome: Outcome,
     /// When it was sent and when it ended, ms since the run began.
     pub(super) sent: f64,
@@ -41,9 +44,9 @@ impl Outcome {
     /// Of a completion.
     pub(super) fn of(completion: &Event) -> Self {
         match completion.kind {
-            Kind::Ok => Self::Ok,
+            EventKind::Ok => Self::Ok,
             _ if is_unanswered(completion) => Self::Unknown,
-            _ if completion.err.as_ref().is_some_and(is_turned_away) => Self::Failed,
+            _ if completion.err.as_ref().is_some_and(is_unavailable) => Self::Failed,
             _ => Self::Refused,
         }
     }
@@ -89,18 +92,18 @@ pub(super) struct Trace {
 /// # Errors
 /// When it can't be read, or is malformed.
 pub(super) fn read(source: impl BufRead) -> Result<Trace, HistoryError> {
-    let (mut trace, mut pairing) = (Trace::default(), Pairing::default());
+    let (mut trace, mut pairing) = (Trace::default(), EventPairer::default());
     let mut leaders: BTreeMap<u64, Reign> = BTreeMap::new();
     for line in read_lines(source) {
         match line? {
-            Line::Event(event) => {
-                if let Step::Completed(ended) = pairing.step(event)? {
+            HistoryLine::Event(event) => {
+                if let PairedEvent::Completed(ended) = pairing.step(event)? {
                     trace.operations.push(Operation::from(&ended));
                 }
             }
-            Line::Watched(Record::Fault(fault)) => trace.faults.push(fault),
+            HistoryLine::Watched(Record::Fault(fault)) => trace.faults.push(fault),
             // A leader is a node that reports itself as the leader.
-            Line::Watched(Record::Sample(sample))
+            HistoryLine::Watched(Record::Sample(sample))
                 if sample.leader.as_ref() == Some(&sample.node) =>
             {
                 let (term, at, leader) = (sample.term, sample.t / 1_000_000, sample.node);
@@ -131,9 +134,9 @@ mod tests {
 "#;
         let trace = read(history.as_bytes()).unwrap();
         let [add, get] = trace.operations[..] else { panic!("two have ended: {trace:?}") };
-        assert_eq!((add.f, add.outcome, add.sent), (Function::Add, Outcome::Failed, 1.0));
+        assert_eq!((add.f, add.outcome, add.sent), (OperationKind::Add, Outcome::Failed, 1.0));
         assert!((add.took() - 2.5).abs() < 1e-9);
-        assert_eq!((get.f, get.outcome), (Function::Get, Outcome::Ok));
+        assert_eq!((get.f, get.outcome), (OperationKind::Get, Outcome::Ok));
     }
 
     // Situation: n1 leads term 1 and is replaced; n3 believes in it for longer. Claim: a reign is what the leader

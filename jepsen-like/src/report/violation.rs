@@ -14,7 +14,10 @@ use std::{
 
 use jepsen_like::{
     final_read::JobView,
-    history::{Event, Function, HistoryError, Kind, Line, Pairing, Step, read_lines},
+    history::{
+        Event, EventKind, EventPairer, HistoryError, HistoryLine, OperationKind, PairedEvent,
+        read_lines,
+    },
 };
 use serde_json::json;
 
@@ -58,19 +61,19 @@ pub(super) fn draw(
         operation.events().any(|event| proof.contains(&event.i) || has_job(event))
     };
 
-    let (mut shown, mut pairing) = (vec![], Pairing::default());
+    let (mut shown, mut pairing) = (vec![], EventPairer::default());
     let mut last_states: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for line in read_lines(history) {
         match line? {
-            Line::Event(event) => {
-                if let Step::Completed(ended) = pairing.step(event)? {
+            HistoryLine::Event(event) => {
+                if let PairedEvent::Completed(ended) = pairing.step(event)? {
                     let completion = Some(ended.completion);
                     shown.extend(
                         Some(Operation { invoke: ended.invoke, completion }).filter(is_shown),
                     );
                 }
             }
-            Line::FinalJob(line) if jobs.contains(&*line.job.work_id) => {
+            HistoryLine::FinalJob(line) if jobs.contains(&*line.job.work_id) => {
                 last_states.entry(in_words(&line.job)).or_default().push(line.node);
             }
             _ => {}
@@ -170,7 +173,7 @@ impl Operation {
     fn answer(&self) -> String {
         let Some(event) = &self.completion else { return "no answer".to_owned() };
         // The token of a grant is its revision.
-        let granted = event.tok.filter(|_| self.invoke.f == Function::Claim);
+        let granted = event.tok.filter(|_| self.invoke.f == OperationKind::Claim);
         let revision = event.rev.filter(|rev| granted != Some(*rev));
         let parts = [
             granted.map(|token| format!("token {token}")),
@@ -186,7 +189,7 @@ impl Operation {
     fn lease(&self) -> Option<(u64, u64)> {
         let granted = self.completion.as_ref().filter(|event| event.tok.is_some())?;
         let asked = self.invoke.args["lease_ms"].as_u64()?;
-        let is_grant = self.invoke.f == Function::Claim && granted.kind == Kind::Ok;
+        let is_grant = self.invoke.f == OperationKind::Claim && granted.kind == EventKind::Ok;
         is_grant.then(|| (granted.t, self.invoke.t + asked * 1_000_000))
     }
 }

@@ -6,7 +6,7 @@ use super::Fault;
 use crate::{
     checker::{Finding, Ledger, Promise},
     classify::is_unanswered,
-    history::{Failure, Operation},
+    history::{Operation, OperationError},
 };
 
 /// How long the effects of a fault may last after healing, ns.
@@ -55,7 +55,7 @@ impl SlowNotFailed {
 
 /// Whether no node could respond. A refusal by the queue's rules is a response, and a node that refuses connections is
 /// down.
-fn is_unserved(failure: &Failure) -> bool {
+fn is_unserved(failure: &OperationError) -> bool {
     matches!(failure.kind.as_str(), "no_leader" | "not_ready")
 }
 
@@ -116,7 +116,7 @@ mod tests {
         ] {
             let mut claim = lost("n2", 900, 1_100);
             Arc::make_mut(&mut claim.completion).err =
-                Some(Failure { kind: code.into(), sent: true });
+                Some(OperationError { kind: code.into(), sent: true });
             assert_eq!(verdict(&claim, &kill), Some(is_valid), "{code}");
         }
     }

@@ -6,7 +6,7 @@
 use super::{Fault, is_change};
 use crate::{
     checker::{Finding, Ledger, Promise},
-    classify::{is_turned_away, is_unanswered},
+    classify::{is_unanswered, is_unavailable},
     history::Operation,
 };
 
@@ -22,7 +22,7 @@ impl NoneFails {
     pub(super) fn on_completion(&mut self, operation: &Operation) {
         self.requests += 1;
         let failure = operation.completion.err.as_ref();
-        if is_unanswered(&operation.completion) || failure.is_some_and(is_turned_away) {
+        if is_unanswered(&operation.completion) || failure.is_some_and(is_unavailable) {
             self.failed += 1;
             self.first.get_or_insert_with(|| operation.clone());
         }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     checker::Finding,
-    history::{Function, Kind, Operation},
+    history::{EventKind, Operation, OperationKind},
 };
 
 /// Takes the records of a history, and its acknowledged writes.
@@ -67,8 +67,8 @@ impl Watched {
     pub(crate) fn on_completion(&mut self, operation: &Operation) {
         // A claim that found nothing is a read.
         let is_write = !operation.invoke.f.is_read()
-            && (operation.invoke.f != Function::Claim || operation.completion.job.is_some());
-        if is_write && operation.kind() == Kind::Ok {
+            && (operation.invoke.f != OperationKind::Claim || operation.completion.job.is_some());
+        if is_write && operation.kind() == EventKind::Ok {
             self.liveness.pauses.on_acknowledged(operation.completion.t);
         }
         self.errors.on_completion(operation);

@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::history::Function;
+use crate::history::OperationKind;
 
 /// A call to the API.
 #[derive(Debug, Clone)]
 pub struct Call {
     /// The operation.
-    pub f: Function,
+    pub f: OperationKind,
     /// The queue.
     pub queue: Option<String>,
     /// The job.
@@ -26,7 +26,7 @@ pub struct Call {
 }
 
 impl Call {
-    fn new(f: Function, path: String, body: Value) -> Self {
+    fn new(f: OperationKind, path: String, body: Value) -> Self {
         let (queue, job, token, request) = (None, None, None, None);
         Self { f, queue, job, token, request, args: Value::Null, path, body }
     }
@@ -39,7 +39,7 @@ impl Call {
             queue: Some(queue.to_owned()),
             job: Some(job.to_owned()),
             args,
-            ..Self::new(Function::Add, "/work/add".to_owned(), body)
+            ..Self::new(OperationKind::Add, "/work/add".to_owned(), body)
         }
     }
 
@@ -48,14 +48,14 @@ impl Call {
         let mut body = args.clone();
         body["request_id"] = request.as_str().into();
         let path = "/work/claim".to_owned();
-        Self { request: Some(request), args, ..Self::new(Function::Claim, path, body) }
+        Self { request: Some(request), args, ..Self::new(OperationKind::Claim, path, body) }
     }
 
     /// A call of the holder of a job.
-    pub fn of_holder(f: Function, worker: &str, job: &str, token: u64, args: Value) -> Self {
+    pub fn of_holder(f: OperationKind, worker: &str, job: &str, token: u64, args: Value) -> Self {
         let mut body = args.clone();
         (body["work_id"], body["token"]) = (job.into(), token.into());
-        if f == Function::Heartbeat {
+        if f == OperationKind::Heartbeat {
             body["node_id"] = worker.into();
         }
         Self {
@@ -69,21 +69,21 @@ impl Call {
     /// Reads a job.
     pub fn get(job: &str) -> Self {
         let path = format!("/work/get/{job}");
-        let call = Self::new(Function::Get, path, Value::Null);
+        let call = Self::new(OperationKind::Get, path, Value::Null);
         Self { job: Some(job.to_owned()), ..call }
     }
 
     /// Cancels a job.
     pub fn cancel(job: &str) -> Self {
         let body = json!({"work_id": job});
-        let call = Self::new(Function::Cancel, "/work/cancel".to_owned(), body);
+        let call = Self::new(OperationKind::Cancel, "/work/cancel".to_owned(), body);
         Self { job: Some(job.to_owned()), ..call }
     }
 
     /// Retries a job.
     pub fn retry(job: &str, request: &str) -> Self {
         let body = json!({"work_id": job, "request_id": request});
-        let call = Self::new(Function::Retry, "/work/retry".to_owned(), body);
+        let call = Self::new(OperationKind::Retry, "/work/retry".to_owned(), body);
         Self { job: Some(job.to_owned()), request: Some(request.to_owned()), ..call }
     }
 
@@ -91,11 +91,11 @@ impl Call {
     pub fn status(prefix: &str) -> Self {
         let path = "/work/status".to_owned();
         let args = if prefix.is_empty() { Value::Null } else { json!({"prefix": prefix}) };
-        Self { args, ..Self::new(Function::Status, path, Value::Null) }
+        Self { args, ..Self::new(OperationKind::Status, path, Value::Null) }
     }
 
     /// Pauses, resumes or purges a queue.
-    pub fn on_queue(f: Function, queue: &str, request: String) -> Self {
+    pub fn on_queue(f: OperationKind, queue: &str, request: String) -> Self {
         let body = json!({"request_id": request});
         let path = format!("/queues/{queue}/{f}");
         Self { queue: Some(queue.to_owned()), request: Some(request), ..Self::new(f, path, body) }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Call, Client, Deed, Habits};
-use crate::history::Function;
+use crate::history::OperationKind;
 
 /// A job that a worker was granted.
 #[derive(Debug)]
@@ -112,24 +112,24 @@ async fn act(client: &mut impl Client, habits: &'static Habits, deed: Deed, held
         }
         Deed::Fail => {
             let retry_in_ms = client.random().below(600);
-            call(client, Function::Fail, json!({"retry_in_ms": retry_in_ms})).await;
+            call(client, OperationKind::Fail, json!({"retry_in_ms": retry_in_ms})).await;
         }
-        Deed::BackOff => call(client, Function::Fail, json!({})).await,
-        Deed::GiveUp => call(client, Function::Fail, json!({"retry": false})).await,
-        Deed::Release => call(client, Function::Release, json!({})).await,
+        Deed::BackOff => call(client, OperationKind::Fail, json!({})).await,
+        Deed::GiveUp => call(client, OperationKind::Fail, json!({"retry": false})).await,
+        Deed::Release => call(client, OperationKind::Release, json!({})).await,
         Deed::Postpone => {
             let delay_ms = client.random().below(400);
-            call(client, Function::Release, json!({"delay_ms": delay_ms})).await;
+            call(client, OperationKind::Release, json!({"delay_ms": delay_ms})).await;
         }
         Deed::Renew => {
-            call(client, Function::Start, json!({})).await;
-            call(client, Function::Heartbeat, json!({})).await;
+            call(client, OperationKind::Start, json!({})).await;
+            call(client, OperationKind::Heartbeat, json!({})).await;
             complete(client, held, None).await;
         }
         Deed::Oversleep => {
             let times = u32::try_from(client.random().below(3)).expect("few") + 2;
             client.sleep(held.lease * times).await;
-            call(client, Function::Heartbeat, json!({})).await;
+            call(client, OperationKind::Heartbeat, json!({})).await;
             complete(client, held, None).await;
         }
         Deed::Vanish => {}
@@ -164,11 +164,11 @@ fn completion(client: &mut impl Client, held: &Held, then: Option<Value>) -> Cal
     if let Some(then) = then {
         args["then"] = then;
     }
-    Call::of_holder(Function::Complete, client.name(), &held.job, held.token, args)
+    Call::of_holder(OperationKind::Complete, client.name(), &held.job, held.token, args)
 }
 
 /// A call of the holder.
-async fn ask(client: &mut impl Client, f: Function, held: &Held, args: Value) {
+async fn ask(client: &mut impl Client, f: OperationKind, held: &Held, args: Value) {
     let call = Call::of_holder(f, client.name(), &held.job, held.token, args);
     client.execute(&call).await;
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use jepsen_like::final_read::{End, JobView};
+use jepsen_like::final_read::{AttemptOutcome, JobView};
 
 use crate::{
     cluster::{Cluster, Orders},
@@ -82,10 +82,13 @@ impl Tally {
         for attempt in job.attempts.iter().filter(|attempt| living.contains(&attempt.node_id)) {
             self.leases += 1;
             match attempt.end {
-                Some(End::WorkerDown) => self.worker_down += 1,
-                Some(End::Expired) => self.expired += 1,
-                Some(End::Completed) => self.completed += 1,
-                Some(End::Failed | End::Released | End::Cancelled) | None => {}
+                Some(AttemptOutcome::WorkerDown) => self.worker_down += 1,
+                Some(AttemptOutcome::Expired) => self.expired += 1,
+                Some(AttemptOutcome::Completed) => self.completed += 1,
+                Some(
+                    AttemptOutcome::Failed | AttemptOutcome::Released | AttemptOutcome::Cancelled,
+                )
+                | None => {}
             }
         }
         self.completed_twice += u64::from(job.completed().count() > 1);
