@@ -3,12 +3,12 @@
 use std::{collections::BTreeSet, io::BufRead, sync::Mutex, thread};
 
 use crate::{
-    checker::{self, Checker, FencedWrite, Finding, InTurn, Verdict},
+    checker::{self, Checker, DependencyChecker, FencingChecker, Finding, Verdict},
     downstream::StoreWrite,
     final_read::{FinalEndRecord, FinalJobRecord, FinalRead},
     history::{Event, EventKind, EventPairer, HistoryError, HistoryLine, PairedEvent, read_lines},
     replay::Replay,
-    watch::{GapRow, Record, Watched, is_change},
+    watch::{GapRow, Record, RecordCheckers, is_change},
 };
 
 /// From here on the share of `info` is judged; below it says little.
@@ -27,9 +27,9 @@ pub struct HistoryChecker {
     replay: Option<Replay>,
     nodes: BTreeSet<String>,
     read: FinalRead,
-    watched: Watched,
-    downstream: FencedWrite,
-    in_turn: InTurn,
+    watched: RecordCheckers,
+    downstream: FencingChecker,
+    in_turn: DependencyChecker,
     writes: u64,
     infos: u64,
     unexpected: u64,
@@ -83,9 +83,9 @@ impl HistoryChecker {
             replay: None,
             nodes: BTreeSet::new(),
             read: FinalRead::default(),
-            watched: Watched::default(),
-            downstream: FencedWrite::default(),
-            in_turn: InTurn::default(),
+            watched: RecordCheckers::default(),
+            downstream: FencingChecker::default(),
+            in_turn: DependencyChecker::default(),
             writes: 0,
             infos: 0,
             unexpected: 0,

@@ -16,7 +16,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::{Checker, Finding, Promise, verdict::Ledger, wait::Wait};
+use super::{Checker, Finding, Promise, requested_delay::RequestedDelay, verdict::FindingBuilder};
 use crate::{
     final_read::{Attempt, AttemptOutcome, FinalRead, JobView},
     hashed::{NameMap, StableHashMap},
@@ -25,7 +25,7 @@ use crate::{
 
 /// Checks S10.
 #[derive(Debug, Default)]
-pub struct AttemptsExact {
+pub struct AttemptCountChecker {
     /// By job and token: the first response with that grant.
     grants: NameMap<BTreeMap<u64, Operation>>,
     /// The tokens in responses to claims, of grants and of lost jobs.
@@ -37,12 +37,12 @@ pub struct AttemptsExact {
     /// By job: the greatest `max_attempts` of its adds; `None` if an add has none.
     most: NameMap<Option<u64>>,
     /// By job and token: the backoff that the holder requested.
-    backoffs: StableHashMap<(String, u64), Wait>,
+    backoffs: StableHashMap<(String, u64), RequestedDelay>,
     retried: BTreeSet<String>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
-impl Checker for AttemptsExact {
+impl Checker for AttemptCountChecker {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         for (id, content) in invoke.added_jobs() {
             let asked = content.get("max_attempts").and_then(Value::as_u64);
@@ -60,7 +60,7 @@ impl Checker for AttemptsExact {
                 // A `fail` that names no time leaves it to the job's own backoff.
                 let asked = invoke.args.get("retry_in_ms").and_then(Value::as_u64).unwrap_or(0);
                 let wait = self.backoffs.entry((id.clone(), token));
-                wait.or_insert_with(|| Wait::new(invoke, asked)).ask_again(asked);
+                wait.or_insert_with(|| RequestedDelay::new(invoke, asked)).ask_again(asked);
             }
             _ => {}
         }
@@ -121,23 +121,23 @@ impl Checker for AttemptsExact {
                         "{node} has {count} grants of {worker} that it was not answered with; \
                          {claims} of its claims are indeterminate"
                     );
-                    self.ledger.violate(&[], sentence);
+                    self.finding.violate(&[], sentence);
                 }
             }
         }
         let untested = (!has_second).then(|| "no job had a second attempt".to_owned());
-        self.ledger.close(Promise::S10, untested)
+        self.finding.close(Promise::S10, untested)
     }
 }
 
-impl AttemptsExact {
+impl AttemptCountChecker {
     fn judge_backoffs(&mut self) {
         for ((job, token), wait) in &self.backoffs {
             let grants = self.grants.get(job).filter(|_| !self.retried.contains(job));
             let next = grants.and_then(|grants| grants.range(token + 1..).next());
             let Some((_, grant)) = next else { continue };
-            if wait.judge(job, &grant.completion, &mut self.ledger) {
-                self.ledger.counts.add("backed_off");
+            if wait.judge(job, &grant.completion, &mut self.finding) {
+                self.finding.counts.add("backed_off");
             }
         }
     }
@@ -148,13 +148,13 @@ impl AttemptsExact {
             job.attempts.first().filter(|log| log.attempt != 1 && !job.is_truncated())
         {
             let number = first.attempt;
-            self.ledger.violate(&[], format!("{node} has {id} begin with attempt {number}"));
+            self.finding.violate(&[], format!("{node} has {id} begin with attempt {number}"));
         }
         for pair in job.attempts.windows(2) {
             if pair[1].attempt != number_after(&pair[0]) {
                 let (older, newer) = (pair[0].attempt, pair[1].attempt);
                 let sentence = format!("{node} has attempt {newer} of {id} after attempt {older}");
-                self.ledger.violate(&[], sentence);
+                self.finding.violate(&[], sentence);
             }
         }
         if let Some(most) = self.most.get(id).copied().flatten()
@@ -162,7 +162,7 @@ impl AttemptsExact {
         {
             let number = over.attempt;
             let sentence = format!("{node} has attempt {number} of {id}, which may have {most}");
-            self.ledger.violate(&[], sentence);
+            self.finding.violate(&[], sentence);
         }
         self.judge_grants(node, job);
     }
@@ -171,7 +171,7 @@ impl AttemptsExact {
     fn judge_grants(&mut self, node: &str, job: &JobView) {
         let id = &job.work_id;
         for (token, grant) in self.grants.get(id).into_iter().flatten() {
-            self.ledger.counts.add("grants");
+            self.finding.counts.add("grants");
             let numbered = grant.completion.res.get("attempt").and_then(Value::as_u64);
             let log = job.attempts.iter().find(|log| log.token == *token);
             let wrong = match log {
@@ -185,7 +185,7 @@ impl AttemptsExact {
                     format!("{node} has the grant of {id} under token {token} as attempt {number}")
                 }
             };
-            self.ledger.violate(&[&grant.invoke, &grant.completion], wrong);
+            self.finding.violate(&[&grant.invoke, &grant.completion], wrong);
         }
     }
 }

@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Checker, Finding, Promise, request::Request, verdict::Ledger};
+use super::{Checker, Finding, Promise, claim_identity::ClaimIdentity, verdict::FindingBuilder};
 use crate::{
     bounds::may_make_anew,
     final_read::FinalRead,
@@ -24,26 +24,26 @@ use crate::{
 
 /// Checks S12.
 #[derive(Debug, Default)]
-pub struct Linearizable {
-    latest: Option<Latest>,
+pub struct LinearizabilityChecker {
+    latest: Option<LatestRevision>,
     /// By process: its open operation, and the latest response before it.
-    open: BTreeMap<u64, (Arc<Event>, Option<Latest>)>,
+    open: BTreeMap<u64, (Arc<Event>, Option<LatestRevision>)>,
     /// The first invocation of each claim.
-    claims: StableHashMap<Request, Arc<Event>>,
+    claims: StableHashMap<ClaimIdentity, Arc<Event>>,
     jobs: NameMap<Vec<Known>>,
     /// Left out.
     unclear: BTreeSet<String>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
 /// The greatest revision in any response, and that response.
-type Latest = (u64, Arc<Event>);
+type LatestRevision = (u64, Arc<Event>);
 
-impl Checker for Linearizable {
+impl Checker for LinearizabilityChecker {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         self.open.insert(invoke.process, (Arc::clone(invoke), self.latest.clone()));
         if invoke.f == OperationKind::Claim {
-            self.claims.entry(Request::of(invoke)).or_insert_with(|| Arc::clone(invoke));
+            self.claims.entry(ClaimIdentity::of(invoke)).or_insert_with(|| Arc::clone(invoke));
         }
         for (job, _) in invoke.added_jobs() {
             let first = self.jobs.get(job).and_then(|known| known.first());
@@ -68,34 +68,34 @@ impl Checker for Linearizable {
             let job = invoke.job.clone();
             self.know(&invoke, None, job.as_deref());
         }
-        let Self { jobs, unclear, mut ledger, .. } = *self;
+        let Self { jobs, unclear, mut finding, .. } = *self;
         for (job, known) in jobs.iter().filter(|(job, _)| !unclear.contains(*job)) {
             // One of several equal reads is enough. S13 checks that they are equal.
             let log = read.nodes.values().find_map(|node| node.jobs.get(job));
             // Anything missing from the log may have happened.
             match log.filter(|log| !log.is_truncated()) {
-                Some(log) => judge(job, known, &calls(job, known, log), &mut ledger),
-                None => ledger.counts.add("jobs_left_out"),
+                Some(log) => judge(job, known, &calls(job, known, log), &mut finding),
+                None => finding.counts.add("jobs_left_out"),
             }
         }
-        let untested = if ledger.counts.get("jobs_with_overlap") == 0 {
+        let untested = if finding.counts.get("jobs_with_overlap") == 0 {
             Some("no two operations on one job overlapped".to_owned())
         } else {
             None
         };
-        ledger.close(Promise::S12, untested)
+        finding.close(Promise::S12, untested)
     }
 }
 
-impl Linearizable {
-    fn judge_rev(&mut self, operation: &Operation, rev: u64, before: Option<Latest>) {
+impl LinearizabilityChecker {
+    fn judge_rev(&mut self, operation: &Operation, rev: u64, before: Option<LatestRevision>) {
         let completion = &operation.completion;
-        self.ledger.counts.add("revisions");
+        self.finding.counts.add("revisions");
         if let Some((earlier, answer)) = before.filter(|(earlier, _)| *earlier > rev) {
             let sentence = format!(
                 "revision {rev} was answered to what was asked after revision {earlier} was"
             );
-            self.ledger.violate(&[&answer, &operation.invoke, completion], sentence);
+            self.finding.violate(&[&answer, &operation.invoke, completion], sentence);
         }
         if self.latest.as_ref().is_none_or(|(latest, _)| *latest < rev) {
             self.latest = Some((rev, Arc::clone(completion)));
@@ -105,7 +105,7 @@ impl Linearizable {
     /// Files an operation under the jobs that it affects.
     fn know(&mut self, invoke: &Arc<Event>, answer: Option<Arc<Event>>, job: Option<&str>) {
         let first = match invoke.f {
-            OperationKind::Claim => self.claims.get(&Request::of(invoke)).unwrap_or(invoke),
+            OperationKind::Claim => self.claims.get(&ClaimIdentity::of(invoke)).unwrap_or(invoke),
             _ => invoke,
         };
         let known = Known { invoke: Arc::clone(invoke), answer, first: Arc::clone(first) };
@@ -122,7 +122,12 @@ impl Linearizable {
     }
 }
 
-fn judge(job: &str, known: &[Known], calls: &[(Call, Option<usize>)], ledger: &mut Ledger) {
+fn judge(
+    job: &str,
+    known: &[Known],
+    calls: &[(Call, Option<usize>)],
+    finding: &mut FindingBuilder,
+) {
     let is_retried = known.iter().any(|known| known.invoke.f == OperationKind::Retry);
     let is_repeated = known.iter().any(|known| {
         let answer = known.answer.as_ref();
@@ -131,7 +136,7 @@ fn judge(job: &str, known: &[Known], calls: &[(Call, Option<usize>)], ledger: &m
     });
     // A repeated completion after a retry gets the old response.
     if is_retried && is_repeated {
-        ledger.counts.add("jobs_left_out");
+        finding.counts.add("jobs_left_out");
         return;
     }
     let only: Vec<_> = calls.iter().map(|(call, _)| *call).collect();
@@ -140,15 +145,15 @@ fn judge(job: &str, known: &[Known], calls: &[(Call, Option<usize>)], ledger: &m
         only.iter().any(|other| one.invoked < other.invoked && lasts_beyond(other))
     });
     match search(&only) {
-        Order::Found if overlaps => ledger.counts.add("jobs_with_overlap"),
-        Order::Found => ledger.counts.add("jobs"),
-        Order::Unknown => ledger.counts.add("jobs_too_hard"),
+        Order::Found if overlaps => finding.counts.add("jobs_with_overlap"),
+        Order::Found => finding.counts.add("jobs"),
+        Order::Unknown => finding.counts.add("jobs_too_hard"),
         Order::None { blocked } => {
             let events = calls[blocked].1.map(|place| &known[place]).map(|known| {
                 let answer = known.answer.as_ref().unwrap_or(&known.invoke);
                 [&known.invoke, answer]
             });
-            ledger.violate(
+            finding.violate(
                 events.as_ref().map_or(&[], |events| events.as_slice()),
                 format!("no order of the operations on {job} explains every answer"),
             );

@@ -12,7 +12,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{Finding, Promise, request::Request, verdict::Ledger};
+use super::{Finding, Promise, claim_identity::ClaimIdentity, verdict::FindingBuilder};
 use crate::{
     downstream::StoreWrite,
     history::{Event, Operation, OperationKind},
@@ -20,19 +20,19 @@ use crate::{
 
 /// Checks S19.
 #[derive(Debug, Default)]
-pub struct FencedWrite {
+pub struct FencingChecker {
     /// By claim: its first invocation, and its first response with a grant.
-    claims: BTreeMap<Request, (Arc<Event>, Option<Arc<Event>>)>,
+    claims: BTreeMap<ClaimIdentity, (Arc<Event>, Option<Arc<Event>>)>,
     /// By job, in order.
     writes: BTreeMap<String, Vec<StoreWrite>>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
-impl FencedWrite {
+impl FencingChecker {
     /// An operation begins.
     pub fn on_invoke(&mut self, invoke: &Arc<Event>) {
         if invoke.f == OperationKind::Claim && invoke.req.is_some() {
-            let claim = self.claims.entry(Request::of(invoke));
+            let claim = self.claims.entry(ClaimIdentity::of(invoke));
             claim.or_insert_with(|| (Arc::clone(invoke), None));
         }
     }
@@ -40,7 +40,7 @@ impl FencedWrite {
     /// An operation ends.
     pub fn on_completion(&mut self, operation: &Operation) {
         if operation.grant().is_some()
-            && let Some((_, answer)) = self.claims.get_mut(&Request::of(&operation.invoke))
+            && let Some((_, answer)) = self.claims.get_mut(&ClaimIdentity::of(&operation.invoke))
         {
             answer.get_or_insert_with(|| Arc::clone(&operation.completion));
         }
@@ -59,9 +59,9 @@ impl FencedWrite {
         for (job, writes) in std::mem::take(&mut self.writes) {
             self.judge(&job, &writes);
         }
-        let is_tested = self.ledger.counts.get("stale_refused") > 0;
+        let is_tested = self.finding.counts.get("stale_refused") > 0;
         let untested = (!is_tested).then(|| "no stale write was tried".to_owned());
-        Some(self.ledger.close(Promise::S19, untested))
+        Some(self.finding.close(Promise::S19, untested))
     }
 
     fn judge(&mut self, job: &str, writes: &[StoreWrite]) {
@@ -69,13 +69,13 @@ impl FencedWrite {
         let mut newest = &writes[0];
         for (place, write) in writes.iter().enumerate() {
             let is_stale = write.tok < newest.tok;
-            self.ledger.counts.add(if is_stale { "stale_refused" } else { "taken" });
+            self.finding.counts.add(if is_stale { "stale_refused" } else { "taken" });
             if write.taken == is_stale {
                 let (did, token, other) =
                     (if write.taken { "took" } else { "refused" }, write.tok, newest.tok);
                 let sentence =
                     format!("the store {did} a write of {job} under token {token} after {other}");
-                self.ledger.violate(&[], sentence);
+                self.finding.violate(&[], sentence);
             }
             if write.taken {
                 let taken = writes[..place].iter().filter(|earlier| earlier.taken);
@@ -91,7 +91,7 @@ impl FencedWrite {
             }
         }
         if writes.last().is_some_and(|last| last.tok < newest.tok) {
-            self.ledger.counts.add("left_stale_without_a_check");
+            self.finding.counts.add("left_stale_without_a_check");
         }
     }
 
@@ -103,7 +103,7 @@ impl FencedWrite {
     }
 
     fn claim(&self, write: &StoreWrite) -> Option<&(Arc<Event>, Option<Arc<Event>>)> {
-        self.claims.get(&Request::Named(write.by.clone(), write.req.clone()))
+        self.claims.get(&ClaimIdentity::Named(write.by.clone(), write.req.clone()))
     }
 
     fn violate(&mut self, job: &str, older: &StoreWrite, newer: &StoreWrite, what: &str) {
@@ -114,6 +114,6 @@ impl FencedWrite {
             "the write of {job} by {}, its newer holder, {what} that of {} (tokens {} and {})",
             newer.by, older.by, newer.tok, older.tok
         );
-        self.ledger.violate(&events.iter().collect::<Vec<_>>(), sentence);
+        self.finding.violate(&events.iter().collect::<Vec<_>>(), sentence);
     }
 }

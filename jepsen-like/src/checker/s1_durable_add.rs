@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Checker, Finding, Promise, verdict::Ledger};
+use super::{Checker, Finding, Promise, verdict::FindingBuilder};
 use crate::{
     final_read::FinalRead,
     hashed::{NameMap, NameSet},
@@ -22,7 +22,7 @@ use crate::{
 
 /// Checks S1.
 #[derive(Debug, Default)]
-pub struct DurableAdd {
+pub struct DurableAddChecker {
     /// By producer, in the order of their acknowledgement.
     acknowledged: BTreeMap<u64, Vec<(String, Operation)>>,
     /// Jobs whose add was invoked and not refused.
@@ -30,7 +30,7 @@ pub struct DurableAdd {
     nodes: BTreeSet<String>,
 }
 
-impl Checker for DurableAdd {
+impl Checker for DurableAddChecker {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         if !self.nodes.contains(&invoke.node) {
             self.nodes.insert(invoke.node.clone());
@@ -60,9 +60,9 @@ impl Checker for DurableAdd {
     }
 
     fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
-        let mut ledger = Ledger::default();
+        let mut finding = FindingBuilder::default();
         for adds in self.acknowledged.values() {
-            judge_producer(&mut ledger, read, adds);
+            judge_producer(&mut finding, read, adds);
         }
         let acknowledged: NameSet<'_> =
             self.acknowledged.values().flatten().map(|(job, _)| job.as_str()).collect();
@@ -70,13 +70,13 @@ impl Checker for DurableAdd {
         for (job, open) in &self.asked {
             if *open > 0 && !acknowledged.contains(job.as_str()) {
                 let is_recovered = present.contains(job.as_str());
-                ledger.counts.add(if is_recovered { "recovered" } else { "never_applied" });
+                finding.counts.add(if is_recovered { "recovered" } else { "never_applied" });
             }
         }
         let untested = read
             .gap(&self.nodes)
             .or_else(|| acknowledged.is_empty().then(|| "no add was acknowledged".to_owned()));
-        ledger.close(Promise::S1, untested)
+        finding.close(Promise::S1, untested)
     }
 }
 
@@ -88,20 +88,20 @@ fn missing_from<'a>(read: &'a FinalRead, job: &str) -> Option<&'a str> {
         .map(|(name, _)| name.as_str())
 }
 
-fn judge_producer(ledger: &mut Ledger, read: &FinalRead, adds: &[(String, Operation)]) {
+fn judge_producer(finding: &mut FindingBuilder, read: &FinalRead, adds: &[(String, Operation)]) {
     let missing: Vec<Option<&str>> = adds.iter().map(|(job, _)| missing_from(read, job)).collect();
     let first_kept = missing.iter().position(Option::is_none).unwrap_or(adds.len());
     let last_kept = missing.iter().rposition(Option::is_none).unwrap_or(0);
     for (place, ((job, operation), node)) in adds.iter().zip(&missing).enumerate() {
-        ledger.counts.add("acknowledged");
+        finding.counts.add("acknowledged");
         let Some(node) = node else { continue };
-        ledger.counts.add("lost");
-        ledger.counts.add(match place {
+        finding.counts.add("lost");
+        finding.counts.add(match place {
             place if place < first_kept => "lost_prefix",
             place if place > last_kept => "lost_suffix",
             _ => "lost_middle",
         });
-        ledger.violate(
+        finding.violate(
             &[&operation.invoke, &operation.completion],
             format!("the add of {job} was acknowledged and the final read of {node} lacks it"),
         );

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
 
-use super::{Checker, Finding, Promise, verdict::Ledger};
+use super::{Checker, Finding, Promise, verdict::FindingBuilder};
 use crate::{
     final_read::{FinalRead, JobView},
     hashed::NameMap,
@@ -20,16 +20,16 @@ use crate::{
 
 /// Checks S2.
 #[derive(Debug, Default)]
-pub struct NoPhantom {
+pub struct PhantomJobChecker {
     /// By job: the requested payloads by invocation, without the refused ones so far.
     adds: NameMap<BTreeMap<u64, Option<Value>>>,
     completes: NameMap<BTreeMap<u64, Value>>,
     /// By job: each distinct payload, with its first appearance.
     seen: NameMap<Vec<(Option<Value>, Operation)>>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
-impl Checker for NoPhantom {
+impl Checker for PhantomJobChecker {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         for (job, content) in invoke.added_jobs() {
             let payload = content.get("payload").cloned();
@@ -62,11 +62,11 @@ impl Checker for NoPhantom {
         }
         let untested =
             (seen.is_empty() && read.jobs().next().is_none()).then(|| "no job was seen".to_owned());
-        self.ledger.close(Promise::S2, untested)
+        self.finding.close(Promise::S2, untested)
     }
 }
 
-impl NoPhantom {
+impl PhantomJobChecker {
     fn on_sight(&mut self, operation: &Operation) {
         let is_sight = operation.grant().is_some() || operation.invoke.f == OperationKind::Get;
         let (true, Some(job)) = (is_sight, operation.job()) else { return };
@@ -101,10 +101,10 @@ impl NoPhantom {
     }
 
     fn judge_sight(&mut self, job: &str, payload: Option<&Value>, operation: &Operation) {
-        self.ledger.counts.add("seen");
+        self.finding.counts.add("seen");
         if !self.has_origin(job, payload) {
-            self.ledger.counts.add("phantom");
-            self.ledger.violate(
+            self.finding.counts.add("phantom");
+            self.finding.violate(
                 &[&operation.invoke, &operation.completion],
                 format!("{job} has a payload that no accepted add had"),
             );
@@ -112,11 +112,11 @@ impl NoPhantom {
     }
 
     fn judge_final(&mut self, node: &str, job: &JobView) {
-        self.ledger.counts.add("read");
+        self.finding.counts.add("read");
         if !self.has_origin(&job.work_id, job.payload.as_ref()) {
-            self.ledger.counts.add("phantom");
+            self.finding.counts.add("phantom");
             let id = &job.work_id;
-            self.ledger.violate(
+            self.finding.violate(
                 &[],
                 format!("the final read of {node} has {id}, which no accepted add had created"),
             );
@@ -124,9 +124,9 @@ impl NoPhantom {
         let Some(result) = job.result.as_ref().filter(|result| !result.is_null()) else { return };
         let mut completes = self.completes.get(&job.work_id).into_iter().flat_map(BTreeMap::values);
         if !completes.any(|completed| completed == result) {
-            self.ledger.counts.add("phantom_result");
+            self.finding.counts.add("phantom_result");
             let id = &job.work_id;
-            self.ledger.violate(
+            self.finding.violate(
                 &[],
                 format!("the final read of {node} has a result of {id} that no complete had"),
             );

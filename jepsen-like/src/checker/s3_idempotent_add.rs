@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use super::{Checker, Finding, Promise, verdict::Ledger};
+use super::{Checker, Finding, Promise, verdict::FindingBuilder};
 use crate::{
     bounds::may_make_anew,
     final_read::FinalRead,
@@ -19,19 +19,19 @@ use crate::{
 
 /// Checks S3.
 #[derive(Debug, Default)]
-pub struct IdempotentAdd {
-    keys: NameMap<Key>,
-    ledger: Ledger,
+pub struct IdempotentAddChecker {
+    keys: NameMap<AddsOfId>,
+    finding: FindingBuilder,
 }
 
 #[derive(Debug, Default)]
-struct Key {
+struct AddsOfId {
     accepted: u64,
     created: Option<Operation>,
     first_accepted: Option<Operation>,
 }
 
-impl Checker for IdempotentAdd {
+impl Checker for IdempotentAddChecker {
     fn on_invoke(&mut self, _invoke: &Arc<Event>) {}
 
     fn on_completion(&mut self, operation: &Operation) {
@@ -42,12 +42,12 @@ impl Checker for IdempotentAdd {
         match operation.kind() {
             EventKind::Ok => {
                 let key = self.keys.entry(job.clone()).or_default();
-                key.on_accepted(job, operation, &mut self.ledger);
+                key.on_accepted(job, operation, &mut self.finding);
             }
             EventKind::Fail => {
                 let kind = operation.completion.err.as_ref().map(|error| error.kind.as_str());
                 if kind == Some("id_conflict") {
-                    self.ledger.counts.add("conflicts_refused");
+                    self.finding.counts.add("conflicts_refused");
                 }
             }
             EventKind::Info | EventKind::Invoke => {}
@@ -55,37 +55,37 @@ impl Checker for IdempotentAdd {
     }
 
     fn is_violated(&self) -> bool {
-        self.ledger.is_violated()
+        self.finding.is_violated()
     }
 
     fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
-        let Self { keys, mut ledger } = *self;
+        let Self { keys, mut finding } = *self;
         for _ in keys.values().filter(|key| key.created.is_none()) {
-            ledger.counts.add("created_unseen");
+            finding.counts.add("created_unseen");
         }
         for (node, read) in &read.nodes {
             for job in &read.repeated {
-                ledger.violate(&[], format!("the final read of {node} has {job} more than once"));
+                finding.violate(&[], format!("the final read of {node} has {job} more than once"));
             }
         }
         let is_tested = keys.values().any(|key| key.accepted >= 2)
-            || ledger.counts.get("conflicts_refused") > 0;
+            || finding.counts.get("conflicts_refused") > 0;
         let untested = (!is_tested).then(|| "no job was added again".to_owned());
-        ledger.close(Promise::S3, untested)
+        finding.close(Promise::S3, untested)
     }
 }
 
-impl Key {
-    fn on_accepted(&mut self, job: &str, operation: &Operation, ledger: &mut Ledger) {
+impl AddsOfId {
+    fn on_accepted(&mut self, job: &str, operation: &Operation, finding: &mut FindingBuilder) {
         self.accepted += 1;
         if operation.job() != Some(job) {
-            ledger.violate(
+            finding.violate(
                 &[&operation.invoke, &operation.completion],
                 format!("the add of {job} was answered with another job"),
             );
         }
         match &self.first_accepted {
-            Some(first) if first.invoke.args != operation.invoke.args => ledger.violate(
+            Some(first) if first.invoke.args != operation.invoke.args => finding.violate(
                 &[&first.invoke, &first.completion, &operation.invoke, &operation.completion],
                 format!("{job} was accepted with two contents"),
             ),
@@ -93,19 +93,19 @@ impl Key {
             None => self.first_accepted = Some(operation.clone()),
         }
         if operation.completion.is_duplicate() {
-            ledger.counts.add("deduplicated");
+            finding.counts.add("deduplicated");
         } else {
-            self.on_created(job, operation, ledger);
+            self.on_created(job, operation, finding);
         }
     }
 
-    fn on_created(&mut self, job: &str, operation: &Operation, ledger: &mut Ledger) {
-        ledger.counts.add("created");
+    fn on_created(&mut self, job: &str, operation: &Operation, finding: &mut FindingBuilder) {
+        finding.counts.add("created");
         // The job cannot have ended before its add was sent.
         let may_be_new = |first: &&Operation| may_make_anew(operation.completion.t, first.invoke.t);
         let is_twice = self.created.as_ref().filter(|first| !may_be_new(first));
         if let Some(first) = is_twice {
-            ledger.violate(
+            finding.violate(
                 &[&first.invoke, &first.completion, &operation.invoke, &operation.completion],
                 format!("{job} was created twice"),
             );

@@ -14,7 +14,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::{Checker, Finding, Promise, verdict::Ledger};
+use super::{Checker, Finding, Promise, verdict::FindingBuilder};
 use crate::{
     final_read::{FinalRead, JobView},
     hashed::NameMap,
@@ -23,10 +23,10 @@ use crate::{
 
 /// Checks S4.
 #[derive(Debug, Default)]
-pub struct CompletedOnce {
+pub struct CompletedOnceChecker {
     jobs: NameMap<Completions>,
     retried: BTreeSet<String>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ struct Completions {
     first: Option<Operation>,
 }
 
-impl Checker for CompletedOnce {
+impl Checker for CompletedOnceChecker {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         match (invoke.f, &invoke.job, invoke.tok) {
             // A retry without a job is a bulk retry. The history doesn't have its jobs.
@@ -69,9 +69,9 @@ impl Checker for CompletedOnce {
             EventKind::Ok => {
                 completions.acknowledged.entry(token).or_insert_with(|| operation.clone());
                 if operation.completion.is_duplicate() {
-                    self.ledger.counts.add("repeated");
+                    self.finding.counts.add("repeated");
                 } else {
-                    self.ledger.counts.add("completed");
+                    self.finding.counts.add("completed");
                     completions.first.get_or_insert_with(|| operation.clone());
                 }
             }
@@ -80,51 +80,51 @@ impl Checker for CompletedOnce {
     }
 
     fn is_violated(&self) -> bool {
-        self.ledger.is_violated()
+        self.finding.is_violated()
     }
 
     fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
-        let Self { mut jobs, retried, mut ledger } = *self;
+        let Self { mut jobs, retried, mut finding } = *self;
         for job in &retried {
-            ledger.counts.add("retried");
+            finding.counts.add("retried");
             jobs.remove(job);
         }
         for (job, completions) in &jobs {
-            completions.judge_tokens(job, &mut ledger);
+            completions.judge_tokens(job, &mut finding);
         }
         let nobody = Completions::default();
         for (node, job) in read.jobs().filter(|(_, job)| !retried.contains(&job.work_id)) {
             let completions = jobs.get(&job.work_id).unwrap_or(&nobody);
-            completions.judge_log(node, job, &mut ledger);
+            completions.judge_log(node, job, &mut finding);
         }
         let is_tested = jobs.values().any(|completions| !completions.acknowledged.is_empty());
         let untested = (!is_tested).then(|| "no complete was acknowledged".to_owned());
-        ledger.close(Promise::S4, untested)
+        finding.close(Promise::S4, untested)
     }
 }
 
 impl Completions {
-    fn judge_tokens(&self, job: &str, ledger: &mut Ledger) {
+    fn judge_tokens(&self, job: &str, finding: &mut FindingBuilder) {
         let mut acknowledged = self.acknowledged.iter();
         if let (Some((one, a)), Some((other, b))) = (acknowledged.next(), acknowledged.next()) {
-            ledger.counts.add("completed_twice");
-            ledger.violate(
+            finding.counts.add("completed_twice");
+            finding.violate(
                 &[&a.invoke, &a.completion, &b.invoke, &b.completion],
                 format!("{job} was completed under token {one} and under token {other}"),
             );
         }
     }
 
-    fn judge_log(&self, node: &str, job: &JobView, ledger: &mut Ledger) {
+    fn judge_log(&self, node: &str, job: &JobView, finding: &mut FindingBuilder) {
         let id = &job.work_id;
         let winners: Vec<u64> = job.completed().map(|attempt| attempt.token).collect();
         if winners.len() > 1 {
-            ledger.counts.add("completed_twice");
-            ledger.violate(&[], format!("the log of {id} on {node} has two completed attempts"));
+            finding.counts.add("completed_twice");
+            finding.violate(&[], format!("the log of {id} on {node} has two completed attempts"));
         }
         for winner in &winners {
             if self.asked.get(winner).is_none_or(BTreeMap::is_empty) {
-                ledger.violate(
+                finding.violate(
                     &[],
                     format!("{node} has {id} completed under token {winner} without a call"),
                 );
@@ -132,8 +132,8 @@ impl Completions {
         }
         for (token, operation) in &self.acknowledged {
             if !winners.contains(token) {
-                ledger.counts.add("completion_lost");
-                ledger.violate(
+                finding.counts.add("completion_lost");
+                finding.violate(
                     &[&operation.invoke, &operation.completion],
                     format!(
                         "{id} was completed under token {token}, but the log on {node} lacks it"
@@ -143,13 +143,13 @@ impl Completions {
         }
         if let [winner] = winners[..] {
             if !self.acknowledged.contains_key(&winner) {
-                ledger.counts.add("completed_by_an_unknown");
+                finding.counts.add("completed_by_an_unknown");
             }
-            self.judge_result(node, job, winner, ledger);
+            self.judge_result(node, job, winner, finding);
         }
     }
 
-    fn judge_result(&self, node: &str, job: &JobView, winner: u64, ledger: &mut Ledger) {
+    fn judge_result(&self, node: &str, job: &JobView, winner: u64, finding: &mut FindingBuilder) {
         let stored = job.result.as_ref().unwrap_or(&Value::Null);
         let first = self.first.as_ref().filter(|first| first.invoke.tok == Some(winner));
         let is_explained = match first {
@@ -161,7 +161,7 @@ impl Completions {
         };
         if !is_explained {
             let events = first.map(|first| [&first.invoke, &first.completion]);
-            ledger.violate(
+            finding.violate(
                 events.as_ref().map_or(&[], |events| events.as_slice()),
                 format!("{node} has a result of {} that its completion did not have", job.work_id),
             );

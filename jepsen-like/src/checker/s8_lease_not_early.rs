@@ -15,7 +15,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::{Checker, Finding, Promise, request::Request, verdict::Ledger};
+use super::{Checker, Finding, Promise, claim_identity::ClaimIdentity, verdict::FindingBuilder};
 use crate::{
     bounds::{ms, not_before},
     final_read::{AttemptOutcome, FinalRead},
@@ -25,14 +25,14 @@ use crate::{
 
 /// Checks S8.
 #[derive(Debug, Default)]
-pub struct LeaseNotEarly {
+pub struct LeaseExpiryChecker {
     /// The first invocation of each claim.
-    claims: StableHashMap<Request, Arc<Event>>,
+    claims: StableHashMap<ClaimIdentity, Arc<Event>>,
     /// By job and token.
     leases: NameMap<BTreeMap<u64, Lease>>,
     /// The jobs with `run_max_ms`.
     bounded: BTreeSet<String>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
 /// The known facts about a lease.
@@ -46,10 +46,10 @@ struct Lease {
     gone: Option<Arc<Event>>,
 }
 
-impl Checker for LeaseNotEarly {
+impl Checker for LeaseExpiryChecker {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         if invoke.f == OperationKind::Claim {
-            self.claims.entry(Request::of(invoke)).or_insert_with(|| Arc::clone(invoke));
+            self.claims.entry(ClaimIdentity::of(invoke)).or_insert_with(|| Arc::clone(invoke));
         }
         let added = invoke.added_jobs();
         let bounded = added.into_iter().filter(|(_, content)| content.get("run_max_ms").is_some());
@@ -64,17 +64,17 @@ impl Checker for LeaseNotEarly {
         {
             let is_renewal = operation.invoke.f == OperationKind::Heartbeat;
             if !(is_renewal && operation.kind() == EventKind::Ok && self.bounded.contains(job)) {
-                lease.on_use(operation, &mut self.ledger);
+                lease.on_use(operation, &mut self.finding);
             }
         }
     }
 
     fn is_violated(&self) -> bool {
-        self.ledger.is_violated()
+        self.finding.is_violated()
     }
 
     fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
-        let Self { leases, mut ledger, .. } = *self;
+        let Self { leases, mut finding, .. } = *self;
         let ran_out: BTreeSet<(&str, u64)> = read
             .jobs()
             .flat_map(|(_, job)| {
@@ -86,17 +86,17 @@ impl Checker for LeaseNotEarly {
         for (job, leases) in &leases {
             for (token, lease) in leases {
                 if ran_out.contains(&(job.as_str(), *token)) {
-                    lease.judge(job, *token, &mut ledger);
+                    lease.judge(job, *token, &mut finding);
                 }
             }
         }
-        let is_tested = ledger.counts.get("ran_out") > 0;
+        let is_tested = finding.counts.get("ran_out") > 0;
         let untested = (!is_tested).then(|| "no lease expired".to_owned());
-        ledger.close(Promise::S8, untested)
+        finding.close(Promise::S8, untested)
     }
 }
 
-impl LeaseNotEarly {
+impl LeaseExpiryChecker {
     fn on_grant(&mut self, job: &str, token: u64, operation: &Operation) {
         let (invoke, completion) = (&operation.invoke, &operation.completion);
         let leases = self.leases.entry(job.to_owned()).or_default();
@@ -105,7 +105,7 @@ impl LeaseNotEarly {
         }
         let granted = completion.res.get("lease_ms").or_else(|| invoke.args.get("lease_ms"));
         let Some(granted_ms) = granted.and_then(Value::as_u64) else { return };
-        let from = Arc::clone(self.claims.get(&Request::of(invoke)).unwrap_or(invoke));
+        let from = Arc::clone(self.claims.get(&ClaimIdentity::of(invoke)).unwrap_or(invoke));
         leases.entry(token).or_insert_with(|| Lease {
             granted_ms,
             not_before: not_before(from.t, granted_ms),
@@ -116,7 +116,7 @@ impl LeaseNotEarly {
 }
 
 impl Lease {
-    fn on_use(&mut self, operation: &Operation, ledger: &mut Ledger) {
+    fn on_use(&mut self, operation: &Operation, finding: &mut FindingBuilder) {
         let invoke = &operation.invoke;
         match (invoke.f, operation.kind()) {
             (OperationKind::Heartbeat, EventKind::Ok) => {
@@ -125,7 +125,7 @@ impl Lease {
                 // A heartbeat never shortens the lease.
                 if until > self.not_before {
                     (self.from, self.not_before) = (Arc::clone(invoke), until);
-                    ledger.counts.add("renewed");
+                    finding.counts.add("renewed");
                 }
             }
             (_, EventKind::Fail) if is_gone(&operation.completion) => {
@@ -135,13 +135,13 @@ impl Lease {
         }
     }
 
-    fn judge(&self, job: &str, token: u64, ledger: &mut Ledger) {
+    fn judge(&self, job: &str, token: u64, finding: &mut FindingBuilder) {
         let Some(gone) = &self.gone else { return };
-        ledger.counts.add("ran_out");
+        finding.counts.add("ran_out");
         if gone.t < self.not_before {
             let (after, least) =
                 (gone.t.saturating_sub(self.from.t), self.not_before - self.from.t);
-            ledger.violate(
+            finding.violate(
                 &[&self.from, gone],
                 format!(
                     "the lease of {job} under token {token} had run out {} ms after it was asked for; \

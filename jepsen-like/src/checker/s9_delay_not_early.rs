@@ -17,8 +17,8 @@ use serde_json::Value;
 
 use super::{
     Checker, Finding, Promise,
-    verdict::Ledger,
-    wait::{Wait, judge},
+    requested_delay::{RequestedDelay, judge},
+    verdict::FindingBuilder,
 };
 use crate::{
     final_read::FinalRead,
@@ -28,24 +28,24 @@ use crate::{
 
 /// Checks S9.
 #[derive(Debug, Default)]
-pub struct DelayNotEarly {
-    jobs: NameMap<Job>,
+pub struct DelayChecker {
+    jobs: NameMap<JobDelays>,
     retried: BTreeSet<String>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
 #[derive(Debug, Default)]
-struct Job {
+struct JobDelays {
     /// By invocation: the adds of the job with their delay, ms, without the refused ones so far.
     adds: BTreeMap<u64, (Arc<Event>, u64)>,
     has_run_at: bool,
     /// By token.
-    releases: BTreeMap<u64, Wait>,
+    releases: BTreeMap<u64, RequestedDelay>,
     /// By token: the first response with that grant.
     grants: BTreeMap<u64, Arc<Event>>,
 }
 
-impl Checker for DelayNotEarly {
+impl Checker for DelayChecker {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         for (id, content) in invoke.added_jobs() {
             let job = self.jobs.entry(id.to_owned()).or_default();
@@ -59,7 +59,8 @@ impl Checker for DelayNotEarly {
             (OperationKind::Release, Some(id), Some(token)) => {
                 let delay = delay_of(&invoke.args);
                 let releases = &mut self.jobs.entry(id.clone()).or_default().releases;
-                let wait = releases.entry(token).or_insert_with(|| Wait::new(invoke, delay));
+                let wait =
+                    releases.entry(token).or_insert_with(|| RequestedDelay::new(invoke, delay));
                 wait.ask_again(delay);
             }
             _ => {}
@@ -89,37 +90,37 @@ impl Checker for DelayNotEarly {
     }
 
     fn is_violated(&self) -> bool {
-        self.ledger.is_violated()
+        self.finding.is_violated()
     }
 
     fn finish(self: Box<Self>, _: &FinalRead) -> Finding {
-        let Self { jobs, retried, mut ledger } = *self;
+        let Self { jobs, retried, mut finding } = *self;
         for (id, job) in jobs.iter().filter(|(id, _)| !retried.contains(*id)) {
-            job.judge_add(id, &mut ledger);
-            job.judge_releases(id, &mut ledger);
+            job.judge_add(id, &mut finding);
+            job.judge_releases(id, &mut finding);
         }
-        let is_tested = ledger.counts.get("delayed") > 0;
+        let is_tested = finding.counts.get("delayed") > 0;
         let untested = (!is_tested).then(|| "no delayed job was handed out".to_owned());
-        ledger.close(Promise::S9, untested)
+        finding.close(Promise::S9, untested)
     }
 }
 
-impl Job {
-    fn judge_add(&self, id: &str, ledger: &mut Ledger) {
+impl JobDelays {
+    fn judge_add(&self, id: &str, finding: &mut FindingBuilder) {
         let least = self.adds.values().map(|(_, delay)| *delay).min().unwrap_or(0);
         let first = self.adds.values().next();
         let (Some((add, _)), Some(grant)) = (first, self.grants.values().next()) else { return };
         if least > 0 && !self.has_run_at {
-            ledger.counts.add("delayed");
-            judge(id, add, least, grant, ledger);
+            finding.counts.add("delayed");
+            judge(id, add, least, grant, finding);
         }
     }
 
-    fn judge_releases(&self, id: &str, ledger: &mut Ledger) {
+    fn judge_releases(&self, id: &str, finding: &mut FindingBuilder) {
         for (token, release) in &self.releases {
             let next = self.grants.range(token + 1..).next();
-            if next.is_some_and(|(_, grant)| release.judge(id, grant, ledger)) {
-                ledger.counts.add("delayed");
+            if next.is_some_and(|(_, grant)| release.judge(id, grant, finding)) {
+                finding.counts.add("delayed");
             }
         }
     }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::{
-    AttemptsExact, CancelHolds, CompletedOnce, DelayNotEarly, DurableAdd, Finding, IdempotentAdd,
-    LeaseNotEarly, Linearizable, NoPhantom, OneEnd, StaleTokenDead, TokensGrow,
+    AttemptCountChecker, CancellationChecker, CompletedOnceChecker, DelayChecker,
+    DurableAddChecker, Finding, IdempotentAddChecker, LeaseExpiryChecker, LinearizabilityChecker,
+    MonotonicTokenChecker, PhantomJobChecker, StaleTokenChecker, TerminalStateChecker,
 };
 use crate::{
     final_read::FinalRead,
@@ -28,17 +29,17 @@ pub trait Checker: Send {
 /// All of them, in the order of the promises.
 pub fn all() -> Vec<Box<dyn Checker>> {
     vec![
-        Box::new(DurableAdd::default()),
-        Box::new(NoPhantom::default()),
-        Box::new(IdempotentAdd::default()),
-        Box::new(CompletedOnce::default()),
-        Box::new(TokensGrow::default()),
-        Box::new(StaleTokenDead::default()),
-        Box::new(LeaseNotEarly::default()),
-        Box::new(DelayNotEarly::default()),
-        Box::new(AttemptsExact::default()),
-        Box::new(Linearizable::default()),
-        Box::new(OneEnd::default()),
-        Box::new(CancelHolds::default()),
+        Box::new(DurableAddChecker::default()),
+        Box::new(PhantomJobChecker::default()),
+        Box::new(IdempotentAddChecker::default()),
+        Box::new(CompletedOnceChecker::default()),
+        Box::new(MonotonicTokenChecker::default()),
+        Box::new(StaleTokenChecker::default()),
+        Box::new(LeaseExpiryChecker::default()),
+        Box::new(DelayChecker::default()),
+        Box::new(AttemptCountChecker::default()),
+        Box::new(LinearizabilityChecker::default()),
+        Box::new(TerminalStateChecker::default()),
+        Box::new(CancellationChecker::default()),
     ]
 }

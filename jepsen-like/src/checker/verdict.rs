@@ -236,12 +236,12 @@ impl fmt::Display for Finding {
 
 /// The state of a running checker: its counts, and the first proof of a violation. It becomes a [`Finding`].
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct FindingBuilder {
     pub(crate) counts: Counts,
     first: Option<Witness>,
 }
 
-impl Ledger {
+impl FindingBuilder {
     /// Notes a violation; only the first keeps its witness.
     pub(crate) fn violate(&mut self, events: &[&Arc<Event>], sentence: String) {
         self.counts.add("violations");

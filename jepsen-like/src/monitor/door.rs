@@ -14,7 +14,7 @@ use std::{
 
 use jepsen_like::{
     random::SeededRng,
-    watch::{Message, MessageCall, Messages, Record},
+    watch::{Message, MessageCall, Record, SenderRecord},
 };
 use serde_json::{Value, json};
 
@@ -133,7 +133,7 @@ impl Door {
             let is_group = queue == FIFO;
             self.last
                 .recorder
-                .watch(|t| Some(Record::Messages(Messages { t, is_group, messages })));
+                .watch(|t| Some(Record::Messages(SenderRecord { t, is_group, messages })));
         }
     }
 }

@@ -16,7 +16,7 @@ use super::{
     states::States,
 };
 use crate::{
-    checker::{Finding, Ledger, Promise},
+    checker::{Finding, FindingBuilder, Promise},
     final_read::{FinalRead, JobView},
     history::{Event, Operation},
 };
@@ -65,8 +65,8 @@ pub(super) fn judge(mut replay: Replay, read: &FinalRead) -> Vec<Finding> {
     let mut sweep = Sweep {
         queue: Queue::new(jobs),
         replay,
-        order: Ledger::default(),
-        counts: Ledger::default(),
+        order: FindingBuilder::default(),
+        counts: FindingBuilder::default(),
     };
     sweep.queue.line.is_unclear = is_unclear;
     sweep.run(&changes, &grants);
@@ -110,17 +110,17 @@ fn grants(claims: &[Claim], logs: &[Option<&JobView>], workers: &mut Names) -> V
 
 /// S7: no call was accepted under a token after the next grant of its job.
 fn judge_holders(uses: &[Use], grants: &[Grant], replay: &Replay) -> Finding {
-    let mut ledger = Ledger::default();
+    let mut finding = FindingBuilder::default();
     for Use { job, token, rev, operation } in uses {
         let next = grants.partition_point(|grant| (grant.job, grant.token) <= (*job, *token));
         let next = grants.get(next).filter(|grant| grant.job == *job);
         let Some(Grant { token: newer, claim, .. }) = next else { continue };
-        ledger.counts.add("leased_again");
+        finding.counts.add("leased_again");
         if newer <= rev {
             let (name, f) = (replay.names.name(*job), operation.invoke.f);
             let grant = claim.map(|claim| &replay.claims[claim].operation.completion);
             let events = [Some(&operation.invoke), Some(&operation.completion), grant];
-            ledger.violate(
+            finding.violate(
                 &events.into_iter().flatten().collect::<Vec<&Arc<_>>>(),
                 format!(
                     "{name} had two holders: {f} under token {token} was accepted at revision \
@@ -129,9 +129,9 @@ fn judge_holders(uses: &[Use], grants: &[Grant], replay: &Replay) -> Finding {
             );
         }
     }
-    let untested = (ledger.counts.get("leased_again") == 0)
+    let untested = (finding.counts.get("leased_again") == 0)
         .then(|| "no job was leased again after its holder had used its lease".to_owned());
-    ledger.close(Promise::S7, untested)
+    finding.close(Promise::S7, untested)
 }
 
 /// The facts that the history leaves open.
@@ -201,8 +201,8 @@ fn changes(
 struct Sweep {
     replay: Replay,
     queue: Queue,
-    order: Ledger,
-    counts: Ledger,
+    order: FindingBuilder,
+    counts: FindingBuilder,
 }
 
 impl Sweep {

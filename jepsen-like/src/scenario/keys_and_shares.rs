@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use clap::{Args, value_parser};
-use jepsen_like::watch::Mode;
+use jepsen_like::watch::DuplicateMode;
 
 use super::{
     hardships::SMALL_SETTINGS,
@@ -100,7 +100,8 @@ impl KeysAndSharesArgs {
         let pressure = pressure.ok_or_else(|| RunError::Unable(unable.to_owned()))?;
         let first_term = cluster.greatest_term();
         let mut nemesis = Nemesis::new(&[], seed, recorder, self.cluster.verbose);
-        let (adds, kills) = (usize::from(self.adds) * Mode::ALL.len(), usize::from(self.kills));
+        let (adds, kills) =
+            (usize::from(self.adds) * DuplicateMode::ALL.len(), usize::from(self.kills));
         // Each kill has its part of the adds, and comes when half of that part is sent.
         for kill in 0..kills {
             std::thread::sleep(REST);

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     bounds::ms,
-    checker::{Finding, Ledger, Promise},
+    checker::{Finding, FindingBuilder, Promise},
 };
 
 /// A longer time without an acknowledged write, ns, is a standstill if there is a majority. It is three times as long
@@ -17,19 +17,19 @@ use crate::{
 const STANDSTILL: u64 = 15_000_000_000;
 
 /// How long the job of a dead worker may have no worker, ns: its lease and a second.
-const HANDED_ON: u64 = 31_000_000_000;
+const HANDOVER_MAX: u64 = 31_000_000_000;
 /// How long a change of voters may take (L9), ns.
-const CHANGED: u64 = 30_000_000_000;
+const VOTER_CHANGE_MAX: u64 = 30_000_000_000;
 
 /// Checks the liveness promises.
 #[derive(Debug, Default)]
-pub(super) struct Liveness {
+pub(super) struct LivenessChecker {
     pub(super) pauses: Pauses,
     pub(super) faults: Vec<Fault>,
     pub(super) drained: Option<Drained>,
 }
 
-impl Liveness {
+impl LivenessChecker {
     /// Until when clients wrote.
     fn end(&self) -> u64 {
         let stopped = self.drained.as_ref().map(|drained| drained.asked);
@@ -64,8 +64,8 @@ impl Liveness {
         .filter(|(_, silences)| !silences.is_empty())
         .map(|(promise, silences)| judge(promise, silences))
         .collect();
-        findings.extend(self.judge_reactions(Promise::L5, "worker", HANDED_ON));
-        findings.extend(self.judge_reactions(Promise::L9, "membership", CHANGED));
+        findings.extend(self.judge_reactions(Promise::L5, "worker", HANDOVER_MAX));
+        findings.extend(self.judge_reactions(Promise::L9, "membership", VOTER_CHANGE_MAX));
         findings.extend(self.drained.as_ref().map(judge_leases));
         findings.sort_by_key(|finding| finding.promise);
         findings
@@ -77,26 +77,26 @@ impl Liveness {
         let mut all: Vec<u64> = of_class.filter_map(|fault| fault.took).collect();
         all.sort_unstable();
         let longest = *all.last()?;
-        let mut ledger = Ledger::default();
-        ledger.counts.set("ms at most", ms(longest));
-        ledger.counts.set("ms in the median", ms(median(&all)?));
-        ledger.counts.set("times", all.len() as u64);
+        let mut finding = FindingBuilder::default();
+        finding.counts.set("ms at most", ms(longest));
+        finding.counts.set("ms in the median", ms(median(&all)?));
+        finding.counts.set("times", all.len() as u64);
         if longest > limit {
             let (longest, limit) = (ms(longest), ms(limit));
-            ledger.violate(&[], format!("it took {longest} ms, with a limit of {limit} ms"));
+            finding.violate(&[], format!("it took {longest} ms, with a limit of {limit} ms"));
         }
-        Some(ledger.close(promise, None))
+        Some(finding.close(promise, None))
     }
 }
 
 fn judge(promise: Promise, mut silences: Vec<Span>) -> Finding {
     silences.sort_unstable_by_key(|silence| silence.length());
-    let mut ledger = Ledger::default();
+    let mut finding = FindingBuilder::default();
     let lengths: Vec<u64> = silences.iter().map(|silence| ms(silence.length())).collect();
-    ledger.counts.set("ms at most", lengths.last().copied().unwrap_or(0));
+    finding.counts.set("ms at most", lengths.last().copied().unwrap_or(0));
     if lengths.len() > 1 {
-        ledger.counts.set("ms in the median", median(&lengths).unwrap_or(0));
-        ledger.counts.set("times", lengths.len() as u64);
+        finding.counts.set("ms in the median", median(&lengths).unwrap_or(0));
+        finding.counts.set("times", lengths.len() as u64);
     }
     if let Some(longest) = silences.last().filter(|silence| silence.length() > STANDSTILL) {
         let sentence = format!(
@@ -104,20 +104,20 @@ fn judge(promise: Promise, mut silences: Vec<Span>) -> Finding {
             ms(longest.from),
             ms(longest.length())
         );
-        ledger.violate(&[], sentence);
+        finding.violate(&[], sentence);
     }
-    ledger.close(promise, None)
+    finding.close(promise, None)
 }
 
 fn judge_leases(drained: &Drained) -> Finding {
-    let mut ledger = Ledger::default();
+    let mut finding = FindingBuilder::default();
     let took = ms(drained.until.saturating_sub(drained.t));
-    ledger.counts.set("ms until no job was leased", took);
+    finding.counts.set("ms until no job was leased", took);
     if drained.leased > 0 {
         let leased = drained.leased;
-        ledger.violate(&[], format!("{leased} jobs were leased {took} ms after the last client"));
+        finding.violate(&[], format!("{leased} jobs were leased {took} ms after the last client"));
     }
-    ledger.close(Promise::L8, None)
+    finding.close(Promise::L8, None)
 }
 
 #[cfg(test)]
@@ -128,14 +128,14 @@ mod tests {
     };
     use crate::checker::Verdict;
 
-    fn verdicts(liveness: &Liveness) -> Vec<(Promise, bool)> {
+    fn verdicts(liveness: &LivenessChecker) -> Vec<(Promise, bool)> {
         let is_valid = |finding: &Finding| finding.verdict == Verdict::Valid;
         liveness.findings().iter().map(|finding| (finding.promise, is_valid(finding))).collect()
     }
 
     #[test]
     fn a_gap_is_told_and_only_a_standstill_is_a_violation() {
-        let slow = Liveness {
+        let slow = LivenessChecker {
             pauses: pauses(&[(1_000, 4_000)], 30_000),
             faults: vec![fault(1_000, 2_000, 2_000)],
             drained: None,
@@ -143,14 +143,17 @@ mod tests {
         let expected = [(Promise::L1, true), (Promise::L6, true), (Promise::L7, true)];
         assert_eq!(verdicts(&slow), expected);
         assert_eq!(slow.findings()[0].counts.get("ms at most"), 3_000);
-        let dead = Liveness { pauses: pauses(&[(1_000, 20_000)], 30_000), ..slow };
+        let dead = LivenessChecker { pauses: pauses(&[(1_000, 20_000)], 30_000), ..slow };
         let expected = [(Promise::L1, false), (Promise::L6, false), (Promise::L7, false)];
         assert_eq!(verdicts(&dead), expected);
     }
 
     #[test]
     fn a_run_without_faults_claims_nothing_of_them() {
-        let quiet = Liveness { pauses: pauses(&[(1_000, 4_000)], 9_000), ..Liveness::default() };
+        let quiet = LivenessChecker {
+            pauses: pauses(&[(1_000, 4_000)], 9_000),
+            ..LivenessChecker::default()
+        };
         assert_eq!(verdicts(&quiet), []);
     }
 
@@ -160,7 +163,7 @@ mod tests {
             let took = Some(seconds * 1_000_000_000);
             let fault =
                 Fault { class: "membership".to_owned(), took, ..fault(1_000, 2_000, 2_000) };
-            let liveness = Liveness { faults: vec![fault], ..Liveness::default() };
+            let liveness = LivenessChecker { faults: vec![fault], ..LivenessChecker::default() };
             verdicts(&liveness).into_iter().find(|(promise, _)| *promise == Promise::L9)
         };
         assert_eq!(of(29), Some((Promise::L9, true)));
@@ -170,7 +173,10 @@ mod tests {
     #[test]
     fn a_job_that_stays_leased_is_a_violation() {
         let drained = |leased| Drained { asked: 1, t: 2, until: 3, leased };
-        let of = |leased| Liveness { drained: Some(drained(leased)), ..Liveness::default() };
+        let of = |leased| LivenessChecker {
+            drained: Some(drained(leased)),
+            ..LivenessChecker::default()
+        };
         assert_eq!(verdicts(&of(0)), [(Promise::L8, true)]);
         assert_eq!(verdicts(&of(1)), [(Promise::L8, false)]);
     }

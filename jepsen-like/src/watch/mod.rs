@@ -19,32 +19,32 @@
 //! All these records are lines of the history, so that `check` can check them again. A history without such lines is
 //! checked without these promises.
 
+mod checkers;
 mod gaps;
-mod l4_slow_not_failed;
+mod l4_failover_errors;
 mod liveness;
 mod record;
 mod s16_replicas_agree;
 mod s17_one_leader;
 mod s18_no_panic;
-mod s21_each_time_once;
-mod s22_waits_end;
-mod s23_revoked_ends;
-mod s24_audit_stays;
+mod s21_schedule_runs;
+mod s22_time_limits;
+mod s23_revocation;
+mod s24_audit_log;
 mod s25_stays_up;
-mod s27_one_for_each_key;
+mod s27_unique_keys;
 mod s28_within_share_limits;
 mod s31_messages_arrive;
-mod u1_stock_stands;
-mod u2_heirs_serve;
-mod u3_none_fails;
-mod watched;
+mod u1_data_preserved;
+mod u2_carry_over;
+mod u3_no_failed_requests;
 
+pub(crate) use checkers::RecordCheckers;
 pub use gaps::{GapRow, Pauses, Span};
 pub use record::{
     Audited, Complaint, Drained, Ended, Expectation, Expected, Fault, Heir, Record, Revoked,
     Sample, Stock, StockKind, Times, Waits, is_change,
 };
-pub use s27_one_for_each_key::{Key, KeyAdd, KeyJob, Mode};
-pub use s28_within_share_limits::{Share, ShareGrant};
-pub use s31_messages_arrive::{Message, MessageCall, Messages};
-pub(crate) use watched::Watched;
+pub use s27_unique_keys::{DuplicateMode, KeyAdd, KeyJob, UniqueKeyRecord};
+pub use s28_within_share_limits::{ShareGrant, ShareRecord};
+pub use s31_messages_arrive::{Message, MessageCall, SenderRecord};

@@ -9,7 +9,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Key, Messages, Share};
+use super::{SenderRecord, ShareRecord, UniqueKeyRecord};
 
 /// A record of the history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,11 +40,11 @@ pub enum Record {
     /// Whether the cluster did what S25 promises.
     Expected(Expected),
     /// The adds and jobs of one `unique` key.
-    Key(Key),
+    Key(UniqueKeyRecord),
     /// The grants of one share with limits.
-    Share(Share),
+    Share(ShareRecord),
     /// The messages of one sender to the SQS API.
-    Messages(Messages),
+    Messages(SenderRecord),
 }
 
 impl Record {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::Sample;
 use crate::{
     bounds::ms,
-    checker::{Finding, Ledger, Promise},
+    checker::{Finding, FindingBuilder, Promise},
 };
 
 /// How many of the latest indexes are remembered.
@@ -17,15 +17,15 @@ const KEPT: usize = 200_000;
 
 /// Checks S16.
 #[derive(Debug, Default)]
-pub(super) struct ReplicasAgree {
+pub(super) struct ReplicaAgreementChecker {
     /// By applied index: the first node that reached it, and its hash.
     seen: BTreeMap<u64, (String, String)>,
     parted: Option<String>,
     last: Vec<Sample>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
-impl ReplicasAgree {
+impl ReplicaAgreementChecker {
     pub(super) fn on_sample(&mut self, sample: &Sample) {
         let Sample { node, applied, hash, .. } = sample;
         if sample.is_final {
@@ -39,20 +39,20 @@ impl ReplicasAgree {
             return;
         };
         if known != hash {
-            self.ledger.counts.add("differences");
+            self.finding.counts.add("differences");
             self.parted.get_or_insert_with(|| {
                 let t = ms(sample.t);
                 format!("{first} and {node} differ at applied index {applied}, seen at {t} ms")
             });
         } else if first != node {
-            self.ledger.counts.add("equal states of two nodes");
+            self.finding.counts.add("equal states of two nodes");
         }
     }
 
     pub(super) fn finish(mut self) -> Finding {
         let Some(first) = self.last.first() else {
             let why = "no node was asked at the end".to_owned();
-            return self.ledger.close(Promise::S16, Some(self.parted.unwrap_or(why)));
+            return self.finding.close(Promise::S16, Some(self.parted.unwrap_or(why)));
         };
         let other = self
             .last
@@ -62,15 +62,15 @@ impl ReplicasAgree {
             let place = |last: &Sample| format!("{} at {} {}", last.node, last.applied, last.hash);
             let parted = self.parted.map(|parted| format!("{parted}; ")).unwrap_or_default();
             let ends = format!("{parted}at the end {}, {}", place(first), place(other));
-            self.ledger.violate(&[], ends);
-            return self.ledger.close(Promise::S16, None);
+            self.finding.violate(&[], ends);
+            return self.finding.close(Promise::S16, None);
         }
         let untested = match self.parted {
             Some(parted) => Some(format!("{parted}, and all are the same at the end")),
             None if self.last.len() < 2 => Some("there was one replica at the end".to_owned()),
             None => None,
         };
-        self.ledger.close(Promise::S16, untested)
+        self.finding.close(Promise::S16, untested)
     }
 }
 
@@ -80,7 +80,7 @@ mod tests {
     use crate::checker::Verdict;
 
     fn judge(samples: &[(&str, u64, &str, bool)]) -> Verdict {
-        let mut agree = ReplicasAgree::default();
+        let mut agree = ReplicaAgreementChecker::default();
         for (node, applied, hash, is_final) in samples {
             let hash = (*hash).to_owned();
             agree.on_sample(&Sample {

@@ -8,26 +8,26 @@ use std::collections::BTreeMap;
 use super::Sample;
 use crate::{
     bounds::ms,
-    checker::{Finding, Ledger, Promise},
+    checker::{Finding, FindingBuilder, Promise},
 };
 
 /// Checks S17.
 #[derive(Debug, Default)]
-pub(super) struct OneLeader {
+pub(super) struct SingleLeaderChecker {
     /// By term: its leader, and the node that reported it.
     leaders: BTreeMap<u64, (String, String)>,
     /// By node and data directory: its last sample.
     last: BTreeMap<(String, u32), Sample>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
-impl OneLeader {
+impl SingleLeaderChecker {
     pub(super) fn is_violated(&self) -> bool {
-        self.ledger.is_violated()
+        self.finding.is_violated()
     }
 
     pub(super) fn on_sample(&mut self, sample: &Sample) {
-        self.ledger.counts.add("looks");
+        self.finding.counts.add("looks");
         self.judge_leader(sample);
         let place = (sample.node.clone(), sample.home);
         if let Some(last) = self.last.insert(place, sample.clone()) {
@@ -43,7 +43,7 @@ impl OneLeader {
                     let sentence = format!(
                         "the {what} of {node} went back from {before} to {after} at {t} ms"
                     );
-                    self.ledger.violate(&[], sentence);
+                    self.finding.violate(&[], sentence);
                 }
             }
         }
@@ -52,21 +52,21 @@ impl OneLeader {
     fn judge_leader(&mut self, sample: &Sample) {
         let Some(leader) = &sample.leader else { return };
         let (first, witness) = self.leaders.entry(sample.term).or_insert_with(|| {
-            self.ledger.counts.add("terms with a leader");
+            self.finding.counts.add("terms with a leader");
             (leader.clone(), sample.node.clone())
         });
         if first != leader {
             let Sample { node, term, .. } = sample;
             let sentence =
                 format!("{witness} says that {first} leads term {term}, {node} {leader}");
-            self.ledger.violate(&[], sentence);
+            self.finding.violate(&[], sentence);
         }
     }
 
     pub(super) fn finish(self) -> Finding {
         let untested =
             self.leaders.is_empty().then(|| "no node reported itself as the leader".to_owned());
-        self.ledger.close(Promise::S17, untested)
+        self.finding.close(Promise::S17, untested)
     }
 }
 
@@ -76,7 +76,7 @@ mod tests {
     use crate::checker::Verdict;
 
     fn is_violated(samples: &[Sample]) -> bool {
-        let mut judge = OneLeader::default();
+        let mut judge = SingleLeaderChecker::default();
         for sample in samples {
             judge.on_sample(sample);
         }

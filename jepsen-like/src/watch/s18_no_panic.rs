@@ -5,46 +5,46 @@ use std::collections::BTreeSet;
 use super::{Complaint, Ended, Sample};
 use crate::{
     bounds::ms,
-    checker::{Finding, Ledger, Promise},
+    checker::{Finding, FindingBuilder, Promise},
 };
 
 /// Checks S18. Errors in logs are only counted, because nodes also report lost peers.
 #[derive(Debug, Default)]
-pub(super) struct NoPanic {
+pub(super) struct PanicChecker {
     seen: BTreeSet<String>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
-impl NoPanic {
+impl PanicChecker {
     pub(super) fn is_violated(&self) -> bool {
-        self.ledger.is_violated()
+        self.finding.is_violated()
     }
 
     pub(super) fn on_sample(&mut self, Sample { node, .. }: &Sample) {
         if !self.seen.contains(node) {
             self.seen.insert(node.clone());
-            self.ledger.counts.add("nodes");
+            self.finding.counts.add("nodes");
         }
     }
 
     pub(super) fn on_end(&mut self, Ended { t, node, how }: &Ended) {
-        self.ledger.counts.add("unexpected ends");
+        self.finding.counts.add("unexpected ends");
         let sentence = format!("{node} ended by itself, found at {} ms: {how}", ms(*t));
-        self.ledger.violate(&[], sentence);
+        self.finding.violate(&[], sentence);
     }
 
     pub(super) fn on_complaint(&mut self, Complaint { node, is_panic, text, .. }: &Complaint) {
         if *is_panic {
-            self.ledger.counts.add("panics");
-            self.ledger.violate(&[], format!("{node}: {text}"));
+            self.finding.counts.add("panics");
+            self.finding.violate(&[], format!("{node}: {text}"));
         } else {
-            self.ledger.counts.add("errors in logs");
+            self.finding.counts.add("errors in logs");
         }
     }
 
     pub(super) fn finish(self) -> Finding {
         let untested = self.seen.is_empty().then(|| "no node was seen alive".to_owned());
-        self.ledger.close(Promise::S18, untested)
+        self.finding.close(Promise::S18, untested)
     }
 }
 
@@ -53,8 +53,8 @@ mod tests {
     use super::{super::record::tests::sample, *};
     use crate::checker::Verdict;
 
-    fn judge(act: impl FnOnce(&mut NoPanic)) -> Verdict {
-        let mut judge = NoPanic::default();
+    fn judge(act: impl FnOnce(&mut PanicChecker)) -> Verdict {
+        let mut judge = PanicChecker::default();
         judge.on_sample(&sample("n1"));
         act(&mut judge);
         judge.finish().verdict
@@ -75,6 +75,6 @@ mod tests {
 
     #[test]
     fn where_nobody_lived_nothing_is_proved() {
-        assert!(matches!(NoPanic::default().finish().verdict, Verdict::Unknown { .. }));
+        assert!(matches!(PanicChecker::default().finish().verdict, Verdict::Unknown { .. }));
     }
 }

@@ -4,30 +4,30 @@
 //! The harness records no end of a process that one of its faults justifies, so each recorded end is a violation.
 
 use super::{Ended, Expectation, Expected};
-use crate::checker::{Finding, Ledger, Promise};
+use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// Checks S25.
 #[derive(Debug, Default)]
-pub(super) struct StaysUp {
-    ledger: Ledger,
+pub(super) struct StaysUpChecker {
+    finding: FindingBuilder,
     is_shown: bool,
 }
 
-impl StaysUp {
+impl StaysUpChecker {
     pub(super) fn is_violated(&self) -> bool {
-        self.ledger.is_violated()
+        self.finding.is_violated()
     }
 
     pub(super) fn on_end(&mut self, Ended { node, how, .. }: &Ended) {
-        self.ledger.counts.add("stops");
-        self.ledger.violate(&[], format!("{node} stopped, and no fault justifies it: {how}"));
+        self.finding.counts.add("stops");
+        self.finding.violate(&[], format!("{node} stopped, and no fault justifies it: {how}"));
     }
 
     pub(super) fn on_expected(&mut self, Expected { what, failure, .. }: Expected) {
         self.is_shown = true;
         match failure {
-            Some(failure) => self.ledger.violate(&[], failure),
-            None => self.ledger.counts.add(match what {
+            Some(failure) => self.finding.violate(&[], failure),
+            None => self.finding.counts.add(match what {
                 Expectation::Serves => "steps",
                 Expectation::Starts => "restarts of all",
                 Expectation::Passes => "calls that must pass",
@@ -39,8 +39,8 @@ impl StaysUp {
 
     /// Returns `None` for a history that doesn't check this promise.
     pub(super) fn finish(self) -> Option<Finding> {
-        let is_untested = self.ledger.counts.get("adds after a purge") == 0;
+        let is_untested = self.finding.counts.get("adds after a purge") == 0;
         let untested = is_untested.then(|| "no add followed a purge".to_owned());
-        self.is_shown.then(|| self.ledger.close(Promise::S25, untested))
+        self.is_shown.then(|| self.finding.close(Promise::S25, untested))
     }
 }

@@ -14,7 +14,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::checker::{Finding, Ledger, Promise};
+use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// How much too short a period or a pause may seem, ms, because three clocks count whole ms.
 const ROUNDING_MS: u64 = 5;
@@ -25,7 +25,7 @@ const PAUSED: &str = "times held back by a pause";
 
 /// The limits of one share, and all its grants after workers have claimed all that they could.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Share {
+pub struct ShareRecord {
     /// When the jobs were listed, ns on the clock of the events.
     pub t: u64,
     /// Its name.
@@ -66,7 +66,7 @@ pub struct ShareGrant {
     pub pause_until_ms: Option<u64>,
 }
 
-impl Share {
+impl ShareRecord {
     /// Whether the job of the grant after this one was already waiting at this time.
     fn has_waiting(&self, place: usize, at_ms: u64) -> bool {
         self.grants.get(place + 1).is_some_and(|next| next.added_ms <= at_ms)
@@ -75,17 +75,17 @@ impl Share {
 
 /// Checks S28.
 #[derive(Debug, Default)]
-pub(super) struct WithinShareLimits {
-    ledger: Ledger,
+pub(super) struct ShareLimitChecker {
+    finding: FindingBuilder,
     is_shown: bool,
 }
 
-impl WithinShareLimits {
-    pub(super) fn on_share(&mut self, share: &Share) {
+impl ShareLimitChecker {
+    pub(super) fn on_share(&mut self, share: &ShareRecord) {
         self.is_shown = true;
-        self.ledger.counts.add("shares");
-        share.grants.iter().for_each(|_| self.ledger.counts.add("grants"));
-        let Share { unlisted, unstarted, .. } = share;
+        self.finding.counts.add("shares");
+        share.grants.iter().for_each(|_| self.finding.counts.add("grants"));
+        let ShareRecord { unlisted, unstarted, .. } = share;
         if *unlisted > 0 {
             self.violate(share, &format!("the cluster doesn't list {unlisted} grants"));
         }
@@ -98,7 +98,7 @@ impl WithinShareLimits {
         self.judge_pauses(share);
     }
 
-    fn judge_leases(&mut self, share: &Share) {
+    fn judge_leases(&mut self, share: &ShareRecord) {
         let mut leased: Vec<&ShareGrant> = vec![];
         for (place, grant) in share.grants.iter().enumerate() {
             // A lease that ended in the same ms may have ended first.
@@ -109,12 +109,12 @@ impl WithinShareLimits {
                 self.violate(share, &format!("the tokens {tokens:?} held leases at once"));
             } else if leased.len() == share.max_leased && share.has_waiting(place, grant.claimed_ms)
             {
-                self.ledger.counts.add(AT_MAX_LEASED);
+                self.finding.counts.add(AT_MAX_LEASED);
             }
         }
     }
 
-    fn judge_periods(&mut self, share: &Share) {
+    fn judge_periods(&mut self, share: &ShareRecord) {
         // For each grant that may have begun a period: the earliest time of that.
         let mut begins: Vec<Option<u64>> = vec![];
         let earliest =
@@ -132,7 +132,7 @@ impl WithinShareLimits {
     }
 
     /// Counts by the wall clock, which is close enough for a measurement.
-    fn count_full_periods(&mut self, share: &Share) {
+    fn count_full_periods(&mut self, share: &ShareRecord) {
         let (mut end_ms, mut count) = (0, 0);
         for (place, grant) in share.grants.iter().enumerate() {
             if grant.claimed_ms + ROUNDING_MS >= end_ms {
@@ -140,12 +140,12 @@ impl WithinShareLimits {
             }
             count += 1;
             if count == share.rate && share.has_waiting(place, grant.claimed_ms) {
-                self.ledger.counts.add(AT_RATE);
+                self.finding.counts.add(AT_RATE);
             }
         }
     }
 
-    fn judge_pauses(&mut self, share: &Share) {
+    fn judge_pauses(&mut self, share: &ShareRecord) {
         for (place, pausing) in share.grants.iter().enumerate() {
             let Some((from_ms, until_ms)) = pausing.ended_ms.zip(pausing.pause_until_ms) else {
                 continue;
@@ -160,20 +160,20 @@ impl WithinShareLimits {
                     format!("token {token} came {early} ms before the pause of {by} ended");
                 self.violate(share, &sentence);
             } else if next.added_ms <= from_ms {
-                self.ledger.counts.add(PAUSED);
+                self.finding.counts.add(PAUSED);
             }
         }
     }
 
-    fn violate(&mut self, share: &Share, sentence: &str) {
-        self.ledger.violate(&[], format!("share {}: {sentence}", share.share));
+    fn violate(&mut self, share: &ShareRecord, sentence: &str) {
+        self.finding.violate(&[], format!("share {}: {sentence}", share.share));
     }
 
     /// Returns `None` for a history without shares.
     pub(super) fn finish(self) -> Option<Finding> {
         let mut limits = [AT_MAX_LEASED, AT_RATE, PAUSED].into_iter();
-        let untested = limits.find(|limit| self.ledger.counts.get(limit) == 0);
+        let untested = limits.find(|limit| self.finding.counts.get(limit) == 0);
         let untested = untested.map(|limit| format!("0 {limit}"));
-        self.is_shown.then(|| self.ledger.close(Promise::S28, untested))
+        self.is_shown.then(|| self.finding.close(Promise::S28, untested))
     }
 }

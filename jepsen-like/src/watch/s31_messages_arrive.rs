@@ -5,14 +5,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::checker::{Finding, Ledger, Promise};
+use crate::checker::{Finding, FindingBuilder, Promise};
 
 const AGAIN: &str = "received again";
 const IN_TURN: &str = "waited for their turn";
 
 /// The messages of one sender, after receivers have deleted all that they could get.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Messages {
+pub struct SenderRecord {
     /// When the queues were empty.
     pub t: u64,
     /// Whether they are one group of a FIFO queue.
@@ -51,13 +51,13 @@ pub struct MessageCall {
 
 /// Checks S31.
 #[derive(Debug, Default)]
-pub(super) struct MessagesArrive {
-    ledger: Ledger,
+pub(super) struct SqsDeliveryChecker {
+    finding: FindingBuilder,
     is_shown: bool,
 }
 
-impl MessagesArrive {
-    pub(super) fn on_messages(&mut self, sent: &Messages) {
+impl SqsDeliveryChecker {
+    pub(super) fn on_messages(&mut self, sent: &SenderRecord) {
         self.is_shown = true;
         sent.messages.iter().for_each(|message| self.judge(message));
         for pair in sent.messages.windows(2).filter(|_| sent.is_group) {
@@ -67,7 +67,7 @@ impl MessagesArrive {
 
     fn judge(&mut self, message: &Message) {
         let Message { id, receives, deletes, .. } = message;
-        self.ledger.counts.add("messages");
+        self.finding.counts.add("messages");
         let Some(first) = receives.first() else {
             if id.is_some() {
                 self.violate(message, "its send was acknowledged, but nobody received it");
@@ -89,9 +89,9 @@ impl MessagesArrive {
             self.violate(message, "nobody deleted it, but it didn't come again");
         }
         if receives.iter().any(|receive| receive.queue != first.queue) {
-            self.ledger.counts.add("dead letters");
+            self.finding.counts.add("dead letters");
         }
-        receives[1..].iter().for_each(|_| self.ledger.counts.add(AGAIN));
+        receives[1..].iter().for_each(|_| self.finding.counts.add(AGAIN));
     }
 
     fn judge_order(&mut self, earlier: &Message, later: &Message) {
@@ -102,19 +102,19 @@ impl MessagesArrive {
         if !is_ended || earlier.receives.iter().any(|receive| receive.asked > got) {
             self.violate(later, &format!("it was received before {} was deleted", earlier.body));
         } else if earlier.receives.len() > 1 {
-            self.ledger.counts.add(IN_TURN);
+            self.finding.counts.add(IN_TURN);
         }
     }
 
     fn violate(&mut self, message: &Message, sentence: &str) {
-        self.ledger.violate(&[], format!("message {}: {sentence}", message.body));
+        self.finding.violate(&[], format!("message {}: {sentence}", message.body));
     }
 
     /// Returns `None` for a history without messages.
     pub(super) fn finish(self) -> Option<Finding> {
         let untested =
-            [AGAIN, IN_TURN].into_iter().find(|count| self.ledger.counts.get(count) == 0);
+            [AGAIN, IN_TURN].into_iter().find(|count| self.finding.counts.get(count) == 0);
         let untested = untested.map(|count| format!("0 {count}"));
-        self.is_shown.then(|| self.ledger.close(Promise::S31, untested))
+        self.is_shown.then(|| self.finding.close(Promise::S31, untested))
     }
 }

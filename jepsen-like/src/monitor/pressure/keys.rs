@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jepsen_like::{
     random::SeededRng,
-    watch::{Key, KeyAdd, KeyJob, Mode},
+    watch::{DuplicateMode, KeyAdd, KeyJob, UniqueKeyRecord},
 };
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ const REPEAT_EVERY: usize = 10;
 const REPEAT_WITHIN_MS: u64 = 120_000;
 
 /// An add, with its key and mode.
-pub(super) type Sent = (String, Mode, KeyAdd);
+pub(super) type Sent = (String, DuplicateMode, KeyAdd);
 
 /// A producer that adds jobs with `unique` keys.
 pub(super) struct Caller {
@@ -30,11 +30,11 @@ impl Caller {
     /// Sends the add with this number. The modes take turns, and each has `keys` keys of its own. Returns whether the
     /// add was answered.
     pub(super) fn add(&mut self, number: usize, keys: u64) -> bool {
-        let place = number % Mode::ALL.len();
+        let place = number % DuplicateMode::ALL.len();
         let key = format!("{place}/{}", self.random.below(keys));
         let id = format!("{KEYS}-{number}");
         let add = KeyAdd { id, sent_ms: now_ms(), answered_ms: None, answers: vec![] };
-        self.sent.push((key, Mode::ALL[place], add));
+        self.sent.push((key, DuplicateMode::ALL[place], add));
         let count = self.sent.len();
         let is_answered = self.send(count - 1);
         if count.is_multiple_of(REPEAT_EVERY)
@@ -62,10 +62,10 @@ impl Caller {
 }
 
 /// The record of each key, from all adds and the listed jobs of the queue.
-pub(super) fn records(t: u64, sent: Vec<Sent>, jobs: &[Value]) -> Vec<Key> {
-    let mut keys = BTreeMap::<String, Key>::new();
+pub(super) fn records(t: u64, sent: Vec<Sent>, jobs: &[Value]) -> Vec<UniqueKeyRecord> {
+    let mut keys = BTreeMap::<String, UniqueKeyRecord>::new();
     for (key, mode, add) in sent {
-        let empty = || Key { t, key: key.clone(), mode, adds: vec![], jobs: vec![] };
+        let empty = || UniqueKeyRecord { t, key: key.clone(), mode, adds: vec![], jobs: vec![] };
         keys.entry(key.clone()).or_insert_with(empty).adds.push(add);
     }
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use jepsen_like::watch::{Share, ShareGrant};
+use jepsen_like::watch::{ShareGrant, ShareRecord};
 use serde_json::{Value, json};
 
 use super::{Orders, SHARES, worker::Grants};
@@ -23,9 +23,14 @@ pub(super) fn burst(number: usize, orders: &Orders) -> Value {
 }
 
 /// The record of each share, from the listed jobs of the queue and what the workers noted.
-pub(super) fn records(t: u64, orders: &Orders, mut noted: Grants, jobs: &[Value]) -> Vec<Share> {
-    let mut shares = BTreeMap::<String, Share>::new();
-    let empty = |share: &String| Share {
+pub(super) fn records(
+    t: u64,
+    orders: &Orders,
+    mut noted: Grants,
+    jobs: &[Value],
+) -> Vec<ShareRecord> {
+    let mut shares = BTreeMap::<String, ShareRecord>::new();
+    let empty = |share: &String| ShareRecord {
         t,
         share: share.clone(),
         max_leased: orders.max_leased,
@@ -56,7 +61,7 @@ pub(super) fn records(t: u64, orders: &Orders, mut noted: Grants, jobs: &[Value]
     for granted in noted.into_values() {
         shares.entry(granted.share).or_insert_with_key(empty).unlisted += 1;
     }
-    let mut shares: Vec<Share> = shares.into_values().collect();
+    let mut shares: Vec<ShareRecord> = shares.into_values().collect();
     for share in &mut shares {
         share.grants.sort_by_key(|grant| grant.token);
     }

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::{
     Finding, Promise,
-    verdict::{Counts, Ledger},
+    verdict::{Counts, FindingBuilder},
 };
 use crate::{
     hashed::NameMap,
@@ -21,21 +21,21 @@ use crate::{
 
 /// Checks S20.
 #[derive(Debug, Default)]
-pub struct InTurn {
-    jobs: NameMap<Job>,
+pub struct DependencyChecker {
+    jobs: NameMap<JobFacts>,
     /// Whether there was a purge, or a retry without a job.
     is_purged: bool,
     is_retried: bool,
     /// Whether to skip jobs that were retried.
     is_lenient: bool,
     handed_out: u64,
-    first: Ledger,
-    put_back: Ledger,
+    first: FindingBuilder,
+    put_back: FindingBuilder,
 }
 
 /// The dependencies of a job.
 #[derive(Debug, Default, PartialEq)]
-struct Terms {
+struct Dependencies {
     depends_on: Vec<String>,
     /// How many of them must have ended.
     least: usize,
@@ -44,9 +44,9 @@ struct Terms {
 
 /// The known facts about a job.
 #[derive(Debug, Default)]
-struct Job {
+struct JobFacts {
     /// `None` until it is added.
-    terms: Option<Terms>,
+    terms: Option<Dependencies>,
     /// Whether there were adds with different contents.
     is_mixed: bool,
     is_retried: bool,
@@ -58,7 +58,7 @@ struct Job {
     may_have_failed: bool,
 }
 
-impl InTurn {
+impl DependencyChecker {
     /// Stops checking retried jobs, including earlier ones. Use this if not every purge is in the history, or after a
     /// change of builds: in earlier builds a retried job didn't wait again.
     pub(crate) const fn be_lenient(&mut self) {
@@ -118,7 +118,7 @@ impl InTurn {
         (handed_out > 0).then(|| first.close(Promise::S20, None))
     }
 
-    fn job(&mut self, id: &str) -> &mut Job {
+    fn job(&mut self, id: &str) -> &mut JobFacts {
         self.jobs.entry(id.to_owned()).or_default()
     }
 
@@ -130,7 +130,7 @@ impl InTurn {
             content.get("on_dependency_failure").and_then(Value::as_str) == Some("run");
         let least = content.get("depends_min").and_then(Value::as_u64);
         let least = least.and_then(|least| least.try_into().ok()).unwrap_or(depends_on.len());
-        let terms = Terms { depends_on, least, runs_anyway };
+        let terms = Dependencies { depends_on, least, runs_anyway };
         let job = self.job(id);
         job.cancels += u64::from(content.get("expires_in_ms").is_some());
         job.may_have_failed |= !terms.depends_on.is_empty();
@@ -140,18 +140,18 @@ impl InTurn {
 
     fn judge(&mut self, id: &str, grant: &Operation) {
         let Some(job) = self.jobs.get(id).filter(|job| !job.is_mixed) else { return };
-        let Some(Terms { depends_on, least, runs_anyway }) = &job.terms else { return };
+        let Some(Dependencies { depends_on, least, runs_anyway }) = &job.terms else { return };
         if depends_on.is_empty() {
             return;
         }
         let is_retried = job.is_retried || self.is_retried;
         self.handed_out += 1;
-        let ledger = if is_retried { &mut self.put_back } else { &mut self.first };
+        let finding = if is_retried { &mut self.put_back } else { &mut self.first };
         if is_retried {
-            ledger.counts.add("put_back");
+            finding.counts.add("put_back");
         }
         let known = depends_on.iter().filter_map(|other| Some((other, self.jobs.get(other)?)));
-        let is_over = |other: &Job| {
+        let is_over = |other: &JobFacts| {
             let is_off = other.cancels > 0 || self.is_purged;
             other.completes > 0
                 || is_off && (is_retried || *runs_anyway)
@@ -165,7 +165,7 @@ impl InTurn {
             } else {
                 format!("{id} was handed out, and {name}, which it waits for, had not ended")
             };
-            ledger.violate(&[&grant.invoke, &grant.completion], sentence);
+            finding.violate(&[&grant.invoke, &grant.completion], sentence);
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use super::Fault;
 use crate::{
-    checker::{Finding, Ledger, Promise},
+    checker::{Finding, FindingBuilder, Promise},
     classify::is_unanswered,
     history::{Operation, OperationError},
 };
@@ -14,11 +14,11 @@ const AFTERMATH: u64 = 1_000_000_000;
 
 /// Checks L4. It collects the requests that no node served.
 #[derive(Debug, Default)]
-pub(super) struct SlowNotFailed {
+pub(super) struct FailoverErrorChecker {
     errors: Vec<Operation>,
 }
 
-impl SlowNotFailed {
+impl FailoverErrorChecker {
     pub(super) fn on_completion(&mut self, operation: &Operation) {
         let failure = operation.completion.err.as_ref();
         if is_unanswered(&operation.completion) || failure.is_some_and(is_unserved) {
@@ -36,8 +36,8 @@ impl SlowNotFailed {
         if alone.is_empty() {
             return None;
         }
-        let mut ledger = Ledger::default();
-        ledger.counts.set("leaders lost alone", alone.len() as u64);
+        let mut finding = FindingBuilder::default();
+        finding.counts.set("leaders lost alone", alone.len() as u64);
         for fault in alone {
             for Operation { invoke, completion } in &self.errors {
                 let is_during = invoke.t < fault.healed && completion.t > fault.t;
@@ -45,11 +45,11 @@ impl SlowNotFailed {
                     let (class, node) = (&fault.class, &invoke.node);
                     let sentence =
                         format!("a request of {node} failed through a {class} of another");
-                    ledger.violate(&[invoke, completion], sentence);
+                    finding.violate(&[invoke, completion], sentence);
                 }
             }
         }
-        Some(ledger.close(Promise::L4, None))
+        Some(finding.close(Promise::L4, None))
     }
 }
 
@@ -85,7 +85,7 @@ mod tests {
     }
 
     fn verdict(lost: &Operation, faults: &[Fault]) -> Option<bool> {
-        let mut judge = SlowNotFailed::default();
+        let mut judge = FailoverErrorChecker::default();
         judge.on_completion(lost);
         judge.finish(faults).map(|finding| finding.verdict == Verdict::Valid)
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::verdict::Ledger;
+use super::verdict::FindingBuilder;
 use crate::{
     bounds::{ms, not_before},
     history::{Event, EventKind},
@@ -11,13 +11,13 @@ use crate::{
 /// The time that all calls of one function with one token requested. Any of them may have taken effect, so this is the
 /// least of their times, from the first call on.
 #[derive(Debug)]
-pub(super) struct Wait {
+pub(super) struct RequestedDelay {
     first: Arc<Event>,
     least_ms: u64,
     is_answered: bool,
 }
 
-impl Wait {
+impl RequestedDelay {
     pub(super) fn new(invoke: &Arc<Event>, asked_ms: u64) -> Self {
         Self { first: Arc::clone(invoke), least_ms: asked_ms, is_answered: false }
     }
@@ -32,11 +32,16 @@ impl Wait {
     }
 
     /// Judges the next grant of the job. Whether there was anything to judge.
-    pub(super) fn judge(&self, job: &str, grant: &Arc<Event>, ledger: &mut Ledger) -> bool {
+    pub(super) fn judge(
+        &self,
+        job: &str,
+        grant: &Arc<Event>,
+        finding: &mut FindingBuilder,
+    ) -> bool {
         if !self.is_answered || self.least_ms == 0 {
             return false;
         }
-        judge(job, &self.first, self.least_ms, grant, ledger);
+        judge(job, &self.first, self.least_ms, grant, finding);
         true
     }
 }
@@ -47,7 +52,7 @@ pub(super) fn judge(
     asked: &Arc<Event>,
     least_ms: u64,
     grant: &Arc<Event>,
-    ledger: &mut Ledger,
+    finding: &mut FindingBuilder,
 ) {
     if grant.t < not_before(asked.t, least_ms) {
         let after = ms(grant.t.saturating_sub(asked.t));
@@ -55,6 +60,6 @@ pub(super) fn judge(
             "{job} was handed out {after} ms after a {} with a wait of {least_ms} ms",
             asked.f
         );
-        ledger.violate(&[asked, grant], sentence);
+        finding.violate(&[asked, grant], sentence);
     }
 }

@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Checker, Finding, Promise, request::Request, verdict::Ledger};
+use super::{Checker, Finding, Promise, claim_identity::ClaimIdentity, verdict::FindingBuilder};
 use crate::{
     final_read::{FinalRead, JobView},
     hashed::StableHashMap,
@@ -22,31 +22,31 @@ use crate::{
 
 /// Checks S5.
 #[derive(Debug, Default)]
-pub struct TokensGrow {
+pub struct MonotonicTokenChecker {
     /// By token: the first grant that returned it.
-    issued: BTreeMap<u64, (Request, Operation)>,
+    issued: BTreeMap<u64, (ClaimIdentity, Operation)>,
     /// By request: the greatest grant that had returned when it was first invoked.
-    floors: StableHashMap<Request, Option<u64>>,
+    floors: StableHashMap<ClaimIdentity, Option<u64>>,
     greatest: Option<u64>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
-impl Checker for TokensGrow {
+impl Checker for MonotonicTokenChecker {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         if invoke.f == OperationKind::Claim {
-            self.floors.entry(Request::of(invoke)).or_insert(self.greatest);
+            self.floors.entry(ClaimIdentity::of(invoke)).or_insert(self.greatest);
         }
     }
 
     fn on_completion(&mut self, operation: &Operation) {
         let Some((job, token)) = operation.grant() else { return };
-        let request = Request::of(&operation.invoke);
+        let request = ClaimIdentity::of(&operation.invoke);
         match self.issued.entry(token) {
             Entry::Occupied(known) => {
                 let (owner, first) = known.get();
-                self.ledger.counts.add("repeated");
+                self.finding.counts.add("repeated");
                 if *owner != request || first.job() != Some(job) {
-                    self.ledger.violate(
+                    self.finding.violate(
                         &[
                             &first.invoke,
                             &first.completion,
@@ -62,12 +62,12 @@ impl Checker for TokensGrow {
                 place.insert((request.clone(), operation.clone()));
             }
         }
-        self.ledger.counts.add("grants");
+        self.finding.counts.add("grants");
         if let Some(floor) = self.floors.get(&request).copied().flatten()
             && token <= floor
         {
             let (_, earlier) = &self.issued[&floor];
-            self.ledger.violate(
+            self.finding.violate(
                 &[&earlier.completion, &operation.invoke, &operation.completion],
                 format!("token {token} was issued after token {floor} had been"),
             );
@@ -76,39 +76,43 @@ impl Checker for TokensGrow {
     }
 
     fn is_violated(&self) -> bool {
-        self.ledger.is_violated()
+        self.finding.is_violated()
     }
 
     fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
-        let Self { issued, mut ledger, .. } = *self;
+        let Self { issued, mut finding, .. } = *self;
         for (_, node) in read.distinct() {
             let mut owners: StableHashMap<u64, &str> = issued
                 .iter()
                 .filter_map(|(token, (_, first))| Some((*token, first.job()?)))
                 .collect();
             for job in node.jobs.values() {
-                judge_log(job, &mut owners, &mut ledger);
+                judge_log(job, &mut owners, &mut finding);
             }
         }
         let untested =
             (issued.len() < 2).then(|| "fewer than two grants were acknowledged".to_owned());
-        ledger.close(Promise::S5, untested)
+        finding.close(Promise::S5, untested)
     }
 }
 
-fn judge_log<'a>(job: &'a JobView, owners: &mut StableHashMap<u64, &'a str>, ledger: &mut Ledger) {
+fn judge_log<'a>(
+    job: &'a JobView,
+    owners: &mut StableHashMap<u64, &'a str>,
+    finding: &mut FindingBuilder,
+) {
     let id = job.work_id.as_str();
     for pair in job.attempts.windows(2) {
         let (older, newer) = (pair[0].token, pair[1].token);
         if newer <= older {
-            ledger.violate(&[], format!("the log of {id} has token {newer} after {older}"));
+            finding.violate(&[], format!("the log of {id} has token {newer} after {older}"));
         }
     }
     for attempt in &job.attempts {
         let owner = *owners.entry(attempt.token).or_insert(id);
         if owner != id {
             let token = attempt.token;
-            ledger.violate(&[], format!("token {token} was issued for {owner} and for {id}"));
+            finding.violate(&[], format!("token {token} was issued for {owner} and for {id}"));
         }
     }
 }

@@ -17,21 +17,21 @@ use crate::history::{Event, EventKind, Operation, OperationKind};
 
 /// Tracks the pauses, resumes and purges of all queues.
 #[derive(Debug, Default)]
-pub(super) struct ClosedQueues {
-    queues: HashMap<String, Queue>,
+pub(super) struct PauseAndPurgeTracker {
+    queues: HashMap<String, QueueOperations>,
     /// By job: its queue, and the position of the response to its add in the history.
     jobs: HashMap<String, (String, u64)>,
 }
 
 #[derive(Debug, Default)]
-struct Queue {
+struct QueueOperations {
     paused: Option<Operation>,
     purged: Option<Operation>,
     /// The resumes that may yet take effect.
     resumes: Vec<Arc<Event>>,
 }
 
-impl ClosedQueues {
+impl PauseAndPurgeTracker {
     pub(super) fn on_invoke(&mut self, invoke: &Arc<Event>) {
         if let (OperationKind::Resume, Some(name)) = (invoke.f, &invoke.q) {
             let queue = self.queues.entry(name.clone()).or_default();

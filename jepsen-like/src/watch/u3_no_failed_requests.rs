@@ -5,20 +5,20 @@
 
 use super::{Fault, is_change};
 use crate::{
-    checker::{Finding, Ledger, Promise},
+    checker::{Finding, FindingBuilder, Promise},
     classify::{is_unanswered, is_unavailable},
     history::Operation,
 };
 
 /// Checks U3.
 #[derive(Debug, Default)]
-pub(super) struct NoneFails {
+pub(super) struct FailedRequestChecker {
     requests: u64,
     failed: u64,
     first: Option<Operation>,
 }
 
-impl NoneFails {
+impl FailedRequestChecker {
     pub(super) fn on_completion(&mut self, operation: &Operation) {
         self.requests += 1;
         let failure = operation.completion.err.as_ref();
@@ -33,16 +33,16 @@ impl NoneFails {
         if faults.is_empty() || !faults.iter().all(|fault| is_change(&fault.class)) {
             return None;
         }
-        let mut ledger = Ledger::default();
-        ledger.counts.set("failed", self.failed);
-        ledger.counts.set("requests", self.requests);
-        ledger.counts.set("changes of a node", faults.len() as u64);
+        let mut finding = FindingBuilder::default();
+        finding.counts.set("failed", self.failed);
+        finding.counts.set("requests", self.requests);
+        finding.counts.set("changes of a node", faults.len() as u64);
         if let Some(Operation { invoke, completion }) = &self.first {
             let kind = completion.err.as_ref().map_or("unknown", |failure| &failure.kind);
             let sentence = format!("{} at {} failed: {kind}", invoke.f, invoke.node);
-            ledger.violate(&[invoke, completion], sentence);
+            finding.violate(&[invoke, completion], sentence);
         }
         let untested = (self.requests == 0).then(|| "no request was sent".to_owned());
-        Some(ledger.close(Promise::U3, untested))
+        Some(finding.close(Promise::U3, untested))
     }
 }

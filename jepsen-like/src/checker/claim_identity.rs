@@ -6,14 +6,14 @@ use crate::history::Event;
 
 /// The identity that repeats of a claim share.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Request {
+pub(super) enum ClaimIdentity {
     /// A worker and its request id.
     Named(String, String),
     /// A claim without an identity: never a repeat of another.
     Single(u64),
 }
 
-impl Request {
+impl ClaimIdentity {
     pub(super) fn of(invoke: &Event) -> Self {
         let worker = invoke.args.get("node_id").and_then(Value::as_str);
         match (worker, &invoke.req) {

@@ -1,7 +1,7 @@
 //! S15: after an acknowledged cancel, pause or purge no later claim returns the job.
 //!
 //! A claim that was invoked after a job's `cancel` was acknowledged must not return the job, unless a `retry` may have
-//! requeued it meanwhile, or an add five minutes later may have recreated it. [`ClosedQueues`] checks pauses and purges
+//! requeued it meanwhile, or an add five minutes later may have recreated it. [`PauseAndPurgeTracker`] checks pauses and purges
 //! of the job's queue.
 //!
 //! An indeterminate cancel forbids nothing, and neither does one during which a retry was answered: that may have come
@@ -9,7 +9,9 @@
 
 use std::sync::Arc;
 
-use super::{Checker, Finding, Promise, closed_queues::ClosedQueues, verdict::Ledger};
+use super::{
+    Checker, Finding, Promise, pause_and_purge::PauseAndPurgeTracker, verdict::FindingBuilder,
+};
 use crate::{
     bounds::may_make_anew,
     final_read::FinalRead,
@@ -19,19 +21,19 @@ use crate::{
 
 /// Checks S15.
 #[derive(Debug, Default)]
-pub struct CancelHolds {
+pub struct CancellationChecker {
     /// By job: the acknowledged cancel.
     cancelled: NameMap<Operation>,
     /// By job: its retries with no response yet, or an indeterminate one.
     retries: NameMap<u64>,
     /// By job: the position of the response to its last retry in the history.
     retried_at: NameMap<u64>,
-    queues: ClosedQueues,
+    queues: PauseAndPurgeTracker,
     claims_since: bool,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
-impl Checker for CancelHolds {
+impl Checker for CancellationChecker {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         self.queues.on_invoke(invoke);
         if let (OperationKind::Retry, Some(job)) = (invoke.f, &invoke.job) {
@@ -51,11 +53,11 @@ impl Checker for CancelHolds {
             self.on_grant(job, operation);
             return;
         }
-        self.queues.on_completion(operation, &mut self.ledger.counts);
+        self.queues.on_completion(operation, &mut self.finding.counts);
         let Some(job) = &operation.invoke.job else { return };
         match (operation.invoke.f, operation.kind()) {
             (OperationKind::Cancel, EventKind::Ok) if !self.may_be_put_back(job, operation) => {
-                self.ledger.counts.add("cancelled");
+                self.finding.counts.add("cancelled");
                 self.cancelled.insert(job.clone(), operation.clone());
             }
             (OperationKind::Retry, EventKind::Ok | EventKind::Fail) => {
@@ -68,17 +70,17 @@ impl Checker for CancelHolds {
     }
 
     fn is_violated(&self) -> bool {
-        self.ledger.is_violated()
+        self.finding.is_violated()
     }
 
     fn finish(self: Box<Self>, _: &FinalRead) -> Finding {
         let untested =
             (!self.claims_since).then(|| "nothing was claimed after a cancel".to_owned());
-        self.ledger.close(Promise::S15, untested)
+        self.finding.close(Promise::S15, untested)
     }
 }
 
-impl CancelHolds {
+impl CancellationChecker {
     /// Whether a retry may have taken effect after this cancel.
     fn may_be_put_back(&self, job: &str, cancel: &Operation) -> bool {
         let is_open = self.retries.get(job).is_some_and(|open| *open > 0);
@@ -89,14 +91,14 @@ impl CancelHolds {
         self.claims_since |= !self.cancelled.is_empty();
         let is_retried = self.retries.contains_key(job);
         if let Some((closing, how)) = self.queues.closing_before(job, operation, is_retried) {
-            self.ledger.violate(
+            self.finding.violate(
                 &[&closing.completion, &operation.invoke, &operation.completion],
                 format!("{job} was handed out after its queue had been {how}"),
             );
         }
         let Some(cancel) = self.cancelled.get(job) else { return };
         if cancel.completion.i < operation.invoke.i {
-            self.ledger.violate(
+            self.finding.violate(
                 &[&cancel.completion, &operation.invoke, &operation.completion],
                 format!("{job} was handed out after it had been cancelled"),
             );

@@ -1,12 +1,14 @@
 //! The checkers of all records besides the clients' calls.
 
 use super::{
-    GapRow, Record, l4_slow_not_failed::SlowNotFailed, liveness::Liveness,
-    s16_replicas_agree::ReplicasAgree, s17_one_leader::OneLeader, s18_no_panic::NoPanic,
-    s21_each_time_once::EachTimeOnce, s22_waits_end::WaitsEnd, s23_revoked_ends::RevokedEnds,
-    s24_audit_stays::AuditStays, s25_stays_up::StaysUp, s27_one_for_each_key::OneForEachKey,
-    s28_within_share_limits::WithinShareLimits, s31_messages_arrive::MessagesArrive,
-    u1_stock_stands::StockStands, u2_heirs_serve::HeirsServe, u3_none_fails::NoneFails,
+    GapRow, Record, l4_failover_errors::FailoverErrorChecker, liveness::LivenessChecker,
+    s16_replicas_agree::ReplicaAgreementChecker, s17_one_leader::SingleLeaderChecker,
+    s18_no_panic::PanicChecker, s21_schedule_runs::ScheduleChecker,
+    s22_time_limits::TimeLimitChecker, s23_revocation::RevocationChecker,
+    s24_audit_log::AuditLogChecker, s25_stays_up::StaysUpChecker,
+    s27_unique_keys::UniqueKeyChecker, s28_within_share_limits::ShareLimitChecker,
+    s31_messages_arrive::SqsDeliveryChecker, u1_data_preserved::DataPreservedChecker,
+    u2_carry_over::CarryOverChecker, u3_no_failed_requests::FailedRequestChecker,
 };
 use crate::{
     checker::Finding,
@@ -15,27 +17,27 @@ use crate::{
 
 /// Takes the records of a history, and its acknowledged writes.
 #[derive(Debug, Default)]
-pub(crate) struct Watched {
+pub(crate) struct RecordCheckers {
     has_any: bool,
-    agree: ReplicasAgree,
-    leader: OneLeader,
-    panics: NoPanic,
-    errors: SlowNotFailed,
-    liveness: Liveness,
-    stock: StockStands,
-    heirs: HeirsServe,
-    requests: NoneFails,
-    times: EachTimeOnce,
-    waits: WaitsEnd,
-    revoked: RevokedEnds,
-    audit: AuditStays,
-    up: StaysUp,
-    keys: OneForEachKey,
-    shares: WithinShareLimits,
-    messages: MessagesArrive,
+    agree: ReplicaAgreementChecker,
+    leader: SingleLeaderChecker,
+    panics: PanicChecker,
+    errors: FailoverErrorChecker,
+    liveness: LivenessChecker,
+    stock: DataPreservedChecker,
+    heirs: CarryOverChecker,
+    requests: FailedRequestChecker,
+    times: ScheduleChecker,
+    waits: TimeLimitChecker,
+    revoked: RevocationChecker,
+    audit: AuditLogChecker,
+    up: StaysUpChecker,
+    keys: UniqueKeyChecker,
+    shares: ShareLimitChecker,
+    messages: SqsDeliveryChecker,
 }
 
-impl Watched {
+impl RecordCheckers {
     pub(crate) fn on_record(&mut self, record: Record) {
         self.has_any = true;
         match record {

@@ -15,17 +15,17 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::checker::{Finding, Ledger, Promise};
+use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// All adds with one `unique` key, and its jobs after workers have claimed all that they could.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Key {
+pub struct UniqueKeyRecord {
     /// When the jobs were listed, ns on the clock of the events.
     pub t: u64,
     /// The key.
     pub key: String,
     /// The `on_duplicate` of all its adds.
-    pub mode: Mode,
+    pub mode: DuplicateMode,
     /// The adds, in any order.
     pub adds: Vec<KeyAdd>,
     /// The jobs, oldest first.
@@ -35,7 +35,7 @@ pub struct Key {
 /// The values of `on_duplicate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Mode {
+pub enum DuplicateMode {
     /// Merges into any unfinished job.
     Skip,
     /// Merges into a job that hasn't started.
@@ -76,7 +76,7 @@ pub struct KeyJob {
     pub ended_ms: Option<u64>,
 }
 
-impl Mode {
+impl DuplicateMode {
     /// Every mode.
     pub const ALL: [Self; 3] = [Self::Skip, Self::Follow, Self::Replace];
 
@@ -97,15 +97,15 @@ impl Mode {
 }
 
 /// The adds and jobs of a key by their ids.
-struct Lookup<'a> {
+struct KeyIndex<'a> {
     adds: BTreeMap<&'a str, &'a KeyAdd>,
     jobs: BTreeMap<&'a str, &'a KeyJob>,
     /// For each job: the add that was sent last, of those whose response names it.
     last_adds: BTreeMap<&'a str, &'a KeyAdd>,
 }
 
-impl<'a> Lookup<'a> {
-    fn of(key: &'a Key) -> Self {
+impl<'a> KeyIndex<'a> {
+    fn of(key: &'a UniqueKeyRecord) -> Self {
         let mut adds: Vec<&KeyAdd> = key.adds.iter().collect();
         adds.sort_by_key(|add| add.sent_ms);
         let answered =
@@ -122,16 +122,16 @@ impl<'a> Lookup<'a> {
 
 /// Checks S27.
 #[derive(Debug, Default)]
-pub(super) struct OneForEachKey {
-    ledger: Ledger,
+pub(super) struct UniqueKeyChecker {
+    finding: FindingBuilder,
     is_shown: bool,
 }
 
-impl OneForEachKey {
-    pub(super) fn on_key(&mut self, key: &Key) {
+impl UniqueKeyChecker {
+    pub(super) fn on_key(&mut self, key: &UniqueKeyRecord) {
         self.is_shown = true;
-        self.ledger.counts.add("keys");
-        let lookup = Lookup::of(key);
+        self.finding.counts.add("keys");
+        let lookup = KeyIndex::of(key);
         key.adds.iter().for_each(|add| self.on_add(key, &lookup, add));
         key.jobs.iter().for_each(|job| self.on_job(key, &lookup, job));
         for (older, newer) in key.jobs.iter().zip(key.jobs.iter().skip(1)) {
@@ -139,23 +139,23 @@ impl OneForEachKey {
                 let (older, newer) = (&older.id, &newer.id);
                 self.violate(key, &format!("{newer} was added, and had to merge into {older}"));
             } else if older.ended_ms.is_none_or(|ended_ms| newer.added_ms < ended_ms) {
-                self.ledger.counts.add("jobs added during a run");
+                self.finding.counts.add("jobs added during a run");
             }
         }
     }
 
     fn on_add(
         &mut self,
-        key: &Key,
-        lookup: &Lookup<'_>,
+        key: &UniqueKeyRecord,
+        lookup: &KeyIndex<'_>,
         KeyAdd { id, sent_ms, answers, .. }: &KeyAdd,
     ) {
         let Some((answer, repeats)) = answers.split_first() else {
-            return self.ledger.counts.add("adds without an answer");
+            return self.finding.counts.add("adds without an answer");
         };
-        self.ledger.counts.add(key.mode.counts().0);
+        self.finding.counts.add(key.mode.counts().0);
         for repeat in repeats {
-            self.ledger.counts.add("repeats");
+            self.finding.counts.add("repeats");
             if repeat != answer {
                 self.violate(key, &format!("{id} got {answer}, and its repeat got {repeat}"));
             }
@@ -169,16 +169,21 @@ impl OneForEachKey {
         if answer == id {
             return;
         }
-        self.ledger.counts.add("merged");
+        self.finding.counts.add("merged");
         if key.mode.finds_until(job) < *sent_ms {
             self.violate(key, &format!("{id} merged into {answer} too late, and is lost"));
         } else if job.started_ms.is_some_and(|started_ms| started_ms < *sent_ms) {
-            self.ledger.counts.add("merged into a running job");
+            self.finding.counts.add("merged into a running job");
         }
     }
 
-    fn on_job(&mut self, key: &Key, lookup: &Lookup<'_>, KeyJob { id, payload, .. }: &KeyJob) {
-        self.ledger.counts.add(key.mode.counts().1);
+    fn on_job(
+        &mut self,
+        key: &UniqueKeyRecord,
+        lookup: &KeyIndex<'_>,
+        KeyJob { id, payload, .. }: &KeyJob,
+    ) {
+        self.finding.counts.add(key.mode.counts().1);
         // The add of this id, unless its response names another job.
         let find = |wanted: &str| {
             let add = *lookup.adds.get(wanted)?;
@@ -187,11 +192,12 @@ impl OneForEachKey {
         if find(id).is_none() {
             self.violate(key, &format!("{id} is a job, and no add created it"));
         }
-        let Some(source) = find(payload).filter(|_| key.mode == Mode::Replace || payload == id)
+        let Some(source) =
+            find(payload).filter(|_| key.mode == DuplicateMode::Replace || payload == id)
         else {
             return self.violate(key, &format!("{id} has the payload of {payload}"));
         };
-        if key.mode == Mode::Replace
+        if key.mode == DuplicateMode::Replace
             && let Some(KeyAdd { id: last, sent_ms, .. }) = lookup.last_adds.get(id.as_str())
             && source.answered_ms.is_some_and(|answered_ms| answered_ms < *sent_ms)
         {
@@ -199,14 +205,14 @@ impl OneForEachKey {
         }
     }
 
-    fn violate(&mut self, key: &Key, sentence: &str) {
-        self.ledger.violate(&[], format!("key {}: {sentence}", key.key));
+    fn violate(&mut self, key: &UniqueKeyRecord, sentence: &str) {
+        self.finding.violate(&[], format!("key {}: {sentence}", key.key));
     }
 
     /// Returns `None` for a history without keys.
     pub(super) fn finish(self) -> Option<Finding> {
-        let is_untested = self.ledger.counts.get("merged") == 0;
+        let is_untested = self.finding.counts.get("merged") == 0;
         let untested = is_untested.then(|| "no add was merged".to_owned());
-        self.is_shown.then(|| self.ledger.close(Promise::S27, untested))
+        self.is_shown.then(|| self.finding.close(Promise::S27, untested))
     }
 }

@@ -5,46 +5,46 @@
 //! extends its lease as often as it can. Only the time in which the cluster responded counts.
 
 use super::Waits;
-use crate::checker::{Finding, Ledger, Promise};
+use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// An allowance for new leaders, ms, whose clock continues from the last entry.
 const ALLOWANCE_MS: u64 = 4_000;
 
 /// Checks S22.
 #[derive(Debug, Default)]
-pub(super) struct WaitsEnd {
-    ledger: Ledger,
+pub(super) struct TimeLimitChecker {
+    finding: FindingBuilder,
     is_shown: bool,
 }
 
-impl WaitsEnd {
+impl TimeLimitChecker {
     pub(super) fn on_waits(&mut self, waits: &Waits) {
         let Waits { reserve_after_ms, passed_ms, run_max_ms, held_ms, .. } = waits;
         self.is_shown = true;
         for ms in passed_ms {
-            self.ledger.counts.add("waited for room");
+            self.finding.counts.add("waited for room");
             if *ms > reserve_after_ms + ALLOWANCE_MS {
                 let sentence = format!(
                     "smaller jobs went before one that waited for room for {ms} ms, and a worker was \
                      to be kept free after {reserve_after_ms} ms"
                 );
-                self.ledger.violate(&[], sentence);
+                self.finding.violate(&[], sentence);
             }
         }
         for ms in held_ms {
-            self.ledger.counts.add("held for as long as may be");
+            self.finding.counts.add("held for as long as may be");
             if *ms > run_max_ms + ALLOWANCE_MS {
                 let sentence =
                     format!("a job was held for {ms} ms, with a limit of {run_max_ms} ms");
-                self.ledger.violate(&[], sentence);
+                self.finding.violate(&[], sentence);
             }
         }
     }
 
     /// Nothing of a history without such a worker.
     pub(super) fn finish(self) -> Option<Finding> {
-        let is_tested = self.ledger.counts.get("waited for room") > 0;
+        let is_tested = self.finding.counts.get("waited for room") > 0;
         let untested = (!is_tested).then(|| "no job had to wait for room".to_owned());
-        self.is_shown.then(|| self.ledger.close(Promise::S22, untested))
+        self.is_shown.then(|| self.finding.close(Promise::S22, untested))
     }
 }

@@ -14,11 +14,11 @@ use serde_json::Value;
 use super::{Stock, StockKind};
 use crate::{
     bounds::ms,
-    checker::{Finding, Ledger, Promise},
+    checker::{Finding, FindingBuilder, Promise},
 };
 
 /// Fields that differ at each read, such as remaining times, and counts of jobs that time changes.
-const FLEETING: [&str; 9] = [
+const VOLATILE_FIELDS: [&str; 9] = [
     "lease_expires_in_ms",
     "ready_in_ms",
     "oldest_pending_ms",
@@ -30,30 +30,30 @@ const FLEETING: [&str; 9] = [
     "rev",
 ];
 /// The fields of a job that time may change. Its attempts stay and can grow.
-const MOVED: [&str; 7] =
+const TIME_DEPENDENT_FIELDS: [&str; 7] =
     ["state", "run_at_ms", "token", "node_id", "attempts_lost", "error", "ended_at_ms"];
 /// How much too early a job may seem to change its state, ms. S8 and S9 are more exact.
 const EARLY_MS: u64 = 2_000;
 /// After this delay a job was forgotten.
 const LATE_MS: u64 = 30_000;
 /// Longer values are truncated in messages.
-const TOLD: usize = 60;
+const SHOWN_MAX: usize = 60;
 
 /// Checks U1.
 #[derive(Debug, Default)]
-pub(super) struct StockStands {
+pub(super) struct DataPreservedChecker {
     /// When each was shown, ns, and how: as text, for there may be very many.
     before: BTreeMap<(StockKind, String), (u64, String)>,
     /// By node: how many of them it was asked for after the upgrade.
     after: BTreeMap<String, usize>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
-impl StockStands {
+impl DataPreservedChecker {
     pub(super) fn on_stock(&mut self, stock: Stock) {
         let Stock { t, node, is_after, kind, name, value } = stock;
         if !is_after {
-            self.ledger.counts.add(match kind {
+            self.finding.counts.add(match kind {
                 StockKind::Job => "jobs",
                 StockKind::Queue => "queues",
                 StockKind::Worker => "workers",
@@ -67,23 +67,23 @@ impl StockStands {
         let is_moved = value.as_ref().is_some_and(|now| now["state"] != before["state"]);
         // Once, and not at each node.
         if is_moved && self.after.len() == 1 {
-            self.ledger.counts.add("moved on by time");
+            self.finding.counts.add("moved on by time");
         }
         if let Some(wrong) = wrong(&before, value.as_ref(), ms(t.saturating_sub(*since))) {
-            self.ledger.violate(&[], format!("{node} has {name} {wrong}"));
+            self.finding.violate(&[], format!("{node} has {name} {wrong}"));
         }
     }
 
     /// `None` when there was nothing before an upgrade.
     pub(super) fn finish(self) -> Option<Finding> {
-        let Self { before, after, ledger } = self;
+        let Self { before, after, finding } = self;
         let all = before.len();
         let untested = match after.iter().find(|(_, asked)| **asked < all) {
             Some((node, asked)) => Some(format!("{node} was asked for {asked} of {all}")),
             None if after.is_empty() => Some("no node was read after the upgrade".to_owned()),
             None => None,
         };
-        (all > 0).then(|| ledger.close(Promise::U1, untested))
+        (all > 0).then(|| finding.close(Promise::U1, untested))
     }
 }
 
@@ -95,19 +95,20 @@ fn wrong(before: &Value, now: Option<&Value>, after_ms: u64) -> Option<String> {
     }
     let has_moved = may_have_moved(before, &now["state"], after_ms);
     if now["state"] == before["state"] && must_have_moved(before, after_ms) {
-        return Some(format!("{} long after its time", told(&before["state"])));
+        return Some(format!("{} long after its time", abbreviated(&before["state"])));
     }
     // If the state differs, most other fields do too.
     let state = before.as_object().and_then(|job| job.get_key_value("state"));
     let fields = state.into_iter().chain(before.as_object().into_iter().flatten());
     let mut judged = fields.filter(|(field, _)| {
-        !(FLEETING.contains(&field.as_str()) || has_moved && MOVED.contains(&field.as_str()))
+        !(VOLATILE_FIELDS.contains(&field.as_str())
+            || has_moved && TIME_DEPENDENT_FIELDS.contains(&field.as_str()))
     });
     let (field, value) = judged.find(|(field, value)| match field.as_str() {
         "attempts" => !goes_on(value, &now["attempts"]),
         field => **value != now[field],
     })?;
-    Some(format!("with {field} {}, and it was {}", told(&now[field]), told(value)))
+    Some(format!("with {field} {}, and it was {}", abbreviated(&now[field]), abbreviated(value)))
 }
 
 /// A tombstone has the state in which its job ended, and its last token.
@@ -116,8 +117,11 @@ fn wrong_tombstone(before: &Value, now: &Value) -> Option<String> {
     let token = last.map_or(&Value::Null, |attempt| &attempt["token"]);
     let is_same = now["state"] == before["state"] && now["token"] == *token;
     (!is_same).then(|| {
-        let [state, other] = [now, before].map(|job| told(&job["state"]));
-        format!("as a tombstone, {state} under token {}, and it was {other}", told(&now["token"]))
+        let [state, other] = [now, before].map(|job| abbreviated(&job["state"]));
+        format!(
+            "as a tombstone, {state} under token {}, and it was {other}",
+            abbreviated(&now["token"])
+        )
     })
 }
 
@@ -155,12 +159,12 @@ fn left_ms(job: &Value) -> Option<u64> {
     }
 }
 
-fn told(value: &Value) -> String {
+fn abbreviated(value: &Value) -> String {
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    if text.chars().count() <= TOLD {
+    if text.chars().count() <= SHOWN_MAX {
         return text;
     }
-    text.chars().take(TOLD).chain(['…']).collect()
+    text.chars().take(SHOWN_MAX).chain(['…']).collect()
 }
 
 #[cfg(test)]

@@ -4,25 +4,25 @@
 //! properties that no response shows.
 
 use super::Heir;
-use crate::checker::{Finding, Ledger, Promise};
+use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// Checks U2.
 #[derive(Debug, Default)]
-pub(super) struct HeirsServe {
-    ledger: Ledger,
+pub(super) struct CarryOverChecker {
+    finding: FindingBuilder,
 }
 
-impl HeirsServe {
+impl CarryOverChecker {
     pub(super) fn on_heir(&mut self, Heir { node, what, is_right, answer, .. }: &Heir) {
-        self.ledger.counts.add("tried");
+        self.finding.counts.add("tried");
         if !is_right {
-            self.ledger.violate(&[], format!("{what}: {node} answered {answer}"));
+            self.finding.violate(&[], format!("{what}: {node} answered {answer}"));
         }
     }
 
     /// `None` when nothing was tried.
     pub(super) fn finish(self) -> Option<Finding> {
-        let is_tried = self.ledger.counts.get("tried") > 0;
-        is_tried.then(|| self.ledger.close(Promise::U2, None))
+        let is_tried = self.finding.counts.get("tried") > 0;
+        is_tried.then(|| self.finding.close(Promise::U2, None))
     }
 }

@@ -14,7 +14,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Checker, Finding, Promise, verdict::Ledger};
+use super::{Checker, Finding, Promise, verdict::FindingBuilder};
 use crate::{
     final_read::{AttemptOutcome, FinalRead, JobView},
     hashed::{NameMap, StableHashMap},
@@ -23,16 +23,16 @@ use crate::{
 
 /// Checks S6.
 #[derive(Debug, Default)]
-pub struct StaleTokenDead {
+pub struct StaleTokenChecker {
     /// By job and token: the first claim that returned that grant.
     grants: NameMap<BTreeMap<u64, Operation>>,
     /// By function, job and token: how many timely calls were invoked, without the refused ones so far.
     timely: StableHashMap<(OperationKind, String, u64), u64>,
     retried: BTreeSet<String>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
-impl Checker for StaleTokenDead {
+impl Checker for StaleTokenChecker {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         let Some(job) = &invoke.job else { return };
         if invoke.f == OperationKind::Retry {
@@ -53,15 +53,15 @@ impl Checker for StaleTokenDead {
     }
 
     fn is_violated(&self) -> bool {
-        self.ledger.is_violated()
+        self.finding.is_violated()
     }
 
     fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
-        let Self { retried, mut ledger, .. } = *self;
+        let Self { retried, mut finding, .. } = *self;
         for (node, job) in read.jobs().filter(|(_, job)| !retried.contains(&job.work_id)) {
-            judge_log(node, job, &mut ledger);
+            judge_log(node, job, &mut finding);
         }
-        let counts = &ledger.counts;
+        let counts = &finding.counts;
         let untested = if counts.get("second_grants") == 0 {
             Some("no job was granted a second time")
         } else if counts.get("stale_refused") + counts.get("stale_repeats") == 0 {
@@ -69,11 +69,11 @@ impl Checker for StaleTokenDead {
         } else {
             None
         };
-        ledger.close(Promise::S6, untested.map(str::to_owned))
+        finding.close(Promise::S6, untested.map(str::to_owned))
     }
 }
 
-impl StaleTokenDead {
+impl StaleTokenChecker {
     /// The grant that made `token` stale before `invoke`, if one had returned by then.
     fn newer_grant(&self, job: &str, token: u64, invoke: &Event) -> Option<&Operation> {
         let newer = self.grants.get(job)?.range(token + 1..);
@@ -82,14 +82,14 @@ impl StaleTokenDead {
 
     fn on_grant(&mut self, job: &str, token: u64, operation: &Operation) {
         if let Some(newer) = self.newer_grant(job, token, &operation.invoke).cloned() {
-            self.ledger.violate(
+            self.finding.violate(
                 &[&newer.completion, &operation.invoke, &operation.completion],
                 format!("{job} was handed out under token {token} after a newer grant"),
             );
         }
         let grants = self.grants.entry(job.to_owned()).or_default();
         if !grants.is_empty() && !grants.contains_key(&token) {
-            self.ledger.counts.add("second_grants");
+            self.finding.counts.add("second_grants");
         }
         grants.entry(token).or_insert_with(|| operation.clone());
     }
@@ -101,15 +101,15 @@ impl StaleTokenDead {
             (EventKind::Fail, None) => {
                 self.timely.entry(call).and_modify(|count| *count -= 1);
             }
-            (EventKind::Fail, Some(_)) => self.ledger.counts.add("stale_refused"),
-            (EventKind::Ok, None) => self.ledger.counts.add("used"),
+            (EventKind::Fail, Some(_)) => self.finding.counts.add("stale_refused"),
+            (EventKind::Ok, None) => self.finding.counts.add("used"),
             (EventKind::Ok, Some(newer)) => {
                 let had_succeeded = self.timely.get(&call).is_some_and(|count| *count > 0);
                 if operation.completion.is_duplicate() && had_succeeded {
-                    self.ledger.counts.add("stale_repeats");
+                    self.finding.counts.add("stale_repeats");
                 } else {
-                    self.ledger.counts.add("stale_accepted");
-                    self.ledger.violate(
+                    self.finding.counts.add("stale_accepted");
+                    self.finding.violate(
                         &[&newer.completion, &operation.invoke, &operation.completion],
                         format!("{} of {job} succeeded under stale token {token}", call.0),
                     );
@@ -120,13 +120,13 @@ impl StaleTokenDead {
     }
 }
 
-fn judge_log(node: &str, job: &JobView, ledger: &mut Ledger) {
+fn judge_log(node: &str, job: &JobView, finding: &mut FindingBuilder) {
     let Some((_, older)) = job.attempts.split_last() else { return };
     if let Some(attempt) =
         older.iter().find(|attempt| attempt.end == Some(AttemptOutcome::Completed))
     {
         let (id, token) = (&job.work_id, attempt.token);
-        ledger.violate(
+        finding.violate(
             &[],
             format!("{node} has {id} granted again after it was completed under token {token}"),
         );

@@ -4,7 +4,7 @@
 //! without a gap, although leaders have died and the wall clocks of some nodes have jumped.
 
 use super::Times;
-use crate::checker::{Finding, Ledger, Promise};
+use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// How far a leader's clock may be ahead, ms.
 const AHEAD_MS: u64 = 1_500;
@@ -13,18 +13,18 @@ const LATE_MS: u64 = 3_000;
 
 /// Checks S21.
 #[derive(Debug, Default)]
-pub(super) struct EachTimeOnce {
-    ledger: Ledger,
+pub(super) struct ScheduleChecker {
+    finding: FindingBuilder,
     is_shown: bool,
 }
 
-impl EachTimeOnce {
+impl ScheduleChecker {
     pub(super) fn on_times(&mut self, times: &Times) {
         let Times { schedule, period_ms, first_ms, until_ms, ahead_ms, jobs, .. } = times;
         self.is_shown = true;
         let (mut jobs, mut expected) = (jobs.clone(), *first_ms);
         jobs.sort_unstable();
-        let mut violate = |sentence: String| self.ledger.violate(&[], sentence);
+        let mut violate = |sentence: String| self.finding.violate(&[], sentence);
         for at in &jobs {
             if *at < expected {
                 violate(format!(
@@ -44,12 +44,12 @@ impl EachTimeOnce {
             violate(format!("a job of {schedule} came {ahead_ms} ms before its time"));
         }
         for _ in &jobs {
-            self.ledger.counts.add("times");
+            self.finding.counts.add("times");
         }
     }
 
     /// Nothing of a history without schedules.
     pub(super) fn finish(self) -> Option<Finding> {
-        self.is_shown.then(|| self.ledger.close(Promise::S21, None))
+        self.is_shown.then(|| self.finding.close(Promise::S21, None))
     }
 }

@@ -3,27 +3,27 @@
 //! One token is revoked before the faults, and one after them. Then each node is asked with both.
 
 use super::Revoked;
-use crate::checker::{Finding, Ledger, Promise};
+use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// Checks S23.
 #[derive(Debug, Default)]
-pub(super) struct RevokedEnds {
-    ledger: Ledger,
+pub(super) struct RevocationChecker {
+    finding: FindingBuilder,
 }
 
-impl RevokedEnds {
+impl RevocationChecker {
     pub(super) fn on_revoked(&mut self, revoked: &Revoked) {
         let Revoked { node, token, is_refused, .. } = revoked;
-        self.ledger.counts.add("tried");
+        self.finding.counts.add("tried");
         if !is_refused {
-            self.ledger.violate(&[], format!("{node} accepts the revoked token {token}"));
+            self.finding.violate(&[], format!("{node} accepts the revoked token {token}"));
         }
     }
 
     /// Nothing of a history without such tokens.
     pub(super) fn finish(self) -> Option<Finding> {
-        let is_shown = self.ledger.counts.get("tried") > 0;
-        is_shown.then(|| self.ledger.close(Promise::S23, None))
+        let is_shown = self.finding.counts.get("tried") > 0;
+        is_shown.then(|| self.finding.close(Promise::S23, None))
     }
 }
 
@@ -35,7 +35,7 @@ mod tests {
     #[test]
     fn a_node_that_accepts_a_revoked_token_is_named() {
         let judged = |is_refused| {
-            let mut judge = RevokedEnds::default();
+            let mut judge = RevocationChecker::default();
             let (node, token) = ("n2".to_owned(), "late".to_owned());
             judge.on_revoked(&Revoked { t: 1, node, token, is_refused });
             judge.finish().unwrap().verdict

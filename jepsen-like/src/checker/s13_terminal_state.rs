@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Checker, Finding, Promise, verdict::Ledger};
+use super::{Checker, Finding, Promise, verdict::FindingBuilder};
 use crate::{
     bounds::may_make_anew,
     final_read::{FinalRead, JobView},
@@ -21,15 +21,15 @@ const TERMINAL: [&str; 4] = ["completed", "failed", "cancelled", "expired"];
 
 /// Checks S13.
 #[derive(Debug, Default)]
-pub struct OneEnd {
+pub struct TerminalStateChecker {
     /// By job: the first response that shows its end, and the state in it.
     ended: NameMap<(Operation, &'static str)>,
     /// The jobs that were retried or recreated.
     reopened: BTreeSet<String>,
-    ledger: Ledger,
+    finding: FindingBuilder,
 }
 
-impl Checker for OneEnd {
+impl Checker for TerminalStateChecker {
     fn on_invoke(&mut self, invoke: &Arc<Event>) {
         if invoke.f == OperationKind::Retry {
             self.reopened.extend(invoke.job.clone());
@@ -56,41 +56,41 @@ impl Checker for OneEnd {
     }
 
     fn is_violated(&self) -> bool {
-        self.ledger.is_violated()
+        self.finding.is_violated()
     }
 
     fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
-        let Self { ended, reopened, mut ledger } = *self;
+        let Self { ended, reopened, mut finding } = *self;
         let mut states: StableHashMap<&str, (&str, &str)> = StableHashMap::default();
         for (node, job) in read.jobs() {
             if is_over(job) {
                 let known = *states.entry(&job.work_id).or_insert((node, &job.state));
-                judge_end(known, (node, job), &mut ledger);
+                judge_end(known, (node, job), &mut finding);
             }
             let Some((operation, state)) = ended.get(&job.work_id) else { continue };
             if job.state != *state && !reopened.contains(&job.work_id) {
                 let (id, other) = (&job.work_id, &job.state);
-                ledger.violate(
+                finding.violate(
                     &[&operation.invoke, &operation.completion],
                     format!("{id} was {state}, and {node} has it {other}"),
                 );
             }
         }
         let untested = states.is_empty().then(|| "no job has ended".to_owned());
-        ledger.close(Promise::S13, untested)
+        finding.close(Promise::S13, untested)
     }
 }
 
-impl OneEnd {
+impl TerminalStateChecker {
     fn on_end(&mut self, job: &str, operation: &Operation, state: &'static str) {
-        self.ledger.counts.add(state);
+        self.finding.counts.add(state);
         self.ended.entry(job.to_owned()).or_insert_with(|| (operation.clone(), state));
     }
 
     fn on_grant(&mut self, job: &str, operation: &Operation) {
         let Some((end, state)) = self.ended.get(job) else { return };
         if end.completion.i < operation.invoke.i && !self.reopened.contains(job) {
-            self.ledger.violate(
+            self.finding.violate(
                 &[&end.completion, &operation.invoke, &operation.completion],
                 format!("{job} was handed out after it was {state}"),
             );
@@ -99,14 +99,14 @@ impl OneEnd {
 }
 
 /// Judges a job that has ended on `node`, and as `first` has it.
-fn judge_end(first: (&str, &str), (node, job): (&str, &JobView), ledger: &mut Ledger) {
+fn judge_end(first: (&str, &str), (node, job): (&str, &JobView), finding: &mut FindingBuilder) {
     let (id, state) = (&job.work_id, &job.state);
     if job.attempts.iter().any(|attempt| attempt.end.is_none()) {
-        ledger.violate(&[], format!("{node} has {id} {state} and an attempt under way"));
+        finding.violate(&[], format!("{node} has {id} {state} and an attempt under way"));
     }
     if first.1 != state {
         let (one, other) = first;
-        ledger.violate(&[], format!("{one} has {id} {other} and {node} has it {state}"));
+        finding.violate(&[], format!("{one} has {id} {other} and {node} has it {state}"));
     }
 }
 

@@ -3,28 +3,28 @@
 //! The calls that the audit had before the faults are looked for on each node after them.
 
 use super::Audited;
-use crate::checker::{Finding, Ledger, Promise};
+use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// Checks S24.
 #[derive(Debug, Default)]
-pub(super) struct AuditStays {
-    ledger: Ledger,
+pub(super) struct AuditLogChecker {
+    finding: FindingBuilder,
 }
 
-impl AuditStays {
+impl AuditLogChecker {
     pub(super) fn on_audited(&mut self, audited: &Audited) {
         let Audited { node, calls, kept, .. } = audited;
-        self.ledger.counts.add("looked at");
+        self.finding.counts.add("looked at");
         if kept < calls {
             let said = format!("{node} has {kept} of the {calls} calls that were in the audit");
-            self.ledger.violate(&[], said);
+            self.finding.violate(&[], said);
         }
     }
 
     /// Nothing of a history without an audit.
     pub(super) fn finish(self) -> Option<Finding> {
-        let is_shown = self.ledger.counts.get("looked at") > 0;
-        is_shown.then(|| self.ledger.close(Promise::S24, None))
+        let is_shown = self.finding.counts.get("looked at") > 0;
+        is_shown.then(|| self.finding.close(Promise::S24, None))
     }
 }
 
@@ -36,7 +36,7 @@ mod tests {
     #[test]
     fn a_node_that_loses_a_call_is_named() {
         let judged = |kept| {
-            let mut judge = AuditStays::default();
+            let mut judge = AuditLogChecker::default();
             judge.on_audited(&Audited { t: 1, node: "n2".to_owned(), calls: 3, kept });
             judge.finish().unwrap().verdict
         };
