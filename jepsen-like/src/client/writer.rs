@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jepsen_like::{watch::Pauses, workload::Call};
+use jepsen_like::{watch::WriteGaps, workload::Call};
 use serde_json::json;
 use tokio::{task::JoinSet, time::sleep_until};
 
@@ -47,9 +47,9 @@ pub(crate) struct Write {
 }
 
 /// The pauses between the acknowledgements that there were by this time.
-pub(crate) fn pauses(writes: &[Write], until: u64) -> Pauses {
+pub(crate) fn pauses(writes: &[Write], until: u64) -> WriteGaps {
     let acknowledged = writes.iter().filter(|write| write.failure.is_none());
-    Pauses::of(acknowledged.map(|write| write.ended).filter(|ended| *ended <= until))
+    WriteGaps::of(acknowledged.map(|write| write.ended).filter(|ended| *ended <= until))
 }
 
 /// When the first write was acknowledged that was sent after this.

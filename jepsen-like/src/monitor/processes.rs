@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use jepsen_like::watch::{Complaint, Ended, Record};
+use jepsen_like::watch::{ExitRecord, LogErrorRecord, Record};
 
 use crate::{
     cluster::{Cluster, Victim},
@@ -54,7 +54,7 @@ impl Processes {
                     Some(bytes) => format!("killed above its memory limit, at {} MiB", bytes >> 20),
                     None => format!("{status}: {}", cluster.last_lines_of(&node, 1)),
                 };
-                recorder.watch(|t| Some(Record::Ended(Ended { t, node, how })));
+                recorder.watch(|t| Some(Record::Ended(ExitRecord { t, node, how })));
                 cluster.start_node(index)?;
             }
         }
@@ -76,7 +76,8 @@ impl Processes {
             *told += 1;
             if is_panic || *told <= TOLD {
                 let (node, text) = (node.to_owned(), line.to_owned());
-                recorder.watch(|t| Some(Record::Complaint(Complaint { t, node, is_panic, text })));
+                recorder
+                    .watch(|t| Some(Record::Complaint(LogErrorRecord { t, node, is_panic, text })));
             }
         }
     }

@@ -16,7 +16,7 @@ use std::{
 };
 
 use hyper::Method;
-use jepsen_like::watch::{Record, Waits};
+use jepsen_like::watch::{Record, TimeLimitRecord};
 use serde_json::{Value, json};
 
 use super::asker::{Asker, LIMIT};
@@ -71,7 +71,13 @@ impl Tenant {
         let Some((passed_ms, held_ms)) = self.0.finish().flatten() else { return };
         recorder.watch(|t| {
             let (reserve_after_ms, run_max_ms) = (RESERVE_AFTER_MS, RUN_MAX_MS);
-            Some(Record::Waits(Waits { t, reserve_after_ms, passed_ms, run_max_ms, held_ms }))
+            Some(Record::Waits(TimeLimitRecord {
+                t,
+                reserve_after_ms,
+                passed_ms,
+                run_max_ms,
+                held_ms,
+            }))
         });
     }
 }

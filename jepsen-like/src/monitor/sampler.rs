@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use hyper::Method;
-use jepsen_like::watch::{Record, Sample};
+use jepsen_like::watch::{Record, StatusSample};
 use serde_json::Value;
 use tokio::{
     sync::mpsc::{UnboundedSender, unbounded_channel},
@@ -173,8 +173,8 @@ async fn get(kept: &mut Option<Connection>, address: SocketAddr, path: &str) -> 
 }
 
 /// Reads a response of `GET /status`; `None` if a field is missing.
-fn sample(status: &Value, t: u64, node: &str, (home, life): (u32, u32)) -> Option<Sample> {
-    Some(Sample {
+fn sample(status: &Value, t: u64, node: &str, (home, life): (u32, u32)) -> Option<StatusSample> {
+    Some(StatusSample {
         t,
         node: node.to_owned(),
         home,
@@ -197,13 +197,15 @@ pub(crate) fn record_last_samples(cluster: &Cluster, recorder: &Recorder) {
             let status = cluster.control.get(node.http, "/status")?;
             sample(&status, 0, &node.label, node.lives.now())
         });
-        let last: Vec<Sample> = last.collect();
-        let is_same =
-            |pair: &[Sample]| (pair[0].applied, &pair[0].hash) == (pair[1].applied, &pair[1].hash);
+        let last: Vec<StatusSample> = last.collect();
+        let is_same = |pair: &[StatusSample]| {
+            (pair[0].applied, &pair[0].hash) == (pair[1].applied, &pair[1].hash)
+        };
         let agree = last.len() == cluster.nodes.len() && last.windows(2).all(is_same);
         if agree || begun.elapsed() > AGREEMENT {
             for sample in last {
-                recorder.watch(|t| Some(Record::Sample(Sample { t, is_final: true, ..sample })));
+                recorder
+                    .watch(|t| Some(Record::Sample(StatusSample { t, is_final: true, ..sample })));
             }
             return;
         }

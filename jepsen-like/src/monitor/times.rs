@@ -8,7 +8,7 @@ use std::{
 };
 
 use hyper::Method;
-use jepsen_like::watch::{Record, Times};
+use jepsen_like::watch::{Record, ScheduleRecord};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -98,7 +98,7 @@ impl Timetable {
             jobs.iter().copied().filter(|at| *at >= self.asked_at).fold(self.first_ms, u64::min);
         recorder.watch(|t| {
             let (schedule, period_ms) = ("tick".to_owned(), PERIOD_MS);
-            Some(Record::Times(Times {
+            Some(Record::Times(ScheduleRecord {
                 t,
                 schedule,
                 period_ms,

@@ -7,7 +7,7 @@ use std::{
 
 use jepsen_like::{
     history::OperationKind,
-    watch::{Pauses, Span},
+    watch::{TimeSpan, WriteGaps},
 };
 
 use super::{
@@ -90,13 +90,13 @@ fn add_to_steps(results: &mut Results, operations: &[Operation]) {
     let ended = writes.map(|one| Duration::from_secs_f64(one.ended / 1_000.0).as_nanos());
     let ended = ended.map(|ns| u64::try_from(ns).unwrap_or(u64::MAX));
     // Before the first write there was none either.
-    let pauses = Pauses::of(ended.chain([0]));
+    let pauses = WriteGaps::of(ended.chain([0]));
     for step in results.steps.iter_mut().filter(|step| step.has_clients) {
         let sent = sent_in(operations, &[(as_number(step.from_ms), as_number(step.until_ms))]);
         step.requests = sent.len() as u64;
         step.failed = count(&sent, Outcome::Failed) + count(&sent, Outcome::Unknown);
         let [from, until] = [step.from_ms, step.until_ms].map(|ms| ms * 1_000_000);
-        step.gap_max_ms = in_ms(pauses.longest_part(Span { from, until }));
+        step.gap_max_ms = in_ms(pauses.longest_part(TimeSpan { from, until }));
     }
 }
 

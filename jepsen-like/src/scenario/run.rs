@@ -7,7 +7,7 @@ use std::{
 
 use jepsen_like::{
     random::SeededRng,
-    watch::{Drained, Expectation, Expected, Record},
+    watch::{Expectation, ExpectationRecord, LeaseDrainRecord, Record},
 };
 use serde_json::{Value, json};
 
@@ -290,7 +290,7 @@ impl Run<'_> {
             }
         }
         let (what, failure) = (Expectation::Serves, Some(failure.first_line()));
-        self.recorder.watch(|t| Some(Record::Expected(Expected { t, what, failure })));
+        self.recorder.watch(|t| Some(Record::Expected(ExpectationRecord { t, what, failure })));
         Ok(())
     }
 }
@@ -326,7 +326,8 @@ pub(super) fn drain(
             Some(leased(&cluster.control.get(cluster.nodes[0].http, "/work/status")?, others))
         })?;
         if leased == 0 || begun.elapsed() > DRAINING {
-            recorder.watch(|until| Some(Record::Drained(Drained { asked, t, until, leased })));
+            recorder
+                .watch(|until| Some(Record::Drained(LeaseDrainRecord { asked, t, until, leased })));
             return Ok(());
         }
         std::thread::sleep(Duration::from_millis(20));

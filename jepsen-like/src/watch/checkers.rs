@@ -51,10 +51,10 @@ impl RecordCheckers {
                 self.panics.on_end(&ended);
                 self.up.on_end(&ended);
             }
-            Record::Complaint(complaint) => self.panics.on_complaint(&complaint),
+            Record::Complaint(complaint) => self.panics.on_log_error(&complaint),
             Record::Drained(drained) => self.liveness.drained = Some(drained),
-            Record::Stock(stock) => self.stock.on_stock(stock),
-            Record::Heir(heir) => self.heirs.on_heir(&heir),
+            Record::Stock(stock) => self.stock.on_fixture(stock),
+            Record::Heir(heir) => self.heirs.on_carry_over(&heir),
             Record::Times(times) => self.times.on_times(&times),
             Record::Waits(waits) => self.waits.on_waits(&waits),
             Record::Revoked(revoked) => self.revoked.on_revoked(&revoked),

@@ -38,14 +38,14 @@ pub struct GapRow {
 
 /// A time of the history, such as what is between two acknowledgements; ns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Span {
+pub struct TimeSpan {
     /// When it begins.
     pub from: u64,
     /// When it is over.
     pub until: u64,
 }
 
-impl Span {
+impl TimeSpan {
     /// The length of the period.
     pub const fn length(self) -> u64 {
         self.until.saturating_sub(self.from)
@@ -62,37 +62,38 @@ impl Span {
 
 /// The gaps between acknowledged writes.
 #[derive(Debug, Default)]
-pub struct Pauses {
+pub struct WriteGaps {
     last: Option<u64>,
-    long: Vec<Span>,
+    long: Vec<TimeSpan>,
 }
 
-impl Pauses {
+impl WriteGaps {
     /// Every pause between acknowledgements at these times, however short.
     pub fn of(times: impl IntoIterator<Item = u64>) -> Self {
         let mut times: Vec<u64> = times.into_iter().collect();
         times.sort_unstable();
-        let long = times.windows(2).map(|pair| Span { from: pair[0], until: pair[1] }).collect();
+        let long =
+            times.windows(2).map(|pair| TimeSpan { from: pair[0], until: pair[1] }).collect();
         Self { last: times.last().copied(), long }
     }
 
     /// The longest that overlaps this time, whole. One that still lasts at its end is as long as until then.
-    pub fn longest(&self, during: Span) -> Option<Span> {
+    pub fn longest(&self, during: TimeSpan) -> Option<TimeSpan> {
         let open = self.last.filter(|last| *last < during.until);
-        let open = open.map(|from| Span { from, until: during.until });
+        let open = open.map(|from| TimeSpan { from, until: during.until });
         let all = self.long.iter().copied().chain(open);
         all.filter(|pause| pause.overlaps(during)).max_by_key(|pause| pause.length())
     }
 
     /// The longest part of this time without an acknowledgement.
-    pub fn longest_part(&self, time: Span) -> u64 {
+    pub fn longest_part(&self, time: TimeSpan) -> u64 {
         self.before(time.until).map(|pause| pause.within(time).length()).max().unwrap_or(0)
     }
 
     /// A write was acknowledged at `t`; they come in the order of time.
     pub(super) fn on_acknowledged(&mut self, t: u64) {
         if let Some(from) = self.last.replace(t).filter(|last| t - last >= PAUSE) {
-            self.long.push(Span { from, until: t });
+            self.long.push(TimeSpan { from, until: t });
         }
     }
 
@@ -102,32 +103,36 @@ impl Pauses {
     }
 
     /// The pauses as far as clients wrote: until `end`.
-    fn before(&self, end: u64) -> impl Iterator<Item = Span> {
-        let open = self.last.map(|from| Span { from, until: end });
+    fn before(&self, end: u64) -> impl Iterator<Item = TimeSpan> {
+        let open = self.last.map(|from| TimeSpan { from, until: end });
         let all = self.long.iter().copied().chain(open);
         all.filter(move |pause| pause.from < end)
-            .map(move |pause| Span { until: pause.until.min(end), ..pause })
+            .map(move |pause| TimeSpan { until: pause.until.min(end), ..pause })
     }
 }
 
 /// The impact of one fault on writes.
 #[derive(Debug, Clone)]
-pub(super) struct Passed<'a> {
+pub(super) struct FaultImpact<'a> {
     pub(super) fault: &'a Fault,
     /// None when it left no majority.
-    pub(super) gap: Option<Span>,
-    pub(super) recovery: Span,
+    pub(super) gap: Option<TimeSpan>,
+    pub(super) recovery: TimeSpan,
 }
 
 /// The impact of every fault that was in force. Clients wrote until `end`.
-pub(super) fn passed<'a>(faults: &'a [Fault], pauses: &Pauses, end: u64) -> Vec<Passed<'a>> {
+pub(super) fn fault_impacts<'a>(
+    faults: &'a [Fault],
+    pauses: &WriteGaps,
+    end: u64,
+) -> Vec<FaultImpact<'a>> {
     let healthy = healthy(faults, end);
-    let longest = |spans: &mut dyn Iterator<Item = Span>, from| {
-        spans.max_by_key(|span| span.length()).unwrap_or(Span { from, until: from })
+    let longest = |spans: &mut dyn Iterator<Item = TimeSpan>, from| {
+        spans.max_by_key(|span| span.length()).unwrap_or(TimeSpan { from, until: from })
     };
     let of = |(place, fault): (usize, &'a Fault)| {
         let next = faults.get(place + 1).map_or(end, |next| next.t);
-        let during = Span { from: fault.t, until: fault.until };
+        let during = TimeSpan { from: fault.t, until: fault.until };
         let gap = fault.has_majority.then(|| {
             let mut gaps = pauses
                 .before(end)
@@ -135,31 +140,31 @@ pub(super) fn passed<'a>(faults: &'a [Fault], pauses: &Pauses, end: u64) -> Vec<
                 .flat_map(|pause| healthy.iter().map(move |window| pause.within(*window)));
             longest(&mut gaps, fault.t)
         });
-        let rest = Span { from: fault.healed, until: next };
+        let rest = TimeSpan { from: fault.healed, until: next };
         let mut recoveries = pauses.before(end).filter(|pause| pause.overlaps(rest)).map(|pause| {
             // Until something is acknowledged it has not recovered, whatever comes next.
             let until = if pause.from <= fault.healed { end_of(&healthy, next) } else { next };
-            pause.within(Span { from: fault.healed, until })
+            pause.within(TimeSpan { from: fault.healed, until })
         });
-        Passed { fault, gap, recovery: longest(&mut recoveries, fault.healed) }
+        FaultImpact { fault, gap, recovery: longest(&mut recoveries, fault.healed) }
     };
     faults.iter().enumerate().filter(|(_, fault)| fault.in_force).map(of).collect()
 }
 
 /// When a majority was there.
-fn healthy(faults: &[Fault], end: u64) -> Vec<Span> {
+fn healthy(faults: &[Fault], end: u64) -> Vec<TimeSpan> {
     let mut windows = vec![];
     let mut from = 0;
     for fault in faults.iter().filter(|fault| !fault.has_majority) {
-        windows.push(Span { from, until: fault.t });
+        windows.push(TimeSpan { from, until: fault.t });
         from = fault.healed;
     }
-    windows.push(Span { from, until: end });
+    windows.push(TimeSpan { from, until: end });
     windows
 }
 
 /// The end of the window in which `t` is, or at whose end.
-fn end_of(windows: &[Span], t: u64) -> u64 {
+fn end_of(windows: &[TimeSpan], t: u64) -> u64 {
     windows
         .iter()
         .find(|window| window.from <= t && t <= window.until)
@@ -167,7 +172,7 @@ fn end_of(windows: &[Span], t: u64) -> u64 {
 }
 
 /// The longest time without an acknowledged write while a majority was there.
-pub(super) fn longest(faults: &[Fault], pauses: &Pauses, end: u64) -> Option<Span> {
+pub(super) fn longest(faults: &[Fault], pauses: &WriteGaps, end: u64) -> Option<TimeSpan> {
     let healthy = healthy(faults, end);
     let parts = pauses
         .before(end)
@@ -176,8 +181,8 @@ pub(super) fn longest(faults: &[Fault], pauses: &Pauses, end: u64) -> Option<Spa
 }
 
 /// The table, by class, the leader's first.
-pub(super) fn table(passed: &[Passed<'_>]) -> Vec<GapRow> {
-    let key = |passed: &Passed<'_>| (passed.fault.class.clone(), !passed.fault.hits_leader);
+pub(super) fn table(passed: &[FaultImpact<'_>]) -> Vec<GapRow> {
+    let key = |passed: &FaultImpact<'_>| (passed.fault.class.clone(), !passed.fault.hits_leader);
     let mut keys: Vec<_> = passed.iter().map(key).collect();
     keys.sort_unstable();
     keys.dedup();
@@ -233,8 +238,8 @@ pub(super) mod tests {
     }
 
     /// Acknowledgements every 5 ms, but for these times.
-    pub(in super::super) fn pauses(silent: &[(u64, u64)], end_ms: u64) -> Pauses {
-        let mut pauses = Pauses::default();
+    pub(in super::super) fn pauses(silent: &[(u64, u64)], end_ms: u64) -> WriteGaps {
+        let mut pauses = WriteGaps::default();
         for t in (0..=end_ms).step_by(5) {
             if !silent.iter().any(|(from, until)| (*from + 1..*until).contains(&t)) {
                 pauses.on_acknowledged(t * MS);
@@ -243,7 +248,7 @@ pub(super) mod tests {
         pauses
     }
 
-    fn lengths(passed: &Passed<'_>) -> (Option<u64>, u64) {
+    fn lengths(passed: &FaultImpact<'_>) -> (Option<u64>, u64) {
         (passed.gap.map(|gap| gap.length() / MS), passed.recovery.length() / MS)
     }
 
@@ -251,7 +256,7 @@ pub(super) mod tests {
     fn the_gap_is_the_fault_s_and_the_recovery_begins_when_all_is_healed() {
         let faults = [fault(1_000, 2_000, 2_100)];
         let pauses = pauses(&[(995, 1_200), (1_500, 1_550), (2_050, 2_400), (2_500, 2_600)], 4_000);
-        let passed = passed(&faults, &pauses, 4_000 * MS);
+        let passed = fault_impacts(&faults, &pauses, 4_000 * MS);
         assert_eq!(lengths(&passed[0]), (Some(205), 300));
     }
 
@@ -259,7 +264,7 @@ pub(super) mod tests {
     fn where_nothing_stopped_there_is_no_gap() {
         let faults = [fault(1_000, 2_000, 2_100)];
         let pauses = pauses(&[], 4_000);
-        assert_eq!(lengths(&passed(&faults, &pauses, 4_000 * MS)[0]), (Some(0), 0));
+        assert_eq!(lengths(&fault_impacts(&faults, &pauses, 4_000 * MS)[0]), (Some(0), 0));
     }
 
     // Situation: all die for a second, and nobody writes for it and half a second more. Claim: only that half
@@ -269,7 +274,7 @@ pub(super) mod tests {
         let many = Fault { has_majority: false, ..fault(1_000, 2_000, 2_000) };
         let pauses = pauses(&[(1_000, 2_500)], 4_000);
         let faults = [many];
-        assert_eq!(lengths(&passed(&faults, &pauses, 4_000 * MS)[0]), (None, 500));
+        assert_eq!(lengths(&fault_impacts(&faults, &pauses, 4_000 * MS)[0]), (None, 500));
         assert_eq!(longest(&faults, &pauses, 4_000 * MS).unwrap().length(), 500 * MS);
     }
 
@@ -279,7 +284,7 @@ pub(super) mod tests {
     fn a_recovery_goes_on_through_the_next_fault() {
         let faults = [fault(1_000, 2_000, 2_000), fault(2_700, 3_000, 3_000)];
         let pauses = pauses(&[(1_900, 3_500)], 5_000);
-        let passed = passed(&faults, &pauses, 5_000 * MS);
+        let passed = fault_impacts(&faults, &pauses, 5_000 * MS);
         assert_eq!(
             passed.iter().map(lengths).collect::<Vec<_>>(),
             [(Some(1_600), 1_500), (Some(1_600), 500)]
@@ -304,7 +309,7 @@ pub(super) mod tests {
         ];
         faults[1].hits_leader = false;
         let pauses = pauses(&[(1_000, 1_100), (5_000, 5_300)], 7_000);
-        let table = table(&passed(&faults, &pauses, 7_000 * MS));
+        let table = table(&fault_impacts(&faults, &pauses, 7_000 * MS));
         assert_eq!((table[0].hits_leader, table[0].times), (true, 2));
         assert_eq!((table[0].gap_p50_ms, table[0].gap_max_ms), (Some(100.0), Some(300.0)));
         assert_eq!((table[1].hits_leader, table[1].gap_max_ms), (false, Some(0.0)));

@@ -4,8 +4,8 @@
 //! measures them. Only a standstill of the cluster is a violation.
 
 use super::{
-    Drained, Fault, GapRow,
-    gaps::{self, Passed, Pauses, Span, median},
+    Fault, GapRow, LeaseDrainRecord,
+    gaps::{self, FaultImpact, TimeSpan, WriteGaps, median},
 };
 use crate::{
     bounds::ms,
@@ -24,9 +24,9 @@ const VOTER_CHANGE_MAX: u64 = 30_000_000_000;
 /// Checks the liveness promises.
 #[derive(Debug, Default)]
 pub(super) struct LivenessChecker {
-    pub(super) pauses: Pauses,
+    pub(super) pauses: WriteGaps,
     pub(super) faults: Vec<Fault>,
-    pub(super) drained: Option<Drained>,
+    pub(super) drained: Option<LeaseDrainRecord>,
 }
 
 impl LivenessChecker {
@@ -38,15 +38,15 @@ impl LivenessChecker {
 
     /// See [`GapRow`].
     pub(super) fn table(&self) -> Vec<GapRow> {
-        gaps::table(&gaps::passed(&self.faults, &self.pauses, self.end()))
+        gaps::table(&gaps::fault_impacts(&self.faults, &self.pauses, self.end()))
     }
 
     /// The verdicts on the promises that this run tested.
     pub(super) fn findings(&self) -> Vec<Finding> {
-        let passed = gaps::passed(&self.faults, &self.pauses, self.end());
-        let gaps = |is: &dyn Fn(&Fault) -> bool| -> Vec<Span> {
+        let passed = gaps::fault_impacts(&self.faults, &self.pauses, self.end());
+        let gaps = |is: &dyn Fn(&Fault) -> bool| -> Vec<TimeSpan> {
             let those = passed.iter().filter(|passed| is(passed.fault));
-            those.filter_map(|passed: &Passed<'_>| passed.gap).collect()
+            those.filter_map(|passed: &FaultImpact<'_>| passed.gap).collect()
         };
         let crashes = gaps(&|fault| fault.loses_leader() && fault.class == "kill");
         let hangs = gaps(&|fault| fault.loses_leader() && fault.class != "kill");
@@ -89,7 +89,7 @@ impl LivenessChecker {
     }
 }
 
-fn judge(promise: Promise, mut silences: Vec<Span>) -> Finding {
+fn judge(promise: Promise, mut silences: Vec<TimeSpan>) -> Finding {
     silences.sort_unstable_by_key(|silence| silence.length());
     let mut finding = FindingBuilder::default();
     let lengths: Vec<u64> = silences.iter().map(|silence| ms(silence.length())).collect();
@@ -109,7 +109,7 @@ fn judge(promise: Promise, mut silences: Vec<Span>) -> Finding {
     finding.close(promise, None)
 }
 
-fn judge_leases(drained: &Drained) -> Finding {
+fn judge_leases(drained: &LeaseDrainRecord) -> Finding {
     let mut finding = FindingBuilder::default();
     let took = ms(drained.until.saturating_sub(drained.t));
     finding.counts.set("ms until no job was leased", took);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_told_and_only_a_standstill_is_a_violation() {
+    fn a_gap_is_reported_and_only_a_standstill_is_a_violation() {
         let slow = LivenessChecker {
             pauses: pauses(&[(1_000, 4_000)], 30_000),
             faults: vec![fault(1_000, 2_000, 2_000)],
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_job_that_stays_leased_is_a_violation() {
-        let drained = |leased| Drained { asked: 1, t: 2, until: 3, leased };
+        let drained = |leased| LeaseDrainRecord { asked: 1, t: 2, until: 3, leased };
         let of = |leased| LivenessChecker {
             drained: Some(drained(leased)),
             ..LivenessChecker::default()

@@ -40,10 +40,11 @@ mod u2_carry_over;
 mod u3_no_failed_requests;
 
 pub(crate) use checkers::RecordCheckers;
-pub use gaps::{GapRow, Pauses, Span};
+pub use gaps::{GapRow, TimeSpan, WriteGaps};
 pub use record::{
-    Audited, Complaint, Drained, Ended, Expectation, Expected, Fault, Heir, Record, Revoked,
-    Sample, Stock, StockKind, Times, Waits, is_change,
+    AuditRecord, CarryOverRecord, ExitRecord, Expectation, ExpectationRecord, Fault, FixtureKind,
+    FixtureRecord, LeaseDrainRecord, LogErrorRecord, Record, RevocationRecord, ScheduleRecord,
+    StatusSample, TimeLimitRecord, is_change,
 };
 pub use s27_unique_keys::{DuplicateMode, KeyAdd, KeyJob, UniqueKeyRecord};
 pub use s28_within_share_limits::{ShareGrant, ShareRecord};

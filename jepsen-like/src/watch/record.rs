@@ -16,29 +16,29 @@ use super::{SenderRecord, ShareRecord, UniqueKeyRecord};
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Record {
     /// The state of a node.
-    Sample(Sample),
+    Sample(StatusSample),
     /// A fault that is over.
     Fault(Fault),
     /// A process that ended by itself.
-    Ended(Ended),
+    Ended(ExitRecord),
     /// A line of a node's log that should not be there.
-    Complaint(Complaint),
+    Complaint(LogErrorRecord),
     /// Whether the leases ended after all clients had stopped.
-    Drained(Drained),
+    Drained(LeaseDrainRecord),
     /// Something that was there before an upgrade, as a node showed it.
-    Stock(Stock),
+    Stock(FixtureRecord),
     /// The result of a call about work from before an upgrade.
-    Heir(Heir),
+    Heir(CarryOverRecord),
     /// The jobs that a schedule has added.
-    Times(Times),
+    Times(ScheduleRecord),
     /// The time limits of a queue, and the times that they took.
-    Waits(Waits),
+    Waits(TimeLimitRecord),
     /// Whether a node refused a revoked access token.
-    Revoked(Revoked),
+    Revoked(RevocationRecord),
     /// How much of the audit a node has kept.
-    Audited(Audited),
+    Audited(AuditRecord),
     /// Whether the cluster did what S25 promises.
-    Expected(Expected),
+    Expected(ExpectationRecord),
     /// The adds and jobs of one `unique` key.
     Key(UniqueKeyRecord),
     /// The grants of one share with limits.
@@ -73,7 +73,7 @@ impl Record {
 
 /// A node's status (`GET /status`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sample {
+pub struct StatusSample {
     /// When the response was there.
     pub t: u64,
     /// The node that responded.
@@ -141,7 +141,7 @@ impl Fault {
 
 /// A process that ended by itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ended {
+pub struct ExitRecord {
     /// When it was found.
     pub t: u64,
     /// The node.
@@ -152,7 +152,7 @@ pub struct Ended {
 
 /// A panic or an error in a node's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Complaint {
+pub struct LogErrorRecord {
     /// When it was found.
     pub t: u64,
     /// The node.
@@ -165,7 +165,7 @@ pub struct Complaint {
 
 /// The state of the leases after all clients had stopped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Drained {
+pub struct LeaseDrainRecord {
     /// When the clients were asked to stop.
     pub asked: u64,
     /// When the last client had stopped.
@@ -178,7 +178,7 @@ pub struct Drained {
 
 /// A job, a queue or a worker that was there before an upgrade, as a node showed it before or after that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stock {
+pub struct FixtureRecord {
     /// When the response was there.
     pub t: u64,
     /// The node that responded.
@@ -187,7 +187,7 @@ pub struct Stock {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_after: bool,
     /// `job`, `queue` or `worker`.
-    pub kind: StockKind,
+    pub kind: FixtureKind,
     /// Its name.
     pub name: String,
     /// The response; `None` if there is nothing with this name.
@@ -198,7 +198,7 @@ pub struct Stock {
 /// The kinds of things in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum StockKind {
+pub enum FixtureKind {
     /// A job from `GET /work/get`.
     Job,
     /// A queue from `GET /queues/{name}`.
@@ -210,7 +210,7 @@ pub enum StockKind {
 /// The result of a call that carries work over an upgrade: it uses a token, repeats a call or tests a limit from
 /// before.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Heir {
+pub struct CarryOverRecord {
     /// When the response was there.
     pub t: u64,
     /// The node that responded.
@@ -225,7 +225,7 @@ pub struct Heir {
 
 /// The jobs of a schedule until it was paused. Its times are ms since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Times {
+pub struct ScheduleRecord {
     /// When the jobs were listed.
     pub t: u64,
     /// Its name.
@@ -244,7 +244,7 @@ pub struct Times {
 
 /// The time limits of a queue, and the times that they took.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Waits {
+pub struct TimeLimitRecord {
     /// When it was over.
     pub t: u64,
     /// After this time a worker is reserved for a job that waits for capacity, ms.
@@ -259,7 +259,7 @@ pub struct Waits {
 
 /// A node's response to a revoked access token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Revoked {
+pub struct RevocationRecord {
     /// When the response was there.
     pub t: u64,
     /// The node that responded.
@@ -272,7 +272,7 @@ pub struct Revoked {
 
 /// How much of the audit a node has kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Audited {
+pub struct AuditRecord {
     /// When the response was there.
     pub t: u64,
     /// The node that responded.
@@ -285,7 +285,7 @@ pub struct Audited {
 
 /// Whether the cluster did what S25 promises.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Expected {
+pub struct ExpectationRecord {
     /// When that was known.
     pub t: u64,
     /// The part of the promise.
@@ -313,11 +313,11 @@ pub enum Expectation {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::Sample;
+    use super::StatusSample;
 
     /// A node at the beginning of its first life.
-    pub(in super::super) fn sample(node: &str) -> Sample {
-        Sample {
+    pub(in super::super) fn sample(node: &str) -> StatusSample {
+        StatusSample {
             t: 0,
             node: node.to_owned(),
             home: 1,

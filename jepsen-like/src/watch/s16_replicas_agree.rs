@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Sample;
+use super::StatusSample;
 use crate::{
     bounds::ms,
     checker::{Finding, FindingBuilder, Promise},
@@ -21,13 +21,13 @@ pub(super) struct ReplicaAgreementChecker {
     /// By applied index: the first node that reached it, and its hash.
     seen: BTreeMap<u64, (String, String)>,
     parted: Option<String>,
-    last: Vec<Sample>,
+    last: Vec<StatusSample>,
     finding: FindingBuilder,
 }
 
 impl ReplicaAgreementChecker {
-    pub(super) fn on_sample(&mut self, sample: &Sample) {
-        let Sample { node, applied, hash, .. } = sample;
+    pub(super) fn on_sample(&mut self, sample: &StatusSample) {
+        let StatusSample { node, applied, hash, .. } = sample;
         if sample.is_final {
             self.last.push(sample.clone());
         }
@@ -59,7 +59,8 @@ impl ReplicaAgreementChecker {
             .iter()
             .find(|last| (last.applied, &last.hash) != (first.applied, &first.hash));
         if let Some(other) = other {
-            let place = |last: &Sample| format!("{} at {} {}", last.node, last.applied, last.hash);
+            let place =
+                |last: &StatusSample| format!("{} at {} {}", last.node, last.applied, last.hash);
             let parted = self.parted.map(|parted| format!("{parted}; ")).unwrap_or_default();
             let ends = format!("{parted}at the end {}, {}", place(first), place(other));
             self.finding.violate(&[], ends);
@@ -83,7 +84,7 @@ mod tests {
         let mut agree = ReplicaAgreementChecker::default();
         for (node, applied, hash, is_final) in samples {
             let hash = (*hash).to_owned();
-            agree.on_sample(&Sample {
+            agree.on_sample(&StatusSample {
                 applied: *applied,
                 hash,
                 is_final: *is_final,

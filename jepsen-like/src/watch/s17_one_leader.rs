@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Sample;
+use super::StatusSample;
 use crate::{
     bounds::ms,
     checker::{Finding, FindingBuilder, Promise},
@@ -17,7 +17,7 @@ pub(super) struct SingleLeaderChecker {
     /// By term: its leader, and the node that reported it.
     leaders: BTreeMap<u64, (String, String)>,
     /// By node and data directory: its last sample.
-    last: BTreeMap<(String, u32), Sample>,
+    last: BTreeMap<(String, u32), StatusSample>,
     finding: FindingBuilder,
 }
 
@@ -26,7 +26,7 @@ impl SingleLeaderChecker {
         self.finding.is_violated()
     }
 
-    pub(super) fn on_sample(&mut self, sample: &Sample) {
+    pub(super) fn on_sample(&mut self, sample: &StatusSample) {
         self.finding.counts.add("looks");
         self.judge_leader(sample);
         let place = (sample.node.clone(), sample.home);
@@ -49,14 +49,14 @@ impl SingleLeaderChecker {
         }
     }
 
-    fn judge_leader(&mut self, sample: &Sample) {
+    fn judge_leader(&mut self, sample: &StatusSample) {
         let Some(leader) = &sample.leader else { return };
         let (first, witness) = self.leaders.entry(sample.term).or_insert_with(|| {
             self.finding.counts.add("terms with a leader");
             (leader.clone(), sample.node.clone())
         });
         if first != leader {
-            let Sample { node, term, .. } = sample;
+            let StatusSample { node, term, .. } = sample;
             let sentence =
                 format!("{witness} says that {first} leads term {term}, {node} {leader}");
             self.finding.violate(&[], sentence);
@@ -75,7 +75,7 @@ mod tests {
     use super::{super::record::tests::sample, *};
     use crate::checker::Verdict;
 
-    fn is_violated(samples: &[Sample]) -> bool {
+    fn is_violated(samples: &[StatusSample]) -> bool {
         let mut judge = SingleLeaderChecker::default();
         for sample in samples {
             judge.on_sample(sample);
@@ -83,8 +83,8 @@ mod tests {
         matches!(judge.finish().verdict, Verdict::Violated(_))
     }
 
-    fn led(node: &str, term: u64, leader: &str) -> Sample {
-        Sample { term, leader: Some(leader.to_owned()), ..sample(node) }
+    fn led(node: &str, term: u64, leader: &str) -> StatusSample {
+        StatusSample { term, leader: Some(leader.to_owned()), ..sample(node) }
     }
 
     #[test]
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_term_may_not_go_back_across_a_restart_and_may_in_another_directory() {
-        let at = |life, home, term| Sample { home, life, term, ..sample("n1") };
+        let at = |life, home, term| StatusSample { home, life, term, ..sample("n1") };
         assert!(is_violated(&[at(1, 1, 5), at(1, 1, 4)]));
         assert!(is_violated(&[at(1, 1, 5), at(2, 1, 4)]));
         assert!(!is_violated(&[at(1, 1, 5), at(2, 2, 0)]));
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn an_index_may_go_back_across_a_restart_only() {
-        let at = |life, commit, applied| Sample { life, commit, applied, ..sample("n1") };
+        let at = |life, commit, applied| StatusSample { life, commit, applied, ..sample("n1") };
         assert!(!is_violated(&[at(1, 9, 9), at(2, 7, 0)]));
         assert!(is_violated(&[at(1, 9, 9), at(1, 8, 9)]));
         assert!(is_violated(&[at(1, 9, 9), at(1, 9, 8)]));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Complaint, Ended, Sample};
+use super::{ExitRecord, LogErrorRecord, StatusSample};
 use crate::{
     bounds::ms,
     checker::{Finding, FindingBuilder, Promise},
@@ -20,20 +20,23 @@ impl PanicChecker {
         self.finding.is_violated()
     }
 
-    pub(super) fn on_sample(&mut self, Sample { node, .. }: &Sample) {
+    pub(super) fn on_sample(&mut self, StatusSample { node, .. }: &StatusSample) {
         if !self.seen.contains(node) {
             self.seen.insert(node.clone());
             self.finding.counts.add("nodes");
         }
     }
 
-    pub(super) fn on_end(&mut self, Ended { t, node, how }: &Ended) {
+    pub(super) fn on_end(&mut self, ExitRecord { t, node, how }: &ExitRecord) {
         self.finding.counts.add("unexpected ends");
         let sentence = format!("{node} ended by itself, found at {} ms: {how}", ms(*t));
         self.finding.violate(&[], sentence);
     }
 
-    pub(super) fn on_complaint(&mut self, Complaint { node, is_panic, text, .. }: &Complaint) {
+    pub(super) fn on_log_error(
+        &mut self,
+        LogErrorRecord { node, is_panic, text, .. }: &LogErrorRecord,
+    ) {
         if *is_panic {
             self.finding.counts.add("panics");
             self.finding.violate(&[], format!("{node}: {text}"));
@@ -60,17 +63,17 @@ mod tests {
         judge.finish().verdict
     }
 
-    fn complaint(is_panic: bool) -> Complaint {
-        Complaint { t: 1, node: "n1".to_owned(), is_panic, text: "oh".to_owned() }
+    fn complaint(is_panic: bool) -> LogErrorRecord {
+        LogErrorRecord { t: 1, node: "n1".to_owned(), is_panic, text: "oh".to_owned() }
     }
 
     #[test]
-    fn a_panic_and_an_end_are_violations_and_an_error_is_told() {
-        let ended = Ended { t: 1, node: "n1".to_owned(), how: "exit status: 101".to_owned() };
+    fn a_panic_and_an_exit_are_violations_and_an_error_is_counted() {
+        let ended = ExitRecord { t: 1, node: "n1".to_owned(), how: "exit status: 101".to_owned() };
         assert!(matches!(judge(|judge| judge.on_end(&ended)), Verdict::Violated(_)));
-        let panicked = judge(|judge| judge.on_complaint(&complaint(true)));
+        let panicked = judge(|judge| judge.on_log_error(&complaint(true)));
         assert!(matches!(panicked, Verdict::Violated(_)));
-        assert_eq!(judge(|judge| judge.on_complaint(&complaint(false))), Verdict::Valid);
+        assert_eq!(judge(|judge| judge.on_log_error(&complaint(false))), Verdict::Valid);
     }
 
     #[test]

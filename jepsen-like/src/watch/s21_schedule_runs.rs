@@ -3,7 +3,7 @@
 //! A schedule adds one job per second during the whole test. Then it is paused, and its jobs must cover every run time
 //! without a gap, although leaders have died and the wall clocks of some nodes have jumped.
 
-use super::Times;
+use super::ScheduleRecord;
 use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// How far a leader's clock may be ahead, ms.
@@ -19,8 +19,8 @@ pub(super) struct ScheduleChecker {
 }
 
 impl ScheduleChecker {
-    pub(super) fn on_times(&mut self, times: &Times) {
-        let Times { schedule, period_ms, first_ms, until_ms, ahead_ms, jobs, .. } = times;
+    pub(super) fn on_times(&mut self, times: &ScheduleRecord) {
+        let ScheduleRecord { schedule, period_ms, first_ms, until_ms, ahead_ms, jobs, .. } = times;
         self.is_shown = true;
         let (mut jobs, mut expected) = (jobs.clone(), *first_ms);
         jobs.sort_unstable();

@@ -4,7 +4,7 @@
 //! During the whole run one worker always holds a job, while a job that needs its whole capacity waits. Another worker
 //! extends its lease as often as it can. Only the time in which the cluster responded counts.
 
-use super::Waits;
+use super::TimeLimitRecord;
 use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// An allowance for new leaders, ms, whose clock continues from the last entry.
@@ -18,8 +18,8 @@ pub(super) struct TimeLimitChecker {
 }
 
 impl TimeLimitChecker {
-    pub(super) fn on_waits(&mut self, waits: &Waits) {
-        let Waits { reserve_after_ms, passed_ms, run_max_ms, held_ms, .. } = waits;
+    pub(super) fn on_waits(&mut self, waits: &TimeLimitRecord) {
+        let TimeLimitRecord { reserve_after_ms, passed_ms, run_max_ms, held_ms, .. } = waits;
         self.is_shown = true;
         for ms in passed_ms {
             self.finding.counts.add("waited for room");

@@ -2,7 +2,7 @@
 //!
 //! One token is revoked before the faults, and one after them. Then each node is asked with both.
 
-use super::Revoked;
+use super::RevocationRecord;
 use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// Checks S23.
@@ -12,8 +12,8 @@ pub(super) struct RevocationChecker {
 }
 
 impl RevocationChecker {
-    pub(super) fn on_revoked(&mut self, revoked: &Revoked) {
-        let Revoked { node, token, is_refused, .. } = revoked;
+    pub(super) fn on_revoked(&mut self, revoked: &RevocationRecord) {
+        let RevocationRecord { node, token, is_refused, .. } = revoked;
         self.finding.counts.add("tried");
         if !is_refused {
             self.finding.violate(&[], format!("{node} accepts the revoked token {token}"));
@@ -37,7 +37,7 @@ mod tests {
         let judged = |is_refused| {
             let mut judge = RevocationChecker::default();
             let (node, token) = ("n2".to_owned(), "late".to_owned());
-            judge.on_revoked(&Revoked { t: 1, node, token, is_refused });
+            judge.on_revoked(&RevocationRecord { t: 1, node, token, is_refused });
             judge.finish().unwrap().verdict
         };
         assert_eq!(judged(true), Verdict::Valid);

@@ -3,7 +3,7 @@
 //!
 //! The harness records no end of a process that one of its faults justifies, so each recorded end is a violation.
 
-use super::{Ended, Expectation, Expected};
+use super::{ExitRecord, Expectation, ExpectationRecord};
 use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// Checks S25.
@@ -18,12 +18,15 @@ impl StaysUpChecker {
         self.finding.is_violated()
     }
 
-    pub(super) fn on_end(&mut self, Ended { node, how, .. }: &Ended) {
+    pub(super) fn on_end(&mut self, ExitRecord { node, how, .. }: &ExitRecord) {
         self.finding.counts.add("stops");
         self.finding.violate(&[], format!("{node} stopped, and no fault justifies it: {how}"));
     }
 
-    pub(super) fn on_expected(&mut self, Expected { what, failure, .. }: Expected) {
+    pub(super) fn on_expected(
+        &mut self,
+        ExpectationRecord { what, failure, .. }: ExpectationRecord,
+    ) {
         self.is_shown = true;
         match failure {
             Some(failure) => self.finding.violate(&[], failure),

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::{Stock, StockKind};
+use super::{FixtureKind, FixtureRecord};
 use crate::{
     bounds::ms,
     checker::{Finding, FindingBuilder, Promise},
@@ -43,20 +43,20 @@ const SHOWN_MAX: usize = 60;
 #[derive(Debug, Default)]
 pub(super) struct DataPreservedChecker {
     /// When each was shown, ns, and how: as text, for there may be very many.
-    before: BTreeMap<(StockKind, String), (u64, String)>,
+    before: BTreeMap<(FixtureKind, String), (u64, String)>,
     /// By node: how many of them it was asked for after the upgrade.
     after: BTreeMap<String, usize>,
     finding: FindingBuilder,
 }
 
 impl DataPreservedChecker {
-    pub(super) fn on_stock(&mut self, stock: Stock) {
-        let Stock { t, node, is_after, kind, name, value } = stock;
+    pub(super) fn on_fixture(&mut self, stock: FixtureRecord) {
+        let FixtureRecord { t, node, is_after, kind, name, value } = stock;
         if !is_after {
             self.finding.counts.add(match kind {
-                StockKind::Job => "jobs",
-                StockKind::Queue => "queues",
-                StockKind::Worker => "workers",
+                FixtureKind::Job => "jobs",
+                FixtureKind::Queue => "queues",
+                FixtureKind::Worker => "workers",
             });
             self.before.insert((kind, name), (t, value.unwrap_or_default().to_string()));
             return;

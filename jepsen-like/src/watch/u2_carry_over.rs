@@ -3,7 +3,7 @@
 //! The harness uses tokens from the older build, repeats calls that it acknowledged, and tests its limits. This covers
 //! properties that no response shows.
 
-use super::Heir;
+use super::CarryOverRecord;
 use crate::checker::{Finding, FindingBuilder, Promise};
 
 /// Checks U2.
@@ -13,7 +13,10 @@ pub(super) struct CarryOverChecker {
 }
 
 impl CarryOverChecker {
-    pub(super) fn on_heir(&mut self, Heir { node, what, is_right, answer, .. }: &Heir) {
+    pub(super) fn on_carry_over(
+        &mut self,
+        CarryOverRecord { node, what, is_right, answer, .. }: &CarryOverRecord,
+    ) {
         self.finding.counts.add("tried");
         if !is_right {
             self.finding.violate(&[], format!("{what}: {node} answered {answer}"));

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, thread::sleep, time::Duration};
 
-use jepsen_like::watch::{Fault, Record, Span};
+use jepsen_like::watch::{Fault, Record, TimeSpan};
 use serde::{Deserialize, Serialize};
 
 use super::Target;
@@ -229,9 +229,9 @@ fn measured(
     }
     let late = latest(written, begun, healed);
     let all = pauses(written, u64::MAX);
-    let gap = |from, until| Some(to_a_tenth(all.longest(Span { from, until })?.length()));
+    let gap = |from, until| Some(to_a_tenth(all.longest(TimeSpan { from, until })?.length()));
     let before = pauses(written, begun);
-    let before = before.last().and_then(|last| before.longest(Span { from: 0, until: last }));
+    let before = before.last().and_then(|last| before.longest(TimeSpan { from: 0, until: last }));
     let first = first_after(written, passed.in_force);
     let outcome = match outcome(evidence, has_recovered, is_still_led, late) {
         Outcome::Measured if has_moved => {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hyper::Method;
 use jepsen_like::{
     random::SeededRng,
-    watch::{Expectation, Expected, Record},
+    watch::{Expectation, ExpectationRecord, Record},
 };
 use serde_json::Value;
 
@@ -161,7 +161,8 @@ impl<'a> Filler<'a> {
 
     /// Records that an expectation held.
     pub(super) fn held(&self, what: Expectation) {
-        self.recorder.watch(|t| Some(Record::Expected(Expected { t, what, failure: None })));
+        self.recorder
+            .watch(|t| Some(Record::Expected(ExpectationRecord { t, what, failure: None })));
     }
 
     /// Lists all jobs at each node with these further parameters, and compares them with the ledger. Returns how many

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use jepsen_like::watch::Span;
+use jepsen_like::watch::TimeSpan;
 
 use crate::{
     client::{Completed, Load, Requests, Write, Writer, pauses},
@@ -36,7 +36,7 @@ pub(super) struct Observed {
     load_rate: f64,
     /// How many jobs of the load were completed, and how many twice.
     completed: (u64, u64),
-    time: Option<Span>,
+    time: Option<TimeSpan>,
 }
 
 impl Traffic {
@@ -62,7 +62,7 @@ impl Traffic {
 
     /// Stops the traffic, and waits for open requests.
     pub(super) fn finish(self, cluster: &Cluster, stage: &Stage) -> Observed {
-        let time = Some(Span { from: self.from, until: stage.recorder.now() });
+        let time = Some(TimeSpan { from: self.from, until: stage.recorder.now() });
         let mut seen = self.sampler.finish();
         for node in 0..cluster.nodes.len() {
             seen.elections.on_changes(&cluster.election(node).unwrap_or_default());
@@ -186,7 +186,7 @@ mod tests {
             ("n2".to_owned(), vec![write(0, 900, Some("503 no_leader"))]),
         ];
         let requests = Requests { ok: 7, ..Requests::default() };
-        let time = Some(Span { from: 0, until: 60_000_000 });
+        let time = Some(TimeSpan { from: 0, until: 60_000_000 });
         Observed { writes, requests, completed: (2, 0), time, ..Observed::default() }
     }
 

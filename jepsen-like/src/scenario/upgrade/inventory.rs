@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jepsen_like::watch::{Record, Stock, StockKind};
+use jepsen_like::watch::{FixtureKind, FixtureRecord, Record};
 use serde_json::Value;
 
 use super::{
@@ -27,9 +27,10 @@ pub(super) fn take(
     (node, label): (usize, &str),
     known: Option<&Names>,
 ) -> Result<Names, RunError> {
-    let keep = |kind: StockKind, name: &str, value: Option<Value>| {
+    let keep = |kind: FixtureKind, name: &str, value: Option<Value>| {
         let (node, name, is_after) = (label.to_owned(), name.to_owned(), known.is_some());
-        recorder.watch(|t| Some(Record::Stock(Stock { t, node, is_after, kind, name, value })));
+        recorder
+            .watch(|t| Some(Record::Stock(FixtureRecord { t, node, is_after, kind, name, value })));
     };
     let mut names = Names::new();
     let queues = Shelf::ALL.map(Shelf::queue);
@@ -41,17 +42,17 @@ pub(super) fn take(
             after = page["next"].as_str().map(|next| format!("&after={next}"));
             for job in page["items"].as_array_mut().into_iter().flatten() {
                 let name = job["work_id"].as_str().unwrap_or_default().to_owned();
-                keep(StockKind::Job, &name, Some(job.take()));
+                keep(FixtureKind::Job, &name, Some(job.take()));
                 names.insert(name);
             }
         }
-        keep(StockKind::Queue, queue, questions.find(node, &format!("/queues/{queue}"))?);
+        keep(FixtureKind::Queue, queue, questions.find(node, &format!("/queues/{queue}"))?);
     }
     for name in known.into_iter().flat_map(|known| known.difference(&names)) {
-        keep(StockKind::Job, name, questions.find(node, &format!("/work/get/{name}"))?);
+        keep(FixtureKind::Job, name, questions.find(node, &format!("/work/get/{name}"))?);
     }
     for worker in WORKERS {
-        keep(StockKind::Worker, worker, questions.find(node, &format!("/workers/{worker}"))?);
+        keep(FixtureKind::Worker, worker, questions.find(node, &format!("/workers/{worker}"))?);
     }
     Ok(names)
 }
