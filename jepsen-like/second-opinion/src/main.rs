@@ -14,23 +14,23 @@ mod job;
 #[path = "../../src/linear/search.rs"]
 mod search;
 
-use job::{Call, Did, Job};
-use search::{Order, search};
+use job::{Call, Effect, JobState};
+use search::{SearchResult, search};
 
 /// The model of a job, as Porcupine wants it.
 #[derive(Debug, Clone)]
 struct JobModel;
 
 impl Model for JobModel {
-    type State = Job;
+    type State = JobState;
     type Op = Call;
     type Metadata = ();
 
-    fn init() -> Job {
-        Job::new()
+    fn init() -> JobState {
+        JobState::new()
     }
 
-    fn step(job: &Job, call: &Call) -> (bool, Job) {
+    fn step(job: &JobState, call: &Call) -> (bool, JobState) {
         job.after(call).map_or((false, *job), |after| (true, after))
     }
 }
@@ -60,23 +60,23 @@ impl SeededRng {
         (z ^ (z >> 31)) % bound
     }
 
-    fn did(&mut self) -> Did {
+    fn effect(&mut self) -> Effect {
         let (token, not_before) = (1 + self.below(3), self.below(40));
         match self.below(15) {
-            0 => Did::Create,
-            1 => Did::CreateOrFind,
-            2 | 3 => Did::Claim { token, not_before },
-            4 => Did::Hold { token, not_before },
-            5 => Did::Complete { token },
-            6 => Did::CompleteOrFind { token },
-            7 => Did::FindCompleted { token },
-            8 => Did::Free { token },
-            9 => Did::FindFree,
-            10 => Did::Cancel,
-            11 => Did::CancelOrFind,
-            12 => Did::Retry,
-            13 => Did::FindCancelled,
-            _ => Did::FindStale { token },
+            0 => Effect::Create,
+            1 => Effect::CreateOrFind,
+            2 | 3 => Effect::Claim { token, not_before },
+            4 => Effect::Hold { token, not_before },
+            5 => Effect::Complete { token },
+            6 => Effect::CompleteOrFind { token },
+            7 => Effect::FindCompleted { token },
+            8 => Effect::Free { token },
+            9 => Effect::FindFree,
+            10 => Effect::Cancel,
+            11 => Effect::CancelOrFind,
+            12 => Effect::Retry,
+            13 => Effect::FindCancelled,
+            _ => Effect::FindStale { token },
         }
     }
 
@@ -84,12 +84,12 @@ impl SeededRng {
     fn calls(&mut self) -> Vec<Call> {
         let count = 2 + self.below(8);
         let call = |number: u64| {
-            let did = if number == 0 { Did::Create } else { self.did() };
+            let effect = if number == 0 { Effect::Create } else { self.effect() };
             let (from, lasts) = (self.below(12), 1 + self.below(8));
             let (invoked, answered) = (from * 16 + number, (from + lasts) * 16 + number + 8);
             let is_unknown = self.below(5) == 0;
             let until = if is_unknown { u64::MAX } else { answered / 8 };
-            Call { did, invoked, answered: (!is_unknown).then_some(answered), until }
+            Call { effect, invoked, answered: (!is_unknown).then_some(answered), until }
         };
         (0..count).map(call).collect()
     }
@@ -102,7 +102,7 @@ fn main() -> ExitCode {
         let calls = random.calls();
         let ours = search(&calls);
         let porcupine = check_operations(&operations(&calls));
-        if (ours == Order::Found) != porcupine {
+        if (ours == SearchResult::Found) != porcupine {
             eprintln!("ours: {ours:?}, Porcupine's: {porcupine}, of {calls:#?}");
             return ExitCode::FAILURE;
         }

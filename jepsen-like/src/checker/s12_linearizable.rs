@@ -19,7 +19,7 @@ use crate::{
     final_read::FinalRead,
     hashed::{NameMap, StableHashMap},
     history::{Event, EventKind, Operation, OperationKind},
-    linear::{Call, Known, Order, calls, search},
+    linear::{Call, JobOperation, SearchResult, calls, search},
 };
 
 /// Checks S12.
@@ -30,7 +30,7 @@ pub struct LinearizabilityChecker {
     open: BTreeMap<u64, (Arc<Event>, Option<LatestRevision>)>,
     /// The first invocation of each claim.
     claims: StableHashMap<ClaimIdentity, Arc<Event>>,
-    jobs: NameMap<Vec<Known>>,
+    jobs: NameMap<Vec<JobOperation>>,
     /// Left out.
     unclear: BTreeSet<String>,
     finding: FindingBuilder,
@@ -108,7 +108,7 @@ impl LinearizabilityChecker {
             OperationKind::Claim => self.claims.get(&ClaimIdentity::of(invoke)).unwrap_or(invoke),
             _ => invoke,
         };
-        let known = Known { invoke: Arc::clone(invoke), answer, first: Arc::clone(first) };
+        let known = JobOperation { invoke: Arc::clone(invoke), answer, first: Arc::clone(first) };
         let then = match invoke.f {
             OperationKind::Complete => invoke.added_jobs(),
             _ => vec![],
@@ -124,7 +124,7 @@ impl LinearizabilityChecker {
 
 fn judge(
     job: &str,
-    known: &[Known],
+    known: &[JobOperation],
     calls: &[(Call, Option<usize>)],
     finding: &mut FindingBuilder,
 ) {
@@ -145,10 +145,10 @@ fn judge(
         only.iter().any(|other| one.invoked < other.invoked && lasts_beyond(other))
     });
     match search(&only) {
-        Order::Found if overlaps => finding.counts.add("jobs_with_overlap"),
-        Order::Found => finding.counts.add("jobs"),
-        Order::Unknown => finding.counts.add("jobs_too_hard"),
-        Order::None { blocked } => {
+        SearchResult::Found if overlaps => finding.counts.add("jobs_with_overlap"),
+        SearchResult::Found => finding.counts.add("jobs"),
+        SearchResult::Unknown => finding.counts.add("jobs_too_hard"),
+        SearchResult::None { blocked } => {
             let events = calls[blocked].1.map(|place| &known[place]).map(|known| {
                 let answer = known.answer.as_ref().unwrap_or(&known.invoke);
                 [&known.invoke, answer]

@@ -71,10 +71,11 @@ impl FencingChecker {
             let is_stale = write.tok < newest.tok;
             self.finding.counts.add(if is_stale { "stale_refused" } else { "taken" });
             if write.taken == is_stale {
-                let (did, token, other) =
+                let (effect, token, other) =
                     (if write.taken { "took" } else { "refused" }, write.tok, newest.tok);
-                let sentence =
-                    format!("the store {did} a write of {job} under token {token} after {other}");
+                let sentence = format!(
+                    "the store {effect} a write of {job} under token {token} after {other}"
+                );
                 self.finding.violate(&[], sentence);
             }
             if write.taken {

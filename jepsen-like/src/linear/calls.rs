@@ -12,7 +12,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::job::{Call, Did};
+use super::job::{Call, Effect};
 use crate::{
     bounds::not_before,
     final_read::{AttemptOutcome, JobView},
@@ -21,7 +21,7 @@ use crate::{
 
 /// One recorded operation on the job.
 #[derive(Debug, Clone)]
-pub(crate) struct Known {
+pub(crate) struct JobOperation {
     pub(crate) invoke: Arc<Event>,
     /// Its completion; `None` if it is missing or indeterminate.
     pub(crate) answer: Option<Arc<Event>>,
@@ -30,13 +30,17 @@ pub(crate) struct Known {
 }
 
 /// The calls on `job`, in no order, with the operation of each (`None`: a change that is missing from the history).
-pub(crate) fn calls(job: &str, known: &[Known], log: &JobView) -> Vec<(Call, Option<usize>)> {
-    let leases = Leases::of(known, log);
+pub(crate) fn calls(
+    job: &str,
+    known: &[JobOperation],
+    log: &JobView,
+) -> Vec<(Call, Option<usize>)> {
+    let leases = LeaseLengths::of(known, log);
     let told = known.iter().enumerate().filter_map(|(place, known)| {
-        let did = did(job, known, &leases)?;
+        let effect = effect_of(job, known, &leases)?;
         let answered = known.answer.as_ref().filter(|answer| !is_doubtful(answer));
         let call = Call {
-            did,
+            effect,
             // A repeated claim returns the grant of the original.
             invoked: known.first.i,
             answered: answered.map(|answer| answer.i),
@@ -44,17 +48,17 @@ pub(crate) fn calls(job: &str, known: &[Known], log: &JobView) -> Vec<(Call, Opt
         };
         Some((call, Some(place)))
     });
-    let untold = untold(known, log)
+    let untold = unobserved_changes(known, log)
         .into_iter()
-        .map(|did| (Call { did, invoked: 0, answered: None, until: u64::MAX }, None));
+        .map(|effect| (Call { effect, invoked: 0, answered: None, until: u64::MAX }, None));
     told.chain(untold).collect()
 }
 
 /// By token: the length of a lease, ms, if only its time or its holder can end it.
-struct Leases(BTreeMap<u64, u64>);
+struct LeaseLengths(BTreeMap<u64, u64>);
 
-impl Leases {
-    fn of(known: &[Known], log: &JobView) -> Self {
+impl LeaseLengths {
+    fn of(known: &[JobOperation], log: &JobView) -> Self {
         let released: BTreeSet<u64> = known
             .iter()
             .filter(|known| known.invoke.f == OperationKind::Release)
@@ -88,7 +92,7 @@ impl Leases {
 }
 
 /// The token of a claim that was granted the job.
-fn grant_of(known: &Known) -> Option<u64> {
+fn grant_of(known: &JobOperation) -> Option<u64> {
     let answer = known.answer.as_ref()?;
     let is_grant =
         known.invoke.f == OperationKind::Claim && answer.kind == EventKind::Ok && !answer.is_lost();
@@ -96,11 +100,11 @@ fn grant_of(known: &Known) -> Option<u64> {
 }
 
 /// The effect of an operation on the job, or its possible effect. `None`: no visible effect.
-fn did(job: &str, known: &Known, leases: &Leases) -> Option<Did> {
+fn effect_of(job: &str, known: &JobOperation, leases: &LeaseLengths) -> Option<Effect> {
     let (invoke, answer) = (&known.invoke, known.answer.as_deref());
     if invoke.f == OperationKind::Claim {
         let token = grant_of(known)?;
-        return Some(Did::Claim {
+        return Some(Effect::Claim {
             token,
             not_before: leases.not_before(token, known.first.t, None),
         });
@@ -108,14 +112,14 @@ fn did(job: &str, known: &Known, leases: &Leases) -> Option<Did> {
     if invoke.job.as_deref() != Some(job) {
         // For a job that a completion adds.
         let is_refused = answer.is_some_and(|answer| answer.kind == EventKind::Fail);
-        return (!is_refused).then_some(Did::CreateOrFind);
+        return (!is_refused).then_some(Effect::CreateOrFind);
     }
     match answer {
         Some(answer) if answer.kind == EventKind::Fail => {
             let kind = answer.err.as_ref().map(|failure| failure.kind.as_str());
             let is_stale = matches!(kind, Some("stale_token" | "lost" | "lease_lost"));
             is_stale.then_some(())?;
-            Some(Did::FindStale { token: invoke.tok? })
+            Some(Effect::FindStale { token: invoke.tok? })
         }
         Some(answer) if answer.is_duplicate() => found(invoke),
         Some(answer) if invoke.f == OperationKind::Get => seen(&answer.res),
@@ -124,7 +128,7 @@ fn did(job: &str, known: &Known, leases: &Leases) -> Option<Did> {
             let asked = invoke.args.get("lease_ms").and_then(Value::as_u64);
             let is_beat = invoke.f == OperationKind::Heartbeat;
             let until = if is_beat { leases.not_before(token, invoke.t, asked) } else { 0 };
-            Some(Did::Hold { token, not_before: until })
+            Some(Effect::Hold { token, not_before: until })
         }
         Some(_) | None => would_do(invoke),
     }
@@ -139,13 +143,13 @@ fn is_doubtful(answer: &Event) -> bool {
 }
 
 /// The effect of an operation that is no repeat.
-fn would_do(invoke: &Event) -> Option<Did> {
+fn would_do(invoke: &Event) -> Option<Effect> {
     Some(match invoke.f {
-        OperationKind::Add => Did::Create,
-        OperationKind::Complete => Did::Complete { token: invoke.tok? },
-        OperationKind::Fail | OperationKind::Release => Did::Free { token: invoke.tok? },
-        OperationKind::Cancel => Did::Cancel,
-        OperationKind::Retry => Did::Retry,
+        OperationKind::Add => Effect::Create,
+        OperationKind::Complete => Effect::Complete { token: invoke.tok? },
+        OperationKind::Fail | OperationKind::Release => Effect::Free { token: invoke.tok? },
+        OperationKind::Cancel => Effect::Cancel,
+        OperationKind::Retry => Effect::Retry,
         // A possible extension of a lease is no reason for it to last, and reads have no effect.
         OperationKind::Start
         | OperationKind::Heartbeat
@@ -161,38 +165,38 @@ fn would_do(invoke: &Event) -> Option<Did> {
 }
 
 /// The state that a repeat shows. Nodes repeat calls like clients do, so this may be the only response.
-fn found(invoke: &Event) -> Option<Did> {
+fn found(invoke: &Event) -> Option<Effect> {
     Some(match invoke.f {
-        OperationKind::Add => Did::CreateOrFind,
-        OperationKind::Complete => Did::CompleteOrFind { token: invoke.tok? },
-        OperationKind::Cancel => Did::CancelOrFind,
+        OperationKind::Add => Effect::CreateOrFind,
+        OperationKind::Complete => Effect::CompleteOrFind { token: invoke.tok? },
+        OperationKind::Cancel => Effect::CancelOrFind,
         _ => return would_do(invoke),
     })
 }
 
 /// The state that a read shows.
-fn seen(job: &Value) -> Option<Did> {
+fn seen(job: &Value) -> Option<Effect> {
     let token = || job["attempts"].as_array()?.last()?["token"].as_u64();
     Some(match job["state"].as_str()? {
-        "claimed" | "running" => Did::Hold { token: token()?, not_before: 0 },
-        "completed" => Did::FindCompleted { token: token()? },
-        "cancelled" => Did::FindCancelled,
-        "pending" | "scheduled" | "blocked" | "failed" | "expired" => Did::FindFree,
+        "claimed" | "running" => Effect::Hold { token: token()?, not_before: 0 },
+        "completed" => Effect::FindCompleted { token: token()? },
+        "cancelled" => Effect::FindCancelled,
+        "pending" | "scheduled" | "blocked" | "failed" | "expired" => Effect::FindFree,
         _ => return None,
     })
 }
 
 /// The changes that the history may lack.
-fn untold(known: &[Known], job: &JobView) -> Vec<Did> {
+fn unobserved_changes(known: &[JobOperation], job: &JobView) -> Vec<Effect> {
     let answered: BTreeSet<u64> = known.iter().filter_map(grant_of).collect();
     let silent = job.attempts.iter().filter(|log| !answered.contains(&log.token));
-    let mut untold: Vec<Did> =
-        silent.map(|log| Did::Claim { token: log.token, not_before: 0 }).collect();
+    let mut untold: Vec<Effect> =
+        silent.map(|log| Effect::Claim { token: log.token, not_before: 0 }).collect();
     let is_cut_off = job.attempts.iter().any(|log| log.end == Some(AttemptOutcome::Cancelled));
     let retries = known.iter().filter(|known| known.invoke.f == OperationKind::Retry).count();
     // A retry may have put back what a purge had cancelled.
     if is_cut_off || job.state == "cancelled" || retries > 0 {
-        untold.extend(std::iter::repeat_n(Did::Cancel, retries + 1));
+        untold.extend(std::iter::repeat_n(Effect::Cancel, retries + 1));
     }
     untold
 }

@@ -8,7 +8,7 @@ use std::hash::Hash;
 
 /// The modelled state of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Job {
+pub(crate) struct JobState {
     phase: Phase,
     /// The greatest token so far.
     token: u64,
@@ -31,7 +31,7 @@ enum Phase {
 /// One call and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Call {
-    pub(crate) did: Did,
+    pub(crate) effect: Effect,
     /// Its position in the history, and the position of its response (`None`: indeterminate).
     pub(crate) invoked: u64,
     pub(crate) answered: Option<u64>,
@@ -41,7 +41,7 @@ pub(crate) struct Call {
 
 /// The effect that a response shows, or the possible effect of an indeterminate call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Did {
+pub(crate) enum Effect {
     /// Created the job.
     Create,
     /// Created the job, or found that it exists.
@@ -83,7 +83,7 @@ pub(crate) enum Did {
     },
 }
 
-impl Job {
+impl JobState {
     /// The state before the first call.
     pub(crate) const fn new() -> Self {
         Self { phase: Phase::Absent, token: 0 }
@@ -92,40 +92,42 @@ impl Job {
     /// The job after a call, if its response is right here. An indeterminate call is always right: where it could do
     /// nothing, it did nothing.
     pub(crate) fn after(self, call: &Call) -> Option<Self> {
-        let after = self.step(call.did, call.until);
+        let after = self.step(call.effect, call.until);
         if call.answered.is_none() { Some(after.unwrap_or(self)) } else { after }
     }
 
-    fn step(self, did: Did, until: u64) -> Option<Self> {
+    fn step(self, effect: Effect, until: u64) -> Option<Self> {
         let is_free = self.is_free(until);
         let is_there = self.phase != Phase::Absent;
         let is_open = matches!(self.phase, Phase::Free | Phase::Leased { .. });
-        let phase = match did {
-            Did::Create => (!is_there).then_some(Phase::Free),
-            Did::CreateOrFind if !is_there => Some(Phase::Free),
-            Did::CreateOrFind => Some(self.phase),
-            Did::Claim { token, .. } if self.holds(token) => Some(self.phase),
-            Did::Claim { token, not_before } => {
+        let phase = match effect {
+            Effect::Create => (!is_there).then_some(Phase::Free),
+            Effect::CreateOrFind if !is_there => Some(Phase::Free),
+            Effect::CreateOrFind => Some(self.phase),
+            Effect::Claim { token, .. } if self.holds(token) => Some(self.phase),
+            Effect::Claim { token, not_before } => {
                 let is_new = token > self.token && is_free;
                 return is_new.then_some(Self { phase: Phase::Leased { not_before }, token });
             }
-            Did::Hold { token, not_before } => self.extended(token, not_before),
-            Did::CompleteOrFind { token } if self.holds(token) => Some(Phase::Completed),
-            Did::Complete { token } => self.holds(token).then_some(Phase::Completed),
-            Did::CompleteOrFind { token } | Did::FindCompleted { token } => {
+            Effect::Hold { token, not_before } => self.extended(token, not_before),
+            Effect::CompleteOrFind { token } if self.holds(token) => Some(Phase::Completed),
+            Effect::Complete { token } => self.holds(token).then_some(Phase::Completed),
+            Effect::CompleteOrFind { token } | Effect::FindCompleted { token } => {
                 (self.phase == Phase::Completed && self.token == token).then_some(self.phase)
             }
-            Did::Free { token } => self.holds(token).then_some(Phase::Free),
-            Did::CancelOrFind if is_open => Some(Phase::Cancelled),
-            Did::Cancel => is_open.then_some(Phase::Cancelled),
-            Did::CancelOrFind | Did::FindCancelled => {
+            Effect::Free { token } => self.holds(token).then_some(Phase::Free),
+            Effect::CancelOrFind if is_open => Some(Phase::Cancelled),
+            Effect::Cancel => is_open.then_some(Phase::Cancelled),
+            Effect::CancelOrFind | Effect::FindCancelled => {
                 (self.phase == Phase::Cancelled).then_some(self.phase)
             }
-            Did::Retry if matches!(self.phase, Phase::Completed | Phase::Cancelled) => {
+            Effect::Retry if matches!(self.phase, Phase::Completed | Phase::Cancelled) => {
                 Some(Phase::Free)
             }
-            Did::FindStale { token } if !self.holds(token) => Some(self.phase),
-            Did::Retry | Did::FindFree | Did::FindStale { .. } => is_free.then_some(Phase::Free),
+            Effect::FindStale { token } if !self.holds(token) => Some(self.phase),
+            Effect::Retry | Effect::FindFree | Effect::FindStale { .. } => {
+                is_free.then_some(Phase::Free)
+            }
         };
         phase.map(|phase| Self { phase, ..self })
     }
@@ -154,69 +156,69 @@ impl Job {
 mod tests {
     use super::*;
 
-    const fn call(did: Did, until: u64) -> Call {
-        Call { did, invoked: 1, answered: Some(2), until }
+    const fn call(effect: Effect, until: u64) -> Call {
+        Call { effect, invoked: 1, answered: Some(2), until }
     }
 
-    fn after(calls: &[Did]) -> Option<Job> {
-        calls.iter().try_fold(Job::new(), |job, did| job.after(&call(*did, 50)))
+    fn after(calls: &[Effect]) -> Option<JobState> {
+        calls.iter().try_fold(JobState::new(), |job, effect| job.after(&call(*effect, 50)))
     }
 
-    const CLAIM: Did = Did::Claim { token: 5, not_before: 100 };
-    const LATER: Did = Did::Claim { token: 8, not_before: 200 };
+    const CLAIM: Effect = Effect::Claim { token: 5, not_before: 100 };
+    const LATER: Effect = Effect::Claim { token: 8, not_before: 200 };
 
     #[test]
     fn a_job_is_made_once_and_held_by_one() {
-        assert!(after(&[Did::Create, CLAIM, Did::Complete { token: 5 }]).is_some());
-        assert!(after(&[Did::Create, Did::Create]).is_none());
-        assert!(after(&[Did::FindFree]).is_none());
-        assert!(after(&[Did::CreateOrFind, Did::CreateOrFind, CLAIM]).is_some());
+        assert!(after(&[Effect::Create, CLAIM, Effect::Complete { token: 5 }]).is_some());
+        assert!(after(&[Effect::Create, Effect::Create]).is_none());
+        assert!(after(&[Effect::FindFree]).is_none());
+        assert!(after(&[Effect::CreateOrFind, Effect::CreateOrFind, CLAIM]).is_some());
         assert!(after(&[CLAIM]).is_none(), "there is none");
-        assert!(after(&[Did::Create, CLAIM, LATER]).is_none(), "it is held until 100");
-        assert!(after(&[Did::Create, CLAIM, Did::Free { token: 5 }, LATER]).is_some());
+        assert!(after(&[Effect::Create, CLAIM, LATER]).is_none(), "it is held until 100");
+        assert!(after(&[Effect::Create, CLAIM, Effect::Free { token: 5 }, LATER]).is_some());
         assert!(
-            after(&[Did::Create, LATER, Did::Free { token: 8 }, CLAIM]).is_none(),
+            after(&[Effect::Create, LATER, Effect::Free { token: 8 }, CLAIM]).is_none(),
             "an old token"
         );
     }
 
     #[test]
     fn a_lease_may_run_out_in_its_time_and_not_sooner() {
-        let held = after(&[Did::Create, CLAIM]).unwrap();
+        let held = after(&[Effect::Create, CLAIM]).unwrap();
         assert!(held.after(&call(LATER, 99)).is_none());
         assert!(held.after(&call(LATER, 100)).is_some());
-        let extended = held.after(&call(Did::Hold { token: 5, not_before: 150 }, 60)).unwrap();
+        let extended = held.after(&call(Effect::Hold { token: 5, not_before: 150 }, 60)).unwrap();
         assert!(extended.after(&call(LATER, 149)).is_none());
-        let stale = Did::FindStale { token: 5 };
+        let stale = Effect::FindStale { token: 5 };
         assert!(held.after(&call(stale, 99)).is_none(), "it holds it");
         let lost = held.after(&call(stale, 100)).unwrap();
-        assert!(lost.after(&call(Did::Complete { token: 5 }, 100)).is_none(), "it was told so");
+        assert!(lost.after(&call(Effect::Complete { token: 5 }, 100)).is_none(), "it was told so");
         assert!(held.after(&call(CLAIM, 60)).is_some(), "told again");
     }
 
     #[test]
     fn what_has_ended_stays_so_until_a_retry() {
-        let completed = [Did::Create, CLAIM, Did::Complete { token: 5 }];
-        let then = |more: &[Did]| after(&[&completed[..], more].concat());
+        let completed = [Effect::Create, CLAIM, Effect::Complete { token: 5 }];
+        let then = |more: &[Effect]| after(&[&completed[..], more].concat());
         assert!(then(&[LATER]).is_none());
-        assert!(then(&[Did::Cancel]).is_none());
-        assert!(then(&[Did::FindCompleted { token: 5 }]).is_some());
-        assert!(then(&[Did::FindCompleted { token: 4 }]).is_none());
-        assert!(then(&[Did::CompleteOrFind { token: 5 }]).is_some());
-        assert!(then(&[Did::CompleteOrFind { token: 4 }]).is_none());
-        assert!(after(&[Did::Create, CLAIM, Did::CompleteOrFind { token: 5 }]).is_some());
-        assert!(then(&[Did::Retry, LATER]).is_some());
-        assert!(after(&[Did::Create, Did::CancelOrFind, Did::CancelOrFind]).is_some());
-        assert!(after(&[Did::Create, Did::Cancel, Did::FindCancelled]).is_some());
-        assert!(after(&[Did::Create, Did::Cancel, CLAIM]).is_none());
+        assert!(then(&[Effect::Cancel]).is_none());
+        assert!(then(&[Effect::FindCompleted { token: 5 }]).is_some());
+        assert!(then(&[Effect::FindCompleted { token: 4 }]).is_none());
+        assert!(then(&[Effect::CompleteOrFind { token: 5 }]).is_some());
+        assert!(then(&[Effect::CompleteOrFind { token: 4 }]).is_none());
+        assert!(after(&[Effect::Create, CLAIM, Effect::CompleteOrFind { token: 5 }]).is_some());
+        assert!(then(&[Effect::Retry, LATER]).is_some());
+        assert!(after(&[Effect::Create, Effect::CancelOrFind, Effect::CancelOrFind]).is_some());
+        assert!(after(&[Effect::Create, Effect::Cancel, Effect::FindCancelled]).is_some());
+        assert!(after(&[Effect::Create, Effect::Cancel, CLAIM]).is_none());
     }
 
     #[test]
     fn an_indeterminate_call_did_what_it_could() {
-        let unknown = |did| Call { answered: None, ..call(did, u64::MAX) };
-        let job = after(&[Did::Create, CLAIM]).unwrap();
-        let completed = job.after(&unknown(Did::Complete { token: 5 })).unwrap();
-        assert!(completed.after(&call(Did::FindCompleted { token: 5 }, 50)).is_some());
-        assert_eq!(job.after(&unknown(Did::Complete { token: 4 })), Some(job));
+        let unknown = |effect| Call { answered: None, ..call(effect, u64::MAX) };
+        let job = after(&[Effect::Create, CLAIM]).unwrap();
+        let completed = job.after(&unknown(Effect::Complete { token: 5 })).unwrap();
+        assert!(completed.after(&call(Effect::FindCompleted { token: 5 }, 50)).is_some());
+        assert_eq!(job.after(&unknown(Effect::Complete { token: 4 })), Some(job));
     }
 }

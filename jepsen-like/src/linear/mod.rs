@@ -12,6 +12,6 @@ mod calls;
 mod job;
 mod search;
 
-pub(crate) use calls::{Known, calls};
+pub(crate) use calls::{JobOperation, calls};
 pub(crate) use job::Call;
-pub(crate) use search::{Order, search};
+pub(crate) use search::{SearchResult, search};

@@ -7,14 +7,14 @@
 
 use std::collections::HashSet;
 
-use super::job::{Call, Job};
+use super::job::{Call, JobState};
 
 /// The search stops after this many states.
 const STATES_MAX: usize = 200_000;
 
 /// The result of the search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum SearchResult {
     /// There is one.
     Found,
     /// There is no order. `blocked` is the index of the call whose response stopped the longest attempt.
@@ -25,7 +25,7 @@ pub(crate) enum Order {
 
 /// An entry of the list.
 #[derive(Debug, Clone, Copy)]
-struct Entry {
+struct ListEntry {
     call: usize,
     is_answer: bool,
     before: usize,
@@ -33,11 +33,11 @@ struct Entry {
 }
 
 /// A doubly linked list, so that removed entries can be restored. Entry 0 is its head.
-struct List(Vec<Entry>);
+struct EventList(Vec<ListEntry>);
 
 const HEAD: usize = 0;
 
-impl List {
+impl EventList {
     fn of(calls: &[Call]) -> Self {
         let mut places: Vec<(u64, usize, bool)> = calls
             .iter()
@@ -50,10 +50,14 @@ impl List {
         places.sort_unstable_by_key(|(place, call, is_answer)| (*place, *is_answer, *call));
         let last = places.len();
         let head =
-            Entry { call: usize::MAX, is_answer: false, before: last, after: 1 % (last + 1) };
-        let entries = places.into_iter().zip(1..).map(|((_, call, is_answer), at): (_, usize)| {
-            Entry { call, is_answer, before: at - 1, after: if at == last { HEAD } else { at + 1 } }
-        });
+            ListEntry { call: usize::MAX, is_answer: false, before: last, after: 1 % (last + 1) };
+        let entries =
+            places.into_iter().zip(1..).map(|((_, call, is_answer), at): (_, usize)| ListEntry {
+                call,
+                is_answer,
+                before: at - 1,
+                after: if at == last { HEAD } else { at + 1 },
+            });
         Self(std::iter::once(head).chain(entries).collect())
     }
 
@@ -67,13 +71,13 @@ impl List {
     }
 
     fn take_out(&mut self, at: usize) {
-        let Entry { before, after, .. } = self.0[at];
+        let ListEntry { before, after, .. } = self.0[at];
         self.0[before].after = after;
         self.0[after].before = before;
     }
 
     fn put_back(&mut self, at: usize) {
-        let Entry { before, after, .. } = self.0[at];
+        let ListEntry { before, after, .. } = self.0[at];
         self.0[before].after = at;
         self.0[after].before = at;
     }
@@ -81,9 +85,9 @@ impl List {
 
 /// The set of calls that are already linearized.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Ordered(Box<[u64]>);
+struct LinearizedSet(Box<[u64]>);
 
-impl Ordered {
+impl LinearizedSet {
     fn none_of(calls: usize) -> Self {
         Self(vec![0; calls.div_ceil(64)].into())
     }
@@ -94,22 +98,24 @@ impl Ordered {
 }
 
 /// Looks for an order of the calls on one job.
-pub(crate) fn search(calls: &[Call]) -> Order {
-    let mut list = List::of(calls);
+pub(crate) fn search(calls: &[Call]) -> SearchResult {
+    let mut list = EventList::of(calls);
     let answers = list.answers(calls.len());
     let mut left = answers.iter().filter(|at| **at != HEAD).count();
-    let (mut job, mut ordered) = (Job::new(), Ordered::none_of(calls.len()));
+    let (mut job, mut ordered) = (JobState::new(), LinearizedSet::none_of(calls.len()));
     let mut seen = HashSet::new();
-    let mut choices: Vec<(usize, Job)> = vec![];
+    let mut choices: Vec<(usize, JobState)> = vec![];
     let (mut most, mut blocked) = (0, 0);
     let mut at = list.0[HEAD].after;
     while left > 0 {
-        let Entry { call, is_answer, after, .. } = list.0[at];
+        let ListEntry { call, is_answer, after, .. } = list.0[at];
         if is_answer {
             if choices.len() >= most {
                 (most, blocked) = (choices.len(), call);
             }
-            let Some((chosen, before)) = choices.pop() else { return Order::None { blocked } };
+            let Some((chosen, before)) = choices.pop() else {
+                return SearchResult::None { blocked };
+            };
             let call = list.0[chosen].call;
             if answers[call] != HEAD {
                 list.put_back(answers[call]);
@@ -127,7 +133,7 @@ pub(crate) fn search(calls: &[Call]) -> Order {
             && seen.insert((ordered.clone(), next))
         {
             if seen.len() > STATES_MAX {
-                return Order::Unknown;
+                return SearchResult::Unknown;
             }
             choices.push((at, job));
             job = next;
@@ -142,7 +148,7 @@ pub(crate) fn search(calls: &[Call]) -> Order {
             at = after;
         }
     }
-    Order::Found
+    SearchResult::Found
 }
 
 #[cfg(test)]
@@ -150,75 +156,76 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::linear::job::Did;
+    use crate::linear::job::Effect;
 
-    const fn call(did: Did, invoked: u64, answered: u64) -> Call {
-        Call { did, invoked, answered: Some(answered), until: answered }
+    const fn call(effect: Effect, invoked: u64, answered: u64) -> Call {
+        Call { effect, invoked, answered: Some(answered), until: answered }
     }
 
-    const fn unknown(did: Did, invoked: u64) -> Call {
-        Call { did, invoked, answered: None, until: u64::MAX }
+    const fn unknown(effect: Effect, invoked: u64) -> Call {
+        Call { effect, invoked, answered: None, until: u64::MAX }
     }
 
-    const fn claim(token: u64) -> Did {
-        Did::Claim { token, not_before: 1_000 }
+    const fn claim(token: u64) -> Effect {
+        Effect::Claim { token, not_before: 1_000 }
     }
 
     #[test]
     fn nothing_is_in_order() {
-        assert_eq!(search(&[]), Order::Found);
-        assert_eq!(search(&[unknown(Did::Create, 1)]), Order::Found);
+        assert_eq!(search(&[]), SearchResult::Found);
+        assert_eq!(search(&[unknown(Effect::Create, 1)]), SearchResult::Found);
     }
 
     #[test]
     fn calls_that_overlap_may_stand_either_way() {
-        let calls = [call(Did::FindFree, 1, 4), call(Did::Create, 2, 3), call(claim(5), 5, 6)];
-        assert_eq!(search(&calls), Order::Found);
+        let calls =
+            [call(Effect::FindFree, 1, 4), call(Effect::Create, 2, 3), call(claim(5), 5, 6)];
+        assert_eq!(search(&calls), SearchResult::Found);
         let one_after_the_other =
-            [call(Did::FindFree, 1, 2), call(Did::Create, 3, 4), call(claim(5), 5, 6)];
-        assert_eq!(search(&one_after_the_other), Order::None { blocked: 0 });
+            [call(Effect::FindFree, 1, 2), call(Effect::Create, 3, 4), call(claim(5), 5, 6)];
+        assert_eq!(search(&one_after_the_other), SearchResult::None { blocked: 0 });
     }
 
     #[test]
     fn two_that_both_hold_it_stand_in_no_order() {
         let calls = [
-            call(Did::Create, 1, 2),
+            call(Effect::Create, 1, 2),
             call(claim(5), 3, 6),
             call(claim(8), 4, 7),
-            call(Did::Complete { token: 8 }, 8, 9),
+            call(Effect::Complete { token: 8 }, 8, 9),
         ];
-        assert!(matches!(search(&calls), Order::None { .. }));
-        let given_back = [&calls[..], &[call(Did::Free { token: 5 }, 4, 7)]].concat();
-        assert_eq!(search(&given_back), Order::Found);
+        assert!(matches!(search(&calls), SearchResult::None { .. }));
+        let given_back = [&calls[..], &[call(Effect::Free { token: 5 }, 4, 7)]].concat();
+        assert_eq!(search(&given_back), SearchResult::Found);
     }
 
     #[test]
     fn an_indeterminate_call_explains_what_it_can() {
         let seen = [
-            call(Did::Create, 1, 2),
+            call(Effect::Create, 1, 2),
             call(claim(5), 3, 4),
-            call(Did::FindCompleted { token: 5 }, 7, 8),
+            call(Effect::FindCompleted { token: 5 }, 7, 8),
         ];
-        assert_eq!(search(&seen), Order::None { blocked: 2 });
-        let tried = [&seen[..], &[unknown(Did::Complete { token: 5 }, 6)]].concat();
-        assert_eq!(search(&tried), Order::Found);
-        let too_late = [&seen[..], &[unknown(Did::Complete { token: 5 }, 9)]].concat();
-        assert_eq!(search(&too_late), Order::None { blocked: 2 });
+        assert_eq!(search(&seen), SearchResult::None { blocked: 2 });
+        let tried = [&seen[..], &[unknown(Effect::Complete { token: 5 }, 6)]].concat();
+        assert_eq!(search(&tried), SearchResult::Found);
+        let too_late = [&seen[..], &[unknown(Effect::Complete { token: 5 }, 9)]].concat();
+        assert_eq!(search(&too_late), SearchResult::None { blocked: 2 });
     }
 
     #[test]
     fn what_had_to_be_tried_too_often_is_unknown() {
         // Each may have been first, and none explains the last response.
         let mut calls: Vec<Call> = (0..40)
-            .map(|token| unknown(Did::Claim { token: token + 1, not_before: 0 }, 2 * token + 1))
+            .map(|token| unknown(Effect::Claim { token: token + 1, not_before: 0 }, 2 * token + 1))
             .collect();
-        calls.push(unknown(Did::Create, 100));
-        calls.push(call(Did::FindCancelled, 101, 102));
-        assert_eq!(search(&calls), Order::Unknown);
+        calls.push(unknown(Effect::Create, 100));
+        calls.push(call(Effect::FindCancelled, 101, 102));
+        assert_eq!(search(&calls), SearchResult::Unknown);
     }
 
     /// Tries every order there is.
-    fn by_trying_all(job: Job, left: &[Call]) -> bool {
+    fn by_trying_all(job: JobState, left: &[Call]) -> bool {
         if left.iter().all(|call| call.answered.is_none()) {
             return true;
         }
@@ -232,39 +239,41 @@ mod tests {
         })
     }
 
-    fn any_did() -> impl Strategy<Value = Did> {
+    fn any_effect() -> impl Strategy<Value = Effect> {
         let token = 1_u64..4;
         prop_oneof![
-            Just(Did::Create),
-            Just(Did::FindFree),
-            Just(Did::CreateOrFind),
-            Just(Did::CancelOrFind),
-            token.clone().prop_map(|token| Did::CompleteOrFind { token }),
+            Just(Effect::Create),
+            Just(Effect::FindFree),
+            Just(Effect::CreateOrFind),
+            Just(Effect::CancelOrFind),
+            token.clone().prop_map(|token| Effect::CompleteOrFind { token }),
             (token.clone(), 0_u64..40)
-                .prop_map(|(token, not_before)| Did::Claim { token, not_before }),
+                .prop_map(|(token, not_before)| Effect::Claim { token, not_before }),
             (token.clone(), 0_u64..40)
-                .prop_map(|(token, not_before)| Did::Hold { token, not_before }),
-            token.clone().prop_map(|token| Did::Complete { token }),
-            token.clone().prop_map(|token| Did::FindCompleted { token }),
-            token.clone().prop_map(|token| Did::Free { token }),
-            Just(Did::Cancel),
-            Just(Did::FindCancelled),
-            Just(Did::Retry),
-            token.prop_map(|token| Did::FindStale { token }),
+                .prop_map(|(token, not_before)| Effect::Hold { token, not_before }),
+            token.clone().prop_map(|token| Effect::Complete { token }),
+            token.clone().prop_map(|token| Effect::FindCompleted { token }),
+            token.clone().prop_map(|token| Effect::Free { token }),
+            Just(Effect::Cancel),
+            Just(Effect::FindCancelled),
+            Just(Effect::Retry),
+            token.prop_map(|token| Effect::FindStale { token }),
         ]
     }
 
     /// Calls whose places differ, as those of a history do.
     fn any_calls() -> impl Strategy<Value = Vec<Call>> {
-        prop::collection::vec((any_did(), 0_u64..12, 1_u64..8, prop::bool::weighted(0.2)), 1..7)
+        prop::collection::vec((any_effect(), 0_u64..12, 1_u64..8, prop::bool::weighted(0.2)), 1..7)
             .prop_map(|drawn| {
-                let call =
-                    |(number, (did, from, lasts, is_unknown)): (u64, (Did, u64, u64, bool))| {
-                        let (invoked, answered) =
-                            (from * 16 + number, (from + lasts) * 16 + number + 8);
-                        let until = if is_unknown { u64::MAX } else { answered / 8 };
-                        Call { did, invoked, answered: (!is_unknown).then_some(answered), until }
-                    };
+                let call = |(number, (effect, from, lasts, is_unknown)): (
+                    u64,
+                    (Effect, u64, u64, bool),
+                )| {
+                    let (invoked, answered) =
+                        (from * 16 + number, (from + lasts) * 16 + number + 8);
+                    let until = if is_unknown { u64::MAX } else { answered / 8 };
+                    Call { effect, invoked, answered: (!is_unknown).then_some(answered), until }
+                };
                 (0..).zip(drawn).map(call).collect()
             })
     }
@@ -274,8 +283,8 @@ mod tests {
 
         #[test]
         fn it_finds_an_order_exactly_when_there_is_one(calls in any_calls()) {
-            let found = search(&calls) == Order::Found;
-            prop_assert_eq!(found, by_trying_all(Job::new(), &calls));
+            let found = search(&calls) == SearchResult::Found;
+            prop_assert_eq!(found, by_trying_all(JobState::new(), &calls));
         }
     }
 }
