@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::states::States;
+use super::states::StateSet;
 
 /// The revisions between which a job was added: after the first, and by the second. They are adjacent if it is known
 /// exactly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Added {
+pub(super) struct AddRevisions {
     pub(super) after: u64,
     pub(super) by: u64,
 }
@@ -16,7 +16,7 @@ pub(super) struct Added {
 #[derive(Debug, Default)]
 pub(super) struct Group {
     /// When each was added.
-    members: BTreeMap<u32, Added>,
+    members: BTreeMap<u32, AddRevisions>,
     /// The jobs that may block later ones, by the revision after which they were added.
     in_the_way: BTreeSet<(u64, u32)>,
     /// The jobs that are certainly unfinished, by the revision by which they had been added.
@@ -28,14 +28,14 @@ pub(super) struct Group {
 impl Group {
     /// A member may now be one of these. What a purge cancelled is cleared some time later, and until then
     /// it holds back the others.
-    pub(super) fn set(&mut self, job: u32, added: Added, states: States, is_purged: bool) {
+    pub(super) fn set(&mut self, job: u32, added: AddRevisions, states: StateSet, is_purged: bool) {
         self.members.insert(job, added);
         let is_in_the_way =
-            states.may_be(States::UNFINISHED) || is_purged && states.may_be(States::CANCELLED);
+            states.may_be(StateSet::UNFINISHED) || is_purged && states.may_be(StateSet::CANCELLED);
         place(&mut self.in_the_way, (added.after, job), is_in_the_way);
-        place(&mut self.unfinished, (added.by, job), states.is(States::UNFINISHED));
-        place(&mut self.perhaps_leased, job, states.may_be(States::LEASED));
-        place(&mut self.leased, job, states.is(States::LEASED));
+        place(&mut self.unfinished, (added.by, job), states.is(StateSet::UNFINISHED));
+        place(&mut self.perhaps_leased, job, states.may_be(StateSet::LEASED));
+        place(&mut self.leased, job, states.is(StateSet::LEASED));
     }
 
     /// The job that may be leased next, if that is certain.

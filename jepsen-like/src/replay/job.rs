@@ -3,12 +3,12 @@
 use serde_json::Value;
 
 use super::{
-    groups::Added,
-    life::{Mark, Span, What, spans},
-    names::Names,
-    queue::Traits,
+    groups::AddRevisions,
+    names::NameInterner,
+    queue::JobAttributes,
     ready::Needs,
-    states::{States, Untold},
+    states::{StateSet, UnobservedChanges},
+    timeline::{Observation, ObservationKind, StateSpan, spans},
 };
 use crate::{
     bounds::may_make_anew,
@@ -18,29 +18,29 @@ use crate::{
 
 /// The content of a job, as far as the model needs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Content {
-    pub(super) traits: Traits,
+pub(super) struct JobSpec {
+    pub(super) traits: JobAttributes,
     /// Its first state.
-    made: States,
+    made: StateSet,
     is_dependent: bool,
     does_expire: bool,
 }
 
 /// The interned names that jobs are added with.
 #[derive(Debug, Default)]
-pub(super) struct Labels {
-    pub(super) queues: Names,
-    pub(super) work_types: Names,
-    pub(super) zones: Names,
-    pub(super) shares: Names,
-    pub(super) workers: Names,
-    groups: Names,
+pub(super) struct NameTables {
+    pub(super) queues: NameInterner,
+    pub(super) work_types: NameInterner,
+    pub(super) zones: NameInterner,
+    pub(super) shares: NameInterner,
+    pub(super) workers: NameInterner,
+    groups: NameInterner,
 }
 
 /// What the history says about one job.
 #[derive(Debug)]
-pub(super) struct JobNotes {
-    content: Content,
+pub(super) struct JobFacts {
+    content: JobSpec,
     /// Whether this is the final content, and not just the first requested one.
     is_settled: bool,
     /// Whether adds had different contents.
@@ -53,26 +53,26 @@ pub(super) struct JobNotes {
     /// How many calls may have created it.
     makers: u64,
     /// Adds, cancels and retries without a response that says at which revision they took effect.
-    untold_cancels: u64,
-    untold_retries: u64,
-    marks: Vec<Mark>,
+    unobserved_cancels: u64,
+    unobserved_retries: u64,
+    marks: Vec<Observation>,
 }
 
-impl Content {
+impl JobSpec {
     /// Reads the content from a request.
-    pub(super) fn of(queue: Option<&str>, content: &Value, labels: &mut Labels) -> Self {
+    pub(super) fn of(queue: Option<&str>, content: &Value, labels: &mut NameTables) -> Self {
         let text = |field: &str| content.get(field).and_then(Value::as_str);
         let number = |field: &str| content.get(field).and_then(Value::as_u64);
         let queue = queue.or_else(|| text("queue"));
         let depends_on = content.get("depends_on").and_then(Value::as_array);
         let is_dependent = depends_on.is_some_and(|jobs| !jobs.is_empty());
         let delayed = match (number("delay_ms").unwrap_or(0), content.get("run_at_ms")) {
-            (0, None) => States::PENDING,
-            (0, Some(_)) => States::PENDING.or(States::SCHEDULED),
-            _ => States::SCHEDULED,
+            (0, None) => StateSet::PENDING,
+            (0, Some(_)) => StateSet::PENDING.or(StateSet::SCHEDULED),
+            _ => StateSet::SCHEDULED,
         };
         Self {
-            traits: Traits {
+            traits: JobAttributes {
                 queue: queue.map(|name| labels.queues.number(name)),
                 work_type: labels.work_types.number(text("work_type").unwrap_or("default")),
                 priority: number("priority").unwrap_or(50),
@@ -84,7 +84,7 @@ impl Content {
                 share: text("share").map(|name| labels.shares.number(name)),
             },
             made: if is_dependent {
-                States::BLOCKED.or(States::FAILED).or(delayed)
+                StateSet::BLOCKED.or(StateSet::FAILED).or(delayed)
             } else {
                 delayed
             },
@@ -94,8 +94,8 @@ impl Content {
     }
 }
 
-impl JobNotes {
-    pub(super) fn new(content: Content, invoke: &Event, latest: u64) -> Self {
+impl JobFacts {
+    pub(super) fn new(content: JobSpec, invoke: &Event, latest: u64) -> Self {
         Self {
             content,
             is_settled: false,
@@ -104,18 +104,18 @@ impl JobNotes {
             asked_t: invoke.t,
             is_made_anew: false,
             makers: 1,
-            untold_cancels: 0,
-            untold_retries: 0,
+            unobserved_cancels: 0,
+            unobserved_retries: 0,
             marks: Vec::new(),
         }
     }
 
-    pub(super) fn traits(&self) -> Traits {
+    pub(super) fn traits(&self) -> JobAttributes {
         self.content.traits
     }
 
     /// Adds another request for the job.
-    pub(super) fn ask_again(&mut self, content: Content, invoke: &Event) {
+    pub(super) fn ask_again(&mut self, content: JobSpec, invoke: &Event) {
         self.makers += 1;
         self.is_mixed |= content != self.content;
         self.is_made_anew |= may_make_anew(invoke.t, self.asked_t);
@@ -127,21 +127,21 @@ impl JobNotes {
     }
 
     /// An add of it was acknowledged, by a call with that many other effects.
-    pub(super) fn on_added(&mut self, content: Content, operation: &Operation, is_alone: bool) {
+    pub(super) fn on_added(&mut self, content: JobSpec, operation: &Operation, is_alone: bool) {
         (self.content, self.is_settled) = (content, true);
         let completion = &operation.completion;
         if is_alone && !completion.is_duplicate() {
             let to = state_in(&completion.res).unwrap_or(content.made);
-            self.mark(completion, What::Went { from: States::ABSENT, to });
+            self.mark(completion, ObservationKind::Went { from: StateSet::ABSENT, to });
         } else {
-            self.mark(completion, What::Seen(States::THERE));
+            self.mark(completion, ObservationKind::Seen(StateSet::THERE));
         }
     }
 
     pub(super) fn on_invoke(&mut self, f: OperationKind) {
         match f {
-            OperationKind::Cancel => self.untold_cancels += 1,
-            OperationKind::Retry => self.untold_retries += 1,
+            OperationKind::Cancel => self.unobserved_cancels += 1,
+            OperationKind::Retry => self.unobserved_retries += 1,
             _ => {}
         }
     }
@@ -152,8 +152,8 @@ impl JobNotes {
         let is_refused = completion.kind == EventKind::Fail;
         if is_refused || !completion.is_duplicate() {
             match invoke.f {
-                OperationKind::Cancel => self.untold_cancels -= 1,
-                OperationKind::Retry => self.untold_retries -= 1,
+                OperationKind::Cancel => self.unobserved_cancels -= 1,
+                OperationKind::Retry => self.unobserved_retries -= 1,
                 _ => {}
             }
         }
@@ -161,25 +161,31 @@ impl JobNotes {
             return;
         }
         let asked = |field: &str| invoke.args.get(field).and_then(Value::as_u64).unwrap_or(0);
-        let ended = |to| What::Went { from: States::LEASED, to };
+        let ended = |to| ObservationKind::Went { from: StateSet::LEASED, to };
         let what = match invoke.f {
-            OperationKind::Start | OperationKind::Heartbeat => What::Seen(States::RUNNING),
-            OperationKind::Complete if invoke.added_jobs().is_empty() => ended(States::COMPLETED),
-            OperationKind::Complete => What::Seen(States::COMPLETED),
+            OperationKind::Start | OperationKind::Heartbeat => {
+                ObservationKind::Seen(StateSet::RUNNING)
+            }
+            OperationKind::Complete if invoke.added_jobs().is_empty() => ended(StateSet::COMPLETED),
+            OperationKind::Complete => ObservationKind::Seen(StateSet::COMPLETED),
             OperationKind::Fail => {
                 ended(match completion.res.get("status").and_then(Value::as_str) {
-                    Some("retrying") => States::SCHEDULED.or(States::PENDING),
-                    Some("failed") => States::FAILED,
+                    Some("retrying") => StateSet::SCHEDULED.or(StateSet::PENDING),
+                    Some("failed") => StateSet::FAILED,
                     _ => after_end(AttemptOutcome::Failed),
                 })
             }
-            OperationKind::Release if asked("delay_ms") > 0 => ended(States::SCHEDULED),
-            OperationKind::Release => ended(States::PENDING),
-            OperationKind::Cancel => What::Went { from: States::UNFINISHED, to: States::CANCELLED },
+            OperationKind::Release if asked("delay_ms") > 0 => ended(StateSet::SCHEDULED),
+            OperationKind::Release => ended(StateSet::PENDING),
+            OperationKind::Cancel => {
+                ObservationKind::Went { from: StateSet::UNFINISHED, to: StateSet::CANCELLED }
+            }
             OperationKind::Retry if is_dry(invoke) => return,
-            OperationKind::Retry => What::Went { from: States::ENDED, to: self.put_back() },
+            OperationKind::Retry => {
+                ObservationKind::Went { from: StateSet::ENDED, to: self.put_back() }
+            }
             OperationKind::Get => match state_in(&completion.res) {
-                Some(states) => What::Seen(states),
+                Some(states) => ObservationKind::Seen(states),
                 None => return,
             },
             _ => return,
@@ -189,28 +195,30 @@ impl JobNotes {
 
     /// Notes that a repeated claim got the same grant again.
     pub(super) fn on_held(&mut self, completion: &Event) {
-        self.mark(completion, What::Seen(States::LEASED));
+        self.mark(completion, ObservationKind::Seen(StateSet::LEASED));
     }
 
-    fn mark(&mut self, completion: &Event, what: What) {
-        self.marks.extend(completion.rev.map(|rev| Mark { rev, what }));
+    fn mark(&mut self, completion: &Event, what: ObservationKind) {
+        self.marks.extend(completion.rev.map(|rev| Observation { rev, what }));
     }
 
     /// The state after a retry.
-    fn put_back(&self) -> States {
+    fn put_back(&self) -> StateSet {
         if self.content.is_dependent {
-            States::PENDING.or(States::BLOCKED)
+            StateSet::PENDING.or(StateSet::BLOCKED)
         } else {
-            States::PENDING
+            StateSet::PENDING
         }
     }
 
     /// When it was added, as far as is known.
-    pub(super) fn added(&self) -> Added {
-        let is_made = |mark: &&Mark| matches!(mark.what, What::Went { from: States::ABSENT, .. });
+    pub(super) fn added(&self) -> AddRevisions {
+        let is_made = |mark: &&Observation| {
+            matches!(mark.what, ObservationKind::Went { from: StateSet::ABSENT, .. })
+        };
         let made = self.marks.iter().find(is_made).map(|mark| mark.rev);
         let seen = || self.marks.iter().map(|mark| mark.rev).min();
-        Added {
+        AddRevisions {
             after: made.map_or(self.asked_after, |rev| rev.saturating_sub(1)),
             by: made.or_else(seen).unwrap_or(u64::MAX),
         }
@@ -219,56 +227,60 @@ impl JobNotes {
     /// The result.
     ///
     /// `log` is its final read, `purges` are the revisions at which its queue was purged.
-    pub(super) fn life(mut self, log: Option<&JobView>, purges: &Purges<'_>) -> Life {
+    pub(super) fn life(
+        mut self,
+        log: Option<&JobView>,
+        purges: &PurgeRevisions<'_>,
+    ) -> JobTimeline {
         if log.is_none() && self.makers == 0 {
-            return Life::Known(vec![]);
+            return JobTimeline::Known(vec![]);
         }
-        let Some(log) = log.filter(|log| !log.is_truncated()) else { return Life::Unclear };
+        let Some(log) = log.filter(|log| !log.is_truncated()) else { return JobTimeline::Unclear };
         if self.is_made_anew || self.is_mixed && !self.is_settled {
-            return Life::Unclear;
+            return JobTimeline::Unclear;
         }
-        self.marks.extend(log.attempts.iter().map(|attempt| Mark {
+        self.marks.extend(log.attempts.iter().map(|attempt| Observation {
             rev: attempt.token,
-            what: What::Granted { unleased: unleased(attempt) },
+            what: ObservationKind::Granted { unleased: unleased(attempt) },
         }));
         self.marks.sort_unstable();
         let is_told = self
             .marks
             .iter()
-            .any(|mark| matches!(mark.what, What::Went { from: States::ABSENT, .. }));
-        let untold = Untold {
-            made: if is_told { States::NONE } else { self.content.made },
-            put_back: if self.untold_retries > 0 { self.put_back() } else { States::NONE },
-            is_called_off: self.untold_cancels > 0 || purges.is_untold,
+            .any(|mark| matches!(mark.what, ObservationKind::Went { from: StateSet::ABSENT, .. }));
+        let unobserved = UnobservedChanges {
+            made: if is_told { StateSet::NONE } else { self.content.made },
+            put_back: if self.unobserved_retries > 0 { self.put_back() } else { StateSet::NONE },
+            is_called_off: self.unobserved_cancels > 0 || purges.is_unobserved,
             does_expire: self.content.does_expire,
-            unleased: States::NONE,
+            unleased: StateSet::NONE,
         };
         let earlier = purges.told.partition_point(|purge| *purge <= self.asked_after);
-        let mut marks = with_purges(&self.marks, &purges.told[earlier..], untold);
-        let last = States::named(&log.state).unwrap_or(States::THERE);
-        marks.push(Mark { rev: u64::MAX, what: What::Seen(last) });
+        let mut marks = with_purges(&self.marks, &purges.told[earlier..], unobserved);
+        let last = StateSet::named(&log.state).unwrap_or(StateSet::THERE);
+        marks.push(Observation { rev: u64::MAX, what: ObservationKind::Seen(last) });
         // A cancel that is missing from the history still appears in the log.
-        let called_off = Untold { is_called_off: true, ..untold };
-        match spans(&marks, untold).or_else(|| spans(&marks, called_off)) {
-            Some(spans) => Life::Known(spans),
-            None => Life::Impossible,
+        let called_off = UnobservedChanges { is_called_off: true, ..unobserved };
+        match spans(&marks, unobserved).or_else(|| spans(&marks, called_off)) {
+            Some(spans) => JobTimeline::Known(spans),
+            None => JobTimeline::Impossible,
         }
     }
 }
 
 /// The revisions at which a queue was purged.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Purges<'a> {
+pub(super) struct PurgeRevisions<'a> {
     /// The revisions, in order.
     pub(super) told: &'a [u64],
     /// Whether it may have happened at other revisions too.
-    pub(super) is_untold: bool,
+    pub(super) is_unobserved: bool,
 }
 
 /// The timeline of a job, as far as it can be derived.
 #[derive(Debug)]
-pub(super) enum Life {
-    Known(Vec<Span>),
+pub(super) enum JobTimeline {
+    Known(Vec<StateSpan>),
     /// Too little is known of it.
     Unclear,
     /// Its responses fit no order of their revisions.
@@ -276,8 +288,12 @@ pub(super) enum Life {
 }
 
 /// The marks, and between them the purges that may have found the job unfinished. `purges` are those since it was first asked for.
-fn with_purges(marks: &[Mark], mut purges: &[u64], untold: Untold) -> Vec<Mark> {
-    let mut all: Vec<Mark> = Vec::with_capacity(marks.len() + 2);
+fn with_purges(
+    marks: &[Observation],
+    mut purges: &[u64],
+    unobserved: UnobservedChanges,
+) -> Vec<Observation> {
+    let mut all: Vec<Observation> = Vec::with_capacity(marks.len() + 2);
     for next in marks.iter().map(Some).chain([None]) {
         // An observation at the revision of a purge was made after it, because a revision belongs to one change.
         let until = next.map_or(u64::MAX, |next| next.rev);
@@ -285,13 +301,18 @@ fn with_purges(marks: &[Mark], mut purges: &[u64], untold: Untold) -> Vec<Mark> 
         purges = later;
         // After an add or a retry at an unknown revision, each of them may be the one that finds the job.
         let count = match all.last().map(|mark| mark.what) {
-            None if untold.made == States::NONE => 0,
+            None if unobserved.made == StateSet::NONE => 0,
             None => usize::MAX,
-            Some(_) if untold.put_back != States::NONE => usize::MAX,
-            Some(What::Went { to, .. }) if to.is(States::ENDED) => 0,
+            Some(_) if unobserved.put_back != StateSet::NONE => usize::MAX,
+            Some(ObservationKind::Went { to, .. }) if to.is(StateSet::ENDED) => 0,
             Some(_) => 1,
         };
-        all.extend(between.iter().take(count).map(|rev| Mark { rev: *rev, what: What::Purged }));
+        all.extend(
+            between
+                .iter()
+                .take(count)
+                .map(|rev| Observation { rev: *rev, what: ObservationKind::Purged }),
+        );
         all.extend(next);
     }
     all
@@ -302,23 +323,25 @@ fn is_dry(invoke: &Event) -> bool {
     invoke.args.get("dry_run").and_then(Value::as_bool).unwrap_or(false)
 }
 
-fn state_in(res: &Value) -> Option<States> {
+fn state_in(res: &Value) -> Option<StateSet> {
     let is_archived = res.get("archived").and_then(Value::as_bool).unwrap_or(false);
-    States::named(res.get("state").and_then(Value::as_str).filter(|_| !is_archived)?)
+    StateSet::named(res.get("state").and_then(Value::as_str).filter(|_| !is_archived)?)
 }
 
-fn unleased(attempt: &Attempt) -> States {
-    attempt.end.map_or(States::NONE, after_end)
+fn unleased(attempt: &Attempt) -> StateSet {
+    attempt.end.map_or(StateSet::NONE, after_end)
 }
 
 /// The possible states after an attempt with this end.
-fn after_end(end: AttemptOutcome) -> States {
+fn after_end(end: AttemptOutcome) -> StateSet {
     match end {
-        AttemptOutcome::Completed => States::COMPLETED,
-        AttemptOutcome::Failed => States::SCHEDULED.or(States::PENDING).or(States::FAILED),
-        AttemptOutcome::Released => States::SCHEDULED.or(States::PENDING),
-        AttemptOutcome::Expired | AttemptOutcome::WorkerDown => States::PENDING.or(States::FAILED),
-        AttemptOutcome::Cancelled => States::CANCELLED,
+        AttemptOutcome::Completed => StateSet::COMPLETED,
+        AttemptOutcome::Failed => StateSet::SCHEDULED.or(StateSet::PENDING).or(StateSet::FAILED),
+        AttemptOutcome::Released => StateSet::SCHEDULED.or(StateSet::PENDING),
+        AttemptOutcome::Expired | AttemptOutcome::WorkerDown => {
+            StateSet::PENDING.or(StateSet::FAILED)
+        }
+        AttemptOutcome::Cancelled => StateSet::CANCELLED,
     }
 }
 
@@ -328,10 +351,14 @@ mod tests {
 
     #[test]
     fn what_is_seen_at_the_revision_of_a_purge_comes_after_it() {
-        let added = Mark { rev: 2, what: What::Went { from: States::ABSENT, to: States::PENDING } };
-        let seen = Mark { rev: 5, what: What::Seen(States::THERE) };
-        let all = with_purges(&[added, seen], &[5], Untold::NOTHING);
-        let order: Vec<bool> = all.iter().map(|mark| matches!(mark.what, What::Purged)).collect();
+        let added = Observation {
+            rev: 2,
+            what: ObservationKind::Went { from: StateSet::ABSENT, to: StateSet::PENDING },
+        };
+        let seen = Observation { rev: 5, what: ObservationKind::Seen(StateSet::THERE) };
+        let all = with_purges(&[added, seen], &[5], UnobservedChanges::NOTHING);
+        let order: Vec<bool> =
+            all.iter().map(|mark| matches!(mark.what, ObservationKind::Purged)).collect();
         assert_eq!(order, [false, true, false]);
     }
 }

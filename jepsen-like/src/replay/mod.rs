@@ -14,17 +14,17 @@
 //! The model knows the contract, and nothing of the server. It has no limits of queues and no drained workers:
 //! a history has none.
 
+mod count_bounds;
 mod groups;
+mod input;
 mod job;
-mod life;
-mod line;
+mod last_grants;
 mod names;
-mod notes;
-mod openness;
+mod pause_state;
 mod queue;
 mod ready;
+mod replayer;
 mod states;
-mod sweep;
-mod tally;
+mod timeline;
 
-pub(crate) use notes::Replay;
+pub(crate) use input::Replay;

@@ -4,12 +4,12 @@ use std::{collections::HashMap, sync::Arc};
 
 /// The interned names.
 #[derive(Debug, Default)]
-pub(super) struct Names {
+pub(super) struct NameInterner {
     numbers: HashMap<Arc<str>, u32>,
     names: Vec<Arc<str>>,
 }
 
-impl Names {
+impl NameInterner {
     pub(super) fn number(&mut self, name: &str) -> u32 {
         if let Some(number) = self.numbers.get(name) {
             return *number;

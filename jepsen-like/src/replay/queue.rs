@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use super::{
-    groups::{Added, Group},
-    line::Line,
-    openness::Openness,
-    ready::{Lane, Needs, Rank, Ready},
-    states::States,
-    tally::Tally,
+    count_bounds::CountBounds,
+    groups::{AddRevisions, Group},
+    last_grants::LastGrants,
+    pause_state::PauseState,
+    ready::{ClaimOrder, JobClass, Needs, ReadyJobs},
+    states::StateSet,
 };
 
 /// The properties that decide the order of claims. Names are numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Traits {
+pub(super) struct JobAttributes {
     /// `None`: the history does not say.
     pub(super) queue: Option<u32>,
     pub(super) work_type: u32,
@@ -26,19 +26,19 @@ pub(super) struct Traits {
 /// A job, by its number.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Job {
-    pub(super) traits: Traits,
-    pub(super) added: Added,
+    pub(super) traits: JobAttributes,
+    pub(super) added: AddRevisions,
     /// Whether its queue was ever purged.
     pub(super) is_purged: bool,
     /// Its possible states now.
-    pub(super) states: States,
+    pub(super) states: StateSet,
     /// Since which revision it is certainly ready, while it is.
     pub(super) ready_since: u64,
 }
 
 /// The conditions of a claim. An empty list accepts everything.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Wish {
+pub(super) struct ClaimFilter {
     pub(super) queues: Vec<u32>,
     pub(super) work_types: Vec<u32>,
     /// The zones of its worker.
@@ -48,7 +48,7 @@ pub(super) struct Wish {
     pub(super) cores: u64,
 }
 
-impl Wish {
+impl ClaimFilter {
     /// Whether its worker can take a job with these needs while its other jobs use this many cores.
     pub(super) fn fits(&self, needs: Needs, taken: u64) -> bool {
         needs.zone.is_none_or(|zone| self.zones.contains(&zone))
@@ -58,25 +58,25 @@ impl Wish {
 
 /// The model of the whole queue.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct QueueModel {
     pub(super) jobs: Vec<Job>,
-    ready: Ready,
+    ready: ReadyJobs,
     groups: BTreeMap<u32, Group>,
     /// By group: its first job, while that is ready.
     ready_heads: BTreeMap<u32, u32>,
     /// The queues that were ever paused or resumed.
-    openness: BTreeMap<u32, Openness>,
-    pub(super) all: Tally,
+    pause_state: BTreeMap<u32, PauseState>,
+    pub(super) all: CountBounds,
     /// By queue.
-    pub(super) by_name: BTreeMap<Option<u32>, Tally>,
+    pub(super) by_name: BTreeMap<Option<u32>, CountBounds>,
     /// By type of work.
-    pub(super) by_type: BTreeMap<u32, Tally>,
+    pub(super) by_type: BTreeMap<u32, CountBounds>,
     /// The revision that it shows.
     pub(super) now: u64,
-    pub(super) line: Line,
+    pub(super) line: LastGrants,
 }
 
-impl Queue {
+impl QueueModel {
     /// A queue with these jobs, none of which exists yet.
     pub(super) fn new(jobs: Vec<Job>) -> Self {
         let mut queue = Self { jobs, ..Self::default() };
@@ -90,7 +90,7 @@ impl Queue {
     }
 
     /// From now on a job may be one of these.
-    pub(super) fn set_job(&mut self, number: u32, states: States) {
+    pub(super) fn set_job(&mut self, number: u32, states: StateSet) {
         let job = &mut self.jobs[number as usize];
         let before = std::mem::replace(&mut job.states, states);
         if before == states {
@@ -104,11 +104,11 @@ impl Queue {
             tally.add(states);
         }
         let Some(group) = traits.group else {
-            if before == States::PENDING {
-                self.ready.remove(lane(&traits), Rank::new(traits.priority, added, number));
-            } else if states == States::PENDING {
+            if before == StateSet::PENDING {
+                self.ready.remove(lane(&traits), ClaimOrder::new(traits.priority, added, number));
+            } else if states == StateSet::PENDING {
                 job.ready_since = self.now;
-                self.ready.insert(lane(&traits), Rank::new(traits.priority, added, number));
+                self.ready.insert(lane(&traits), ClaimOrder::new(traits.priority, added, number));
             }
             return;
         };
@@ -118,7 +118,7 @@ impl Queue {
 
     /// Adds the first job of a group to the ready jobs, or removes it.
     fn set_head(&mut self, group: u32) {
-        let is_pending = |job: &u32| self.jobs[*job as usize].states == States::PENDING;
+        let is_pending = |job: &u32| self.jobs[*job as usize].states == StateSet::PENDING;
         let head = self.groups.get(&group).and_then(Group::head).filter(is_pending);
         let before = match head {
             Some(head) => self.ready_heads.insert(group, head),
@@ -129,7 +129,7 @@ impl Queue {
         }
         let place = |number: u32| {
             let Job { traits, added, .. } = self.jobs[number as usize];
-            (lane(&traits), Rank::new(traits.priority, added, number))
+            (lane(&traits), ClaimOrder::new(traits.priority, added, number))
         };
         if let Some((lane, rank)) = before.map(place) {
             self.ready.remove(lane, rank);
@@ -140,22 +140,22 @@ impl Queue {
         }
     }
 
-    pub(super) fn set_openness(&mut self, queue: u32, openness: Openness) {
-        self.openness.insert(queue, openness);
+    pub(super) fn set_pause_state(&mut self, queue: u32, pause_state: PauseState) {
+        self.pause_state.insert(queue, pause_state);
     }
 
     /// Whether claims skip this queue.
-    pub(super) fn openness(&self, queue: u32) -> Openness {
-        self.openness.get(&queue).copied().unwrap_or_default()
+    pub(super) fn pause_state(&self, queue: u32) -> PauseState {
+        self.pause_state.get(&queue).copied().unwrap_or_default()
     }
 
     /// A job that is certainly ready for a claim and would have been handed out before this one.
-    pub(super) fn passed_over(&self, wish: &Wish, granted: u32) -> Option<u32> {
+    pub(super) fn passed_over(&self, filter: &ClaimFilter, granted: u32) -> Option<u32> {
         let Job { traits, added, .. } = self.jobs[granted as usize];
-        let place = |queue| wish.queues.iter().position(|listed| Some(*listed) == queue);
-        let comes_first = |(lane, rank): &(Lane, Rank)| {
+        let place = |queue| filter.queues.iter().position(|listed| Some(*listed) == queue);
+        let comes_first = |(lane, rank): &(JobClass, ClaimOrder)| {
             let by_priority = rank.by_priority(traits.priority);
-            if !wish.queues.is_empty() && lane.queue != traits.queue {
+            if !filter.queues.is_empty() && lane.queue != traits.queue {
                 place(lane.queue) < place(traits.queue)
             } else if !self.line.has_shares || by_priority.is_ne() || lane.share == traits.share {
                 rank.is_before(traits.priority, added)
@@ -164,32 +164,33 @@ impl Queue {
                 lane.queue == traits.queue && self.line.goes_first(lane.share, &traits, since)
             }
         };
-        self.ready_for(wish).find(comes_first).map(|(_, rank)| rank.job)
+        self.ready_for(filter).find(comes_first).map(|(_, rank)| rank.job)
     }
 
     /// The jobs that are certainly ready for a claim: the first two of each queue and kind.
     pub(super) fn ready_for<'a>(
         &'a self,
-        wish: &'a Wish,
-    ) -> impl Iterator<Item = (Lane, Rank)> + 'a {
-        let taken = self.taken_at_most(wish.worker);
-        let is_open = |lane: &Lane| match lane.queue {
-            Some(queue) => self.openness(queue) == Openness::Open,
-            None => self.openness.is_empty(),
+        filter: &'a ClaimFilter,
+    ) -> impl Iterator<Item = (JobClass, ClaimOrder)> + 'a {
+        let taken = self.taken_at_most(filter.worker);
+        let is_open = |lane: &JobClass| match lane.queue {
+            Some(queue) => self.pause_state(queue) == PauseState::Open,
+            None => self.pause_state.is_empty(),
         };
-        let everywhere = wish.queues.is_empty().then(|| self.ready.heads());
-        let listed = wish.queues.iter().flat_map(|queue| self.ready.heads_of(*queue));
+        let everywhere = filter.queues.is_empty().then(|| self.ready.heads());
+        let listed = filter.queues.iter().flat_map(|queue| self.ready.heads_of(*queue));
         everywhere.into_iter().flatten().chain(listed).filter(move |(lane, _)| {
-            let is_wanted = wish.work_types.is_empty() || wish.work_types.contains(&lane.work_type);
-            is_wanted && wish.fits(lane.needs, taken) && is_open(lane)
+            let is_wanted =
+                filter.work_types.is_empty() || filter.work_types.contains(&lane.work_type);
+            is_wanted && filter.fits(lane.needs, taken) && is_open(lane)
         })
     }
 
     /// Whether a claim's worker certainly can't run a job.
-    pub(super) fn lacks_needs(&self, wish: &Wish, job: u32) -> bool {
-        let is_leased = |job: &Job| job.states.is(States::LEASED);
-        let taken = self.taken(wish.worker, is_leased);
-        !wish.fits(self.jobs[job as usize].traits.needs, taken)
+    pub(super) fn lacks_needs(&self, filter: &ClaimFilter, job: u32) -> bool {
+        let is_leased = |job: &Job| job.states.is(StateSet::LEASED);
+        let taken = self.taken(filter.worker, is_leased);
+        !filter.fits(self.jobs[job as usize].traits.needs, taken)
     }
 
     /// The greatest number of cores that a worker's jobs may use. Jobs cancelled by a purge keep theirs until they are
@@ -199,8 +200,8 @@ impl Queue {
             return u64::MAX;
         }
         self.taken(worker, |job| {
-            job.states.may_be(States::LEASED)
-                || job.is_purged && job.states.may_be(States::CANCELLED)
+            job.states.may_be(StateSet::LEASED)
+                || job.is_purged && job.states.may_be(StateSet::CANCELLED)
         })
     }
 
@@ -221,7 +222,7 @@ impl Queue {
     }
 }
 
-fn lane(traits: &Traits) -> Lane {
-    let Traits { queue, work_type, needs, share, .. } = *traits;
-    Lane { queue, work_type, needs, share }
+fn lane(traits: &JobAttributes) -> JobClass {
+    let JobAttributes { queue, work_type, needs, share, .. } = *traits;
+    JobClass { queue, work_type, needs, share }
 }

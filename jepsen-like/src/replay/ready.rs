@@ -5,18 +5,18 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::groups::Added;
+use super::groups::AddRevisions;
 
 /// A job's position in claim order: higher priority first, then older first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Rank {
+pub(super) struct ClaimOrder {
     priority: Reverse<u64>,
     added_by: u64,
     pub(super) job: u32,
 }
 
-impl Rank {
-    pub(super) fn new(priority: u64, added: Added, job: u32) -> Self {
+impl ClaimOrder {
+    pub(super) fn new(priority: u64, added: AddRevisions, job: u32) -> Self {
         Self { priority: Reverse(priority), added_by: added.by, job }
     }
 
@@ -26,7 +26,7 @@ impl Rank {
     }
 
     /// Whether it certainly comes before a job with this priority that was added then.
-    pub(super) fn is_before(&self, priority: u64, added: Added) -> bool {
+    pub(super) fn is_before(&self, priority: u64, added: AddRevisions) -> bool {
         let is_older = self.priority == Reverse(priority) && self.added_by <= added.after;
         self.priority < Reverse(priority) || is_older
     }
@@ -34,7 +34,7 @@ impl Rank {
 
 /// A class of jobs: a claim accepts either all of them or none. Names are numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Lane {
+pub(super) struct JobClass {
     /// `None`: the history does not say.
     pub(super) queue: Option<u32>,
     pub(super) work_type: u32,
@@ -54,27 +54,28 @@ pub(super) struct Needs {
 
 /// The ready jobs, by class.
 #[derive(Debug, Default)]
-pub(super) struct Ready(BTreeMap<Lane, BTreeSet<Rank>>);
+pub(super) struct ReadyJobs(BTreeMap<JobClass, BTreeSet<ClaimOrder>>);
 
-impl Ready {
-    pub(super) fn insert(&mut self, lane: Lane, rank: Rank) {
+impl ReadyJobs {
+    pub(super) fn insert(&mut self, lane: JobClass, rank: ClaimOrder) {
         self.0.entry(lane).or_default().insert(rank);
     }
 
-    pub(super) fn remove(&mut self, lane: Lane, rank: Rank) {
+    pub(super) fn remove(&mut self, lane: JobClass, rank: ClaimOrder) {
         if let Some(ranks) = self.0.get_mut(&lane) {
             ranks.remove(&rank);
         }
     }
 
     /// The first two of each lane: one of them is another than the job that is asked about.
-    pub(super) fn heads(&self) -> impl Iterator<Item = (Lane, Rank)> {
+    pub(super) fn heads(&self) -> impl Iterator<Item = (JobClass, ClaimOrder)> {
         self.0.iter().flat_map(|(lane, ranks)| ranks.iter().take(2).map(|rank| (*lane, *rank)))
     }
 
     /// Like `heads`, for one queue.
-    pub(super) fn heads_of(&self, queue: u32) -> impl Iterator<Item = (Lane, Rank)> {
-        let first = Lane { queue: Some(queue), work_type: 0, needs: Needs::default(), share: None };
+    pub(super) fn heads_of(&self, queue: u32) -> impl Iterator<Item = (JobClass, ClaimOrder)> {
+        let first =
+            JobClass { queue: Some(queue), work_type: 0, needs: Needs::default(), share: None };
         let lanes = self.0.range(first..).take_while(move |(lane, _)| lane.queue == Some(queue));
         lanes.flat_map(|(lane, ranks)| ranks.iter().take(2).map(|rank| (*lane, *rank)))
     }

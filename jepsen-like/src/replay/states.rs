@@ -2,9 +2,9 @@
 
 /// A set of possible states. It has one member if the state is certain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct States(u16);
+pub(super) struct StateSet(u16);
 
-/// The number of states, including [`States::ABSENT`].
+/// The number of states, including [`StateSet::ABSENT`].
 pub(super) const STATES: usize = 10;
 
 /// Their names on the wire, in the order of their bits, from the second on.
@@ -20,7 +20,7 @@ pub(super) const NAMES: [&str; STATES - 1] = [
     "expired",
 ];
 
-impl States {
+impl StateSet {
     pub(super) const NONE: Self = Self(0);
     /// The job doesn't exist.
     pub(super) const ABSENT: Self = Self(1);
@@ -74,53 +74,53 @@ impl States {
 
 /// The possible changes of a job whose revision no response shows.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Untold {
+pub(super) struct UnobservedChanges {
     /// Its first state, if it may have been created.
-    pub(super) made: States,
+    pub(super) made: StateSet,
     /// Its state after a retry, if there may have been one.
-    pub(super) put_back: States,
+    pub(super) put_back: StateSet,
     /// Whether it may have been cancelled.
     pub(super) is_called_off: bool,
     /// Whether it can expire.
     pub(super) does_expire: bool,
     /// Its state after a lease.
-    pub(super) unleased: States,
+    pub(super) unleased: StateSet,
 }
 
-impl Untold {
+impl UnobservedChanges {
     #[cfg(test)]
     pub(super) const NOTHING: Self = Self {
-        made: States::NONE,
-        put_back: States::NONE,
+        made: StateSet::NONE,
+        put_back: StateSet::NONE,
         is_called_off: false,
         does_expire: false,
-        unleased: States::NONE,
+        unleased: StateSet::NONE,
     };
 
     /// The states that one step can reach from this one.
-    fn step(self, place: usize) -> States {
-        let from = States(1 << place);
-        let when = |is_so: bool, states: States, to: States| {
-            if is_so && from.is(states) { to } else { States::NONE }
+    fn step(self, place: usize) -> StateSet {
+        let from = StateSet(1 << place);
+        let when = |is_so: bool, states: StateSet, to: StateSet| {
+            if is_so && from.is(states) { to } else { StateSet::NONE }
         };
         let next = match from {
-            States::ABSENT => self.made,
-            States::SCHEDULED => States::PENDING,
-            States::BLOCKED => States::PENDING.or(States::SCHEDULED).or(States::FAILED),
-            States::PENDING => States::NONE,
-            States::CLAIMED => States::RUNNING.or(self.unleased),
-            States::RUNNING => self.unleased,
+            StateSet::ABSENT => self.made,
+            StateSet::SCHEDULED => StateSet::PENDING,
+            StateSet::BLOCKED => StateSet::PENDING.or(StateSet::SCHEDULED).or(StateSet::FAILED),
+            StateSet::PENDING => StateSet::NONE,
+            StateSet::CLAIMED => StateSet::RUNNING.or(self.unleased),
+            StateSet::RUNNING => self.unleased,
             _ => self.put_back,
         };
-        next.or(when(self.is_called_off, States::UNFINISHED, States::CANCELLED)).or(when(
+        next.or(when(self.is_called_off, StateSet::UNFINISHED, StateSet::CANCELLED)).or(when(
             self.does_expire,
-            States::WAITING,
-            States::EXPIRED,
+            StateSet::WAITING,
+            StateSet::EXPIRED,
         ))
     }
 
     /// All states that are reachable from these.
-    pub(super) fn after(self, from: States) -> States {
+    pub(super) fn after(self, from: StateSet) -> StateSet {
         let mut all = from;
         loop {
             let next = all.places().fold(all, |next, place| next.or(self.step(place)));
@@ -132,13 +132,13 @@ impl Untold {
     }
 
     /// All states from which one of these is reachable.
-    pub(super) fn before(self, to: States) -> States {
+    pub(super) fn before(self, to: StateSet) -> StateSet {
         let mut all = to;
         loop {
             let leads_there = |place: &usize| self.step(*place).may_be(all);
             let next = (0..STATES)
                 .filter(leads_there)
-                .fold(all, |next, place| next.or(States(1 << place)));
+                .fold(all, |next, place| next.or(StateSet(1 << place)));
             if next == all {
                 return all;
             }
@@ -153,24 +153,33 @@ mod tests {
 
     #[test]
     fn a_delay_may_be_over_and_what_is_ready_stays_so() {
-        let due = Untold::NOTHING.after(States::SCHEDULED);
-        assert!(due.may_be(States::PENDING) && !due.may_be(States::CANCELLED));
-        assert_eq!(Untold::NOTHING.before(States::PENDING).and(States::LEASED), States::NONE);
-        assert!(Untold::NOTHING.before(States::PENDING).is(States::WAITING));
+        let due = UnobservedChanges::NOTHING.after(StateSet::SCHEDULED);
+        assert!(due.may_be(StateSet::PENDING) && !due.may_be(StateSet::CANCELLED));
+        assert_eq!(
+            UnobservedChanges::NOTHING.before(StateSet::PENDING).and(StateSet::LEASED),
+            StateSet::NONE
+        );
+        assert!(UnobservedChanges::NOTHING.before(StateSet::PENDING).is(StateSet::WAITING));
     }
 
     #[test]
     fn a_lease_ends_as_the_log_says() {
-        let expired = Untold { unleased: States::PENDING.or(States::FAILED), ..Untold::NOTHING };
-        assert!(expired.after(States::CLAIMED).may_be(States::PENDING));
-        assert!(!expired.after(States::CLAIMED).may_be(States::COMPLETED));
-        assert!(Untold::NOTHING.after(States::CLAIMED).is(States::LEASED), "it lasts");
+        let expired = UnobservedChanges {
+            unleased: StateSet::PENDING.or(StateSet::FAILED),
+            ..UnobservedChanges::NOTHING
+        };
+        assert!(expired.after(StateSet::CLAIMED).may_be(StateSet::PENDING));
+        assert!(!expired.after(StateSet::CLAIMED).may_be(StateSet::COMPLETED));
+        assert!(
+            UnobservedChanges::NOTHING.after(StateSet::CLAIMED).is(StateSet::LEASED),
+            "it lasts"
+        );
     }
 
     #[test]
     fn names_are_those_of_the_wire() {
-        assert_eq!(States::named("pending"), Some(States::PENDING));
-        assert_eq!(States::named("expired"), Some(States::EXPIRED));
-        assert_eq!(States::named("absent"), None);
+        assert_eq!(StateSet::named("pending"), Some(StateSet::PENDING));
+        assert_eq!(StateSet::named("expired"), Some(StateSet::EXPIRED));
+        assert_eq!(StateSet::named("absent"), None);
     }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::queue::Traits;
+use super::queue::JobAttributes;
 
 /// The last grant of each share and job. Names are numbers.
 #[derive(Debug, Default)]
-pub(super) struct Line {
+pub(super) struct LastGrants {
     /// Whether any job has a share.
     pub(super) has_shares: bool,
     /// Whether some grants may be missing. Then no share's turn is certain, and no worker's free cores.
@@ -19,10 +19,15 @@ pub(super) struct Line {
     pub(super) held: BTreeMap<u32, BTreeSet<u32>>,
 }
 
-impl Line {
+impl LastGrants {
     /// Whether a share with a job ready since then certainly had its turn before the share of `job`. It did if the
     /// share of `job` was served since, and this one was not.
-    pub(super) fn goes_first(&self, share: Option<u32>, job: &Traits, ready_since: u64) -> bool {
+    pub(super) fn goes_first(
+        &self,
+        share: Option<u32>,
+        job: &JobAttributes,
+        ready_since: u64,
+    ) -> bool {
         let served = |share| self.served.get(&(job.queue, job.priority, share)).copied();
         !self.is_unclear
             && served(job.share).is_some_and(|last| {
@@ -31,7 +36,13 @@ impl Line {
     }
 
     /// A job is granted at this revision.
-    pub(super) fn note_grant(&mut self, job: u32, traits: &Traits, worker: Option<u32>, rev: u64) {
+    pub(super) fn note_grant(
+        &mut self,
+        job: u32,
+        traits: &JobAttributes,
+        worker: Option<u32>,
+        rev: u64,
+    ) {
         if self.has_shares {
             self.served.insert((traits.queue, traits.priority, traits.share), rev);
         }

@@ -8,12 +8,12 @@ use std::{
 use serde_json::Value;
 
 use super::{
-    job::{JobNotes, Life, Purges},
-    names::Names,
-    notes::{Claim, Replay, Use, wish},
-    openness::Openness,
-    queue::{Job, Queue, Traits},
-    states::States,
+    input::{Claim, LeaseUse, Replay, claim_filter},
+    job::{JobFacts, JobTimeline, PurgeRevisions},
+    names::NameInterner,
+    pause_state::PauseState,
+    queue::{Job, JobAttributes, QueueModel},
+    states::StateSet,
 };
 use crate::{
     checker::{Finding, FindingBuilder, Promise},
@@ -24,8 +24,8 @@ use crate::{
 /// A change at some revision.
 #[derive(Debug, Clone, Copy)]
 enum Change {
-    Job(u32, States),
-    Queue(u32, Openness),
+    Job(u32, StateSet),
+    Queue(u32, PauseState),
 }
 
 /// A grant that is known. Names are numbers.
@@ -40,7 +40,7 @@ struct Grant {
 
 /// A check of the queue after some revision.
 #[derive(Debug, Clone, Copy)]
-enum Check {
+enum PendingCheck {
     /// That this is granted next.
     Grant(Grant),
     /// That there is nothing for this claim.
@@ -59,18 +59,18 @@ pub(super) fn judge(mut replay: Replay, read: &FinalRead) -> Vec<Finding> {
         .collect();
     let grants = grants(&replay.claims, &logs, &mut replay.labels.workers);
     let holders = judge_holders(&replay.uses, &grants, &replay);
-    let (changes, jobs, Doubts { impossible, is_unclear }) = changes(&mut replay, &logs);
+    let (changes, jobs, Uncertainties { impossible, is_unclear }) = changes(&mut replay, &logs);
     let has_strangers = read.jobs().any(|(_, job)| replay.names.known(&job.work_id).is_none())
         || replay.has_past && replay.counts_others;
-    let mut sweep = Sweep {
-        queue: Queue::new(jobs),
+    let mut sweep = Replayer {
+        queue: QueueModel::new(jobs),
         replay,
         order: FindingBuilder::default(),
         counts: FindingBuilder::default(),
     };
     sweep.queue.line.is_unclear = is_unclear;
     sweep.run(&changes, &grants);
-    let Sweep { replay, order, counts, .. } = sweep;
+    let Replayer { replay, order, counts, .. } = sweep;
     let untested = impossible.map_or_else(
         || (order.counts.get("chosen") == 0).then(|| "no claim had a choice".to_owned()),
         |job| {
@@ -88,7 +88,7 @@ pub(super) fn judge(mut replay: Replay, read: &FinalRead) -> Vec<Finding> {
 }
 
 /// Every grant that is known, by job and token.
-fn grants(claims: &[Claim], logs: &[Option<&JobView>], workers: &mut Names) -> Vec<Grant> {
+fn grants(claims: &[Claim], logs: &[Option<&JobView>], workers: &mut NameInterner) -> Vec<Grant> {
     let mut grants = Vec::new();
     for (place, claim) in claims.iter().enumerate() {
         let Some(job) = claim.job else { continue };
@@ -109,9 +109,9 @@ fn grants(claims: &[Claim], logs: &[Option<&JobView>], workers: &mut Names) -> V
 }
 
 /// S7: no call was accepted under a token after the next grant of its job.
-fn judge_holders(uses: &[Use], grants: &[Grant], replay: &Replay) -> Finding {
+fn judge_holders(uses: &[LeaseUse], grants: &[Grant], replay: &Replay) -> Finding {
     let mut finding = FindingBuilder::default();
-    for Use { job, token, rev, operation } in uses {
+    for LeaseUse { job, token, rev, operation } in uses {
         let next = grants.partition_point(|grant| (grant.job, grant.token) <= (*job, *token));
         let next = grants.get(next).filter(|grant| grant.job == *job);
         let Some(Grant { token: newer, claim, .. }) = next else { continue };
@@ -135,7 +135,7 @@ fn judge_holders(uses: &[Use], grants: &[Grant], replay: &Replay) -> Finding {
 }
 
 /// The facts that the history leaves open.
-struct Doubts {
+struct Uncertainties {
     /// A job whose responses fit no order.
     impossible: Option<u32>,
     /// Whether grants may be missing that decide the turns of shares or the free cores of workers.
@@ -146,75 +146,76 @@ struct Doubts {
 fn changes(
     replay: &mut Replay,
     logs: &[Option<&JobView>],
-) -> (Vec<(u64, Change)>, Vec<Job>, Doubts) {
+) -> (Vec<(u64, Change)>, Vec<Job>, Uncertainties) {
     let mut changes: Vec<(u64, Change)> = Vec::new();
     let mut jobs = Vec::with_capacity(logs.len());
     let (mut impossible, mut is_unclear) = (None, false);
-    let traits = replay.jobs.iter().map(JobNotes::traits).filter(|traits| traits.share.is_some());
+    let traits = replay.jobs.iter().map(JobFacts::traits).filter(|traits| traits.share.is_some());
     let sharing: BTreeSet<Option<u32>> = traits.map(|traits| traits.queue).collect();
-    let is_placed = |traits: &Traits| {
+    let is_placed = |traits: &JobAttributes| {
         let may_share = traits.queue.is_none() && !sharing.is_empty();
         traits.needs.cores > 0 || may_share || sharing.contains(&traits.queue)
     };
     let purges: BTreeMap<u32, (Vec<u64>, bool)> = replay
         .queues
         .iter()
-        .map(|(queue, calls)| (*queue, (calls.purges(), calls.has_untold_purge())))
+        .map(|(queue, calls)| (*queue, (calls.purges(), calls.has_unobserved_purge())))
         .collect();
     let nowhere = (vec![], false);
     let anywhere = (vec![], !purges.is_empty());
     for ((number, notes), log) in (0..).zip(std::mem::take(&mut replay.jobs)).zip(logs) {
         let traits = notes.traits();
-        let (told, is_untold) =
+        let (told, is_unobserved) =
             traits.queue.map_or(&anywhere, |queue| purges.get(&queue).unwrap_or(&nowhere));
         jobs.push(Job {
             traits,
             added: notes.added(),
-            is_purged: *is_untold || !told.is_empty(),
-            states: States::ABSENT,
+            is_purged: *is_unobserved || !told.is_empty(),
+            states: StateSet::ABSENT,
             ready_since: 0,
         });
-        match notes.life(*log, &Purges { told, is_untold: *is_untold }) {
-            Life::Known(spans) => changes
+        match notes.life(*log, &PurgeRevisions { told, is_unobserved: *is_unobserved }) {
+            JobTimeline::Known(spans) => changes
                 .extend(spans.iter().map(|span| (span.from, Change::Job(number, span.states)))),
-            Life::Unclear => {
+            JobTimeline::Unclear => {
                 is_unclear |= is_placed(&traits);
-                changes.push((0, Change::Job(number, States::ANY)));
+                changes.push((0, Change::Job(number, StateSet::ANY)));
             }
-            Life::Impossible => {
+            JobTimeline::Impossible => {
                 is_unclear |= is_placed(&traits);
                 impossible = impossible.or(Some(number));
-                changes.push((0, Change::Job(number, States::ANY)));
+                changes.push((0, Change::Job(number, StateSet::ANY)));
             }
         }
     }
     for (queue, calls) in &replay.queues {
-        let openness = calls.changes().into_iter();
-        changes.extend(openness.map(|(at, openness)| (at, Change::Queue(*queue, openness))));
+        let pause_state = calls.changes().into_iter();
+        changes
+            .extend(pause_state.map(|(at, pause_state)| (at, Change::Queue(*queue, pause_state))));
     }
     // Stable: of several changes at one revision the last one counts.
     changes.sort_by_key(|(at, _)| *at);
-    (changes, jobs, Doubts { impossible, is_unclear })
+    (changes, jobs, Uncertainties { impossible, is_unclear })
 }
 
 /// The state of a running replay.
-struct Sweep {
+struct Replayer {
     replay: Replay,
-    queue: Queue,
+    queue: QueueModel,
     order: FindingBuilder,
     counts: FindingBuilder,
 }
 
-impl Sweep {
+impl Replayer {
     fn run(&mut self, changes: &[(u64, Change)], grants: &[Grant]) {
         let granted =
-            grants.iter().map(|grant| (grant.token.saturating_sub(1), Check::Grant(*grant)));
+            grants.iter().map(|grant| (grant.token.saturating_sub(1), PendingCheck::Grant(*grant)));
         let nothing =
             self.replay.claims.iter().enumerate().filter(|(_, claim)| claim.job.is_none());
-        let nothing = nothing.map(|(place, claim)| (claim.rev, Check::Nothing(place)));
+        let nothing = nothing.map(|(place, claim)| (claim.rev, PendingCheck::Nothing(place)));
         let counts = self.replay.counts.iter().enumerate();
-        let counts = counts.map(|(place, (rev, _))| (*rev, Check::Counts(place)));
-        let mut checks: Vec<(u64, Check)> = granted.chain(nothing).chain(counts).collect();
+        let counts = counts.map(|(place, (rev, _))| (*rev, PendingCheck::Counts(place)));
+        let mut checks: Vec<(u64, PendingCheck)> = granted.chain(nothing).chain(counts).collect();
         checks.sort_by_key(|(at, _)| *at);
         let mut changes = changes.iter().peekable();
         for (at, check) in checks {
@@ -222,19 +223,21 @@ impl Sweep {
                 self.queue.now = *from;
                 match *change {
                     Change::Job(job, states) => self.queue.set_job(job, states),
-                    Change::Queue(queue, openness) => self.queue.set_openness(queue, openness),
+                    Change::Queue(queue, pause_state) => {
+                        self.queue.set_pause_state(queue, pause_state)
+                    }
                 }
             }
             match check {
-                Check::Grant(Grant { job, token, claim, worker }) => {
+                PendingCheck::Grant(Grant { job, token, claim, worker }) => {
                     self.judge_group(job, claim);
                     if let Some(claim) = claim {
                         self.judge_choice(job, claim);
                     }
                     self.queue.note_grant(job, worker, token);
                 }
-                Check::Nothing(claim) => self.judge_nothing(claim),
-                Check::Counts(place) => self.judge_counts(place),
+                PendingCheck::Nothing(claim) => self.judge_nothing(claim),
+                PendingCheck::Counts(place) => self.judge_counts(place),
             }
         }
     }
@@ -254,18 +257,19 @@ impl Sweep {
     }
 
     fn judge_choice(&mut self, job: u32, claim: usize) {
-        let wish = wish(&self.replay.claims[claim].operation.invoke, &mut self.replay.labels);
-        if self.queue.lacks_needs(&wish, job) {
+        let filter =
+            claim_filter(&self.replay.claims[claim].operation.invoke, &mut self.replay.labels);
+        if self.queue.lacks_needs(&filter, job) {
             let name = self.replay.names.name(job);
             let sentence = format!("{name} was handed out to a worker that lacks what it needs");
             self.order.violate(&events(&self.replay.claims, Some(claim)), sentence);
         }
-        let mut others = self.queue.ready_for(&wish).filter(|(_, rank)| rank.job != job);
+        let mut others = self.queue.ready_for(&filter).filter(|(_, rank)| rank.job != job);
         if others.next().is_none() {
             return;
         }
         self.order.counts.add("chosen");
-        if let Some(other) = self.queue.passed_over(&wish, job) {
+        if let Some(other) = self.queue.passed_over(&filter, job) {
             let name = |job: u32| self.replay.names.name(job);
             let sentence =
                 format!("{} was handed out, and {} was before it", name(job), name(other));
@@ -274,9 +278,10 @@ impl Sweep {
     }
 
     fn judge_nothing(&mut self, claim: usize) {
-        let wish = wish(&self.replay.claims[claim].operation.invoke, &mut self.replay.labels);
+        let filter =
+            claim_filter(&self.replay.claims[claim].operation.invoke, &mut self.replay.labels);
         self.order.counts.add("empty");
-        let ready = self.queue.ready_for(&wish).next();
+        let ready = self.queue.ready_for(&filter).next();
         if let Some((_, rank)) = ready {
             let (name, rev) = (self.replay.names.name(rank.job), self.replay.claims[claim].rev);
             let sentence =

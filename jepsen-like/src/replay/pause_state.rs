@@ -10,7 +10,7 @@ use crate::history::{Event, EventKind, Operation, OperationKind};
 
 /// The state of a queue for claims.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Openness {
+pub(super) enum PauseState {
     #[default]
     Open,
     Paused,
@@ -19,11 +19,11 @@ pub(super) enum Openness {
 
 /// The calls on one queue.
 #[derive(Debug, Default)]
-pub(super) struct QueueCalls(Vec<Call>);
+pub(super) struct QueueCalls(Vec<QueueCall>);
 
 /// All tries of one call.
 #[derive(Debug)]
-struct Call {
+struct QueueCall {
     f: OperationKind,
     request: Option<String>,
     /// The greatest revision that had been answered when it was first asked.
@@ -36,7 +36,7 @@ struct Call {
     by: Option<u64>,
 }
 
-impl Call {
+impl QueueCall {
     /// From and up to which revision it may have taken effect, if that is not known exactly.
     fn blur(&self) -> Option<(u64, u64)> {
         let is_blurred = self.at.is_none() && (self.by.is_some() || self.open > 0);
@@ -46,11 +46,11 @@ impl Call {
 
 impl QueueCalls {
     pub(super) fn on_invoke(&mut self, invoke: &Event, latest: u64) {
-        let same = |call: &&mut Call| call.f == invoke.f && call.request == invoke.req;
+        let same = |call: &&mut QueueCall| call.f == invoke.f && call.request == invoke.req;
         let known = self.0.iter_mut().rev().find(same).filter(|_| invoke.req.is_some());
         match known {
             Some(call) => call.open += 1,
-            None => self.0.push(Call {
+            None => self.0.push(QueueCall {
                 f: invoke.f,
                 request: invoke.req.clone(),
                 asked_after: latest,
@@ -63,8 +63,9 @@ impl QueueCalls {
 
     pub(super) fn on_completion(&mut self, operation: &Operation) {
         let (invoke, completion) = (&operation.invoke, &operation.completion);
-        let same =
-            |call: &&mut Call| call.f == invoke.f && call.request == invoke.req && call.open > 0;
+        let same = |call: &&mut QueueCall| {
+            call.f == invoke.f && call.request == invoke.req && call.open > 0
+        };
         let Some(call) = self.0.iter_mut().rev().find(same) else { return };
         match (completion.kind, completion.rev) {
             // It found no job, so its revision is that of the change before it.
@@ -87,27 +88,27 @@ impl QueueCalls {
     }
 
     /// Whether it may have been purged at an unknown revision.
-    pub(super) fn has_untold_purge(&self) -> bool {
+    pub(super) fn has_unobserved_purge(&self) -> bool {
         self.0.iter().any(|call| call.f == OperationKind::Purge && call.blur().is_some())
     }
 
     /// The states of the queue, with the revision at which each begins. It begins open.
-    pub(super) fn changes(&self) -> Vec<(u64, Openness)> {
+    pub(super) fn changes(&self) -> Vec<(u64, PauseState)> {
         let calls = || self.0.iter().filter(|call| call.f != OperationKind::Purge);
-        let blurs: Vec<(u64, u64)> = calls().filter_map(Call::blur).collect();
+        let blurs: Vec<(u64, u64)> = calls().filter_map(QueueCall::blur).collect();
         let told = calls().filter_map(|call| {
             let is_paused = call.f == OperationKind::Pause;
-            Some((call.at?, if is_paused { Openness::Paused } else { Openness::Open }))
+            Some((call.at?, if is_paused { PauseState::Paused } else { PauseState::Open }))
         });
-        let mut changes: Vec<(u64, Openness)> = told
-            .map(|(at, openness)| {
+        let mut changes: Vec<(u64, PauseState)> = told
+            .map(|(at, pause_state)| {
                 let is_blurred = blurs.iter().any(|(from, to)| (*from..*to).contains(&at));
-                (at, if is_blurred { Openness::Unsure } else { openness })
+                (at, if is_blurred { PauseState::Unsure } else { pause_state })
             })
-            .chain(blurs.iter().map(|(from, _)| (*from, Openness::Unsure)))
+            .chain(blurs.iter().map(|(from, _)| (*from, PauseState::Unsure)))
             .collect();
         // At one revision what is unsure comes last, and so counts.
-        changes.sort_by_key(|(at, openness)| (*at, *openness == Openness::Unsure));
+        changes.sort_by_key(|(at, pause_state)| (*at, *pause_state == PauseState::Unsure));
         changes
     }
 }
@@ -135,7 +136,7 @@ mod tests {
                 invoke,
                 completion: event("ok", json!({"count": count})),
             });
-            (calls.purges(), calls.has_untold_purge())
+            (calls.purges(), calls.has_unobserved_purge())
         };
         assert_eq!(purges(2), (vec![7], false));
         assert_eq!(purges(0), (vec![], false));

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::Value;
 
 use super::{
-    job::{Content, JobNotes, Labels},
-    names::Names,
-    openness::QueueCalls,
-    queue::Wish,
-    sweep,
+    job::{JobFacts, JobSpec, NameTables},
+    names::NameInterner,
+    pause_state::QueueCalls,
+    queue::ClaimFilter,
+    replayer,
 };
 use crate::{
     checker::Finding,
@@ -23,10 +23,10 @@ const SET_UP_REVS: u64 = 8;
 /// Collects a history, and checks the promises that concern the whole queue: S7, S11 and S14.
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
-    pub(super) names: Names,
-    pub(super) labels: Labels,
+    pub(super) names: NameInterner,
+    pub(super) labels: NameTables,
     /// By the number of the job's name.
-    pub(super) jobs: Vec<JobNotes>,
+    pub(super) jobs: Vec<JobFacts>,
     /// Calls that are under way about a job whose add comes later.
     early: Vec<(String, OperationKind)>,
     /// By the number of the queue's name.
@@ -34,7 +34,7 @@ pub(crate) struct Replay {
     /// The greatest revision that was answered.
     latest: u64,
     pub(super) claims: Vec<Claim>,
-    pub(super) uses: Vec<Use>,
+    pub(super) uses: Vec<LeaseUse>,
     /// The responses with the counts, and their revisions.
     pub(super) counts: Vec<(u64, Operation)>,
     /// How many changes the calls could have made when the first revision was answered.
@@ -56,7 +56,7 @@ pub(super) struct Claim {
 
 /// An accepted call of a holder.
 #[derive(Debug)]
-pub(super) struct Use {
+pub(super) struct LeaseUse {
     pub(super) job: u32,
     pub(super) token: u64,
     pub(super) rev: u64,
@@ -79,13 +79,13 @@ impl Replay {
         self.asked += 1 + added.len() as u64;
         for (job, content) in added {
             let queue = invoke.q.as_deref().filter(|_| invoke.f == OperationKind::Add);
-            let content = Content::of(queue, content, &mut self.labels);
+            let content = JobSpec::of(queue, content, &mut self.labels);
             let number = self.names.number(job) as usize;
             if let Some(notes) = self.jobs.get_mut(number) {
                 notes.ask_again(content, invoke);
                 continue;
             }
-            let mut notes = JobNotes::new(content, invoke, self.latest);
+            let mut notes = JobFacts::new(content, invoke, self.latest);
             self.early.retain(|(about, f)| {
                 if about == job {
                     notes.on_invoke(*f);
@@ -151,7 +151,7 @@ impl Replay {
         for (job, content) in invoke.added_jobs() {
             let queue = invoke.q.as_deref().or_else(|| text(&completion.res, "queue"));
             let is_alone = invoke.f == OperationKind::Add;
-            let content = Content::of(queue.filter(|_| is_alone), content, &mut self.labels);
+            let content = JobSpec::of(queue.filter(|_| is_alone), content, &mut self.labels);
             let number = self.names.number(job) as usize;
             self.jobs[number].on_added(content, operation, is_alone);
         }
@@ -166,7 +166,7 @@ impl Replay {
                     && let Some(job) = self.names.known(job)
                     && !completion.is_duplicate()
                 {
-                    self.uses.push(Use { job, token, rev, operation: operation.clone() });
+                    self.uses.push(LeaseUse { job, token, rev, operation: operation.clone() });
                 }
             }
         }
@@ -186,17 +186,17 @@ impl Replay {
 
     /// The history is over.
     pub(crate) fn finish(self, read: &FinalRead) -> Vec<Finding> {
-        sweep::judge(self, read)
+        replayer::judge(self, read)
     }
 }
 
 /// The conditions of a claim.
-pub(super) fn wish(invoke: &Event, labels: &mut Labels) -> Wish {
-    let listed = |field: &str, names: &mut Names| -> Vec<u32> {
+pub(super) fn claim_filter(invoke: &Event, labels: &mut NameTables) -> ClaimFilter {
+    let listed = |field: &str, names: &mut NameInterner| -> Vec<u32> {
         let listed = invoke.args.get(field).and_then(Value::as_array);
         listed.into_iter().flatten().filter_map(Value::as_str).map(|it| names.number(it)).collect()
     };
-    Wish {
+    ClaimFilter {
         queues: listed("queues", &mut labels.queues),
         work_types: listed("work_types", &mut labels.work_types),
         worker: labels.workers.number(invoke.args["node_id"].as_str().unwrap_or_default()),
