@@ -16,7 +16,9 @@ use jepsen_like::history::{Event, EventKind, OperationError, OperationKind};
 use serde_json::{Map, Value, json};
 use tokio::time::{sleep, sleep_until};
 
-use super::{call::judged, downstream::Downstream, lengthen::lengthened, pace::Pace};
+use super::{
+    call::judged, downstream::DownstreamStore, long_texts::lengthened, rate_limiter::RateLimiter,
+};
 use crate::{
     http::{Connection, HttpResponse, TransportError, failure_of},
     monitor,
@@ -35,7 +37,7 @@ const REPEATS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long a client uses another node after its own one didn't respond. Otherwise all clients would end up at the same
 /// node, and its faults would look like those of the whole cluster.
-const AWAY: Duration = Duration::from_secs(2);
+const FALLBACK_TIME: Duration = Duration::from_secs(2);
 /// How long an idle connection stays usable. A stopping node announces this in its responses for half a second before
 /// it closes idle connections, so an older idle connection may close during the next call.
 const IDLE_MAX: Duration = Duration::from_millis(400);
@@ -44,7 +46,7 @@ const IDLE_MAX: Duration = Duration::from_millis(400);
 const BARRIER: &str = "barrier";
 
 /// The context that all clients of a run share.
-pub(crate) struct Scene {
+pub(crate) struct ClientContext {
     pub(crate) recorder: Arc<Recorder>,
     /// The names and addresses of the nodes.
     pub(crate) nodes: Vec<(String, SocketAddr)>,
@@ -66,10 +68,10 @@ pub(crate) struct Scene {
     /// Whether to stop starting new calls.
     pub(crate) is_over: AtomicBool,
     pub(crate) board: Arc<Board>,
-    pub(crate) downstream: Downstream,
+    pub(crate) downstream: DownstreamStore,
 }
 
-impl Scene {
+impl ClientContext {
     /// For clients that have the cluster to themselves, with any workload.
     pub(crate) fn new(
         recorder: &Arc<Recorder>,
@@ -90,7 +92,7 @@ impl Scene {
             knows_next: false,
             is_over: AtomicBool::new(false),
             board: Arc::default(),
-            downstream: Downstream::default(),
+            downstream: DownstreamStore::default(),
         }
     }
 
@@ -129,8 +131,8 @@ impl Scene {
 }
 
 /// A client that records its calls in the history.
-pub(crate) struct Caller {
-    pub(super) scene: Arc<Scene>,
+pub(crate) struct RecordingClient {
+    pub(super) context: Arc<ClientContext>,
     pub(super) random: SeededRng,
     /// Unique among the clients.
     pub(super) name: String,
@@ -146,34 +148,34 @@ pub(crate) struct Caller {
     /// When its last attempt ended, ns.
     pub(super) ended: u64,
     made: u64,
-    pace: Pace,
+    limiter: RateLimiter,
 }
 
 /// The outcome of a call. Failures have a name for the counts.
-pub(super) enum Ending {
+pub(super) enum CallOutcome {
     Ok(Value),
     Fail(String),
     Info(String),
 }
 
-impl Caller {
+impl RecordingClient {
     /// Makes one operation every `period` on average.
-    pub(crate) fn new(scene: &Arc<Scene>, number: usize, period: Duration) -> Self {
-        let seed = scene.seed.wrapping_mul(1_000_003).wrapping_add(number as u64);
-        let home = number % scene.nodes.len();
+    pub(crate) fn new(context: &Arc<ClientContext>, number: usize, period: Duration) -> Self {
+        let seed = context.seed.wrapping_mul(1_000_003).wrapping_add(number as u64);
+        let home = number % context.nodes.len();
         Self {
-            scene: Arc::clone(scene),
+            context: Arc::clone(context),
             random: SeededRng::of(seed),
-            name: format!("{}c{number}", scene.prefix),
+            name: format!("{}c{number}", context.prefix),
             home,
             at: home,
             left: None,
             connection: None,
             token: None,
-            process: scene.recorder.process(),
+            process: context.recorder.process(),
             ended: 0,
             made: 0,
-            pace: Pace::new(period, Instant::now()),
+            limiter: RateLimiter::new(period, Instant::now()),
         }
     }
 
@@ -181,11 +183,11 @@ impl Caller {
     /// time.
     pub(crate) async fn write_through(mut self, node: usize, limit: Duration) -> bool {
         let begun = Instant::now();
-        let queue = format!("{}{BARRIER}", self.scene.prefix);
+        let queue = format!("{}{BARRIER}", self.context.prefix);
         let call = Call::add(&queue, &format!("{}-barrier", self.name), json!({"payload": 1}));
         while begun.elapsed() < limit {
             self.at = node;
-            if self.connect().await && matches!(self.attempt(&call).await, Ending::Ok(_)) {
+            if self.connect().await && matches!(self.attempt(&call).await, CallOutcome::Ok(_)) {
                 return true;
             }
             sleep(PAUSE).await;
@@ -195,53 +197,57 @@ impl Caller {
 
     /// Connects to the client's current node. Returns whether the node accepted the connection.
     pub(super) async fn connect(&mut self) -> bool {
-        let connection = self.scene.connect(self.at).await.ok();
+        let connection = self.context.connect(self.at).await.ok();
         self.connection = connection.map(|connection| (connection, Instant::now()));
         self.connection.is_some()
     }
 
     /// Runs as a producer until the run is over.
     pub(super) async fn produce(mut self) {
-        self.token.clone_from(&self.scene.work_token);
+        self.token.clone_from(&self.context.work_token);
         while self.rest().await {
-            let habits = self.scene.workload.habits(&mut self.random);
+            let habits = self.context.workload.habits(&mut self.random);
             workload::produce(&mut self, habits).await;
         }
     }
 
     /// Works until the run is over.
     pub(super) async fn work(mut self) {
-        self.token.clone_from(&self.scene.work_token);
+        self.token.clone_from(&self.context.work_token);
         while self.rest().await {
-            let habits = self.scene.workload.habits(&mut self.random);
+            let habits = self.context.workload.habits(&mut self.random);
             workload::work(&mut self, habits).await;
         }
     }
 
     /// Waits until the next operation is due. Returns `false` when the run is over.
     pub(super) async fn rest(&mut self) -> bool {
-        let due = self.pace.due(Instant::now(), &mut self.random);
+        let due = self.limiter.due(Instant::now(), &mut self.random);
         sleep_until(due.into()).await;
         !self.is_over()
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.scene.is_over.load(Ordering::Relaxed)
+        self.context.is_over.load(Ordering::Relaxed)
     }
 
     /// Makes a call, and repeats it under the same identity while its outcome is unknown.
-    pub(super) async fn ask(&mut self, call: &Call) -> Ending {
+    pub(super) async fn ask(&mut self, call: &Call) -> CallOutcome {
         self.ask_both(call, None).await.0
     }
 
     /// Makes a call like `ask`, perhaps with a claim in the same request. Returns the job that the claim got, too.
-    async fn ask_both(&mut self, call: &Call, claim: Option<&Call>) -> (Ending, Option<Value>) {
-        if self.left.is_some_and(|left| left.elapsed() > AWAY) {
+    async fn ask_both(
+        &mut self,
+        call: &Call,
+        claim: Option<&Call>,
+    ) -> (CallOutcome, Option<Value>) {
+        if self.left.is_some_and(|left| left.elapsed() > FALLBACK_TIME) {
             (self.at, self.left, self.connection) = (self.home, None, None);
         }
         let mut both = self.attempt_both(call, claim).await;
         for _ in 0..REPEATS {
-            if !matches!(both.0, Ending::Info(_)) {
+            if !matches!(both.0, CallOutcome::Info(_)) {
                 break;
             }
             both = self.attempt_both(call, claim).await;
@@ -251,22 +257,27 @@ impl Caller {
 
     /// Makes one recorded try. It starts when a node has accepted the connection, because a node that refuses it gets
     /// no call.
-    pub(super) async fn attempt(&mut self, call: &Call) -> Ending {
+    pub(super) async fn attempt(&mut self, call: &Call) -> CallOutcome {
         self.attempt_both(call, None).await.0
     }
 
-    async fn attempt_both(&mut self, call: &Call, claim: Option<&Call>) -> (Ending, Option<Value>) {
-        let longer = self.scene.has_long_texts.then(|| lengthened(call, self.scene.seed)).flatten();
+    async fn attempt_both(
+        &mut self,
+        call: &Call,
+        claim: Option<&Call>,
+    ) -> (CallOutcome, Option<Value>) {
+        let longer =
+            self.context.has_long_texts.then(|| lengthened(call, self.context.seed)).flatten();
         let call = longer.as_ref().unwrap_or(call);
         let connection = self.connection().await;
         let invoke = self.event(call, EventKind::Invoke);
-        self.scene.recorder.record(Event { args: call.args.clone(), ..invoke.clone() });
+        self.context.recorder.record(Event { args: call.args.clone(), ..invoke.clone() });
         let (mut sent, mut claiming) = (call.clone(), None);
         if let Some(claim) = claim {
             // In the history it is an operation of its own, and so has a process of its own.
-            let process = self.scene.recorder.process();
+            let process = self.context.recorder.process();
             let invoke = Event { process, ..self.event(claim, EventKind::Invoke) };
-            self.scene.recorder.record(Event { args: claim.args.clone(), ..invoke.clone() });
+            self.context.recorder.record(Event { args: claim.args.clone(), ..invoke.clone() });
             sent.body["next"] = claim.body.clone();
             claiming = Some(invoke);
         }
@@ -275,7 +286,7 @@ impl Caller {
             Err(error) => Err(error),
         };
         if !matches!(result, Err(TransportError::NotConnected)) {
-            self.pace.count();
+            self.limiter.count();
         }
         let failure = failure_of(&result);
         let (kind, err, mut body) = judged(call.f, result);
@@ -285,12 +296,12 @@ impl Caller {
         let next = claiming.and_then(|invoke| {
             let claimed = claimed_next(invoke, kind, event.err.as_ref(), &mut body);
             let work = (claimed.kind == EventKind::Ok).then(|| claimed.res.clone());
-            self.scene.recorder.record(claimed);
+            self.context.recorder.record(claimed);
             work
         });
         let res = match call.f {
             OperationKind::Claim => body["work"].take(),
-            OperationKind::Status => self.scene.own_counts(&body),
+            OperationKind::Status => self.context.own_counts(&body),
             // The rest of it stands in the fields of the event, and a long run has very many of these.
             OperationKind::Complete | OperationKind::Start if body["duplicate"] != true => {
                 Value::Null
@@ -298,7 +309,7 @@ impl Caller {
             _ => body,
         };
         if kind == EventKind::Ok {
-            self.scene.long_texts.fetch_add(longer.is_some().into(), Ordering::Relaxed);
+            self.context.long_texts.fetch_add(longer.is_some().into(), Ordering::Relaxed);
             event.rev = rev;
             if matches!(call.f, OperationKind::Claim | OperationKind::Add) {
                 event.job = res["work_id"].as_str().map(str::to_owned);
@@ -308,13 +319,13 @@ impl Caller {
             }
             event.res.clone_from(&res);
         }
-        self.ended = self.scene.recorder.record(event);
+        self.ended = self.context.recorder.record(event);
         let ending = match kind {
-            EventKind::Ok => Ending::Ok(res),
-            EventKind::Fail => Ending::Fail(failure.unwrap_or_default()),
+            EventKind::Ok => CallOutcome::Ok(res),
+            EventKind::Fail => CallOutcome::Fail(failure.unwrap_or_default()),
             EventKind::Info | EventKind::Invoke => {
-                self.process = self.scene.recorder.process();
-                Ending::Info(failure.unwrap_or_default())
+                self.process = self.context.recorder.process();
+                CallOutcome::Info(failure.unwrap_or_default())
             }
         };
         (ending, next)
@@ -325,7 +336,7 @@ impl Caller {
             i: 0,
             t: 0,
             process: self.process,
-            node: self.scene.nodes[self.at].0.clone(),
+            node: self.context.nodes[self.at].0.clone(),
             kind,
             f: call.f,
             req: call.request.clone(),
@@ -352,8 +363,8 @@ impl Caller {
             Some((kept, since)) if since.elapsed() < IDLE_MAX => return Ok(kept),
             _ => {}
         }
-        for _ in 0..self.scene.nodes.len() {
-            match self.scene.connect(self.at).await {
+        for _ in 0..self.context.nodes.len() {
+            match self.context.connect(self.at).await {
                 Ok(connection) => return Ok(connection.with_token(self.token.clone())),
                 Err(_) => self.leave(),
             }
@@ -382,7 +393,7 @@ impl Caller {
     }
 
     fn leave(&mut self) {
-        self.at = (self.at + 1) % self.scene.nodes.len();
+        self.at = (self.at + 1) % self.context.nodes.len();
         self.left.get_or_insert_with(Instant::now);
     }
 }
@@ -414,13 +425,13 @@ fn claimed_next(
     }
 }
 
-impl Client for Caller {
+impl Client for RecordingClient {
     fn random(&mut self) -> &mut SeededRng {
         &mut self.random
     }
 
     fn board(&self) -> Arc<Board> {
-        Arc::clone(&self.scene.board)
+        Arc::clone(&self.context.board)
     }
 
     fn name(&self) -> &str {
@@ -433,11 +444,11 @@ impl Client for Caller {
     }
 
     fn prefix(&self) -> &str {
-        &self.scene.prefix
+        &self.context.prefix
     }
 
     fn is_alone(&self) -> bool {
-        self.scene.is_alone
+        self.context.is_alone
     }
 
     fn now_ms(&self) -> u64 {
@@ -447,13 +458,13 @@ impl Client for Caller {
 
     async fn execute(&mut self, call: &Call) -> Option<Value> {
         match self.ask(call).await {
-            Ending::Ok(answer) => Some(answer),
-            Ending::Fail(_) | Ending::Info(_) => None,
+            CallOutcome::Ok(answer) => Some(answer),
+            CallOutcome::Fail(_) | CallOutcome::Info(_) => None,
         }
     }
 
     fn claims_next(&mut self) -> bool {
-        self.scene.knows_next && self.random.below(2) == 0
+        self.context.knows_next && self.random.below(2) == 0
     }
 
     async fn execute_with_claim(&mut self, end: &Call, claim: &Call) -> Option<Value> {
@@ -465,7 +476,7 @@ impl Client for Caller {
     }
 
     fn on_result(&self, job: &str, token: u64, request: &str) {
-        let Scene { downstream, recorder, .. } = &*self.scene;
+        let ClientContext { downstream, recorder, .. } = &*self.context;
         downstream.write(recorder, job, token, &self.name, request);
     }
 }

@@ -8,9 +8,9 @@ use crate::recorder::Recorder;
 
 /// By job: the greatest token so far.
 #[derive(Default)]
-pub(crate) struct Downstream(Mutex<BTreeMap<String, u64>>);
+pub(crate) struct DownstreamStore(Mutex<BTreeMap<String, u64>>);
 
-impl Downstream {
+impl DownstreamStore {
     /// Offers a write to the register of a job, and records the result.
     pub(super) fn write(&self, recorder: &Recorder, job: &str, tok: u64, by: &str, req: &str) {
         let mut seen = self.0.lock().expect("nobody panics under this lock");

@@ -16,15 +16,15 @@ use jepsen_like::{history::OperationKind, workload::Call};
 use serde_json::{Value, json};
 
 use super::{
-    PAYLOAD_BYTES, Requests,
-    caller::{Caller, Scene},
-    crowd::Crowd,
+    PAYLOAD_BYTES, RequestCounts,
+    caller::{ClientContext, RecordingClient},
+    pool::ClientPool,
 };
 use crate::{exit::RunError, http::failure_of, recorder::Recorder};
 
 /// The jobs that all loads of a cluster have completed.
 #[derive(Debug, Default)]
-pub(crate) struct Completed {
+pub(crate) struct CompletedJobs {
     /// The number of the next job.
     next: AtomicU64,
     jobs: Mutex<HashSet<String>>,
@@ -32,7 +32,7 @@ pub(crate) struct Completed {
     twice: AtomicU64,
 }
 
-impl Completed {
+impl CompletedJobs {
     /// Records a completion that wasn't reported as a duplicate.
     fn on_completed(&self, job: &str) {
         let is_first =
@@ -48,35 +48,37 @@ impl Completed {
 }
 
 /// A running load.
-pub(crate) struct Load {
+pub(crate) struct LoadGenerator {
     begun: Instant,
-    requests: Arc<Mutex<Requests>>,
-    crowd: Crowd,
+    requests: Arc<Mutex<RequestCounts>>,
+    pool: ClientPool,
 }
 
-impl Load {
+impl LoadGenerator {
     /// Starts this many clients, spread over these nodes.
     pub(crate) fn start(
         recorder: &Arc<Recorder>,
         nodes: Vec<(String, SocketAddr)>,
         clients: u16,
-        completed: &Arc<Completed>,
+        completed: &Arc<CompletedJobs>,
     ) -> Result<Option<Self>, RunError> {
         if clients == 0 {
             return Ok(None);
         }
-        let scene =
-            Arc::new(Scene { prefix: "load-".to_owned(), ..Scene::new(recorder, nodes, 0) });
-        let requests = Arc::<Mutex<Requests>>::default();
+        let context = Arc::new(ClientContext {
+            prefix: "load-".to_owned(),
+            ..ClientContext::new(recorder, nodes, 0)
+        });
+        let requests = Arc::<Mutex<RequestCounts>>::default();
         let (completed, counted) = (Arc::clone(completed), Arc::clone(&requests));
-        let crowd = Crowd::of(&scene, move |scene| {
+        let pool = ClientPool::of(&context, move |context| {
             let client = |number| {
-                let caller = Caller::new(scene, number, Duration::ZERO);
+                let caller = RecordingClient::new(context, number, Duration::ZERO);
                 tokio::task::spawn_local(caller.load(Arc::clone(&completed), Arc::clone(&counted)))
             };
             (0..clients.into()).map(client).collect()
         })?;
-        Ok(Some(Self { begun: Instant::now(), requests, crowd }))
+        Ok(Some(Self { begun: Instant::now(), requests, pool }))
     }
 
     /// The successful requests per second so far.
@@ -87,14 +89,14 @@ impl Load {
     }
 
     /// Stops sending, waits for the responses, and returns the results of all requests.
-    pub(crate) fn finish(self) -> Requests {
-        drop(self.crowd);
+    pub(crate) fn finish(self) -> RequestCounts {
+        drop(self.pool);
         std::mem::take(&mut self.requests.lock().expect("nobody panics under this lock"))
     }
 }
 
-impl Caller {
-    async fn load(mut self, completed: Arc<Completed>, requests: Arc<Mutex<Requests>>) {
+impl RecordingClient {
+    async fn load(mut self, completed: Arc<CompletedJobs>, requests: Arc<Mutex<RequestCounts>>) {
         while !self.is_over() {
             let number = completed.next.fetch_add(1, Ordering::Relaxed);
             let payload = json!({"payload": "x".repeat(PAYLOAD_BYTES)});
@@ -118,7 +120,7 @@ impl Caller {
     }
 
     /// Makes one counted try. Returns the body of a success.
-    async fn request(&mut self, call: &Call, requests: &Mutex<Requests>) -> Option<Value> {
+    async fn request(&mut self, call: &Call, requests: &Mutex<RequestCounts>) -> Option<Value> {
         let result = self.send(call).await;
         let failure = failure_of(&result);
         let has_failed = failure.is_some();
@@ -133,7 +135,7 @@ mod tests {
 
     #[test]
     fn a_job_that_two_calls_completed_is_noticed() {
-        let completed = Completed::default();
+        let completed = CompletedJobs::default();
         for job in ["load-1", "load-2"] {
             completed.on_completed(job);
         }

@@ -11,22 +11,22 @@
 
 mod call;
 mod caller;
-mod crowd;
 mod downstream;
-mod lengthen;
+mod final_reader;
 mod load;
+mod long_texts;
 mod operator;
-mod pace;
-mod questions;
+mod pool;
+mod rate_limiter;
 mod requests;
 mod writer;
 
-pub(crate) use caller::Scene;
-pub(crate) use crowd::Crowd;
-pub(crate) use load::{Completed, Load};
-pub(crate) use questions::Questions;
-pub(crate) use requests::Requests;
-pub(crate) use writer::{Write, Writer, first_after, pauses};
+pub(crate) use caller::ClientContext;
+pub(crate) use final_reader::FinalReader;
+pub(crate) use load::{CompletedJobs, LoadGenerator};
+pub(crate) use pool::ClientPool;
+pub(crate) use requests::RequestCounts;
+pub(crate) use writer::{ProbeWrite, ProbeWriter, first_after, pauses};
 
 /// The bytes of a job of the writer or the load.
 const PAYLOAD_BYTES: usize = 128;

@@ -13,7 +13,7 @@ use jepsen_like::{
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::caller::{Caller, Ending};
+use super::caller::{CallOutcome, RecordingClient};
 
 /// States in which a job is not finished.
 const OPEN: [&str; 5] = ["scheduled", "blocked", "pending", "claimed", "running"];
@@ -22,9 +22,9 @@ const PAUSED_MS: u64 = 1_000;
 /// How long the operator repeats an old purge: less than a node remembers it.
 const REPEATED: Duration = Duration::from_mins(1);
 /// How often the operator retries to resume a queue.
-const INSISTS: usize = 20;
+const RESUME_ATTEMPTS: usize = 20;
 
-impl Caller {
+impl RecordingClient {
     /// Until the run is over; then no queue is paused.
     pub(super) async fn operate(mut self) {
         let mut purges: Vec<(Instant, Call)> = Vec::new();
@@ -34,7 +34,7 @@ impl Caller {
                 0..=2 => self.pause().await,
                 3 => {
                     let purge = self.on_some_queue(OperationKind::Purge);
-                    if matches!(self.ask(&purge).await, Ending::Ok(_)) {
+                    if matches!(self.ask(&purge).await, CallOutcome::Ok(_)) {
                         purges.push((Instant::now(), purge));
                     }
                 }
@@ -52,11 +52,11 @@ impl Caller {
     }
 
     async fn count(&mut self) {
-        let call = Call::status(&self.scene.prefix);
-        let Ending::Ok(status) = self.ask(&call).await else { return };
+        let call = Call::status(&self.context.prefix);
+        let CallOutcome::Ok(status) = self.ask(&call).await else { return };
         let queues = status["queues"].as_object().into_iter().flatten();
         let open = queues.map(|(queue, counts)| (queue.clone(), open(counts)));
-        self.scene.board.on_counts(open.collect::<BTreeMap<_, _>>());
+        self.context.board.on_counts(open.collect::<BTreeMap<_, _>>());
     }
 
     async fn pause(&mut self) {
@@ -64,17 +64,17 @@ impl Caller {
         self.ask(&pause).await;
         sleep(Duration::from_millis(self.random.below(PAUSED_MS))).await;
         let queue = pause.queue.expect("it is of a queue");
-        for _ in 0..INSISTS {
+        for _ in 0..RESUME_ATTEMPTS {
             let resume = Call::on_queue(OperationKind::Resume, &queue, self.fresh());
-            if matches!(self.ask(&resume).await, Ending::Ok(_)) {
+            if matches!(self.ask(&resume).await, CallOutcome::Ok(_)) {
                 return;
             }
         }
     }
 
     fn on_some_queue(&mut self, f: OperationKind) -> Call {
-        let habits = self.scene.workload.habits(&mut self.random);
-        let queue = format!("{}{}", self.scene.prefix, self.random.one_of(habits.queues));
+        let habits = self.context.workload.habits(&mut self.random);
+        let queue = format!("{}{}", self.context.prefix, self.random.one_of(habits.queues));
         let request = self.fresh();
         Call::on_queue(f, &queue, request)
     }

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 /// The number of successes, and of failures by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Requests {
+pub(crate) struct RequestCounts {
     pub(crate) ok: u64,
     pub(crate) failed: BTreeMap<String, u64>,
 }
 
-impl Requests {
+impl RequestCounts {
     pub(crate) fn count(&mut self, failure: Option<String>) {
         match failure {
             None => self.ok += 1,
@@ -41,7 +41,7 @@ impl Requests {
     }
 }
 
-impl fmt::Display for Requests {
+impl fmt::Display for RequestCounts {
     /// The failed ones.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let colon = if self.failed.is_empty() { "" } else { ": " };
@@ -55,15 +55,15 @@ mod tests {
 
     #[test]
     fn failures_are_counted_by_what_they_are() {
-        let mut once = Requests::default();
+        let mut once = RequestCounts::default();
         once.count(None);
         once.count(Some("timed out".to_owned()));
-        let mut sum = Requests::default();
+        let mut sum = RequestCounts::default();
         sum.count(Some("503 no_leader".to_owned()));
         sum.add(&once);
         sum.add(&once);
         assert_eq!((sum.ok, sum.failures()), (2, 3));
         assert_eq!(sum.to_string(), "3: 1 × 503 no_leader, 2 × timed out");
-        assert_eq!(Requests::default().to_string(), "0");
+        assert_eq!(RequestCounts::default().to_string(), "0");
     }
 }

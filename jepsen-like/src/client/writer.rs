@@ -20,7 +20,7 @@ use tokio::{task::JoinSet, time::sleep_until};
 
 use super::{
     PAYLOAD_BYTES,
-    caller::{Caller, Ending, Scene},
+    caller::{CallOutcome, ClientContext, RecordingClient},
 };
 use crate::{background::BackgroundThread, exit::RunError, recorder::Recorder};
 
@@ -29,15 +29,15 @@ use crate::{background::BackgroundThread, exit::RunError, recorder::Recorder};
 const ROUND: Duration = Duration::from_millis(320);
 
 /// A running writer. It writes through one node.
-pub(crate) struct Writer {
+pub(crate) struct ProbeWriter {
     pub(crate) node: String,
-    writes: Arc<Mutex<Vec<Write>>>,
+    writes: Arc<Mutex<Vec<ProbeWrite>>>,
     background: BackgroundThread,
 }
 
 /// One write. Times are ns of the history.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Write {
+pub(crate) struct ProbeWrite {
     pub(crate) due: u64,
     pub(crate) sent: u64,
     /// When it was answered, or it was known that it will not be.
@@ -47,18 +47,18 @@ pub(crate) struct Write {
 }
 
 /// The pauses between the acknowledgements that there were by this time.
-pub(crate) fn pauses(writes: &[Write], until: u64) -> WriteGaps {
+pub(crate) fn pauses(writes: &[ProbeWrite], until: u64) -> WriteGaps {
     let acknowledged = writes.iter().filter(|write| write.failure.is_none());
     WriteGaps::of(acknowledged.map(|write| write.ended).filter(|ended| *ended <= until))
 }
 
 /// When the first write was acknowledged that was sent after this.
-pub(crate) fn first_after(writes: &[Write], sent: u64) -> Option<u64> {
+pub(crate) fn first_after(writes: &[ProbeWrite], sent: u64) -> Option<u64> {
     let later = writes.iter().filter(|write| write.failure.is_none() && write.sent > sent);
     later.map(|write| write.ended).min()
 }
 
-impl Writer {
+impl ProbeWriter {
     /// Starts it; when this returns its connections are open and its first write is due. The names of its jobs begin with
     /// `prefix`.
     pub(crate) fn start(
@@ -68,22 +68,22 @@ impl Writer {
         prefix: String,
     ) -> Result<Self, RunError> {
         let label = node.0.clone();
-        let scene = Arc::new(Scene { prefix, ..Scene::new(recorder, [node], 0) });
-        let writes = Arc::<Mutex<Vec<Write>>>::default();
+        let context = Arc::new(ClientContext { prefix, ..ClientContext::new(recorder, [node], 0) });
+        let writes = Arc::<Mutex<Vec<ProbeWrite>>>::default();
         let (connected, is_connected) = mpsc::channel();
         let written = Arc::clone(&writes);
         let background = BackgroundThread::start_async("writer", move |is_over| async move {
             let mut idle = VecDeque::new();
             for number in 0..(ROUND.as_millis() / every.as_millis().max(1)).max(1) {
                 let number = usize::try_from(number).expect("few");
-                let mut caller = Caller::new(&scene, number, every);
+                let mut caller = RecordingClient::new(&context, number, every);
                 if !caller.connect().await {
                     return;
                 }
                 idle.push_back(caller);
             }
             let _ = connected.send(());
-            write_on_time(&scene, every, &written, idle, &is_over).await;
+            write_on_time(&context, every, &written, idle, &is_over).await;
         })?;
         let failed = || RunError::Cluster(format!("the writer cannot connect to {label}"));
         is_connected.recv().map_err(|_| failed())?;
@@ -91,22 +91,22 @@ impl Writer {
     }
 
     /// Calls a function with the writes so far.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&[Write]) -> T) -> T {
+    pub(crate) fn look<T>(&self, look: impl FnOnce(&[ProbeWrite]) -> T) -> T {
         look(&self.writes.lock().expect("the writer does not panic under this lock"))
     }
 
     /// Sends nothing more, waits for the responses, and gives all writes.
-    pub(crate) fn finish(self) -> Vec<Write> {
+    pub(crate) fn finish(self) -> Vec<ProbeWrite> {
         self.background.finish();
         std::mem::take(&mut self.writes.lock().expect("the writer does not panic under this lock"))
     }
 }
 
 async fn write_on_time(
-    scene: &Arc<Scene>,
+    context: &Arc<ClientContext>,
     every: Duration,
-    writes: &Arc<Mutex<Vec<Write>>>,
-    idle: VecDeque<Caller>,
+    writes: &Arc<Mutex<Vec<ProbeWrite>>>,
+    idle: VecDeque<RecordingClient>,
     is_over: &AtomicBool,
 ) {
     let (begun, kept) = (Instant::now(), idle.len());
@@ -118,22 +118,22 @@ async fn write_on_time(
         if is_over.load(Ordering::Relaxed) {
             break;
         }
-        let (due, sent) = (scene.recorder.at(due), scene.recorder.at(Instant::now()));
+        let (due, sent) = (context.recorder.at(due), context.recorder.at(Instant::now()));
         // Takes the connection that was idle for the longest time, so that none is idle for long.
         let next = idle.borrow_mut().pop_front();
-        let mut caller = next.unwrap_or_else(|| Caller::new(scene, kept, every));
+        let mut caller = next.unwrap_or_else(|| RecordingClient::new(context, kept, every));
         let add = Call::add(
             "failover",
-            &format!("{}{number}", scene.prefix),
+            &format!("{}{number}", context.prefix),
             json!({"payload": "x".repeat(PAYLOAD_BYTES)}),
         );
         let (idle, writes) = (Rc::clone(&idle), Arc::clone(writes));
         under_way.spawn_local(async move {
             let failure = match caller.attempt(&add).await {
-                Ending::Ok(_) => None,
-                Ending::Fail(why) | Ending::Info(why) => Some(why),
+                CallOutcome::Ok(_) => None,
+                CallOutcome::Fail(why) | CallOutcome::Info(why) => Some(why),
             };
-            let write = Write { due, sent, ended: caller.ended, failure };
+            let write = ProbeWrite { due, sent, ended: caller.ended, failure };
             writes.lock().expect("nobody panics under this lock").push(write);
             let mut idle = idle.borrow_mut();
             if idle.len() < kept {
@@ -153,8 +153,8 @@ mod tests {
     // cluster took new ones.
     #[test]
     fn the_first_write_after_a_fault_was_sent_under_it() {
-        let write = |sent, ended| Write { due: sent, sent, ended, failure: None };
-        let failed = Write { failure: Some("503 no_leader".to_owned()), ..write(110, 120) };
+        let write = |sent, ended| ProbeWrite { due: sent, sent, ended, failure: None };
+        let failed = ProbeWrite { failure: Some("503 no_leader".to_owned()), ..write(110, 120) };
         let writes = [write(95, 104), write(101, 103), write(106, 140), write(111, 139), failed];
         assert_eq!(first_after(&writes, 105), Some(139));
         assert_eq!(first_after(&writes[..2], 105), None);

@@ -18,7 +18,7 @@ use super::{
     run::BASELINE,
 };
 use crate::{
-    client::{Crowd, Questions, Scene},
+    client::{ClientContext, ClientPool, FinalReader},
     exit::RunError,
     measure::Machine,
     nemesis::Choice,
@@ -47,32 +47,35 @@ pub(super) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
     let recorder = Arc::new(Recorder::new(&folder, begun)?);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let nodes = attach.addr.iter().map(|node| (node.name.clone(), node.address));
-    let scene = Arc::new(Scene {
+    let context = Arc::new(ClientContext {
         token: attach.token()?,
         workload: arguments.workload,
         prefix: format!("jepsen-{:x}-", now.as_millis()),
         is_alone: false,
-        ..Scene::new(&recorder, nodes, seed)
+        ..ClientContext::new(&recorder, nodes, seed)
     });
-    let mut questions = Questions::new(&scene)?;
-    let version = questions.ask(0, "/status")?["version"].as_str().unwrap_or("?").to_owned();
-    let first_term = greatest_term(&scene, &mut questions)?;
-    print_progress(&format!("queue {version}; all names of this run start with {}", scene.prefix));
-    let crowd = Crowd::start(&scene, Crowd::SIZE, arguments.rate)?;
+    let mut reader = FinalReader::new(&context)?;
+    let version = reader.ask(0, "/status")?["version"].as_str().unwrap_or("?").to_owned();
+    let first_term = greatest_term(&context, &mut reader)?;
+    print_progress(&format!(
+        "queue {version}; all names of this run start with {}",
+        context.prefix
+    ));
+    let pool = ClientPool::start(&context, ClientPool::SIZE, arguments.rate)?;
     let happened = go_wrong(arguments, seed, begun);
     let seconds = begun.elapsed().as_secs_f64();
-    drop(crowd);
+    drop(pool);
     std::thread::sleep(HELD);
     print_progress(
         "final read: writing through each node, then reading every job of this run from each node",
     );
-    let result = questions.write_through_each().and_then(|()| questions.read_each());
-    leave_nothing(&scene, &mut questions);
+    let result = reader.write_through_each().and_then(|()| reader.read_each());
+    leave_nothing(&context, &mut reader);
     result?;
-    let terms_begun = greatest_term(&scene, &mut questions)?.saturating_sub(first_term);
+    let terms_begun = greatest_term(&context, &mut reader)?.saturating_sub(first_term);
     let circumstances = RunEnvironment {
         seed,
-        nodes: u8::try_from(scene.nodes.len()).unwrap_or(u8::MAX),
+        nodes: u8::try_from(context.nodes.len()).unwrap_or(u8::MAX),
         binary: format!("queue {version}"),
         machine: Machine::look(&folder)?,
         network: "a cluster that already ran".to_owned(),
@@ -88,10 +91,10 @@ pub(super) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
     Ok(conclude(&keep(results, &folder)?, arguments.cluster.output))
 }
 
-fn greatest_term(scene: &Scene, questions: &mut Questions) -> Result<u64, RunError> {
+fn greatest_term(context: &ClientContext, reader: &mut FinalReader) -> Result<u64, RunError> {
     let mut greatest = 0;
-    for node in 0..scene.nodes.len() {
-        let election = questions.ask(node, "/election/status")?;
+    for node in 0..context.nodes.len() {
+        let election = reader.ask(node, "/election/status")?;
         greatest = greatest.max(election["term"].as_u64().unwrap_or(0));
     }
     Ok(greatest)
@@ -161,15 +164,15 @@ fn call(command: &str) -> Option<String> {
 }
 
 /// Cancels the run's unfinished jobs, and deletes its queues.
-fn leave_nothing(scene: &Scene, questions: &mut Questions) {
-    for queue in scene.queues() {
-        let purged = questions.call(0, Method::POST, &format!("/queues/{queue}/purge"));
+fn leave_nothing(context: &ClientContext, reader: &mut FinalReader) {
+    for queue in context.queues() {
+        let purged = reader.call(0, Method::POST, &format!("/queues/{queue}/purge"));
         let is_left = !matches!(&purged, Ok(answer) if answer.is_ok() || answer.status == 404);
         if is_left {
             print_progress(&format!("can't empty the queue {queue}: it may still have jobs"));
         }
         // A queue that can't be deleted is at least empty.
-        drop(questions.call(0, Method::DELETE, &format!("/queues/{queue}")));
+        drop(reader.call(0, Method::DELETE, &format!("/queues/{queue}")));
     }
 }
 

@@ -19,7 +19,7 @@ use super::{
     play::{conclude, play},
 };
 use crate::{
-    client::{Crowd, Questions, Scene},
+    client::{ClientContext, ClientPool, FinalReader},
     cluster::{Cluster, Process, Victim},
     exit::{self, RunError},
     monitor::{
@@ -151,23 +151,23 @@ impl Run<'_> {
     /// The first part: clients work under faults, and then every job is read.
     fn work(&mut self, cluster: &mut Cluster, work_token: Option<String>) -> Result<(), RunError> {
         let recorder = self.recorder;
-        let scene = Arc::new(Scene {
+        let context = Arc::new(ClientContext {
             workload: self.arguments.workload,
             knows_next: true,
             // Otherwise they would claim the jobs of the command workers.
             is_alone: !self.choice.classes.contains(&Class::Worker),
             work_token,
             has_long_texts: self.hardships.has(Hardship::LongTexts),
-            ..Scene::new(recorder, cluster.addressed(0..cluster.nodes.len()), self.seed)
+            ..ClientContext::new(recorder, cluster.addressed(0..cluster.nodes.len()), self.seed)
         });
-        let crowd = Crowd::start(&scene, Crowd::SIZE, self.arguments.rate)?;
+        let pool = ClientPool::start(&context, ClientPool::SIZE, self.arguments.rate)?;
         std::thread::sleep(BASELINE);
         // The responses so far have shown that the cluster is new (S14). From now on others may use it.
         let timetable = Timetable::start(cluster)?;
         // Releases without schedules can't reserve a worker.
         let tenant = timetable.as_ref().map(|_| Tenant::start(cluster)).transpose()?;
-        let mut pressure = self.press(cluster, scene.work_token.clone())?;
-        let mut door = Door::start(cluster, recorder, scene.work_token.as_ref(), self.seed)?;
+        let mut pressure = self.press(cluster, context.work_token.clone())?;
+        let mut door = Door::start(cluster, recorder, context.work_token.as_ref(), self.seed)?;
         if door.is_none() {
             print_progress("left out: S31: this `queue` refuses the calls of SQS");
         }
@@ -182,11 +182,11 @@ impl Run<'_> {
         let gone_wrong = self.go_wrong(cluster, &mut nemesis);
         self.results.faults = nemesis.happened;
         self.results.seconds = recorder.begun().elapsed().as_secs_f64();
-        self.conditions.met(Condition::LongText, scene.long_texts.load(Ordering::Relaxed));
+        self.conditions.met(Condition::LongText, context.long_texts.load(Ordering::Relaxed));
         gone_wrong?;
         cluster.wait_ready("all nodes are ready once everything is healed")?;
         let asked = recorder.now();
-        drop(crowd);
+        drop(pool);
         if let Some(tenant) = tenant {
             tenant.finish(recorder);
         }
@@ -213,9 +213,9 @@ impl Run<'_> {
         if let Some(audit) = audit {
             audited::finish(cluster, recorder, &audit)?;
         }
-        let mut questions = Questions::new(&scene)?;
-        questions.write_through_each()?;
-        questions.read_each()?;
+        let mut reader = FinalReader::new(&context)?;
+        reader.write_through_each()?;
+        reader.read_each()?;
         self.processes.look(cluster, recorder)
     }
 

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{Outcome, Setting, Trial, trial::to_a_tenth};
 use crate::{
-    client::Load,
+    client::LoadGenerator,
     cluster::{Cluster, Victim, holder_of},
     exit::RunError,
     nemesis::{
@@ -38,7 +38,7 @@ pub(crate) fn run(
     let holder = usize::try_from(random.below(2)).expect("below 2");
     let job = one_holds_a_job(cluster, setting, number, holder)?;
     sleep(ASKS_WITHIN + Duration::from_millis(random.below(JITTER_MS)));
-    let load_rate = load.as_ref().map_or(0.0, Load::rate);
+    let load_rate = load.as_ref().map_or(0.0, LoadGenerator::rate);
 
     let injected = fault.inject(cluster, Victim::Agent(holder), recorder.begun())?;
     let begun = recorder.begun() + injected.begun;
@@ -51,7 +51,7 @@ pub(crate) fn run(
     let has_ended = handed_over.is_some();
     let told = if has_ended { cluster.await_completion(asked, &job)? } else { Value::Null };
     injected.heal(cluster)?;
-    let calls = load.map(Load::finish).unwrap_or_default();
+    let calls = load.map(LoadGenerator::finish).unwrap_or_default();
     // When the command worker works again, it has already tried to use its old lease.
     let (last_look, lost) =
         if has_ended { is_back(cluster, setting, number, &job)? } else { (told, None) };

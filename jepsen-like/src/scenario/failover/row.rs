@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use super::{GapGoal, Outcome, Trial, goal::Goal, table::target};
-use crate::{client::Requests, measure::Distribution, nemesis::MemberFault, verdict::Verdict};
+use crate::{client::RequestCounts, measure::Distribution, nemesis::MemberFault, verdict::Verdict};
 
 /// Above this share of void trials, in percent, the result is unknown.
 pub(super) const VOID_PERCENT_MAX: usize = 10;
@@ -91,8 +91,8 @@ impl Row {
     }
 
     /// The calls of all trials, also of void ones.
-    pub(super) fn calls(&self) -> Requests {
-        let mut sum = Requests::default();
+    pub(super) fn calls(&self) -> RequestCounts {
+        let mut sum = RequestCounts::default();
         self.trials.iter().for_each(|trial| sum.add(&trial.calls));
         sum
     }
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     fn trial(outcome: Outcome, gap_ms: f64) -> Trial {
-        let calls = Requests { ok: 10, ..Requests::default() };
+        let calls = RequestCounts { ok: 10, ..RequestCounts::default() };
         Trial { outcome, gap_ms: Some(gap_ms), calls, ..Trial::default() }
     }
 

@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Target;
 use crate::{
-    client::{Completed, Load, Requests, Write, Writer, first_after, pauses},
+    client::{
+        CompletedJobs, LoadGenerator, ProbeWrite, ProbeWriter, RequestCounts, first_after, pauses,
+    },
     cluster::{Cluster, Victim},
     exit::RunError,
     measure::in_ms,
@@ -42,7 +44,7 @@ pub(crate) struct Setting<'a> {
     pub(crate) stage: &'a Stage,
     /// Clients of the load; 0: none.
     pub(crate) load: u16,
-    pub(crate) completed: Arc<Completed>,
+    pub(crate) completed: Arc<CompletedJobs>,
     /// Whether to wait until gossip shows all command workers alive.
     pub(crate) waits_for_gossip: bool,
 }
@@ -71,7 +73,7 @@ pub(crate) struct Trial {
     /// Successful calls of the load before the fault, per second.
     pub(crate) load_rate: f64,
     /// Calls of the writer and the load.
-    pub(crate) calls: Requests,
+    pub(crate) calls: RequestCounts,
     /// The new leader or holder, and the cause that the surviving nodes reported.
     pub(crate) successor: Option<String>,
     pub(crate) cause: Option<String>,
@@ -113,9 +115,9 @@ impl Setting<'_> {
         &self,
         cluster: &Cluster,
         nodes: &[usize],
-    ) -> Result<Option<Load>, RunError> {
+    ) -> Result<Option<LoadGenerator>, RunError> {
         let nodes = cluster.addressed(nodes.iter().copied());
-        Load::start(&self.stage.recorder, nodes, self.load, &self.completed)
+        LoadGenerator::start(&self.stage.recorder, nodes, self.load, &self.completed)
     }
 }
 
@@ -140,19 +142,19 @@ pub(super) fn run(
         (&setting.stage.recorder, format!("w{}-{number}-", setting.stage.seed));
     let through = cluster.addressed([writer_at]).swap_remove(0);
     let every = WRITE_EVERY.max(cluster.round_trip / WRITES_A_ROUND_TRIP);
-    let writer = Writer::start(recorder, through, every, prefix)?;
+    let writer = ProbeWriter::start(recorder, through, every, prefix)?;
     cluster.eventually("writes are acknowledged before the fault", || {
-        let is_ok = |write: &&Write| write.failure.is_none();
+        let is_ok = |write: &&ProbeWrite| write.failure.is_none();
         let acknowledged = writer.look(|writes| writes.iter().filter(is_ok).count());
         (acknowledged as u128 >= WRITES_BEFORE.as_millis() / every.as_millis()).then_some(())
     })?;
     sleep(Duration::from_millis(random.below(JITTER_MS)));
-    let load_rate = load.as_ref().map_or(0.0, Load::rate);
+    let load_rate = load.as_ref().map_or(0.0, LoadGenerator::rate);
 
     let leads = cluster.leader_among(&survivors);
     let passed = pass(cluster, recorder, &writer, (fault, node), &survivors)?;
     let (writer_at, written) = (writer.node.clone(), writer.finish());
-    let calls = load.map(Load::finish).unwrap_or_default();
+    let calls = load.map(LoadGenerator::finish).unwrap_or_default();
     let node = cluster.nodes[node].label.clone();
     let is_led_by_it = passed.successor.as_ref() == Some(&node) && fault != MemberFault::Term;
     let has_moved = leads != Some(leader);
@@ -165,7 +167,7 @@ pub(super) fn run(
 fn pass(
     cluster: &mut Cluster,
     recorder: &Recorder,
-    writer: &Writer,
+    writer: &ProbeWriter,
     (fault, node): (MemberFault, usize),
     survivors: &[usize],
 ) -> Result<Passed, RunError> {
@@ -185,7 +187,7 @@ fn pass(
 }
 
 /// Waits for the first acknowledgement of a write sent under the fault, and then [`STABLE_FOR`].
-fn observe(writer: &Writer, injected: &Injected, in_force: u64, recorder: &Recorder) -> bool {
+fn observe(writer: &ProbeWriter, injected: &Injected, in_force: u64, recorder: &Recorder) -> bool {
     let deadline = recorder.begun() + injected.in_force + STALL_LIMIT;
     let has_recovered = loop {
         if writer.look(|writes| first_after(writes, in_force)).is_some() {
@@ -220,7 +222,7 @@ fn record(recorder: &Recorder, passed: &Passed, hit: (MemberFault, &str), hits_l
 fn measured(
     mut trial: Trial,
     passed: Passed,
-    written: &[Write],
+    written: &[ProbeWrite],
     (is_still_led, has_moved): (bool, bool),
 ) -> Trial {
     let Passed { begun, healed, over, has_recovered, evidence, successor, change, .. } = passed;
@@ -271,7 +273,7 @@ fn outcome(evidence: Evidence, has_recovered: bool, is_still_led: bool, late: u6
 }
 
 /// The longest delay of a write that was due in this time.
-fn latest(writes: &[Write], from: u64, until: u64) -> u64 {
+fn latest(writes: &[ProbeWrite], from: u64, until: u64) -> u64 {
     let due = writes.iter().filter(|write| write.due > from && write.due < until);
     due.map(|write| write.sent.saturating_sub(write.due)).max().unwrap_or_default()
 }
@@ -287,8 +289,8 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    fn write(due: u64, sent: u64) -> Write {
-        Write { due: due * MS, sent: sent * MS, ended: (sent + 1) * MS, failure: None }
+    fn write(due: u64, sent: u64) -> ProbeWrite {
+        ProbeWrite { due: due * MS, sent: sent * MS, ended: (sent + 1) * MS, failure: None }
     }
 
     #[test]
@@ -330,7 +332,7 @@ mod tests {
             successor: None,
             change: serde_json::Value::Null,
         };
-        let writes: Vec<Write> = sent.collect();
+        let writes: Vec<ProbeWrite> = sent.collect();
         let trial = measured(Trial::default(), passed, &writes, (false, false));
         assert_eq!((trial.gap_ms, trial.first_write_ms), (Some(120.0), Some(118.0)));
         assert_eq!((trial.gap_before_ms, trial.gap_after_heal_ms), (Some(5.0), Some(5.0)));

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use jepsen_like::watch::TimeSpan;
 
 use crate::{
-    client::{Completed, Load, Requests, Write, Writer, pauses},
+    client::{CompletedJobs, LoadGenerator, ProbeWrite, ProbeWriter, RequestCounts, pauses},
     cluster::Cluster,
     exit::RunError,
     measure::{Distribution, percent},
@@ -17,9 +17,9 @@ use crate::{
 /// Running traffic.
 pub(super) struct Traffic {
     from: u64,
-    writers: Vec<Writer>,
-    load: Option<Load>,
-    completed: Arc<Completed>,
+    writers: Vec<ProbeWriter>,
+    load: Option<LoadGenerator>,
+    completed: Arc<CompletedJobs>,
     pub(super) sampler: Sampler,
 }
 
@@ -30,9 +30,9 @@ pub(super) struct Observed {
     /// The names of all nodes.
     pub(super) labels: Vec<String>,
     /// The writes of each writer, with the name of its node.
-    writes: Vec<(String, Vec<Write>)>,
+    writes: Vec<(String, Vec<ProbeWrite>)>,
     /// The requests of the load.
-    requests: Requests,
+    requests: RequestCounts,
     load_rate: f64,
     /// How many jobs of the load were completed, and how many twice.
     completed: (u64, u64),
@@ -50,10 +50,10 @@ impl Traffic {
         let (recorder, completed) = (&stage.recorder, Arc::default());
         let sampler = Sampler::with_members(cluster, recorder)?;
         let all = cluster.addressed(0..cluster.nodes.len());
-        let load = Load::start(recorder, all, load, &completed)?;
+        let load = LoadGenerator::start(recorder, all, load, &completed)?;
         let writer = |node: (String, _)| {
             let prefix = format!("w{}-{}-", stage.seed, node.0);
-            Writer::start(recorder, node, every, prefix)
+            ProbeWriter::start(recorder, node, every, prefix)
         };
         let writers = cluster.addressed(writers.iter().copied());
         let writers = writers.into_iter().map(writer).collect::<Result<_, _>>()?;
@@ -67,13 +67,13 @@ impl Traffic {
         for node in 0..cluster.nodes.len() {
             seen.elections.on_changes(&cluster.election(node).unwrap_or_default());
         }
-        let load_rate = self.load.as_ref().map_or(0.0, Load::rate);
+        let load_rate = self.load.as_ref().map_or(0.0, LoadGenerator::rate);
         let writers = self.writers.into_iter();
         Observed {
             seen,
             labels: cluster.labels(),
             writes: writers.map(|writer| (writer.node.clone(), writer.finish())).collect(),
-            requests: self.load.map(Load::finish).unwrap_or_default(),
+            requests: self.load.map(LoadGenerator::finish).unwrap_or_default(),
             load_rate,
             completed: self.completed.counts(),
             time,
@@ -110,7 +110,7 @@ impl Observed {
     /// Checks for failed writes through these nodes.
     pub(super) fn failed_writes(&self, through: &[&str]) -> Check {
         let what = format!("failed writes through {}", through.join(", "));
-        self.failed(what, Requests::default(), |node| through.contains(&node))
+        self.failed(what, RequestCounts::default(), |node| through.contains(&node))
     }
 
     /// Checks for failed requests through any node.
@@ -118,7 +118,12 @@ impl Observed {
         self.failed("failed requests".to_owned(), self.requests.clone(), |_| true)
     }
 
-    fn failed(&self, what: String, mut requests: Requests, counts: impl Fn(&str) -> bool) -> Check {
+    fn failed(
+        &self,
+        what: String,
+        mut requests: RequestCounts,
+        counts: impl Fn(&str) -> bool,
+    ) -> Check {
         for write in self.writes.iter().filter(|(node, _)| counts(node)).flat_map(|(_, all)| all) {
             requests.count(write.failure.clone());
         }
@@ -175,9 +180,9 @@ mod tests {
     use super::*;
     use crate::verdict::Verdict;
 
-    fn write(due: u64, ended: u64, failure: Option<&str>) -> Write {
+    fn write(due: u64, ended: u64, failure: Option<&str>) -> ProbeWrite {
         let [due, ended] = [due, ended].map(|ms| ms * 1_000_000);
-        Write { due, sent: due, ended, failure: failure.map(str::to_owned) }
+        ProbeWrite { due, sent: due, ended, failure: failure.map(str::to_owned) }
     }
 
     fn observed() -> Observed {
@@ -185,7 +190,7 @@ mod tests {
             ("n1".to_owned(), vec![write(0, 10, None), write(20, 50, None)]),
             ("n2".to_owned(), vec![write(0, 900, Some("503 no_leader"))]),
         ];
-        let requests = Requests { ok: 7, ..Requests::default() };
+        let requests = RequestCounts { ok: 7, ..RequestCounts::default() };
         let time = Some(TimeSpan { from: 0, until: 60_000_000 });
         Observed { writes, requests, completed: (2, 0), time, ..Observed::default() }
     }

@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::{
     arguments::ClusterArgs,
-    client::Crowd,
+    client::ClientPool,
     exit::RunError,
     nemesis::{self, Class},
     network::Way,
@@ -50,7 +50,7 @@ pub(crate) struct UpgradeArgs {
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u32).range(20..=1_000_000))]
     pub(super) jobs: u32,
     /// Number of clients that work all the time
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(2..=i64::from(Crowd::SIZE_MAX)))]
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(2..=i64::from(ClientPool::SIZE_MAX)))]
     pub(super) clients: u16,
     /// Operations per second of all clients together
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..=100_000))]

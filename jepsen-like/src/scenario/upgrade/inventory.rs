@@ -10,7 +10,7 @@ use super::{
     heirs,
     stock::Shelf,
 };
-use crate::{client::Questions, exit::RunError, recorder::Recorder};
+use crate::{client::FinalReader, exit::RunError, recorder::Recorder};
 
 /// How many jobs are read at once.
 const PAGE: usize = 1_000;
@@ -22,7 +22,7 @@ pub(super) type Names = BTreeSet<String>;
 /// Reads everything from a node and adds it to the history. After an upgrade, `known` has the jobs from before. A job
 /// that is in no list is read by its name.
 pub(super) fn take(
-    questions: &mut Questions,
+    reader: &mut FinalReader,
     recorder: &Recorder,
     (node, label): (usize, &str),
     known: Option<&Names>,
@@ -38,7 +38,7 @@ pub(super) fn take(
         let mut after = Some(String::new());
         while let Some(from) = after {
             let mut page =
-                questions.ask(node, &format!("/work/list?limit={PAGE}&queue={queue}{from}"))?;
+                reader.ask(node, &format!("/work/list?limit={PAGE}&queue={queue}{from}"))?;
             after = page["next"].as_str().map(|next| format!("&after={next}"));
             for job in page["items"].as_array_mut().into_iter().flatten() {
                 let name = job["work_id"].as_str().unwrap_or_default().to_owned();
@@ -46,13 +46,13 @@ pub(super) fn take(
                 names.insert(name);
             }
         }
-        keep(FixtureKind::Queue, queue, questions.find(node, &format!("/queues/{queue}"))?);
+        keep(FixtureKind::Queue, queue, reader.find(node, &format!("/queues/{queue}"))?);
     }
     for name in known.into_iter().flat_map(|known| known.difference(&names)) {
-        keep(FixtureKind::Job, name, questions.find(node, &format!("/work/get/{name}"))?);
+        keep(FixtureKind::Job, name, reader.find(node, &format!("/work/get/{name}"))?);
     }
     for worker in WORKERS {
-        keep(FixtureKind::Worker, worker, questions.find(node, &format!("/workers/{worker}"))?);
+        keep(FixtureKind::Worker, worker, reader.find(node, &format!("/workers/{worker}"))?);
     }
     Ok(names)
 }

@@ -15,7 +15,7 @@ use super::{
     stock::PREFIX,
 };
 use crate::{
-    client::{Crowd, Questions, Scene},
+    client::{ClientContext, ClientPool, FinalReader},
     cluster::{Binary, Cluster},
     exit::RunError,
     monitor::{Processes, Sampler, record_last_samples},
@@ -84,8 +84,9 @@ fn work(
 ) -> Result<Results, RunError> {
     // The clients don't touch the jobs of the fixture.
     let nodes = cluster.addressed(0..cluster.nodes.len());
-    let scene = Scene::new(recorder, nodes, seed);
-    let scene = Arc::new(Scene { prefix: CLIENTS.to_owned(), is_alone: false, ..scene });
+    let context = ClientContext::new(recorder, nodes, seed);
+    let context =
+        Arc::new(ClientContext { prefix: CLIENTS.to_owned(), is_alone: false, ..context });
     let first_term = cluster.greatest_term();
     let sampler = Sampler::start(cluster, recorder)?;
     let mut stage = Stage {
@@ -98,7 +99,7 @@ fn work(
         has_clients: false,
         steps: vec![],
     };
-    let played = go_through(&mut stage, &scene, arguments, builds);
+    let played = go_through(&mut stage, &context, arguments, builds);
     let seconds = recorder.begun().elapsed().as_secs_f64();
     sampler.finish();
     match played {
@@ -119,26 +120,26 @@ fn work(
 /// All steps, from the first job to the last read.
 fn go_through(
     stage: &mut Stage<'_>,
-    scene: &Arc<Scene>,
+    context: &Arc<ClientContext>,
     arguments: &UpgradeArgs,
     builds: (&Build, &Build),
 ) -> Result<(), RunError> {
     stage.step("fill a cluster on OLD", |stage| fill(stage.cluster, arguments.jobs))?;
     let filled = Instant::now();
-    let crowd = Crowd::start(scene, arguments.clients, arguments.rate)?;
-    let mut questions = Questions::new(scene)?;
-    let first = (0, scene.nodes[0].0.as_str());
-    let known = inventory::take(&mut questions, stage.recorder, first, None)?;
+    let pool = ClientPool::start(context, arguments.clients, arguments.rate)?;
+    let mut reader = FinalReader::new(context)?;
+    let first = (0, context.nodes[0].0.as_str());
+    let known = inventory::take(&mut reader, stage.recorder, first, None)?;
     std::thread::sleep(BASELINE);
     stage.has_clients = true;
     change(stage, arguments.away, builds)?;
     stage.has_clients = false;
     stage.step("read every node whole", |stage| {
-        finish(stage, crowd)?;
-        questions.write_through_each()?;
-        questions.read_each()?;
-        for (node, (label, _)) in scene.nodes.iter().enumerate() {
-            inventory::take(&mut questions, stage.recorder, (node, label), Some(&known))?;
+        finish(stage, pool)?;
+        reader.write_through_each()?;
+        reader.read_each()?;
+        for (node, (label, _)) in context.nodes.iter().enumerate() {
+            inventory::take(&mut reader, stage.recorder, (node, label), Some(&known))?;
         }
         heirs::try_all(stage.cluster, stage.recorder, filled)?;
         Ok(Said::Done(format!("{} jobs from before, at each node", known.len())))
@@ -180,10 +181,10 @@ fn change(
 }
 
 /// Stops the clients, and waits for their open work.
-fn finish(stage: &mut Stage<'_>, crowd: Crowd) -> Result<(), RunError> {
+fn finish(stage: &mut Stage<'_>, pool: ClientPool) -> Result<(), RunError> {
     stage.cluster.wait_ready("all nodes are ready once everything is done")?;
     let asked = stage.recorder.now();
-    drop(crowd);
+    drop(pool);
     drain(stage.cluster, stage.recorder, asked, Some(PREFIX))?;
     if stage.nemesis.is_wanted() {
         begin_a_term(stage.cluster)

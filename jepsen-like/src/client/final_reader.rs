@@ -13,8 +13,8 @@ use serde_json::Value;
 use tokio::{runtime::Runtime, task::LocalSet};
 
 use super::{
-    caller::{Caller, Scene},
-    crowd::Crowd,
+    caller::{ClientContext, RecordingClient},
+    pool::ClientPool,
 };
 use crate::{
     background::runtime,
@@ -34,23 +34,23 @@ const PAUSE: Duration = Duration::from_millis(50);
 const PAGE: usize = 500;
 
 /// Makes the final writes and reads at each node.
-pub(crate) struct Questions {
-    scene: Arc<Scene>,
+pub(crate) struct FinalReader {
+    context: Arc<ClientContext>,
     runtime: Runtime,
     /// The node that was asked last.
     connection: Option<(usize, Connection)>,
 }
 
-impl Questions {
-    pub(crate) fn new(scene: &Arc<Scene>) -> Result<Self, RunError> {
-        Ok(Self { scene: Arc::clone(scene), runtime: runtime()?, connection: None })
+impl FinalReader {
+    pub(crate) fn new(context: &Arc<ClientContext>) -> Result<Self, RunError> {
+        Ok(Self { context: Arc::clone(context), runtime: runtime()?, connection: None })
     }
 
     /// A write through each node, and through no other.
     pub(crate) fn write_through_each(&self) -> Result<(), RunError> {
-        for (index, (label, _)) in self.scene.nodes.iter().enumerate() {
-            let number = usize::from(Crowd::SIZE_MAX) + 1 + index;
-            let caller = Caller::new(&self.scene, number, Duration::ZERO);
+        for (index, (label, _)) in self.context.nodes.iter().enumerate() {
+            let number = usize::from(ClientPool::SIZE_MAX) + 1 + index;
+            let caller = RecordingClient::new(&self.context, number, Duration::ZERO);
             let writing = caller.write_through(index, PATIENCE);
             if !LocalSet::new().block_on(&self.runtime, writing) {
                 let limit = PATIENCE.as_secs();
@@ -62,12 +62,12 @@ impl Questions {
 
     /// Every job of the run as each node has it: the final read.
     pub(crate) fn read_each(&mut self) -> Result<(), RunError> {
-        let queues = if self.scene.is_alone {
+        let queues = if self.context.is_alone {
             vec![String::new()]
         } else {
-            self.scene.queues().map(|queue| format!("&queue={queue}")).collect()
+            self.context.queues().map(|queue| format!("&queue={queue}")).collect()
         };
-        for (node, (label, _)) in Arc::clone(&self.scene).nodes.iter().enumerate() {
+        for (node, (label, _)) in Arc::clone(&self.context).nodes.iter().enumerate() {
             let (mut rev, mut jobs) = (0, 0);
             for queue in &queues {
                 let mut after = Some(String::new());
@@ -78,7 +78,7 @@ impl Questions {
                     after = page["next"].as_str().map(|next| format!("&after={next}"));
                 }
             }
-            self.scene.recorder.final_end(FinalEndRecord { node: label.clone(), rev, jobs });
+            self.context.recorder.final_end(FinalEndRecord { node: label.clone(), rev, jobs });
         }
         Ok(())
     }
@@ -97,7 +97,7 @@ impl Questions {
                 RunError::Cluster(format!("{label} has a job that is none: {error}: {item}"))
             })?;
             count += 1;
-            self.scene.recorder.final_job(FinalJobRecord { node: label.to_owned(), job });
+            self.context.recorder.final_job(FinalJobRecord { node: label.to_owned(), job });
         }
         Ok(count)
     }
@@ -127,7 +127,7 @@ impl Questions {
                 return Ok(answer);
             }
             if begun.elapsed() > PATIENCE {
-                let (label, limit) = (&self.scene.nodes[node].0, PATIENCE.as_secs());
+                let (label, limit) = (&self.context.nodes[node].0, PATIENCE.as_secs());
                 let complaint =
                     format!("{label} did not answer {path} within {limit} s: {failure}");
                 return Err(RunError::Cluster(complaint));
@@ -144,11 +144,11 @@ impl Questions {
         path: &str,
     ) -> Result<HttpResponse, TransportError> {
         let kept = self.connection.take().filter(|(kept, _)| *kept == node);
-        let (scene, runtime) = (&self.scene, &self.runtime);
+        let (context, runtime) = (&self.context, &self.runtime);
         let (connection, answer) = runtime.block_on(async {
             let mut connection = match kept {
                 Some((_, connection)) => connection,
-                None => scene.connect(node).await?,
+                None => context.connect(node).await?,
             };
             let answer = connection.call(method, path, Bytes::new(), CALL_LIMIT).await?;
             Ok((connection, answer))
