@@ -169,7 +169,7 @@ impl Body {
             recorder: self.recorder.clone(),
             seed,
             phase: self.phase.clone(),
-            board: Arc::default(),
+            shared_jobs: Arc::default(),
             rounds: Arc::clone(&self.rounds),
         };
         let (orders, recorder) = (self.orders.clone(), self.recorder.clone());

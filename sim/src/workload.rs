@@ -8,7 +8,7 @@ use bytes::Bytes;
 use jepsen_like::{
     history::{OperationError, OperationKind},
     random::SeededRng,
-    workload::{self, Board, Call, Client as _, Habits, Workload},
+    workload::{self, Call, Client as _, SharedJobs, Workload, WorkloadProfile},
 };
 use membership::Keyring;
 use quorate::{
@@ -90,7 +90,7 @@ struct Client {
     rng: StdRng,
     random: SeededRng,
     phase: watch::Receiver<Phase>,
-    board: Arc<Board>,
+    shared_jobs: Arc<SharedJobs>,
     rounds: Arc<Rounds>,
     name: String,
     made: u64,
@@ -112,7 +112,7 @@ pub struct Clients {
     /// What they are to do.
     pub phase: watch::Receiver<Phase>,
     /// The jobs that they all know.
-    pub board: Arc<Board>,
+    pub shared_jobs: Arc<SharedJobs>,
     /// The stage that the heavy clients of all hosts share.
     pub rounds: Arc<Rounds>,
 }
@@ -126,7 +126,7 @@ impl Clients {
             rng: self.rng(number),
             random: SeededRng::of(self.seed.wrapping_mul(37).wrapping_add(number)),
             phase: self.phase.clone(),
-            board: Arc::clone(&self.board),
+            shared_jobs: Arc::clone(&self.shared_jobs),
             rounds: Arc::clone(&self.rounds),
             name: format!("{}.{}.{number}", self.host, self.life),
             made: 0,
@@ -174,8 +174,8 @@ impl Client {
         self.call_one_off().await;
         while self.pause(20, 250).await {
             self.count().await;
-            let habits = self.habits();
-            workload::produce(&mut self, habits).await;
+            let profile = self.profile();
+            workload::produce(&mut self, profile).await;
         }
     }
 
@@ -190,18 +190,18 @@ impl Client {
 
     async fn work(mut self) {
         while self.pause(5, 80).await {
-            let habits = self.habits();
-            workload::work(&mut self, habits).await;
+            let profile = self.profile();
+            workload::work(&mut self, profile).await;
         }
     }
 
     /// Those of its next operation: of all workloads, as far as the log knows their commands.
-    fn habits(&mut self) -> &'static Habits {
+    fn profile(&mut self) -> &'static WorkloadProfile {
         if self.has_conditions() && self.random.below(4) == 0 {
             self.recorder.count(PLACED);
-            Workload::Placement.habits(&mut self.random)
+            Workload::Placement.profile(&mut self.random)
         } else {
-            Workload::Mixed.habits(&mut self.random)
+            Workload::Mixed.profile(&mut self.random)
         }
     }
 
@@ -217,7 +217,7 @@ impl Client {
             queues.map(|(name, totals)| (name.to_string(), totals.unfinished)).collect()
         };
         if let Ok(open) = self.handle.read(Consistency::Stale, HOLD, unfinished).await {
-            self.board.on_counts(open.value);
+            self.shared_jobs.on_counts(open.value);
         }
     }
 
@@ -291,8 +291,8 @@ impl workload::Client for Client {
         &mut self.random
     }
 
-    fn board(&self) -> Arc<Board> {
-        Arc::clone(&self.board)
+    fn shared_jobs(&self) -> Arc<SharedJobs> {
+        Arc::clone(&self.shared_jobs)
     }
 
     fn name(&self) -> &str {

@@ -27,7 +27,7 @@ use crate::{
     texts::shorten,
 };
 use jepsen_like::random::SeededRng;
-use jepsen_like::workload::{self, Board, Call, Client, Workload};
+use jepsen_like::workload::{self, Call, Client, SharedJobs, Workload};
 
 /// Longer than a node holds a request.
 const CALL_LIMIT: Duration = Duration::from_secs(8);
@@ -67,7 +67,7 @@ pub(crate) struct ClientContext {
     pub(crate) knows_next: bool,
     /// Whether to stop starting new calls.
     pub(crate) is_over: AtomicBool,
-    pub(crate) board: Arc<Board>,
+    pub(crate) shared_jobs: Arc<SharedJobs>,
     pub(crate) downstream: DownstreamStore,
 }
 
@@ -91,7 +91,7 @@ impl ClientContext {
             is_alone: true,
             knows_next: false,
             is_over: AtomicBool::new(false),
-            board: Arc::default(),
+            shared_jobs: Arc::default(),
             downstream: DownstreamStore::default(),
         }
     }
@@ -206,8 +206,8 @@ impl RecordingClient {
     pub(super) async fn produce(mut self) {
         self.token.clone_from(&self.context.work_token);
         while self.rest().await {
-            let habits = self.context.workload.habits(&mut self.random);
-            workload::produce(&mut self, habits).await;
+            let profile = self.context.workload.profile(&mut self.random);
+            workload::produce(&mut self, profile).await;
         }
     }
 
@@ -215,8 +215,8 @@ impl RecordingClient {
     pub(super) async fn work(mut self) {
         self.token.clone_from(&self.context.work_token);
         while self.rest().await {
-            let habits = self.context.workload.habits(&mut self.random);
-            workload::work(&mut self, habits).await;
+            let profile = self.context.workload.profile(&mut self.random);
+            workload::work(&mut self, profile).await;
         }
     }
 
@@ -430,8 +430,8 @@ impl Client for RecordingClient {
         &mut self.random
     }
 
-    fn board(&self) -> Arc<Board> {
-        Arc::clone(&self.context.board)
+    fn shared_jobs(&self) -> Arc<SharedJobs> {
+        Arc::clone(&self.context.shared_jobs)
     }
 
     fn name(&self) -> &str {

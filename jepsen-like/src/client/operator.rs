@@ -56,7 +56,7 @@ impl RecordingClient {
         let CallOutcome::Ok(status) = self.ask(&call).await else { return };
         let queues = status["queues"].as_object().into_iter().flatten();
         let open = queues.map(|(queue, counts)| (queue.clone(), open(counts)));
-        self.context.board.on_counts(open.collect::<BTreeMap<_, _>>());
+        self.context.shared_jobs.on_counts(open.collect::<BTreeMap<_, _>>());
     }
 
     async fn pause(&mut self) {
@@ -73,8 +73,8 @@ impl RecordingClient {
     }
 
     fn on_some_queue(&mut self, f: OperationKind) -> Call {
-        let habits = self.context.workload.habits(&mut self.random);
-        let queue = format!("{}{}", self.context.prefix, self.random.one_of(habits.queues));
+        let profile = self.context.workload.profile(&mut self.random);
+        let queue = format!("{}{}", self.context.prefix, self.random.one_of(profile.queues));
         let request = self.fresh();
         Call::on_queue(f, &queue, request)
     }

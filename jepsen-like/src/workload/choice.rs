@@ -2,7 +2,9 @@
 
 use clap::ValueEnum;
 
-use super::{Habits, dedupe, delays, dependencies, groups, hot_job, placement, plain, priorities};
+use super::{
+    WorkloadProfile, dedupe, delays, dependencies, groups, hot_job, placement, plain, priorities,
+};
 use crate::random::SeededRng;
 
 /// The kind of most jobs.
@@ -26,36 +28,36 @@ pub enum Workload {
     Placement,
 }
 
-const ALL: [&Habits; 7] = [
-    &plain::HABITS,
-    &hot_job::HABITS,
-    &delays::HABITS,
-    &priorities::HABITS,
-    &groups::HABITS,
-    &dependencies::HABITS,
-    &dedupe::HABITS,
+const ALL: [&WorkloadProfile; 7] = [
+    &plain::PROFILE,
+    &hot_job::PROFILE,
+    &delays::PROFILE,
+    &priorities::PROFILE,
+    &groups::PROFILE,
+    &dependencies::PROFILE,
+    &dedupe::PROFILE,
 ];
 
 impl Workload {
     /// Picks the profile for a client's next operation.
-    pub fn habits(self, random: &mut SeededRng) -> &'static Habits {
+    pub fn profile(self, random: &mut SeededRng) -> &'static WorkloadProfile {
         let own = match self {
             Self::Mixed => None,
-            Self::HotJob => Some(&hot_job::HABITS),
-            Self::Delays => Some(&delays::HABITS),
-            Self::Priorities => Some(&priorities::HABITS),
-            Self::Groups => Some(&groups::HABITS),
-            Self::Dependencies => Some(&dependencies::HABITS),
-            Self::Dedupe => Some(&dedupe::HABITS),
-            Self::Placement => Some(&placement::HABITS),
+            Self::HotJob => Some(&hot_job::PROFILE),
+            Self::Delays => Some(&delays::PROFILE),
+            Self::Priorities => Some(&priorities::PROFILE),
+            Self::Groups => Some(&groups::PROFILE),
+            Self::Dependencies => Some(&dependencies::PROFILE),
+            Self::Dedupe => Some(&dedupe::PROFILE),
+            Self::Placement => Some(&placement::PROFILE),
         };
         own.filter(|_| random.below(5) > 0).unwrap_or_else(|| *random.one_of(&ALL))
     }
 
     /// The queues of all workloads, without a run's prefix.
     pub fn queues() -> impl Iterator<Item = &'static str> {
-        let all = ALL.into_iter().chain([&placement::HABITS]);
-        all.flat_map(|habits| habits.queues).copied()
+        let all = ALL.into_iter().chain([&placement::PROFILE]);
+        all.flat_map(|profile| profile.queues).copied()
     }
 }
 
@@ -75,9 +77,9 @@ mod tests {
     fn a_workload_by_name_has_most_of_the_work_and_every_other_some() {
         let mut random = SeededRng::of(1);
         let drawn: Vec<&str> =
-            (0..10_000).map(|_| Workload::Groups.habits(&mut random).name).collect();
+            (0..10_000).map(|_| Workload::Groups.profile(&mut random).name).collect();
         let count = |name| drawn.iter().filter(|drawn| **drawn == name).count();
         assert!((7_900..8_600).contains(&count("groups")), "{}", count("groups"));
-        assert!(ALL.iter().all(|habits| count(habits.name) > 100));
+        assert!(ALL.iter().all(|profile| count(profile.name) > 100));
     }
 }

@@ -4,7 +4,7 @@ use std::{future::ready, sync::Arc, time::Duration};
 
 use serde_json::Value;
 
-use super::{Board, Call};
+use super::{Call, SharedJobs};
 use crate::random::SeededRng;
 
 /// A client that sends the calls of a workload.
@@ -12,7 +12,7 @@ pub trait Client {
     /// The source of its random choices.
     fn random(&mut self) -> &mut SeededRng;
     /// The shared knowledge of all clients.
-    fn board(&self) -> Arc<Board>;
+    fn shared_jobs(&self) -> Arc<SharedJobs>;
     /// A name that is unique among the clients.
     fn name(&self) -> &str;
     /// Returns a new unique name.

@@ -4,29 +4,29 @@
 use serde_json::json;
 
 use super::{
-    habits::{Deed, Habits, Step, short_lease},
-    shares::Shares,
+    profile::{ProducerAction, WorkerAction, WorkloadProfile, short_lease},
+    weighted::WeightedChoices,
 };
 
-pub(super) const HABITS: Habits = Habits {
+pub(super) const PROFILE: WorkloadProfile = WorkloadProfile {
     name: "dedupe",
     queues: &["dedupe"],
     open_max: 60,
     memory: 100,
-    steps: Shares(&[
-        (4, Step::Add),
-        (10, Step::AddAgain),
-        (3, Step::AddOther),
-        (1, Step::Cancel),
-        (1, Step::Retry),
-        (1, Step::Get),
+    producer_actions: WeightedChoices(&[
+        (4, ProducerAction::Add),
+        (10, ProducerAction::AddAgain),
+        (3, ProducerAction::AddOther),
+        (1, ProducerAction::Cancel),
+        (1, ProducerAction::Retry),
+        (1, ProducerAction::Get),
     ]),
-    deeds: Shares(&[
-        (6, Deed::Complete),
-        (6, Deed::CompleteTwice),
-        (6, Deed::ClaimAgain),
-        (1, Deed::Oversleep),
-        (1, Deed::Vanish),
+    worker_actions: WeightedChoices(&[
+        (6, WorkerAction::Complete),
+        (6, WorkerAction::CompleteTwice),
+        (6, WorkerAction::ClaimAgain),
+        (1, WorkerAction::Oversleep),
+        (1, WorkerAction::Vanish),
     ]),
     job: |_, _, _| json!({"max_attempts": 5}),
     claim: |random| json!({"queues": ["dedupe"], "lease_ms": short_lease(random)}),

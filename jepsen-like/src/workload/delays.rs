@@ -5,24 +5,24 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::{
-    habits::{Deed, Habits, STEPS, short_lease},
-    shares::Shares,
+    profile::{PRODUCER_ACTIONS, WorkerAction, WorkloadProfile, short_lease},
+    weighted::WeightedChoices,
 };
 use crate::random::SeededRng;
 
-pub(super) const HABITS: Habits = Habits {
+pub(super) const PROFILE: WorkloadProfile = WorkloadProfile {
     name: "delays",
     queues: &["delays"],
     open_max: 300,
     memory: 50,
-    steps: STEPS,
-    deeds: Shares(&[
-        (6, Deed::Complete),
-        (3, Deed::Fail),
-        (5, Deed::BackOff),
-        (4, Deed::Postpone),
-        (1, Deed::Oversleep),
-        (1, Deed::Vanish),
+    producer_actions: PRODUCER_ACTIONS,
+    worker_actions: WeightedChoices(&[
+        (6, WorkerAction::Complete),
+        (3, WorkerAction::Fail),
+        (5, WorkerAction::BackOff),
+        (4, WorkerAction::Postpone),
+        (1, WorkerAction::Oversleep),
+        (1, WorkerAction::Vanish),
     ]),
     job,
     claim: |random| json!({"queues": ["delays"], "lease_ms": short_lease(random)}),

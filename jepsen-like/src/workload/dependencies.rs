@@ -5,30 +5,30 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::{
-    habits::{Deed, Habits, Step, short_lease},
-    shares::Shares,
+    profile::{ProducerAction, WorkerAction, WorkloadProfile, short_lease},
+    weighted::WeightedChoices,
 };
 use crate::random::SeededRng;
 
-pub(super) const HABITS: Habits = Habits {
+pub(super) const PROFILE: WorkloadProfile = WorkloadProfile {
     name: "dependencies",
     queues: &["dependencies"],
     open_max: 200,
     memory: 30,
-    steps: Shares(&[
-        (13, Step::Add),
-        (1, Step::AddAgain),
-        (1, Step::Cancel),
-        (2, Step::Retry),
-        (3, Step::Get),
+    producer_actions: WeightedChoices(&[
+        (13, ProducerAction::Add),
+        (1, ProducerAction::AddAgain),
+        (1, ProducerAction::Cancel),
+        (2, ProducerAction::Retry),
+        (3, ProducerAction::Get),
     ]),
-    deeds: Shares(&[
-        (14, Deed::Complete),
-        (1, Deed::GiveUp),
-        (2, Deed::Fail),
-        (1, Deed::Release),
-        (1, Deed::Oversleep),
-        (1, Deed::Vanish),
+    worker_actions: WeightedChoices(&[
+        (14, WorkerAction::Complete),
+        (1, WorkerAction::GiveUp),
+        (2, WorkerAction::Fail),
+        (1, WorkerAction::Release),
+        (1, WorkerAction::Oversleep),
+        (1, WorkerAction::Vanish),
     ]),
     job,
     claim: |random| json!({"queues": ["dependencies"], "lease_ms": short_lease(random)}),

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::habits::{DEEDS, Habits, STEPS, short_lease};
+use super::profile::{PRODUCER_ACTIONS, WORKER_ACTIONS, WorkloadProfile, short_lease};
 use crate::random::SeededRng;
 
 /// The number of groups.
 const GROUPS: u64 = 12;
 
-pub(super) const HABITS: Habits = Habits {
+pub(super) const PROFILE: WorkloadProfile = WorkloadProfile {
     name: "groups",
     queues: &["groups", "groups-too"],
     open_max: 60,
     memory: 50,
-    steps: STEPS,
-    deeds: DEEDS,
+    producer_actions: PRODUCER_ACTIONS,
+    worker_actions: WORKER_ACTIONS,
     job,
     claim: |random| {
         let queues = [json!(["groups"]), json!(["groups-too", "groups"])];

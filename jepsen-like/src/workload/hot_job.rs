@@ -4,25 +4,30 @@
 use serde_json::json;
 
 use super::{
-    habits::{Deed, Habits, Step},
-    shares::Shares,
+    profile::{ProducerAction, WorkerAction, WorkloadProfile},
+    weighted::WeightedChoices,
 };
 
-pub(super) const HABITS: Habits = Habits {
+pub(super) const PROFILE: WorkloadProfile = WorkloadProfile {
     name: "hot-job",
     queues: &["hot"],
     open_max: 3,
     memory: 4,
-    steps: Shares(&[(4, Step::Add), (1, Step::AddAgain), (1, Step::Retry), (4, Step::Get)]),
+    producer_actions: WeightedChoices(&[
+        (4, ProducerAction::Add),
+        (1, ProducerAction::AddAgain),
+        (1, ProducerAction::Retry),
+        (4, ProducerAction::Get),
+    ]),
     // One of eight steps ends the job, because a full attempt log proves nothing.
-    deeds: Shares(&[
-        (2, Deed::Complete),
-        (1, Deed::Renew),
-        (9, Deed::Release),
-        (1, Deed::Postpone),
-        (3, Deed::Fail),
-        (6, Deed::Oversleep),
-        (2, Deed::Vanish),
+    worker_actions: WeightedChoices(&[
+        (2, WorkerAction::Complete),
+        (1, WorkerAction::Renew),
+        (9, WorkerAction::Release),
+        (1, WorkerAction::Postpone),
+        (3, WorkerAction::Fail),
+        (6, WorkerAction::Oversleep),
+        (2, WorkerAction::Vanish),
     ]),
     job: |_, _, _| json!({"max_attempts": 1_000}),
     claim: |random| json!({"queues": ["hot"], "lease_ms": 100 + random.below(200)}),

@@ -4,7 +4,6 @@
 //! `mixed` takes all of them in turn. A workload that the user names gets four fifths of the operations, and `mixed`
 //! the rest, so that every run tests every promise.
 
-mod board;
 mod call;
 mod choice;
 mod client;
@@ -12,20 +11,21 @@ mod dedupe;
 mod delays;
 mod dependencies;
 mod groups;
-mod habits;
 mod hot_job;
 mod placement;
 mod plain;
 mod priorities;
 mod producer;
-mod shares;
+mod profile;
+mod shared_jobs;
+mod weighted;
 mod worker;
 
-pub use board::Board;
 pub use call::Call;
 pub use choice::Workload;
 pub use client::Client;
-pub use habits::{Deed, Habits, Step};
 pub use producer::produce;
-pub use shares::Shares;
-pub use worker::{Held, claim, complete, work};
+pub use profile::{ProducerAction, WorkerAction, WorkloadProfile};
+pub use shared_jobs::SharedJobs;
+pub use weighted::WeightedChoices;
+pub use worker::{LeasedJob, claim, complete, work};

@@ -5,31 +5,31 @@
 use serde_json::{Value, json};
 
 use super::{
-    habits::{Deed, Habits, STEPS, short_lease},
-    shares::Shares,
+    profile::{PRODUCER_ACTIONS, WorkerAction, WorkloadProfile, short_lease},
+    weighted::WeightedChoices,
 };
 use crate::random::SeededRng;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 const SHARES: [&str; 3] = ["ann", "ben", "eve"];
 
-pub(super) const HABITS: Habits = Habits {
+pub(super) const PROFILE: WorkloadProfile = WorkloadProfile {
     name: "placement",
     queues: &["placement"],
     open_max: 60,
     memory: 50,
-    steps: STEPS,
-    deeds: Shares(&[
-        (6, Deed::Complete),
-        (1, Deed::CompleteTwice),
-        (1, Deed::CompleteThen),
-        (1, Deed::ClaimAgain),
-        (8, Deed::ClaimAnother),
-        (2, Deed::Fail),
-        (1, Deed::Postpone),
-        (1, Deed::Renew),
-        (2, Deed::Oversleep),
-        (1, Deed::Vanish),
+    producer_actions: PRODUCER_ACTIONS,
+    worker_actions: WeightedChoices(&[
+        (6, WorkerAction::Complete),
+        (1, WorkerAction::CompleteTwice),
+        (1, WorkerAction::CompleteThen),
+        (1, WorkerAction::ClaimAgain),
+        (8, WorkerAction::ClaimAnother),
+        (2, WorkerAction::Fail),
+        (1, WorkerAction::Postpone),
+        (1, WorkerAction::Renew),
+        (2, WorkerAction::Oversleep),
+        (1, WorkerAction::Vanish),
     ]),
     job: |random, older, _| {
         let mut job = json!({"priority": random.one_of(&[50, 50, 50, 90]), "max_attempts": 4});

@@ -2,19 +2,19 @@
 
 use serde_json::{Value, json};
 
-use super::habits::{DEEDS, Habits, STEPS, short_lease};
+use super::profile::{PRODUCER_ACTIONS, WORKER_ACTIONS, WorkloadProfile, short_lease};
 use crate::random::SeededRng;
 
 const QUEUES: [&str; 3] = ["first", "second", "third"];
 const TYPES: [&str; 3] = ["red", "green", "blue"];
 
-pub(super) const HABITS: Habits = Habits {
+pub(super) const PROFILE: WorkloadProfile = WorkloadProfile {
     name: "priorities",
     queues: &QUEUES,
     open_max: 60,
     memory: 50,
-    steps: STEPS,
-    deeds: DEEDS,
+    producer_actions: PRODUCER_ACTIONS,
+    worker_actions: WORKER_ACTIONS,
     job: |random, _, _| {
         json!({
             "priority": random.one_of(&[0, 10, 49, 50, 50, 51, 90, 100]),

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{Call, Client, Habits, Step};
+use super::{Call, Client, ProducerAction, WorkloadProfile};
 
 /// Runs one step of a producer.
-pub async fn produce(client: &mut impl Client, habits: &'static Habits) {
-    let old = client.board().one_of(habits.name, habits.memory, client.random());
-    let step = *habits.steps.draw(client.random());
+pub async fn produce(client: &mut impl Client, profile: &'static WorkloadProfile) {
+    let old = client.shared_jobs().one_of(profile.name, profile.memory, client.random());
+    let step = *profile.producer_actions.draw(client.random());
     let call = match (step, old) {
-        (Step::Add, old) => match new_job(client, habits) {
+        (ProducerAction::Add, old) => match new_job(client, profile) {
             Some(add) => add,
             // There are enough jobs. Workers must finish some first.
             None => match old.and_then(|old| old.job) {
@@ -20,13 +20,13 @@ pub async fn produce(client: &mut impl Client, habits: &'static Habits) {
             },
         },
         (_, None) => return,
-        (Step::AddAgain, Some(old)) => old,
-        (Step::AddOther, Some(old)) => with_other_content(client, old),
-        (Step::Get | Step::Cancel | Step::Retry, Some(old)) => {
+        (ProducerAction::AddAgain, Some(old)) => old,
+        (ProducerAction::AddOther, Some(old)) => with_other_content(client, old),
+        (ProducerAction::Get | ProducerAction::Cancel | ProducerAction::Retry, Some(old)) => {
             let Some(job) = old.job else { return };
             match step {
-                Step::Cancel => Call::cancel(&job),
-                Step::Retry => Call::retry(&job, &client.fresh()),
+                ProducerAction::Cancel => Call::cancel(&job),
+                ProducerAction::Retry => Call::retry(&job, &client.fresh()),
                 _ => Call::get(&job),
             }
         }
@@ -35,16 +35,17 @@ pub async fn produce(client: &mut impl Client, habits: &'static Habits) {
 }
 
 /// The add of a job that there has never been; none while its queue has enough.
-fn new_job(client: &mut impl Client, habits: &'static Habits) -> Option<Call> {
-    let (board, prefix) = (client.board(), client.prefix().to_owned());
-    let queue = format!("{prefix}{}", client.random().one_of(habits.queues));
-    if board.open(&queue) >= habits.open_max {
+fn new_job(client: &mut impl Client, profile: &'static WorkloadProfile) -> Option<Call> {
+    let (shared_jobs, prefix) = (client.shared_jobs(), client.prefix().to_owned());
+    let queue = format!("{prefix}{}", client.random().one_of(profile.queues));
+    if shared_jobs.open(&queue) >= profile.open_max {
         return None;
     }
-    let older = [(); 2].map(|()| board.one_of(habits.name, habits.memory, client.random())?.job);
+    let older =
+        [(); 2].map(|()| shared_jobs.one_of(profile.name, profile.memory, client.random())?.job);
     let older: BTreeSet<String> = older.into_iter().flatten().collect();
     let now_ms = client.now_ms();
-    let mut args = (habits.job)(client.random(), &older, now_ms);
+    let mut args = (profile.job)(client.random(), &older, now_ms);
     args["payload"] = payload(client, 0);
     if let Some(group) = args["group"].as_str() {
         args["group"] = format!("{prefix}{group}").into();
@@ -54,7 +55,7 @@ fn new_job(client: &mut impl Client, habits: &'static Habits) -> Option<Call> {
         args["work_type"] = format!("{prefix}{work_type}").into();
     }
     let add = Call::add(&queue, &client.fresh(), args);
-    board.on_add(habits.name, &add);
+    shared_jobs.on_add(profile.name, &add);
     Some(add)
 }
 

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Call, Client, Deed, Habits};
+use super::{Call, Client, WorkerAction, WorkloadProfile};
 use crate::history::OperationKind;
 
 /// A job that a worker was granted.
 #[derive(Debug)]
-pub struct Held {
+pub struct LeasedJob {
     /// The job.
     pub job: String,
     /// Under this token.
@@ -20,14 +20,14 @@ pub struct Held {
 }
 
 /// Makes one claim, and handles the job. If its completion brings another job, handles that, too.
-pub async fn work(client: &mut impl Client, habits: &'static Habits) {
-    let mut next = claim(client, habits, None).await;
+pub async fn work(client: &mut impl Client, profile: &'static WorkloadProfile) {
+    let mut next = claim(client, profile, None).await;
     while let Some(held) = next.take() {
-        let deed = *habits.deeds.draw(client.random());
-        if deed == Deed::Complete && client.claims_next() {
-            next = complete_and_claim(client, habits, &held).await;
+        let action = *profile.worker_actions.draw(client.random());
+        if action == WorkerAction::Complete && client.claims_next() {
+            next = complete_and_claim(client, profile, &held).await;
         } else {
-            act(client, habits, deed, &held).await;
+            act(client, profile, action, &held).await;
         }
     }
 }
@@ -35,19 +35,19 @@ pub async fn work(client: &mut impl Client, habits: &'static Habits) {
 /// Claims, under a session if its worker has one.
 pub async fn claim(
     client: &mut impl Client,
-    habits: &'static Habits,
+    profile: &'static WorkloadProfile,
     agent: Option<(u64, Duration)>,
-) -> Option<Held> {
-    let claim = a_claim(client, habits, agent);
+) -> Option<LeasedJob> {
+    let claim = a_claim(client, profile, agent);
     claimed(client, claim).await
 }
 
 fn a_claim(
     client: &mut impl Client,
-    habits: &'static Habits,
+    profile: &'static WorkloadProfile,
     agent: Option<(u64, Duration)>,
 ) -> Call {
-    let mut args = (habits.claim)(client.random());
+    let mut args = (profile.claim)(client.random());
     args["node_id"] = client.name().into();
     args["wait_ms"] = client.random().below(300).into();
     if let Some((session, lease)) = agent {
@@ -56,7 +56,7 @@ fn a_claim(
     }
     if args["queues"].is_null() && !client.is_alone() {
         // Others have queues too.
-        args["queues"] = json!(habits.queues);
+        args["queues"] = json!(profile.queues);
     }
     for names in ["queues", "work_types"] {
         let listed = args.get_mut(names).and_then(Value::as_array_mut);
@@ -68,82 +68,87 @@ fn a_claim(
     Call::claim(request, args)
 }
 
-async fn claimed(client: &mut impl Client, claim: Call) -> Option<Held> {
+async fn claimed(client: &mut impl Client, claim: Call) -> Option<LeasedJob> {
     let work = client.execute(&claim).await?;
     held(&work, claim)
 }
 
-fn held(work: &Value, claim: Call) -> Option<Held> {
+fn held(work: &Value, claim: Call) -> Option<LeasedJob> {
     if work["lost"] == true {
         return None;
     }
     let (job, token) = (work["work_id"].as_str()?.to_owned(), work["token"].as_u64()?);
     let lease = Duration::from_millis(work["lease_ms"].as_u64()?);
-    Some(Held { job, token, lease, claim })
+    Some(LeasedJob { job, token, lease, claim })
 }
 
-async fn act(client: &mut impl Client, habits: &'static Habits, deed: Deed, held: &Held) {
+async fn act(
+    client: &mut impl Client,
+    profile: &'static WorkloadProfile,
+    action: WorkerAction,
+    held: &LeasedJob,
+) {
     let call = async |client: &mut _, f, args| ask(client, f, held, args).await;
-    match deed {
-        Deed::Complete => complete(client, held, None).await,
-        Deed::CompleteTwice => {
+    match action {
+        WorkerAction::Complete => complete(client, held, None).await,
+        WorkerAction::CompleteTwice => {
             complete(client, held, None).await;
             complete(client, held, None).await;
         }
-        Deed::CompleteThen => {
-            let queue = format!("{}{}", client.prefix(), habits.queues[0]);
+        WorkerAction::CompleteThen => {
+            let queue = format!("{}{}", client.prefix(), profile.queues[0]);
             let mut then = json!({"work_id": client.fresh(), "queue": queue, "payload": 1});
             if !client.is_alone() {
                 then["work_type"] = format!("{}any", client.prefix()).into();
             }
             complete(client, held, Some(json!([then]))).await;
         }
-        Deed::ClaimAgain => {
+        WorkerAction::ClaimAgain => {
             if let Some(held) = claimed(client, held.claim.clone()).await {
                 complete(client, &held, None).await;
             }
         }
-        Deed::ClaimAnother => {
-            let another = claim(client, habits, None).await;
+        WorkerAction::ClaimAnother => {
+            let another = claim(client, profile, None).await;
             complete(client, held, None).await;
             if let Some(another) = another {
                 complete(client, &another, None).await;
             }
         }
-        Deed::Fail => {
+        WorkerAction::Fail => {
             let retry_in_ms = client.random().below(600);
             call(client, OperationKind::Fail, json!({"retry_in_ms": retry_in_ms})).await;
         }
-        Deed::BackOff => call(client, OperationKind::Fail, json!({})).await,
-        Deed::GiveUp => call(client, OperationKind::Fail, json!({"retry": false})).await,
-        Deed::Release => call(client, OperationKind::Release, json!({})).await,
-        Deed::Postpone => {
+        WorkerAction::BackOff => call(client, OperationKind::Fail, json!({})).await,
+        WorkerAction::GiveUp => call(client, OperationKind::Fail, json!({"retry": false})).await,
+        WorkerAction::Release => call(client, OperationKind::Release, json!({})).await,
+        WorkerAction::Postpone => {
             let delay_ms = client.random().below(400);
             call(client, OperationKind::Release, json!({"delay_ms": delay_ms})).await;
         }
-        Deed::Renew => {
+        WorkerAction::Renew => {
             call(client, OperationKind::Start, json!({})).await;
             call(client, OperationKind::Heartbeat, json!({})).await;
             complete(client, held, None).await;
         }
-        Deed::Oversleep => {
+        WorkerAction::Oversleep => {
             let times = u32::try_from(client.random().below(3)).expect("few") + 2;
             client.sleep(held.lease * times).await;
             call(client, OperationKind::Heartbeat, json!({})).await;
             complete(client, held, None).await;
         }
-        Deed::Vanish => {}
+        WorkerAction::Vanish => {}
     }
 }
 
 /// Completes a job, and claims another in the same request.
 async fn complete_and_claim(
     client: &mut impl Client,
-    habits: &'static Habits,
-    done: &Held,
-) -> Option<Held> {
+    profile: &'static WorkloadProfile,
+    done: &LeasedJob,
+) -> Option<LeasedJob> {
     let complete = completion(client, done, None);
-    let mut claim = a_claim(client, habits, None);
+    let mut claim = a_claim(client, profile, None);
     for claim in [&mut claim.args, &mut claim.body] {
         claim.as_object_mut()?.remove("wait_ms");
     }
@@ -152,12 +157,12 @@ async fn complete_and_claim(
 }
 
 /// Completes a job, and perhaps has others follow.
-pub async fn complete(client: &mut impl Client, held: &Held, then: Option<Value>) {
+pub async fn complete(client: &mut impl Client, held: &LeasedJob, then: Option<Value>) {
     let call = completion(client, held, then);
     client.execute(&call).await;
 }
 
-fn completion(client: &mut impl Client, held: &Held, then: Option<Value>) -> Call {
+fn completion(client: &mut impl Client, held: &LeasedJob, then: Option<Value>) -> Call {
     let request = held.claim.request.as_deref().unwrap_or_default();
     client.on_result(&held.job, held.token, request);
     let mut args = json!({"result": client.fresh()});
@@ -168,7 +173,7 @@ fn completion(client: &mut impl Client, held: &Held, then: Option<Value>) -> Cal
 }
 
 /// A call of the holder.
-async fn ask(client: &mut impl Client, f: OperationKind, held: &Held, args: Value) {
+async fn ask(client: &mut impl Client, f: OperationKind, held: &LeasedJob, args: Value) {
     let call = Call::of_holder(f, client.name(), &held.job, held.token, args);
     client.execute(&call).await;
 }

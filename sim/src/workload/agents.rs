@@ -70,8 +70,8 @@ impl Client {
     /// Claims, holds for a while, and completes.
     async fn work_as_agent(mut self) {
         while self.pause(5, 200).await {
-            let habits = self.habits();
-            if let Some(held) = workload::claim(&mut self, habits, Some((SESSION, LEASE))).await
+            let profile = self.profile();
+            if let Some(held) = workload::claim(&mut self, profile, Some((SESSION, LEASE))).await
                 && self.pause(100, 1_500).await
             {
                 workload::complete(&mut self, &held, None).await;

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::shares::Shares;
+use super::weighted::WeightedChoices;
 use crate::random::SeededRng;
 
 /// The operations of one workload's clients, and how often each comes.
 #[derive(Debug)]
-pub struct Habits {
+pub struct WorkloadProfile {
     /// Its name.
     pub name: &'static str,
     /// Its queues, without the run's prefix.
@@ -19,9 +19,9 @@ pub struct Habits {
     /// How many of its last jobs its producers use again.
     pub memory: usize,
     /// The actions of producers.
-    pub steps: Shares<Step>,
+    pub producer_actions: WeightedChoices<ProducerAction>,
     /// The actions of workers that hold a job.
-    pub deeds: Shares<Deed>,
+    pub worker_actions: WeightedChoices<WorkerAction>,
     /// Makes the content of a job without its payload, from up to two other jobs of the workload and the wall clock,
     /// ms.
     pub job: fn(&mut SeededRng, &BTreeSet<String>, u64) -> Value,
@@ -31,7 +31,7 @@ pub struct Habits {
 
 /// An action of a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum ProducerAction {
     /// Adds a new job.
     Add,
     /// Adds an old one again, with the same content.
@@ -48,7 +48,7 @@ pub enum Step {
 
 /// An action of a worker that holds a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Deed {
+pub enum WorkerAction {
     /// Completes it.
     Complete,
     /// Completes it, and repeats the call.
@@ -78,26 +78,26 @@ pub enum Deed {
 }
 
 /// The default actions of producers.
-pub(super) const STEPS: Shares<Step> = Shares(&[
-    (11, Step::Add),
-    (3, Step::AddAgain),
-    (1, Step::AddOther),
-    (1, Step::Cancel),
-    (1, Step::Retry),
-    (3, Step::Get),
+pub(super) const PRODUCER_ACTIONS: WeightedChoices<ProducerAction> = WeightedChoices(&[
+    (11, ProducerAction::Add),
+    (3, ProducerAction::AddAgain),
+    (1, ProducerAction::AddOther),
+    (1, ProducerAction::Cancel),
+    (1, ProducerAction::Retry),
+    (3, ProducerAction::Get),
 ]);
 
 /// The default actions of workers that hold a job.
-pub(super) const DEEDS: Shares<Deed> = Shares(&[
-    (10, Deed::Complete),
-    (1, Deed::CompleteTwice),
-    (1, Deed::CompleteThen),
-    (1, Deed::ClaimAgain),
-    (2, Deed::Fail),
-    (1, Deed::Postpone),
-    (1, Deed::Renew),
-    (3, Deed::Oversleep),
-    (1, Deed::Vanish),
+pub(super) const WORKER_ACTIONS: WeightedChoices<WorkerAction> = WeightedChoices(&[
+    (10, WorkerAction::Complete),
+    (1, WorkerAction::CompleteTwice),
+    (1, WorkerAction::CompleteThen),
+    (1, WorkerAction::ClaimAgain),
+    (2, WorkerAction::Fail),
+    (1, WorkerAction::Postpone),
+    (1, WorkerAction::Renew),
+    (3, WorkerAction::Oversleep),
+    (1, WorkerAction::Vanish),
 ]);
 
 /// A lease that a worker may well oversleep, ms.

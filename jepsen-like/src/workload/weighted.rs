@@ -4,9 +4,9 @@ use crate::random::SeededRng;
 
 /// Choices with their weights.
 #[derive(Debug, Clone, Copy)]
-pub struct Shares<T: 'static>(pub(super) &'static [(u64, T)]);
+pub struct WeightedChoices<T: 'static>(pub(super) &'static [(u64, T)]);
 
-impl<T> Shares<T> {
+impl<T> WeightedChoices<T> {
     /// Picks one of them.
     pub fn draw(&self, random: &mut SeededRng) -> &'static T {
         let all: u64 = self.0.iter().map(|(share, _)| share).sum();
@@ -27,7 +27,8 @@ mod tests {
 
     #[test]
     fn each_comes_as_often_as_its_share_says() {
-        let (shares, mut random) = (Shares(&[(1, 'a'), (0, 'b'), (3, 'c')]), SeededRng::of(5));
+        let (shares, mut random) =
+            (WeightedChoices(&[(1, 'a'), (0, 'b'), (3, 'c')]), SeededRng::of(5));
         let drawn: Vec<char> = (0..4_000).map(|_| *shares.draw(&mut random)).collect();
         let count = |choice| drawn.iter().filter(|drawn| **drawn == choice).count();
         assert!((900..1_100).contains(&count('a')), "{}", count('a'));

@@ -13,18 +13,18 @@ const RECENT: usize = 100;
 
 /// The recent jobs and the counts that all clients share.
 #[derive(Debug, Default)]
-pub struct Board(Mutex<Inner>);
+pub struct SharedJobs(Mutex<SharedJobsState>);
 
 #[derive(Debug, Default)]
-struct Inner {
+struct SharedJobsState {
     /// By workload: its last adds, whatever their outcome.
     recent: BTreeMap<&'static str, VecDeque<Call>>,
     /// By queue: how many of its jobs are unfinished, as far as the clients know.
     open: BTreeMap<String, u64>,
 }
 
-impl Board {
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+impl SharedJobs {
+    fn inner(&self) -> MutexGuard<'_, SharedJobsState> {
         self.0.lock().expect("nobody panics under this lock")
     }
 
@@ -68,16 +68,16 @@ mod tests {
 
     #[test]
     fn the_last_jobs_are_remembered_and_counted() {
-        let (board, mut random) = (Board::default(), SeededRng::of(3));
-        assert!(board.one_of("hot", 10, &mut random).is_none());
+        let (shared_jobs, mut random) = (SharedJobs::default(), SeededRng::of(3));
+        assert!(shared_jobs.one_of("hot", 10, &mut random).is_none());
         for number in 0..=RECENT {
-            board.on_add("hot", &Call::add("q", &number.to_string(), json!({})));
+            shared_jobs.on_add("hot", &Call::add("q", &number.to_string(), json!({})));
         }
-        assert_eq!(board.open("q"), RECENT as u64 + 1);
-        let latest = board.one_of("hot", 1, &mut random).unwrap();
+        assert_eq!(shared_jobs.open("q"), RECENT as u64 + 1);
+        let latest = shared_jobs.one_of("hot", 1, &mut random).unwrap();
         assert_eq!(latest.job, Some(RECENT.to_string()));
-        assert_eq!(board.inner().recent["hot"].len(), RECENT);
-        board.on_counts(BTreeMap::new());
-        assert_eq!(board.open("q"), 0);
+        assert_eq!(shared_jobs.inner().recent["hot"].len(), RECENT);
+        shared_jobs.on_counts(BTreeMap::new());
+        assert_eq!(shared_jobs.open("q"), 0);
     }
 }
