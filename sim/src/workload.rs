@@ -34,14 +34,14 @@ use crate::{
     view::job_view,
 };
 
-mod agents;
 mod commands;
+mod gossip_workers;
 mod heavy;
 mod operate;
 mod tenants;
 
-pub use agents::{DEATHS, HANDED_ON};
 pub use commands::COMMANDS;
+pub use gossip_workers::{DEATHS, HANDED_ON};
 pub use heavy::{Rounds, check_jobs};
 pub use operate::OPERATIONS;
 
@@ -147,7 +147,8 @@ impl Clients {
         tasks.push(tokio::task::spawn_local(self.client(WORKERS + 1).operate(workers)));
         tasks.push(tokio::task::spawn_local(self.client(WORKERS + 2).press()));
         tasks.extend(
-            gossip.map(|gossip| tokio::task::spawn_local(agents::run(self.clone(), gossip))),
+            gossip
+                .map(|gossip| tokio::task::spawn_local(gossip_workers::run(self.clone(), gossip))),
         );
         for task in tasks {
             task.await.expect("a client ends by itself");

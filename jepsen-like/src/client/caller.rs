@@ -22,7 +22,7 @@ use super::{
 use crate::{
     http::{Connection, HttpResponse, TransportError, failure_of},
     monitor,
-    nemesis::agents,
+    nemesis::command_workers,
     recorder::Recorder,
     texts::shorten,
 };
@@ -104,7 +104,8 @@ impl ClientContext {
     /// The counts with only the jobs of this run's clients. The history has no jobs of command workers, schedules or
     /// other users.
     fn own_counts(&self, status: &Value) -> Value {
-        let is_other = |name: &str| name == agents::QUEUE || monitor::QUEUES.contains(&name);
+        let is_other =
+            |name: &str| name == command_workers::QUEUE || monitor::QUEUES.contains(&name);
         let own = |counts: &str| -> Map<String, Value> {
             let counts = status[counts].as_object().into_iter().flatten();
             let own = counts.filter(|(name, _)| name.starts_with(&self.prefix) && !is_other(name));

@@ -19,7 +19,7 @@ pub(crate) struct Binary {
     /// Whether `serve` takes a cluster key, as from release 0.3 on.
     pub(crate) has_cluster_keys: bool,
     /// Whether the binary has command workers (`queue worker`).
-    pub(crate) has_agents: bool,
+    pub(crate) has_workers: bool,
 }
 
 impl Binary {
@@ -52,13 +52,13 @@ impl Binary {
             ))
         })?;
         let serve = says(&path, &["serve", "--help"]).unwrap_or_default();
-        let has_agents = says(&path, &["worker", "--help"]).is_some();
+        let has_workers = says(&path, &["worker", "--help"]).is_some();
         Ok(Self {
             path,
             version: version.trim().to_owned(),
             has_gossip_keys: serve.contains("--gossip-key-file"),
             has_cluster_keys: serve.contains("--cluster-key-file"),
-            has_agents,
+            has_workers,
         })
     }
 }

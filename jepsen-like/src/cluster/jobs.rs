@@ -52,7 +52,7 @@ impl Cluster {
                         peers.iter().any(|peer| peer["node_id"] == name && peer["state"] == "alive")
                     })
                 };
-                seen["gossip"] != true || self.agents.iter().all(|agent| alive(&agent.name))
+                seen["gossip"] != true || self.workers.iter().all(|worker| alive(&worker.name))
             };
             self.nodes.iter().all(sees_all).then_some(())
         })

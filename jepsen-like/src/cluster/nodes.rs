@@ -14,7 +14,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::{Agent, Binary, Control, Limits, Process, Sizes};
+use super::{Binary, CommandWorker, Control, Limits, Process, Sizes};
 use crate::{
     exit::RunError,
     network::{Distance, Network, Proxies, Way, run_tool},
@@ -91,7 +91,7 @@ impl Lives {
 /// Several nodes that are, or were, one cluster. Dropping it ends them and removes their directories.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
-    pub(crate) agents: Vec<Agent>,
+    pub(crate) workers: Vec<CommandWorker>,
     pub(crate) network: Network,
     /// The longest round trip between the nodes; zero on one network.
     pub(crate) round_trip: Duration,
@@ -132,7 +132,7 @@ impl Cluster {
         }
         let mut cluster = Self {
             nodes,
-            agents: vec![],
+            workers: vec![],
             network,
             round_trip: plan.distance.map(Distance::longest).unwrap_or_default(),
             control: Control::new()?,
@@ -322,7 +322,7 @@ impl Cluster {
     fn last_lines(&self) -> String {
         let nodes = self.nodes.iter().map(|node| &node.label);
         let ends = nodes
-            .chain(self.agents.iter().map(|agent| &agent.name))
+            .chain(self.workers.iter().map(|worker| &worker.name))
             .map(|name| format!("{name}:\n  {}", self.last_lines_of(name, 12)));
         ends.collect::<Vec<_>>().join("\n")
     }

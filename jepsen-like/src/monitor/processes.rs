@@ -11,7 +11,7 @@ use std::{
 use jepsen_like::watch::{ExitRecord, LogErrorRecord, Record};
 
 use crate::{
-    cluster::{Cluster, Victim},
+    cluster::{Cluster, FaultTarget},
     exit::RunError,
     recorder::Recorder,
 };
@@ -45,7 +45,7 @@ impl Processes {
         }
         for index in 0..cluster.nodes.len() {
             let node = cluster.nodes[index].label.clone();
-            let victim = Victim::Node(index);
+            let victim = FaultTarget::Node(index);
             let process = cluster.nodes[index].process.as_mut();
             let stopped = process.filter(|process| process.has_stopped_by_itself());
             let ended = stopped.and_then(|process| process.wait_exit(EXIT_LIMIT));

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
-    cluster::{Cluster, Victim},
+    cluster::{Cluster, FaultTarget},
     exit::RunError,
 };
 use jepsen_like::random::SeededRng;
@@ -25,7 +25,7 @@ const HEADER: usize = 64;
 
 pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let node = drawn.victim(cluster);
-    let process = cluster.process_of(Victim::Node(node))?;
+    let process = cluster.process_of(FaultTarget::Node(node))?;
     process.signal(Signal::KILL)?;
     process.wait_exit(SIGNAL_LIMIT);
     let log = cluster.data_dir(node).join("log");
@@ -42,7 +42,7 @@ struct Flipped {
 
 impl Fault for Flipped {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
-        let node = Victim::Node(self.node);
+        let node = FaultTarget::Node(self.node);
         cluster.restart(node)?;
         let Some((file, held)) = self.file else {
             return Ok(Evidence::None("its log was empty".to_owned()));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
-    cluster::{Cluster, Order, Victim},
+    cluster::{Cluster, FaultTarget, Order},
     exit::RunError,
 };
 use jepsen_like::random::SeededRng;
@@ -46,7 +46,7 @@ pub(super) fn error(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunEr
     cluster.eventually("a node is ready before its disk fails", || {
         cluster.control.get(address, "/ready")
     })?;
-    cluster.process_of(Victim::Node(node))?.may_stop();
+    cluster.process_of(FaultTarget::Node(node))?.may_stop();
     cluster.order(node, Order::FailSync, 1)?;
     Ok(Begun::new(cluster, &[node], Failed(node)))
 }
@@ -55,7 +55,7 @@ struct Failed(usize);
 
 impl Fault for Failed {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
-        let node = Victim::Node(self.0);
+        let node = FaultTarget::Node(self.0);
         let status = cluster.process_of(node)?.wait_exit(STOP_LIMIT);
         let was_told = cluster.effects(self.0, Order::FailSync).is_some_and(|times| times > 0);
         let said = cluster.last_lines_of(&cluster.nodes[self.0].label, 5);

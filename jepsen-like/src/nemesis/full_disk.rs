@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
-    cluster::{Cluster, Node, Order, Process, Victim},
+    cluster::{Cluster, FaultTarget, Node, Order, Process},
     exit::RunError,
 };
 
@@ -41,7 +41,7 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunEr
     })?;
     let nodes: Vec<usize> = (0..cluster.nodes.len()).collect();
     for node in &nodes {
-        cluster.process_of(Victim::Node(*node))?.may_stop();
+        cluster.process_of(FaultTarget::Node(*node))?.may_stop();
     }
     let evidence = try_calls(cluster, &json!({"work_id": id, "token": token}))?;
     take(cluster, drawn.victim(cluster), 0)?;
@@ -96,10 +96,10 @@ impl Fault for Full {
                 evidence = Evidence::Misbehaved(format!("{label} stopped, saying: {said}"));
             }
             // This fails if the node has already had its new start.
-            cluster.restart(Victim::Node(node))?;
+            cluster.restart(FaultTarget::Node(node))?;
         }
         for node in 0..cluster.nodes.len() {
-            cluster.process_of(Victim::Node(node))?.must_stay_up();
+            cluster.process_of(FaultTarget::Node(node))?.must_stay_up();
         }
         Ok(evidence)
     }

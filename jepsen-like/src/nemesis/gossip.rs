@@ -4,7 +4,7 @@ use std::{net::SocketAddrV4, time::Duration};
 
 use super::{Begun, Drawn, Evidence, Fault, Flood, FloodOrders};
 use crate::{
-    cluster::{Cluster, Victim},
+    cluster::{Cluster, FaultTarget},
     exit::RunError,
     monitor::metrics,
     network::Tap,
@@ -23,7 +23,7 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunEr
     let all: Vec<usize> = (0..cluster.nodes.len()).collect();
     let address = |index: &usize| {
         let port = cluster.nodes[*index].peer.port();
-        SocketAddrV4::new(cluster.address_of(Victim::Node(*index)), port)
+        SocketAddrV4::new(cluster.address_of(FaultTarget::Node(*index)), port)
     };
     let nodes: Vec<SocketAddrV4> = all.iter().map(address).collect();
     let tap = Tap::start(nodes[0].port())?;

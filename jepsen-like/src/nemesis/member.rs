@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::{Cluster, Victim, ended_by},
+    cluster::{Cluster, FaultTarget, ended_by},
     exit::RunError,
     network::{Effect, Rule},
 };
@@ -51,7 +51,7 @@ pub(crate) enum MemberFault {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Injected {
     pub(crate) fault: MemberFault,
-    pub(crate) victim: Victim,
+    pub(crate) victim: FaultTarget,
     /// Just before it was made, since the run began.
     pub(crate) begun: Duration,
     /// When it certainly was.
@@ -102,7 +102,7 @@ impl MemberFault {
     pub(crate) fn inject(
         self,
         cluster: &mut Cluster,
-        victim: Victim,
+        victim: FaultTarget,
         epoch: Instant,
     ) -> Result<Injected, RunError> {
         let begun = epoch.elapsed();
@@ -123,7 +123,7 @@ impl MemberFault {
         Ok(Injected { fault: self, victim, begun, in_force: epoch.elapsed() })
     }
 
-    fn rules(self, cluster: &Cluster, victim: Victim) -> Vec<Rule> {
+    fn rules(self, cluster: &Cluster, victim: FaultTarget) -> Vec<Rule> {
         let (address, others) = cluster.sides(victim);
         let node = [address];
         let effect = if self == Self::TcpCut { Effect::DropTcp } else { Effect::Drop };

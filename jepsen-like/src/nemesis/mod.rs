@@ -7,11 +7,11 @@
 //! A new class is a variant of [`Class`], an arm in its `begin`, and a file here that makes the fault, looks whether it
 //! is in force, and undoes it. [`MemberFault`] is what can happen to one node or command worker of choice.
 
-pub(crate) mod agents;
 mod at_rest;
 mod choice;
 mod class;
 mod clock;
+pub(crate) mod command_workers;
 mod cuts;
 mod damage;
 mod disk;

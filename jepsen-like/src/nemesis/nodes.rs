@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use super::{Begun, Drawn, Evidence, Fault, Injected, MemberFault};
 use crate::{
-    cluster::{Cluster, Order, Victim, ended_by},
+    cluster::{Cluster, FaultTarget, Order, ended_by},
     exit::RunError,
 };
 use jepsen_like::random::SeededRng;
@@ -21,7 +21,7 @@ pub(super) fn one(
     fault: MemberFault,
 ) -> Result<Begun, RunError> {
     let victim = drawn.victim(cluster);
-    let injected = fault.inject(cluster, Victim::Node(victim), drawn.epoch)?;
+    let injected = fault.inject(cluster, FaultTarget::Node(victim), drawn.epoch)?;
     Ok(Begun::new(cluster, &[victim], injected))
 }
 
@@ -33,7 +33,7 @@ pub(super) fn term(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunErr
     cluster.eventually("a node is ready before it is told to leave", || {
         cluster.control.get(address, "/ready")
     })?;
-    let injected = MemberFault::Term.inject(cluster, Victim::Node(victim), drawn.epoch)?;
+    let injected = MemberFault::Term.inject(cluster, FaultTarget::Node(victim), drawn.epoch)?;
     Ok(Begun::new(cluster, &[victim], injected))
 }
 
@@ -64,7 +64,7 @@ fn kill(cluster: &mut Cluster, drawn: &Drawn, killed: usize) -> Result<Begun, Ru
     let (count, first) = (cluster.nodes.len(), drawn.any_of(cluster));
     let victims: Vec<usize> = (0..killed).map(|step| (first + step) % count).collect();
     for victim in &victims {
-        cluster.process_of(Victim::Node(*victim))?.signal(Signal::KILL)?;
+        cluster.process_of(FaultTarget::Node(*victim))?.signal(Signal::KILL)?;
     }
     Ok(Begun::new(cluster, &victims, Killed(victims.clone())))
 }
@@ -83,7 +83,7 @@ struct Killed(Vec<usize>);
 impl Fault for Killed {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let mut alive = vec![];
-        for victim in self.0.into_iter().map(Victim::Node) {
+        for victim in self.0.into_iter().map(FaultTarget::Node) {
             let status = cluster.process_of(victim)?.wait_exit(SIGNAL_LIMIT);
             if !status.is_some_and(|status| ended_by(status, Signal::KILL)) {
                 alive.push(cluster.name_of(victim).to_owned());

@@ -9,7 +9,7 @@ use super::{
     leader,
 };
 use crate::{
-    cluster::{Cluster, Victim},
+    cluster::{Cluster, FaultTarget},
     exit::RunError,
 };
 
@@ -30,7 +30,7 @@ struct Stale {
 impl Fault for Stale {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let leads = leader(cluster).unwrap_or(self.leads);
-        let killed = MemberFault::Kill.inject(cluster, Victim::Node(leads), self.epoch)?;
+        let killed = MemberFault::Kill.inject(cluster, FaultTarget::Node(leads), self.epoch)?;
         let has_died = killed.evidence(cluster)?;
         let was_cut = Box::new(Cut).end(cluster)?;
         // The old leader returns after the election, with all of its data.

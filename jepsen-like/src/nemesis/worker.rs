@@ -1,27 +1,27 @@
 //! Kills or stops command workers that hold a job. The job must move to another worker (L5).
 
-use super::{Begun, Drawn, Evidence, Fault, Injected, MemberFault, agents};
+use super::{Begun, Drawn, Evidence, Fault, Injected, MemberFault, command_workers};
 use crate::{
-    cluster::{Cluster, Victim, holder_of},
+    cluster::{Cluster, FaultTarget, holder_of},
     exit::RunError,
 };
 
 /// The command worker that holds a job is killed, or hung, and another one waits for work.
 pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    if cluster.agents.is_empty() {
-        agents::start(cluster)?;
+    if cluster.workers.is_empty() {
+        command_workers::start(cluster)?;
     }
     let job = format!("agents-{:016x}", drawn.number);
-    cluster.add_jobs(agents::QUEUE, std::slice::from_ref(&job))?;
+    cluster.add_jobs(command_workers::QUEUE, std::slice::from_ref(&job))?;
     cluster.wait_gossip()?;
     let holder = cluster.eventually("an agent holds a job", || {
         let holder = holder_of(&cluster.job(0, &job))?;
-        cluster.agents.iter().position(|agent| agent.name == holder)
+        cluster.workers.iter().position(|worker| worker.name == holder)
     })?;
     let way = if drawn.hits_leader { MemberFault::Kill } else { MemberFault::Stop };
-    let injected = way.inject(cluster, Victim::Agent(holder), drawn.epoch)?;
-    let handed_on = agents::next_holder(cluster, 0, &job, drawn.epoch + injected.begun);
-    let nodes = vec![cluster.agents[holder].name.clone()];
+    let injected = way.inject(cluster, FaultTarget::Worker(holder), drawn.epoch)?;
+    let handed_on = command_workers::next_holder(cluster, 0, &job, drawn.epoch + injected.begun);
+    let nodes = vec![cluster.workers[holder].name.clone()];
     let fault = Box::new(Orphaned { injected, job, is_handed_on: handed_on.is_some() });
     Ok(Begun { nodes, fault, took: handed_on.map(|(took, _)| took) })
 }
@@ -35,15 +35,15 @@ struct Orphaned {
 impl Fault for Orphaned {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let evidence = self.injected.evidence(cluster)?;
-        agents::finish(cluster, &self.job)?;
+        command_workers::finish(cluster, &self.job)?;
         self.injected.heal(cluster)?;
         if !self.is_handed_on {
-            let (job, limit) = (&self.job, agents::LIMIT.as_secs());
+            let (job, limit) = (&self.job, command_workers::LIMIT.as_secs());
             let why = format!("no other agent got {job} within {limit} s");
             return Ok(Evidence::Misbehaved(why));
         }
         let job = cluster.await_completion(0, &self.job)?;
-        Ok(match agents::completions(&job) {
+        Ok(match command_workers::completions(&job) {
             1 => evidence,
             count => Evidence::Misbehaved(format!("{} was completed {count} times", self.job)),
         })

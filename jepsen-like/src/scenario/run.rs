@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     client::{ClientContext, ClientPool, FinalReader},
-    cluster::{Cluster, Process, Victim},
+    cluster::{Cluster, FaultTarget, Process},
     exit::{self, RunError},
     monitor::{
         Door, Orders, Pressure, Processes, Sampler, Tenant, Timetable, audited,
@@ -346,7 +346,7 @@ fn leased(status: &Value, others: Option<&str>) -> u64 {
 pub(super) fn begin_a_term(cluster: &mut Cluster) -> Result<(), RunError> {
     let leader = cluster.eventually("all nodes know the leader", || cluster.leader())?;
     let term = cluster.greatest_term();
-    let leader = Victim::Node(leader);
+    let leader = FaultTarget::Node(leader);
     cluster.process_of(leader)?.signal(rustix::process::Signal::KILL)?;
     cluster.restart(leader)?;
     cluster.wait_ready("all nodes are ready in a new term")?;

@@ -36,21 +36,21 @@ pub async fn work(client: &mut impl Client, profile: &'static WorkloadProfile) {
 pub async fn claim(
     client: &mut impl Client,
     profile: &'static WorkloadProfile,
-    agent: Option<(u64, Duration)>,
+    worker: Option<(u64, Duration)>,
 ) -> Option<LeasedJob> {
-    let claim = a_claim(client, profile, agent);
+    let claim = a_claim(client, profile, worker);
     claimed(client, claim).await
 }
 
 fn a_claim(
     client: &mut impl Client,
     profile: &'static WorkloadProfile,
-    agent: Option<(u64, Duration)>,
+    worker: Option<(u64, Duration)>,
 ) -> Call {
     let mut args = (profile.claim)(client.random());
     args["node_id"] = client.name().into();
     args["wait_ms"] = client.random().below(300).into();
-    if let Some((session, lease)) = agent {
+    if let Some((session, lease)) = worker {
         args["session"] = session.into();
         args["lease_ms"] = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX).into();
     }

@@ -8,11 +8,11 @@ use serde_json::Value;
 use super::{Outcome, Setting, Trial, trial::to_a_tenth};
 use crate::{
     client::LoadGenerator,
-    cluster::{Cluster, Victim, holder_of},
+    cluster::{Cluster, FaultTarget, holder_of},
     exit::RunError,
     nemesis::{
         Evidence, MemberFault,
-        agents::{LIMIT, QUEUE, completions, ends_of, finish, next_holder},
+        command_workers::{LIMIT, QUEUE, completions, ends_of, finish, next_holder},
     },
 };
 use jepsen_like::random::SeededRng;
@@ -40,7 +40,7 @@ pub(crate) fn run(
     sleep(ASKS_WITHIN + Duration::from_millis(random.below(JITTER_MS)));
     let load_rate = load.as_ref().map_or(0.0, LoadGenerator::rate);
 
-    let injected = fault.inject(cluster, Victim::Agent(holder), recorder.begun())?;
+    let injected = fault.inject(cluster, FaultTarget::Worker(holder), recorder.begun())?;
     let begun = recorder.begun() + injected.begun;
     let handed_over = next_holder(cluster, asked, &job, begun);
     if fault == MemberFault::Stop {
@@ -62,7 +62,7 @@ pub(crate) fn run(
     Ok(Trial {
         number,
         fault,
-        node: cluster.agents[holder].name.clone(),
+        node: cluster.workers[holder].name.clone(),
         writer_at: cluster.nodes[asked].label.clone(),
         outcome: outcome(evidence, has_ended, complaint(has_kept, lost)),
         gap_ms: gap.map(to_a_tenth),
@@ -96,8 +96,8 @@ fn outcome(evidence: Evidence, has_ended: bool, complaint: Option<String>) -> Ou
 }
 
 /// Whether the log of the returned worker says that it lost the job.
-fn says_lost(cluster: &Cluster, agent: usize, job: &str) -> Result<bool, RunError> {
-    let path = cluster.log_path(&cluster.agents[agent].name);
+fn says_lost(cluster: &Cluster, worker: usize, job: &str) -> Result<bool, RunError> {
+    let path = cluster.log_path(&cluster.workers[worker].name);
     let log = fs::read_to_string(&path).map_err(RunError::harness(path.display().to_string()))?;
     Ok(is_lost_by(&log, job))
 }
@@ -120,7 +120,7 @@ fn one_holds_a_job(
     if setting.waits_for_gossip {
         cluster.wait_gossip()?;
     }
-    let held = usize::from(holders[1] == cluster.agents[holder].name);
+    let held = usize::from(holders[1] == cluster.workers[holder].name);
     finish(cluster, &ids[1 - held])?;
     cluster.await_completion(0, &ids[1 - held])?;
     Ok(std::mem::take(&mut ids[held]))
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_came_back_must_have_lost_the_job() {
+    fn an_worker_that_came_back_must_have_lost_the_job() {
         let complaint = Some("it does not say so".to_owned());
         assert!(matches!(outcome(Evidence::InForce, true, complaint), Outcome::Failed(_)));
         let log =

@@ -16,7 +16,7 @@ use crate::{
         MemberFault::{
             self, Kill, OneWayIn, OneWayOut, Partition, Restart, Stop, TcpCut, Term, Twin,
         },
-        agents,
+        command_workers,
     },
     network::{Distance, Way},
     report::Results,
@@ -111,7 +111,7 @@ fn run_trials(
 ) -> Result<Vec<Trial>, RunError> {
     let mut random = SeededRng::of(setting.stage.seed);
     if row.target == Target::Worker {
-        agents::start(cluster)?;
+        command_workers::start(cluster)?;
     }
     let mut trials: Vec<Trial> = vec![];
     let mut faults = row.faults.iter().copied().cycle();

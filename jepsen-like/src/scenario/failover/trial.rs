@@ -10,7 +10,7 @@ use crate::{
     client::{
         CompletedJobs, LoadGenerator, ProbeWrite, ProbeWriter, RequestCounts, first_after, pauses,
     },
-    cluster::{Cluster, Victim},
+    cluster::{Cluster, FaultTarget},
     exit::RunError,
     measure::in_ms,
     nemesis::{Evidence, Injected, MemberFault},
@@ -171,7 +171,7 @@ fn pass(
     (fault, node): (MemberFault, usize),
     survivors: &[usize],
 ) -> Result<Passed, RunError> {
-    let injected = fault.inject(cluster, Victim::Node(node), recorder.begun())?;
+    let injected = fault.inject(cluster, FaultTarget::Node(node), recorder.begun())?;
     let [begun, in_force] =
         [injected.begun, injected.in_force].map(|time| recorder.at(recorder.begun() + time));
     let has_recovered = observe(writer, &injected, in_force, recorder);

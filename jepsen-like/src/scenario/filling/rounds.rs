@@ -12,7 +12,7 @@ use super::{
     tour::JOBS_TO_END,
 };
 use crate::{
-    cluster::Victim,
+    cluster::FaultTarget,
     exit::RunError,
     nemesis::{Begun, Class, Drawn, damage_payloads},
     report::{Happened, Step},
@@ -303,7 +303,7 @@ impl Filler<'_> {
         by_size.sort_by_key(|node| disks.get(node % disks.len().max(1)));
         let absent = by_size.get(1).filter(|_| self.hardships.has(Hardship::AbsentFollower));
         if let Some(node) = absent {
-            self.cluster.process_of(Victim::Node(*node))?.signal(Signal::KILL)?;
+            self.cluster.process_of(FaultTarget::Node(*node))?.signal(Signal::KILL)?;
             self.avoided = vec![self.cluster.nodes[*node].label.clone()];
         }
         let note = if let Some(largest) = disks.iter().max() {
@@ -314,7 +314,7 @@ impl Filler<'_> {
             format!("the disks aren't limited: {} MiB were added", UNLIMITED_BYTES / MIB)
         };
         if let Some(node) = absent {
-            self.cluster.restart(Victim::Node(*node))?;
+            self.cluster.restart(FaultTarget::Node(*node))?;
             self.avoided.clear();
         }
         self.cluster.wait_ready("a node that was down catches up with full disks")?;
@@ -342,7 +342,7 @@ impl Filler<'_> {
         &mut self,
         meanwhile: impl FnOnce(&mut Self) -> Result<(), RunError>,
     ) -> Result<(), RunError> {
-        let nodes = (0..self.cluster.nodes.len()).map(Victim::Node);
+        let nodes = (0..self.cluster.nodes.len()).map(FaultTarget::Node);
         for node in nodes.clone() {
             self.cluster.process_of(node)?.signal(Signal::KILL)?;
         }

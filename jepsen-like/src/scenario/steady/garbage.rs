@@ -16,7 +16,7 @@ use super::{
     traffic::{Observed, Traffic},
 };
 use crate::{
-    cluster::{Cluster, Node, Process, Stranger, Victim, resident_bytes},
+    cluster::{Cluster, FaultTarget, Node, Process, Stranger, resident_bytes},
     exit::RunError,
     measure::{as_number, percent},
     monitor::metrics,
@@ -48,7 +48,7 @@ pub(crate) fn garbage(arguments: &GarbageArgs) -> Result<u8, RunError> {
 fn run(cluster: &mut Cluster, stage: &Stage, arguments: &GarbageArgs) -> Result<Played, RunError> {
     let nodes: Vec<SocketAddrV4> = (0..cluster.nodes.len())
         .map(|index| {
-            let address = cluster.address_of(Victim::Node(index));
+            let address = cluster.address_of(FaultTarget::Node(index));
             SocketAddrV4::new(address, cluster.nodes[index].peer.port())
         })
         .collect();

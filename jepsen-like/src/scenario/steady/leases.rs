@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use jepsen_like::final_read::{AttemptOutcome, JobView};
 
 use crate::{
-    cluster::{Cluster, Orders},
+    cluster::{Cluster, WorkerConfig},
     exit::RunError,
     measure::percent,
     report::Check,
@@ -20,24 +20,24 @@ const LEASES_MIN: u64 = 100;
 
 /// The names of the command workers that hold leases, and their jobs.
 pub(super) struct Leases {
-    agents: BTreeSet<String>,
+    workers: BTreeSet<String>,
     places: u16,
     ids: Vec<String>,
 }
 
 impl Leases {
     /// Starts this many command workers with `slots` leases each.
-    pub(super) fn start(cluster: &mut Cluster, agents: u16, slots: u16) -> Result<Self, RunError> {
-        let before = cluster.agents.len();
+    pub(super) fn start(cluster: &mut Cluster, workers: u16, slots: u16) -> Result<Self, RunError> {
+        let before = cluster.workers.len();
         let script = format!("sleep {}; echo {{}}", HOLD.as_secs());
-        for _ in 0..agents {
+        for _ in 0..workers {
             let script = script.clone();
-            cluster.add_agent(Orders { queue: QUEUE, slots, lease: LEASE, script })?;
+            cluster.add_worker(WorkerConfig { queue: QUEUE, slots, lease: LEASE, script })?;
         }
-        let agents: BTreeSet<String> =
-            cluster.agents[before..].iter().map(|agent| agent.name.clone()).collect();
-        let places = u16::try_from(agents.len()).expect("few") * slots;
-        Ok(Self { agents, places, ids: vec![] })
+        let workers: BTreeSet<String> =
+            cluster.workers[before..].iter().map(|worker| worker.name.clone()).collect();
+        let places = u16::try_from(workers.len()).expect("few") * slots;
+        Ok(Self { workers, places, ids: vec![] })
     }
 
     /// Adds more jobs than the command workers can do in this time.
@@ -60,7 +60,7 @@ impl Leases {
             let job = cluster.eventually("a job is read that agents had", || {
                 serde_json::from_value(cluster.job(0, id)).ok()
             })?;
-            tally.add(&job, &self.agents);
+            tally.add(&job, &self.workers);
         }
         Ok(tally)
     }
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_count_of_living_agents_only() {
+    fn only_leases_of_living_workers_count() {
         let living = BTreeSet::from(["w1".to_owned()]);
         let mut tally = Tally::default();
         tally.add(

@@ -13,10 +13,10 @@ use super::{
     traffic::Traffic,
 };
 use crate::{
-    cluster::{Agent, Cluster, Process},
+    cluster::{Cluster, CommandWorker, Process},
     exit::RunError,
     measure::{Distribution, as_number, percent},
-    nemesis::{MemberFault, agents},
+    nemesis::{MemberFault, command_workers},
     network::{Effect, Rule, Way},
     report::Check,
     scenario::{
@@ -48,8 +48,8 @@ pub(crate) fn loss(arguments: &LossArgs) -> Result<u8, RunError> {
 fn run(cluster: &mut Cluster, stage: &Stage, arguments: &LossArgs) -> Result<Played, RunError> {
     let LossArgs { udp, minutes, load, agents: living, slots, .. } = arguments;
     let leader = cluster.wait_settled("the cluster is settled before the run")?;
-    agents::start(cluster)?;
-    let first_living = cluster.agents.len();
+    command_workers::start(cluster)?;
+    let first_living = cluster.workers.len();
     let mut leases = Leases::start(cluster, *living, *slots)?;
     cluster.wait_gossip()?;
     let writer = (leader + 1) % cluster.nodes.len();
@@ -137,11 +137,11 @@ fn loss_check(all: u64, lost: u64, asked: u8) -> Check {
 
 /// Checks that the other workers live.
 fn living(cluster: &mut Cluster, first: usize) -> Check {
-    let agents = &cluster.agents[first..];
-    let lives = |agent: &&Agent| agent.process.as_ref().is_some_and(Process::lives);
-    let count = agents.iter().filter(lives).count();
-    let asked = format!("all {}", agents.len());
-    Check::evidence("agents that live", count, asked, count == agents.len())
+    let workers = &cluster.workers[first..];
+    let lives = |worker: &&CommandWorker| worker.process.as_ref().is_some_and(Process::lives);
+    let count = workers.iter().filter(lives).count();
+    let asked = format!("all {}", workers.len());
+    Check::evidence("agents that live", count, asked, count == workers.len())
 }
 
 /// Checks that the job of each killed worker was handed over, and before the end of its lease if `is_bounded`.

@@ -10,7 +10,7 @@ use super::{
     traffic::Traffic,
 };
 use crate::{
-    cluster::{Cluster, Victim},
+    cluster::{Cluster, FaultTarget},
     exit::RunError,
     network::{Effect, Rule, Way},
     report::Check,
@@ -31,7 +31,7 @@ pub(crate) fn refuse_pair(arguments: &RefusePairArgs) -> Result<u8, RunError> {
         let everyone: Vec<usize> = (0..cluster.nodes.len()).collect();
         let traffic = Traffic::start(cluster, stage, (&everyone, WRITE_EVERY), *load)?;
         let from = stage.recorder.now();
-        let [one, other] = pair.map(|index| [cluster.address_of(Victim::Node(index))]);
+        let [one, other] = pair.map(|index| [cluster.address_of(FaultTarget::Node(index))]);
         let rules = [(&one, &other), (&other, &one)];
         let rules = rules.map(|(from, to)| Rule::between(from, to, Effect::ResetTcp));
         cluster.network.set(rules.concat())?;

@@ -7,7 +7,7 @@ use jepsen_like::watch::Fault;
 
 use super::stage::Stage;
 use crate::{
-    cluster::{Binary, Process, Victim},
+    cluster::{Binary, FaultTarget, Process},
     exit::RunError,
     nemesis::{self, Evidence, Injected, MemberFault},
     setup::print_progress,
@@ -62,7 +62,7 @@ impl Stage<'_> {
     pub(super) fn stop(&mut self, index: usize) -> Result<Gone, RunError> {
         let leads = nemesis::leader(self.cluster) == Some(index);
         let told = self.recorder.now();
-        let victim = Victim::Node(index);
+        let victim = FaultTarget::Node(index);
         let stopped = MemberFault::Term.inject(self.cluster, victim, self.begun)?;
         let evidence = stopped.evidence(self.cluster)?;
         Ok(Gone { index, leads, told, ended: self.recorder.now(), stopped, evidence })

@@ -15,7 +15,7 @@ use crate::{cluster::Cluster, exit::RunError, recorder::Recorder};
 
 /// Their queues, and their workers.
 pub(super) const QUEUES: [&str; 3] = ["stock-heirs", "stock-paused", "stock-full"];
-pub(super) const AGENT: &str = "stock-agent";
+pub(super) const WORKER: &str = "stock-agent";
 pub(super) const DRAINED: &str = "stock-drained";
 /// The session of the worker that has claimed. It had an earlier one.
 const SESSION: u64 = 7;
@@ -47,7 +47,7 @@ pub(super) fn prepare(cluster: &Cluster) -> Result<(), RunError> {
     set_queue(cluster, paused, &json!({"paused": true}))?;
     set_queue(cluster, full, &json!({"max_jobs": 1}))?;
     done(cluster, &format!("/workers/{DRAINED}/drain"), &json!({}))?;
-    let claim = json!({"node_id": AGENT, "session": SESSION, "queues": [heirs], "max": 10, "lease_ms": LONG_MS,
+    let claim = json!({"node_id": WORKER, "session": SESSION, "queues": [heirs], "max": 10, "lease_ms": LONG_MS,
                        "labels": {"rack": "7"}, "request_id": "stock-heirs"});
     done(cluster, "/work/claim_batch", &claim).map(drop)
 }
@@ -103,8 +103,8 @@ fn trials(held: &Value, patient: &Value) -> Vec<Trial> {
     let is_known: fn(u16, &Value) -> bool =
         |status, said| status == 200 && said["duplicate"] == true;
     let lease = |job: &str, token: &Value| json!({"work_id": job, "token": token});
-    let beat = json!({"node_id": AGENT, "items": [lease(HELD, held)]});
-    let stale = json!({"node_id": AGENT, "session": SESSION - 1, "queues": [heirs]});
+    let beat = json!({"node_id": WORKER, "items": [lease(HELD, held)]});
+    let stale = json!({"node_id": WORKER, "session": SESSION - 1, "queues": [heirs]});
     let mut other = jobs().swap_remove(0);
     other["payload"] = 2.into();
     let another = json!({"work_id": "stock-too-many", "queue": full, "payload": 1});
@@ -139,7 +139,7 @@ fn trials(held: &Value, patient: &Value) -> Vec<Trial> {
             claim(DRAINED, Shelf::Pending.queue()),
             is_nothing,
         ),
-        post("a paused queue hands out nothing", "claim", claim(AGENT, paused), is_nothing),
+        post("a paused queue hands out nothing", "claim", claim(WORKER, paused), is_nothing),
         post("a full queue takes no more", "add", another, |_, said| said["code"] == "queue_full"),
     ]
 }

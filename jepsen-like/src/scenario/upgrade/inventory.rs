@@ -14,7 +14,7 @@ use crate::{client::FinalReader, exit::RunError, recorder::Recorder};
 
 /// How many jobs are read at once.
 const PAGE: usize = 1_000;
-const WORKERS: [&str; 4] = [WORKER, LOSER, heirs::AGENT, heirs::DRAINED];
+const WORKERS: [&str; 4] = [WORKER, LOSER, heirs::WORKER, heirs::DRAINED];
 
 /// The names of all jobs of the fixture.
 pub(super) type Names = BTreeSet<String>;

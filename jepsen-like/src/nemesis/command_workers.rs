@@ -11,7 +11,7 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    cluster::{Cluster, Orders, holder_of},
+    cluster::{Cluster, WorkerConfig, holder_of},
     exit::RunError,
 };
 
@@ -34,7 +34,7 @@ pub(crate) fn start(cluster: &mut Cluster) -> Result<(), RunError> {
     );
     for _ in 0..2 {
         let script = script.clone();
-        cluster.add_agent(Orders { queue: QUEUE, slots: 1, lease: LEASE, script })?;
+        cluster.add_worker(WorkerConfig { queue: QUEUE, slots: 1, lease: LEASE, script })?;
     }
     Ok(())
 }
