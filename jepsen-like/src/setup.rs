@@ -14,18 +14,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     arguments::{ClusterArgs, Format},
-    cluster::{Binary, Cluster, Plan, Sizes},
+    cluster::{Cluster, ClusterConfig, ResourceSizes, ServerBinary},
     exit::RunError,
-    measure::Machine,
+    measure::MachineInfo,
     network::{self, Distance, Way},
     sweeper::Sweeper,
 };
 
 /// Everything that is decided before the first cluster starts.
 pub(crate) struct RunSetup {
-    pub(crate) plan: Plan,
+    pub(crate) plan: ClusterConfig,
     pub(crate) sweeper: Arc<Sweeper>,
-    pub(crate) machine: Machine,
+    pub(crate) machine: MachineInfo,
     pub(crate) seed: u64,
     pub(crate) is_verbose: bool,
     /// The folder for the run's history and page.
@@ -39,7 +39,7 @@ pub(crate) struct RunEnvironment {
     pub(crate) seed: u64,
     pub(crate) nodes: u8,
     pub(crate) binary: String,
-    pub(crate) machine: Machine,
+    pub(crate) machine: MachineInfo,
     pub(crate) network: String,
     pub(crate) reproduce: String,
 }
@@ -49,17 +49,17 @@ impl RunSetup {
     /// this process by a new one inside.
     pub(crate) fn begin(verb: &str, arguments: &ClusterArgs, way: Way) -> Result<Self, RunError> {
         let way = if arguments.netns { Way::Namespaces } else { way };
-        let binary = Binary::find(arguments.queue_bin.as_deref())?;
+        let binary = ServerBinary::find(arguments.queue_bin.as_deref())?;
         if way == Way::Namespaces {
             network::enter()?;
         }
         let disk = arguments.dir.clone().unwrap_or_else(std::env::temp_dir);
-        let machine = Machine::look(&disk)?;
+        let machine = MachineInfo::look(&disk)?;
         let sweeper = Arc::new(Sweeper::start()?);
         let seed = arguments.seed.unwrap_or_else(fresh_seed);
         print_progress(&format!("{}: {}", binary.path.display(), binary.version));
         print_progress(&format!("{machine}; seed {seed}"));
-        let plan = Plan {
+        let plan = ClusterConfig {
             nodes: arguments.nodes,
             binary,
             way,
@@ -68,7 +68,7 @@ impl RunSetup {
             serve_flags: arguments.serve_flag.clone(),
             is_encrypted: arguments.encrypted,
             variables: BTreeMap::new(),
-            sizes: Sizes::default(),
+            sizes: ResourceSizes::default(),
             must_stay_up: false,
         };
         let folder = folder(&arguments.store, verb, seed);

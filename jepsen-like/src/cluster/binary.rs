@@ -10,7 +10,7 @@ use crate::exit::RunError;
 
 /// The `queue` binary under test.
 #[derive(Debug, Clone)]
-pub(crate) struct Binary {
+pub(crate) struct ServerBinary {
     pub(crate) path: PathBuf,
     /// The output of `--version`.
     pub(crate) version: String,
@@ -22,7 +22,7 @@ pub(crate) struct Binary {
     pub(crate) has_workers: bool,
 }
 
-impl Binary {
+impl ServerBinary {
     /// The server's test build: the one that was named, else `cargo run` brings it up to date. It is of the
     /// simulation's workspace, the only one with planted bugs.
     pub(crate) fn test_build(named: Option<&Path>) -> Result<PathBuf, RunError> {
@@ -45,14 +45,14 @@ impl Binary {
             Some(path) => path.to_owned(),
             None => beside_this_program()?,
         };
-        let version = says(&path, &["--version"]).ok_or_else(|| {
+        let version = output_of(&path, &["--version"]).ok_or_else(|| {
             let path = path.display();
             RunError::Unable(format!(
                 "can't run {path}: build it (cargo build --release), or name a `queue` with --queue-bin"
             ))
         })?;
-        let serve = says(&path, &["serve", "--help"]).unwrap_or_default();
-        let has_workers = says(&path, &["worker", "--help"]).is_some();
+        let serve = output_of(&path, &["serve", "--help"]).unwrap_or_default();
+        let has_workers = output_of(&path, &["worker", "--help"]).is_some();
         Ok(Self {
             path,
             version: version.trim().to_owned(),
@@ -97,7 +97,7 @@ fn build(folder: &str, what: &[&str]) -> Result<Option<PathBuf>, RunError> {
 }
 
 /// The output of a successful command.
-fn says(path: &Path, arguments: &[&str]) -> Option<String> {
+fn output_of(path: &Path, arguments: &[&str]) -> Option<String> {
     let output = Command::new(path).args(arguments).stdin(Stdio::null()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_run_is_refused_by_name() {
-        let error = Binary::find(Some(Path::new("/nowhere/queue"))).unwrap_err();
+        let error = ServerBinary::find(Some(Path::new("/nowhere/queue"))).unwrap_err();
         assert_eq!(error.code(), crate::exit::BAD_ARGUMENTS);
         assert!(error.to_string().contains("/nowhere/queue"), "{error}");
     }

@@ -19,14 +19,14 @@ const LIMIT: Duration = Duration::from_millis(700);
 const READ_LIMIT: Duration = Duration::from_secs(5);
 
 /// An HTTP client for one thread, with a connection to each node that it has called.
-pub(crate) struct Control {
+pub(crate) struct ControlClient {
     runtime: Runtime,
     connections: RefCell<BTreeMap<SocketAddr, Connection>>,
     /// The access token of its calls, instead of the operator's.
     token: Option<String>,
 }
 
-impl Control {
+impl ControlClient {
     pub(crate) fn new() -> Result<Self, RunError> {
         Ok(Self { runtime: runtime()?, connections: RefCell::default(), token: None })
     }

@@ -24,7 +24,7 @@ const LIMIT_FILES: [&str; 2] = ["memory.max", "memory/memory.limit_in_bytes"];
 
 /// The disk sizes and the memory limit of a cluster's nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Sizes {
+pub(crate) struct ResourceSizes {
     /// The disks of the nodes in turn, bytes. Empty: the nodes use the machine's disk.
     pub(crate) disks: Vec<u64>,
     /// The memory limit of each node, bytes.
@@ -32,21 +32,21 @@ pub(crate) struct Sizes {
 }
 
 /// The mounts that enforce the limits. Dropping this removes the disks.
-pub(crate) struct Limits {
+pub(crate) struct ResourceLimits {
     folder: PathBuf,
-    pub(crate) sizes: Sizes,
+    pub(crate) sizes: ResourceSizes,
     /// The nodes that have a disk, in the order of `sizes`.
     mounted: Vec<String>,
 }
 
-impl Limits {
+impl ResourceLimits {
     /// Prepares the limits below `directory`. Returns `None` if there are none.
     pub(super) fn set_up(
         directory: &Path,
-        sizes: &Sizes,
+        sizes: &ResourceSizes,
         sweeper: &Sweeper,
     ) -> Result<Option<Self>, RunError> {
-        if *sizes == Sizes::default() {
+        if *sizes == ResourceSizes::default() {
             return Ok(None);
         }
         assert!(has_own_mounts(), "limits are only set in the harness's own mount namespace");
@@ -106,7 +106,7 @@ impl Limits {
     }
 }
 
-impl Drop for Limits {
+impl Drop for ResourceLimits {
     fn drop(&mut self) {
         unmount(&self.folder);
     }

@@ -14,7 +14,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::{Binary, CommandWorker, Control, Limits, Process, Sizes};
+use super::{CommandWorker, ControlClient, Process, ResourceLimits, ResourceSizes, ServerBinary};
 use crate::{
     exit::RunError,
     network::{Distance, Network, Proxies, Way, run_tool},
@@ -27,12 +27,12 @@ pub(super) const HTTP_PORT: u16 = 8770;
 /// How long a cluster may take to start or recover.
 const PATIENCE: Duration = Duration::from_mins(1);
 /// The interval for polling the nodes.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The settings of a cluster.
-pub(crate) struct Plan {
+pub(crate) struct ClusterConfig {
     pub(crate) nodes: u8,
-    pub(crate) binary: Binary,
+    pub(crate) binary: ServerBinary,
     pub(crate) way: Way,
     /// The round trips between the nodes, which need namespaces.
     pub(crate) distance: Option<Distance>,
@@ -44,7 +44,7 @@ pub(crate) struct Plan {
     pub(crate) is_encrypted: bool,
     /// Settings as variables of the environment, which flags override.
     pub(crate) variables: BTreeMap<&'static str, &'static str>,
-    pub(crate) sizes: Sizes,
+    pub(crate) sizes: ResourceSizes,
     /// Whether every wait fails as soon as a node has stopped by itself.
     pub(crate) must_stay_up: bool,
 }
@@ -61,27 +61,27 @@ pub(crate) struct Node {
     /// The program to run from the next start on, if it isn't the cluster's binary.
     pub(crate) program: Option<PathBuf>,
     pub(crate) process: Option<Process>,
-    pub(crate) lives: Arc<Lives>,
+    pub(crate) lives: Arc<Incarnation>,
     /// Whether it founded the cluster. Otherwise it waits until it gets a vote.
     pub(super) is_founder: bool,
 }
 
 /// Identifies the current process of a node for other threads.
 #[derive(Debug)]
-pub(crate) struct Lives {
+pub(crate) struct Incarnation {
     /// The number of its data directory, from 1.
     pub(super) home: AtomicU32,
     /// How many processes were started.
     pub(super) started: AtomicU32,
 }
 
-impl Default for Lives {
+impl Default for Incarnation {
     fn default() -> Self {
         Self { home: AtomicU32::new(1), started: AtomicU32::new(0) }
     }
 }
 
-impl Lives {
+impl Incarnation {
     /// The number of its data directory, and that of its process.
     pub(crate) fn now(&self) -> (u32, u32) {
         (self.home.load(Ordering::SeqCst), self.started.load(Ordering::SeqCst))
@@ -95,11 +95,11 @@ pub(crate) struct Cluster {
     pub(crate) network: Network,
     /// The longest round trip between the nodes; zero on one network.
     pub(crate) round_trip: Duration,
-    pub(crate) control: Control,
+    pub(crate) control: ControlClient,
     pub(crate) sweeper: Arc<Sweeper>,
-    pub(crate) binary: Binary,
+    pub(crate) binary: ServerBinary,
     /// Dropped after the nodes, and before the directory.
-    pub(crate) limits: Option<Limits>,
+    pub(crate) limits: Option<ResourceLimits>,
     pub(super) must_stay_up: bool,
     /// How often a node was started with a snapshot in its directory.
     pub(crate) starts_from_snapshots: u64,
@@ -117,7 +117,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Starts all nodes and waits until they are one settled cluster.
-    pub(crate) fn start(plan: &Plan, sweeper: &Arc<Sweeper>) -> Result<Self, RunError> {
+    pub(crate) fn start(plan: &ClusterConfig, sweeper: &Arc<Sweeper>) -> Result<Self, RunError> {
         let mut builder = tempfile::Builder::new();
         let builder = builder.prefix("jepsen-like-");
         let folder = plan.folder.clone().unwrap_or_else(std::env::temp_dir);
@@ -135,10 +135,10 @@ impl Cluster {
             workers: vec![],
             network,
             round_trip: plan.distance.map(Distance::longest).unwrap_or_default(),
-            control: Control::new()?,
+            control: ControlClient::new()?,
             sweeper: Arc::clone(sweeper),
             binary: plan.binary.clone(),
-            limits: Limits::set_up(directory.path(), &plan.sizes, sweeper)?,
+            limits: ResourceLimits::set_up(directory.path(), &plan.sizes, sweeper)?,
             must_stay_up: plan.must_stay_up,
             starts_from_snapshots: 0,
             directory,
@@ -302,7 +302,7 @@ impl Cluster {
                     self.last_lines()
                 )));
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 

@@ -68,7 +68,7 @@ impl Cluster {
             .append(true)
             .open(&log_path)
             .map_err(RunError::harness(log_path.display().to_string()))?;
-        let orders = self.orders_of(index);
+        let orders = self.fault_folder_of(index);
         fs::create_dir_all(&orders).map_err(RunError::harness(orders.display().to_string()))?;
         let founders = if node.is_founder { self.founders } else { 0 };
         let seeds: Vec<String> = self.nodes.iter().map(|node| node.peer.to_string()).collect();

@@ -8,7 +8,7 @@ use crate::exit::RunError;
 
 /// A fault setting of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum FaultSetting {
     /// Sets the wall clock off by this time, ms.
     WallOffset,
     /// Sets the rate of the monotonic clock; 1000 is normal.
@@ -21,7 +21,7 @@ pub(crate) enum Order {
     FailSync,
 }
 
-impl Order {
+impl FaultSetting {
     const fn file(self) -> &'static str {
         match self {
             Self::WallOffset => "wall-offset-ms",
@@ -35,37 +35,42 @@ impl Order {
 
 impl Cluster {
     /// The directory of a node's fault settings.
-    pub(super) fn orders_of(&self, node: usize) -> PathBuf {
+    pub(super) fn fault_folder_of(&self, node: usize) -> PathBuf {
         self.directory().join(format!("{}.orders", self.nodes[node].label))
     }
 
     /// Applies a fault setting to a node, until it is withdrawn.
-    pub(crate) fn order(&self, node: usize, order: Order, number: i64) -> Result<(), RunError> {
-        let folder = self.orders_of(node);
+    pub(crate) fn order(
+        &self,
+        node: usize,
+        order: FaultSetting,
+        number: i64,
+    ) -> Result<(), RunError> {
+        let folder = self.fault_folder_of(node);
         let (file, new) = (folder.join(order.file()), folder.join("new"));
         let written = fs::write(&new, number.to_string()).and_then(|()| fs::rename(&new, &file));
         written.map_err(RunError::harness(file.display().to_string()))
     }
 
     /// Removes a fault setting, if it is still there.
-    pub(crate) fn withdraw(&self, node: usize, order: Order) {
+    pub(crate) fn withdraw(&self, node: usize, order: FaultSetting) {
         self.withdrawal(node, order)();
     }
 
     /// Returns a function that removes a fault setting, for another thread.
-    pub(crate) fn withdrawal(&self, node: usize, order: Order) -> impl Fn() + Send + use<> {
-        let file = self.orders_of(node).join(order.file());
+    pub(crate) fn withdrawal(&self, node: usize, order: FaultSetting) -> impl Fn() + Send + use<> {
+        let file = self.fault_folder_of(node).join(order.file());
         move || drop(fs::remove_file(&file))
     }
 
     /// How often a fault setting took effect since the node started; `None` if the node isn't a test build.
-    pub(crate) fn effects(&self, node: usize, order: Order) -> Option<u64> {
-        effects(&fs::read_to_string(self.orders_of(node).join("seen")).ok()?, order)
+    pub(crate) fn effects(&self, node: usize, order: FaultSetting) -> Option<u64> {
+        effects(&fs::read_to_string(self.fault_folder_of(node).join("seen")).ok()?, order)
     }
 }
 
 /// Each line has a setting's name, its value, and how often it took effect.
-fn effects(seen: &str, order: Order) -> Option<u64> {
+fn effects(seen: &str, order: FaultSetting) -> Option<u64> {
     let mut lines = seen.lines().map(|line| line.split(' ').collect::<Vec<_>>());
     lines.find_map(|line| match line[..] {
         [file, _, times] if file == order.file() => times.parse().ok(),
@@ -80,9 +85,9 @@ mod tests {
     #[test]
     fn what_a_node_did_is_read_by_order() {
         let seen = "wall-offset-ms -100 7\nsync-delay-ms 50 0\nfail-sync 1 2\n";
-        assert_eq!(effects(seen, Order::WallOffset), Some(7));
-        assert_eq!(effects(seen, Order::SyncDelay), Some(0));
-        assert_eq!(effects(seen, Order::Rate), None);
-        assert_eq!(effects("", Order::FailSync), None);
+        assert_eq!(effects(seen, FaultSetting::WallOffset), Some(7));
+        assert_eq!(effects(seen, FaultSetting::SyncDelay), Some(0));
+        assert_eq!(effects(seen, FaultSetting::Rate), None);
+        assert_eq!(effects("", FaultSetting::FailSync), None);
     }
 }

@@ -55,7 +55,7 @@ impl Cluster {
     /// cluster, not of the harness.
     pub(crate) fn change(&self, path: &str, body: &Value, asked: usize) -> Result<(), RunError> {
         let answer = self.eventually(&format!("{path} {body}"), || {
-            let answer = self.ask_at_home(asked, (Method::POST, path), body)?;
+            let answer = self.call_locally(asked, (Method::POST, path), body)?;
             // Still under way, or without a leader.
             (!matches!(answer.status, 202 | 429 | 503 | 504)).then_some(answer)
         })?;
@@ -67,7 +67,7 @@ impl Cluster {
     }
 
     /// Makes a call that a node accepts only from its own machine: from its namespace if it has one.
-    pub(crate) fn ask_at_home(
+    pub(crate) fn call_locally(
         &self,
         asked: usize,
         (method, path): (Method, &str),

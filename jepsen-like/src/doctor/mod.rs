@@ -6,9 +6,9 @@
 //! Without namespaces, a proxy replaces the hub and can't delay packets. `run` makes the same checks before it starts.
 //! It leaves out a class of faults that doesn't work here, or refuses it if the user named it.
 
-mod bench;
-mod means;
+mod capability;
 mod report;
+mod testbed;
 
-pub(crate) use means::Means;
+pub(crate) use capability::Capability;
 pub(crate) use report::doctor;

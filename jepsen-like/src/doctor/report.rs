@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::{
     arguments::Format,
     exit::{self, RunError},
-    measure::Machine,
+    measure::MachineInfo,
     nemesis,
     network::{self, Way},
     setup::print,
@@ -15,7 +15,7 @@ use crate::{
 /// The printed report.
 #[derive(Debug, Serialize)]
 struct Report {
-    machine: Machine,
+    machine: MachineInfo,
     faults: Vec<Row>,
 }
 
@@ -37,11 +37,12 @@ pub(crate) fn doctor(format: Format) -> Result<u8, RunError> {
     } else {
         Way::Proxies
     };
-    let rows = nemesis::classes_by_means().into_iter().map(|(means, classes)| {
-        let tried = means.try_out(way);
+    let rows = nemesis::classes_by_capability().into_iter().map(|(capability, classes)| {
+        let tried = capability.try_out(way);
         Row { classes, can: tried.is_ok(), because: tried.unwrap_or_else(|why| why) }
     });
-    let report = Report { faults: rows.collect(), machine: Machine::look(&std::env::temp_dir())? };
+    let report =
+        Report { faults: rows.collect(), machine: MachineInfo::look(&std::env::temp_dir())? };
     print(&report, || report.text(), format);
     let can_all = report.faults.iter().all(|row| row.can);
     Ok(if can_all { exit::VALID } else { exit::UNKNOWN })

@@ -2,8 +2,8 @@
 
 mod distribution;
 mod machine;
-mod share;
+mod ratio;
 
 pub(crate) use distribution::Distribution;
-pub(crate) use machine::Machine;
-pub(crate) use share::{as_number, in_ms, percent};
+pub(crate) use machine::MachineInfo;
+pub(crate) use ratio::{as_number, in_ms, percent};

@@ -8,14 +8,14 @@ use std::{
 use hyper::Method;
 use serde_json::Value;
 
-use crate::cluster::Control;
+use crate::cluster::ControlClient;
 
 /// How long one node may take.
 pub(super) const LIMIT: Duration = Duration::from_secs(3);
 
 /// An HTTP client that fails over between nodes.
 pub(super) struct Asker {
-    control: Control,
+    control: ControlClient,
     nodes: Vec<SocketAddr>,
     /// The node that responded last.
     at: usize,
@@ -23,7 +23,7 @@ pub(super) struct Asker {
 
 impl Asker {
     /// Begins with the node at `first`, which may be any number.
-    pub(super) fn new(control: Control, nodes: Vec<SocketAddr>, first: usize) -> Self {
+    pub(super) fn new(control: ControlClient, nodes: Vec<SocketAddr>, first: usize) -> Self {
         Self { control, at: first % nodes.len(), nodes }
     }
 

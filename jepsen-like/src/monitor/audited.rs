@@ -50,7 +50,7 @@ pub(crate) fn finish(
 
 /// Asks a node from its own machine, because other machines need a token for the audit.
 fn audit(cluster: &Cluster, node: usize, path: &str) -> Option<Value> {
-    let answer = cluster.ask_at_home(node, (Method::GET, path), &Value::Null)?;
+    let answer = cluster.call_locally(node, (Method::GET, path), &Value::Null)?;
     answer.is_ok().then(|| answer.json())
 }
 

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use super::{asker::Asker, leftovers::Leftovers};
 use crate::{
     background::BackgroundThread,
-    cluster::{Cluster, Control},
+    cluster::{Cluster, ControlClient},
     exit::RunError,
     recorder::Recorder,
 };
@@ -71,7 +71,7 @@ impl Door {
     ) -> Result<Option<Self>, RunError> {
         let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
         let client = |number: usize| {
-            let control = Control::new()?.with_token(token.cloned());
+            let control = ControlClient::new()?.with_token(token.cloned());
             Ok::<_, RunError>(Client {
                 asker: Asker::new(control, nodes.clone(), number),
                 recorder: Arc::clone(recorder),

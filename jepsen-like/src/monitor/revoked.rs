@@ -18,7 +18,7 @@ pub(crate) fn begin(cluster: &Cluster) -> Result<bool, RunError> {
         let create =
             json!({"name": name, "scopes": ["read"], "secret": secret(name), "request_id": name});
         let status = cluster.eventually("an access token is created", || {
-            let answer = cluster.ask_at_home(0, (Method::POST, "/tokens"), &create)?;
+            let answer = cluster.call_locally(0, (Method::POST, "/tokens"), &create)?;
             (answer.is_ok() || answer.status == NOT_FOUND).then_some(answer.status)
         })?;
         if status == NOT_FOUND {
@@ -51,7 +51,7 @@ pub(crate) fn finish(cluster: &Cluster, recorder: &Recorder) -> Result<(), RunEr
 fn revoke(cluster: &Cluster, name: &str) -> Result<(), RunError> {
     let (path, body) = (format!("/tokens/{name}"), json!({"request_id": format!("{name}-end")}));
     cluster.eventually("an access token is revoked", || {
-        let revoked = cluster.ask_at_home(0, (Method::DELETE, &path), &body)?;
+        let revoked = cluster.call_locally(0, (Method::DELETE, &path), &body)?;
         revoked.is_ok().then_some(())
     })
 }

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use super::asker::{Asker, LIMIT};
 use crate::{
     background::BackgroundThread,
-    cluster::{Cluster, Control},
+    cluster::{Cluster, ControlClient},
     exit::RunError,
     recorder::Recorder,
 };
@@ -53,7 +53,7 @@ impl Tenant {
             (answer.status < 300).then_some(())
         })?;
         let work = move |is_over: Arc<AtomicBool>| {
-            let mut rounds = Rounds::new(Asker::new(Control::new().ok()?, nodes, 0));
+            let mut rounds = Rounds::new(Asker::new(ControlClient::new().ok()?, nodes, 0));
             while !is_over.load(Ordering::Relaxed) {
                 rounds.round(true);
             }

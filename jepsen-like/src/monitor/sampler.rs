@@ -22,14 +22,14 @@ use tokio::{
 use super::{elections::Elections, members::Members, presence::Presence};
 use crate::{
     background::BackgroundThread,
-    cluster::{Cluster, Lives, Node},
+    cluster::{Cluster, Incarnation, Node},
     exit::RunError,
     http::Connection,
     recorder::Recorder,
 };
 
 /// The interval between two polls of a node. Its responses include what happened in between.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that does not respond within this is asked anew.
 const LIMIT: Duration = Duration::from_secs(1);
 /// How long replicas may differ after the last write.
@@ -58,7 +58,7 @@ pub(crate) struct Seen {
 struct Sampled {
     label: String,
     address: SocketAddr,
-    lives: Arc<Lives>,
+    lives: Arc<Incarnation>,
     /// The members that must be alive in its view, if requested.
     members: Vec<String>,
 }
@@ -144,7 +144,7 @@ async fn look_at(
             recorder.watch(|t| sample(status, t, &label, life).map(Record::Sample));
         }
         let peers = if members.is_empty() { None } else { get(&mut kept, address, "/peers").await };
-        let lasted = begun.elapsed() + LOOK_EVERY;
+        let lasted = begun.elapsed() + POLL_INTERVAL;
         {
             let mut seen = seen.lock().expect("nobody panics under this lock");
             seen.answered.on_look(&label, lasted, status.is_some());
@@ -155,7 +155,7 @@ async fn look_at(
         if is_last {
             return;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::asker::now_ms;
 use crate::{
     background::BackgroundThread,
-    cluster::{Cluster, Control},
+    cluster::{Cluster, ControlClient},
     exit::RunError,
     recorder::Recorder,
 };
@@ -25,7 +25,7 @@ const SCHEDULE: &str = "/schedules/tick";
 pub(crate) const QUEUE: &str = "times";
 const PERIOD_MS: u64 = 1_000;
 /// The interval for polling the schedule's next run time.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LIMIT: Duration = Duration::from_millis(700);
 /// How long to wait for due runs after all faults are healed.
 const CATCHING_UP: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ impl Timetable {
         let Some(first_ms) = next_ms(&answer.json()) else { return Ok(None) };
         let ahead_ms = BackgroundThread::start("times", move |is_over| {
             let mut ahead_ms = 0;
-            let Ok(control) = Control::new() else { return ahead_ms };
+            let Ok(control) = ControlClient::new() else { return ahead_ms };
             while !is_over.load(Ordering::Relaxed) {
                 for node in &nodes {
                     let next = control.get(*node, SCHEDULE).as_ref().and_then(next_ms);
@@ -68,7 +68,7 @@ impl Timetable {
                     let last = next.map(|next| next - PERIOD_MS).filter(|last| *last >= first_ms);
                     ahead_ms = ahead_ms.max(last.unwrap_or(0).saturating_sub(now_ms()));
                 }
-                std::thread::sleep(LOOK_EVERY);
+                std::thread::sleep(POLL_INTERVAL);
             }
             ahead_ms
         })?;
@@ -84,7 +84,7 @@ impl Timetable {
             next.is_some_and(|next| next + PERIOD_MS > now_ms())
         };
         while !has_caught_up() && begun.elapsed() < CATCHING_UP {
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
         cluster.eventually("the schedule is paused", || {
             let paused = control.post(node, &format!("{SCHEDULE}/pause"), &json!({})).ok()?;
@@ -113,7 +113,7 @@ impl Timetable {
 }
 
 /// The times that have a job; one that has two stands there twice.
-fn jobs(control: &Control, node: SocketAddr) -> Option<Vec<u64>> {
+fn jobs(control: &ControlClient, node: SocketAddr) -> Option<Vec<u64>> {
     let (mut times, mut ids) = (Vec::new(), BTreeSet::new());
     let mut after = String::new();
     loop {

@@ -12,7 +12,7 @@ use super::{
     list::{Host, MUTANTS, Mutant},
 };
 use crate::{
-    cluster::Binary,
+    cluster::ServerBinary,
     exit::{self, RunError},
     setup::{print_progress, print_stdout},
     table::Table,
@@ -28,7 +28,7 @@ pub(crate) fn mutants(arguments: &MutantsArgs) -> Result<u8, RunError> {
         let how = "this tree has no planted bugs: sim/planted/copy.sh makes a copy that does";
         return Err(RunError::Unable(how.to_owned()));
     }
-    let test_build = Binary::test_build(arguments.test_build.as_deref())?;
+    let test_build = ServerBinary::test_build(arguments.test_build.as_deref())?;
     let share = arguments.budget / u32::try_from(chosen.len()).expect("they are few");
     let columns = ["mutant", "planted", "caught by", "seed", "seconds", "the seed without it"];
     let (mut table, mut code) = (Table::of(&columns), exit::VALID);

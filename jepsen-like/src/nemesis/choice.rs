@@ -6,7 +6,7 @@ use clap::ValueEnum as _;
 
 use super::Class;
 use crate::{
-    doctor::Means,
+    doctor::Capability,
     exit::RunError,
     network::{self, Way},
     setup::print_progress,
@@ -27,26 +27,29 @@ pub(crate) struct Choice {
 }
 
 /// The classes by the capability that they require, in the order of the command line.
-pub(crate) fn classes_by_means() -> BTreeMap<Means, Vec<String>> {
-    let mut by_means = BTreeMap::<Means, Vec<String>>::new();
+pub(crate) fn classes_by_capability() -> BTreeMap<Capability, Vec<String>> {
+    let mut by_means = BTreeMap::<Capability, Vec<String>>::new();
     for class in Class::value_variants() {
-        by_means.entry(class.means()).or_default().push(class.name());
+        by_means.entry(class.capability()).or_default().push(class.name());
     }
     by_means
 }
 
 /// The network that the named faults need, or the best one available.
 pub(crate) fn way(named: &[Class], by_proxies: bool) -> Result<Way, RunError> {
-    let means: Vec<Means> = named.iter().map(|class| class.means()).collect();
+    let capability: Vec<Capability> = named.iter().map(|class| class.capability()).collect();
     if by_proxies {
         return Ok(Way::Proxies);
     }
-    if !means.is_empty() && !means.iter().any(|means| means.is_of_the_network()) {
+    if !capability.is_empty() && !capability.iter().any(|capability| capability.is_of_the_network())
+    {
         return Ok(Way::Loopback);
     }
     match network::obstacle() {
         None => Ok(Way::Namespaces),
-        Some(obstacle) if means.contains(&Means::Switch) => Err(RunError::Unable(obstacle)),
+        Some(obstacle) if capability.contains(&Capability::Switch) => {
+            Err(RunError::Unable(obstacle))
+        }
         Some(obstacle) => {
             print_progress(&format!(
                 "{obstacle}\nconnecting the nodes through proxies instead: they can cut links and lose datagrams, but not \
@@ -65,7 +68,7 @@ pub(crate) struct Site {
     /// Whether the nodes have small disks.
     has_disks: bool,
     /// The capabilities that were tried, with the reason if one doesn't work.
-    tried: BTreeMap<Means, Option<String>>,
+    tried: BTreeMap<Capability, Option<String>>,
 }
 
 impl Site {
@@ -85,15 +88,15 @@ impl Site {
         if self.nodes < least {
             return Some(format!("needs {least} nodes"));
         }
-        let (means, way) = (class.means(), self.way);
-        if means == Means::TestBuild && !self.has_test_build {
+        let (capability, way) = (class.capability(), self.way);
+        if capability == Capability::TestBuild && !self.has_test_build {
             return Some("needs the server's test build: --test-build".to_owned());
         }
-        if means == Means::Mounts {
+        if capability == Capability::Mounts {
             let why = "needs small disks, or the server's test build: --test-build";
             return (!self.has_disks && !self.has_test_build).then(|| why.to_owned());
         }
-        self.tried.entry(means).or_insert_with(|| means.try_out(way).err()).clone()
+        self.tried.entry(capability).or_insert_with(|| capability.try_out(way).err()).clone()
     }
 
     /// Chooses these classes. Fails if one can't be injected.

@@ -6,7 +6,7 @@ use super::{
     Begun, Drawn, MemberFault, at_rest, clock, cuts, disk, full_disk, gossip, impaired, loss,
     nodes, stale, voters, worker,
 };
-use crate::{cluster::Cluster, doctor::Means, exit::RunError};
+use crate::{cluster::Cluster, doctor::Capability, exit::RunError};
 
 /// A class of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -86,7 +86,7 @@ impl Class {
     }
 
     /// The capability that the fault requires.
-    pub(crate) const fn means(self) -> Means {
+    pub(crate) const fn capability(self) -> Capability {
         match self {
             Self::Kill
             | Self::KillMany
@@ -94,9 +94,9 @@ impl Class {
             | Self::Term
             | Self::Membership
             | Self::Worker
-            | Self::BitFlip => Means::Signals,
-            Self::Clock | Self::DiskSlow | Self::DiskError | Self::Power => Means::TestBuild,
-            Self::DiskFull => Means::Mounts,
+            | Self::BitFlip => Capability::Signals,
+            Self::Clock | Self::DiskSlow | Self::DiskError | Self::Power => Capability::TestBuild,
+            Self::DiskFull => Capability::Mounts,
             Self::Partition
             | Self::OnewayOut
             | Self::OnewayIn
@@ -106,9 +106,9 @@ impl Class {
             | Self::Bridge
             | Self::Ring
             | Self::Flap
-            | Self::Stale => Means::Rules,
-            Self::Loss => Means::PacketLoss,
-            Self::Delay | Self::Jumble | Self::Slow | Self::Gossip => Means::Switch,
+            | Self::Stale => Capability::Rules,
+            Self::Loss => Capability::PacketLoss,
+            Self::Delay | Self::Jumble | Self::Slow | Self::Gossip => Capability::Switch,
         }
     }
 

@@ -9,7 +9,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
     background::BackgroundThread,
-    cluster::{Cluster, Control, Order},
+    cluster::{Cluster, ControlClient, FaultSetting},
     exit::RunError,
 };
 use jepsen_like::random::SeededRng;
@@ -20,16 +20,16 @@ const JUMPS_MS: [i64; 6] = [-3_600_000, -2_000, -100, 100, 2_000, 3_600_000];
 const SLOW: [i64; 2] = [500, 900];
 const FAST: [i64; 2] = [1_100, 2_000];
 /// The interval for polling a node whose clock is fast.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let mut random = SeededRng::of(drawn.number);
     let (order, number) = match random.below(4) {
-        0 | 1 => (Order::WallOffset, *random.one_of(&JUMPS_MS)),
-        2 => (Order::Rate, *random.one_of(&SLOW)),
-        _ => (Order::Rate, *random.one_of(&FAST)),
+        0 | 1 => (FaultSetting::WallOffset, *random.one_of(&JUMPS_MS)),
+        2 => (FaultSetting::Rate, *random.one_of(&SLOW)),
+        _ => (FaultSetting::Rate, *random.one_of(&FAST)),
     };
-    let is_fast = order == Order::Rate && number > 1_000;
+    let is_fast = order == FaultSetting::Rate && number > 1_000;
     let node = if is_fast { follower(cluster, drawn)? } else { drawn.victim(cluster) };
     let before = cluster.effects(node, order).unwrap_or(0);
     cluster.order(node, order, number)?;
@@ -45,7 +45,7 @@ fn follower(cluster: &Cluster, drawn: &Drawn) -> Result<usize, RunError> {
 
 struct Bent {
     node: usize,
-    order: Order,
+    order: FaultSetting,
     before: u64,
     guard: Option<BackgroundThread>,
 }
@@ -65,15 +65,15 @@ impl Fault for Bent {
 
 /// Looks at a node and withdraws its fast clock when it leads.
 fn guard(cluster: &Cluster, node: usize) -> Result<BackgroundThread, RunError> {
-    let (http, withdraw) = (cluster.nodes[node].http, cluster.withdrawal(node, Order::Rate));
+    let (http, withdraw) = (cluster.nodes[node].http, cluster.withdrawal(node, FaultSetting::Rate));
     BackgroundThread::start("guard", move |is_over| {
-        let Ok(control) = Control::new() else { return withdraw() };
+        let Ok(control) = ControlClient::new() else { return withdraw() };
         while !is_over.load(Ordering::Relaxed) {
             let election = control.get(http, "/election/status");
             if election.is_none_or(|election| election["role"] != "follower") {
                 return withdraw();
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     })
 }

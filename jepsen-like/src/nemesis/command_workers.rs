@@ -22,7 +22,7 @@ const LEASE: &str = "30s";
 /// A job that is not handed on by then waits for its lease, and some.
 pub(crate) const LIMIT: Duration = Duration::from_secs(45);
 /// The interval for polling the job.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Starts the two.
 pub(crate) fn start(cluster: &mut Cluster) -> Result<(), RunError> {
@@ -61,7 +61,7 @@ pub(crate) fn next_holder(
         if let Some(holder) = second_holder(&cluster.job(asked, job)) {
             return Some((begun.elapsed(), holder));
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     None
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
-    cluster::{Cluster, FaultTarget, Order},
+    cluster::{Cluster, FaultSetting, FaultTarget},
     exit::RunError,
 };
 use jepsen_like::random::SeededRng;
@@ -17,8 +17,12 @@ const STOP_LIMIT: Duration = Duration::from_secs(10);
 /// Each fsync takes longer.
 pub(super) fn slow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let node = drawn.victim(cluster);
-    let before = cluster.effects(node, Order::SyncDelay).unwrap_or(0);
-    cluster.order(node, Order::SyncDelay, *SeededRng::of(drawn.number).one_of(&DELAYS_MS))?;
+    let before = cluster.effects(node, FaultSetting::SyncDelay).unwrap_or(0);
+    cluster.order(
+        node,
+        FaultSetting::SyncDelay,
+        *SeededRng::of(drawn.number).one_of(&DELAYS_MS),
+    )?;
     Ok(Begun::new(cluster, &[node], Slow { node, before }))
 }
 
@@ -29,8 +33,8 @@ struct Slow {
 
 impl Fault for Slow {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
-        let delayed = cluster.effects(self.node, Order::SyncDelay).unwrap_or(0);
-        cluster.withdraw(self.node, Order::SyncDelay);
+        let delayed = cluster.effects(self.node, FaultSetting::SyncDelay).unwrap_or(0);
+        cluster.withdraw(self.node, FaultSetting::SyncDelay);
         Ok(if delayed > self.before {
             Evidence::InForce
         } else {
@@ -47,7 +51,7 @@ pub(super) fn error(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunEr
         cluster.control.get(address, "/ready")
     })?;
     cluster.process_of(FaultTarget::Node(node))?.may_stop();
-    cluster.order(node, Order::FailSync, 1)?;
+    cluster.order(node, FaultSetting::FailSync, 1)?;
     Ok(Begun::new(cluster, &[node], Failed(node)))
 }
 
@@ -57,7 +61,8 @@ impl Fault for Failed {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         let node = FaultTarget::Node(self.0);
         let status = cluster.process_of(node)?.wait_exit(STOP_LIMIT);
-        let was_told = cluster.effects(self.0, Order::FailSync).is_some_and(|times| times > 0);
+        let was_told =
+            cluster.effects(self.0, FaultSetting::FailSync).is_some_and(|times| times > 0);
         let said = cluster.last_lines_of(&cluster.nodes[self.0].label, 5);
         let evidence = match status {
             _ if !was_told => Evidence::None("no sync failed".to_owned()),
@@ -73,7 +78,7 @@ impl Fault for Failed {
             }
             None => Evidence::Misbehaved("a sync failed, and it goes on".to_owned()),
         };
-        cluster.withdraw(self.0, Order::FailSync);
+        cluster.withdraw(self.0, FaultSetting::FailSync);
         cluster.restart(node)?;
         Ok(evidence)
     }

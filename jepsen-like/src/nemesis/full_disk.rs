@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
-    cluster::{Cluster, FaultTarget, Node, Order, Process},
+    cluster::{Cluster, FaultSetting, FaultTarget, Node, Process},
     exit::RunError,
 };
 
@@ -83,7 +83,7 @@ struct Full(Evidence);
 impl Fault for Full {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
         for node in 0..cluster.nodes.len() {
-            cluster.withdraw(node, Order::FreeBytes);
+            cluster.withdraw(node, FaultSetting::FreeBytes);
             if let Some(file) = cluster.disk_of(node).map(|disk| disk.join(FILE)) {
                 fs::remove_file(&file).map_err(RunError::harness(file.display().to_string()))?;
             }
@@ -122,7 +122,7 @@ fn next_stop(cluster: &Cluster) -> Result<Option<usize>, RunError> {
 /// Takes all of a node's disk except this many bytes. Without small disks, the test build only reports that.
 fn take(cluster: &Cluster, node: usize, left_bytes: u64) -> Result<(), RunError> {
     let Some(disk) = cluster.disk_of(node) else {
-        return cluster.order(node, Order::FreeBytes, left_bytes.cast_signed());
+        return cluster.order(node, FaultSetting::FreeBytes, left_bytes.cast_signed());
     };
     match fill(&disk, left_bytes) {
         Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),

@@ -29,7 +29,7 @@ mod stale;
 mod voters;
 mod worker;
 
-pub(crate) use choice::{Choice, Site, classes_by_means, way};
+pub(crate) use choice::{Choice, Site, classes_by_capability, way};
 pub(crate) use class::Class;
 pub(crate) use damage::damage_payloads;
 pub(crate) use drawn::{Begun, Drawn, Fault, leader};

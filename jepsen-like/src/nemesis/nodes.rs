@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use super::{Begun, Drawn, Evidence, Fault, Injected, MemberFault};
 use crate::{
-    cluster::{Cluster, FaultTarget, Order, ended_by},
+    cluster::{Cluster, FaultSetting, FaultTarget, ended_by},
     exit::RunError,
 };
 use jepsen_like::random::SeededRng;
@@ -48,7 +48,7 @@ pub(super) fn kill_many(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, R
 /// process.
 pub(super) fn cut_power(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
     let count = cluster.nodes.len();
-    if (0..count).any(|node| cluster.effects(node, Order::FailSync).is_none()) {
+    if (0..count).any(|node| cluster.effects(node, FaultSetting::FailSync).is_none()) {
         let what = "`power` needs the server's test build: --test-build";
         return Err(RunError::Unable(what.to_owned()));
     }

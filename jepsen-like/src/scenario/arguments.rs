@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::Args;
 
 use super::{attach::AttachArgs, hardships::Hardship};
-use crate::{arguments::ClusterArgs, cluster::Binary, exit::RunError, nemesis::Class};
+use crate::{arguments::ClusterArgs, cluster::ServerBinary, exit::RunError, nemesis::Class};
 use jepsen_like::workload::Workload;
 
 #[derive(Debug, Clone, Args)]
@@ -55,7 +55,7 @@ impl RunArgs {
     pub(super) fn with_server(&self) -> Result<Self, RunError> {
         let mut decided = self.clone();
         if let Some(named) = &self.test_build {
-            decided.cluster.queue_bin = Some(Binary::test_build(named.as_deref())?);
+            decided.cluster.queue_bin = Some(ServerBinary::test_build(named.as_deref())?);
             // The test build isn't optimized: with short timers, followers give up on working leaders.
             if !self.cluster.serve_flag.iter().any(|flag| flag.starts_with("--timing")) {
                 decided.cluster.serve_flag.push("--timing=wide".to_owned());

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     client::{ClientContext, ClientPool, FinalReader},
     exit::RunError,
-    measure::Machine,
+    measure::MachineInfo,
     nemesis::Choice,
     recorder::Recorder,
     report::{Happened, Results},
@@ -77,7 +77,7 @@ pub(super) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
         seed,
         nodes: u8::try_from(context.nodes.len()).unwrap_or(u8::MAX),
         binary: format!("queue {version}"),
-        machine: Machine::look(&folder)?,
+        machine: MachineInfo::look(&folder)?,
         network: "a cluster that already ran".to_owned(),
         reproduce: reproduce(seed),
     };

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 
 use super::RunArgs;
 use crate::{
-    cluster::{Plan, Sizes},
+    cluster::{ClusterConfig, ResourceSizes},
     network,
     setup::print_progress,
 };
@@ -124,7 +124,7 @@ impl Hardships {
     }
 
     /// Adds the stressors to the plan of the cluster, and prints those that are left out.
-    pub(super) fn add_to(&mut self, plan: &mut Plan, arguments: &RunArgs, seed: u64) {
+    pub(super) fn add_to(&mut self, plan: &mut ClusterConfig, arguments: &RunArgs, seed: u64) {
         if !plan.binary.has_cluster_keys {
             self.leave_out(&ALL, "this `queue` is older than release 0.3");
         }
@@ -143,7 +143,7 @@ impl Hardships {
         let size = |node| self.disk_bytes().1 + growth + (seed % 5 + node) % 5 * DISK_STEP;
         let disks = (0..5).map(size).filter(|_| self.has(Hardship::DiskLimit)).collect();
         let memory = self.has(Hardship::MemoryLimit).then_some(MEMORY + growth);
-        plan.sizes = Sizes { disks, memory };
+        plan.sizes = ResourceSizes { disks, memory };
     }
 }
 

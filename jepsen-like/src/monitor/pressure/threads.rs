@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     background::BackgroundThread,
-    cluster::{Cluster, Control},
+    cluster::{Cluster, ControlClient},
     exit::RunError,
     http::HttpResponse,
     monitor::{
@@ -177,7 +177,11 @@ impl Pressure {
 
 impl Shared {
     fn asker(&self, number: usize) -> Result<Asker, RunError> {
-        Ok(Asker::new(Control::new()?.with_token(self.token.clone()), self.nodes.clone(), number))
+        Ok(Asker::new(
+            ControlClient::new()?.with_token(self.token.clone()),
+            self.nodes.clone(),
+            number,
+        ))
     }
 
     fn worker(&self, number: usize) -> Result<Worker, RunError> {

@@ -37,7 +37,7 @@ const AFTER_HEAL: Duration = Duration::from_millis(500);
 /// With a longer delay of the writer a trial is void: the machine was too busy.
 const LATE_MAX: u64 = 100_000_000;
 /// The interval for checking the writer's record.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The settings that all trials of a row share.
 pub(crate) struct Setting<'a> {
@@ -196,7 +196,7 @@ fn observe(writer: &ProbeWriter, injected: &Injected, in_force: u64, recorder: &
         if std::time::Instant::now() > deadline {
             break false;
         }
-        sleep(LOOK_EVERY);
+        sleep(POLL_INTERVAL);
     };
     sleep(STABLE_FOR);
     has_recovered

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::{commands::QUEUES, ledger::Ledger};
 use crate::{
-    cluster::{Cluster, Control},
+    cluster::{Cluster, ControlClient},
     exit::RunError,
     http::HttpResponse,
     recorder::Recorder,
@@ -45,7 +45,7 @@ pub(in crate::scenario) struct Filler<'a> {
     pub(in crate::scenario) steps: Vec<Step>,
     pub(in crate::scenario) faults: Vec<Happened>,
     /// Makes the calls that need only the `work` token.
-    worker: Control,
+    worker: ControlClient,
     /// The node for the next call.
     at: usize,
     names: u64,
@@ -80,7 +80,7 @@ impl<'a> Filler<'a> {
             added_bytes: 0,
             steps: vec![],
             faults: vec![],
-            worker: Control::new()?.with_token(work_token),
+            worker: ControlClient::new()?.with_token(work_token),
             at: 0,
             names: 0,
         })

@@ -16,7 +16,7 @@ use super::{
     traffic::{Observed, Traffic},
 };
 use crate::{
-    cluster::{Cluster, FaultTarget, Node, Process, Stranger, resident_bytes},
+    cluster::{Cluster, FaultTarget, Node, Process, WrongKeyNode, resident_bytes},
     exit::RunError,
     measure::{as_number, percent},
     monitor::metrics,
@@ -97,7 +97,7 @@ fn run(cluster: &mut Cluster, stage: &Stage, arguments: &GarbageArgs) -> Result<
 
 /// Records datagrams until every sender has enough for forgeries, or the time is over. The check of the kinds shows
 /// what is missing.
-fn listen(tap: &Tap, nodes: &[SocketAddrV4], stranger: &Stranger) {
+fn listen(tap: &Tap, nodes: &[SocketAddrV4], stranger: &WrongKeyNode) {
     let senders = || nodes.iter().map(|node| *node.ip()).chain([stranger.address]);
     let deadline = Instant::now() + LISTEN_LIMIT;
     while senders().any(|sender| tap.of(sender).len() < HEARD_MIN) && Instant::now() < deadline {
@@ -212,7 +212,7 @@ fn kinds(sent: &Sent) -> Check {
 }
 
 /// Checks that the node with the wrong key ran to the end.
-fn lives(stranger: &Stranger) -> Check {
+fn lives(stranger: &WrongKeyNode) -> Check {
     let is_there = stranger.lives();
     let told = if is_there { "lives" } else { "is dead" };
     Check::evidence(format!("the {}", stranger.name), told, "lives to the end", is_there)

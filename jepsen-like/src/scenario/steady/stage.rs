@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The intervals for polling the cluster and for printing progress.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// The result of a condition.
@@ -77,7 +77,7 @@ impl Stage {
         let begun = Instant::now();
         let mut told = begun;
         while let Some(left) = time.checked_sub(begun.elapsed()).filter(|left| !left.is_zero()) {
-            std::thread::sleep(left.min(LOOK_EVERY));
+            std::thread::sleep(left.min(POLL_INTERVAL));
             look();
             if self.is_verbose && told.elapsed() >= TELL_EVERY {
                 told = Instant::now();

@@ -7,7 +7,7 @@ use jepsen_like::watch::Fault;
 
 use super::stage::Stage;
 use crate::{
-    cluster::{Binary, FaultTarget, Process},
+    cluster::{FaultTarget, Process, ServerBinary},
     exit::RunError,
     nemesis::{self, Evidence, Injected, MemberFault},
     setup::print_progress,
@@ -17,7 +17,7 @@ use crate::{
 pub(super) struct Build {
     /// Its name on the command line.
     pub(super) word: &'static str,
-    pub(super) binary: Binary,
+    pub(super) binary: ServerBinary,
 }
 
 /// A node that has exited after SIGTERM.

@@ -18,7 +18,7 @@ const AWAY: &str = "away";
 /// How long the new log version may take to come into force.
 const PATIENCE: Duration = Duration::from_mins(1);
 /// The polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The leader uses a voter's last response. After this time, a voter that no longer holds the upgrade has reported
 /// that.
 const HEARD: Duration = Duration::from_secs(5);
@@ -99,7 +99,7 @@ impl Stage<'_> {
             if since.elapsed() > PATIENCE {
                 return Some(format!("{} {lack}, after {} s", node.label, PATIENCE.as_secs()));
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }

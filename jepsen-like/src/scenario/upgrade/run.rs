@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     client::{ClientContext, ClientPool, FinalReader},
-    cluster::{Binary, Cluster},
+    cluster::{Cluster, ServerBinary},
     exit::RunError,
     monitor::{Processes, Sampler, record_last_samples},
     nemesis::{Choice, Nemesis, Site},
@@ -41,7 +41,7 @@ const HELD: Duration = Duration::from_secs(6);
 /// The exit code.
 pub(crate) fn upgrade(arguments: &UpgradeArgs) -> Result<u8, RunError> {
     let setup = RunSetup::begin("upgrade", &arguments.cluster_on_old(), arguments.way()?)?;
-    let new = Build { word: "NEW", binary: Binary::find(Some(&arguments.to))? };
+    let new = Build { word: "NEW", binary: ServerBinary::find(Some(&arguments.to))? };
     let old = Build { word: "OLD", binary: setup.plan.binary.clone() };
     for Build { word, binary } in [&old, &new] {
         print_progress(&format!("{word} is {}: {}", binary.path.display(), binary.version));

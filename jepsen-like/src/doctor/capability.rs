@@ -1,6 +1,6 @@
 //! The capabilities that the classes of faults require.
 
-use super::bench::Bench;
+use super::testbed::NetworkTestbed;
 use crate::{
     exit::RunError,
     network::{self, Way},
@@ -8,7 +8,7 @@ use crate::{
 
 /// A capability of the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Means {
+pub(crate) enum Capability {
     /// Signals to the harness's own processes: every machine has these.
     Signals,
     /// The server's test build breaks its own disk.
@@ -23,7 +23,7 @@ pub(crate) enum Means {
     Switch,
 }
 
-impl Means {
+impl Capability {
     /// Whether the harness must be between the nodes.
     pub(crate) fn is_of_the_network(self) -> bool {
         !matches!(self, Self::Signals | Self::TestBuild | Self::Mounts)
@@ -47,7 +47,7 @@ impl Means {
             }
             Self::Rules | Self::PacketLoss | Self::Switch => {}
         }
-        let tried = Bench::set_up(way).and_then(|mut bench| match self {
+        let tried = NetworkTestbed::set_up(way).and_then(|mut bench| match self {
             Self::Signals | Self::TestBuild | Self::Mounts | Self::Rules => bench.cut(),
             Self::PacketLoss => bench.lose(),
             Self::Switch => bench.delay(),

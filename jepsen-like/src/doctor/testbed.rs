@@ -22,7 +22,7 @@ const DATAGRAMS: u64 = 300;
 const LOST_PERCENT: u8 = 60;
 
 /// Two endpoints with the harness between them, and a TCP connection from one to the other.
-pub(super) struct Bench {
+pub(super) struct NetworkTestbed {
     network: Network,
     addresses: [Ipv4Addr; 2],
     near: TcpStream,
@@ -32,7 +32,7 @@ pub(super) struct Bench {
     _receiver: UdpSocket,
 }
 
-impl Bench {
+impl NetworkTestbed {
     pub(super) fn set_up(way: Way) -> Result<Self, RunError> {
         let mut network = Network::new(way)?;
         let addresses = match &mut network {

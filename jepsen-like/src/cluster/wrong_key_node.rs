@@ -11,7 +11,7 @@ const NAME: &str = "stranger";
 const LEG: u8 = 200;
 
 /// A node with the wrong key. It runs until this is dropped.
-pub(crate) struct Stranger {
+pub(crate) struct WrongKeyNode {
     pub(crate) name: &'static str,
     pub(crate) address: Ipv4Addr,
     process: Process,
@@ -19,7 +19,7 @@ pub(crate) struct Stranger {
 
 impl Cluster {
     /// Starts the node; there can be only one. It requires the hub, because gossip isn't encrypted without it.
-    pub(crate) fn add_stranger(&mut self) -> Result<Stranger, RunError> {
+    pub(crate) fn add_stranger(&mut self) -> Result<WrongKeyNode, RunError> {
         if !self.binary.has_gossip_keys {
             let why = "this `queue` can't encrypt its gossip (serve --gossip-key-file)";
             return Err(RunError::Unable(why.to_owned()));
@@ -45,11 +45,11 @@ impl Cluster {
             .stdout(Stdio::null())
             .stderr(log);
         let process = Process::start(&mut command, &self.sweeper)?;
-        Ok(Stranger { name: NAME, address, process })
+        Ok(WrongKeyNode { name: NAME, address, process })
     }
 }
 
-impl Stranger {
+impl WrongKeyNode {
     pub(crate) fn lives(&self) -> bool {
         self.process.lives()
     }
