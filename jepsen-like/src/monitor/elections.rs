@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// The terms, leaders and voters that the nodes reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Elections {
+pub(crate) struct ElectionTracker {
     /// The greatest term, as the run began and now.
     first: u64,
     latest: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Elections {
     pub(crate) voters: BTreeSet<Vec<String>>,
 }
 
-impl Elections {
+impl ElectionTracker {
     /// A response of `GET /status`.
     pub(super) fn on_status(&mut self, status: &Value) {
         let Some(term) = status["term"].as_u64() else { return };
@@ -65,7 +65,7 @@ impl Elections {
     }
 
     /// The leaders since the start, in words.
-    pub(crate) fn story(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let steps = self.leaders.range(self.first + 1..).map(|(term, (leader, cause))| {
             format!("term {term}: {leader} ({})", cause.as_deref().unwrap_or("unknown"))
         });
@@ -79,18 +79,18 @@ mod tests {
 
     use super::*;
 
-    fn begun(term: u64) -> Elections {
-        let mut elections = Elections::default();
+    fn begun(term: u64) -> ElectionTracker {
+        let mut elections = ElectionTracker::default();
         elections.on_status(&json!({"term": term, "leader_id": "n1", "voters": ["n2", "n1"]}));
         elections.begin();
         elections
     }
 
     #[test]
-    fn a_term_that_nobody_won_counts_and_a_change_between_two_looks_is_found() {
+    fn a_term_without_a_winner_counts_and_a_change_between_two_polls_is_found() {
         let mut elections = begun(3);
         elections.on_status(&json!({"term": 3, "leader_id": "n1"}));
-        assert_eq!((elections.count(), elections.story().as_str()), (0, ""), "the first is none");
+        assert_eq!((elections.count(), elections.summary().as_str()), (0, ""), "the first is none");
         elections.on_status(&json!({"term": 6, "leader_id": null}));
         elections.on_changes(&json!({"changes": [
             {"term": 5, "leader_id": "n2", "cause": "hang"},
@@ -98,7 +98,7 @@ mod tests {
             {"term": 3, "leader_id": "n1", "cause": "start"},
         ]}));
         assert_eq!((elections.count(), elections.leaderless), (3, 1));
-        assert_eq!(elections.story(), "term 4: n3 (unknown), term 5: n2 (hang)");
+        assert_eq!(elections.summary(), "term 4: n3 (unknown), term 5: n2 (hang)");
     }
 
     #[test]

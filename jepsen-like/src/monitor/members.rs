@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 /// A member as a node sees it: its state, its incarnation, and the time of its last change.
-type View = (String, u64, u64);
+type MemberView = (String, u64, u64);
 
 /// The views of all nodes, and how they changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Members {
+pub(crate) struct MembershipTracker {
     /// By observing node and observed member.
-    views: BTreeMap<(String, String), View>,
+    views: BTreeMap<(String, String), MemberView>,
     count: u64,
     /// By kind of change, such as `w1: alive → down`: how often it was seen.
     tally: BTreeMap<String, u64>,
 }
 
-impl Members {
+impl MembershipTracker {
     /// A response of `GET /peers`, and whether each of `all` is alive in it.
     pub(crate) fn on_peers(&mut self, node: &str, answer: &Value, all: &[String]) -> bool {
         let Some(peers) = answer["peers"].as_array() else { return false };
@@ -68,15 +68,15 @@ impl Members {
     }
 
     /// The changes by member, the most frequent first.
-    pub(crate) fn story(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let mut tally: Vec<_> = self.tally.iter().collect();
         tally.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
         let told = tally.iter().take(6).map(|(change, count)| format!("{count} × {change}"));
-        let mut story = told.collect::<Vec<_>>().join(", ");
+        let mut summary = told.collect::<Vec<_>>().join(", ");
         if tally.len() > 6 {
-            story.push_str(", …");
+            summary.push_str(", …");
         }
-        story
+        summary
     }
 
     /// All members that any node sees.
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     /// What n1 says of these members.
-    fn on_peers(members: &mut Members, peers: &[(&str, &str, u64)]) -> bool {
+    fn on_peers(members: &mut MembershipTracker, peers: &[(&str, &str, u64)]) -> bool {
         let peers: Vec<_> = peers
             .iter()
             .map(|(name, state, since)| {
@@ -102,27 +102,27 @@ mod tests {
         members.on_peers("n1", &json!({"peers": peers}), &["n1", "n2"].map(str::to_owned))
     }
 
-    fn begun() -> Members {
-        let mut members = Members::default();
+    fn begun() -> MembershipTracker {
+        let mut members = MembershipTracker::default();
         on_peers(&mut members, &[("n1", "alive", 1), ("n2", "alive", 1)]);
         members.begin();
         members
     }
 
     #[test]
-    fn the_same_view_is_no_change_and_one_that_was_taken_back_between_two_looks_is() {
+    fn a_change_that_was_undone_between_two_polls_counts() {
         let mut members = begun();
         on_peers(&mut members, &[("n1", "alive", 1), ("n2", "alive", 1)]);
-        assert_eq!((members.count(), members.story().as_str()), (0, ""));
+        assert_eq!((members.count(), members.summary().as_str()), (0, ""));
         on_peers(&mut members, &[("n1", "alive", 1), ("n2", "alive", 9)]);
-        assert_eq!(members.story(), "1 × n2: alive → alive");
+        assert_eq!(members.summary(), "1 × n2: alive → alive");
     }
 
     #[test]
     fn strangers_and_those_who_vanish_are_changes() {
         let mut members = begun();
         on_peers(&mut members, &[("n1", "alive", 1), ("x", "down", 3)]);
-        assert_eq!(members.story(), "1 × n2: alive → nothing, 1 × x: nothing → down");
+        assert_eq!(members.summary(), "1 × n2: alive → nothing, 1 × x: nothing → down");
         assert!(members.names().contains("x"));
     }
 

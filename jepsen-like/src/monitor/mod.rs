@@ -12,35 +12,35 @@
 //!   processes and logs ─▶ the history (S18)          metrics, memory: single measurements of a node
 //! ```
 
-mod asker;
-pub(crate) mod audited;
-mod door;
+pub(crate) mod audit;
+mod coverage;
+mod drain_progress;
 mod elections;
-mod leftovers;
+mod failover_client;
 mod members;
 pub(crate) mod metrics;
-mod presence;
 mod pressure;
 mod processes;
-pub(crate) mod revoked;
-mod room;
+pub(crate) mod revocation;
 mod sampler;
-mod times;
+mod schedule;
+mod sqs;
+mod time_limits;
 
-pub(crate) use door::Door;
-pub(crate) use pressure::{Orders, Pressure};
-pub(crate) use processes::Processes;
-pub(crate) use room::Tenant;
-pub(crate) use sampler::{Sampler, Seen, record_last_samples};
-pub(crate) use times::Timetable;
+pub(crate) use pressure::{KeyAndShareTraffic, TrafficConfig};
+pub(crate) use processes::ProcessMonitor;
+pub(crate) use sampler::{Observations, StatusSampler, record_last_samples};
+pub(crate) use schedule::ScheduleMonitor;
+pub(crate) use sqs::SqsTraffic;
+pub(crate) use time_limits::TimeLimitMonitor;
 
 /// Queues that no client of a run uses. The history doesn't have their jobs.
 pub(crate) const QUEUES: [&str; 7] = [
-    room::QUEUE,
-    times::QUEUE,
+    time_limits::QUEUE,
+    schedule::QUEUE,
     pressure::KEYS,
     pressure::SHARES,
-    door::STANDARD,
-    door::FIFO,
-    door::DEAD,
+    sqs::STANDARD,
+    sqs::FIFO,
+    sqs::DEAD,
 ];

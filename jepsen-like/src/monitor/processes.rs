@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// How many errors of each node are reported. The rest is in its log.
-const TOLD: usize = 20;
+const ERRORS_REPORTED_MAX: usize = 20;
 /// How long the other threads of a process may take to end.
 const EXIT_LIMIT: Duration = Duration::from_secs(5);
 /// A part of every panic's first line.
@@ -27,12 +27,12 @@ const ERROR: &str = " ERROR ";
 
 /// The state of reading the logs.
 #[derive(Debug, Default)]
-pub(crate) struct Processes {
+pub(crate) struct ProcessMonitor {
     /// By log: how far it was read, and how many errors were reported.
     read: BTreeMap<String, (u64, usize)>,
 }
 
-impl Processes {
+impl ProcessMonitor {
     /// Records the nodes that have stopped by themselves. Each is
     /// started again, so that the rest of the run shows what it does to the others.
     pub(crate) fn look(
@@ -72,9 +72,9 @@ impl Processes {
         let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         *at += whole as u64;
         let text = String::from_utf8_lossy(&text[..whole]);
-        for (line, is_panic) in complaints(&text) {
+        for (line, is_panic) in error_lines(&text) {
             *told += 1;
-            if is_panic || *told <= TOLD {
+            if is_panic || *told <= ERRORS_REPORTED_MAX {
                 let (node, text) = (node.to_owned(), line.to_owned());
                 recorder
                     .watch(|t| Some(Record::Complaint(LogErrorRecord { t, node, is_panic, text })));
@@ -84,7 +84,7 @@ impl Processes {
 }
 
 /// The lines that should not be there, and whether each tells of a panic.
-fn complaints(log: &str) -> impl Iterator<Item = (&str, bool)> {
+fn error_lines(log: &str) -> impl Iterator<Item = (&str, bool)> {
     let is_panic = |line: &str| line.contains(PANIC);
     log.lines()
         .filter(move |line| is_panic(line) || line.contains(ERROR))
@@ -100,7 +100,7 @@ mod tests {
         let log = "2026-01-01T00:00:00Z  WARN raft: a peer is unreachable\n\
                    2026-01-01T00:00:00Z ERROR raft: cannot close the log cleanly\n\
                    thread 'raft' panicked at src/queue/state.rs:3:4:\nboom\n";
-        let found: Vec<bool> = complaints(log).map(|(_, is_panic)| is_panic).collect();
+        let found: Vec<bool> = error_lines(log).map(|(_, is_panic)| is_panic).collect();
         assert_eq!(found, [false, true]);
     }
 }

@@ -19,7 +19,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{elections::Elections, members::Members, presence::Presence};
+use super::{coverage::SampleCoverage, elections::ElectionTracker, members::MembershipTracker};
 use crate::{
     background::BackgroundThread,
     cluster::{Cluster, Incarnation, Node},
@@ -36,26 +36,26 @@ const LIMIT: Duration = Duration::from_secs(1);
 const AGREEMENT: Duration = Duration::from_secs(20);
 
 /// A running sampler. Its samples go into the history, and are counted here.
-pub(crate) struct Sampler {
-    seen: Arc<Mutex<Seen>>,
-    nodes: UnboundedSender<Sampled>,
+pub(crate) struct StatusSampler {
+    seen: Arc<Mutex<Observations>>,
+    nodes: UnboundedSender<SampledNode>,
     background: BackgroundThread,
 }
 
 /// The observations of all nodes.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Seen {
-    pub(crate) elections: Elections,
+pub(crate) struct Observations {
+    pub(crate) elections: ElectionTracker,
     /// The nodes' views of each other, if requested.
-    pub(crate) members: Members,
+    pub(crate) members: MembershipTracker,
     /// The nodes that responded.
-    pub(crate) answered: Presence,
+    pub(crate) answered: SampleCoverage,
     /// The nodes that saw all nodes alive.
-    pub(crate) whole_views: Presence,
+    pub(crate) whole_views: SampleCoverage,
 }
 
 /// A node that is polled.
-struct Sampled {
+struct SampledNode {
     label: String,
     address: SocketAddr,
     lives: Arc<Incarnation>,
@@ -63,7 +63,7 @@ struct Sampled {
     members: Vec<String>,
 }
 
-impl Sampler {
+impl StatusSampler {
     /// Polls all current nodes.
     pub(crate) fn start(cluster: &Cluster, recorder: &Arc<Recorder>) -> Result<Self, RunError> {
         Self::of(cluster, recorder, &[])
@@ -92,13 +92,13 @@ impl Sampler {
         members: &[String],
     ) -> Result<Self, RunError> {
         let (nodes, mut come) = unbounded_channel();
-        let seen = Arc::<Mutex<Seen>>::default();
+        let seen = Arc::<Mutex<Observations>>::default();
         let (recorder, counted) = (Arc::clone(recorder), Arc::clone(&seen));
         let background = BackgroundThread::start_async("sampler", move |is_over| async move {
             let mut looking = JoinSet::new();
             while let Some(node) = come.recv().await {
                 let (recorder, counted) = (Arc::clone(&recorder), Arc::clone(&counted));
-                looking.spawn_local(look_at(node, recorder, counted, Arc::clone(&is_over)));
+                looking.spawn_local(poll_node(node, recorder, counted, Arc::clone(&is_over)));
             }
             while looking.join_next().await.is_some() {}
         })?;
@@ -110,16 +110,16 @@ impl Sampler {
     fn add(&self, Node { label, http, lives, .. }: &Node, members: &[String]) {
         let (label, lives, members) = (label.clone(), Arc::clone(lives), members.to_vec());
         // The thread ends only when it is told to.
-        drop(self.nodes.send(Sampled { label, address: *http, lives, members }));
+        drop(self.nodes.send(SampledNode { label, address: *http, lives, members }));
     }
 
     /// The observations so far.
-    pub(crate) fn so_far(&self) -> Seen {
+    pub(crate) fn so_far(&self) -> Observations {
         self.seen.lock().expect("nobody panics under this lock").clone()
     }
 
     /// Polls once more, and returns all observations.
-    pub(crate) fn finish(self) -> Seen {
+    pub(crate) fn finish(self) -> Observations {
         let Self { seen, nodes, background } = self;
         drop(nodes);
         background.finish();
@@ -127,13 +127,13 @@ impl Sampler {
     }
 }
 
-async fn look_at(
-    node: Sampled,
+async fn poll_node(
+    node: SampledNode,
     recorder: Arc<Recorder>,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<Observations>>,
     is_over: Arc<AtomicBool>,
 ) {
-    let Sampled { label, address, lives, members } = node;
+    let SampledNode { label, address, lives, members } = node;
     let mut kept = None;
     loop {
         let is_last = is_over.load(Ordering::Relaxed);
@@ -147,10 +147,10 @@ async fn look_at(
         let lasted = begun.elapsed() + POLL_INTERVAL;
         {
             let mut seen = seen.lock().expect("nobody panics under this lock");
-            seen.answered.on_look(&label, lasted, status.is_some());
+            seen.answered.on_sample(&label, lasted, status.is_some());
             seen.elections.on_status(&status.unwrap_or_default());
             let is_whole = seen.members.on_peers(&label, &peers.unwrap_or_default(), &members);
-            seen.whole_views.on_look(&label, lasted, is_whole);
+            seen.whole_views.on_sample(&label, lasted, is_whole);
         }
         if is_last {
             return;

@@ -15,7 +15,9 @@ use crate::{
     arguments::ClusterArgs,
     cluster::Cluster,
     exit::RunError,
-    monitor::{Orders, Pressure, Processes, Sampler, record_last_samples},
+    monitor::{
+        KeyAndShareTraffic, ProcessMonitor, StatusSampler, TrafficConfig, record_last_samples,
+    },
     nemesis::Nemesis,
     network::Way,
     recorder::Recorder,
@@ -74,8 +76,8 @@ pub(crate) fn keys_and_shares(arguments: &KeysAndSharesArgs) -> Result<u8, RunEr
 }
 
 impl KeysAndSharesArgs {
-    fn orders(&self) -> Orders {
-        Orders {
+    fn orders(&self) -> TrafficConfig {
+        TrafficConfig {
             callers: self.callers.into(),
             pause: Duration::ZERO,
             keys: self.keys.into(),
@@ -94,9 +96,9 @@ impl KeysAndSharesArgs {
         seed: u64,
     ) -> Result<Results, RunError> {
         let token = self.cluster.encrypted.then(|| work_token(cluster)).transpose()?;
-        let sampler = Sampler::start(cluster, recorder)?;
+        let sampler = StatusSampler::start(cluster, recorder)?;
         let unable = "this `queue` refuses limits for shares; they need release 0.4";
-        let pressure = Pressure::start(cluster, self.orders(), token, seed)?;
+        let pressure = KeyAndShareTraffic::start(cluster, self.orders(), token, seed)?;
         let pressure = pressure.ok_or_else(|| RunError::Unable(unable.to_owned()))?;
         let first_term = cluster.greatest_term();
         let mut nemesis = Nemesis::new(&[], seed, recorder, self.cluster.verbose);
@@ -119,7 +121,7 @@ impl KeysAndSharesArgs {
         pressure.finish(cluster, recorder)?;
         sampler.finish();
         record_last_samples(cluster, recorder);
-        Processes::default().look(cluster, recorder)?;
+        ProcessMonitor::default().look(cluster, recorder)?;
         let terms_begun = cluster.greatest_term().saturating_sub(first_term);
         let killed = nemesis.happened.iter().filter(|fault| fault.in_force).count();
         let is_killed = killed == kills && terms_begun >= u64::from(self.kills);
@@ -135,7 +137,11 @@ impl KeysAndSharesArgs {
 }
 
 /// Waits until this many adds have begun. Fails if none begins for a minute.
-fn wait_for_adds(pressure: &Pressure, count: usize, cluster: &Cluster) -> Result<(), RunError> {
+fn wait_for_adds(
+    pressure: &KeyAndShareTraffic,
+    count: usize,
+    cluster: &Cluster,
+) -> Result<(), RunError> {
     loop {
         let begun = pressure.adds();
         if begun >= count {

@@ -23,8 +23,8 @@ use crate::{
     cluster::{Cluster, FaultTarget, Process},
     exit::{self, RunError},
     monitor::{
-        Door, Orders, Pressure, Processes, Sampler, Tenant, Timetable, audited,
-        record_last_samples, revoked,
+        KeyAndShareTraffic, ProcessMonitor, ScheduleMonitor, SqsTraffic, StatusSampler,
+        TimeLimitMonitor, TrafficConfig, audit, record_last_samples, revocation,
     },
     nemesis::{self, Choice, Class, Nemesis, Site, damage_payloads},
     network::{self, Way},
@@ -71,7 +71,7 @@ pub(crate) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
             hardships: &hardships,
             seed: setup.seed,
             recorder,
-            processes: Processes::default(),
+            processes: ProcessMonitor::default(),
             conditions: Conditions::default(),
             results: Results::default(),
         };
@@ -109,7 +109,7 @@ struct Run<'a> {
     hardships: &'a Hardships,
     seed: u64,
     recorder: &'a Arc<Recorder>,
-    processes: Processes,
+    processes: ProcessMonitor,
     conditions: Conditions,
     results: Results,
 }
@@ -120,7 +120,7 @@ impl Run<'_> {
         let recorder = self.recorder;
         let work_token = self.hardships.has(Hardship::Encryption).then(|| work_token(cluster));
         let work_token = work_token.transpose()?;
-        let sampler = Sampler::start(cluster, recorder)?;
+        let sampler = StatusSampler::start(cluster, recorder)?;
         let mut played = self.work(cluster, work_token.clone());
         let is_filled =
             played.is_ok() && !recorder.is_violated() && self.hardships.has(Hardship::Filling);
@@ -163,16 +163,16 @@ impl Run<'_> {
         let pool = ClientPool::start(&context, ClientPool::SIZE, self.arguments.rate)?;
         std::thread::sleep(BASELINE);
         // The responses so far have shown that the cluster is new (S14). From now on others may use it.
-        let timetable = Timetable::start(cluster)?;
+        let timetable = ScheduleMonitor::start(cluster)?;
         // Releases without schedules can't reserve a worker.
-        let tenant = timetable.as_ref().map(|_| Tenant::start(cluster)).transpose()?;
+        let tenant = timetable.as_ref().map(|_| TimeLimitMonitor::start(cluster)).transpose()?;
         let mut pressure = self.press(cluster, context.work_token.clone())?;
-        let mut door = Door::start(cluster, recorder, context.work_token.as_ref(), self.seed)?;
-        if door.is_none() {
+        let mut sqs = SqsTraffic::start(cluster, recorder, context.work_token.as_ref(), self.seed)?;
+        if sqs.is_none() {
             print_progress("left out: S31: this `queue` refuses the calls of SQS");
         }
-        let has_tokens = revoked::begin(cluster)?;
-        let audit = has_tokens.then(|| audited::begin(cluster, revoked::NAMES[0])).transpose()?;
+        let has_tokens = revocation::begin(cluster)?;
+        let audit = has_tokens.then(|| audit::begin(cluster, revocation::NAMES[0])).transpose()?;
         let first_term = cluster.greatest_term();
         // A full disk makes finished jobs leave early, so that fault comes after the final read.
         let mut classes = self.choice.classes.clone();
@@ -193,7 +193,7 @@ impl Run<'_> {
         if let Some(pressure) = &mut pressure {
             pressure.stop();
         }
-        door.iter_mut().for_each(Door::stop);
+        sqs.iter_mut().for_each(SqsTraffic::stop);
         drain(cluster, recorder, asked, None)?;
         self.results.terms_begun = cluster.greatest_term().saturating_sub(first_term);
         print_progress(
@@ -206,12 +206,12 @@ impl Run<'_> {
         if let Some(pressure) = pressure {
             pressure.finish(cluster, recorder)?;
         }
-        door.into_iter().for_each(Door::finish);
+        sqs.into_iter().for_each(SqsTraffic::finish);
         if has_tokens {
-            revoked::finish(cluster, recorder)?;
+            revocation::finish(cluster, recorder)?;
         }
         if let Some(audit) = audit {
-            audited::finish(cluster, recorder, &audit)?;
+            audit::finish(cluster, recorder, &audit)?;
         }
         let mut reader = FinalReader::new(&context)?;
         reader.write_through_each()?;
@@ -224,14 +224,14 @@ impl Run<'_> {
         &self,
         cluster: &Cluster,
         token: Option<String>,
-    ) -> Result<Option<Pressure>, RunError> {
+    ) -> Result<Option<KeyAndShareTraffic>, RunError> {
         if self.choice.classes.contains(&Class::Clock) {
             print_progress(
                 "left out: S27 and S28: they compare the nodes' clocks, which `clock` changes",
             );
             return Ok(None);
         }
-        let pressure = Pressure::start(cluster, Orders::LIGHT, token, self.seed)?;
+        let pressure = KeyAndShareTraffic::start(cluster, TrafficConfig::LIGHT, token, self.seed)?;
         match &pressure {
             Some(pressure) => pressure.allow(usize::MAX),
             None => print_progress("left out: S27 and S28: this `queue` refuses limits for shares"),

@@ -9,7 +9,7 @@ use jepsen_like::{
 use serde_json::{Value, json};
 
 use super::KEYS;
-use crate::monitor::asker::{Asker, now_ms};
+use crate::monitor::failover_client::{FailoverClient, now_ms};
 
 /// After each of this many adds, the first of them is repeated.
 const REPEAT_EVERY: usize = 10;
@@ -17,16 +17,16 @@ const REPEAT_EVERY: usize = 10;
 const REPEAT_WITHIN_MS: u64 = 120_000;
 
 /// An add, with its key and mode.
-pub(super) type Sent = (String, DuplicateMode, KeyAdd);
+pub(super) type SentAdd = (String, DuplicateMode, KeyAdd);
 
 /// A producer that adds jobs with `unique` keys.
-pub(super) struct Caller {
-    pub(super) asker: Asker,
+pub(super) struct UniqueKeyProducer {
+    pub(super) api: FailoverClient,
     pub(super) random: SeededRng,
-    pub(super) sent: Vec<Sent>,
+    pub(super) sent: Vec<SentAdd>,
 }
 
-impl Caller {
+impl UniqueKeyProducer {
     /// Sends the add with this number. The modes take turns, and each has `keys` keys of its own. Returns whether the
     /// add was answered.
     pub(super) fn add(&mut self, number: usize, keys: u64) -> bool {
@@ -49,7 +49,7 @@ impl Caller {
         let (key, mode, add) = &mut self.sent[place];
         let body = json!({"work_id": add.id, "queue": KEYS, "work_type": KEYS, "payload": add.id,
             "max_attempts": 1000, "unique": key, "on_duplicate": mode});
-        let (is_taken, answer) = self.asker.ask("/work/add", &body).unwrap_or_default();
+        let (is_taken, answer) = self.api.ask("/work/add", &body).unwrap_or_default();
         // Other errors say nothing about an earlier try at another node.
         let conflict = answer["code"].as_str().filter(|code| *code == "id_conflict");
         let Some(answer) = answer["work_id"].as_str().filter(|_| is_taken).or(conflict) else {
@@ -62,7 +62,7 @@ impl Caller {
 }
 
 /// The record of each key, from all adds and the listed jobs of the queue.
-pub(super) fn records(t: u64, sent: Vec<Sent>, jobs: &[Value]) -> Vec<UniqueKeyRecord> {
+pub(super) fn records(t: u64, sent: Vec<SentAdd>, jobs: &[Value]) -> Vec<UniqueKeyRecord> {
     let mut keys = BTreeMap::<String, UniqueKeyRecord>::new();
     for (key, mode, add) in sent {
         let empty = || UniqueKeyRecord { t, key: key.clone(), mode, adds: vec![], jobs: vec![] };

@@ -11,7 +11,7 @@ mod shares;
 mod threads;
 mod worker;
 
-pub(crate) use threads::{Orders, Pressure};
+pub(crate) use threads::{KeyAndShareTraffic, TrafficConfig};
 
 /// The private queues. Their jobs have the same name as their type.
 pub(super) const KEYS: &str = "unique-keys";

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use jepsen_like::watch::{ShareGrant, ShareRecord};
 use serde_json::{Value, json};
 
-use super::{Orders, SHARES, worker::Grants};
+use super::{SHARES, TrafficConfig, worker::Grants};
 
 /// The queue's `share_rate_period_ms`.
 pub(super) const PERIOD_MS: u64 = 1_000;
@@ -13,7 +13,7 @@ pub(super) const PERIOD_MS: u64 = 1_000;
 pub(super) const BURST_TAKES: Duration = Duration::from_secs(4);
 
 /// The `add_batch` with this number. It has more jobs than two periods allow, and their payload is their share.
-pub(super) fn burst(number: usize, orders: &Orders) -> Value {
+pub(super) fn burst(number: usize, orders: &TrafficConfig) -> Value {
     let share = format!("s{}", number % orders.shares);
     let job = |place| {
         json!({"work_id": format!("{SHARES}-{number}-{place}"), "queue": SHARES, "work_type": SHARES,
@@ -25,7 +25,7 @@ pub(super) fn burst(number: usize, orders: &Orders) -> Value {
 /// The record of each share, from the listed jobs of the queue and what the workers noted.
 pub(super) fn records(
     t: u64,
-    orders: &Orders,
+    orders: &TrafficConfig,
     mut noted: Grants,
     jobs: &[Value],
 ) -> Vec<ShareRecord> {

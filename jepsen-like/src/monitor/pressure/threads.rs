@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{
     KEYS, SHARES,
-    keys::{self, Caller, Sent},
+    keys::{self, SentAdd, UniqueKeyProducer},
     shares,
     worker::{Grants, Worker},
 };
@@ -25,8 +25,8 @@ use crate::{
     exit::RunError,
     http::HttpResponse,
     monitor::{
-        asker::{Asker, LIMIT},
-        leftovers::Leftovers,
+        drain_progress::DrainProgress,
+        failover_client::{FailoverClient, LIMIT},
     },
     recorder::Recorder,
 };
@@ -41,7 +41,7 @@ const SWITCH: Duration = Duration::from_secs(10);
 
 /// The settings of the traffic.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Orders {
+pub(crate) struct TrafficConfig {
     /// The callers that add keys, their pause between two adds, and the keys of each mode.
     pub(crate) callers: usize,
     pub(crate) pause: Duration,
@@ -55,7 +55,7 @@ pub(crate) struct Orders {
     pub(crate) rate: usize,
 }
 
-impl Orders {
+impl TrafficConfig {
     /// Traffic that takes little from the clients of `run`.
     pub(crate) const LIGHT: Self = Self {
         callers: 2,
@@ -70,18 +70,18 @@ impl Orders {
 }
 
 /// The running traffic.
-pub(crate) struct Pressure {
-    shared: Arc<Shared>,
-    callers: Vec<BackgroundThread<Vec<Sent>>>,
+pub(crate) struct KeyAndShareTraffic {
+    shared: Arc<SharedState>,
+    callers: Vec<BackgroundThread<Vec<SentAdd>>>,
     workers: Vec<BackgroundThread<Grants>>,
     /// What the threads that have ended noted.
-    sent: Vec<Sent>,
+    sent: Vec<SentAdd>,
     grants: Grants,
 }
 
 /// The state that all threads share.
-struct Shared {
-    orders: Orders,
+struct SharedState {
+    orders: TrafficConfig,
     nodes: Vec<SocketAddr>,
     token: Option<String>,
     seed: u64,
@@ -93,12 +93,12 @@ struct Shared {
     bursts: AtomicUsize,
 }
 
-impl Pressure {
+impl KeyAndShareTraffic {
     /// Creates the queues and starts the threads, which send this access token. No key is added before
-    /// [`Pressure::allow`]. Returns `None` if the cluster refuses limits for shares, as older releases do.
+    /// [`KeyAndShareTraffic::allow`]. Returns `None` if the cluster refuses limits for shares, as older releases do.
     pub(crate) fn start(
         cluster: &Cluster,
-        orders: Orders,
+        orders: TrafficConfig,
         token: Option<String>,
         seed: u64,
     ) -> Result<Option<Self>, RunError> {
@@ -109,7 +109,7 @@ impl Pressure {
         {
             return Ok(None);
         }
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedState {
             orders,
             nodes: cluster.nodes.iter().map(|node| node.http).collect(),
             token,
@@ -121,8 +121,8 @@ impl Pressure {
         });
         let (mut callers, mut workers) = (vec![], vec![]);
         for number in 0..orders.callers {
-            let (asker, shared) = (shared.asker(number)?, Arc::clone(&shared));
-            let call = move |is_over: Arc<AtomicBool>| shared.call(asker, number, &is_over);
+            let (api, shared) = (shared.api(number)?, Arc::clone(&shared));
+            let call = move |is_over: Arc<AtomicBool>| shared.call(api, number, &is_over);
             callers.push(BackgroundThread::start("keys", call)?);
         }
         for number in 0..orders.key_workers + orders.share_workers {
@@ -158,7 +158,7 @@ impl Pressure {
         let mut worker = self.shared.worker(orders.key_workers + orders.share_workers)?;
         for queue in [KEYS, SHARES] {
             let waiting = format!("/work/count?queue={queue}&state=pending,scheduled");
-            let mut leftovers = Leftovers::new(Instant::now());
+            let mut leftovers = DrainProgress::new(Instant::now());
             while get(cluster, &waiting)?["count"] != 0 && !leftovers.are_stuck(Instant::now()) {
                 for id in worker.round(queue, MANY) {
                     leftovers.on_job(id, Instant::now());
@@ -175,9 +175,9 @@ impl Pressure {
     }
 }
 
-impl Shared {
-    fn asker(&self, number: usize) -> Result<Asker, RunError> {
-        Ok(Asker::new(
+impl SharedState {
+    fn api(&self, number: usize) -> Result<FailoverClient, RunError> {
+        Ok(FailoverClient::new(
             ControlClient::new()?.with_token(self.token.clone()),
             self.nodes.clone(),
             number,
@@ -185,12 +185,15 @@ impl Shared {
     }
 
     fn worker(&self, number: usize) -> Result<Worker, RunError> {
-        Ok(Worker::new(self.asker(number)?, number, SeededRng::of(!self.seed ^ number as u64)))
+        Ok(Worker::new(self.api(number)?, number, SeededRng::of(!self.seed ^ number as u64)))
     }
 
-    fn call(&self, asker: Asker, number: usize, is_over: &AtomicBool) -> Vec<Sent> {
-        let mut caller =
-            Caller { asker, random: SeededRng::of(self.seed ^ number as u64), sent: vec![] };
+    fn call(&self, api: FailoverClient, number: usize, is_over: &AtomicBool) -> Vec<SentAdd> {
+        let mut caller = UniqueKeyProducer {
+            api,
+            random: SeededRng::of(self.seed ^ number as u64),
+            sent: vec![],
+        };
         while !is_over.load(Relaxed) {
             let next = take(&self.adds, self.adds_allowed.load(Relaxed));
             let is_answered = next.is_some_and(|number| caller.add(number, self.orders.keys));
@@ -209,7 +212,7 @@ impl Shared {
             let turns = self.begun.elapsed().as_secs() / shares::BURST_TAKES.as_secs() + 1;
             let allowed = usize::try_from(turns).expect("a run is shorter") * self.orders.shares;
             if let Some(number) = take(&self.bursts, allowed) {
-                worker.asker.ask("/work/add_batch", &shares::burst(number, &self.orders));
+                worker.api.ask("/work/add_batch", &shares::burst(number, &self.orders));
             }
             worker.round(SHARES, MANY);
         }

@@ -6,7 +6,7 @@ use jepsen_like::random::SeededRng;
 use serde_json::{Value, json};
 
 use super::SHARES;
-use crate::monitor::asker::{Asker, now_ms};
+use crate::monitor::failover_client::{FailoverClient, now_ms};
 
 /// A grant whose response is lost comes back after this time.
 const LEASE_MS: u64 = 10_000;
@@ -17,10 +17,10 @@ const PAUSE_MS: [u64; 3] = [300, 700, 1_500];
 const PAUSE_ONE_IN: u64 = 16;
 
 /// The grants of jobs with a share, by token.
-pub(super) type Grants = BTreeMap<u64, Granted>;
+pub(super) type Grants = BTreeMap<u64, GrantInfo>;
 
 /// The worker's side of a grant. Times are ms since the Unix epoch.
-pub(super) struct Granted {
+pub(super) struct GrantInfo {
     pub(super) share: String,
     /// When the claim was first sent.
     pub(super) asked_ms: u64,
@@ -30,7 +30,7 @@ pub(super) struct Granted {
 
 /// A worker that claims jobs in batches.
 pub(super) struct Worker {
-    pub(super) asker: Asker,
+    pub(super) api: FailoverClient,
     pub(super) grants: Grants,
     name: String,
     random: SeededRng,
@@ -38,8 +38,8 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(asker: Asker, number: usize, random: SeededRng) -> Self {
-        Self { asker, grants: Grants::new(), name: format!("presser-{number}"), random, claims: 0 }
+    pub(super) fn new(api: FailoverClient, number: usize, random: SeededRng) -> Self {
+        Self { api, grants: Grants::new(), name: format!("presser-{number}"), random, claims: 0 }
     }
 
     /// Claims up to `max` jobs, holds them for a moment, and ends them. Returns their ids.
@@ -48,7 +48,7 @@ impl Worker {
         let claim = json!({"node_id": self.name, "queues": [queue], "max": max, "lease_ms": LEASE_MS,
             "request_id": format!("{}-{}", self.name, self.claims)});
         let asked_ms = now_ms();
-        let (_, answer) = self.asker.ask("/work/claim_batch", &claim).unwrap_or_default();
+        let (_, answer) = self.api.ask("/work/claim_batch", &claim).unwrap_or_default();
         std::thread::sleep(Duration::from_millis(*self.random.one_of(&HOLD_MS)));
         let jobs = answer["items"].as_array().map_or(&[][..], Vec::as_slice);
         let (mut completed, mut pausing) = (vec![], vec![]);
@@ -57,7 +57,7 @@ impl Worker {
             let holding = json!({"work_id": job["work_id"], "token": token});
             if queue == SHARES {
                 let share = job["payload"].as_str().unwrap_or_default().to_owned();
-                self.grants.insert(token, Granted { share, asked_ms, pause_until_ms: None });
+                self.grants.insert(token, GrantInfo { share, asked_ms, pause_until_ms: None });
             }
             if queue == SHARES && self.random.below(PAUSE_ONE_IN) == 0 {
                 pausing.push((token, holding));
@@ -66,7 +66,7 @@ impl Worker {
             }
         }
         if !completed.is_empty() {
-            self.asker.ask("/work/complete_batch", &json!({"items": completed}));
+            self.api.ask("/work/complete_batch", &json!({"items": completed}));
         }
         for (token, holding) in pausing {
             self.pause(token, holding);
@@ -85,7 +85,7 @@ impl Worker {
             "/work/release"
         };
         let until_ms = now_ms() + ms;
-        if let Some((true, _)) = self.asker.ask(path, &holding) {
+        if let Some((true, _)) = self.api.ask(path, &holding) {
             self.grants.entry(token).and_modify(|grant| grant.pause_until_ms = Some(until_ms));
         }
     }

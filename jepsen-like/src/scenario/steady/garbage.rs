@@ -155,7 +155,7 @@ fn udp_count(snmp: &str, name: &str) -> Option<u64> {
 /// Checks that no member's state changed, and that every node showed its view most of the time.
 fn changes(observed: &Observed) -> Check {
     let members = &observed.seen.members;
-    let told = if members.count() == 0 { "0".to_owned() } else { members.story() };
+    let told = if members.count() == 0 { "0".to_owned() } else { members.summary() };
     Check::at_most("changes of members' states", members.count(), 0)
         .told(told)
         .if_tested(observed.seen.whole_views.covers(&observed.labels))
@@ -244,7 +244,7 @@ mod tests {
         observed.seen.members.on_peers("n1", &json!({"peers": peers}), &[]);
         observed.seen.members.begin();
         for node in [whole_at, whole_at].concat() {
-            observed.seen.whole_views.on_look(node, Duration::from_millis(100), true);
+            observed.seen.whole_views.on_sample(node, Duration::from_millis(100), true);
         }
         observed
     }

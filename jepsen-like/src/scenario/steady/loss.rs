@@ -79,7 +79,7 @@ fn run(cluster: &mut Cluster, stage: &Stage, arguments: &LossArgs) -> Result<Pla
         Check::at_most("handed-over jobs completed twice", twice as u64, 0),
         detection(&handovers, is_bounded),
         observed.failed_requests(),
-        Check::figure("members' states, changes", as_number(members.count()), members.story()),
+        Check::figure("members' states, changes", as_number(members.count()), members.summary()),
     ];
     checks.extend(observed.latency());
     checks.extend(observed.load(*load));

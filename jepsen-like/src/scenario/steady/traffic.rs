@@ -9,7 +9,7 @@ use crate::{
     cluster::Cluster,
     exit::RunError,
     measure::{Distribution, percent},
-    monitor::{Sampler, Seen},
+    monitor::{Observations, StatusSampler},
     report::Check,
     scenario::play::Stage,
 };
@@ -20,13 +20,13 @@ pub(super) struct Traffic {
     writers: Vec<ProbeWriter>,
     load: Option<LoadGenerator>,
     completed: Arc<CompletedJobs>,
-    pub(super) sampler: Sampler,
+    pub(super) sampler: StatusSampler,
 }
 
 /// Everything that the traffic showed.
 #[derive(Default)]
 pub(super) struct Observed {
-    pub(super) seen: Seen,
+    pub(super) seen: Observations,
     /// The names of all nodes.
     pub(super) labels: Vec<String>,
     /// The writes of each writer, with the name of its node.
@@ -48,7 +48,7 @@ impl Traffic {
         load: u16,
     ) -> Result<Self, RunError> {
         let (recorder, completed) = (&stage.recorder, Arc::default());
-        let sampler = Sampler::with_members(cluster, recorder)?;
+        let sampler = StatusSampler::with_members(cluster, recorder)?;
         let all = cluster.addressed(0..cluster.nodes.len());
         let load = LoadGenerator::start(recorder, all, load, &completed)?;
         let writer = |node: (String, _)| {
@@ -84,8 +84,9 @@ impl Traffic {
 impl Observed {
     /// Checks the number of elections.
     pub(super) fn elections(&self, bound: u64) -> Check {
-        let (count, story) = (self.seen.elections.count(), self.seen.elections.story());
-        let told = if story.is_empty() { count.to_string() } else { format!("{count}: {story}") };
+        let (count, summary) = (self.seen.elections.count(), self.seen.elections.summary());
+        let told =
+            if summary.is_empty() { count.to_string() } else { format!("{count}: {summary}") };
         Check::at_most("elections beyond the first", count, bound).told(told)
     }
 
@@ -102,7 +103,7 @@ impl Observed {
     /// Checks how often the nodes responded to the sampler.
     pub(super) fn looks(&self) -> Check {
         let (answered, leaderless) = (&self.seen.answered, self.seen.elections.leaderless);
-        let told = format!("answered {}; {leaderless} named no leader", answered.story());
+        let told = format!("answered {}; {leaderless} named no leader", answered.summary());
         let is_there = answered.covers(&self.labels);
         Check::evidence("looks at the nodes", told, "each node half of the time", is_there)
     }

@@ -18,7 +18,7 @@ use crate::{
     client::{ClientContext, ClientPool, FinalReader},
     cluster::{Cluster, ServerBinary},
     exit::RunError,
-    monitor::{Processes, Sampler, record_last_samples},
+    monitor::{ProcessMonitor, StatusSampler, record_last_samples},
     nemesis::{Choice, Nemesis, Site},
     recorder::Recorder,
     report::Results,
@@ -88,13 +88,13 @@ fn work(
     let context =
         Arc::new(ClientContext { prefix: CLIENTS.to_owned(), is_alone: false, ..context });
     let first_term = cluster.greatest_term();
-    let sampler = Sampler::start(cluster, recorder)?;
+    let sampler = StatusSampler::start(cluster, recorder)?;
     let mut stage = Stage {
         cluster,
         recorder,
         begun: recorder.begun(),
         nemesis: Nemesis::new(&choice.classes, seed, recorder, arguments.cluster.verbose),
-        processes: Processes::default(),
+        processes: ProcessMonitor::default(),
         random: SeededRng::of(seed.wrapping_add(1)),
         has_clients: false,
         steps: vec![],

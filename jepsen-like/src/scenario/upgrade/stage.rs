@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use super::rules::Rules;
 use crate::{
-    cluster::Cluster, exit::RunError, monitor::Processes, nemesis::Nemesis, recorder::Recorder,
-    report::Step, setup::print_progress, verdict::Verdict,
+    cluster::Cluster, exit::RunError, monitor::ProcessMonitor, nemesis::Nemesis,
+    recorder::Recorder, report::Step, setup::print_progress, verdict::Verdict,
 };
 use jepsen_like::random::SeededRng;
 
@@ -18,7 +18,7 @@ pub(super) struct Stage<'a> {
     pub(super) recorder: &'a Recorder,
     pub(super) begun: Instant,
     pub(super) nemesis: Nemesis<'a>,
-    pub(super) processes: Processes,
+    pub(super) processes: ProcessMonitor,
     /// Decides whether a fault comes during a change or after it.
     pub(super) random: SeededRng,
     /// Whether clients work.

@@ -18,7 +18,7 @@ use jepsen_like::{
 };
 use serde_json::{Value, json};
 
-use super::{asker::Asker, leftovers::Leftovers};
+use super::{drain_progress::DrainProgress, failover_client::FailoverClient};
 use crate::{
     background::BackgroundThread,
     cluster::{Cluster, ControlClient},
@@ -42,17 +42,17 @@ const LATE: Duration = Duration::from_millis(1_200);
 const SWITCH: Duration = Duration::from_secs(10);
 
 /// The running clients.
-pub(crate) struct Door {
+pub(crate) struct SqsTraffic {
     senders: Vec<BackgroundThread<Vec<Message>>>,
     receivers: Vec<BackgroundThread<BTreeMap<String, Message>>>,
     /// What the threads that have ended noted: the messages of each sender, and the calls by the message's body.
     sent: Vec<Vec<Message>>,
     calls: Vec<BTreeMap<String, Message>>,
-    last: Client,
+    last: SqsClient,
 }
 
-struct Client {
-    asker: Asker,
+struct SqsClient {
+    api: FailoverClient,
     recorder: Arc<Recorder>,
     name: String,
     made: u64,
@@ -60,7 +60,7 @@ struct Client {
     calls: BTreeMap<String, Message>,
 }
 
-impl Door {
+impl SqsTraffic {
     /// Creates the queues and starts the threads, which send this access token. Returns `None` for a release without
     /// the SQS API.
     pub(crate) fn start(
@@ -72,8 +72,8 @@ impl Door {
         let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
         let client = |number: usize| {
             let control = ControlClient::new()?.with_token(token.cloned());
-            Ok::<_, RunError>(Client {
-                asker: Asker::new(control, nodes.clone(), number),
+            Ok::<_, RunError>(SqsClient {
+                api: FailoverClient::new(control, nodes.clone(), number),
                 recorder: Arc::clone(recorder),
                 name: format!("d{number}"),
                 made: 0,
@@ -138,7 +138,7 @@ impl Door {
     }
 }
 
-impl Client {
+impl SqsClient {
     /// Makes a new call. Returns whether it succeeded, and the response.
     fn call(&mut self, action: &str, body: &Value) -> Option<(bool, Value)> {
         self.made += 1;
@@ -147,7 +147,7 @@ impl Client {
 
     fn retry(&mut self, action: &str, body: &Value) -> Option<(bool, Value)> {
         let (target, id) = (format!("AmazonSQS.{action}"), format!("{}-{}", self.name, self.made));
-        self.asker.ask_with("/", &[("x-amz-target", &target), ("amz-sdk-invocation-id", &id)], body)
+        self.api.ask_with("/", &[("x-amz-target", &target), ("amz-sdk-invocation-id", &id)], body)
     }
 
     /// Sends one message after the other, each until it is acknowledged.
@@ -200,7 +200,7 @@ impl Client {
             "ApproximateNumberOfMessagesNotVisible",
             "ApproximateNumberOfMessagesDelayed",
         ];
-        let mut leftovers = Leftovers::new(Instant::now());
+        let mut leftovers = DrainProgress::new(Instant::now());
         while !leftovers.are_stuck(Instant::now()) {
             let messages = self.receive(queue);
             if messages.is_empty() {

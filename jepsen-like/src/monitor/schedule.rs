@@ -12,7 +12,7 @@ use jepsen_like::watch::{Record, ScheduleRecord};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::asker::now_ms;
+use super::failover_client::now_ms;
 use crate::{
     background::BackgroundThread,
     cluster::{Cluster, ControlClient},
@@ -32,7 +32,7 @@ const CATCHING_UP: Duration = Duration::from_secs(10);
 const NOT_FOUND: u16 = 404;
 
 /// Monitors a running schedule.
-pub(crate) struct Timetable {
+pub(crate) struct ScheduleMonitor {
     /// When it was first asked for, and its next time in the response. It may have had times between the two.
     asked_at: u64,
     first_ms: u64,
@@ -40,7 +40,7 @@ pub(crate) struct Timetable {
     ahead_ms: BackgroundThread<u64>,
 }
 
-impl Timetable {
+impl ScheduleMonitor {
     /// Sets the schedule; `None` in a release without schedules.
     pub(crate) fn start(cluster: &Cluster) -> Result<Option<Self>, RunError> {
         let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();

@@ -14,14 +14,14 @@ use crate::cluster::ControlClient;
 pub(super) const LIMIT: Duration = Duration::from_secs(3);
 
 /// An HTTP client that fails over between nodes.
-pub(super) struct Asker {
+pub(super) struct FailoverClient {
     control: ControlClient,
     nodes: Vec<SocketAddr>,
     /// The node that responded last.
     at: usize,
 }
 
-impl Asker {
+impl FailoverClient {
     /// Begins with the node at `first`, which may be any number.
     pub(super) fn new(control: ControlClient, nodes: Vec<SocketAddr>, first: usize) -> Self {
         Self { control, at: first % nodes.len(), nodes }
@@ -32,7 +32,7 @@ impl Asker {
         self.ask_with(path, &[], body)
     }
 
-    /// Like [`Asker::ask`], with more headers.
+    /// Like [`FailoverClient::ask`], with more headers.
     pub(super) fn ask_with(
         &mut self,
         path: &str,

@@ -5,20 +5,20 @@ use std::{collections::BTreeMap, time::Duration};
 /// The samples of every node, weighted by their duration: a sample that times out covers more of the run than a quick
 /// one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Presence(BTreeMap<String, Share>);
+pub(crate) struct SampleCoverage(BTreeMap<String, NodeCoverage>);
 
 /// The samples of one node, and those that showed the condition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Share {
+struct NodeCoverage {
     looks: u64,
     hits: u64,
     looked: Duration,
     seen: Duration,
 }
 
-impl Presence {
+impl SampleCoverage {
     /// Adds a sample of a node that covers this much time, and whether it showed the expected state.
-    pub(crate) fn on_look(&mut self, node: &str, lasted: Duration, is_hit: bool) {
+    pub(crate) fn on_sample(&mut self, node: &str, lasted: Duration, is_hit: bool) {
         let share = self.0.entry(node.to_owned()).or_default();
         share.looks += 1;
         share.looked += lasted;
@@ -29,17 +29,17 @@ impl Presence {
     }
 
     /// How many samples of each node showed the state, in words.
-    pub(crate) fn story(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let told = self.0.iter();
-        let told =
-            told.map(|(node, Share { looks, hits, .. })| format!("{hits} of {looks} at {node}"));
+        let told = told
+            .map(|(node, NodeCoverage { looks, hits, .. })| format!("{hits} of {looks} at {node}"));
         told.collect::<Vec<_>>().join(", ")
     }
 
     /// Whether each of these nodes showed the state more than once, and for at least half of the time. Returns `false`
     /// without nodes.
     pub(crate) fn covers(&self, nodes: &[String]) -> bool {
-        let covers = |share: &Share| share.hits > 1 && share.seen * 2 >= share.looked;
+        let covers = |share: &NodeCoverage| share.hits > 1 && share.seen * 2 >= share.looked;
         !nodes.is_empty() && nodes.iter().all(|node| self.0.get(node).is_some_and(covers))
     }
 }
@@ -51,9 +51,9 @@ mod tests {
     const SOON: Duration = Duration::from_millis(100);
 
     fn covers(looks: &[(Duration, bool)]) -> bool {
-        let mut presence = Presence::default();
+        let mut presence = SampleCoverage::default();
         for (lasted, is_hit) in looks {
-            presence.on_look("n1", *lasted, *is_hit);
+            presence.on_sample("n1", *lasted, *is_hit);
         }
         assert!(!presence.covers(&["n1".to_owned(), "n2".to_owned()]), "nobody looked at n2");
         assert!(!presence.covers(&[]), "of nobody nothing is seen");
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_that_waits_for_its_deadline_outweighs_many_that_are_answered() {
+    fn a_sample_that_times_out_outweighs_many_quick_ones() {
         assert!(!covers(&[vec![(SOON, true); 30], vec![(SOON * 28, false); 28]].concat()));
     }
 }

@@ -9,13 +9,13 @@ use std::{
 const STUCK: Duration = Duration::from_secs(30);
 
 /// Tracks whether a worker that drains a queue still gets new jobs.
-pub(super) struct Leftovers {
+pub(super) struct DrainProgress {
     seen: BTreeSet<String>,
     /// When the last new job came.
     served: Instant,
 }
 
-impl Leftovers {
+impl DrainProgress {
     pub(super) const fn new(now: Instant) -> Self {
         Self { seen: BTreeSet::new(), served: now }
     }
@@ -40,7 +40,7 @@ mod tests {
     fn only_a_new_job_extends_the_wait() {
         let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
-        let mut leftovers = Leftovers::new(begun);
+        let mut leftovers = DrainProgress::new(begun);
         leftovers.on_job("a".to_owned(), at(20));
         leftovers.on_job("a".to_owned(), at(40));
         assert!(!leftovers.are_stuck(at(49)));

@@ -19,7 +19,7 @@ use hyper::Method;
 use jepsen_like::watch::{Record, TimeLimitRecord};
 use serde_json::{Value, json};
 
-use super::asker::{Asker, LIMIT};
+use super::failover_client::{FailoverClient, LIMIT};
 use crate::{
     background::BackgroundThread,
     cluster::{Cluster, ControlClient},
@@ -40,9 +40,9 @@ const BETWEEN_ROUNDS: Duration = Duration::from_millis(40);
 const CATCHING_UP: Duration = Duration::from_secs(10);
 
 /// The handle of the worker's thread.
-pub(crate) struct Tenant(BackgroundThread<Option<(Vec<u64>, Vec<u64>)>>);
+pub(crate) struct TimeLimitMonitor(BackgroundThread<Option<(Vec<u64>, Vec<u64>)>>);
 
-impl Tenant {
+impl TimeLimitMonitor {
     /// Makes the queue, and begins. The cluster has to know `reserve_after_ms`.
     pub(crate) fn start(cluster: &Cluster) -> Result<Self, RunError> {
         let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();
@@ -53,7 +53,8 @@ impl Tenant {
             (answer.status < 300).then_some(())
         })?;
         let work = move |is_over: Arc<AtomicBool>| {
-            let mut rounds = Rounds::new(Asker::new(ControlClient::new().ok()?, nodes, 0));
+            let mut rounds =
+                BusyWorker::new(FailoverClient::new(ControlClient::new().ok()?, nodes, 0));
             while !is_over.load(Ordering::Relaxed) {
                 rounds.round(true);
             }
@@ -83,28 +84,28 @@ impl Tenant {
 }
 
 /// A job, and how long smaller jobs overtook it or how long it was held.
-struct Timed {
+struct TimedJob {
     id: String,
     token: u64,
     time: Duration,
 }
 
 /// The state of the worker.
-struct Rounds {
-    asker: Asker,
+struct BusyWorker {
+    api: FailoverClient,
     made: u64,
     /// The small job that it holds, and its token.
     held: Option<(String, u64)>,
-    great: Option<Timed>,
-    long: Option<Timed>,
+    great: Option<TimedJob>,
+    long: Option<TimedJob>,
     passed_ms: Vec<u64>,
     held_ms: Vec<u64>,
 }
 
-impl Rounds {
-    fn new(asker: Asker) -> Self {
+impl BusyWorker {
+    fn new(api: FailoverClient) -> Self {
         Self {
-            asker,
+            api,
             made: 0,
             held: None,
             great: None,
@@ -119,14 +120,14 @@ impl Rounds {
         // To an empty worker it would go at once.
         if goes_on && self.great.is_none() && self.held.is_some() {
             self.great =
-                self.add("great", 2).map(|id| Timed { id, token: 0, time: Duration::ZERO });
+                self.add("great", 2).map(|id| TimedJob { id, token: 0, time: Duration::ZERO });
         }
         self.add("small", 1);
         let next = self.claim("tenant", "small", &json!({"cores": 2}));
         if let Some((id, token)) = self.held.take() {
             self.complete(&id, token);
         }
-        let is_younger = |great: &Timed, id: &str| number(id) > number(&great.id);
+        let is_younger = |great: &TimedJob, id: &str| number(id) > number(&great.id);
         match (next, self.great.take()) {
             (Some((id, token)), Some(great)) if id == great.id => {
                 self.complete(&id, token);
@@ -153,13 +154,13 @@ impl Rounds {
         let Some(mut long) = self.long.take() else {
             if goes_on && self.add("long", 0).is_some() {
                 let claimed = self.claim("holder", "long", &json!({}));
-                self.long = claimed.map(|(id, token)| Timed { id, token, time: Duration::ZERO });
+                self.long = claimed.map(|(id, token)| TimedJob { id, token, time: Duration::ZERO });
             }
             return;
         };
         let beat = json!({"work_id": long.id, "token": long.token, "node_id": "holder",
             "lease_ms": LEASE_MS});
-        match self.asker.ask("/work/heartbeat", &beat) {
+        match self.api.ask("/work/heartbeat", &beat) {
             Some((_, answer)) if answer["items"][0]["status"] == "lost" => {
                 self.held_ms.push(ms(long.time));
             }
@@ -184,7 +185,7 @@ impl Rounds {
             job["max_attempts"] = 100.into();
             (job["work_type"], job["needs"]) = ("small".into(), json!({"cores": cores}));
         }
-        let (is_taken, _) = self.asker.ask("/work/add", &job)?;
+        let (is_taken, _) = self.api.ask("/work/add", &job)?;
         is_taken.then_some(id)
     }
 
@@ -192,13 +193,13 @@ impl Rounds {
         self.made += 1;
         let claim = json!({"node_id": worker, "queues": [QUEUE], "work_types": [kind], "wait_ms": 0,
             "capacity": capacity, "lease_ms": LEASE_MS, "request_id": format!("{QUEUE}-{}", self.made)});
-        let (_, answer) = self.asker.ask("/work/claim", &claim)?;
+        let (_, answer) = self.api.ask("/work/claim", &claim)?;
         let work = &answer["work"];
         Some((work["work_id"].as_str()?.to_owned(), work["token"].as_u64()?))
     }
 
     fn complete(&mut self, id: &str, token: u64) {
-        self.asker.ask("/work/complete", &json!({"work_id": id, "token": token}));
+        self.api.ask("/work/complete", &json!({"work_id": id, "token": token}));
     }
 
     /// How long smaller jobs overtook each large one, and how long each long job was held, ms.
