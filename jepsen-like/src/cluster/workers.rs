@@ -15,7 +15,7 @@ pub(crate) struct CommandWorker {
     pub(crate) process: Option<Process>,
     /// A second process with the same name.
     twin: Option<Process>,
-    orders: WorkerConfig,
+    config: WorkerConfig,
 }
 
 /// The settings of a command worker.
@@ -30,7 +30,7 @@ pub(crate) struct WorkerConfig {
 
 impl Cluster {
     /// Starts one more command worker.
-    pub(crate) fn add_worker(&mut self, orders: WorkerConfig) -> Result<(), RunError> {
+    pub(crate) fn add_worker(&mut self, config: WorkerConfig) -> Result<(), RunError> {
         if !self.binary.has_workers {
             return Err(RunError::Unable("this `queue` has no agents (`queue worker`)".to_owned()));
         }
@@ -40,7 +40,7 @@ impl Cluster {
             Network::Hub(hub) => hub.add_leg(&name, FIRST_LEG - 1 + number)?,
             Network::Loopback | Network::Proxies(_) => Ipv4Addr::LOCALHOST,
         };
-        self.workers.push(CommandWorker { name, address, process: None, twin: None, orders });
+        self.workers.push(CommandWorker { name, address, process: None, twin: None, config });
         self.start_worker(self.workers.len() - 1)
     }
 
@@ -76,11 +76,11 @@ impl Cluster {
             self.nodes.iter().map(|node| format!("http://{}", node.http)).collect();
         let mut command = self.command_at(&worker.name);
         command
-            .args(["worker", worker.orders.queue, "--addr", &urls.join(",")])
-            .args(["--worker", &worker.name, "--slots", &worker.orders.slots.to_string()])
-            .args(["--lease", worker.orders.lease])
+            .args(["worker", worker.config.queue, "--addr", &urls.join(",")])
+            .args(["--worker", &worker.name, "--slots", &worker.config.slots.to_string()])
+            .args(["--lease", worker.config.lease])
             .args(self.gossip_key_flags())
-            .args(["--", "sh", "-c", &worker.orders.script])
+            .args(["--", "sh", "-c", &worker.config.script])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);

@@ -3,14 +3,14 @@
 use clap::ValueEnum;
 
 use super::{
-    Begun, Drawn, MemberFault, at_rest, clock, cuts, disk, full_disk, gossip, impaired, loss,
-    nodes, stale, voters, worker,
+    FaultParams, MemberFault, StartedFault, bit_flip, clock, disk, full_disk, gossip, impaired,
+    loss, nodes, partitions, stale, voters, worker,
 };
 use crate::{cluster::Cluster, doctor::Capability, exit::RunError};
 
 /// A class of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub(crate) enum Class {
+pub(crate) enum FaultClass {
     /// `kill -9` of the leader or another node.
     Kill,
     /// `kill -9` of a majority, or of all, at once.
@@ -70,7 +70,7 @@ pub(crate) enum Class {
     BitFlip,
 }
 
-impl Class {
+impl FaultClass {
     /// The name on the command line.
     pub(crate) fn name(self) -> String {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
@@ -132,35 +132,39 @@ impl Class {
     }
 
     /// Injects the fault.
-    pub(crate) fn begin(self, cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
+    pub(crate) fn begin(
+        self,
+        cluster: &mut Cluster,
+        params: &FaultParams,
+    ) -> Result<StartedFault, RunError> {
         match self {
-            Self::Kill => nodes::one(cluster, drawn, MemberFault::Kill),
-            Self::KillMany => nodes::kill_many(cluster, drawn),
-            Self::Pause => nodes::one(cluster, drawn, MemberFault::Stop),
-            Self::Term => nodes::term(cluster, drawn),
-            Self::Partition => nodes::one(cluster, drawn, MemberFault::Partition),
-            Self::OnewayOut => nodes::one(cluster, drawn, MemberFault::OneWayOut),
-            Self::OnewayIn => nodes::one(cluster, drawn, MemberFault::OneWayIn),
-            Self::TcpCut => nodes::one(cluster, drawn, MemberFault::TcpCut),
-            Self::GossipCut => cuts::gossip(cluster, drawn),
-            Self::Split => cuts::split(cluster, drawn),
-            Self::Bridge => cuts::bridge(cluster, drawn),
-            Self::Ring => cuts::ring(cluster, drawn),
-            Self::Flap => Ok(cuts::flap(cluster, drawn)),
-            Self::Stale => stale::begin(cluster, drawn),
+            Self::Kill => nodes::one(cluster, params, MemberFault::Kill),
+            Self::KillMany => nodes::kill_many(cluster, params),
+            Self::Pause => nodes::one(cluster, params, MemberFault::Stop),
+            Self::Term => nodes::term(cluster, params),
+            Self::Partition => nodes::one(cluster, params, MemberFault::Partition),
+            Self::OnewayOut => nodes::one(cluster, params, MemberFault::OneWayOut),
+            Self::OnewayIn => nodes::one(cluster, params, MemberFault::OneWayIn),
+            Self::TcpCut => nodes::one(cluster, params, MemberFault::TcpCut),
+            Self::GossipCut => partitions::gossip(cluster, params),
+            Self::Split => partitions::split(cluster, params),
+            Self::Bridge => partitions::bridge(cluster, params),
+            Self::Ring => partitions::ring(cluster, params),
+            Self::Flap => Ok(partitions::flap(cluster, params)),
+            Self::Stale => stale::begin(cluster, params),
             Self::Loss => loss::begin(cluster),
-            Self::Delay => impaired::delay(cluster, drawn),
-            Self::Jumble => impaired::jumble(cluster, drawn),
-            Self::Slow => impaired::slow(cluster, drawn),
-            Self::Membership => voters::begin(cluster, drawn),
-            Self::Gossip => gossip::begin(cluster, drawn),
-            Self::Worker => worker::begin(cluster, drawn),
-            Self::Clock => clock::begin(cluster, drawn),
-            Self::DiskSlow => disk::slow(cluster, drawn),
-            Self::DiskError => disk::error(cluster, drawn),
-            Self::DiskFull => full_disk::begin(cluster, drawn),
-            Self::Power => nodes::cut_power(cluster, drawn),
-            Self::BitFlip => at_rest::begin(cluster, drawn),
+            Self::Delay => impaired::delay(cluster, params),
+            Self::Jumble => impaired::jumble(cluster, params),
+            Self::Slow => impaired::slow(cluster, params),
+            Self::Membership => voters::begin(cluster, params),
+            Self::Gossip => gossip::begin(cluster, params),
+            Self::Worker => worker::begin(cluster, params),
+            Self::Clock => clock::begin(cluster, params),
+            Self::DiskSlow => disk::slow(cluster, params),
+            Self::DiskError => disk::error(cluster, params),
+            Self::DiskFull => full_disk::begin(cluster, params),
+            Self::Power => nodes::cut_power(cluster, params),
+            Self::BitFlip => bit_flip::begin(cluster, params),
         }
     }
 }

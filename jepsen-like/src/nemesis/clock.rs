@@ -6,7 +6,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use super::{Begun, Drawn, Evidence, Fault};
+use super::{ActiveFault, FaultEvidence, FaultParams, StartedFault};
 use crate::{
     background::BackgroundThread,
     cluster::{Cluster, ControlClient, FaultSetting},
@@ -22,43 +22,43 @@ const FAST: [i64; 2] = [1_100, 2_000];
 /// The interval for polling a node whose clock is fast.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    let mut random = SeededRng::of(drawn.number);
+pub(super) fn begin(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, RunError> {
+    let mut random = SeededRng::of(params.number);
     let (order, number) = match random.below(4) {
         0 | 1 => (FaultSetting::WallOffset, *random.one_of(&JUMPS_MS)),
         2 => (FaultSetting::Rate, *random.one_of(&SLOW)),
         _ => (FaultSetting::Rate, *random.one_of(&FAST)),
     };
     let is_fast = order == FaultSetting::Rate && number > 1_000;
-    let node = if is_fast { follower(cluster, drawn)? } else { drawn.victim(cluster) };
+    let node = if is_fast { follower(cluster, params)? } else { params.victim(cluster) };
     let before = cluster.effects(node, order).unwrap_or(0);
     cluster.order(node, order, number)?;
     let guard = is_fast.then(|| guard(cluster, node)).transpose()?;
-    Ok(Begun::new(cluster, &[node], Bent { node, order, before, guard }))
+    Ok(StartedFault::new(cluster, &[node], ClockFault { node, order, before, guard }))
 }
 
-fn follower(cluster: &Cluster, drawn: &Drawn) -> Result<usize, RunError> {
+fn follower(cluster: &Cluster, params: &FaultParams) -> Result<usize, RunError> {
     let leader = cluster.eventually("all nodes know the leader", || cluster.leader())?;
-    let any = drawn.any_of(cluster);
+    let any = params.any_of(cluster);
     Ok(if any == leader { (any + 1) % cluster.nodes.len() } else { any })
 }
 
-struct Bent {
+struct ClockFault {
     node: usize,
     order: FaultSetting,
     before: u64,
     guard: Option<BackgroundThread>,
 }
 
-impl Fault for Bent {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
+impl ActiveFault for ClockFault {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let effects = cluster.effects(self.node, self.order).unwrap_or(0);
         drop(self.guard);
         cluster.withdraw(self.node, self.order);
         Ok(if effects > self.before {
-            Evidence::InForce
+            FaultEvidence::InForce
         } else {
-            Evidence::None("no node read the clock".to_owned())
+            FaultEvidence::None("no node read the clock".to_owned())
         })
     }
 }

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::forgery::{Forgery, Material};
+use super::forgery::{CapturedDatagrams, ForgeryKind};
 use crate::{
     background::BackgroundThread,
     exit::RunError,
@@ -22,17 +22,17 @@ const NAP: Duration = Duration::from_millis(1);
 
 /// How many datagrams of each kind were sent to each node, and how many the kernel refused.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Sent {
-    pub(crate) by_kind: BTreeMap<Forgery, u64>,
+pub(crate) struct FloodStats {
+    pub(crate) by_kind: BTreeMap<ForgeryKind, u64>,
     pub(crate) by_node: BTreeMap<Ipv4Addr, u64>,
     pub(crate) refused: u64,
 }
 
 /// A running flood.
-pub(crate) struct Flood(BackgroundThread<Sent>);
+pub(crate) struct DatagramFlood(BackgroundThread<FloodStats>);
 
 /// The settings of a flood.
-pub(crate) struct Orders {
+pub(crate) struct FloodConfig {
     pub(crate) nodes: Vec<SocketAddrV4>,
     /// The address of the node with another key, if there is one.
     pub(crate) stranger: Option<Ipv4Addr>,
@@ -41,39 +41,39 @@ pub(crate) struct Orders {
     pub(crate) seed: u64,
 }
 
-impl Flood {
-    pub(crate) fn start(orders: Orders, tap: Tap) -> Result<Self, RunError> {
+impl DatagramFlood {
+    pub(crate) fn start(config: FloodConfig, tap: Tap) -> Result<Self, RunError> {
         let socket = RawSocket::open()?;
-        BackgroundThread::start("flood", move |is_over| run(&orders, &tap, &socket, &is_over))
+        BackgroundThread::start("flood", move |is_over| run(&config, &tap, &socket, &is_over))
             .map(Self)
     }
 
     /// Ends it. What it sent is with the nodes.
-    pub(crate) fn finish(self) -> Sent {
+    pub(crate) fn finish(self) -> FloodStats {
         self.0.finish().unwrap_or_default()
     }
 }
 
-fn run(orders: &Orders, tap: &Tap, socket: &RawSocket, is_over: &AtomicBool) -> Sent {
-    let mut random = SeededRng::of(orders.seed);
-    let mut sent = Sent::default();
+fn run(config: &FloodConfig, tap: &Tap, socket: &RawSocket, is_over: &AtomicBool) -> FloodStats {
+    let mut random = SeededRng::of(config.seed);
+    let mut sent = FloodStats::default();
     let begun = Instant::now();
     // For each node: all get the same number.
     let mut count = 0_u64;
-    let mut material = materials(orders, tap);
+    let mut material = materials(config, tap);
     let mut refreshed = begun;
     while !is_over.load(Ordering::Relaxed) {
         if refreshed.elapsed() >= REFRESH_EVERY {
-            material = materials(orders, tap);
+            material = materials(config, tap);
             refreshed = Instant::now();
         }
-        let due = due(begun.elapsed(), orders.rate);
+        let due = due(begun.elapsed(), config.rate);
         if count >= due {
             std::thread::sleep(NAP);
             continue;
         }
         let number = usize::try_from(count).expect("a run is not that long");
-        let kind = Forgery::ALL[number % Forgery::ALL.len()];
+        let kind = ForgeryKind::ALL[number % ForgeryKind::ALL.len()];
         for material in &material {
             let Some(datagram) = material.forge(kind, &mut random) else { continue };
             if socket.send(&datagram) {
@@ -93,17 +93,17 @@ fn due(elapsed: Duration, rate: u32) -> u64 {
     u64::try_from(elapsed.as_micros() * u128::from(rate) / 1_000_000).unwrap_or(u64::MAX)
 }
 
-fn materials(orders: &Orders, tap: &Tap) -> Vec<Material> {
-    let strange = orders.stranger.map(|stranger| tap.of(stranger)).unwrap_or_default();
-    let heard: Vec<Datagram> = orders.nodes.iter().flat_map(|node| tap.of(*node.ip())).collect();
+fn materials(config: &FloodConfig, tap: &Tap) -> Vec<CapturedDatagrams> {
+    let strange = config.stranger.map(|stranger| tap.of(stranger)).unwrap_or_default();
+    let heard: Vec<Datagram> = config.nodes.iter().flat_map(|node| tap.of(*node.ip())).collect();
     let material = |to: &SocketAddrV4| {
         // A kernel takes nothing from outside that names an address of its own as its sender.
         let of_another = heard.iter().filter(|datagram| datagram.from.ip() != to.ip()).cloned();
         let (own, of_others) = of_another.partition(|datagram| datagram.to == *to);
-        let others = orders.nodes.iter().copied().filter(|node| node != to).collect();
-        Material { to: *to, others, own, of_others, strange: strange.clone() }
+        let others = config.nodes.iter().copied().filter(|node| node != to).collect();
+        CapturedDatagrams { to: *to, others, own, of_others, strange: strange.clone() }
     };
-    orders.nodes.iter().map(material).collect()
+    config.nodes.iter().map(material).collect()
 }
 
 #[cfg(test)]

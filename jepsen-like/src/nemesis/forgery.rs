@@ -10,7 +10,7 @@ const LENGTH_MAX: u64 = 1400;
 
 /// The kinds of forged datagrams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Forgery {
+pub(crate) enum ForgeryKind {
     /// Random bytes.
     Garbage,
     /// A recorded one, cut short.
@@ -25,7 +25,7 @@ pub(crate) enum Forgery {
     WrongKey,
 }
 
-impl Forgery {
+impl ForgeryKind {
     pub(crate) const ALL: [Self; 6] = [
         Self::Garbage,
         Self::Truncated,
@@ -49,7 +49,7 @@ impl Forgery {
 
 /// The recorded datagrams for forgeries to one node.
 #[derive(Debug, Clone)]
-pub(super) struct Material {
+pub(super) struct CapturedDatagrams {
     /// The node.
     pub(super) to: SocketAddrV4,
     /// The other members: a forgery names one as its sender.
@@ -62,30 +62,30 @@ pub(super) struct Material {
     pub(super) strange: Vec<Datagram>,
 }
 
-impl Material {
+impl CapturedDatagrams {
     /// Makes a datagram of this kind; `None` without a suitable recorded one.
-    pub(super) fn forge(&self, kind: Forgery, random: &mut SeededRng) -> Option<Datagram> {
+    pub(super) fn forge(&self, kind: ForgeryKind, random: &mut SeededRng) -> Option<Datagram> {
         let heard = match kind {
-            Forgery::Garbage => {
+            ForgeryKind::Garbage => {
                 let from = *one_of(&self.others, random)?;
                 return Some(Datagram { from, to: self.to, payload: garbage(random) });
             }
-            Forgery::Truncated | Forgery::Flipped | Forgery::Replayed => &self.own,
-            Forgery::Redirected => &self.of_others,
-            Forgery::WrongKey => &self.strange,
+            ForgeryKind::Truncated | ForgeryKind::Flipped | ForgeryKind::Replayed => &self.own,
+            ForgeryKind::Redirected => &self.of_others,
+            ForgeryKind::WrongKey => &self.strange,
         };
         let mut forged = Datagram { to: self.to, ..one_of(heard, random)?.clone() };
         match kind {
-            Forgery::Truncated => {
+            ForgeryKind::Truncated => {
                 let length = index(forged.payload.len(), random)?;
                 forged.payload.truncate(length);
             }
-            Forgery::Flipped => {
+            ForgeryKind::Flipped => {
                 let at = index(forged.payload.len(), random)?;
                 forged.payload[at] ^= 1 << random.below(8);
             }
-            Forgery::WrongKey => forged.from = *one_of(&self.others, random)?,
-            Forgery::Garbage | Forgery::Replayed | Forgery::Redirected => {}
+            ForgeryKind::WrongKey => forged.from = *one_of(&self.others, random)?,
+            ForgeryKind::Garbage | ForgeryKind::Replayed | ForgeryKind::Redirected => {}
         }
         Some(forged)
     }
@@ -124,8 +124,8 @@ mod tests {
         Datagram { from: at(from), to: at(to), payload: payload.to_vec() }
     }
 
-    fn material() -> Material {
-        Material {
+    fn material() -> CapturedDatagrams {
+        CapturedDatagrams {
             to: at(1),
             others: vec![at(2), at(3)],
             own: vec![heard(2, 1, b"for one")],
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn every_kind_goes_to_the_node_in_the_name_of_another_member() {
         let mut random = SeededRng::of(7);
-        for kind in Forgery::ALL {
+        for kind in ForgeryKind::ALL {
             let forged = material().forge(kind, &mut random).unwrap();
             assert_eq!(forged.to, at(1), "{kind:?}");
             assert!(material().others.contains(&forged.from), "{kind:?}");
@@ -149,23 +149,26 @@ mod tests {
         let mut random = SeededRng::of(7);
         let mut forge = |kind| material().forge(kind, &mut random).unwrap().payload;
         for _ in 0..100 {
-            assert!(forge(Forgery::Truncated).len() < b"for one".len());
-            let flipped = forge(Forgery::Flipped);
+            assert!(forge(ForgeryKind::Truncated).len() < b"for one".len());
+            let flipped = forge(ForgeryKind::Flipped);
             let bits = flipped.iter().zip(b"for one").map(|(a, b)| (a ^ b).count_ones());
             assert_eq!(bits.sum::<u32>(), 1);
-            assert!(forge(Forgery::Garbage).len() <= 1400);
+            assert!(forge(ForgeryKind::Garbage).len() <= 1400);
         }
-        assert_eq!(forge(Forgery::Replayed), b"for one");
-        assert_eq!(forge(Forgery::Redirected), b"for three");
-        assert_eq!(forge(Forgery::WrongKey), b"strange");
+        assert_eq!(forge(ForgeryKind::Replayed), b"for one");
+        assert_eq!(forge(ForgeryKind::Redirected), b"for three");
+        assert_eq!(forge(ForgeryKind::WrongKey), b"strange");
     }
 
     #[test]
     fn of_nothing_that_was_heard_nothing_is_made() {
-        let deaf = Material { own: vec![], of_others: vec![], strange: vec![], ..material() };
+        let deaf =
+            CapturedDatagrams { own: vec![], of_others: vec![], strange: vec![], ..material() };
         let mut random = SeededRng::of(7);
-        let made: Vec<_> =
-            Forgery::ALL.iter().filter(|kind| deaf.forge(**kind, &mut random).is_some()).collect();
-        assert_eq!(made, [&Forgery::Garbage]);
+        let made: Vec<_> = ForgeryKind::ALL
+            .iter()
+            .filter(|kind| deaf.forge(**kind, &mut random).is_some())
+            .collect();
+        assert_eq!(made, [&ForgeryKind::Garbage]);
     }
 }

@@ -12,7 +12,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::{Begun, Drawn, Evidence, Fault};
+use super::{ActiveFault, FaultEvidence, FaultParams, StartedFault};
 use crate::{
     cluster::{Cluster, FaultSetting, FaultTarget, Node, Process},
     exit::RunError,
@@ -31,8 +31,8 @@ const CALL_LIMIT: Duration = Duration::from_secs(8);
 /// The system's words for a write to a full disk.
 const NO_SPACE: &str = "No space left";
 
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    let id = format!("{QUEUE}-{:016x}", drawn.number);
+pub(super) fn begin(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, RunError> {
+    let id = format!("{QUEUE}-{:016x}", params.number);
     let job = json!({"work_id": id, "queue": QUEUE, "private": true, "payload": 1, "priority": 99});
     let claim = json!({"node_id": QUEUE, "queues": [QUEUE], "lease_ms": 600_000, "request_id": id});
     let token = cluster.eventually("a job is held before the disks are full", || {
@@ -44,12 +44,12 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunEr
         cluster.process_of(FaultTarget::Node(*node))?.may_stop();
     }
     let evidence = try_calls(cluster, &json!({"work_id": id, "token": token}))?;
-    take(cluster, drawn.victim(cluster), 0)?;
-    Ok(Begun::new(cluster, &nodes, Full(evidence)))
+    take(cluster, params.victim(cluster), 0)?;
+    Ok(StartedFault::new(cluster, &nodes, FullDiskFault(evidence)))
 }
 
 /// Fills all disks, and checks that an add is refused and that the completion passes.
-fn try_calls(cluster: &Cluster, completion: &Value) -> Result<Evidence, RunError> {
+fn try_calls(cluster: &Cluster, completion: &Value) -> Result<FaultEvidence, RunError> {
     let is_small = cluster.variables.contains_key("QUEUE_DISK_RESERVE_BYTES");
     let left_bytes = if is_small { LEFT_BYTES.0 } else { LEFT_BYTES.1 };
     let take_all = || (0..cluster.nodes.len()).try_for_each(|node| take(cluster, node, left_bytes));
@@ -61,7 +61,7 @@ fn try_calls(cluster: &Cluster, completion: &Value) -> Result<Evidence, RunError
             break;
         }
         if begun.elapsed() > NOTICE_LIMIT {
-            return Ok(Evidence::Misbehaved("no add was refused on full disks".to_owned()));
+            return Ok(FaultEvidence::Misbehaved("no add was refused on full disks".to_owned()));
         }
         std::thread::sleep(Duration::from_millis(50));
         // The nodes reclaim space, and the other program takes that, too.
@@ -72,16 +72,16 @@ fn try_calls(cluster: &Cluster, completion: &Value) -> Result<Evidence, RunError
         (answer["retryable"] != true || answer["code"] == "disk_full").then_some(answer)
     })?;
     Ok(if answer["status"] == "completed" {
-        Evidence::InForce
+        FaultEvidence::InForce
     } else {
-        Evidence::Misbehaved(format!("a held job couldn't be completed: {answer}"))
+        FaultEvidence::Misbehaved(format!("a held job couldn't be completed: {answer}"))
     })
 }
 
-struct Full(Evidence);
+struct FullDiskFault(FaultEvidence);
 
-impl Fault for Full {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
+impl ActiveFault for FullDiskFault {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         for node in 0..cluster.nodes.len() {
             cluster.withdraw(node, FaultSetting::FreeBytes);
             if let Some(file) = cluster.disk_of(node).map(|disk| disk.join(FILE)) {
@@ -93,7 +93,7 @@ impl Fault for Full {
             let label = &cluster.nodes[node].label;
             if !cluster.last_lines_of(label, 20).contains(NO_SPACE) {
                 let said = cluster.last_lines_of(label, 1);
-                evidence = Evidence::Misbehaved(format!("{label} stopped, saying: {said}"));
+                evidence = FaultEvidence::Misbehaved(format!("{label} stopped, saying: {said}"));
             }
             // This fails if the node has already had its new start.
             cluster.restart(FaultTarget::Node(node))?;

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddrV4, time::Duration};
 
-use super::{Begun, Drawn, Evidence, Fault, Flood, FloodOrders};
+use super::{ActiveFault, DatagramFlood, FaultEvidence, FaultParams, FloodConfig, StartedFault};
 use crate::{
     cluster::{Cluster, FaultTarget},
     exit::RunError,
@@ -15,11 +15,12 @@ const RATE: u32 = 500;
 /// How long to record datagrams before the flood.
 const LISTEN: Duration = Duration::from_secs(1);
 /// How many datagrams every node must have rejected.
-const TURNED_AWAY_MIN: f64 = 20.0;
+const REJECTED_MIN: f64 = 20.0;
 /// The node's names for rejected datagrams.
-const FATES: [&str; 6] = ["malformed", "unopened", "stale", "replayed", "copies", "refused"];
+const REJECTION_LABELS: [&str; 6] =
+    ["malformed", "unopened", "stale", "replayed", "copies", "refused"];
 
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
+pub(super) fn begin(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, RunError> {
     let all: Vec<usize> = (0..cluster.nodes.len()).collect();
     let address = |index: &usize| {
         let port = cluster.nodes[*index].peer.port();
@@ -28,35 +29,35 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunEr
     let nodes: Vec<SocketAddrV4> = all.iter().map(address).collect();
     let tap = Tap::start(nodes[0].port())?;
     std::thread::sleep(LISTEN);
-    let before = turned_away(cluster);
-    let orders = FloodOrders { nodes, stranger: None, rate: RATE, seed: drawn.number };
-    let flood = Flood::start(orders, tap)?;
-    Ok(Begun::new(cluster, &all, Forged { flood, before }))
+    let before = rejected_counts(cluster);
+    let config = FloodConfig { nodes, stranger: None, rate: RATE, seed: params.number };
+    let flood = DatagramFlood::start(config, tap)?;
+    Ok(StartedFault::new(cluster, &all, ForgedGossipFault { flood, before }))
 }
 
-struct Forged {
-    flood: Flood,
+struct ForgedGossipFault {
+    flood: DatagramFlood,
     before: Vec<f64>,
 }
 
-impl Fault for Forged {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
+impl ActiveFault for ForgedGossipFault {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         drop(self.flood.finish());
-        let after = turned_away(cluster);
-        let spared = self.before.iter().zip(&after).position(|(b, a)| a - b < TURNED_AWAY_MIN);
-        Ok(spared.map_or(Evidence::InForce, |node| {
+        let after = rejected_counts(cluster);
+        let spared = self.before.iter().zip(&after).position(|(b, a)| a - b < REJECTED_MIN);
+        Ok(spared.map_or(FaultEvidence::InForce, |node| {
             let (label, count) = (&cluster.nodes[node].label, after[node] - self.before[node]);
-            Evidence::None(format!("{label} rejected {count} datagrams"))
+            FaultEvidence::None(format!("{label} rejected {count} datagrams"))
         }))
     }
 }
 
 /// How many datagrams each node rejected.
-fn turned_away(cluster: &Cluster) -> Vec<f64> {
+fn rejected_counts(cluster: &Cluster) -> Vec<f64> {
     let of_node = |node: &crate::cluster::Node| {
         let text = cluster.control.text(node.http, "/metrics").unwrap_or_default();
         let fate = |fate| metrics::sum(&text, "queue_gossip_datagrams_total", &[("fate", fate)]);
-        FATES.into_iter().filter_map(fate).sum()
+        REJECTION_LABELS.into_iter().filter_map(fate).sum()
     };
     cluster.nodes.iter().map(of_node).collect()
 }

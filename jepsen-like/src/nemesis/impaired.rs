@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Begun, Drawn, Evidence, Fault};
+use super::{ActiveFault, FaultEvidence, FaultParams, StartedFault};
 use crate::{
     cluster::Cluster,
     exit::RunError,
@@ -19,27 +19,30 @@ const SLOW: u32 = 125_000;
 const PACKETS_MIN: usize = 20;
 
 /// Packets are late: on all links, or on those of one node, both ways or one way.
-pub(super) fn delay(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    let victim = drawn.victim(cluster);
+pub(super) fn delay(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, RunError> {
+    let victim = params.victim(cluster);
     let all = cluster.addresses();
     let node = [all[victim]];
     let (out, into) =
         (Rule::between(&node, &all, Effect::Drop), Rule::between(&all, &node, Effect::Drop));
-    let (nodes, rules) = match drawn.number >> 32 & 3 {
+    let (nodes, rules) = match params.number >> 32 & 3 {
         0 => (every_node(cluster), Rule::between(&all, &all, Effect::Drop)),
         1 => (vec![victim], [out, into].concat()),
         2 => (vec![victim], out),
         _ => (vec![victim], into),
     };
     let impairment = Impairment { late: LATE, ..Impairment::default() };
-    begin(cluster, drawn, &nodes, rules, impairment, |handled| {
+    begin(cluster, params, &nodes, rules, impairment, |handled| {
         let median = handled.median_held();
         (median < LATE[0]).then(|| format!("half of the packets were late by {median:?} at most"))
     })
 }
 
 /// On all links, packets overtake each other, come twice, or come with one bit changed.
-pub(super) fn jumble(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
+pub(super) fn jumble(
+    cluster: &mut Cluster,
+    params: &FaultParams,
+) -> Result<StartedFault, RunError> {
     let impairment = Impairment {
         late: OVERTAKEN,
         overtaking: 20,
@@ -47,7 +50,7 @@ pub(super) fn jumble(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunE
         corrupted: 2,
         ..Impairment::default()
     };
-    everywhere(cluster, drawn, impairment, |handled| {
+    everywhere(cluster, params, impairment, |handled| {
         let Handled { overtaking, doubled, corrupted, .. } = handled;
         (*overtaking.min(doubled).min(corrupted) == 0).then(|| {
             format!("{overtaking} packets overtook, {doubled} came twice, {corrupted} were damaged")
@@ -56,9 +59,9 @@ pub(super) fn jumble(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunE
 }
 
 /// All links are slow.
-pub(super) fn slow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
+pub(super) fn slow(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, RunError> {
     let impairment = Impairment { rate: Some(SLOW), ..Impairment::default() };
-    everywhere(cluster, drawn, impairment, |handled| {
+    everywhere(cluster, params, impairment, |handled| {
         // 1500 bytes take 12 ms.
         let longest = handled.held.iter().max().copied().unwrap_or_default();
         (longest < Duration::from_millis(12)).then(|| format!("no packet took over {longest:?}"))
@@ -66,7 +69,7 @@ pub(super) fn slow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunErr
 }
 
 /// Checks the packet counts. Returns the reason if they don't prove that the fault was in force.
-type Doubt = fn(&Handled) -> Option<String>;
+type EvidenceCheck = fn(&Handled) -> Option<String>;
 
 /// Command workers have addresses too, but aren't nodes.
 fn every_node(cluster: &Cluster) -> Vec<usize> {
@@ -75,35 +78,35 @@ fn every_node(cluster: &Cluster) -> Vec<usize> {
 
 fn everywhere(
     cluster: &mut Cluster,
-    drawn: &Drawn,
+    params: &FaultParams,
     impairment: Impairment,
-    doubt: Doubt,
-) -> Result<Begun, RunError> {
+    doubt: EvidenceCheck,
+) -> Result<StartedFault, RunError> {
     let all = cluster.addresses();
     let nodes = every_node(cluster);
-    begin(cluster, drawn, &nodes, Rule::between(&all, &all, Effect::Drop), impairment, doubt)
+    begin(cluster, params, &nodes, Rule::between(&all, &all, Effect::Drop), impairment, doubt)
 }
 
 fn begin(
     cluster: &mut Cluster,
-    drawn: &Drawn,
+    params: &FaultParams,
     nodes: &[usize],
     rules: Vec<Rule>,
     impairment: Impairment,
-    doubt: Doubt,
-) -> Result<Begun, RunError> {
-    cluster.network.impair(rules, impairment, drawn.number)?;
-    Ok(Begun::new(cluster, nodes, Impaired(doubt)))
+    doubt: EvidenceCheck,
+) -> Result<StartedFault, RunError> {
+    cluster.network.impair(rules, impairment, params.number)?;
+    Ok(StartedFault::new(cluster, nodes, ImpairedLinkFault(doubt)))
 }
 
-struct Impaired(Doubt);
+struct ImpairedLinkFault(EvidenceCheck);
 
-impl Fault for Impaired {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
+impl ActiveFault for ImpairedLinkFault {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let handled = cluster.network.handled();
         cluster.network.heal()?;
         let few = (handled.held.len() < PACKETS_MIN)
             .then(|| format!("only {} packets passed", handled.held.len()));
-        Ok(few.or_else(|| (self.0)(&handled)).map_or(Evidence::InForce, Evidence::None))
+        Ok(few.or_else(|| (self.0)(&handled)).map_or(FaultEvidence::InForce, FaultEvidence::None))
     }
 }

@@ -49,7 +49,7 @@ pub(crate) enum MemberFault {
 
 /// A fault that was injected.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Injected {
+pub(crate) struct InjectedFault {
     pub(crate) fault: MemberFault,
     pub(crate) victim: FaultTarget,
     /// Just before it was made, since the run began.
@@ -60,7 +60,7 @@ pub(crate) struct Injected {
 
 /// The evidence for a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Evidence {
+pub(crate) enum FaultEvidence {
     /// It was in force.
     InForce,
     /// Nothing shows that it was in force.
@@ -104,7 +104,7 @@ impl MemberFault {
         cluster: &mut Cluster,
         victim: FaultTarget,
         epoch: Instant,
-    ) -> Result<Injected, RunError> {
+    ) -> Result<InjectedFault, RunError> {
         let begun = epoch.elapsed();
         match self {
             Self::Kill => cluster.process_of(victim)?.signal(Signal::KILL)?,
@@ -120,7 +120,7 @@ impl MemberFault {
                 cluster.network.set(self.rules(cluster, victim))?;
             }
         }
-        Ok(Injected { fault: self, victim, begun, in_force: epoch.elapsed() })
+        Ok(InjectedFault { fault: self, victim, begun, in_force: epoch.elapsed() })
     }
 
     fn rules(self, cluster: &Cluster, victim: FaultTarget) -> Vec<Rule> {
@@ -137,45 +137,49 @@ impl MemberFault {
     }
 }
 
-impl Injected {
+impl InjectedFault {
     /// Checks whether the fault is in force, at the end of the observation and before healing.
-    pub(crate) fn evidence(&self, cluster: &mut Cluster) -> Result<Evidence, RunError> {
+    pub(crate) fn evidence(&self, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         match self.fault {
             MemberFault::Kill => {
                 let status = cluster.process_of(self.victim)?.wait_exit(SIGNAL_LIMIT);
                 Ok(match status {
-                    Some(status) if ended_by(status, Signal::KILL) => Evidence::InForce,
-                    other => Evidence::None(format!("the process {}", ending(other))),
+                    Some(status) if ended_by(status, Signal::KILL) => FaultEvidence::InForce,
+                    other => FaultEvidence::None(format!("the process {}", ending(other))),
                 })
             }
             MemberFault::Stop => {
                 let state = cluster.process_of(self.victim)?.state();
                 Ok(match state {
-                    Some('T') => Evidence::InForce,
-                    other => Evidence::None(format!("the process is in state {other:?}, not T")),
+                    Some('T') => FaultEvidence::InForce,
+                    other => {
+                        FaultEvidence::None(format!("the process is in state {other:?}, not T"))
+                    }
                 })
             }
             MemberFault::Term => {
                 let status = cluster.process_of(self.victim)?.wait_exit(LEAVE_LIMIT);
                 Ok(match status {
-                    Some(status) if status.success() => Evidence::InForce,
-                    other => Evidence::Misbehaved(format!("after SIGTERM it {}", ending(other))),
+                    Some(status) if status.success() => FaultEvidence::InForce,
+                    other => {
+                        FaultEvidence::Misbehaved(format!("after SIGTERM it {}", ending(other)))
+                    }
                 })
             }
             MemberFault::Restart => {
                 let state = cluster.process_of(self.victim)?.state();
                 Ok(match state {
-                    Some('R' | 'S' | 'D') => Evidence::InForce,
-                    other => {
-                        Evidence::Misbehaved(format!("after a restart it is in state {other:?}"))
-                    }
+                    Some('R' | 'S' | 'D') => FaultEvidence::InForce,
+                    other => FaultEvidence::Misbehaved(format!(
+                        "after a restart it is in state {other:?}"
+                    )),
                 })
             }
             MemberFault::Twin => {
                 let status = cluster.process_of(self.victim)?.wait_exit(LEAVE_LIMIT);
                 Ok(match status {
-                    Some(status) if status.code() == Some(SUPERSEDED) => Evidence::InForce,
-                    other => Evidence::Misbehaved(format!("with a twin it {}", ending(other))),
+                    Some(status) if status.code() == Some(SUPERSEDED) => FaultEvidence::InForce,
+                    other => FaultEvidence::Misbehaved(format!("with a twin it {}", ending(other))),
                 })
             }
             MemberFault::Partition
@@ -204,9 +208,9 @@ impl Injected {
 }
 
 /// Checks that packets were lost in each direction of the cut.
-fn packets_lost(cluster: &Cluster) -> Result<Evidence, RunError> {
+fn packets_lost(cluster: &Cluster) -> Result<FaultEvidence, RunError> {
     let lost = cluster.network.packets()?;
-    Ok(idle_direction(&lost).map_or(Evidence::InForce, Evidence::None))
+    Ok(idle_direction(&lost).map_or(FaultEvidence::InForce, FaultEvidence::None))
 }
 
 /// A sentence when one of the addresses that are cut off as a sender, or as a receiver, lost nothing.

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use jepsen_like::watch::{Fault, Record, is_change};
 
-use super::{Begun, Class, Drawn, Evidence, leader};
+use super::{FaultClass, FaultEvidence, FaultParams, StartedFault, leader};
 use crate::{
     cluster::Cluster, exit::RunError, recorder::Recorder, report::Happened, setup::print_progress,
 };
@@ -18,31 +18,31 @@ const REST_MS: [u64; 4] = [700, 1_500, 2_500, 6_000];
 
 /// Schedules and injects the faults of a run.
 pub(crate) struct Nemesis<'a> {
-    classes: &'a [Class],
+    classes: &'a [FaultClass],
     recorder: &'a Recorder,
     is_verbose: bool,
     random: SeededRng,
     /// The classes that were not drawn since all were.
-    left: Vec<Class>,
+    left: Vec<FaultClass>,
     /// A fault that left no evidence, and comes next.
-    again: Option<Planned>,
+    again: Option<PlannedFault>,
     pub(crate) happened: Vec<Happened>,
 }
 
 /// The choices for one fault.
 #[derive(Clone, Copy)]
-struct Planned {
-    class: Class,
-    drawn: Drawn,
+struct PlannedFault {
+    class: FaultClass,
+    params: FaultParams,
     lasts: Duration,
     rest: Duration,
 }
 
-impl Planned {
+impl PlannedFault {
     /// The same fault for the longest time, if it may have been too short to leave evidence.
-    fn again(self, evidence: &Evidence) -> Option<Self> {
+    fn again(self, evidence: &FaultEvidence) -> Option<Self> {
         let lasts = Duration::from_millis(LONGEST_MS);
-        let was_too_short = matches!(evidence, Evidence::None(_)) && self.lasts < lasts;
+        let was_too_short = matches!(evidence, FaultEvidence::None(_)) && self.lasts < lasts;
         was_too_short.then_some(Self { lasts, ..self })
     }
 }
@@ -50,7 +50,7 @@ impl Planned {
 impl<'a> Nemesis<'a> {
     /// Faults of these classes, drawn from the seed.
     pub(crate) fn new(
-        classes: &'a [Class],
+        classes: &'a [FaultClass],
         seed: u64,
         recorder: &'a Recorder,
         is_verbose: bool,
@@ -79,10 +79,10 @@ impl<'a> Nemesis<'a> {
         let planned = self.again.take().unwrap_or_else(|| {
             plan(&mut self.random, &mut self.left, self.classes, self.recorder.begun())
         });
-        let Planned { class, drawn, lasts, rest } = planned;
+        let PlannedFault { class, params, lasts, rest } = planned;
         let leads = leader(cluster).map(|index| cluster.nodes[index].label.clone());
         let t = self.recorder.now();
-        let Begun { nodes, mut fault, took } = class.begin(cluster, &drawn)?;
+        let StartedFault { nodes, mut fault, took } = class.begin(cluster, &params)?;
         fault.last(cluster, lasts)?;
         let until = self.recorder.now();
         let evidence = fault.end(cluster)?;
@@ -110,13 +110,14 @@ impl<'a> Nemesis<'a> {
         cluster: &mut Cluster,
         lasts: Duration,
     ) -> Result<(), RunError> {
-        let drawn = Drawn { hits_leader: true, number: 0, epoch: self.recorder.begun() };
-        self.again = Some(Planned { class: Class::Kill, drawn, lasts, rest: Duration::ZERO });
+        let params = FaultParams { hits_leader: true, number: 0, epoch: self.recorder.begun() };
+        self.again =
+            Some(PlannedFault { class: FaultClass::Kill, params, lasts, rest: Duration::ZERO });
         self.next(cluster, None).map(drop)
     }
 
     /// Keeps what is over, in the history and for the report.
-    pub(crate) fn keep(&mut self, fault: Fault, evidence: Evidence) {
+    pub(crate) fn keep(&mut self, fault: Fault, evidence: FaultEvidence) {
         let happened = Happened::from(&fault).with(evidence);
         let fault = Fault { in_force: happened.in_force, ..fault };
         if self.is_verbose && !is_change(&happened.class) {
@@ -128,15 +129,20 @@ impl<'a> Nemesis<'a> {
 }
 
 /// The next fault: of the classes that were not drawn yet, while there are any.
-fn plan(random: &mut SeededRng, left: &mut Vec<Class>, all: &[Class], epoch: Instant) -> Planned {
+fn plan(
+    random: &mut SeededRng,
+    left: &mut Vec<FaultClass>,
+    all: &[FaultClass],
+    epoch: Instant,
+) -> PlannedFault {
     if left.is_empty() {
         *left = all.to_vec();
     }
     let place = usize::try_from(random.below(left.len() as u64)).expect("it was a length");
     let class = left.swap_remove(place);
-    Planned {
+    PlannedFault {
         class,
-        drawn: Drawn { hits_leader: random.below(2) == 0, number: random.next(), epoch },
+        params: FaultParams { hits_leader: random.below(2) == 0, number: random.next(), epoch },
         lasts: Duration::from_millis(*random.one_of(&LASTS_MS)),
         rest: Duration::from_millis(*random.one_of(&REST_MS)),
     }
@@ -157,26 +163,26 @@ mod tests {
 
     #[test]
     fn every_class_comes_before_any_comes_again() {
-        let all = [Class::Kill, Class::Pause, Class::Term];
+        let all = [FaultClass::Kill, FaultClass::Pause, FaultClass::Term];
         let (mut random, mut left, epoch) = (SeededRng::of(7), vec![], Instant::now());
         for _ in 0..5 {
-            let mut drawn: Vec<Class> =
+            let mut params: Vec<FaultClass> =
                 (0..3).map(|_| plan(&mut random, &mut left, &all, epoch).class).collect();
-            drawn.sort();
-            assert_eq!(drawn, all);
+            params.sort();
+            assert_eq!(params, all);
         }
     }
 
     #[test]
     fn a_short_fault_without_evidence_comes_once_more_and_longer() {
-        let drawn = plan(&mut SeededRng::of(7), &mut vec![], &[Class::Loss], Instant::now());
-        let short = Planned { lasts: Duration::from_millis(300), ..drawn };
-        let none = Evidence::None("2 datagrams were lost".to_owned());
+        let params = plan(&mut SeededRng::of(7), &mut vec![], &[FaultClass::Loss], Instant::now());
+        let short = PlannedFault { lasts: Duration::from_millis(300), ..params };
+        let none = FaultEvidence::None("2 datagrams were lost".to_owned());
         let again = short.again(&none).unwrap();
-        assert_eq!((again.class, again.lasts), (Class::Loss, Duration::from_secs(5)));
+        assert_eq!((again.class, again.lasts), (FaultClass::Loss, Duration::from_secs(5)));
         assert!(again.again(&none).is_none(), "the run ends as unknown");
-        assert!(short.again(&Evidence::InForce).is_none());
-        assert!(short.again(&Evidence::Misbehaved(String::new())).is_none());
+        assert!(short.again(&FaultEvidence::InForce).is_none());
+        assert!(short.again(&FaultEvidence::Misbehaved(String::new())).is_none());
     }
 
     #[test]

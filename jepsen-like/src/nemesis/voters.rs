@@ -4,39 +4,39 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::{Begun, Drawn, Evidence, Fault, leader};
+use super::{ActiveFault, FaultEvidence, FaultParams, StartedFault, leader};
 use crate::{cluster::Cluster, exit::RunError};
 
 /// Makes one of three changes, which `end` undoes. The cluster then has the same voters as before.
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    match drawn.number % 3 {
-        0 => grow(cluster, drawn),
-        1 => part(cluster, drawn),
-        _ => replace(cluster, drawn),
+pub(super) fn begin(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, RunError> {
+    match params.number % 3 {
+        0 => grow(cluster, params),
+        1 => remove_and_return(cluster, params),
+        _ => replace(cluster, params),
     }
 }
 
 /// Two more, one after the other.
-fn grow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
+fn grow(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, RunError> {
     let first = cluster.nodes.len();
     let mut slowest = Duration::ZERO;
     for index in [first, first + 1] {
         cluster.add_node()?;
         slowest = slowest.max(add(cluster, index)?);
     }
-    let fault = Grown { first, leads: drawn.hits_leader };
-    Ok(Begun::new(cluster, &[first, first + 1], fault).after(slowest))
+    let fault = AddedVoters { first, leads: params.hits_leader };
+    Ok(StartedFault::new(cluster, &[first, first + 1], fault).after(slowest))
 }
 
-struct Grown {
+struct AddedVoters {
     /// The position of the first of the two.
     first: usize,
     /// Whether to remove the leader.
     leads: bool,
 }
 
-impl Fault for Grown {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
+impl ActiveFault for AddedVoters {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let count = cluster.voters(0)?.len();
         let last = self.first + 1;
         if self.leads {
@@ -52,17 +52,20 @@ impl Fault for Grown {
 }
 
 /// Removes a voter, or the leader if requested. It returns with an empty directory.
-fn part(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    let victim = drawn.victim(cluster);
+fn remove_and_return(
+    cluster: &mut Cluster,
+    params: &FaultParams,
+) -> Result<StartedFault, RunError> {
+    let victim = params.victim(cluster);
     let took = remove(cluster, victim)?;
     cluster.lose_directory(victim)?;
-    Ok(Begun::new(cluster, &[victim], Parted(victim)).after(took))
+    Ok(StartedFault::new(cluster, &[victim], RemovedVoter(victim)).after(took))
 }
 
-struct Parted(usize);
+struct RemovedVoter(usize);
 
-impl Fault for Parted {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
+impl ActiveFault for RemovedVoter {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let Self(victim) = *self;
         let count = cluster.voters(another(cluster, victim))?.len();
         cluster.start_node(victim)?;
@@ -72,21 +75,21 @@ impl Fault for Parted {
 }
 
 /// A voter dies with its directory, and a fresh one takes its place.
-fn replace(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    let victim = drawn.victim(cluster);
+fn replace(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, RunError> {
+    let victim = params.victim(cluster);
     cluster.lose_directory(victim)?;
     cluster.start_node(victim)?;
     let begun = Instant::now();
     let body = json!({"node_id": cluster.nodes[victim].label});
     cluster.change("/cluster/replace", &body, another(cluster, victim))?;
     let took = begun.elapsed();
-    Ok(Begun::new(cluster, &[victim], Replaced(victim)).after(took))
+    Ok(StartedFault::new(cluster, &[victim], ReplacedVoter(victim)).after(took))
 }
 
-struct Replaced(usize);
+struct ReplacedVoter(usize);
 
-impl Fault for Replaced {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
+impl ActiveFault for ReplacedVoter {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let Self(victim) = *self;
         let address = cluster.nodes[victim].http;
         cluster.eventually("the voter that replaced another is ready", || {
@@ -123,10 +126,10 @@ fn another(cluster: &Cluster, index: usize) -> usize {
     leads.or_else(|| others.min()).unwrap_or(index)
 }
 
-fn evidence(voters: usize, expected: usize) -> Evidence {
+fn evidence(voters: usize, expected: usize) -> FaultEvidence {
     if voters == expected {
-        Evidence::InForce
+        FaultEvidence::InForce
     } else {
-        Evidence::Misbehaved(format!("there were {voters} voters and not {expected}"))
+        FaultEvidence::Misbehaved(format!("there were {voters} voters and not {expected}"))
     }
 }

@@ -15,7 +15,7 @@ use super::check::Check;
 use crate::{
     exit::RunError,
     measure::as_number,
-    nemesis::{Choice, Evidence},
+    nemesis::{FaultEvidence, FaultSelection},
     recorder::Recorder,
     scenario::Row,
     setup::RunEnvironment,
@@ -188,7 +188,7 @@ impl Results {
     /// The results of a run that judges promises, without the counts that [`super::write`] reads from the history.
     pub(crate) fn judged_of(
         recorder: &Recorder,
-        choice: &Choice,
+        choice: &FaultSelection,
         faults: Vec<Happened>,
     ) -> Result<Self, RunError> {
         let mut classes: BTreeMap<String, [u64; 2]> =
@@ -254,12 +254,12 @@ impl Results {
 
 impl Happened {
     /// Adds the evidence for the fault.
-    pub(crate) fn with(self, evidence: Evidence) -> Self {
-        let misbehaved = matches!(evidence, Evidence::Misbehaved(_));
+    pub(crate) fn with(self, evidence: FaultEvidence) -> Self {
+        let misbehaved = matches!(evidence, FaultEvidence::Misbehaved(_));
         let (in_force, note) = match evidence {
-            Evidence::InForce => (true, None),
-            Evidence::Misbehaved(what) => (true, Some(what)),
-            Evidence::None(what) => (false, Some(what)),
+            FaultEvidence::InForce => (true, None),
+            FaultEvidence::Misbehaved(what) => (true, Some(what)),
+            FaultEvidence::None(what) => (false, Some(what)),
         };
         Self { in_force, misbehaved, note, ..self }
     }

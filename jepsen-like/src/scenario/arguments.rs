@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::Args;
 
 use super::{attach::AttachArgs, hardships::Hardship};
-use crate::{arguments::ClusterArgs, cluster::ServerBinary, exit::RunError, nemesis::Class};
+use crate::{arguments::ClusterArgs, cluster::ServerBinary, exit::RunError, nemesis::FaultClass};
 use jepsen_like::workload::Workload;
 
 #[derive(Debug, Clone, Args)]
@@ -19,7 +19,7 @@ pub(crate) struct RunArgs {
     pub(crate) time: Duration,
     /// Classes of faults, comma-separated [default: as many as fit into the time and work here]
     #[arg(long, value_enum, value_delimiter = ',')]
-    pub(crate) faults: Vec<Class>,
+    pub(crate) faults: Vec<FaultClass>,
     /// Kind of most jobs
     #[arg(long, value_enum, default_value_t = Workload::Mixed)]
     pub(crate) workload: Workload,

@@ -21,7 +21,7 @@ use crate::{
     client::{ClientContext, ClientPool, FinalReader},
     exit::RunError,
     measure::MachineInfo,
-    nemesis::Choice,
+    nemesis::FaultSelection,
     recorder::Recorder,
     report::{Happened, Results},
     setup::{RunEnvironment, folder, fresh_seed, print_progress, reproduce},
@@ -62,7 +62,7 @@ pub(super) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
         context.prefix
     ));
     let pool = ClientPool::start(&context, ClientPool::SIZE, arguments.rate)?;
-    let happened = go_wrong(arguments, seed, begun);
+    let happened = inject_faults(arguments, seed, begun);
     let seconds = begun.elapsed().as_secs_f64();
     drop(pool);
     std::thread::sleep(HELD);
@@ -86,7 +86,7 @@ pub(super) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
         seconds,
         gaps: vec![],
         circumstances: Some(circumstances),
-        ..Results::judged_of(&recorder, &Choice::default(), happened)?
+        ..Results::judged_of(&recorder, &FaultSelection::default(), happened)?
     };
     Ok(conclude(&keep(results, &folder)?, arguments.cluster.output))
 }
@@ -101,7 +101,7 @@ fn greatest_term(context: &ClientContext, reader: &mut FinalReader) -> Result<u6
 }
 
 /// Runs the user's commands in turn until the time is over, and undoes each before the next.
-fn go_wrong(arguments: &RunArgs, seed: u64, begun: Instant) -> Vec<Happened> {
+fn inject_faults(arguments: &RunArgs, seed: u64, begun: Instant) -> Vec<Happened> {
     let end = BASELINE + arguments.time;
     let (faults, heals) = (&arguments.attach.fault_cmd, &arguments.attach.heal_cmd);
     let (mut random, mut happened) = (SeededRng::of(seed), vec![]);

@@ -76,7 +76,7 @@ pub(crate) fn keys_and_shares(arguments: &KeysAndSharesArgs) -> Result<u8, RunEr
 }
 
 impl KeysAndSharesArgs {
-    fn orders(&self) -> TrafficConfig {
+    fn config(&self) -> TrafficConfig {
         TrafficConfig {
             callers: self.callers.into(),
             pause: Duration::ZERO,
@@ -98,7 +98,7 @@ impl KeysAndSharesArgs {
         let token = self.cluster.encrypted.then(|| work_token(cluster)).transpose()?;
         let sampler = StatusSampler::start(cluster, recorder)?;
         let unable = "this `queue` refuses limits for shares; they need release 0.4";
-        let pressure = KeyAndShareTraffic::start(cluster, self.orders(), token, seed)?;
+        let pressure = KeyAndShareTraffic::start(cluster, self.config(), token, seed)?;
         let pressure = pressure.ok_or_else(|| RunError::Unable(unable.to_owned()))?;
         let first_term = cluster.greatest_term();
         let mut nemesis = Nemesis::new(&[], seed, recorder, self.cluster.verbose);

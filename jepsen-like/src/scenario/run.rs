@@ -26,7 +26,7 @@ use crate::{
         KeyAndShareTraffic, ProcessMonitor, ScheduleMonitor, SqsTraffic, StatusSampler,
         TimeLimitMonitor, TrafficConfig, audit, record_last_samples, revocation,
     },
-    nemesis::{self, Choice, Class, Nemesis, Site, damage_payloads},
+    nemesis::{self, FaultClass, FaultSelection, FaultSelector, Nemesis, damage_payloads},
     network::{self, Way},
     recorder::Recorder,
     report::Results,
@@ -49,14 +49,14 @@ pub(crate) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
         return attached::run(arguments);
     }
     let arguments = &arguments.with_server()?;
-    let way = nemesis::way(&arguments.faults, arguments.proxies)?;
+    let way = nemesis::network_mode(&arguments.faults, arguments.proxies)?;
     let mut hardships = Hardships::choose(arguments);
     if hardships.needs_mounts() && way != Way::Namespaces && !arguments.cluster.netns {
         network::enter_mounts()?;
     }
     let mut setup = RunSetup::begin("run", &arguments.cluster, way)?;
     hardships.add_to(&mut setup.plan, arguments, setup.seed);
-    let site = Site::new(setup.plan.nodes, setup.plan.way, arguments.test_build.is_some());
+    let site = FaultSelector::new(setup.plan.nodes, setup.plan.way, arguments.test_build.is_some());
     let mut site = site.with_disks(hardships.has(Hardship::DiskLimit));
     let choice = if arguments.faults.is_empty() {
         site.choose(arguments.time, setup.seed)
@@ -105,7 +105,7 @@ fn deadline(
 /// One run, and what it has found so far.
 struct Run<'a> {
     arguments: &'a RunArgs,
-    choice: &'a Choice,
+    choice: &'a FaultSelection,
     hardships: &'a Hardships,
     seed: u64,
     recorder: &'a Arc<Recorder>,
@@ -155,7 +155,7 @@ impl Run<'_> {
             workload: self.arguments.workload,
             knows_next: true,
             // Otherwise they would claim the jobs of the command workers.
-            is_alone: !self.choice.classes.contains(&Class::Worker),
+            is_alone: !self.choice.classes.contains(&FaultClass::Worker),
             work_token,
             has_long_texts: self.hardships.has(Hardship::LongTexts),
             ..ClientContext::new(recorder, cluster.addressed(0..cluster.nodes.len()), self.seed)
@@ -176,10 +176,10 @@ impl Run<'_> {
         let first_term = cluster.greatest_term();
         // A full disk makes finished jobs leave early, so that fault comes after the final read.
         let mut classes = self.choice.classes.clone();
-        classes.retain(|class| *class != Class::DiskFull);
+        classes.retain(|class| *class != FaultClass::DiskFull);
         let mut nemesis =
             Nemesis::new(&classes, self.seed, recorder, self.arguments.cluster.verbose);
-        let gone_wrong = self.go_wrong(cluster, &mut nemesis);
+        let gone_wrong = self.inject_faults(cluster, &mut nemesis);
         self.results.faults = nemesis.happened;
         self.results.seconds = recorder.begun().elapsed().as_secs_f64();
         self.conditions.met(Condition::LongText, context.long_texts.load(Ordering::Relaxed));
@@ -225,7 +225,7 @@ impl Run<'_> {
         cluster: &Cluster,
         token: Option<String>,
     ) -> Result<Option<KeyAndShareTraffic>, RunError> {
-        if self.choice.classes.contains(&Class::Clock) {
+        if self.choice.classes.contains(&FaultClass::Clock) {
             print_progress(
                 "left out: S27 and S28: they compare the nodes' clocks, which `clock` changes",
             );
@@ -240,7 +240,7 @@ impl Run<'_> {
     }
 
     /// Injects faults until the time is over or a promise is broken. Each fault is healed before the next.
-    fn go_wrong(
+    fn inject_faults(
         &mut self,
         cluster: &mut Cluster,
         nemesis: &mut Nemesis<'_>,

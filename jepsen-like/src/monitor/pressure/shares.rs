@@ -13,19 +13,19 @@ pub(super) const PERIOD_MS: u64 = 1_000;
 pub(super) const BURST_TAKES: Duration = Duration::from_secs(4);
 
 /// The `add_batch` with this number. It has more jobs than two periods allow, and their payload is their share.
-pub(super) fn burst(number: usize, orders: &TrafficConfig) -> Value {
-    let share = format!("s{}", number % orders.shares);
+pub(super) fn burst(number: usize, config: &TrafficConfig) -> Value {
+    let share = format!("s{}", number % config.shares);
     let job = |place| {
         json!({"work_id": format!("{SHARES}-{number}-{place}"), "queue": SHARES, "work_type": SHARES,
             "share": share, "payload": share, "max_attempts": 1000})
     };
-    json!({"items": (0..=2 * orders.rate).map(job).collect::<Vec<_>>()})
+    json!({"items": (0..=2 * config.rate).map(job).collect::<Vec<_>>()})
 }
 
 /// The record of each share, from the listed jobs of the queue and what the workers noted.
 pub(super) fn records(
     t: u64,
-    orders: &TrafficConfig,
+    config: &TrafficConfig,
     mut noted: Grants,
     jobs: &[Value],
 ) -> Vec<ShareRecord> {
@@ -33,8 +33,8 @@ pub(super) fn records(
     let empty = |share: &String| ShareRecord {
         t,
         share: share.clone(),
-        max_leased: orders.max_leased,
-        rate: orders.rate,
+        max_leased: config.max_leased,
+        rate: config.rate,
         period_ms: PERIOD_MS,
         grants: vec![],
         unlisted: 0,

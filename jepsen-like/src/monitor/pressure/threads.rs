@@ -81,7 +81,7 @@ pub(crate) struct KeyAndShareTraffic {
 
 /// The state that all threads share.
 struct SharedState {
-    orders: TrafficConfig,
+    config: TrafficConfig,
     nodes: Vec<SocketAddr>,
     token: Option<String>,
     seed: u64,
@@ -98,19 +98,19 @@ impl KeyAndShareTraffic {
     /// [`KeyAndShareTraffic::allow`]. Returns `None` if the cluster refuses limits for shares, as older releases do.
     pub(crate) fn start(
         cluster: &Cluster,
-        orders: TrafficConfig,
+        config: TrafficConfig,
         token: Option<String>,
         seed: u64,
     ) -> Result<Option<Self>, RunError> {
-        let limits = json!({"private": true, "share_max_leased": orders.max_leased,
-            "share_rate": orders.rate, "share_rate_period_ms": shares::PERIOD_MS});
+        let limits = json!({"private": true, "share_max_leased": config.max_leased,
+            "share_rate": config.rate, "share_rate_period_ms": shares::PERIOD_MS});
         if !set_queue(cluster, SHARES, &limits)?
             || !set_queue(cluster, KEYS, &json!({"private": true}))?
         {
             return Ok(None);
         }
         let shared = Arc::new(SharedState {
-            orders,
+            config,
             nodes: cluster.nodes.iter().map(|node| node.http).collect(),
             token,
             seed,
@@ -120,13 +120,13 @@ impl KeyAndShareTraffic {
             bursts: AtomicUsize::new(0),
         });
         let (mut callers, mut workers) = (vec![], vec![]);
-        for number in 0..orders.callers {
+        for number in 0..config.callers {
             let (api, shared) = (shared.api(number)?, Arc::clone(&shared));
             let call = move |is_over: Arc<AtomicBool>| shared.call(api, number, &is_over);
             callers.push(BackgroundThread::start("keys", call)?);
         }
-        for number in 0..orders.key_workers + orders.share_workers {
-            let queue = if number < orders.key_workers { KEYS } else { SHARES };
+        for number in 0..config.key_workers + config.share_workers {
+            let queue = if number < config.key_workers { KEYS } else { SHARES };
             let (worker, shared) = (shared.worker(number)?, Arc::clone(&shared));
             let work = move |is_over: Arc<AtomicBool>| shared.work(worker, queue, &is_over);
             workers.push(BackgroundThread::start("presser", work)?);
@@ -154,8 +154,8 @@ impl KeyAndShareTraffic {
     /// Claims the jobs that still wait, and records every key and share. The cluster must be healed.
     pub(crate) fn finish(mut self, cluster: &Cluster, recorder: &Recorder) -> Result<(), RunError> {
         self.stop();
-        let orders = &self.shared.orders;
-        let mut worker = self.shared.worker(orders.key_workers + orders.share_workers)?;
+        let config = &self.shared.config;
+        let mut worker = self.shared.worker(config.key_workers + config.share_workers)?;
         for queue in [KEYS, SHARES] {
             let waiting = format!("/work/count?queue={queue}&state=pending,scheduled");
             let mut leftovers = DrainProgress::new(Instant::now());
@@ -167,7 +167,7 @@ impl KeyAndShareTraffic {
         }
         self.grants.append(&mut worker.grants);
         let keys = keys::records(recorder.now(), self.sent, &list(cluster, KEYS)?);
-        let shares = shares::records(recorder.now(), orders, self.grants, &list(cluster, SHARES)?);
+        let shares = shares::records(recorder.now(), config, self.grants, &list(cluster, SHARES)?);
         let records =
             keys.into_iter().map(Record::Key).chain(shares.into_iter().map(Record::Share));
         records.for_each(|record| recorder.watch(|_| Some(record)));
@@ -196,8 +196,8 @@ impl SharedState {
         };
         while !is_over.load(Relaxed) {
             let next = take(&self.adds, self.adds_allowed.load(Relaxed));
-            let is_answered = next.is_some_and(|number| caller.add(number, self.orders.keys));
-            std::thread::sleep(if is_answered { self.orders.pause } else { IDLE });
+            let is_answered = next.is_some_and(|number| caller.add(number, self.config.keys));
+            std::thread::sleep(if is_answered { self.config.pause } else { IDLE });
         }
         caller.sent
     }
@@ -210,9 +210,9 @@ impl SharedState {
                 continue;
             }
             let turns = self.begun.elapsed().as_secs() / shares::BURST_TAKES.as_secs() + 1;
-            let allowed = usize::try_from(turns).expect("a run is shorter") * self.orders.shares;
+            let allowed = usize::try_from(turns).expect("a run is shorter") * self.config.shares;
             if let Some(number) = take(&self.bursts, allowed) {
-                worker.api.ask("/work/add_batch", &shares::burst(number, &self.orders));
+                worker.api.ask("/work/add_batch", &shares::burst(number, &self.config));
             }
             worker.round(SHARES, MANY);
         }

@@ -11,7 +11,7 @@ use crate::{
     cluster::{Cluster, FaultTarget, holder_of},
     exit::RunError,
     nemesis::{
-        Evidence, MemberFault,
+        FaultEvidence, MemberFault,
         command_workers::{LIMIT, QUEUE, completions, ends_of, finish, next_holder},
     },
 };
@@ -84,14 +84,14 @@ fn complaint(has_kept: bool, lost: Option<String>) -> Option<String> {
     lost.map(|id| format!("a living agent lost the lease of {id}"))
 }
 
-fn outcome(evidence: Evidence, has_ended: bool, complaint: Option<String>) -> Outcome {
+fn outcome(evidence: FaultEvidence, has_ended: bool, complaint: Option<String>) -> Outcome {
     match evidence {
-        Evidence::None(why) => Outcome::Void(why),
-        Evidence::Misbehaved(why) => Outcome::Failed(why),
-        Evidence::InForce if !has_ended => {
+        FaultEvidence::None(why) => Outcome::Void(why),
+        FaultEvidence::Misbehaved(why) => Outcome::Failed(why),
+        FaultEvidence::InForce if !has_ended => {
             Outcome::Failed(format!("no other worker got the job within {} s", LIMIT.as_secs()))
         }
-        Evidence::InForce => complaint.map_or(Outcome::Measured, Outcome::Failed),
+        FaultEvidence::InForce => complaint.map_or(Outcome::Measured, Outcome::Failed),
     }
 }
 
@@ -172,15 +172,18 @@ mod tests {
 
     #[test]
     fn a_job_that_nobody_got_is_a_failure_and_no_evidence_is_void() {
-        assert!(matches!(outcome(Evidence::InForce, false, None), Outcome::Failed(_)));
-        assert_eq!(outcome(Evidence::InForce, true, None), Outcome::Measured);
-        assert!(matches!(outcome(Evidence::None(String::new()), false, None), Outcome::Void(_)));
+        assert!(matches!(outcome(FaultEvidence::InForce, false, None), Outcome::Failed(_)));
+        assert_eq!(outcome(FaultEvidence::InForce, true, None), Outcome::Measured);
+        assert!(matches!(
+            outcome(FaultEvidence::None(String::new()), false, None),
+            Outcome::Void(_)
+        ));
     }
 
     #[test]
     fn an_worker_that_came_back_must_have_lost_the_job() {
         let complaint = Some("it does not say so".to_owned());
-        assert!(matches!(outcome(Evidence::InForce, true, complaint), Outcome::Failed(_)));
+        assert!(matches!(outcome(FaultEvidence::InForce, true, complaint), Outcome::Failed(_)));
         let log =
             "job a-1 started (queue q, attempt 1 of 9)\njob a-1 lost its lease; …\njob b done\n";
         assert!(is_lost_by(log, "a-1"));

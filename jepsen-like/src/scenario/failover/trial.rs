@@ -13,7 +13,7 @@ use crate::{
     cluster::{Cluster, FaultTarget},
     exit::RunError,
     measure::in_ms,
-    nemesis::{Evidence, Injected, MemberFault},
+    nemesis::{FaultEvidence, InjectedFault, MemberFault},
     recorder::Recorder,
     scenario::play::Stage,
 };
@@ -104,7 +104,7 @@ struct Passed {
     /// The end of the writer.
     over: u64,
     has_recovered: bool,
-    evidence: Evidence,
+    evidence: FaultEvidence,
     /// The leader that the surviving nodes agree on before healing, and the last change that one of them reported.
     successor: Option<String>,
     change: serde_json::Value,
@@ -187,7 +187,12 @@ fn pass(
 }
 
 /// Waits for the first acknowledgement of a write sent under the fault, and then [`STABLE_FOR`].
-fn observe(writer: &ProbeWriter, injected: &Injected, in_force: u64, recorder: &Recorder) -> bool {
+fn observe(
+    writer: &ProbeWriter,
+    injected: &InjectedFault,
+    in_force: u64,
+    recorder: &Recorder,
+) -> bool {
     let deadline = recorder.begun() + injected.in_force + STALL_LIMIT;
     let has_recovered = loop {
         if writer.look(|writes| first_after(writes, in_force)).is_some() {
@@ -212,7 +217,7 @@ fn record(recorder: &Recorder, passed: &Passed, hit: (MemberFault, &str), hits_l
         nodes: vec![hit.1.to_owned()],
         hits_leader,
         has_majority: true,
-        in_force: !matches!(passed.evidence, Evidence::None(_)),
+        in_force: !matches!(passed.evidence, FaultEvidence::None(_)),
         took: None,
     };
     recorder.watch(|_| Some(Record::Fault(fault)));
@@ -255,20 +260,20 @@ fn measured(
     }
 }
 
-fn outcome(evidence: Evidence, has_recovered: bool, is_still_led: bool, late: u64) -> Outcome {
+fn outcome(evidence: FaultEvidence, has_recovered: bool, is_still_led: bool, late: u64) -> Outcome {
     match evidence {
-        Evidence::None(why) => Outcome::Void(why),
-        Evidence::Misbehaved(why) => Outcome::Failed(why),
-        Evidence::InForce if !has_recovered => {
+        FaultEvidence::None(why) => Outcome::Void(why),
+        FaultEvidence::Misbehaved(why) => Outcome::Failed(why),
+        FaultEvidence::InForce if !has_recovered => {
             Outcome::Failed(format!("no write was acknowledged for {} s", STALL_LIMIT.as_secs()))
         }
-        Evidence::InForce if is_still_led => {
+        FaultEvidence::InForce if is_still_led => {
             Outcome::Void("the surviving nodes still follow the faulted node".to_owned())
         }
-        Evidence::InForce if late > LATE_MAX => {
+        FaultEvidence::InForce if late > LATE_MAX => {
             Outcome::Void(format!("the writer got no processor for {} ms", late / 1_000_000))
         }
-        Evidence::InForce => Outcome::Measured,
+        FaultEvidence::InForce => Outcome::Measured,
     }
 }
 
@@ -295,26 +300,26 @@ mod tests {
 
     #[test]
     fn a_trial_without_evidence_is_void_whatever_it_measured() {
-        let no = || Evidence::None("state S".to_owned());
+        let no = || FaultEvidence::None("state S".to_owned());
         assert_eq!(outcome(no(), true, false, MS), Outcome::Void("state S".to_owned()));
         assert_eq!(outcome(no(), false, false, MS), Outcome::Void("state S".to_owned()));
-        assert!(matches!(outcome(Evidence::InForce, true, true, MS), Outcome::Void(_)));
+        assert!(matches!(outcome(FaultEvidence::InForce, true, true, MS), Outcome::Void(_)));
     }
 
     #[test]
     fn a_writer_that_was_not_scheduled_measured_the_machine() {
         let late = LATE_MAX + 1;
-        assert!(matches!(outcome(Evidence::InForce, true, false, late), Outcome::Void(_)));
-        assert!(matches!(outcome(Evidence::InForce, false, false, late), Outcome::Failed(_)));
+        assert!(matches!(outcome(FaultEvidence::InForce, true, false, late), Outcome::Void(_)));
+        assert!(matches!(outcome(FaultEvidence::InForce, false, false, late), Outcome::Failed(_)));
         let writes = [write(0, 400), write(500, 507), write(510, 511), write(900, 999)];
         assert_eq!(latest(&writes, 450 * MS, 800 * MS), 7 * MS, "while the fault is in force");
     }
 
     #[test]
     fn a_stall_under_a_fault_that_was_in_force_is_a_failure() {
-        assert!(matches!(outcome(Evidence::InForce, false, true, MS), Outcome::Failed(_)));
-        assert_eq!(outcome(Evidence::InForce, true, false, MS), Outcome::Measured);
-        let misbehaved = Evidence::Misbehaved("goes on".to_owned());
+        assert!(matches!(outcome(FaultEvidence::InForce, false, true, MS), Outcome::Failed(_)));
+        assert_eq!(outcome(FaultEvidence::InForce, true, false, MS), Outcome::Measured);
+        let misbehaved = FaultEvidence::Misbehaved("goes on".to_owned());
         assert_eq!(outcome(misbehaved, true, false, MS), Outcome::Failed("goes on".to_owned()));
     }
 
@@ -328,7 +333,7 @@ mod tests {
             healed: 300 * MS,
             over: 500 * MS,
             has_recovered: true,
-            evidence: Evidence::InForce,
+            evidence: FaultEvidence::InForce,
             successor: None,
             change: serde_json::Value::Null,
         };

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     cluster::FaultTarget,
     exit::RunError,
-    nemesis::{Begun, Class, Drawn, damage_payloads},
+    nemesis::{FaultClass, FaultParams, StartedFault, damage_payloads},
     report::{Happened, Step},
     scenario::{
         conditions::Condition,
@@ -25,14 +25,14 @@ use crate::{
 };
 
 /// The classes of faults that may hit one node while the filler works with the others.
-const BESIDE: [Class; 7] = [
-    Class::Kill,
-    Class::Pause,
-    Class::Term,
-    Class::Partition,
-    Class::OnewayOut,
-    Class::OnewayIn,
-    Class::TcpCut,
+const BESIDE: [FaultClass; 7] = [
+    FaultClass::Kill,
+    FaultClass::Pause,
+    FaultClass::Term,
+    FaultClass::Partition,
+    FaultClass::OnewayOut,
+    FaultClass::OnewayIn,
+    FaultClass::TcpCut,
 ];
 /// How many jobs one bulk command takes at most.
 const BULK_JOBS: usize = 300;
@@ -51,7 +51,7 @@ impl Filler<'_> {
     /// Fills the disks until `time` is over, at least once, and then the memory. `classes` are the run's faults.
     pub(in crate::scenario) fn play(
         &mut self,
-        classes: &[Class],
+        classes: &[FaultClass],
         time: Duration,
     ) -> Result<(), RunError> {
         let end = Instant::now() + time;
@@ -60,7 +60,7 @@ impl Filler<'_> {
             filler.supply(0)?;
             filler.tour().map(|()| "with the longest texts".to_owned())
         })?;
-        if classes.contains(&Class::DiskFull) {
+        if classes.contains(&FaultClass::DiskFull) {
             self.step("let another program fill the disks", Self::lose_the_disks)?;
         }
         loop {
@@ -72,7 +72,7 @@ impl Filler<'_> {
         if self.hardships.has(Hardship::MemoryLimit) { self.memory_round() } else { Ok(()) }
     }
 
-    fn disk_round(&mut self, classes: &[Class]) -> Result<(), RunError> {
+    fn disk_round(&mut self, classes: &[FaultClass]) -> Result<(), RunError> {
         let has_disks = self.hardships.has(Hardship::DiskLimit);
         let starts_in_bulk = self.random.below(2) == 0;
         if has_disks && starts_in_bulk {
@@ -215,13 +215,13 @@ impl Filler<'_> {
     /// Injects a fault while `act` runs.
     fn under_fault(
         &mut self,
-        class: Class,
+        class: FaultClass,
         act: impl FnOnce(&mut Self, &[String]) -> Result<(), RunError>,
     ) -> Result<(), RunError> {
         let (hits_leader, number) = (self.random.below(2) == 0, self.random.next());
-        let drawn = Drawn { hits_leader, number, epoch: self.recorder.begun() };
+        let drawn = FaultParams { hits_leader, number, epoch: self.recorder.begun() };
         let from_ms = self.now_ms();
-        let Begun { nodes, fault, .. } = class.begin(self.cluster, &drawn)?;
+        let StartedFault { nodes, fault, .. } = class.begin(self.cluster, &drawn)?;
         act(self, &nodes)?;
         let evidence = fault.end(self.cluster)?;
         self.avoided.clear();
@@ -232,7 +232,7 @@ impl Filler<'_> {
     }
 
     fn lose_the_disks(&mut self) -> Result<String, RunError> {
-        self.under_fault(Class::DiskFull, |filler, _| {
+        self.under_fault(FaultClass::DiskFull, |filler, _| {
             // The claim's entry goes to the disk without a byte left, too. It needs a majority without that node.
             if filler.cluster.nodes.len() > 2 { filler.hold(1).map(drop) } else { Ok(()) }
         })?;
@@ -240,7 +240,7 @@ impl Filler<'_> {
     }
 
     /// Sends texts of random sizes in every way, under one of the run's faults if one fits.
-    fn mix(&mut self, classes: &[Class]) -> Result<String, RunError> {
+    fn mix(&mut self, classes: &[FaultClass]) -> Result<String, RunError> {
         let mix = |filler: &mut Self, hit: &[String]| {
             filler.avoided = hit.to_vec();
             for growth in Growth::ALL {
@@ -249,7 +249,8 @@ impl Filler<'_> {
             }
             filler.retry_jobs()
         };
-        let fitting: Vec<Class> = BESIDE.into_iter().filter(|it| classes.contains(it)).collect();
+        let fitting: Vec<FaultClass> =
+            BESIDE.into_iter().filter(|it| classes.contains(it)).collect();
         if fitting.is_empty() || self.cluster.nodes.len() < 3 {
             return mix(self, &[]).map(|()| "without a fault".to_owned());
         }

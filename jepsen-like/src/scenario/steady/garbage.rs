@@ -20,7 +20,7 @@ use crate::{
     exit::RunError,
     measure::{as_number, percent},
     monitor::metrics,
-    nemesis::{Flood, FloodOrders, Forgery, Sent},
+    nemesis::{DatagramFlood, FloodConfig, FloodStats, ForgeryKind},
     network::{Tap, Way},
     report::Check,
     scenario::play::Stage,
@@ -64,8 +64,8 @@ fn run(cluster: &mut Cluster, stage: &Stage, arguments: &GarbageArgs) -> Result<
     let mut memories: Vec<Memory> = resident(cluster).map(Memory::begin).collect();
     let from = stage.recorder.now();
     let (rate, seed) = (arguments.rate, stage.seed);
-    let orders = FloodOrders { nodes: nodes.clone(), stranger: Some(stranger.address), rate, seed };
-    let flood = Flood::start(orders, tap)?;
+    let config = FloodConfig { nodes: nodes.clone(), stranger: Some(stranger.address), rate, seed };
+    let flood = DatagramFlood::start(config, tap)?;
     let mut look_at_memory = || {
         memories.iter_mut().zip(resident(cluster)).for_each(|(memory, bytes)| memory.look(bytes));
     };
@@ -192,7 +192,7 @@ fn arrival(label: &str, sent: u64, before: &Look, after: &Look) -> Check {
     Check::evidence(format!("arrived at {label}"), told, asked, is_there).valued(share)
 }
 
-fn rate(sent: &Sent, nodes: usize, asked: u32, seconds: f64) -> Check {
+fn rate(sent: &FloodStats, nodes: usize, asked: u32, seconds: f64) -> Check {
     let all: u64 = sent.by_node.values().sum();
     let nodes = as_number(u64::try_from(nodes).unwrap_or(u64::MAX));
     let rate = as_number(all) / nodes / seconds.max(0.001);
@@ -203,11 +203,11 @@ fn rate(sent: &Sent, nodes: usize, asked: u32, seconds: f64) -> Check {
 }
 
 /// Checks that every kind was sent.
-fn kinds(sent: &Sent) -> Check {
-    let count = |kind: &Forgery| sent.by_kind.get(kind).copied().unwrap_or(0);
+fn kinds(sent: &FloodStats) -> Check {
+    let count = |kind: &ForgeryKind| sent.by_kind.get(kind).copied().unwrap_or(0);
     let told: Vec<String> =
-        Forgery::ALL.iter().map(|kind| format!("{} {}", count(kind), kind.name())).collect();
-    let is_there = Forgery::ALL.iter().all(|kind| count(kind) > 0);
+        ForgeryKind::ALL.iter().map(|kind| format!("{} {}", count(kind), kind.name())).collect();
+    let is_there = ForgeryKind::ALL.iter().all(|kind| count(kind) > 0);
     Check::evidence("kinds", told.join(", "), "some of each", is_there)
 }
 
@@ -285,8 +285,8 @@ mod tests {
 
     #[test]
     fn the_rate_and_every_kind_must_have_been_reached() {
-        let all = Forgery::ALL.map(|kind| (kind, 100));
-        let mut sent = Sent {
+        let all = ForgeryKind::ALL.map(|kind| (kind, 100));
+        let mut sent = FloodStats {
             by_kind: BTreeMap::from(all),
             by_node: BTreeMap::from([([10, 77, 1, 1].into(), 600)]),
             refused: 0,
@@ -294,7 +294,7 @@ mod tests {
         assert_eq!(rate(&sent, 1, 600, 1.0).verdict, Verdict::Met);
         assert_eq!(rate(&sent, 1, 1000, 1.0).verdict, Verdict::Unknown);
         assert_eq!(kinds(&sent).verdict, Verdict::Met);
-        sent.by_kind.remove(&Forgery::WrongKey);
+        sent.by_kind.remove(&ForgeryKind::WrongKey);
         assert_eq!(kinds(&sent).verdict, Verdict::Unknown);
     }
 }

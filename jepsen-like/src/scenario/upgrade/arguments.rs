@@ -8,7 +8,7 @@ use crate::{
     arguments::ClusterArgs,
     client::ClientPool,
     exit::RunError,
-    nemesis::{self, Class},
+    nemesis::{self, FaultClass},
     network::Way,
 };
 
@@ -29,8 +29,13 @@ start; 2 unknown, not everything was tested; 254 bad arguments; 255 harness erro
   jepsen-like upgrade --from ./queue-old --to ./queue-new --away          # the same with faults";
 
 /// Faults that would change the data to compare, or that need a cluster in which no node changes.
-const UNFIT: [Class; 5] =
-    [Class::Membership, Class::Worker, Class::BitFlip, Class::Stale, Class::Gossip];
+const UNFIT: [FaultClass; 5] = [
+    FaultClass::Membership,
+    FaultClass::Worker,
+    FaultClass::BitFlip,
+    FaultClass::Stale,
+    FaultClass::Gossip,
+];
 
 #[derive(Debug, Clone, Args)]
 #[command(
@@ -64,7 +69,7 @@ pub(crate) struct UpgradeArgs {
         default_values = ["kill", "pause"],
         hide_possible_values = true
     )]
-    pub(super) faults: Vec<Class>,
+    pub(super) faults: Vec<FaultClass>,
     /// Inject no faults; then no request may fail
     #[arg(long, conflicts_with = "faults")]
     pub(super) no_faults: bool,
@@ -77,7 +82,7 @@ pub(crate) struct UpgradeArgs {
 
 impl UpgradeArgs {
     /// The classes of faults to inject.
-    pub(super) fn classes(&self) -> Result<Vec<Class>, RunError> {
+    pub(super) fn classes(&self) -> Result<Vec<FaultClass>, RunError> {
         if self.no_faults {
             return Ok(vec![]);
         }
@@ -93,7 +98,7 @@ impl UpgradeArgs {
     /// The network that these faults need.
     pub(super) fn way(&self) -> Result<Way, RunError> {
         let classes = self.classes()?;
-        if classes.is_empty() { Ok(Way::Loopback) } else { nemesis::way(&classes, false) }
+        if classes.is_empty() { Ok(Way::Loopback) } else { nemesis::network_mode(&classes, false) }
     }
 
     /// The cluster before the upgrade.
@@ -120,8 +125,8 @@ mod tests {
     #[test]
     fn a_node_is_killed_and_another_hangs_unless_somebody_says_otherwise() {
         let classes = |words: &str| read(words).unwrap().classes();
-        assert_eq!(classes("").unwrap(), [Class::Kill, Class::Pause]);
-        assert_eq!(classes("--faults kill-many").unwrap(), [Class::KillMany]);
+        assert_eq!(classes("").unwrap(), [FaultClass::Kill, FaultClass::Pause]);
+        assert_eq!(classes("--faults kill-many").unwrap(), [FaultClass::KillMany]);
         assert!(classes("--no-faults").unwrap().is_empty());
         assert!(classes("--faults kill,membership").is_err());
     }

@@ -9,7 +9,7 @@ use super::stage::Stage;
 use crate::{
     cluster::{FaultTarget, Process, ServerBinary},
     exit::RunError,
-    nemesis::{self, Evidence, Injected, MemberFault},
+    nemesis::{self, FaultEvidence, InjectedFault, MemberFault},
     setup::print_progress,
 };
 
@@ -27,8 +27,8 @@ pub(super) struct Gone {
     /// When it got the signal, and when its process had exited, ns.
     told: u64,
     ended: u64,
-    stopped: Injected,
-    evidence: Evidence,
+    stopped: InjectedFault,
+    evidence: FaultEvidence,
 }
 
 impl Stage<'_> {

@@ -19,7 +19,7 @@ use crate::{
     cluster::{Cluster, ServerBinary},
     exit::RunError,
     monitor::{ProcessMonitor, StatusSampler, record_last_samples},
-    nemesis::{Choice, Nemesis, Site},
+    nemesis::{FaultSelection, FaultSelector, Nemesis},
     recorder::Recorder,
     report::Results,
     scenario::{
@@ -46,7 +46,7 @@ pub(crate) fn upgrade(arguments: &UpgradeArgs) -> Result<u8, RunError> {
     for Build { word, binary } in [&old, &new] {
         print_progress(&format!("{word} is {}: {}", binary.path.display(), binary.version));
     }
-    let mut site = Site::new(setup.plan.nodes, setup.plan.way, false);
+    let mut site = FaultSelector::new(setup.plan.nodes, setup.plan.way, false);
     let choice = site.choose_named(&arguments.classes()?)?;
     let results = play(&setup, &setup.folder, |cluster, recorder| {
         let results = work(cluster, recorder, (arguments, &choice), (&old, &new), setup.seed)?;
@@ -78,7 +78,7 @@ fn last_word(results: &Results) -> String {
 fn work(
     cluster: &mut Cluster,
     recorder: &Arc<Recorder>,
-    (arguments, choice): (&UpgradeArgs, &Choice),
+    (arguments, choice): (&UpgradeArgs, &FaultSelection),
     builds: (&Build, &Build),
     seed: u64,
 ) -> Result<Results, RunError> {

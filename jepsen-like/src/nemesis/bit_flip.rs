@@ -11,7 +11,7 @@ use std::{
 
 use rustix::process::Signal;
 
-use super::{Begun, Drawn, Evidence, Fault};
+use super::{ActiveFault, FaultEvidence, FaultParams, StartedFault};
 use crate::{
     cluster::{Cluster, FaultTarget},
     exit::RunError,
@@ -23,29 +23,29 @@ const SIGNAL_LIMIT: Duration = Duration::from_secs(5);
 /// The size of a file's header.
 const HEADER: usize = 64;
 
-pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    let node = drawn.victim(cluster);
+pub(super) fn begin(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, RunError> {
+    let node = params.victim(cluster);
     let process = cluster.process_of(FaultTarget::Node(node))?;
     process.signal(Signal::KILL)?;
     process.wait_exit(SIGNAL_LIMIT);
     let log = cluster.data_dir(node).join("log");
-    let flipped = flip(&log, &mut SeededRng::of(drawn.number));
+    let flipped = flip(&log, &mut SeededRng::of(params.number));
     let flipped = flipped.map_err(RunError::harness(log.display().to_string()))?;
-    Ok(Begun::new(cluster, &[node], Flipped { node, file: flipped }))
+    Ok(StartedFault::new(cluster, &[node], BitFlipFault { node, file: flipped }))
 }
 
-struct Flipped {
+struct BitFlipFault {
     node: usize,
     /// The file, and what it held; `None`: there was nothing to flip.
     file: Option<(PathBuf, Vec<u8>)>,
 }
 
-impl Fault for Flipped {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
+impl ActiveFault for BitFlipFault {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let node = FaultTarget::Node(self.node);
         cluster.restart(node)?;
         let Some((file, held)) = self.file else {
-            return Ok(Evidence::None("its log was empty".to_owned()));
+            return Ok(FaultEvidence::None("its log was empty".to_owned()));
         };
         cluster.process_of(node)?.may_stop();
         let address = cluster.nodes[self.node].http;
@@ -57,15 +57,15 @@ impl Fault for Flipped {
         })?;
         if ended != Some(true) {
             cluster.process_of(node)?.must_stay_up();
-            return Ok(Evidence::InForce);
+            return Ok(FaultEvidence::InForce);
         }
         let said = cluster.last_lines_of(&cluster.nodes[self.node].label, 3);
         fs::write(&file, held).map_err(RunError::harness(file.display().to_string()))?;
         cluster.restart(node)?;
         Ok(if said.contains("corrupt") {
-            Evidence::InForce
+            FaultEvidence::InForce
         } else {
-            Evidence::Misbehaved(format!("with a bit flipped it ended saying: {said}"))
+            FaultEvidence::Misbehaved(format!("with a bit flipped it ended saying: {said}"))
         })
     }
 }

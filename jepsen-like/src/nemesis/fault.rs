@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::Evidence;
+use super::FaultEvidence;
 use crate::{cluster::Cluster, exit::RunError};
 
 /// The randomly chosen parameters of a fault.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Drawn {
+pub(crate) struct FaultParams {
     /// Whether it should hit the leader, if it hits one node.
     pub(crate) hits_leader: bool,
     /// A random number for further choices.
@@ -17,16 +17,16 @@ pub(crate) struct Drawn {
 }
 
 /// A fault that was injected, and the nodes that it hits.
-pub(crate) struct Begun {
+pub(crate) struct StartedFault {
     /// The names of the nodes that it hits.
     pub(crate) nodes: Vec<String>,
-    pub(crate) fault: Box<dyn Fault>,
+    pub(crate) fault: Box<dyn ActiveFault>,
     /// How long the cluster took to react: to hand a job over, or to change its voters.
     pub(crate) took: Option<Duration>,
 }
 
 /// A fault in force.
-pub(crate) trait Fault {
+pub(crate) trait ActiveFault {
     /// Lets this time pass; a fault that comes and goes does so meanwhile.
     fn last(&mut self, _: &mut Cluster, time: Duration) -> Result<(), RunError> {
         std::thread::sleep(time);
@@ -34,12 +34,16 @@ pub(crate) trait Fault {
     }
 
     /// Checks whether the fault was in force, and undoes it.
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError>;
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError>;
 }
 
-impl Begun {
+impl StartedFault {
     /// A fault of these nodes.
-    pub(crate) fn new(cluster: &Cluster, nodes: &[usize], fault: impl Fault + 'static) -> Self {
+    pub(crate) fn new(
+        cluster: &Cluster,
+        nodes: &[usize],
+        fault: impl ActiveFault + 'static,
+    ) -> Self {
         let nodes = nodes.iter().map(|node| cluster.nodes[*node].label.clone()).collect();
         Self { nodes, fault: Box::new(fault), took: None }
     }
@@ -59,7 +63,7 @@ pub(crate) fn leader(cluster: &Cluster) -> Option<usize> {
     })
 }
 
-impl Drawn {
+impl FaultParams {
     /// The node that a fault of one node hits.
     pub(super) fn victim(&self, cluster: &Cluster) -> usize {
         leader(cluster).filter(|_| self.hits_leader).unwrap_or_else(|| self.any_of(cluster))

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Begun, Drawn, Evidence, Fault};
+use super::{ActiveFault, FaultEvidence, FaultParams, StartedFault};
 use crate::{
     cluster::Cluster,
     exit::RunError,
@@ -19,27 +19,30 @@ const FLAP: Duration = Duration::from_millis(150);
 const FLAPS_MIN: usize = 3;
 
 /// Two nodes that can't reach each other, by their numbers.
-type Pair = (usize, usize);
+type NodePair = (usize, usize);
 
 /// Two halves that can't reach each other. With an odd number of nodes, one half is larger.
-pub(super) fn split(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    cut(cluster, drawn, |order| {
+pub(super) fn split(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, RunError> {
+    cut(cluster, params, |order| {
         let (few, many) = order.split_at(order.len() / 2);
         (few.to_vec(), between(few, many))
     })
 }
 
 /// Two halves that can't reach each other, and one node that reaches both.
-pub(super) fn bridge(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    cut(cluster, drawn, |order| {
+pub(super) fn bridge(
+    cluster: &mut Cluster,
+    params: &FaultParams,
+) -> Result<StartedFault, RunError> {
+    cut(cluster, params, |order| {
         let (few, many) = order[1..].split_at((order.len() - 1) / 2);
         (few.to_vec(), between(few, many))
     })
 }
 
 /// Every node reaches a majority, and no two the same one.
-pub(super) fn ring(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    cut(cluster, drawn, |order| (order.to_vec(), far_in_a_ring(order)))
+pub(super) fn ring(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, RunError> {
+    cut(cluster, params, |order| (order.to_vec(), far_in_a_ring(order)))
 }
 
 /// Cuts two nodes off from each other, but from no other node.
@@ -48,55 +51,58 @@ pub(super) fn part(cluster: &mut Cluster, one: usize, other: usize) -> Result<()
 }
 
 /// The datagrams of a node are lost, or all datagrams: gossip stops, Raft goes on.
-pub(super) fn gossip(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, RunError> {
-    let (victim, count) = (drawn.victim(cluster), cluster.nodes.len());
-    let (nodes, pairs) = if drawn.coin() {
+pub(super) fn gossip(
+    cluster: &mut Cluster,
+    params: &FaultParams,
+) -> Result<StartedFault, RunError> {
+    let (victim, count) = (params.victim(cluster), cluster.nodes.len());
+    let (nodes, pairs) = if params.coin() {
         ((0..count).collect(), every_pair(count).collect())
     } else {
         (vec![victim], with_others(cluster, victim))
     };
     lose(cluster, &pairs, Effect::DropUdp)?;
-    Ok(Begun::new(cluster, &nodes, Cut))
+    Ok(StartedFault::new(cluster, &nodes, PartitionFault))
 }
 
 /// A node is cut off and reconnected in quick succession.
-pub(super) fn flap(cluster: &Cluster, drawn: &Drawn) -> Begun {
-    let victim = drawn.victim(cluster);
+pub(super) fn flap(cluster: &Cluster, params: &FaultParams) -> StartedFault {
+    let victim = params.victim(cluster);
     let pairs = with_others(cluster, victim);
-    Begun::new(cluster, &[victim], Flap { pairs, turns: 0, felt: 0 })
+    StartedFault::new(cluster, &[victim], FlappingFault { pairs, turns: 0, felt: 0 })
 }
 
 /// Cuts the pairs that a shape selects from the nodes in random order. The shape also names the nodes that it hits.
 fn cut(
     cluster: &mut Cluster,
-    drawn: &Drawn,
-    shape: impl FnOnce(&[usize]) -> (Vec<usize>, Vec<Pair>),
-) -> Result<Begun, RunError> {
-    let (mut random, mut order) = (SeededRng::of(drawn.number), vec![]);
+    params: &FaultParams,
+    shape: impl FnOnce(&[usize]) -> (Vec<usize>, Vec<NodePair>),
+) -> Result<StartedFault, RunError> {
+    let (mut random, mut order) = (SeededRng::of(params.number), vec![]);
     for node in 0..cluster.nodes.len() {
         let place = random.below(order.len() as u64 + 1);
         order.insert(usize::try_from(place).expect("few"), node);
     }
     let (nodes, pairs) = shape(&order);
     lose(cluster, &pairs, Effect::Drop)?;
-    Ok(Begun::new(cluster, &nodes, Cut))
+    Ok(StartedFault::new(cluster, &nodes, PartitionFault))
 }
 
-fn with_others(cluster: &Cluster, node: usize) -> Vec<Pair> {
+fn with_others(cluster: &Cluster, node: usize) -> Vec<NodePair> {
     every_pair(cluster.nodes.len()).filter(|(one, other)| *one == node || *other == node).collect()
 }
 
-fn every_pair(count: usize) -> impl Iterator<Item = Pair> {
+fn every_pair(count: usize) -> impl Iterator<Item = NodePair> {
     (0..count).flat_map(move |one| (one + 1..count).map(move |other| (one, other)))
 }
 
-fn between(some: &[usize], others: &[usize]) -> Vec<Pair> {
+fn between(some: &[usize], others: &[usize]) -> Vec<NodePair> {
     some.iter().flat_map(|one| others.iter().map(move |other| (*one, *other))).collect()
 }
 
 /// The pairs that can't reach each other in a ring. Each node reaches as many neighbours on both sides as a majority
 /// needs.
-fn far_in_a_ring(order: &[usize]) -> Vec<Pair> {
+fn far_in_a_ring(order: &[usize]) -> Vec<NodePair> {
     let count = order.len();
     let reach = (count / 2).div_ceil(2);
     every_pair(count)
@@ -106,7 +112,7 @@ fn far_in_a_ring(order: &[usize]) -> Vec<Pair> {
 }
 
 /// Makes a rule for each direction of each pair. Those of the first direction come first.
-fn lose(cluster: &mut Cluster, pairs: &[Pair], effect: Effect) -> Result<(), RunError> {
+fn lose(cluster: &mut Cluster, pairs: &[NodePair], effect: Effect) -> Result<(), RunError> {
     let addresses: Vec<Ipv4Addr> = cluster.addresses();
     let rule = |from: usize, to: usize| Rule { from: addresses[from], to: addresses[to], effect };
     let there = pairs.iter().map(|(one, other)| rule(*one, *other));
@@ -125,28 +131,30 @@ fn heal(cluster: &mut Cluster) -> Result<[u64; 2], RunError> {
 }
 
 /// A partition. At its end, the dropped packets are counted and the links healed.
-pub(super) struct Cut;
+pub(super) struct PartitionFault;
 
-impl Fault for Cut {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, RunError> {
+impl ActiveFault for PartitionFault {
+    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let [there, back] = heal(cluster)?;
         Ok(if there > 0 && back > 0 {
-            Evidence::InForce
+            FaultEvidence::InForce
         } else {
-            Evidence::None(format!("the cut dropped {there} packets one way and {back} the other"))
+            FaultEvidence::None(format!(
+                "the cut dropped {there} packets one way and {back} the other"
+            ))
         })
     }
 }
 
-struct Flap {
-    pairs: Vec<Pair>,
+struct FlappingFault {
+    pairs: Vec<NodePair>,
     /// How often the node was cut off.
     turns: usize,
     /// How many cuts dropped a packet.
     felt: usize,
 }
 
-impl Fault for Flap {
+impl ActiveFault for FlappingFault {
     fn last(&mut self, cluster: &mut Cluster, time: Duration) -> Result<(), RunError> {
         let begun = Instant::now();
         while begun.elapsed() < time || self.turns < FLAPS_MIN {
@@ -159,11 +167,11 @@ impl Fault for Flap {
         Ok(())
     }
 
-    fn end(self: Box<Self>, _: &mut Cluster) -> Result<Evidence, RunError> {
+    fn end(self: Box<Self>, _: &mut Cluster) -> Result<FaultEvidence, RunError> {
         Ok(if self.felt >= FLAPS_MIN {
-            Evidence::InForce
+            FaultEvidence::InForce
         } else {
-            Evidence::None(format!("{} of {} cuts dropped a packet", self.felt, self.turns))
+            FaultEvidence::None(format!("{} of {} cuts dropped a packet", self.felt, self.turns))
         })
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use clap::ValueEnum as _;
 
-use super::Class;
+use super::FaultClass;
 use crate::{
     doctor::Capability,
     exit::RunError,
@@ -18,8 +18,8 @@ const TAKES: Duration = Duration::from_secs(5);
 
 /// The classes of a run, and those left out.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Choice {
-    pub(crate) classes: Vec<Class>,
+pub(crate) struct FaultSelection {
+    pub(crate) classes: Vec<FaultClass>,
     /// Whether the user named these classes. Then the run is unknown unless it injects them all.
     pub(crate) are_named: bool,
     /// By class: the reason why it is left out.
@@ -29,14 +29,14 @@ pub(crate) struct Choice {
 /// The classes by the capability that they require, in the order of the command line.
 pub(crate) fn classes_by_capability() -> BTreeMap<Capability, Vec<String>> {
     let mut by_means = BTreeMap::<Capability, Vec<String>>::new();
-    for class in Class::value_variants() {
+    for class in FaultClass::value_variants() {
         by_means.entry(class.capability()).or_default().push(class.name());
     }
     by_means
 }
 
 /// The network that the named faults need, or the best one available.
-pub(crate) fn way(named: &[Class], by_proxies: bool) -> Result<Way, RunError> {
+pub(crate) fn network_mode(named: &[FaultClass], by_proxies: bool) -> Result<Way, RunError> {
     let capability: Vec<Capability> = named.iter().map(|class| class.capability()).collect();
     if by_proxies {
         return Ok(Way::Proxies);
@@ -61,7 +61,7 @@ pub(crate) fn way(named: &[Class], by_proxies: bool) -> Result<Way, RunError> {
 }
 
 /// Knows which faults work on this machine.
-pub(crate) struct Site {
+pub(crate) struct FaultSelector {
     nodes: u8,
     way: Way,
     has_test_build: bool,
@@ -71,7 +71,7 @@ pub(crate) struct Site {
     tried: BTreeMap<Capability, Option<String>>,
 }
 
-impl Site {
+impl FaultSelector {
     /// For a cluster of this size on this network, which the process has already entered.
     pub(crate) const fn new(nodes: u8, way: Way, has_test_build: bool) -> Self {
         Self { nodes, way, has_test_build, has_disks: false, tried: BTreeMap::new() }
@@ -83,7 +83,7 @@ impl Site {
     }
 
     /// The reason why a class can't be injected.
-    fn obstacle(&mut self, class: Class) -> Option<String> {
+    fn obstacle(&mut self, class: FaultClass) -> Option<String> {
         let least = class.nodes_min();
         if self.nodes < least {
             return Some(format!("needs {least} nodes"));
@@ -100,32 +100,41 @@ impl Site {
     }
 
     /// Chooses these classes. Fails if one can't be injected.
-    pub(crate) fn choose_named(&mut self, named: &[Class]) -> Result<Choice, RunError> {
+    pub(crate) fn choose_named(
+        &mut self,
+        named: &[FaultClass],
+    ) -> Result<FaultSelection, RunError> {
         let refused = named.iter().find_map(|class| Some((class, self.obstacle(*class)?)));
         refused.map_or_else(
-            || Ok(Choice { classes: named.to_vec(), are_named: true, ..Choice::default() }),
+            || {
+                Ok(FaultSelection {
+                    classes: named.to_vec(),
+                    are_named: true,
+                    ..FaultSelection::default()
+                })
+            },
             |(class, why)| Err(RunError::Unable(format!("{}: {why}", class.name()))),
         )
     }
 
     /// Chooses as many working classes as fit into the time.
-    pub(crate) fn choose(&mut self, time: Duration, seed: u64) -> Choice {
-        let mut choice = Choice::default();
-        for class in Class::value_variants() {
+    pub(crate) fn choose(&mut self, time: Duration, seed: u64) -> FaultSelection {
+        let mut choice = FaultSelection::default();
+        for class in FaultClass::value_variants() {
             match self.obstacle(*class) {
                 Some(why) => drop(choice.left_out.insert(class.name(), why)),
                 None => choice.classes.push(*class),
             }
         }
-        choice.tell_what_is_missing();
+        choice.print_unavailable();
         choice.keep(time, &mut SeededRng::of(seed));
         choice
     }
 }
 
-impl Choice {
+impl FaultSelection {
     /// Prints the classes that don't work here, and what they need.
-    fn tell_what_is_missing(&self) {
+    fn print_unavailable(&self) {
         let mut by_reason = BTreeMap::<&str, Vec<&str>>::new();
         for (class, why) in &self.left_out {
             by_reason.entry(why).or_default().push(class);
@@ -152,9 +161,9 @@ mod tests {
 
     #[test]
     fn a_short_run_makes_as_many_classes_as_it_has_time_for_and_tells_the_others() {
-        let all = Class::value_variants().to_vec();
+        let all = FaultClass::value_variants().to_vec();
         let kept = |seconds, seed| {
-            let mut choice = Choice { classes: all.clone(), ..Choice::default() };
+            let mut choice = FaultSelection { classes: all.clone(), ..FaultSelection::default() };
             choice.keep(Duration::from_secs(seconds), &mut SeededRng::of(seed));
             assert_eq!(choice.classes.len() + choice.left_out.len(), all.len());
             choice.classes
