@@ -17,7 +17,7 @@ use crate::{
     cluster::{Cluster, ClusterConfig, ResourceSizes, ServerBinary},
     exit::RunError,
     measure::MachineInfo,
-    network::{self, Distance, Way},
+    network::{self, NetworkMode, RoundTripTimes},
     sweeper::Sweeper,
 };
 
@@ -47,10 +47,14 @@ pub(crate) struct RunEnvironment {
 impl RunSetup {
     /// Finds the binary, measures the machine, and enters namespaces if the run needs them. To enter them, it replaces
     /// this process by a new one inside.
-    pub(crate) fn begin(verb: &str, arguments: &ClusterArgs, way: Way) -> Result<Self, RunError> {
-        let way = if arguments.netns { Way::Namespaces } else { way };
+    pub(crate) fn begin(
+        verb: &str,
+        arguments: &ClusterArgs,
+        network_mode: NetworkMode,
+    ) -> Result<Self, RunError> {
+        let network_mode = if arguments.netns { NetworkMode::Namespaces } else { network_mode };
         let binary = ServerBinary::find(arguments.queue_bin.as_deref())?;
-        if way == Way::Namespaces {
+        if network_mode == NetworkMode::Namespaces {
             network::enter()?;
         }
         let disk = arguments.dir.clone().unwrap_or_else(std::env::temp_dir);
@@ -62,7 +66,7 @@ impl RunSetup {
         let plan = ClusterConfig {
             nodes: arguments.nodes,
             binary,
-            way,
+            network_mode,
             distance: None,
             folder: Some(disk),
             serve_flags: arguments.serve_flag.clone(),
@@ -80,10 +84,14 @@ impl RunSetup {
     pub(crate) fn begin_apart(
         verb: &str,
         arguments: &ClusterArgs,
-        way: Way,
-        distance: Option<Distance>,
+        network_mode: NetworkMode,
+        distance: Option<RoundTripTimes>,
     ) -> Result<Self, RunError> {
-        let mut setup = Self::begin(verb, arguments, distance.map_or(way, |_| Way::Namespaces))?;
+        let mut setup = Self::begin(
+            verb,
+            arguments,
+            distance.map_or(network_mode, |_| NetworkMode::Namespaces),
+        )?;
         setup.plan.distance = distance;
         Ok(setup)
     }
@@ -107,10 +115,10 @@ impl RunSetup {
             nodes: self.plan.nodes,
             binary: self.plan.binary.version.clone(),
             machine: self.machine.clone(),
-            network: match self.plan.way {
-                Way::Loopback => "loopback",
-                Way::Namespaces => "a network namespace each",
-                Way::Proxies => "loopback, through proxies",
+            network: match self.plan.network_mode {
+                NetworkMode::Loopback => "loopback",
+                NetworkMode::Namespaces => "a network namespace each",
+                NetworkMode::Proxies => "loopback, through proxies",
             }
             .to_owned()
                 + &self.plan.distance.map(|distance| format!(", {distance}")).unwrap_or_default(),

@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::{CommandWorker, ControlClient, Process, ResourceLimits, ResourceSizes, ServerBinary};
 use crate::{
     exit::RunError,
-    network::{Distance, Network, Proxies, Way, run_tool},
+    network::{Network, NetworkMode, Proxies, RoundTripTimes, run_tool},
     setup::print_progress,
     sweeper::Sweeper,
 };
@@ -33,9 +33,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) struct ClusterConfig {
     pub(crate) nodes: u8,
     pub(crate) binary: ServerBinary,
-    pub(crate) way: Way,
+    pub(crate) network_mode: NetworkMode,
     /// The round trips between the nodes, which need namespaces.
-    pub(crate) distance: Option<Distance>,
+    pub(crate) distance: Option<RoundTripTimes>,
     /// Below which the data directories are; the system's temporary folder unless it is given.
     pub(crate) folder: Option<PathBuf>,
     /// Flags of `queue serve` beyond the harness's own.
@@ -124,7 +124,7 @@ impl Cluster {
         let directory =
             builder.tempdir_in(&folder).map_err(RunError::harness(folder.display().to_string()))?;
         sweeper.remove(directory.path());
-        let mut network = Network::new(plan.way)?;
+        let mut network = Network::new(plan.network_mode)?;
         let nodes =
             (1..=plan.nodes).map(|number| place(&mut network, number)).collect::<Result<_, _>>()?;
         if let (Network::Hub(hub), Some(distance)) = (&mut network, plan.distance) {
@@ -134,7 +134,7 @@ impl Cluster {
             nodes,
             workers: vec![],
             network,
-            round_trip: plan.distance.map(Distance::longest).unwrap_or_default(),
+            round_trip: plan.distance.map(RoundTripTimes::longest).unwrap_or_default(),
             control: ControlClient::new()?,
             sweeper: Arc::clone(sweeper),
             binary: plan.binary.clone(),

@@ -3,7 +3,7 @@
 use super::testbed::NetworkTestbed;
 use crate::{
     exit::RunError,
-    network::{self, Way},
+    network::{self, NetworkMode},
 };
 
 /// A capability of the machine.
@@ -31,7 +31,7 @@ impl Capability {
 
     /// Tries the capability. Returns the evidence that it works, or the reason why it doesn't. To test namespaces, this
     /// process must be in one.
-    pub(crate) fn try_out(self, way: Way) -> Result<String, String> {
+    pub(crate) fn try_out(self, network_mode: NetworkMode) -> Result<String, String> {
         match self {
             Self::Signals => return Ok("works everywhere".to_owned()),
             Self::TestBuild => {
@@ -41,13 +41,13 @@ impl Capability {
                 return network::mount_obstacle()
                     .map_or_else(|| Ok("mounted a tmpfs".to_owned()), Err);
             }
-            Self::Switch if way != Way::Namespaces => {
+            Self::Switch if network_mode != NetworkMode::Namespaces => {
                 let why = "proxies pass bytes, not packets";
                 return Err(network::obstacle().unwrap_or_else(|| why.to_owned()));
             }
             Self::Rules | Self::PacketLoss | Self::Switch => {}
         }
-        let tried = NetworkTestbed::set_up(way).and_then(|mut bench| match self {
+        let tried = NetworkTestbed::set_up(network_mode).and_then(|mut bench| match self {
             Self::Signals | Self::TestBuild | Self::Mounts | Self::Rules => bench.cut(),
             Self::PacketLoss => bench.lose(),
             Self::Switch => bench.delay(),

@@ -7,7 +7,7 @@ use crate::{
     exit::{self, RunError},
     measure::MachineInfo,
     nemesis,
-    network::{self, Way},
+    network::{self, NetworkMode},
     setup::print,
     table::Table,
 };
@@ -31,14 +31,14 @@ struct Row {
 
 /// Prints which faults can be made here; the exit code.
 pub(crate) fn doctor(format: Format) -> Result<u8, RunError> {
-    let way = if network::obstacle().is_none() {
+    let network_mode = if network::obstacle().is_none() {
         network::enter()?;
-        Way::Namespaces
+        NetworkMode::Namespaces
     } else {
-        Way::Proxies
+        NetworkMode::Proxies
     };
     let rows = nemesis::classes_by_capability().into_iter().map(|(capability, classes)| {
-        let tried = capability.try_out(way);
+        let tried = capability.try_out(network_mode);
         Row { classes, can: tried.is_ok(), because: tried.unwrap_or_else(|why| why) }
     });
     let report =

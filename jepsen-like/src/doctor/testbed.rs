@@ -9,7 +9,7 @@ use std::{
 use crate::{
     cluster::free_port,
     exit::RunError,
-    network::{Effect, Impairment, Network, Proxies, Rule, Way, inside},
+    network::{Impairment, Network, NetworkMode, Proxies, Rule, RuleAction, inside},
 };
 
 const LEGS: [&str; 2] = ["here", "there"];
@@ -33,8 +33,8 @@ pub(super) struct NetworkTestbed {
 }
 
 impl NetworkTestbed {
-    pub(super) fn set_up(way: Way) -> Result<Self, RunError> {
-        let mut network = Network::new(way)?;
+    pub(super) fn set_up(network_mode: NetworkMode) -> Result<Self, RunError> {
+        let mut network = Network::new(network_mode)?;
         let addresses = match &mut network {
             Network::Hub(hub) => [hub.add_leg(LEGS[0], 1)?, hub.add_leg(LEGS[1], 2)?],
             _ => [1, 2].map(Proxies::address_of),
@@ -73,7 +73,7 @@ impl NetworkTestbed {
     }
 
     /// The rules that hit everything from the one to the other.
-    fn there(&self, effect: Effect) -> Vec<Rule> {
+    fn there(&self, effect: RuleAction) -> Vec<Rule> {
         Rule::between(&self.addresses[..1], &self.addresses[1..], effect)
     }
 
@@ -89,7 +89,7 @@ impl NetworkTestbed {
 
     /// A cut takes packets, and nothing comes through it.
     pub(super) fn cut(&mut self) -> Result<Result<String, String>, RunError> {
-        self.network.set(self.there(Effect::Drop))?;
+        self.network.set(self.there(RuleAction::Drop))?;
         let answer = self.round_trip();
         let taken: u64 = self.network.packets()?.iter().map(|(_, packets)| packets).sum();
         self.network.heal()?;
@@ -104,7 +104,7 @@ impl NetworkTestbed {
 
     /// A share of the datagrams is lost.
     pub(super) fn lose(&mut self) -> Result<Result<String, String>, RunError> {
-        let effects = [Effect::CountUdp, Effect::LoseUdp(LOST_PERCENT)];
+        let effects = [RuleAction::CountUdp, RuleAction::LoseUdp(LOST_PERCENT)];
         self.network.set(effects.map(|effect| self.there(effect)).concat())?;
         for _ in 0..DATAGRAMS {
             self.sender.send(b"?").map_err(RunError::harness("sending a datagram"))?;
@@ -130,7 +130,7 @@ impl NetworkTestbed {
         let failed = || RunError::harness("a round trip");
         let before = self.round_trip().map_err(failed())?;
         let late = Impairment { late: [LATE, LATE], ..Impairment::default() };
-        self.network.impair(self.there(Effect::Drop), late, 0)?;
+        self.network.impair(self.there(RuleAction::Drop), late, 0)?;
         let during = self.round_trip();
         self.network.heal()?;
         Ok(match during {

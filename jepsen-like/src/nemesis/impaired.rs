@@ -6,7 +6,7 @@ use super::{ActiveFault, FaultEvidence, FaultParams, StartedFault};
 use crate::{
     cluster::Cluster,
     exit::RunError,
-    network::{Effect, Handled, Impairment, Rule},
+    network::{Impairment, PacketStats, Rule, RuleAction},
 };
 
 /// The least and the greatest delay of a packet.
@@ -23,10 +23,12 @@ pub(super) fn delay(cluster: &mut Cluster, params: &FaultParams) -> Result<Start
     let victim = params.victim(cluster);
     let all = cluster.addresses();
     let node = [all[victim]];
-    let (out, into) =
-        (Rule::between(&node, &all, Effect::Drop), Rule::between(&all, &node, Effect::Drop));
+    let (out, into) = (
+        Rule::between(&node, &all, RuleAction::Drop),
+        Rule::between(&all, &node, RuleAction::Drop),
+    );
     let (nodes, rules) = match params.number >> 32 & 3 {
-        0 => (every_node(cluster), Rule::between(&all, &all, Effect::Drop)),
+        0 => (every_node(cluster), Rule::between(&all, &all, RuleAction::Drop)),
         1 => (vec![victim], [out, into].concat()),
         2 => (vec![victim], out),
         _ => (vec![victim], into),
@@ -51,7 +53,7 @@ pub(super) fn jumble(
         ..Impairment::default()
     };
     everywhere(cluster, params, impairment, |handled| {
-        let Handled { overtaking, doubled, corrupted, .. } = handled;
+        let PacketStats { overtaking, doubled, corrupted, .. } = handled;
         (*overtaking.min(doubled).min(corrupted) == 0).then(|| {
             format!("{overtaking} packets overtook, {doubled} came twice, {corrupted} were damaged")
         })
@@ -69,7 +71,7 @@ pub(super) fn slow(cluster: &mut Cluster, params: &FaultParams) -> Result<Starte
 }
 
 /// Checks the packet counts. Returns the reason if they don't prove that the fault was in force.
-type EvidenceCheck = fn(&Handled) -> Option<String>;
+type EvidenceCheck = fn(&PacketStats) -> Option<String>;
 
 /// Command workers have addresses too, but aren't nodes.
 fn every_node(cluster: &Cluster) -> Vec<usize> {
@@ -84,7 +86,7 @@ fn everywhere(
 ) -> Result<StartedFault, RunError> {
     let all = cluster.addresses();
     let nodes = every_node(cluster);
-    begin(cluster, params, &nodes, Rule::between(&all, &all, Effect::Drop), impairment, doubt)
+    begin(cluster, params, &nodes, Rule::between(&all, &all, RuleAction::Drop), impairment, doubt)
 }
 
 fn begin(

@@ -4,7 +4,7 @@ use super::{ActiveFault, FaultEvidence, StartedFault};
 use crate::{
     cluster::Cluster,
     exit::RunError,
-    network::{Effect, Rule},
+    network::{Rule, RuleAction},
 };
 
 /// The share of lost datagrams, in percent.
@@ -14,7 +14,7 @@ const LOST_MIN: u64 = 20;
 
 pub(super) fn begin(cluster: &mut Cluster) -> Result<StartedFault, RunError> {
     let all = cluster.addresses();
-    let rules = Rule::between(&all, &all, Effect::LoseUdp(LOSS_PERCENT));
+    let rules = Rule::between(&all, &all, RuleAction::LoseUdp(LOSS_PERCENT));
     cluster.network.set(rules)?;
     let nodes: Vec<usize> = (0..cluster.nodes.len()).collect();
     Ok(StartedFault::new(cluster, &nodes, PacketLossFault))

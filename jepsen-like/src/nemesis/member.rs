@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cluster::{Cluster, FaultTarget, ended_by},
     exit::RunError,
-    network::{Effect, Rule},
+    network::{Rule, RuleAction},
 };
 
 /// How long a process may take to react to SIGKILL or SIGSTOP.
@@ -126,7 +126,7 @@ impl MemberFault {
     fn rules(self, cluster: &Cluster, victim: FaultTarget) -> Vec<Rule> {
         let (address, others) = cluster.sides(victim);
         let node = [address];
-        let effect = if self == Self::TcpCut { Effect::DropTcp } else { Effect::Drop };
+        let effect = if self == Self::TcpCut { RuleAction::DropTcp } else { RuleAction::Drop };
         let out = Rule::between(&node, &others, effect);
         let into = Rule::between(&others, &node, effect);
         match self {
@@ -249,7 +249,7 @@ mod tests {
     const C: Ipv4Addr = Ipv4Addr::new(10, 77, 3, 1);
 
     fn rule(from: Ipv4Addr, to: Ipv4Addr, packets: u64) -> (Rule, u64) {
-        (Rule { from, to, effect: Effect::Drop }, packets)
+        (Rule { from, to, effect: RuleAction::Drop }, packets)
     }
 
     #[test]

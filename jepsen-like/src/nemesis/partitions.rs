@@ -9,7 +9,7 @@ use super::{ActiveFault, FaultEvidence, FaultParams, StartedFault};
 use crate::{
     cluster::Cluster,
     exit::RunError,
-    network::{Effect, Rule},
+    network::{Rule, RuleAction},
 };
 use jepsen_like::random::SeededRng;
 
@@ -47,7 +47,7 @@ pub(super) fn ring(cluster: &mut Cluster, params: &FaultParams) -> Result<Starte
 
 /// Cuts two nodes off from each other, but from no other node.
 pub(super) fn part(cluster: &mut Cluster, one: usize, other: usize) -> Result<(), RunError> {
-    lose(cluster, &[(one, other)], Effect::Drop)
+    lose(cluster, &[(one, other)], RuleAction::Drop)
 }
 
 /// The datagrams of a node are lost, or all datagrams: gossip stops, Raft goes on.
@@ -61,7 +61,7 @@ pub(super) fn gossip(
     } else {
         (vec![victim], with_others(cluster, victim))
     };
-    lose(cluster, &pairs, Effect::DropUdp)?;
+    lose(cluster, &pairs, RuleAction::DropUdp)?;
     Ok(StartedFault::new(cluster, &nodes, PartitionFault))
 }
 
@@ -84,7 +84,7 @@ fn cut(
         order.insert(usize::try_from(place).expect("few"), node);
     }
     let (nodes, pairs) = shape(&order);
-    lose(cluster, &pairs, Effect::Drop)?;
+    lose(cluster, &pairs, RuleAction::Drop)?;
     Ok(StartedFault::new(cluster, &nodes, PartitionFault))
 }
 
@@ -112,7 +112,7 @@ fn far_in_a_ring(order: &[usize]) -> Vec<NodePair> {
 }
 
 /// Makes a rule for each direction of each pair. Those of the first direction come first.
-fn lose(cluster: &mut Cluster, pairs: &[NodePair], effect: Effect) -> Result<(), RunError> {
+fn lose(cluster: &mut Cluster, pairs: &[NodePair], effect: RuleAction) -> Result<(), RunError> {
     let addresses: Vec<Ipv4Addr> = cluster.addresses();
     let rule = |from: usize, to: usize| Rule { from: addresses[from], to: addresses[to], effect };
     let there = pairs.iter().map(|(one, other)| rule(*one, *other));
@@ -158,7 +158,7 @@ impl ActiveFault for FlappingFault {
     fn last(&mut self, cluster: &mut Cluster, time: Duration) -> Result<(), RunError> {
         let begun = Instant::now();
         while begun.elapsed() < time || self.turns < FLAPS_MIN {
-            lose(cluster, &self.pairs, Effect::Drop)?;
+            lose(cluster, &self.pairs, RuleAction::Drop)?;
             std::thread::sleep(FLAP);
             self.turns += 1;
             self.felt += usize::from(heal(cluster)?.iter().sum::<u64>() > 0);

@@ -8,7 +8,7 @@ use super::FaultClass;
 use crate::{
     doctor::Capability,
     exit::RunError,
-    network::{self, Way},
+    network::{self, NetworkMode},
     setup::print_progress,
 };
 use jepsen_like::random::SeededRng;
@@ -36,17 +36,20 @@ pub(crate) fn classes_by_capability() -> BTreeMap<Capability, Vec<String>> {
 }
 
 /// The network that the named faults need, or the best one available.
-pub(crate) fn network_mode(named: &[FaultClass], by_proxies: bool) -> Result<Way, RunError> {
+pub(crate) fn network_mode(
+    named: &[FaultClass],
+    by_proxies: bool,
+) -> Result<NetworkMode, RunError> {
     let capability: Vec<Capability> = named.iter().map(|class| class.capability()).collect();
     if by_proxies {
-        return Ok(Way::Proxies);
+        return Ok(NetworkMode::Proxies);
     }
     if !capability.is_empty() && !capability.iter().any(|capability| capability.is_of_the_network())
     {
-        return Ok(Way::Loopback);
+        return Ok(NetworkMode::Loopback);
     }
     match network::obstacle() {
-        None => Ok(Way::Namespaces),
+        None => Ok(NetworkMode::Namespaces),
         Some(obstacle) if capability.contains(&Capability::Switch) => {
             Err(RunError::Unable(obstacle))
         }
@@ -55,7 +58,7 @@ pub(crate) fn network_mode(named: &[FaultClass], by_proxies: bool) -> Result<Way
                 "{obstacle}\nconnecting the nodes through proxies instead: they can cut links and lose datagrams, but not \
                  delay, duplicate or damage packets"
             ));
-            Ok(Way::Proxies)
+            Ok(NetworkMode::Proxies)
         }
     }
 }
@@ -63,7 +66,7 @@ pub(crate) fn network_mode(named: &[FaultClass], by_proxies: bool) -> Result<Way
 /// Knows which faults work on this machine.
 pub(crate) struct FaultSelector {
     nodes: u8,
-    way: Way,
+    network_mode: NetworkMode,
     has_test_build: bool,
     /// Whether the nodes have small disks.
     has_disks: bool,
@@ -73,8 +76,8 @@ pub(crate) struct FaultSelector {
 
 impl FaultSelector {
     /// For a cluster of this size on this network, which the process has already entered.
-    pub(crate) const fn new(nodes: u8, way: Way, has_test_build: bool) -> Self {
-        Self { nodes, way, has_test_build, has_disks: false, tried: BTreeMap::new() }
+    pub(crate) const fn new(nodes: u8, network_mode: NetworkMode, has_test_build: bool) -> Self {
+        Self { nodes, network_mode, has_test_build, has_disks: false, tried: BTreeMap::new() }
     }
 
     /// Notes whether the nodes have small disks.
@@ -88,7 +91,7 @@ impl FaultSelector {
         if self.nodes < least {
             return Some(format!("needs {least} nodes"));
         }
-        let (capability, way) = (class.capability(), self.way);
+        let (capability, network_mode) = (class.capability(), self.network_mode);
         if capability == Capability::TestBuild && !self.has_test_build {
             return Some("needs the server's test build: --test-build".to_owned());
         }
@@ -96,7 +99,10 @@ impl FaultSelector {
             let why = "needs small disks, or the server's test build: --test-build";
             return (!self.has_disks && !self.has_test_build).then(|| why.to_owned());
         }
-        self.tried.entry(capability).or_insert_with(|| capability.try_out(way).err()).clone()
+        self.tried
+            .entry(capability)
+            .or_insert_with(|| capability.try_out(network_mode).err())
+            .clone()
     }
 
     /// Chooses these classes. Fails if one can't be injected.

@@ -7,8 +7,8 @@ use std::{
 };
 
 use super::{
-    Distance,
-    impairment::{Handled, Impairment},
+    RoundTripTimes,
+    impairment::{Impairment, PacketStats},
     isolation::run,
     rules::{Rule, packets, script},
     switch::Switch,
@@ -52,7 +52,11 @@ impl Hub {
 
     /// Delays the packets between the nodes with these numbers from now on. Of the faults, only those that drop all packets of a
     /// protocol work on such links.
-    pub(crate) fn set_apart(&mut self, nodes: u8, distance: Distance) -> Result<(), RunError> {
+    pub(crate) fn set_apart(
+        &mut self,
+        nodes: u8,
+        distance: RoundTripTimes,
+    ) -> Result<(), RunError> {
         let addresses: Vec<_> = (1..=nodes).map(address_of).collect();
         for (seed, (rules, delay)) in (0..).zip(distance.links(&addresses)) {
             self.long_links.extend(rules.iter().cloned());
@@ -78,7 +82,7 @@ impl Hub {
     }
 
     /// The counts of packets on impaired links.
-    pub(crate) fn handled(&self) -> Handled {
+    pub(crate) fn handled(&self) -> PacketStats {
         self.switch.as_ref().map(Switch::handled).unwrap_or_default()
     }
 

@@ -30,7 +30,7 @@ pub(crate) struct Impairment {
 
 /// The counts of packets on impaired links.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Handled {
+pub(crate) struct PacketStats {
     /// Packets that came.
     pub(crate) taken: u64,
     pub(crate) overtaking: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Handled {
     pub(crate) held: Vec<Duration>,
 }
 
-impl Handled {
+impl PacketStats {
     /// Half of the packets were held for no longer.
     pub(crate) fn median_held(&self) -> Duration {
         let held: Distribution = self.held.iter().copied().collect();
@@ -51,23 +51,23 @@ impl Handled {
 }
 
 /// The impaired links, and the state of each.
-pub(super) struct Links {
+pub(super) struct ImpairedLinks {
     impairment: Impairment,
     random: SeededRng,
     /// By sender and receiver.
-    lines: BTreeMap<(Ipv4Addr, Ipv4Addr), Line>,
+    lines: BTreeMap<(Ipv4Addr, Ipv4Addr), LinkState>,
 }
 
 /// One direction of a link.
 #[derive(Debug, Clone, Copy)]
-struct Line {
+struct LinkState {
     /// When the last packet leaves that is in order.
     last: Instant,
     /// When the last byte has passed that was let in.
     free: Instant,
 }
 
-impl Links {
+impl ImpairedLinks {
     pub(super) const fn new(impairment: Impairment, seed: u64) -> Self {
         Self { impairment, random: SeededRng::of(seed), lines: BTreeMap::new() }
     }
@@ -77,15 +77,17 @@ impl Links {
         &mut self,
         mut packet: Packet,
         now: Instant,
-        handled: &mut Handled,
+        handled: &mut PacketStats,
     ) -> Vec<(Instant, Packet)> {
         let Impairment { late: [least, most], overtaking, doubled, corrupted, rate } =
             self.impairment;
         let mut hits = |percent: u8| self.random.below(100) < u64::from(percent);
         let (overtakes, is_doubled, is_corrupted) =
             (hits(overtaking), hits(doubled), hits(corrupted));
-        let line =
-            self.lines.entry((packet.from, packet.to)).or_insert(Line { last: now, free: now });
+        let line = self
+            .lines
+            .entry((packet.from, packet.to))
+            .or_insert(LinkState { last: now, free: now });
         handled.taken += 1;
         let mut passed = now;
         if let Some(rate) = rate {
@@ -139,8 +141,8 @@ mod tests {
     }
 
     /// What becomes of packets that come one a millisecond.
-    fn play(impairment: Impairment) -> (Vec<Decided>, Handled) {
-        let (mut links, mut handled) = (Links::new(impairment, 7), Handled::default());
+    fn play(impairment: Impairment) -> (Vec<Decided>, PacketStats) {
+        let (mut links, mut handled) = (ImpairedLinks::new(impairment, 7), PacketStats::default());
         let begun = Instant::now();
         let came = (0..1000).map(|number| begun + MS * number);
         let all = came.map(|now| (now, links.decide(packet(), now, &mut handled))).collect();

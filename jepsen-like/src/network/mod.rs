@@ -32,27 +32,27 @@
 //! done in a user namespace.
 
 mod datagram;
-mod distance;
 mod hub;
 mod impairment;
 mod isolation;
+mod mode;
 mod packet;
 mod proxies;
 mod raw;
+mod round_trip;
 mod rules;
 mod switch;
 mod tap;
-mod way;
 
 pub(crate) use datagram::Datagram;
-pub(crate) use distance::Distance;
 pub(crate) use hub::Hub;
-pub(crate) use impairment::{Handled, Impairment};
+pub(crate) use impairment::{Impairment, PacketStats};
 pub(crate) use isolation::{
     enter, enter_mounts, has_own_mounts, inside, mount_obstacle, obstacle, run as run_tool,
 };
+pub(crate) use mode::{Network, NetworkMode};
 pub(crate) use proxies::Proxies;
 pub(crate) use raw::RawSocket;
-pub(crate) use rules::{Effect, Rule};
+pub(crate) use round_trip::RoundTripTimes;
+pub(crate) use rules::{Rule, RuleAction};
 pub(crate) use tap::Tap;
-pub(crate) use way::{Network, Way};

@@ -37,7 +37,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{Effect, Rule};
+use super::{Rule, RuleAction};
 use crate::{cluster::free_port, exit::RunError};
 use jepsen_like::random::SeededRng;
 
@@ -57,14 +57,14 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
 /// See the module. Dropping it ends every connection through it.
 pub(crate) struct Proxies {
-    rules: watch::Sender<Arc<Table>>,
-    nodes: Arc<Nodes>,
-    legs: mpsc::Sender<Leg>,
+    rules: watch::Sender<Arc<RuleTable>>,
+    nodes: Arc<NodeRegistry>,
+    legs: mpsc::Sender<ProxyEndpoint>,
 }
 
 /// The nodes behind the proxies, and their cluster key if they have one.
 #[derive(Default)]
-struct Nodes {
+struct NodeRegistry {
     all: Mutex<Vec<Arc<ProxiedNode>>>,
     key: OnceLock<ClusterKey>,
 }
@@ -84,7 +84,7 @@ struct ProxiedNode {
 }
 
 /// The sockets of one node's proxy.
-struct Leg {
+struct ProxyEndpoint {
     listener: TcpListener,
     socket: UdpSocket,
     node: Arc<ProxiedNode>,
@@ -92,11 +92,11 @@ struct Leg {
 
 /// The rules in force, and how many packets each has taken.
 #[derive(Default)]
-struct Table(Vec<(Rule, AtomicU64)>);
+struct RuleTable(Vec<(Rule, AtomicU64)>);
 
 /// The possible treatments of a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum PacketAction {
     Passes,
     Stays,
     IsReset,
@@ -106,8 +106,8 @@ impl Proxies {
     pub(crate) fn start() -> Result<Self, RunError> {
         let failed = || RunError::harness("starting the proxies");
         let (rules, in_force) = watch::channel(Arc::default());
-        let (legs, mut added) = mpsc::channel::<Leg>(LEGS);
-        let nodes = Arc::<Nodes>::default();
+        let (legs, mut added) = mpsc::channel::<ProxyEndpoint>(LEGS);
+        let nodes = Arc::<NodeRegistry>::default();
         let known = Arc::clone(&nodes);
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
         let runtime = runtime.map_err(failed())?;
@@ -150,7 +150,7 @@ impl Proxies {
             let (listener, socket) = (TcpListener::bind(found_at)?, UdpSocket::bind(found_at)?);
             listener.set_nonblocking(true)?;
             socket.set_nonblocking(true)?;
-            Ok(Leg { listener, socket, node: Arc::clone(&node) })
+            Ok(ProxyEndpoint { listener, socket, node: Arc::clone(&node) })
         };
         let leg = bound().map_err(RunError::harness(format!("a proxy at {found_at}")))?;
         self.nodes.all.lock().unwrap_or_else(PoisonError::into_inner).push(node);
@@ -162,7 +162,7 @@ impl Proxies {
 
     pub(super) fn set(&self, rules: Vec<Rule>) {
         let rules = rules.into_iter().map(|rule| (rule, AtomicU64::new(0)));
-        self.rules.send_replace(Arc::new(Table(rules.collect())));
+        self.rules.send_replace(Arc::new(RuleTable(rules.collect())));
     }
 
     pub(super) fn packets(&self) -> Vec<(Rule, u64)> {
@@ -173,7 +173,7 @@ impl Proxies {
     }
 }
 
-impl Nodes {
+impl NodeRegistry {
     fn find(&self, is_wanted: impl Fn(&ProxiedNode) -> bool) -> Option<Arc<ProxiedNode>> {
         let all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         all.iter().find(|node| is_wanted(node)).cloned()
@@ -196,43 +196,62 @@ impl Nodes {
     }
 }
 
-impl Table {
-    fn fate_of_stream(&self, from: Ipv4Addr, to: Ipv4Addr) -> Fate {
+impl RuleTable {
+    fn fate_of_stream(&self, from: Ipv4Addr, to: Ipv4Addr) -> PacketAction {
         self.first(from, to, |effect| match effect {
-            Effect::Drop | Effect::DropTcp => Fate::Stays,
-            Effect::ResetTcp => Fate::IsReset,
-            Effect::DropUdp | Effect::LoseUdp(_) | Effect::CountUdp => Fate::Passes,
+            RuleAction::Drop | RuleAction::DropTcp => PacketAction::Stays,
+            RuleAction::ResetTcp => PacketAction::IsReset,
+            RuleAction::DropUdp | RuleAction::LoseUdp(_) | RuleAction::CountUdp => {
+                PacketAction::Passes
+            }
         })
     }
 
-    fn fate_of_datagram(&self, from: Ipv4Addr, to: Ipv4Addr, random: &mut SeededRng) -> Fate {
+    fn fate_of_datagram(
+        &self,
+        from: Ipv4Addr,
+        to: Ipv4Addr,
+        random: &mut SeededRng,
+    ) -> PacketAction {
         self.first(from, to, |effect| match effect {
-            Effect::Drop | Effect::DropUdp => Fate::Stays,
-            Effect::LoseUdp(percent) if random.below(100) < percent.into() => Fate::Stays,
-            Effect::LoseUdp(_) | Effect::CountUdp | Effect::DropTcp | Effect::ResetTcp => {
-                Fate::Passes
+            RuleAction::Drop | RuleAction::DropUdp => PacketAction::Stays,
+            RuleAction::LoseUdp(percent) if random.below(100) < percent.into() => {
+                PacketAction::Stays
             }
+            RuleAction::LoseUdp(_)
+            | RuleAction::CountUdp
+            | RuleAction::DropTcp
+            | RuleAction::ResetTcp => PacketAction::Passes,
         })
     }
 
     /// The effect of the first rule that stops this packet. Counts it there, and in the earlier rules that only count.
-    fn first(&self, from: Ipv4Addr, to: Ipv4Addr, mut says: impl FnMut(Effect) -> Fate) -> Fate {
+    fn first(
+        &self,
+        from: Ipv4Addr,
+        to: Ipv4Addr,
+        mut says: impl FnMut(RuleAction) -> PacketAction,
+    ) -> PacketAction {
         for (rule, taken) in self.0.iter().filter(|(rule, _)| (rule.from, rule.to) == (from, to)) {
             let fate = says(rule.effect);
-            if fate != Fate::Passes || rule.effect == Effect::CountUdp {
+            if fate != PacketAction::Passes || rule.effect == RuleAction::CountUdp {
                 taken.fetch_add(1, Ordering::Relaxed);
             }
-            if fate != Fate::Passes {
+            if fate != PacketAction::Passes {
                 return fate;
             }
         }
-        Fate::Passes
+        PacketAction::Passes
     }
 }
 
 /// Takes what is sent to one node.
-async fn serve(leg: Leg, nodes: Arc<Nodes>, rules: watch::Receiver<Arc<Table>>) -> io::Result<()> {
-    let Leg { listener, socket, node } = leg;
+async fn serve(
+    leg: ProxyEndpoint,
+    nodes: Arc<NodeRegistry>,
+    rules: watch::Receiver<Arc<RuleTable>>,
+) -> io::Result<()> {
+    let ProxyEndpoint { listener, socket, node } = leg;
     let socket = tokio::net::UdpSocket::from_std(socket)?;
     spawn(pass_datagrams(socket, Arc::clone(&node), Arc::clone(&nodes), rules.clone()));
     let listener = tokio::net::TcpListener::from_std(listener)?;
@@ -250,8 +269,8 @@ async fn serve(leg: Leg, nodes: Arc<Nodes>, rules: watch::Receiver<Arc<Table>>) 
 async fn connect(
     mut caller: TcpStream,
     to: Arc<ProxiedNode>,
-    nodes: Arc<Nodes>,
-    mut rules: watch::Receiver<Arc<Table>>,
+    nodes: Arc<NodeRegistry>,
+    mut rules: watch::Receiver<Arc<RuleTable>>,
 ) -> Option<()> {
     caller.set_nodelay(true).ok()?;
     let mut head = [0; HEAD_BYTES];
@@ -302,7 +321,7 @@ async fn dial(node: &ProxiedNode) -> Option<TcpStream> {
 async fn introduction(
     caller: &mut TcpStream,
     mut said: Vec<u8>,
-    nodes: &Nodes,
+    nodes: &NodeRegistry,
 ) -> Option<(Ipv4Addr, Vec<u8>)> {
     said.reserve(INTRODUCTION_BYTES);
     while said.len() < INTRODUCTION_BYTES && caller.read_buf(&mut said).await.ok()? > 0 {
@@ -319,7 +338,7 @@ async fn relay(
     caller: impl AsyncRead + AsyncWrite,
     node: impl AsyncRead + AsyncWrite,
     (from, to): (Ipv4Addr, Ipv4Addr),
-    rules: watch::Receiver<Arc<Table>>,
+    rules: watch::Receiver<Arc<RuleTable>>,
 ) -> Option<()> {
     let ((from_caller, to_caller), (from_node, to_node)) = (split(caller), split(node));
     tokio::select! {
@@ -334,7 +353,7 @@ async fn pass(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     link: (Ipv4Addr, Ipv4Addr),
-    mut rules: watch::Receiver<Arc<Table>>,
+    mut rules: watch::Receiver<Arc<RuleTable>>,
 ) -> Option<()> {
     loop {
         let read = if piece.is_empty() {
@@ -355,14 +374,14 @@ async fn pass(
 /// Waits until TCP passes in this direction. Returns `None` if the connection must end instead.
 async fn wait_for_link(
     (sender, receiver): (Ipv4Addr, Ipv4Addr),
-    rules: &mut watch::Receiver<Arc<Table>>,
+    rules: &mut watch::Receiver<Arc<RuleTable>>,
 ) -> Option<()> {
     loop {
         let table = Arc::clone(&rules.borrow_and_update());
         match table.fate_of_stream(sender, receiver) {
-            Fate::Passes => return Some(()),
-            Fate::IsReset => return None,
-            Fate::Stays => rules.changed().await.ok()?,
+            PacketAction::Passes => return Some(()),
+            PacketAction::IsReset => return None,
+            PacketAction::Stays => rules.changed().await.ok()?,
         }
     }
 }
@@ -370,8 +389,8 @@ async fn wait_for_link(
 async fn pass_datagrams(
     socket: tokio::net::UdpSocket,
     to: Arc<ProxiedNode>,
-    nodes: Arc<Nodes>,
-    rules: watch::Receiver<Arc<Table>>,
+    nodes: Arc<NodeRegistry>,
+    rules: watch::Receiver<Arc<RuleTable>>,
 ) {
     let (mut datagram, mut random) = (vec![0; PIECE], SeededRng::of(to.listen.port().into()));
     loop {
@@ -381,7 +400,7 @@ async fn pass_datagrams(
         let sender = nodes.find(|node| node.listen == source);
         let from = sender.map_or(Ipv4Addr::LOCALHOST, |node| node.address);
         let table = Arc::clone(&rules.borrow());
-        if table.fate_of_datagram(from, to.address, &mut random) == Fate::Passes {
+        if table.fate_of_datagram(from, to.address, &mut random) == PacketAction::Passes {
             drop(socket.send_to(&datagram[..length], to.listen).await);
         }
     }
@@ -404,7 +423,7 @@ mod tests {
     const SOON: Duration = Duration::from_millis(100);
     const PATIENCE: Duration = Duration::from_secs(20);
 
-    fn rule(from: Ipv4Addr, to: Ipv4Addr, effect: Effect) -> Vec<Rule> {
+    fn rule(from: Ipv4Addr, to: Ipv4Addr, effect: RuleAction) -> Vec<Rule> {
         vec![Rule { from, to, effect }]
     }
 
@@ -447,7 +466,7 @@ mod tests {
         let proxies = Proxies::start().unwrap();
         let (mut near, mut far) = connected(&proxies);
         let mut byte = [0];
-        proxies.set(rule(A, B, Effect::DropTcp));
+        proxies.set(rule(A, B, RuleAction::DropTcp));
         near.write_all(b"1").unwrap();
         wait_for_a_dropped_packet(&proxies);
         assert!(far.read(&mut byte).is_err(), "it is cut one way");
@@ -485,13 +504,13 @@ mod tests {
             stream.read_exact(&mut byte).unwrap();
             (tls::node_of(&stream.conn.peer_certificates().unwrap()[0]).unwrap(), byte)
         };
-        proxies.set(rule(A, B, Effect::Drop));
+        proxies.set(rule(A, B, RuleAction::Drop));
         let mut abandoned = send("a");
         wait_for_a_dropped_packet(&proxies);
         abandoned.sock.shutdown(Shutdown::Write).unwrap();
         abandoned.sock.set_read_timeout(Some(PATIENCE)).unwrap();
         abandoned.sock.read_to_end(&mut vec![]).expect("the proxy drops an abandoned connection");
-        proxies.set(rule(A, B, Effect::Drop));
+        proxies.set(rule(A, B, RuleAction::Drop));
         let _from_a = send("a");
         wait_for_a_dropped_packet(&proxies);
         let _from_c = send("c");
@@ -505,7 +524,7 @@ mod tests {
         let proxies = Proxies::start().unwrap();
         let (mut near, mut far) = connected(&proxies);
         near.set_read_timeout(None).unwrap();
-        proxies.set(rule(A, B, Effect::ResetTcp));
+        proxies.set(rule(A, B, RuleAction::ResetTcp));
         near.write_all(b"1").unwrap();
         assert!(
             near.read(&mut [0]).is_ok_and(|length| length == 0) || near.read(&mut [0]).is_err()
@@ -521,7 +540,7 @@ mod tests {
         to.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         proxies.add_leg("a", A, from_a.local_addr().unwrap()).unwrap();
         let found_at = proxies.add_leg("b", B, to.local_addr().unwrap()).unwrap();
-        proxies.set(rule(A, B, Effect::Drop));
+        proxies.set(rule(A, B, RuleAction::Drop));
         from_a.send_to(b"lost", found_at).unwrap();
         from_b.send_to(b"here", found_at).unwrap();
         let mut datagram = [0; 4];

@@ -7,7 +7,7 @@ use std::{fmt::Write as _, net::Ipv4Addr};
 pub(crate) struct Rule {
     pub(crate) from: Ipv4Addr,
     pub(crate) to: Ipv4Addr,
-    pub(crate) effect: Effect,
+    pub(crate) effect: RuleAction,
 }
 
 /// The protocols between nodes: Raft uses TCP, gossip uses UDP.
@@ -19,7 +19,7 @@ pub(crate) enum Protocol {
 
 /// The effect of a rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub(crate) enum RuleAction {
     /// Drops all packets, TCP and UDP, without notice.
     Drop,
     /// All TCP is dropped, UDP passes.
@@ -36,7 +36,7 @@ pub(crate) enum Effect {
 
 impl Rule {
     /// Makes a rule for each pair of an address in `from` and one in `to`.
-    pub(crate) fn between(from: &[Ipv4Addr], to: &[Ipv4Addr], effect: Effect) -> Vec<Self> {
+    pub(crate) fn between(from: &[Ipv4Addr], to: &[Ipv4Addr], effect: RuleAction) -> Vec<Self> {
         let pairs = from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to)));
         pairs.filter(|(from, to)| from != to).map(|(from, to)| Self { from, to, effect }).collect()
     }
@@ -44,10 +44,10 @@ impl Rule {
     /// Whether it drops every packet of this protocol between these addresses.
     pub(super) fn takes(&self, from: Ipv4Addr, to: Ipv4Addr, protocol: Option<Protocol>) -> bool {
         let drops = match self.effect {
-            Effect::Drop => true,
-            Effect::DropTcp => protocol == Some(Protocol::Tcp),
-            Effect::DropUdp => protocol == Some(Protocol::Udp),
-            Effect::ResetTcp | Effect::LoseUdp(_) | Effect::CountUdp => false,
+            RuleAction::Drop => true,
+            RuleAction::DropTcp => protocol == Some(Protocol::Tcp),
+            RuleAction::DropUdp => protocol == Some(Protocol::Udp),
+            RuleAction::ResetTcp | RuleAction::LoseUdp(_) | RuleAction::CountUdp => false,
         };
         drops && (self.from, self.to) == (from, to)
     }
@@ -55,16 +55,16 @@ impl Rule {
     fn arguments(&self) -> String {
         let (from, to) = (self.from, self.to);
         let effect = match self.effect {
-            Effect::Drop => "-j DROP".to_owned(),
-            Effect::DropTcp => "-p tcp -j DROP".to_owned(),
-            Effect::DropUdp => "-p udp -j DROP".to_owned(),
-            Effect::ResetTcp => "-p tcp -j REJECT --reject-with tcp-reset".to_owned(),
-            Effect::LoseUdp(percent) => format!(
+            RuleAction::Drop => "-j DROP".to_owned(),
+            RuleAction::DropTcp => "-p tcp -j DROP".to_owned(),
+            RuleAction::DropUdp => "-p udp -j DROP".to_owned(),
+            RuleAction::ResetTcp => "-p tcp -j REJECT --reject-with tcp-reset".to_owned(),
+            RuleAction::LoseUdp(percent) => format!(
                 "-p udp -m statistic --mode random --probability {}.{:02} -j DROP",
                 percent / 100,
                 percent % 100
             ),
-            Effect::CountUdp => "-p udp".to_owned(),
+            RuleAction::CountUdp => "-p udp".to_owned(),
         };
         format!("-A FORWARD -s {from}/32 -d {to}/32 {effect}")
     }
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn rules_are_for_ordered_pairs_of_two_nodes() {
-        let rules = Rule::between(&[A, B], &[B, C], Effect::Drop);
+        let rules = Rule::between(&[A, B], &[B, C], RuleAction::Drop);
         let pairs: Vec<_> = rules.iter().map(|rule| (rule.from, rule.to)).collect();
         assert_eq!(pairs, [(A, B), (A, C), (B, C)]);
     }
@@ -110,14 +110,14 @@ mod tests {
     fn the_script_replaces_the_whole_table() {
         let rule = |effect| Rule { from: A, to: B, effect };
         let rules = [
-            rule(Effect::Drop),
-            rule(Effect::DropTcp),
-            rule(Effect::DropUdp),
-            rule(Effect::ResetTcp),
-            rule(Effect::CountUdp),
-            rule(Effect::LoseUdp(60)),
-            rule(Effect::LoseUdp(5)),
-            rule(Effect::LoseUdp(100)),
+            rule(RuleAction::Drop),
+            rule(RuleAction::DropTcp),
+            rule(RuleAction::DropUdp),
+            rule(RuleAction::ResetTcp),
+            rule(RuleAction::CountUdp),
+            rule(RuleAction::LoseUdp(60)),
+            rule(RuleAction::LoseUdp(5)),
+            rule(RuleAction::LoseUdp(100)),
         ];
         let expected = "\
 *filter

@@ -16,43 +16,43 @@ use rustix::net::{RecvFlags, recv, sockopt};
 
 use super::{
     RawSocket, Rule,
-    impairment::{Handled, Impairment, Links},
+    impairment::{ImpairedLinks, Impairment, PacketStats},
     packet::Packet,
     tap::packet_socket,
 };
 use crate::exit::RunError;
 
 /// The size of the kernel's buffer for the switch, in bytes.
-const ROOM: usize = 16 << 20;
+const RECEIVE_BUFFER_BYTES: usize = 16 << 20;
 
 /// A running switch: one thread takes packets in, one sends them on when they are due.
 pub(super) struct Switch {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     threads: Vec<JoinHandle<()>>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct SharedState {
     is_on: AtomicBool,
     is_over: AtomicBool,
-    desk: Mutex<Desk>,
+    queue: Mutex<PacketQueue>,
     /// Something is due earlier than before, or it is over.
     news: Condvar,
 }
 
 /// The queue of delayed packets, with its counts.
 #[derive(Default)]
-struct Desk {
-    held: BinaryHeap<Reverse<Held>>,
+struct PacketQueue {
+    held: BinaryHeap<Reverse<DelayedPacket>>,
     /// How many packets were held so far.
     number: u64,
-    handled: Handled,
+    handled: PacketStats,
     /// The packets that these rules drop aren't sent on.
     cut: Vec<Rule>,
 }
 
 /// A delayed packet, ordered by its due time.
-struct Held {
+struct DelayedPacket {
     due: Instant,
     number: u64,
     came: Instant,
@@ -68,13 +68,13 @@ impl Switch {
     ) -> Result<Self, RunError> {
         let input = packet_socket()?;
         // Beyond the system's limit where that is allowed, else as far as it goes.
-        if crate::linux::force_receive_buffer(&input, ROOM).is_err() {
-            sockopt::set_socket_recv_buffer_size(&input, ROOM)
+        if crate::linux::force_receive_buffer(&input, RECEIVE_BUFFER_BYTES).is_err() {
+            sockopt::set_socket_recv_buffer_size(&input, RECEIVE_BUFFER_BYTES)
                 .map_err(|error| RunError::harness("room for packets")(error.into()))?;
         }
         let output = RawSocket::open()?;
-        let shared = Arc::<Shared>::default();
-        let links = Links::new(impairment, seed);
+        let shared = Arc::<SharedState>::default();
+        let links = ImpairedLinks::new(impairment, seed);
         let (taking, sending) = (Arc::clone(&shared), Arc::clone(&shared));
         let start = |name: &str, act: Box<dyn FnOnce() + Send>| {
             std::thread::Builder::new()
@@ -96,12 +96,12 @@ impl Switch {
 
     /// From now on it sends on no packet that these rules drop.
     pub(super) fn cut(&self, rules: Vec<Rule>) {
-        self.shared.desk().cut = rules;
+        self.shared.queue().cut = rules;
     }
 
     /// The counts so far.
-    pub(super) fn handled(&self) -> Handled {
-        self.shared.desk().handled.clone()
+    pub(super) fn handled(&self) -> PacketStats {
+        self.shared.queue().handled.clone()
     }
 }
 
@@ -109,7 +109,7 @@ impl Drop for Switch {
     /// Forwards the held packets at once.
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
-        drop(self.shared.desk());
+        drop(self.shared.queue());
         self.shared.news.notify_all();
         for thread in self.threads.drain(..) {
             drop(thread.join());
@@ -117,9 +117,9 @@ impl Drop for Switch {
     }
 }
 
-impl Shared {
-    fn desk(&self) -> MutexGuard<'_, Desk> {
-        self.desk.lock().expect("nobody panics under this lock")
+impl SharedState {
+    fn queue(&self) -> MutexGuard<'_, PacketQueue> {
+        self.queue.lock().expect("nobody panics under this lock")
     }
 
     fn is_over(&self) -> bool {
@@ -127,7 +127,7 @@ impl Shared {
     }
 }
 
-fn take(input: &OwnedFd, rules: &[Rule], mut links: Links, shared: &Shared) {
+fn take(input: &OwnedFd, rules: &[Rule], mut links: ImpairedLinks, shared: &SharedState) {
     let mut buffer = vec![0; 1 << 17];
     while !shared.is_over() {
         // Nothing came in time, or a signal did.
@@ -137,21 +137,21 @@ fn take(input: &OwnedFd, rules: &[Rule], mut links: Links, shared: &Shared) {
         let takes = |rule: &Rule| rule.takes(packet.from, packet.to, packet.protocol);
         if !shared.is_on.load(Ordering::Relaxed)
             || !rules.iter().any(takes)
-            || shared.desk().cut.iter().any(takes)
+            || shared.queue().cut.iter().any(takes)
         {
             continue;
         }
         let pieces = packet.finished();
-        let mut guard = shared.desk();
-        let desk = &mut *guard;
-        let first = desk.held.peek().map(|Reverse(held)| held.due);
+        let mut guard = shared.queue();
+        let queue = &mut *guard;
+        let first = queue.held.peek().map(|Reverse(held)| held.due);
         for (due, packet) in
-            pieces.into_iter().flat_map(|piece| links.decide(piece, came, &mut desk.handled))
+            pieces.into_iter().flat_map(|piece| links.decide(piece, came, &mut queue.handled))
         {
-            desk.number += 1;
-            desk.held.push(Reverse(Held { due, number: desk.number, came, packet }));
+            queue.number += 1;
+            queue.held.push(Reverse(DelayedPacket { due, number: queue.number, came, packet }));
         }
-        let is_earlier = desk.held.peek().map(|Reverse(held)| held.due) != first;
+        let is_earlier = queue.held.peek().map(|Reverse(held)| held.due) != first;
         drop(guard);
         if is_earlier {
             shared.news.notify_all();
@@ -159,45 +159,45 @@ fn take(input: &OwnedFd, rules: &[Rule], mut links: Links, shared: &Shared) {
     }
 }
 
-fn send(output: &RawSocket, shared: &Shared) {
-    let mut desk = shared.desk();
+fn send(output: &RawSocket, shared: &SharedState) {
+    let mut queue = shared.queue();
     loop {
         let now = Instant::now();
-        let wait = desk.held.peek().map(|Reverse(held)| held.due.saturating_duration_since(now));
-        desk = match wait {
+        let wait = queue.held.peek().map(|Reverse(held)| held.due.saturating_duration_since(now));
+        queue = match wait {
             Some(wait) if wait.is_zero() || shared.is_over() => {
-                let Reverse(held) = desk.held.pop().expect("it was looked at");
-                desk.handled.held.push(held.came.elapsed());
-                drop(desk);
+                let Reverse(held) = queue.held.pop().expect("it was looked at");
+                queue.handled.held.push(held.came.elapsed());
+                drop(queue);
                 // A link that is gone, with its node, is one that loses packets.
                 output.send_packet(held.packet.to, &held.packet.bytes);
-                shared.desk()
+                shared.queue()
             }
             None if shared.is_over() => return,
             wait => {
                 let wait = wait.unwrap_or(Duration::MAX);
-                shared.news.wait_timeout(desk, wait).expect("nobody panics under this lock").0
+                shared.news.wait_timeout(queue, wait).expect("nobody panics under this lock").0
             }
         };
     }
 }
 
-impl Ord for Held {
+impl Ord for DelayedPacket {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.due, self.number).cmp(&(other.due, other.number))
     }
 }
 
-impl PartialOrd for Held {
+impl PartialOrd for DelayedPacket {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Held {
+impl PartialEq for DelayedPacket {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Held {}
+impl Eq for DelayedPacket {}

@@ -21,11 +21,11 @@ const KEPT: usize = 512;
 /// How often to check for the end when nothing arrives.
 const WAIT: Duration = Duration::from_millis(100);
 
-type Kept = BTreeMap<Ipv4Addr, VecDeque<Datagram>>;
+type DatagramsBySender = BTreeMap<Ipv4Addr, VecDeque<Datagram>>;
 
 /// A running tap, which keeps what is sent to one UDP port.
 pub(crate) struct Tap {
-    kept: Arc<Mutex<Kept>>,
+    kept: Arc<Mutex<DatagramsBySender>>,
     _thread: BackgroundThread,
 }
 
@@ -33,7 +33,7 @@ impl Tap {
     /// Starts one in this process's network namespace.
     pub(crate) fn start(port: u16) -> Result<Self, RunError> {
         let socket = packet_socket()?;
-        let kept = Arc::<Mutex<Kept>>::default();
+        let kept = Arc::<Mutex<DatagramsBySender>>::default();
         let heard = Arc::clone(&kept);
         let listen = move |is_over: Arc<AtomicBool>| listen(&socket, port, &is_over, &heard);
         Ok(Self { kept, _thread: BackgroundThread::start("tap", listen)? })
@@ -55,7 +55,7 @@ pub(super) fn packet_socket() -> Result<OwnedFd, RunError> {
     Ok(socket)
 }
 
-fn listen(socket: &OwnedFd, port: u16, is_over: &AtomicBool, kept: &Mutex<Kept>) {
+fn listen(socket: &OwnedFd, port: u16, is_over: &AtomicBool, kept: &Mutex<DatagramsBySender>) {
     let mut buffer = vec![0; 65_536];
     while !is_over.load(Ordering::Relaxed) {
         // Nothing came in time, or a signal did.

@@ -19,7 +19,7 @@ use crate::{
         KeyAndShareTraffic, ProcessMonitor, StatusSampler, TrafficConfig, record_last_samples,
     },
     nemesis::Nemesis,
-    network::Way,
+    network::NetworkMode,
     recorder::Recorder,
     report::{Check, Results},
     setup::RunSetup,
@@ -66,7 +66,7 @@ pub(crate) struct KeysAndSharesArgs {
 
 /// The exit code.
 pub(crate) fn keys_and_shares(arguments: &KeysAndSharesArgs) -> Result<u8, RunError> {
-    let mut setup = RunSetup::begin("keys-and-shares", &arguments.cluster, Way::Loopback)?;
+    let mut setup = RunSetup::begin("keys-and-shares", &arguments.cluster, NetworkMode::Loopback)?;
     // Then the killed leaders start from snapshots, which must have the merged adds, periods and pauses.
     setup.plan.variables.extend(SMALL_SETTINGS);
     let results = play(&setup, &setup.folder, |cluster, recorder| {

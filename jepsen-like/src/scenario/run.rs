@@ -27,7 +27,7 @@ use crate::{
         TimeLimitMonitor, TrafficConfig, audit, record_last_samples, revocation,
     },
     nemesis::{self, FaultClass, FaultSelection, FaultSelector, Nemesis, damage_payloads},
-    network::{self, Way},
+    network::{self, NetworkMode},
     recorder::Recorder,
     report::Results,
     setup::{RunSetup, print_progress},
@@ -49,14 +49,21 @@ pub(crate) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
         return attached::run(arguments);
     }
     let arguments = &arguments.with_server()?;
-    let way = nemesis::network_mode(&arguments.faults, arguments.proxies)?;
+    let network_mode = nemesis::network_mode(&arguments.faults, arguments.proxies)?;
     let mut hardships = Hardships::choose(arguments);
-    if hardships.needs_mounts() && way != Way::Namespaces && !arguments.cluster.netns {
+    if hardships.needs_mounts()
+        && network_mode != NetworkMode::Namespaces
+        && !arguments.cluster.netns
+    {
         network::enter_mounts()?;
     }
-    let mut setup = RunSetup::begin("run", &arguments.cluster, way)?;
+    let mut setup = RunSetup::begin("run", &arguments.cluster, network_mode)?;
     hardships.add_to(&mut setup.plan, arguments, setup.seed);
-    let site = FaultSelector::new(setup.plan.nodes, setup.plan.way, arguments.test_build.is_some());
+    let site = FaultSelector::new(
+        setup.plan.nodes,
+        setup.plan.network_mode,
+        arguments.test_build.is_some(),
+    );
     let mut site = site.with_disks(hardships.has(Hardship::DiskLimit));
     let choice = if arguments.faults.is_empty() {
         site.choose(arguments.time, setup.seed)

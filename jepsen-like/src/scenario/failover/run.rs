@@ -18,7 +18,7 @@ use crate::{
         },
         command_workers,
     },
-    network::{Distance, Way},
+    network::{NetworkMode, RoundTripTimes},
     report::Results,
     scenario::play::{Stage, conclude, measure},
     setup::{RunSetup, print_progress},
@@ -49,7 +49,7 @@ pub(crate) fn matrix(arguments: &MatrixArgs) -> Result<u8, RunError> {
     matrix_apart(arguments, None)
 }
 
-fn matrix_apart(arguments: &MatrixArgs, distance: Option<Distance>) -> Result<u8, RunError> {
+fn matrix_apart(arguments: &MatrixArgs, distance: Option<RoundTripTimes>) -> Result<u8, RunError> {
     let MatrixArgs { cluster, load, trials, quick, gap_goal } = arguments;
     let row = |faults: &[_], target, load| Row::new(faults, target, load, *gap_goal);
     let of_nodes = [Target::Leader, Target::Follower].into_iter().flat_map(|target| {
@@ -65,13 +65,13 @@ fn matrix_apart(arguments: &MatrixArgs, distance: Option<Distance>) -> Result<u8
 /// Measures each row on a cluster of its own, and reports all rows together.
 fn run(
     arguments: &ClusterArgs,
-    distance: Option<Distance>,
+    distance: Option<RoundTripTimes>,
     rows: Vec<Row>,
     trials: u16,
 ) -> Result<u8, RunError> {
     let needs_hub = rows.iter().flat_map(|row| &row.faults).any(|f| f.is_of_the_network());
-    let way = if needs_hub { Way::Namespaces } else { Way::Loopback };
-    let setup = RunSetup::begin_apart("failover", arguments, way, distance)?;
+    let network_mode = if needs_hub { NetworkMode::Namespaces } else { NetworkMode::Loopback };
+    let setup = RunSetup::begin_apart("failover", arguments, network_mode, distance)?;
     let mut all = Results::default();
     for row in rows {
         let folder = format!("{}-{}-{}", row.fault_name(), target(row.target), row.load);

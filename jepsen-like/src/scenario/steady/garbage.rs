@@ -21,7 +21,7 @@ use crate::{
     measure::{as_number, percent},
     monitor::metrics,
     nemesis::{DatagramFlood, FloodConfig, FloodStats, ForgeryKind},
-    network::{Tap, Way},
+    network::{NetworkMode, Tap},
     report::Check,
     scenario::play::Stage,
 };
@@ -40,7 +40,7 @@ const RATE_MIN: f64 = 90.0;
 
 /// The exit code.
 pub(crate) fn garbage(arguments: &GarbageArgs) -> Result<u8, RunError> {
-    trouble("garbage", &arguments.cluster, Way::Namespaces, |cluster, stage| {
+    trouble("garbage", &arguments.cluster, NetworkMode::Namespaces, |cluster, stage| {
         run(cluster, stage, arguments)
     })
 }

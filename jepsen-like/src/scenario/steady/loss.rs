@@ -17,7 +17,7 @@ use crate::{
     exit::RunError,
     measure::{Distribution, as_number, percent},
     nemesis::{MemberFault, command_workers},
-    network::{Effect, Rule, Way},
+    network::{NetworkMode, Rule, RuleAction},
     report::Check,
     scenario::{
         failover::{Outcome, Setting, Trial, handover, prove_nothing},
@@ -40,7 +40,7 @@ const SHARE_OFF_MAX: f64 = 4.0;
 
 /// The exit code.
 pub(crate) fn loss(arguments: &LossArgs) -> Result<u8, RunError> {
-    trouble("loss", &arguments.cluster, Way::Namespaces, |cluster, stage| {
+    trouble("loss", &arguments.cluster, NetworkMode::Namespaces, |cluster, stage| {
         run(cluster, stage, arguments)
     })
 }
@@ -57,7 +57,7 @@ fn run(cluster: &mut Cluster, stage: &Stage, arguments: &LossArgs) -> Result<Pla
 
     let (from, begun) = (stage.recorder.now(), Instant::now());
     let all = cluster.addresses();
-    let rules = [Effect::CountUdp, Effect::LoseUdp(*udp)];
+    let rules = [RuleAction::CountUdp, RuleAction::LoseUdp(*udp)];
     cluster.network.set(rules.map(|effect| Rule::between(&all, &all, effect)).concat())?;
     leases.feed(cluster, stage.seed, *minutes)?;
     let handovers = kill_again_and_again(cluster, stage, begun + *minutes)?;
@@ -119,11 +119,11 @@ fn kill_again_and_again(
 /// Checks the share of datagrams that were lost.
 fn evidence(cluster: &Cluster, asked: u8) -> Result<Check, RunError> {
     let packets = cluster.network.packets()?;
-    let sum = |counted: fn(Effect) -> bool| -> u64 {
+    let sum = |counted: fn(RuleAction) -> bool| -> u64 {
         packets.iter().filter(|(rule, _)| counted(rule.effect)).map(|(_, packets)| packets).sum()
     };
-    let all = sum(|effect| effect == Effect::CountUdp);
-    let lost = sum(|effect| matches!(effect, Effect::LoseUdp(_)));
+    let all = sum(|effect| effect == RuleAction::CountUdp);
+    let lost = sum(|effect| matches!(effect, RuleAction::LoseUdp(_)));
     Ok(loss_check(all, lost, asked))
 }
 

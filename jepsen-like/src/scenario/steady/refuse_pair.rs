@@ -12,7 +12,7 @@ use super::{
 use crate::{
     cluster::{Cluster, FaultTarget},
     exit::RunError,
-    network::{Effect, Rule, Way},
+    network::{NetworkMode, Rule, RuleAction},
     report::Check,
 };
 
@@ -25,7 +25,7 @@ pub(crate) fn refuse_pair(arguments: &RefusePairArgs) -> Result<u8, RunError> {
     if common.nodes < 3 {
         return Err(RunError::Unable("needs at least 3 nodes".to_owned()));
     }
-    trouble("refuse-pair", common, Way::Namespaces, |cluster, stage| {
+    trouble("refuse-pair", common, NetworkMode::Namespaces, |cluster, stage| {
         let leader = cluster.wait_settled("the cluster is settled before the run")?;
         let pair = chosen(leader, cluster.nodes.len(), *of);
         let everyone: Vec<usize> = (0..cluster.nodes.len()).collect();
@@ -33,7 +33,7 @@ pub(crate) fn refuse_pair(arguments: &RefusePairArgs) -> Result<u8, RunError> {
         let from = stage.recorder.now();
         let [one, other] = pair.map(|index| [cluster.address_of(FaultTarget::Node(index))]);
         let rules = [(&one, &other), (&other, &one)];
-        let rules = rules.map(|(from, to)| Rule::between(from, to, Effect::ResetTcp));
+        let rules = rules.map(|(from, to)| Rule::between(from, to, RuleAction::ResetTcp));
         cluster.network.set(rules.concat())?;
         stage.last(*minutes, &traffic, || {});
         let until = stage.recorder.now();

@@ -8,7 +8,7 @@ use super::{
     stage::{Played, trouble_in},
     traffic::Traffic,
 };
-use crate::{exit::RunError, network::Way, report::Check, setup::RunSetup};
+use crate::{exit::RunError, network::NetworkMode, report::Check, setup::RunSetup};
 
 /// The interval of the writer whose latency is reported.
 const WRITE_EVERY: Duration = Duration::from_millis(5);
@@ -18,7 +18,7 @@ const READ_PAUSE: Duration = Duration::from_secs(1);
 /// The exit code.
 pub(crate) fn soak(arguments: &SoakArgs) -> Result<u8, RunError> {
     let SoakArgs { cluster: common, minutes, load, round_trip, burn } = arguments;
-    let setup = RunSetup::begin_apart("soak", common, Way::Loopback, *round_trip)?;
+    let setup = RunSetup::begin_apart("soak", common, NetworkMode::Loopback, *round_trip)?;
     trouble_in(&setup, "soak", common, |cluster, stage| {
         let leader = cluster.wait_settled("the cluster is settled before the run")?;
         // Through a follower, so that the latency includes the way to the leader.

@@ -9,7 +9,7 @@ use crate::{
     arguments::ClusterArgs,
     cluster::Cluster,
     exit::RunError,
-    network::Way,
+    network::NetworkMode,
     report::{Check, Results},
     scenario::play::{Stage, conclude, measure},
     setup::{RunSetup, print_progress},
@@ -36,10 +36,10 @@ pub(super) struct Played {
 pub(super) fn trouble(
     verb: &str,
     arguments: &ClusterArgs,
-    way: Way,
+    network_mode: NetworkMode,
     act: impl FnOnce(&mut Cluster, &Stage) -> Result<Played, RunError>,
 ) -> Result<u8, RunError> {
-    trouble_in(&RunSetup::begin(verb, arguments, way)?, verb, arguments, act)
+    trouble_in(&RunSetup::begin(verb, arguments, network_mode)?, verb, arguments, act)
 }
 
 /// Like [`trouble`], in a run that has begun.

@@ -9,7 +9,7 @@ use crate::{
     client::ClientPool,
     exit::RunError,
     nemesis::{self, FaultClass},
-    network::Way,
+    network::NetworkMode,
 };
 
 const STEPS: &str = "\
@@ -96,9 +96,13 @@ impl UpgradeArgs {
     }
 
     /// The network that these faults need.
-    pub(super) fn way(&self) -> Result<Way, RunError> {
+    pub(super) fn network_mode(&self) -> Result<NetworkMode, RunError> {
         let classes = self.classes()?;
-        if classes.is_empty() { Ok(Way::Loopback) } else { nemesis::network_mode(&classes, false) }
+        if classes.is_empty() {
+            Ok(NetworkMode::Loopback)
+        } else {
+            nemesis::network_mode(&classes, false)
+        }
     }
 
     /// The cluster before the upgrade.

@@ -40,13 +40,13 @@ const HELD: Duration = Duration::from_secs(6);
 
 /// The exit code.
 pub(crate) fn upgrade(arguments: &UpgradeArgs) -> Result<u8, RunError> {
-    let setup = RunSetup::begin("upgrade", &arguments.cluster_on_old(), arguments.way()?)?;
+    let setup = RunSetup::begin("upgrade", &arguments.cluster_on_old(), arguments.network_mode()?)?;
     let new = Build { word: "NEW", binary: ServerBinary::find(Some(&arguments.to))? };
     let old = Build { word: "OLD", binary: setup.plan.binary.clone() };
     for Build { word, binary } in [&old, &new] {
         print_progress(&format!("{word} is {}: {}", binary.path.display(), binary.version));
     }
-    let mut site = FaultSelector::new(setup.plan.nodes, setup.plan.way, false);
+    let mut site = FaultSelector::new(setup.plan.nodes, setup.plan.network_mode, false);
     let choice = site.choose_named(&arguments.classes()?)?;
     let results = play(&setup, &setup.folder, |cluster, recorder| {
         let results = work(cluster, recorder, (arguments, &choice), (&old, &new), setup.seed)?;

@@ -2,12 +2,12 @@
 
 use std::io;
 
-use super::{Handled, Hub, Impairment, Proxies, Rule};
+use super::{Hub, Impairment, PacketStats, Proxies, Rule};
 use crate::exit::RunError;
 
 /// How the nodes of a run are connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum NetworkMode {
     /// The loopback interface, without network faults.
     Loopback,
     /// Each has a network namespace of its own, and the hub is between them.
@@ -24,11 +24,11 @@ pub(crate) enum Network {
 }
 
 impl Network {
-    pub(crate) fn new(way: Way) -> Result<Self, RunError> {
-        Ok(match way {
-            Way::Loopback => Self::Loopback,
-            Way::Namespaces => Self::Hub(Hub::new()),
-            Way::Proxies => Self::Proxies(Proxies::start()?),
+    pub(crate) fn new(network_mode: NetworkMode) -> Result<Self, RunError> {
+        Ok(match network_mode {
+            NetworkMode::Loopback => Self::Loopback,
+            NetworkMode::Namespaces => Self::Hub(Hub::new()),
+            NetworkMode::Proxies => Self::Proxies(Proxies::start()?),
         })
     }
 
@@ -63,10 +63,10 @@ impl Network {
     }
 
     /// The counts of packets on impaired links.
-    pub(crate) fn handled(&self) -> Handled {
+    pub(crate) fn handled(&self) -> PacketStats {
         match self {
             Self::Hub(hub) => hub.handled(),
-            Self::Loopback | Self::Proxies(_) => Handled::default(),
+            Self::Loopback | Self::Proxies(_) => PacketStats::default(),
         }
     }
 

@@ -2,21 +2,21 @@
 
 use std::{fmt, net::Ipv4Addr, str::FromStr, time::Duration};
 
-use super::{Effect, Impairment, Rule};
+use super::{Impairment, Rule, RuleAction};
 
 /// The longest round trip that can be asked for, ms.
 const ROUND_TRIP_MS_MAX: u32 = 400;
 
 /// The round trips between the nodes. Each packet takes up to a fifth longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Distance {
+pub(crate) struct RoundTripTimes {
     /// Between all nodes but the last, ms.
     near_ms: u32,
     /// Between the last node and the others, ms.
     far_ms: u32,
 }
 
-impl Distance {
+impl RoundTripTimes {
     /// The longest round trip.
     pub(crate) fn longest(self) -> Duration {
         Duration::from_millis(self.near_ms.max(self.far_ms).into())
@@ -25,7 +25,7 @@ impl Distance {
     /// The links between nodes with these addresses, as rules that would drop their packets, and the delay of each group.
     pub(super) fn links(self, nodes: &[Ipv4Addr]) -> [(Vec<Rule>, Impairment); 2] {
         let (near, far) = nodes.split_at(nodes.len().saturating_sub(1));
-        let between = |from, to| Rule::between(from, to, Effect::Drop);
+        let between = |from, to| Rule::between(from, to, RuleAction::Drop);
         let delayed = |round_trip_ms: u32| {
             let one_way = Duration::from_millis(round_trip_ms.into()) / 2;
             Impairment { late: [one_way, one_way * 6 / 5], ..Impairment::default() }
@@ -37,7 +37,7 @@ impl Distance {
     }
 }
 
-impl FromStr for Distance {
+impl FromStr for RoundTripTimes {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -53,7 +53,7 @@ impl FromStr for Distance {
     }
 }
 
-impl fmt::Display for Distance {
+impl fmt::Display for RoundTripTimes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "round trips of {} ms", self.near_ms)?;
         if self.far_ms != self.near_ms {
@@ -70,12 +70,15 @@ mod tests {
     #[test]
     fn the_second_number_is_for_the_links_of_the_last_node() {
         let nodes = [1, 2, 3].map(|number| Ipv4Addr::new(10, 77, number, 1));
-        let [(near, short), (far, long)] = "2,80ms".parse::<Distance>().unwrap().links(&nodes);
+        let [(near, short), (far, long)] =
+            "2,80ms".parse::<RoundTripTimes>().unwrap().links(&nodes);
         assert_eq!((near.len(), far.len()), (2, 4));
         assert!(far.iter().all(|rule| [rule.from, rule.to].contains(&nodes[2])));
         assert_eq!(short.late[0], Duration::from_millis(1));
         assert_eq!(long.late, [40, 48].map(Duration::from_millis));
-        assert_eq!("80".parse(), Ok(Distance { near_ms: 80, far_ms: 80 }));
-        assert!(["", "-1", "401", "1,2,3"].iter().all(|text| text.parse::<Distance>().is_err()));
+        assert_eq!("80".parse(), Ok(RoundTripTimes { near_ms: 80, far_ms: 80 }));
+        assert!(
+            ["", "-1", "401", "1,2,3"].iter().all(|text| text.parse::<RoundTripTimes>().is_err())
+        );
     }
 }
