@@ -8,7 +8,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::list::{Host, Mutant};
+use super::list::{BugLocation, Mutant};
 use crate::{exit::RunError, setup::print_progress};
 
 /// The variable that names the planted bug of the servers, and the one that names the harness's.
@@ -20,7 +20,7 @@ const SMALL: [&str; 3] =
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Ended {
+pub(super) struct RunResult {
     pub(super) code: Option<i32>,
     /// The broken promises, or the reason for an unknown result.
     pub(super) why: String,
@@ -32,7 +32,7 @@ pub(super) fn attempt(
     is_planted: bool,
     seed: u64,
     test_build: &Path,
-) -> Result<Ended, RunError> {
+) -> Result<RunResult, RunError> {
     let store = tempfile::tempdir().map_err(RunError::harness("a folder for a run"))?;
     let program = std::env::current_exe().map_err(RunError::harness("own path"))?;
     let mut command = Command::new(program);
@@ -57,8 +57,8 @@ pub(super) fn attempt(
         .stdin(Stdio::null());
     if is_planted {
         let variable = match mutant.host {
-            Host::Server => SERVER_VARIABLE,
-            Host::Harness => HARNESS_VARIABLE,
+            BugLocation::Server => SERVER_VARIABLE,
+            BugLocation::Harness => HARNESS_VARIABLE,
         };
         command.env(variable, mutant.name);
     }
@@ -66,7 +66,8 @@ pub(super) fn attempt(
     let report = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
     let complaints = String::from_utf8_lossy(&output.stderr);
     let panic = panic_in(store.path());
-    let why = panic.or_else(|| accusers(&report)).unwrap_or_else(|| complaint(&complaints));
+    let why =
+        panic.or_else(|| violated_promises(&report)).unwrap_or_else(|| last_error(&complaints));
     if !is_planted && !output.status.success() {
         print_progress(&format!(
             "without {}: {why}; kept: {}",
@@ -74,11 +75,11 @@ pub(super) fn attempt(
             store.keep().display()
         ));
     }
-    Ok(Ended { code: output.status.code(), why })
+    Ok(RunResult { code: output.status.code(), why })
 }
 
 /// The broken promises in a report, or else those that weren't tested.
-fn accusers(report: &Value) -> Option<String> {
+fn violated_promises(report: &Value) -> Option<String> {
     let items = |list: &str| report[list].as_array().into_iter().flatten();
     let promises = |verdict: &str| -> Vec<String> {
         let such = items("promises").filter(|promise| promise["verdict"] == verdict);
@@ -113,7 +114,7 @@ fn panic_in(store: &Path) -> Option<String> {
 }
 
 /// The last thing that a run without a report complained of.
-fn complaint(complaints: &str) -> String {
+fn last_error(complaints: &str) -> String {
     let mut lines = complaints.lines().filter(|line| !line.starts_with(' '));
     let about = lines.clone().find(|line| line.starts_with("not within"));
     shortened(about.or_else(|| lines.next_back()).unwrap_or_default())
@@ -144,17 +145,17 @@ mod tests {
             "faults": [{"misbehaved": true, "note": "it goes on\nand on"}],
             "classes": {"kill": [2, 0]},
         });
-        assert_eq!(accusers(&report).unwrap(), "S1, it goes on");
+        assert_eq!(violated_promises(&report).unwrap(), "S1, it goes on");
         let report =
             json!({"promises": [{"id": "S4", "verdict": "unknown"}], "classes": {"kill": [2, 0]}});
-        assert_eq!(accusers(&report).unwrap(), "not tested: S4, no kill in force");
-        assert_eq!(accusers(&json!({"promises": [{"id": "S4", "verdict": "met"}]})), None);
+        assert_eq!(violated_promises(&report).unwrap(), "not tested: S4, no kill in force");
+        assert_eq!(violated_promises(&json!({"promises": [{"id": "S4", "verdict": "met"}]})), None);
     }
 
     #[test]
     fn a_run_without_a_report_is_told_by_its_complaint() {
         let complaints = "seed 3\nnot within 60 s: all nodes are ready\nn1:\n  a line of its log";
-        assert_eq!(complaint(complaints), "not within 60 s: all nodes are ready");
-        assert_eq!(complaint("first\nlast"), "last");
+        assert_eq!(last_error(complaints), "not within 60 s: all nodes are ready");
+        assert_eq!(last_error("first\nlast"), "last");
     }
 }

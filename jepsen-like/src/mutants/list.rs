@@ -6,7 +6,7 @@ pub(super) struct Mutant {
     pub(super) name: &'static str,
     /// The bug in words.
     pub(super) planted: &'static str,
-    pub(super) host: Host,
+    pub(super) host: BugLocation,
     pub(super) faults: &'static str,
     pub(super) workload: &'static str,
     /// Additional flags for its nodes.
@@ -17,7 +17,7 @@ pub(super) struct Mutant {
 
 /// Where a bug is planted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Host {
+pub(super) enum BugLocation {
     /// In every node: a promise must be broken.
     Server,
     /// In the harness: the result must be unknown.
@@ -70,7 +70,15 @@ const fn server(
     faults: &'static str,
     workload: &'static str,
 ) -> Mutant {
-    Mutant { name, planted, host: Host::Server, faults, workload, serve_flags: &[], seconds: 15 }
+    Mutant {
+        name,
+        planted,
+        host: BugLocation::Server,
+        faults,
+        workload,
+        serve_flags: &[],
+        seconds: 15,
+    }
 }
 
 /// Nodes have to die after the first snapshot, which comes after some ten seconds.
@@ -84,5 +92,5 @@ const fn in_snapshots(
 }
 
 const fn harness(name: &'static str, planted: &'static str, faults: &'static str) -> Mutant {
-    Mutant { host: Host::Harness, ..server(name, planted, faults, "mixed") }
+    Mutant { host: BugLocation::Harness, ..server(name, planted, faults, "mixed") }
 }

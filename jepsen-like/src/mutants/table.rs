@@ -8,8 +8,8 @@ use std::{
 
 use super::{
     MutantsArgs,
-    attempt::{Ended, attempt},
-    list::{Host, MUTANTS, Mutant},
+    attempt::{RunResult, attempt},
+    list::{BugLocation, MUTANTS, Mutant},
 };
 use crate::{
     cluster::ServerBinary,
@@ -32,9 +32,9 @@ pub(crate) fn mutants(arguments: &MutantsArgs) -> Result<u8, RunError> {
     let share = arguments.budget / u32::try_from(chosen.len()).expect("they are few");
     let columns = ["mutant", "planted", "caught by", "seed", "seconds", "the seed without it"];
     let (mut table, mut code) = (Table::of(&columns), exit::VALID);
-    let mut controls = Controls::new();
+    let mut controls = ControlRuns::new();
     for mutant in chosen {
-        let row = Row::of(mutant, arguments.seed, share, &test_build, &mut controls)?;
+        let row = MutantResult::of(mutant, arguments.seed, share, &test_build, &mut controls)?;
         print_progress(&format!(
             "{}: {} (seed {}, {} s)",
             mutant.name,
@@ -75,32 +75,33 @@ fn chosen(arguments: &MutantsArgs) -> Result<Vec<&'static Mutant>, RunError> {
 }
 
 /// The results of runs without a bug, by faults, workload, flags, length and seed. Several bugs may share one.
-type Controls = BTreeMap<(&'static str, &'static str, &'static [&'static str], u32, u64), Ended>;
+type ControlRuns =
+    BTreeMap<(&'static str, &'static str, &'static [&'static str], u32, u64), RunResult>;
 
 /// The result for one bug.
-struct Row {
+struct MutantResult {
     /// The run that caught it, if any.
-    caught: Option<Ended>,
+    caught: Option<RunResult>,
     /// The last seed that was tried.
     seed: u64,
     took: Duration,
     /// The run of the same seed without the bug.
-    control: Option<Ended>,
+    control: Option<RunResult>,
 }
 
-impl Row {
+impl MutantResult {
     /// Tries seeds until one catches it, or its share of the time is over.
     fn of(
         mutant: &Mutant,
         first: u64,
         share: Duration,
         test_build: &Path,
-        controls: &mut Controls,
+        controls: &mut ControlRuns,
     ) -> Result<Self, RunError> {
         let begun = Instant::now();
         let expected = i32::from(match mutant.host {
-            Host::Server => exit::VIOLATED,
-            Host::Harness => exit::UNKNOWN,
+            BugLocation::Server => exit::VIOLATED,
+            BugLocation::Harness => exit::UNKNOWN,
         });
         let mut seed = first;
         loop {
@@ -133,9 +134,9 @@ impl Row {
     fn without(&self) -> String {
         match &self.control {
             None => "–".to_owned(),
-            Some(Ended { code: Some(0), .. }) => "valid".to_owned(),
-            Some(Ended { code, why }) if *code == Some(i32::from(exit::UNKNOWN)) => why.clone(),
-            Some(Ended { why, .. }) => format!("violated: {why}"),
+            Some(RunResult { code: Some(0), .. }) => "valid".to_owned(),
+            Some(RunResult { code, why }) if *code == Some(i32::from(exit::UNKNOWN)) => why.clone(),
+            Some(RunResult { why, .. }) => format!("violated: {why}"),
         }
     }
 

@@ -6,7 +6,8 @@ use jepsen_like::watch::{Fault, Record, is_change};
 
 use super::{FaultClass, FaultEvidence, FaultParams, StartedFault, leader};
 use crate::{
-    cluster::Cluster, exit::RunError, recorder::Recorder, report::Happened, setup::print_progress,
+    cluster::Cluster, exit::RunError, recorder::Recorder, report::FaultReport,
+    setup::print_progress,
 };
 use jepsen_like::random::SeededRng;
 
@@ -26,7 +27,7 @@ pub(crate) struct Nemesis<'a> {
     left: Vec<FaultClass>,
     /// A fault that left no evidence, and comes next.
     again: Option<PlannedFault>,
-    pub(crate) happened: Vec<Happened>,
+    pub(crate) happened: Vec<FaultReport>,
 }
 
 /// The choices for one fault.
@@ -118,7 +119,7 @@ impl<'a> Nemesis<'a> {
 
     /// Keeps what is over, in the history and for the report.
     pub(crate) fn keep(&mut self, fault: Fault, evidence: FaultEvidence) {
-        let happened = Happened::from(&fault).with(evidence);
+        let happened = FaultReport::from(&fault).with(evidence);
         let fault = Fault { in_force: happened.in_force, ..fault };
         if self.is_verbose && !is_change(&happened.class) {
             print_progress(&format!("  {happened}"));

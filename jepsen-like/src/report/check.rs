@@ -8,7 +8,7 @@ use crate::{measure::as_number, verdict::Verdict};
 
 /// A line of a scenario's table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Check {
+pub(crate) struct GoalCheck {
     pub(crate) what: String,
     /// The result as a number, if it is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -21,9 +21,13 @@ pub(crate) struct Check {
     pub(crate) verdict: Verdict,
 }
 
-impl Check {
+impl GoalCheck {
     /// A measurement without a goal.
-    pub(crate) fn figure(what: impl Into<String>, value: f64, seen: impl fmt::Display) -> Self {
+    pub(crate) fn measurement(
+        what: impl Into<String>,
+        value: f64,
+        seen: impl fmt::Display,
+    ) -> Self {
         Self { asked: None, value: Some(value), ..Self::must(what, seen, "", true) }
     }
 
@@ -63,7 +67,7 @@ impl Check {
     }
 
     /// Replaces the result in words.
-    pub(crate) fn told(self, seen: impl fmt::Display) -> Self {
+    pub(crate) fn detail(self, seen: impl fmt::Display) -> Self {
         Self { seen: seen.to_string(), ..self }
     }
 
@@ -79,14 +83,14 @@ mod tests {
 
     #[test]
     fn a_bound_is_met_up_to_itself() {
-        assert_eq!(Check::at_most("elections", 1, 1).verdict, Verdict::Met);
-        assert_eq!(Check::at_most("elections", 2, 1).verdict, Verdict::Missed);
+        assert_eq!(GoalCheck::at_most("elections", 1, 1).verdict, Verdict::Met);
+        assert_eq!(GoalCheck::at_most("elections", 2, 1).verdict, Verdict::Missed);
     }
 
     #[test]
     fn what_was_not_put_to_the_test_is_unknown_unless_it_is_broken() {
-        assert_eq!(Check::evidence("packets", 0, "> 0", false).verdict, Verdict::Unknown);
-        let check = |count, is_tested| Check::at_most("changes", count, 0).if_tested(is_tested);
+        assert_eq!(GoalCheck::evidence("packets", 0, "> 0", false).verdict, Verdict::Unknown);
+        let check = |count, is_tested| GoalCheck::at_most("changes", count, 0).if_tested(is_tested);
         assert_eq!(check(0, true).verdict, Verdict::Met);
         assert_eq!(check(0, false).verdict, Verdict::Unknown);
         assert_eq!(check(1, false).verdict, Verdict::Missed);

@@ -11,8 +11,8 @@ use jepsen_like::judge_history;
 
 use super::{
     count, page,
-    results::{Promise, Results, VERSION},
-    trace::{self, Trace},
+    results::{PromiseReport, Results, VERSION},
+    trace::{self, HistorySummary},
     violation,
 };
 use crate::{
@@ -49,7 +49,7 @@ pub(crate) fn report(path: &Path) -> Result<u8, RunError> {
         serde_json::from_str(&text).map_err(named(&stored))?
     } else {
         let findings = judge_history(open(&history)?).map_err(named(&history))?;
-        let promises = findings.iter().map(Promise::from).collect();
+        let promises = findings.iter().map(PromiseReport::from).collect();
         let results = Results { promises, ..Results::default() };
         Results { verdict: results.judged(), ..results }
     };
@@ -60,14 +60,19 @@ pub(crate) fn report(path: &Path) -> Result<u8, RunError> {
 }
 
 /// Adds to the results what only the history has.
-fn complete(results: &mut Results, history: &Path) -> Result<Trace, RunError> {
+fn complete(results: &mut Results, history: &Path) -> Result<HistorySummary, RunError> {
     let trace = trace::read(open(history)?).map_err(named(history))?;
     results.version = VERSION;
     count::add(results, &trace);
     Ok(trace)
 }
 
-fn draw(history: &Path, results: &Results, trace: &Trace, file: &Path) -> Result<(), RunError> {
+fn draw(
+    history: &Path,
+    results: &Results,
+    trace: &HistorySummary,
+    file: &Path,
+) -> Result<(), RunError> {
     let broken = results.promises.iter().filter(|promise| promise.verdict == Verdict::Missed);
     let draw =
         |promise| violation::draw(promise, &results.faults, open(history)?).map_err(named(history));

@@ -11,17 +11,17 @@ use jepsen_like::{
 };
 
 use super::{
-    results::{Happened, Operations, Results},
-    trace::{Operation, Outcome, Trace},
+    results::{FaultReport, OperationStats, Results},
+    trace::{HistorySummary, Operation, Outcome},
 };
 use crate::measure::{Distribution, as_number, in_ms, percent};
 
 /// Adds the counts to the results.
-pub(super) fn add(results: &mut Results, trace: &Trace) {
+pub(super) fn add(results: &mut Results, trace: &HistorySummary) {
     let operations = &trace.operations;
     results.leaders.clone_from(&trace.leaders);
     if results.faults.is_empty() {
-        results.faults = trace.faults.iter().map(Happened::from).collect();
+        results.faults = trace.faults.iter().map(FaultReport::from).collect();
     }
     let functions: BTreeSet<OperationKind> =
         operations.iter().map(|operation| operation.f).collect();
@@ -51,12 +51,12 @@ fn sent_in<'a>(operations: &'a [Operation], periods: &[(f64, f64)]) -> Vec<&'a O
     operations.iter().filter(|operation| is_in(operation.sent)).collect()
 }
 
-fn ends(operations: &[&Operation]) -> Operations {
+fn ends(operations: &[&Operation]) -> OperationStats {
     let ok = operations.iter().filter(|operation| operation.outcome == Outcome::Ok);
     let took = ok.map(|operation| Duration::from_secs_f64(operation.took().max(0.0) / 1_000.0));
     let took: Distribution = took.collect();
     let ms = |time: Option<Duration>| time.map_or(0.0, |time| time.as_secs_f64() * 1_000.0);
-    Operations {
+    OperationStats {
         ok: count(operations, Outcome::Ok),
         fail: count(operations, Outcome::Refused) + count(operations, Outcome::Failed),
         info: count(operations, Outcome::Unknown),
@@ -67,7 +67,7 @@ fn ends(operations: &[&Operation]) -> Operations {
 }
 
 /// How the operations ended that clients sent under each class of faults.
-fn add_to_gaps(results: &mut Results, trace: &Trace) {
+fn add_to_gaps(results: &mut Results, trace: &HistorySummary) {
     for gap in &mut results.gaps {
         let is_of_row = |fault: &&jepsen_like::watch::Fault| {
             (fault.in_force, &fault.class, fault.hits_leader)
@@ -101,7 +101,7 @@ fn add_to_steps(results: &mut Results, operations: &[Operation]) {
 }
 
 /// Counts everything that the run could test. 0: it tested nothing of this kind.
-fn coverage(results: &Results, trace: &Trace) -> BTreeMap<String, u64> {
+fn coverage(results: &Results, trace: &HistorySummary) -> BTreeMap<String, u64> {
     let classes = results.classes.iter();
     let classes = classes.map(|(class, [_, count])| (format!("fault in force: {class}"), *count));
     let operations = results.operations.iter();
@@ -130,7 +130,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::report::results::{Gap, Reign, Step};
+    use crate::report::results::{LeaderTerm, StepReport, WriteGapStats};
 
     fn one(f: OperationKind, outcome: Outcome, sent: f64, ended: f64) -> Operation {
         Operation { f, outcome, sent, ended }
@@ -149,7 +149,7 @@ mod tests {
     // sent meanwhile, whenever it ended, and what the rules refuse is no failure of the cluster.
     #[test]
     fn a_row_counts_what_was_sent_under_its_own_faults() {
-        let row = |hits_leader: bool| -> Gap {
+        let row = |hits_leader: bool| -> WriteGapStats {
             let row = json!({
                 "fault": "kill", "hits_leader": hits_leader, "times": 1, "recovery_max_ms": 0.0,
             });
@@ -167,8 +167,9 @@ mod tests {
         ];
         let faults = vec![fault(true, 100), fault(false, 300)];
         let mut results = Results { gaps: vec![row(true), row(false)], ..Results::default() };
-        add(&mut results, &Trace { operations, faults, leaders: vec![] });
-        let shares = |gap: &Gap| (gap.operations, gap.failed_percent, gap.indeterminate_percent);
+        add(&mut results, &HistorySummary { operations, faults, leaders: vec![] });
+        let shares =
+            |gap: &WriteGapStats| (gap.operations, gap.failed_percent, gap.indeterminate_percent);
         assert_eq!(shares(&results.gaps[0]), (4, 25.0, 25.0));
         assert_eq!(shares(&results.gaps[1]), (1, 0.0, 0.0));
         let add = &results.operations["add"];
@@ -187,7 +188,8 @@ mod tests {
             one(OperationKind::Cancel, Outcome::Refused, 600.0, 610.0),
             one(OperationKind::Add, Outcome::Ok, 950.0, 960.0),
         ];
-        let step = Step { from_ms: 100, until_ms: 900, has_clients: true, ..Step::default() };
+        let step =
+            StepReport { from_ms: 100, until_ms: 900, has_clients: true, ..StepReport::default() };
         let mut results = Results { steps: vec![step], ..Results::default() };
         add_to_steps(&mut results, &operations);
         let step = &results.steps[0];
@@ -199,7 +201,7 @@ mod tests {
     // hit a leader, and one operation under way; a class that was never in force stands there with 0.
     #[test]
     fn what_happened_is_counted_and_what_did_not_is_named() {
-        let reign = |term, leader: &str, from_ms, until_ms| Reign {
+        let reign = |term, leader: &str, from_ms, until_ms| LeaderTerm {
             term,
             leader: leader.to_owned(),
             from_ms,
@@ -215,7 +217,7 @@ mod tests {
         ];
         let leaders = vec![reign(1, "n1", 0, 990), reign(2, "n2", 1_300, 9_000)];
         let faults = vec![fault(true, 0), fault(false, 0)];
-        add(&mut results, &Trace { operations, leaders, faults });
+        add(&mut results, &HistorySummary { operations, leaders, faults });
         let coverage = &results.coverage;
         assert_eq!(coverage["fault that hit the leader"], 1);
         assert_eq!(coverage["change of leader"], 1);

@@ -21,7 +21,7 @@ mod timeline;
 mod trace;
 mod violation;
 
-pub(crate) use check::Check;
+pub(crate) use check::GoalCheck;
 pub(crate) use command::{HISTORY, PAGE, report, write};
-pub(crate) use results::{COMMAND, Condition, Happened, Results, Step};
+pub(crate) use results::{COMMAND, ConditionCount, FaultReport, Results, StepReport};
 pub(crate) use text::text;

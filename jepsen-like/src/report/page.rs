@@ -3,7 +3,7 @@
 use super::{
     html::{each, escape, section, table},
     numbers::grouped,
-    results::{Promise, Results},
+    results::{PromiseReport, Results},
     tables,
     text::word,
     timeline,
@@ -25,7 +25,7 @@ pub(super) fn page(results: &Results, operations: &[Operation], violations: &[St
         format!(r#"<p class="{class}">{}</p>"#, escape(fault))
     });
     let sections = [
-        ("Results", figures(results)),
+        ("Results", measurements(results)),
         ("Timeline", timeline::draw(results, operations)),
         ("Clients under each class of faults", table(&tables::gaps(results))),
         ("Promises", promises(results)),
@@ -46,7 +46,7 @@ pub(super) fn page(results: &Results, operations: &[Operation], violations: &[St
 /// The run in a line.
 pub(super) fn headline(results: &Results) -> String {
     let valid = results.promises.iter().filter(|promise| promise.verdict == Verdict::Met).count();
-    let subject = if results.has_figures() {
+    let subject = if results.has_measurements() {
         results.name.clone()
     } else {
         format!("{valid} of {} promises held", results.promises.len())
@@ -83,7 +83,7 @@ fn head(results: &Results) -> String {
 
 fn violations(results: &Results, pictures: &[String]) -> String {
     let broken = results.promises.iter().filter(|promise| promise.verdict == Verdict::Missed);
-    each(broken.zip(pictures), |(Promise { id, sentence, why, .. }, picture)| {
+    each(broken.zip(pictures), |(PromiseReport { id, sentence, why, .. }, picture)| {
         let [id, sentence, why] = [id, sentence, why].map(escape);
         format!(
             r#"<section class="broken"><h2>{id} broken: {sentence}</h2><p>{why}.</p>{picture}</section>"#
@@ -92,14 +92,14 @@ fn violations(results: &Results, pictures: &[String]) -> String {
 }
 
 /// The measurements of a scenario that measures, and the steps of an upgrade.
-fn figures(results: &Results) -> String {
-    let tables = each(tables::figures(results), |figures| table(&figures));
+fn measurements(results: &Results) -> String {
+    let tables = each(tables::measurements(results), |measurements| table(&measurements));
     tables + &each(scenario::notes(&results.rows), |note| format!("<p>{}</p>", escape(note)))
 }
 
 fn promises(results: &Results) -> String {
     let rows = each(&results.promises, |promise| {
-        let Promise { id, verdict, sentence, why, counts, .. } = promise;
+        let PromiseReport { id, verdict, sentence, why, counts, .. } = promise;
         let reason = if why.is_empty() { String::new() } else { format!(": {why}") };
         let [id, reason] = [id, &format!("{sentence}{reason}")].map(escape);
         let counts = counts.iter();
@@ -138,8 +138,8 @@ mod tests {
 
     use super::*;
     use crate::report::{
-        Happened, Step,
-        results::{Operations, Reign},
+        FaultReport, StepReport,
+        results::{LeaderTerm, OperationStats},
         trace::Outcome,
         violation,
     };
@@ -154,7 +154,7 @@ mod tests {
             "args": {"payload": evil},
         })
         .to_string();
-        let promise = Promise {
+        let promise = PromiseReport {
             id: evil.clone(),
             verdict: Verdict::Missed,
             sentence: evil.clone(),
@@ -163,13 +163,13 @@ mod tests {
             finding: evil.clone(),
             witness: vec![serde_json::from_str(&history).unwrap()],
         };
-        let fault = Happened {
+        let fault = FaultReport {
             class: evil.clone(),
             nodes: vec![evil.clone()],
             until_ms: 9,
             in_force: true,
             note: Some(evil.clone()),
-            ..Happened::default()
+            ..FaultReport::default()
         };
         let faults = vec![fault];
         let picture = violation::draw(&promise, &faults, history.as_bytes()).unwrap();
@@ -177,9 +177,13 @@ mod tests {
             name: evil.clone(),
             promises: vec![promise],
             faults,
-            steps: vec![Step { name: evil.clone(), note: evil.clone(), ..Step::default() }],
-            leaders: vec![Reign { term: 1, leader: evil.clone(), from_ms: 0, until_ms: 90 }],
-            operations: [(evil.clone(), Operations::default())].into(),
+            steps: vec![StepReport {
+                name: evil.clone(),
+                note: evil.clone(),
+                ..StepReport::default()
+            }],
+            leaders: vec![LeaderTerm { term: 1, leader: evil.clone(), from_ms: 0, until_ms: 90 }],
+            operations: [(evil.clone(), OperationStats::default())].into(),
             coverage: [(evil.clone(), 0), (format!("{evil}2"), 2)].into(),
             ..Results::default()
         };

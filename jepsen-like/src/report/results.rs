@@ -11,7 +11,7 @@ use jepsen_like::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::check::Check;
+use super::check::GoalCheck;
 use crate::{
     exit::RunError,
     measure::as_number,
@@ -39,12 +39,12 @@ pub(crate) struct Results {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) name: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) checks: Vec<Check>,
+    pub(crate) checks: Vec<GoalCheck>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) rows: Vec<Row>,
-    pub(crate) promises: Vec<Promise>,
+    pub(crate) promises: Vec<PromiseReport>,
     /// By function.
-    pub(crate) operations: BTreeMap<String, Operations>,
+    pub(crate) operations: BTreeMap<String, OperationStats>,
     /// The share of writes with an unknown outcome.
     pub(crate) indeterminate_percent: f64,
     /// By class of faults: how often it was made, and how often it was in force.
@@ -54,19 +54,19 @@ pub(crate) struct Results {
     pub(crate) terms_begun: u64,
     /// How long the clients worked.
     pub(crate) seconds: f64,
-    pub(crate) faults: Vec<Happened>,
+    pub(crate) faults: Vec<FaultReport>,
     /// The steps of an upgrade, or of the filling in `run`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) steps: Vec<Step>,
+    pub(crate) steps: Vec<StepReport>,
     /// The leaders that the samples show, by term.
-    pub(crate) leaders: Vec<Reign>,
+    pub(crate) leaders: Vec<LeaderTerm>,
     /// How clients fared under each class of faults.
-    pub(crate) gaps: Vec<Gap>,
+    pub(crate) gaps: Vec<WriteGapStats>,
     /// How often the run tested each thing; 0: never.
     pub(crate) coverage: BTreeMap<String, u64>,
     /// The conditions of `run`, and whether it is unknown unless it met all that it could.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) conditions: Vec<Condition>,
+    pub(crate) conditions: Vec<ConditionCount>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) requires_conditions: bool,
     /// `None` for a bare history.
@@ -77,7 +77,7 @@ pub(crate) struct Results {
 /// How often a run met one condition.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Condition {
+pub(crate) struct ConditionCount {
     pub(crate) name: String,
     pub(crate) count: u64,
     /// The reason why the run didn't set it up.
@@ -85,7 +85,7 @@ pub(crate) struct Condition {
     pub(crate) left_out: Option<String>,
 }
 
-impl Condition {
+impl ConditionCount {
     /// Whether the run should have met it, and didn't.
     pub(super) const fn is_missing(&self) -> bool {
         self.count == 0 && self.left_out.is_none()
@@ -95,7 +95,7 @@ impl Condition {
 /// The verdict on one promise.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Promise {
+pub(crate) struct PromiseReport {
     pub(crate) id: String,
     pub(crate) verdict: Verdict,
     /// Its public wording.
@@ -113,7 +113,7 @@ pub(crate) struct Promise {
 
 /// How the operations of one kind ended.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Operations {
+pub(crate) struct OperationStats {
     pub(crate) ok: u64,
     pub(crate) fail: u64,
     pub(crate) info: u64,
@@ -125,7 +125,7 @@ pub(crate) struct Operations {
 
 /// How clients fared under one class of faults.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Gap {
+pub(crate) struct WriteGapStats {
     #[serde(flatten)]
     pub(crate) row: GapRow,
     /// How many operations clients sent under these faults.
@@ -142,7 +142,7 @@ pub(crate) struct Gap {
 /// One fault that was injected.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Happened {
+pub(crate) struct FaultReport {
     pub(crate) class: String,
     pub(crate) nodes: Vec<String>,
     /// Times count from the start of the run.
@@ -158,7 +158,7 @@ pub(crate) struct Happened {
 /// One step of an upgrade or of the filling.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Step {
+pub(crate) struct StepReport {
     pub(crate) name: String,
     pub(crate) from_ms: u64,
     pub(crate) until_ms: u64,
@@ -176,7 +176,7 @@ pub(crate) struct Step {
 
 /// A leader and its term.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reign {
+pub(crate) struct LeaderTerm {
     pub(crate) term: u64,
     pub(crate) leader: String,
     /// When the node first and last reported itself as the leader.
@@ -189,7 +189,7 @@ impl Results {
     pub(crate) fn judged_of(
         recorder: &Recorder,
         choice: &FaultSelection,
-        faults: Vec<Happened>,
+        faults: Vec<FaultReport>,
     ) -> Result<Self, RunError> {
         let mut classes: BTreeMap<String, [u64; 2]> =
             choice.classes.iter().map(|class| (class.name(), [0, 0])).collect();
@@ -208,13 +208,13 @@ impl Results {
 
     /// Ends the history: the promises, and the times without a write.
     pub(crate) fn observed(recorder: &Recorder) -> Result<Self, RunError> {
-        let gaps = recorder.gaps().into_iter().map(Gap::from).collect();
-        let promises = recorder.finish()?.iter().map(Promise::from).collect();
+        let gaps = recorder.gaps().into_iter().map(WriteGapStats::from).collect();
+        let promises = recorder.finish()?.iter().map(PromiseReport::from).collect();
         Ok(Self { promises, gaps, ..Self::default() })
     }
 
     /// Whether it is of a scenario that measures.
-    pub(super) const fn has_figures(&self) -> bool {
+    pub(super) const fn has_measurements(&self) -> bool {
         !self.checks.is_empty() || !self.rows.is_empty()
     }
 
@@ -252,7 +252,7 @@ impl Results {
     }
 }
 
-impl Happened {
+impl FaultReport {
     /// Adds the evidence for the fault.
     pub(crate) fn with(self, evidence: FaultEvidence) -> Self {
         let misbehaved = matches!(evidence, FaultEvidence::Misbehaved(_));
@@ -265,7 +265,7 @@ impl Happened {
     }
 }
 
-impl fmt::Display for Happened {
+impl fmt::Display for FaultReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { class, nodes, from_ms, until_ms, in_force, note, .. } = self;
         let [from, until] = [from_ms, until_ms].map(|ms| as_number(*ms) / 1_000.0);
@@ -274,7 +274,7 @@ impl fmt::Display for Happened {
     }
 }
 
-impl From<&Fault> for Happened {
+impl From<&Fault> for FaultReport {
     fn from(fault: &Fault) -> Self {
         Self {
             class: fault.class.clone(),
@@ -288,14 +288,14 @@ impl From<&Fault> for Happened {
     }
 }
 
-impl From<GapRow> for Gap {
+impl From<GapRow> for WriteGapStats {
     /// [`super::write`] adds the counts.
     fn from(row: GapRow) -> Self {
         Self { row, operations: 0, failed_percent: 0.0, indeterminate_percent: 0.0 }
     }
 }
 
-impl From<&Finding> for Promise {
+impl From<&Finding> for PromiseReport {
     fn from(finding: &Finding) -> Self {
         let (verdict, why, witness) = match &finding.verdict {
             Judged::Valid => (Verdict::Met, String::new(), vec![]),
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn a_class_that_was_never_in_force_leaves_a_run_unknown_and_a_miss_outranks_it() {
-        let promise = |verdict| Promise { verdict, ..Promise::default() };
+        let promise = |verdict| PromiseReport { verdict, ..PromiseReport::default() };
         let mut results = Results {
             promises: vec![promise(Verdict::Met)],
             classes: [("kill".to_owned(), [1, 1])].into(),
@@ -332,7 +332,7 @@ mod tests {
         assert_eq!(results.judged(), Verdict::Met);
         results.classes.insert("loss".to_owned(), [2, 0]);
         assert_eq!(results.judged(), Verdict::Unknown);
-        results.faults.push(Happened { misbehaved: true, ..Happened::default() });
+        results.faults.push(FaultReport { misbehaved: true, ..FaultReport::default() });
         assert_eq!(results.judged(), Verdict::Missed);
         assert_eq!(Results::default().judged(), Verdict::Unknown);
     }
@@ -341,8 +341,9 @@ mod tests {
     fn a_zero_count_matters_only_if_required_and_possible() {
         let judged = |requires_conditions, count, left_out: Option<&str>| {
             let left_out = left_out.map(str::to_owned);
-            let conditions = vec![Condition { count, left_out, ..Condition::default() }];
-            let promises = vec![Promise { verdict: Verdict::Met, ..Promise::default() }];
+            let conditions = vec![ConditionCount { count, left_out, ..ConditionCount::default() }];
+            let promises =
+                vec![PromiseReport { verdict: Verdict::Met, ..PromiseReport::default() }];
             Results { promises, conditions, requires_conditions, ..Results::default() }.judged()
         };
         assert_eq!(judged(true, 0, None), Verdict::Unknown);

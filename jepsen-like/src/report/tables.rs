@@ -1,9 +1,9 @@
 //! The tables that the terminal and the page share.
 
 use super::{
-    check::Check,
+    check::GoalCheck,
     numbers::{duration, grouped},
-    results::{COMMAND, Condition, Gap, Results},
+    results::{COMMAND, ConditionCount, Results, WriteGapStats},
 };
 use crate::{measure::as_number, scenario, table::Table};
 
@@ -11,14 +11,14 @@ use crate::{measure::as_number, scenario, table::Table};
 const NONE: &str = "–";
 
 /// The goals and measurements of a scenario that measures, and the steps of an upgrade.
-pub(super) fn figures(results: &Results) -> Vec<Table> {
+pub(super) fn measurements(results: &Results) -> Vec<Table> {
     [vec![checks(results)], scenario::tables(&results.rows), vec![steps(results)]].concat()
 }
 
 /// The checks of a scenario, under its name.
 fn checks(results: &Results) -> Table {
     let mut table = Table::of(&[&*results.name, "seen", "asked", ""]);
-    for Check { what, seen, asked, verdict, .. } in &results.checks {
+    for GoalCheck { what, seen, asked, verdict, .. } in &results.checks {
         let (asked, verdict) =
             asked.as_ref().map_or(("-", ""), |asked| (asked.as_str(), verdict.name()));
         table.row([what, seen, asked, verdict].map(str::to_owned).to_vec());
@@ -50,7 +50,7 @@ pub(super) fn conditions(results: &Results) -> Table {
     let mut table = Table::of(&["condition", "count", ""]);
     let (commands, others): (Vec<_>, Vec<_>) =
         results.conditions.iter().partition(|condition| condition.name.starts_with(COMMAND));
-    for Condition { name, count, left_out } in others {
+    for ConditionCount { name, count, left_out } in others {
         let note = match (count, left_out) {
             (1.., _) => String::new(),
             (0, Some(why)) => format!("left out: {why}"),
@@ -83,7 +83,7 @@ pub(super) fn gaps(results: &Results) -> Table {
         "failed",
         "unknown",
     ]);
-    for Gap { row, operations, failed_percent, indeterminate_percent } in &results.gaps {
+    for WriteGapStats { row, operations, failed_percent, indeterminate_percent } in &results.gaps {
         let [median, longest] = [row.gap_p50_ms, row.gap_max_ms]
             .map(|gap| gap.map_or_else(|| NONE.to_owned(), duration));
         let hit = if row.hits_leader { "the leader" } else { "others" };

@@ -9,8 +9,8 @@ pub(crate) fn text(results: &Results) -> String {
         let witness = each(&promise.witness, |event| format!("    {event}\n"));
         format!("{}\n{witness}", promise.finding)
     });
-    let mut tables = tables::figures(results);
-    let summary = if results.has_figures() {
+    let mut tables = tables::measurements(results);
+    let summary = if results.has_measurements() {
         each(scenario::notes(&results.rows), |note| format!("{note}\n"))
     } else {
         tables.extend([

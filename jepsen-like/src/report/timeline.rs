@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     html::{each, escape},
-    results::{Happened, Results},
+    results::{FaultReport, Results},
     trace::{Operation, Outcome},
 };
 use crate::measure::as_number;
@@ -29,7 +29,7 @@ pub(super) fn draw(results: &Results, operations: &[Operation]) -> String {
     }
     let ends = operations.iter().map(|operation| operation.ended);
     let healed = results.faults.iter().map(|fault| as_number(fault.until_ms));
-    let time = Time { total: ends.chain(healed).fold(1.0, f64::max) };
+    let time = TimeAxis { total: ends.chain(healed).fold(1.0, f64::max) };
     let classes: BTreeSet<&str> = results.faults.iter().map(|fault| &*fault.class).collect();
     let lanes = LANE * as_number(1 + classes.len() as u64);
     let longest = operations.iter().map(Operation::took).fold(10.0, f64::max);
@@ -67,12 +67,12 @@ pub(super) fn hue(class: &str) -> u32 {
 
 /// The time axis.
 #[derive(Clone, Copy)]
-struct Time {
+struct TimeAxis {
     /// The length of the run, ms.
     total: f64,
 }
 
-impl Time {
+impl TimeAxis {
     fn x(self, ms: f64) -> f64 {
         LEFT + ms / self.total * (WIDTH - LEFT)
     }
@@ -127,7 +127,7 @@ fn label(y: f64, name: &str) -> String {
     format!(r#"<text x="{x}" y="{y:.1}" text-anchor="end">{}</text>"#, escape(name))
 }
 
-fn leaders(results: &Results, time: Time) -> String {
+fn leaders(results: &Results, time: TimeAxis) -> String {
     let bars = each(&results.leaders, |reign| {
         let (x, width) = time.span(reign.from_ms, reign.until_ms);
         let (name, term) = (escape(&reign.leader), reign.term);
@@ -142,7 +142,7 @@ fn leaders(results: &Results, time: Time) -> String {
 }
 
 /// A fault in its lane at `y`, and its shade over the plots.
-fn band(fault: &Happened, time: Time, y: f64, (top, bottom): (f64, f64)) -> String {
+fn band(fault: &FaultReport, time: TimeAxis, y: f64, (top, bottom): (f64, f64)) -> String {
     let (x, width) = time.span(fault.from_ms, fault.until_ms);
     let (hue, title, height) = (hue(&fault.class), escape(fault), bottom - top);
     let (class, shade) = if fault.in_force { ("fault", "shade") } else { ("fault idle", "none") };
@@ -155,7 +155,7 @@ fn band(fault: &Happened, time: Time, y: f64, (top, bottom): (f64, f64)) -> Stri
 /// The points of the latencies, by outcome and function. Points that would touch are one.
 fn points(
     operations: &[Operation],
-    time: Time,
+    time: TimeAxis,
     plot: &Plot,
 ) -> BTreeMap<(Outcome, String), BTreeSet<String>> {
     let mut points: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
@@ -182,7 +182,7 @@ fn boxes<'a>(kinds: impl Iterator<Item = &'a (Outcome, String)>) -> String {
 }
 
 /// How many operations ended per second: a curve for each outcome.
-fn rates(operations: &[Operation], time: Time, top: f64) -> String {
+fn rates(operations: &[Operation], time: TimeAxis, top: f64) -> String {
     let step = (time.total / STEPS_MAX).max(1_000.0);
     let steps = (0..).map(|number| as_number(number) * step);
     let steps: Vec<f64> = steps.take_while(|from| *from < time.total).collect();
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn a_run_of_any_length_has_a_few_marks() {
         for seconds in [0.4, 7.0, 33.0, 604.0, 7_200.0, 90_000.0] {
-            let marks = Time { total: seconds * 1_000.0 }.marks(0.0).matches("<text").count();
+            let marks = TimeAxis { total: seconds * 1_000.0 }.marks(0.0).matches("<text").count();
             assert!((1..=15).contains(&marks), "{marks} marks for {seconds} s");
         }
     }

@@ -11,7 +11,7 @@ use jepsen_like::{
     watch::{Fault, Record},
 };
 
-use super::results::Reign;
+use super::results::LeaderTerm;
 use crate::measure::in_ms;
 
 /// One operation that has ended.
@@ -79,11 +79,11 @@ impl From<&history::Operation> for Operation {
 
 /// The part of a history that the page needs as a whole.
 #[derive(Debug, Default)]
-pub(super) struct Trace {
+pub(super) struct HistorySummary {
     /// The operations that ended, in that order.
     pub(super) operations: Vec<Operation>,
     /// By term.
-    pub(super) leaders: Vec<Reign>,
+    pub(super) leaders: Vec<LeaderTerm>,
     pub(super) faults: Vec<Fault>,
 }
 
@@ -91,9 +91,9 @@ pub(super) struct Trace {
 ///
 /// # Errors
 /// When it can't be read, or is malformed.
-pub(super) fn read(source: impl BufRead) -> Result<Trace, HistoryError> {
-    let (mut trace, mut pairing) = (Trace::default(), EventPairer::default());
-    let mut leaders: BTreeMap<u64, Reign> = BTreeMap::new();
+pub(super) fn read(source: impl BufRead) -> Result<HistorySummary, HistoryError> {
+    let (mut trace, mut pairing) = (HistorySummary::default(), EventPairer::default());
+    let mut leaders: BTreeMap<u64, LeaderTerm> = BTreeMap::new();
     for line in read_lines(source) {
         match line? {
             HistoryLine::Event(event) => {
@@ -107,7 +107,7 @@ pub(super) fn read(source: impl BufRead) -> Result<Trace, HistoryError> {
                 if sample.leader.as_ref() == Some(&sample.node) =>
             {
                 let (term, at, leader) = (sample.term, sample.t / 1_000_000, sample.node);
-                let first = Reign { term, leader, from_ms: at, until_ms: at };
+                let first = LeaderTerm { term, leader, from_ms: at, until_ms: at };
                 leaders.entry(term).or_insert(first).until_ms = at;
             }
             _ => {}
@@ -151,7 +151,7 @@ mod tests {
 {"type":"fault","t":61000000,"until":99000000,"healed":99000000,"class":"kill","nodes":["n1"],"hits_leader":true,"has_majority":true,"in_force":true}
 "#;
         let trace = read(history.as_bytes()).unwrap();
-        let reign = Reign { term: 1, leader: "n1".to_owned(), from_ms: 10, until_ms: 60 };
+        let reign = LeaderTerm { term: 1, leader: "n1".to_owned(), from_ms: 10, until_ms: 60 };
         assert_eq!(trace.leaders, [reign]);
         assert_eq!(trace.faults[0].class, "kill");
     }

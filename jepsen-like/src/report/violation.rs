@@ -23,7 +23,7 @@ use serde_json::json;
 
 use super::{
     html::{each, escape, table},
-    results::{Happened, Promise},
+    results::{FaultReport, PromiseReport},
     timeline::hue,
     trace::Outcome,
 };
@@ -46,8 +46,8 @@ struct Columns(Vec<u64>);
 /// # Errors
 /// When the history cannot be read.
 pub(super) fn draw(
-    promise: &Promise,
-    faults: &[Happened],
+    promise: &PromiseReport,
+    faults: &[FaultReport],
     history: impl BufRead,
 ) -> Result<String, HistoryError> {
     let proof: BTreeSet<u64> =
@@ -109,7 +109,7 @@ fn nearest(operations: &mut Vec<Operation>, proof: &BTreeSet<u64>) -> usize {
     left_out
 }
 
-fn lanes(operations: &[Operation], proof: &BTreeSet<u64>, faults: &[Happened]) -> String {
+fn lanes(operations: &[Operation], proof: &BTreeSet<u64>, faults: &[FaultReport]) -> String {
     let times: BTreeSet<u64> =
         operations.iter().flat_map(Operation::events).map(|event| event.t).collect();
     let columns = Columns(times.into_iter().collect());
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn the_picture_has_the_operations_on_the_jobs_of_the_violation() {
         let witness = vec![json!({"i": 5, "job": "a"})];
-        let promise = Promise { witness, ..Promise::default() };
+        let promise = PromiseReport { witness, ..PromiseReport::default() };
         let page = draw(&promise, &[], HISTORY.as_bytes()).unwrap();
         for shown in
             [">claim<", ">token 7<", r#"class="proof last""#, ">complete 6<", ">no answer<"]
@@ -251,7 +251,7 @@ mod tests {
     #[test]
     fn a_violation_without_events_is_found_by_the_job_that_it_names() {
         let why = "n1 has a granted again after it was completed".to_owned();
-        let promise = Promise { why, ..Promise::default() };
+        let promise = PromiseReport { why, ..PromiseReport::default() };
         assert!(draw(&promise, &[], HISTORY.as_bytes()).unwrap().contains(">claim<"));
     }
 

@@ -23,7 +23,7 @@ use crate::{
     measure::MachineInfo,
     nemesis::FaultSelection,
     recorder::Recorder,
-    report::{Happened, Results},
+    report::{FaultReport, Results},
     setup::{RunEnvironment, folder, fresh_seed, print_progress, reproduce},
 };
 
@@ -101,7 +101,7 @@ fn greatest_term(context: &ClientContext, reader: &mut FinalReader) -> Result<u6
 }
 
 /// Runs the user's commands in turn until the time is over, and undoes each before the next.
-fn inject_faults(arguments: &RunArgs, seed: u64, begun: Instant) -> Vec<Happened> {
+fn inject_faults(arguments: &RunArgs, seed: u64, begun: Instant) -> Vec<FaultReport> {
     let end = BASELINE + arguments.time;
     let (faults, heals) = (&arguments.attach.fault_cmd, &arguments.attach.heal_cmd);
     let (mut random, mut happened) = (SeededRng::of(seed), vec![]);
@@ -117,7 +117,7 @@ fn inject_faults(arguments: &RunArgs, seed: u64, begun: Instant) -> Vec<Happened
         let heal = heals.get(turn).or(heals.first());
         let unhealed = heal.and_then(|heal| Some(format!("{heal}: {}", call(heal)?)));
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        happened.push(Happened {
+        happened.push(FaultReport {
             class: faults[turn].clone(),
             nodes: vec!["the cluster".to_owned()],
             from_ms: ms(from),

@@ -132,11 +132,11 @@ impl Conditions {
         &self,
         cluster: &Cluster,
         hardships: &Hardships,
-    ) -> Vec<report::Condition> {
+    ) -> Vec<report::ConditionCount> {
         let row = |condition, name: String, needs: &[Hardship]| {
             let mut needs = [Hardship::Filling].into_iter().chain(needs.iter().copied());
             let left_out = needs.find_map(|needed| hardships.why_not(needed)).map(str::to_owned);
-            report::Condition { name, count: self.count(condition, cluster), left_out }
+            report::ConditionCount { name, count: self.count(condition, cluster), left_out }
         };
         let commands = COMMANDS
             .map(|kind| row(Condition::Command(kind), format!("{}{kind}", report::COMMAND), &[]));

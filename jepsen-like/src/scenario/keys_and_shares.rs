@@ -21,7 +21,7 @@ use crate::{
     nemesis::Nemesis,
     network::NetworkMode,
     recorder::Recorder,
-    report::{Check, Results},
+    report::{GoalCheck, Results},
     setup::RunSetup,
 };
 
@@ -128,7 +128,8 @@ impl KeysAndSharesArgs {
         let starts = cluster.starts_from_snapshots;
         let counted =
             format!("{killed}; {terms_begun} terms begun, {starts} starts from a snapshot");
-        let checks = vec![Check::evidence("leaders killed", counted, kills.to_string(), is_killed)];
+        let checks =
+            vec![GoalCheck::evidence("leaders killed", counted, kills.to_string(), is_killed)];
         let mut promises = Results::observed(recorder)?.promises;
         promises.retain(|promise| PROMISES.contains(&promise.id.as_str()));
         let (name, faults) = (format!("keys and shares, {seconds:.0} s"), nemesis.happened);

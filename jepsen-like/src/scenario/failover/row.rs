@@ -81,9 +81,9 @@ impl Row {
     }
 
     /// One measurement of all measured trials.
-    pub(super) fn of_trials(&self, figure: impl Fn(&Trial) -> Option<f64>) -> Distribution {
+    pub(super) fn of_trials(&self, measurement: impl Fn(&Trial) -> Option<f64>) -> Distribution {
         let seconds = |ms: f64| Duration::from_secs_f64(ms / 1000.0);
-        self.measured().filter_map(|trial| figure(trial).map(seconds)).collect()
+        self.measured().filter_map(|trial| measurement(trial).map(seconds)).collect()
     }
 
     pub(super) fn gaps(&self) -> Distribution {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn void_trials_are_in_no_figure_and_too_many_of_them_prove_nothing() {
+    fn void_trials_are_not_measured_and_too_many_prove_nothing() {
         let mut trials = vec![trial(Outcome::Measured, 20.0); 9];
         trials.push(void());
         let tenth = row(trials.clone());

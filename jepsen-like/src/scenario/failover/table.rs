@@ -9,12 +9,12 @@ use crate::{table::Table, verdict::Verdict};
 pub(crate) fn tables(rows: &[Row]) -> Vec<Table> {
     match rows.len() {
         0 => vec![],
-        1 => vec![figures(rows)],
-        _ => vec![figures(rows), goals(rows)],
+        1 => vec![measurements(rows)],
+        _ => vec![measurements(rows), goals(rows)],
     }
 }
 
-fn figures(rows: &[Row]) -> Table {
+fn measurements(rows: &[Row]) -> Table {
     let mut table = Table::of(&[
         "fault",
         "of",
@@ -32,8 +32,8 @@ fn figures(rows: &[Row]) -> Table {
     ]);
     for row in rows {
         let gaps = row.gaps();
-        let pair = |figure: fn(&Trial) -> Option<f64>| {
-            let values = row.of_trials(figure);
+        let pair = |measurement: fn(&Trial) -> Option<f64>| {
+            let values = row.of_trials(measurement);
             format!("{} / {}", ms(values.median()), ms(values.max()))
         };
         let calls = row.calls();
@@ -136,7 +136,8 @@ pub(crate) fn notes(rows: &[Row]) -> Vec<String> {
 
 /// A trial, for `--verbose`.
 pub(super) fn line(trial: &Trial, trials: u16) -> String {
-    let figure = |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.1}"));
+    let measurement =
+        |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.1}"));
     let outcome = match &trial.outcome {
         Outcome::Measured => String::new(),
         Outcome::Failed(why) => format!(" FAILED: {why}"),
@@ -151,11 +152,11 @@ pub(super) fn line(trial: &Trial, trials: u16) -> String {
         trial.fault.name(),
         trial.node,
         trial.writer_at,
-        figure(trial.gap_ms),
-        figure(trial.first_write_ms),
-        figure(trial.gap_after_heal_ms),
-        figure(trial.gap_before_ms),
-        figure(trial.writer_late_ms),
+        measurement(trial.gap_ms),
+        measurement(trial.first_write_ms),
+        measurement(trial.gap_after_heal_ms),
+        measurement(trial.gap_before_ms),
+        measurement(trial.writer_late_ms),
         trial.successor.as_deref().unwrap_or("nobody"),
         trial.cause.as_deref().unwrap_or("-"),
         trial.calls,

@@ -16,7 +16,7 @@ use crate::{
     exit::RunError,
     http::HttpResponse,
     recorder::Recorder,
-    report::{Happened, Step},
+    report::{FaultReport, StepReport},
     scenario::{
         conditions::{Condition, Conditions},
         hardships::Hardships,
@@ -42,8 +42,8 @@ pub(in crate::scenario) struct Filler<'a> {
     /// How many bytes the accepted calls have added to the cluster, roughly.
     pub(super) added_bytes: u64,
     /// The steps and faults so far, for the report.
-    pub(in crate::scenario) steps: Vec<Step>,
-    pub(in crate::scenario) faults: Vec<Happened>,
+    pub(in crate::scenario) steps: Vec<StepReport>,
+    pub(in crate::scenario) faults: Vec<FaultReport>,
     /// Makes the calls that need only the `work` token.
     worker: ControlClient,
     /// The node for the next call.

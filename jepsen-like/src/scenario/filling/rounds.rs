@@ -15,7 +15,7 @@ use crate::{
     cluster::FaultTarget,
     exit::RunError,
     nemesis::{FaultClass, FaultParams, StartedFault, damage_payloads},
-    report::{Happened, Step},
+    report::{FaultReport, StepReport},
     scenario::{
         conditions::Condition,
         hardships::{Hardship, MIB},
@@ -130,7 +130,14 @@ impl Filler<'_> {
             Err(failure) => (Verdict::Missed, failure.first_line()),
         };
         let (name, until_ms) = (name.to_owned(), self.now_ms());
-        self.steps.push(Step { name, from_ms, until_ms, verdict, note, ..Step::default() });
+        self.steps.push(StepReport {
+            name,
+            from_ms,
+            until_ms,
+            verdict,
+            note,
+            ..StepReport::default()
+        });
         result.map(|_| self.held(Expectation::Serves))
     }
 
@@ -226,7 +233,7 @@ impl Filler<'_> {
         let evidence = fault.end(self.cluster)?;
         self.avoided.clear();
         let (class, until_ms) = (class.name(), self.now_ms());
-        let happened = Happened { class, nodes, from_ms, until_ms, ..Happened::default() };
+        let happened = FaultReport { class, nodes, from_ms, until_ms, ..FaultReport::default() };
         self.faults.push(happened.with(evidence));
         self.cluster.wait_ready("all nodes are ready after a fault")
     }

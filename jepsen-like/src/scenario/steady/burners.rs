@@ -9,7 +9,7 @@ use std::{
 use crate::{
     cluster::{Process, cpu_ticks},
     exit::RunError,
-    report::Check,
+    report::GoalCheck,
     sweeper::Sweeper,
 };
 
@@ -40,7 +40,7 @@ impl Burners {
     }
 
     /// Checks how much CPU time they got.
-    pub(super) fn check(&self) -> Option<Check> {
+    pub(super) fn check(&self) -> Option<GoalCheck> {
         if self.processes.is_empty() {
             return None;
         }
@@ -54,10 +54,13 @@ impl Burners {
             })
             .collect();
         let sum: f64 = shares.iter().sum();
-        let told: Vec<String> =
+        let detail: Vec<String> =
             shares.iter().map(|share| format!("{:.0} %", share * 100.0)).collect();
         let burnt = shares.iter().all(|share| *share >= SHARE_MIN);
         let asked = format!("≥ {:.0} % each", SHARE_MIN * 100.0);
-        Some(Check::evidence("cores burnt beside it", told.join(", "), asked, burnt).valued(sum))
+        Some(
+            GoalCheck::evidence("cores burnt beside it", detail.join(", "), asked, burnt)
+                .valued(sum),
+        )
     }
 }

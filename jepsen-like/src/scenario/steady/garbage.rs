@@ -22,7 +22,7 @@ use crate::{
     monitor::metrics,
     nemesis::{DatagramFlood, FloodConfig, FloodStats, ForgeryKind},
     network::{NetworkMode, Tap},
-    report::Check,
+    report::GoalCheck,
     scenario::play::Stage,
 };
 
@@ -153,23 +153,23 @@ fn udp_count(snmp: &str, name: &str) -> Option<u64> {
 }
 
 /// Checks that no member's state changed, and that every node showed its view most of the time.
-fn changes(observed: &Observed) -> Check {
+fn changes(observed: &Observed) -> GoalCheck {
     let members = &observed.seen.members;
-    let told = if members.count() == 0 { "0".to_owned() } else { members.summary() };
-    Check::at_most("changes of members' states", members.count(), 0)
-        .told(told)
+    let detail = if members.count() == 0 { "0".to_owned() } else { members.summary() };
+    GoalCheck::at_most("changes of members' states", members.count(), 0)
+        .detail(detail)
         .if_tested(observed.seen.whole_views.covers(&observed.labels))
 }
 
 /// Checks that no node listed the node with the wrong key.
-fn strangers(observed: &Observed, stranger: &str) -> Check {
+fn strangers(observed: &Observed, stranger: &str) -> GoalCheck {
     let is_known = observed.seen.members.names().contains(stranger);
-    Check::at_most("views with the stranger in them", u64::from(is_known), 0)
+    GoalCheck::at_most("views with the stranger in them", u64::from(is_known), 0)
         .if_tested(observed.seen.whole_views.covers(&observed.labels))
 }
 
 /// Checks that the datagrams arrived, by the counts of the kernel and of the node.
-fn arrival(label: &str, sent: u64, before: &Look, after: &Look) -> Check {
+fn arrival(label: &str, sent: u64, before: &Look, after: &Look) -> GoalCheck {
     let grown = |count: fn(&Look) -> u64| count(after).saturating_sub(count(before));
     let (read, overflows) = (grown(|look| look.datagrams), grown(|look| look.overflows));
     let fates: BTreeMap<&str, u64> = after
@@ -183,39 +183,39 @@ fn arrival(label: &str, sent: u64, before: &Look, after: &Look) -> Check {
     let judged: u64 = fates.values().sum();
     let fates: Vec<String> = fates.iter().map(|(fate, count)| format!("{count} {fate}")).collect();
     let share = percent(read + overflows, sent);
-    let told = format!(
+    let detail = format!(
         "{sent} sent; {read} read, {overflows} beyond its socket's room; {}",
         fates.join(", ")
     );
     let asked = format!("≥ {ARRIVED_MIN} % of what was sent, and a fate of what was read");
     let is_there = sent > 0 && share >= ARRIVED_MIN && percent(judged, read) >= ARRIVED_MIN;
-    Check::evidence(format!("arrived at {label}"), told, asked, is_there).valued(share)
+    GoalCheck::evidence(format!("arrived at {label}"), detail, asked, is_there).valued(share)
 }
 
-fn rate(sent: &FloodStats, nodes: usize, asked: u32, seconds: f64) -> Check {
+fn rate(sent: &FloodStats, nodes: usize, asked: u32, seconds: f64) -> GoalCheck {
     let all: u64 = sent.by_node.values().sum();
     let nodes = as_number(u64::try_from(nodes).unwrap_or(u64::MAX));
     let rate = as_number(all) / nodes / seconds.max(0.001);
-    let told = format!("{rate:.0}/s to each; {} not taken by the kernel", sent.refused);
+    let detail = format!("{rate:.0}/s to each; {} not taken by the kernel", sent.refused);
     let is_there = rate * 100.0 >= f64::from(asked) * RATE_MIN;
     let asked = format!("≥ {RATE_MIN} % of {asked}/s");
-    Check::evidence("rate", told, asked, is_there).valued(rate)
+    GoalCheck::evidence("rate", detail, asked, is_there).valued(rate)
 }
 
 /// Checks that every kind was sent.
-fn kinds(sent: &FloodStats) -> Check {
+fn kinds(sent: &FloodStats) -> GoalCheck {
     let count = |kind: &ForgeryKind| sent.by_kind.get(kind).copied().unwrap_or(0);
-    let told: Vec<String> =
+    let detail: Vec<String> =
         ForgeryKind::ALL.iter().map(|kind| format!("{} {}", count(kind), kind.name())).collect();
     let is_there = ForgeryKind::ALL.iter().all(|kind| count(kind) > 0);
-    Check::evidence("kinds", told.join(", "), "some of each", is_there)
+    GoalCheck::evidence("kinds", detail.join(", "), "some of each", is_there)
 }
 
 /// Checks that the node with the wrong key ran to the end.
-fn lives(stranger: &WrongKeyNode) -> Check {
+fn lives(stranger: &WrongKeyNode) -> GoalCheck {
     let is_there = stranger.lives();
-    let told = if is_there { "lives" } else { "is dead" };
-    Check::evidence(format!("the {}", stranger.name), told, "lives to the end", is_there)
+    let detail = if is_there { "lives" } else { "is dead" };
+    GoalCheck::evidence(format!("the {}", stranger.name), detail, "lives to the end", is_there)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use crate::{
     cluster::{Cluster, WorkerConfig},
     exit::RunError,
     measure::percent,
-    report::Check,
+    report::GoalCheck,
 };
 
 const QUEUE: &str = "leases";
@@ -99,9 +99,9 @@ impl Tally {
     }
 
     /// Checks the share of leases that living workers lost, in percent.
-    pub(super) fn lost_check(&self, below_percent: Option<f64>) -> Check {
+    pub(super) fn lost_check(&self, below_percent: Option<f64>) -> GoalCheck {
         let share = percent(self.lost(), self.leases);
-        let told = format!(
+        let detail = format!(
             "{} of {} ({share:.2} %): {} worker_down, {} expired",
             self.lost(),
             self.leases,
@@ -110,16 +110,16 @@ impl Tally {
         );
         let what = "leases lost of living agents";
         let check = match below_percent {
-            Some(bound) => Check::must(what, told, format!("< {bound} %"), share < bound),
-            None => Check::figure(what, share, told),
+            Some(bound) => GoalCheck::must(what, detail, format!("< {bound} %"), share < bound),
+            None => GoalCheck::measurement(what, share, detail),
         };
         check.valued(share).if_tested(self.leases >= LEASES_MIN)
     }
 
-    pub(super) fn completed_twice_check(&self) -> Check {
-        let told = format!("{} of {} completions", self.completed_twice, self.completed);
-        let check = Check::at_most("jobs of agents completed twice", self.completed_twice, 0);
-        check.told(told).if_tested(self.completed > 0)
+    pub(super) fn completed_twice_check(&self) -> GoalCheck {
+        let detail = format!("{} of {} completions", self.completed_twice, self.completed);
+        let check = GoalCheck::at_most("jobs of agents completed twice", self.completed_twice, 0);
+        check.detail(detail).if_tested(self.completed > 0)
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
     measure::{Distribution, as_number, percent},
     nemesis::{MemberFault, command_workers},
     network::{NetworkMode, Rule, RuleAction},
-    report::Check,
+    report::GoalCheck,
     scenario::{
         failover::{Outcome, Setting, Trial, handover, prove_nothing},
         play::Stage,
@@ -76,10 +76,14 @@ fn run(cluster: &mut Cluster, stage: &Stage, arguments: &LossArgs) -> Result<Pla
         observed.elections(0),
         leases.lost_check(is_bounded.then_some(1.0)),
         leases.completed_twice_check(),
-        Check::at_most("handed-over jobs completed twice", twice as u64, 0),
+        GoalCheck::at_most("handed-over jobs completed twice", twice as u64, 0),
         detection(&handovers, is_bounded),
         observed.failed_requests(),
-        Check::figure("members' states, changes", as_number(members.count()), members.summary()),
+        GoalCheck::measurement(
+            "members' states, changes",
+            as_number(members.count()),
+            members.summary(),
+        ),
     ];
     checks.extend(observed.latency());
     checks.extend(observed.load(*load));
@@ -117,7 +121,7 @@ fn kill_again_and_again(
 }
 
 /// Checks the share of datagrams that were lost.
-fn evidence(cluster: &Cluster, asked: u8) -> Result<Check, RunError> {
+fn evidence(cluster: &Cluster, asked: u8) -> Result<GoalCheck, RunError> {
     let packets = cluster.network.packets()?;
     let sum = |counted: fn(RuleAction) -> bool| -> u64 {
         packets.iter().filter(|(rule, _)| counted(rule.effect)).map(|(_, packets)| packets).sum()
@@ -127,25 +131,25 @@ fn evidence(cluster: &Cluster, asked: u8) -> Result<Check, RunError> {
     Ok(loss_check(all, lost, asked))
 }
 
-fn loss_check(all: u64, lost: u64, asked: u8) -> Check {
+fn loss_check(all: u64, lost: u64, asked: u8) -> GoalCheck {
     let share = percent(lost, all);
     let is_there = all >= DATAGRAMS_MIN && (share - f64::from(asked)).abs() <= SHARE_OFF_MAX;
-    let told = format!("{lost} of {all} ({share:.1} %)");
+    let detail = format!("{lost} of {all} ({share:.1} %)");
     let asked = format!("{asked} ± {SHARE_OFF_MAX} % of {DATAGRAMS_MIN} or more");
-    Check::evidence("datagrams lost", told, asked, is_there).valued(share)
+    GoalCheck::evidence("datagrams lost", detail, asked, is_there).valued(share)
 }
 
 /// Checks that the other workers live.
-fn living(cluster: &mut Cluster, first: usize) -> Check {
+fn living(cluster: &mut Cluster, first: usize) -> GoalCheck {
     let workers = &cluster.workers[first..];
     let lives = |worker: &&CommandWorker| worker.process.as_ref().is_some_and(Process::lives);
     let count = workers.iter().filter(lives).count();
     let asked = format!("all {}", workers.len());
-    Check::evidence("agents that live", count, asked, count == workers.len())
+    GoalCheck::evidence("agents that live", count, asked, count == workers.len())
 }
 
 /// Checks that the job of each killed worker was handed over, and before the end of its lease if `is_bounded`.
-fn detection(trials: &[Trial], is_bounded: bool) -> Check {
+fn detection(trials: &[Trial], is_bounded: bool) -> GoalCheck {
     let measured: Vec<&Trial> =
         trials.iter().filter(|trial| trial.outcome == Outcome::Measured).collect();
     let found_out =
@@ -156,7 +160,7 @@ fn detection(trials: &[Trial], is_bounded: bool) -> Check {
         .map(|ms| Duration::from_secs_f64(ms / 1000.0))
         .collect();
     let ms = |gap: Option<Duration>| gap.map_or(0, |gap| gap.as_millis());
-    let told = format!(
+    let detail = format!(
         "{} of {} handed over, {found_out} as worker_down, p50 / max {} / {} ms",
         measured.len(),
         trials.len(),
@@ -166,7 +170,7 @@ fn detection(trials: &[Trial], is_bounded: bool) -> Check {
     let has_failed = trials.iter().any(|trial| matches!(trial.outcome, Outcome::Failed(_)));
     let holds = !has_failed && (!is_bounded || found_out == measured.len());
     let asked = if is_bounded { "all, as worker_down" } else { "all" };
-    Check::must("jobs of killed agents", told, asked, holds).if_tested(!prove_nothing(trials))
+    GoalCheck::must("jobs of killed agents", detail, asked, holds).if_tested(!prove_nothing(trials))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! A node's memory before, during and after the flood.
 
-use crate::{measure::as_number, report::Check};
+use crate::{measure::as_number, report::GoalCheck};
 
 /// How much a node's memory may grow, for caches and the allocator.
 const GROWTH_MAX_BYTES: u64 = 16 << 20;
@@ -26,20 +26,20 @@ impl Memory {
     }
 
     /// Checks that memory never exceeded the limit, and that the node lives. A dead node has no memory to read.
-    pub(super) fn check(&self, label: &str) -> Check {
+    pub(super) fn check(&self, label: &str) -> GoalCheck {
         let what = format!("resident memory of {label}");
         let asked = format!("grows ≤ {} MiB", GROWTH_MAX_BYTES >> 20);
         let (Some(before), Some(peak)) = (self.before, self.peak) else {
-            return Check::evidence(what, "cannot be read", asked, false);
+            return GoalCheck::evidence(what, "cannot be read", asked, false);
         };
         let mib = |bytes: u64| as_number(bytes) / as_number(1 << 20);
         let last = self.last.map_or_else(
             || "can be read no more".to_owned(),
             |last| format!("{:.1} MiB", mib(last)),
         );
-        let told = format!("{:.1} → {last}, at most {:.1}", mib(before), mib(peak));
+        let detail = format!("{:.1} → {last}, at most {:.1}", mib(before), mib(peak));
         let holds = self.last.is_some() && peak <= before + GROWTH_MAX_BYTES;
-        Check::must(what, told, asked, holds).valued(mib(peak) - mib(before))
+        GoalCheck::must(what, detail, asked, holds).valued(mib(peak) - mib(before))
     }
 }
 
@@ -50,7 +50,7 @@ mod tests {
 
     const BASE: u64 = 50 << 20;
 
-    fn check(before: Option<u64>, looks: &[Option<u64>]) -> Check {
+    fn check(before: Option<u64>, looks: &[Option<u64>]) -> GoalCheck {
         let mut memory = Memory::begin(before);
         for bytes in looks {
             memory.look(*bytes);

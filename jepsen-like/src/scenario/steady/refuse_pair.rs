@@ -13,7 +13,7 @@ use crate::{
     cluster::{Cluster, FaultTarget},
     exit::RunError,
     network::{NetworkMode, Rule, RuleAction},
-    report::Check,
+    report::GoalCheck,
 };
 
 /// The interval of each writer; every node has one.
@@ -51,7 +51,7 @@ pub(crate) fn refuse_pair(arguments: &RefusePairArgs) -> Result<u8, RunError> {
             observed.voters(),
             observed.failed_writes(&outside),
             // A node that can't reach the leader must refuse.
-            Check::figure(own.what, own.value.unwrap_or(0.0), own.seen),
+            GoalCheck::measurement(own.what, own.value.unwrap_or(0.0), own.seen),
         ];
         checks.extend(observed.latency());
         checks.extend([refused, observed.looks()]);
@@ -76,12 +76,12 @@ fn chosen(leader: usize, nodes: usize, pair: Pair) -> [usize; 2] {
 }
 
 /// Checks that both kept trying and were refused.
-fn evidence(cluster: &Cluster) -> Result<Check, RunError> {
+fn evidence(cluster: &Cluster) -> Result<GoalCheck, RunError> {
     let refused = cluster.network.packets()?;
-    let told: Vec<String> =
+    let detail: Vec<String> =
         refused.iter().map(|(rule, packets)| format!("{packets} of {}", rule.from)).collect();
     let is_there = refused.iter().all(|(_, packets)| *packets > 0);
-    Ok(Check::evidence("segments refused", told.join(", "), "> 0 each way", is_there))
+    Ok(GoalCheck::evidence("segments refused", detail.join(", "), "> 0 each way", is_there))
 }
 
 #[cfg(test)]

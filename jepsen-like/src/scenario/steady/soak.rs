@@ -8,7 +8,7 @@ use super::{
     stage::{Played, trouble_in},
     traffic::Traffic,
 };
-use crate::{exit::RunError, network::NetworkMode, report::Check, setup::RunSetup};
+use crate::{exit::RunError, network::NetworkMode, report::GoalCheck, setup::RunSetup};
 
 /// The interval of the writer whose latency is reported.
 const WRITE_EVERY: Duration = Duration::from_millis(5);
@@ -38,8 +38,8 @@ pub(crate) fn soak(arguments: &SoakArgs) -> Result<u8, RunError> {
         let burnt = burners.check();
         drop(burners);
         let observed = traffic.finish(cluster, stage);
-        let read = Check::at_most("failed reads", failed_reads, 0);
-        let read = read.told(format!("{failed_reads} of {reads}")).if_tested(reads > 0);
+        let read = GoalCheck::at_most("failed reads", failed_reads, 0);
+        let read = read.detail(format!("{failed_reads} of {reads}")).if_tested(reads > 0);
         let mut checks = vec![observed.elections(0), read];
         checks.extend(writer.map(|_| observed.failed_requests()));
         checks.extend(observed.load(*load));

@@ -10,7 +10,7 @@ use crate::{
     cluster::Cluster,
     exit::RunError,
     network::NetworkMode,
-    report::{Check, Results},
+    report::{GoalCheck, Results},
     scenario::play::{Stage, conclude, measure},
     setup::{RunSetup, print_progress},
     verdict::Verdict,
@@ -29,7 +29,7 @@ pub(super) struct Played {
     /// The time in which it was in force, ns.
     pub(super) from: u64,
     pub(super) until: u64,
-    pub(super) checks: Vec<Check>,
+    pub(super) checks: Vec<GoalCheck>,
 }
 
 /// Runs `act` on a new cluster, and prints its checks; the exit code.
@@ -75,12 +75,12 @@ impl Stage {
     /// Waits this long and calls `look` all the time. Prints progress if verbose.
     pub(super) fn last(&self, time: Duration, traffic: &Traffic, mut look: impl FnMut()) {
         let begun = Instant::now();
-        let mut told = begun;
+        let mut detail = begun;
         while let Some(left) = time.checked_sub(begun.elapsed()).filter(|left| !left.is_zero()) {
             std::thread::sleep(left.min(POLL_INTERVAL));
             look();
-            if self.is_verbose && told.elapsed() >= TELL_EVERY {
-                told = Instant::now();
+            if self.is_verbose && detail.elapsed() >= TELL_EVERY {
+                detail = Instant::now();
                 let (seconds, seen) = (begun.elapsed().as_secs_f64(), traffic.sampler.so_far());
                 let (elections, members) = (seen.elections.count(), seen.members.count());
                 print_progress(&format!(

@@ -10,7 +10,7 @@ use crate::{
     exit::RunError,
     measure::{Distribution, percent},
     monitor::{Observations, StatusSampler},
-    report::Check,
+    report::GoalCheck,
     scenario::play::Stage,
 };
 
@@ -83,39 +83,39 @@ impl Traffic {
 
 impl Observed {
     /// Checks the number of elections.
-    pub(super) fn elections(&self, bound: u64) -> Check {
+    pub(super) fn elections(&self, bound: u64) -> GoalCheck {
         let (count, summary) = (self.seen.elections.count(), self.seen.elections.summary());
-        let told =
+        let detail =
             if summary.is_empty() { count.to_string() } else { format!("{count}: {summary}") };
-        Check::at_most("elections beyond the first", count, bound).told(told)
+        GoalCheck::at_most("elections beyond the first", count, bound).detail(detail)
     }
 
     /// Checks that every node always listed all nodes as voters.
-    pub(super) fn voters(&self) -> Check {
+    pub(super) fn voters(&self) -> GoalCheck {
         let mut all = self.labels.clone();
         all.sort_unstable();
         let seen = &self.seen.elections.voters;
-        let told: Vec<String> = seen.iter().map(|voters| voters.join(", ")).collect();
+        let detail: Vec<String> = seen.iter().map(|voters| voters.join(", ")).collect();
         let holds = seen.len() == 1 && seen.contains(&all);
-        Check::must("voters", told.join("; then "), all.join(", "), holds)
+        GoalCheck::must("voters", detail.join("; then "), all.join(", "), holds)
     }
 
     /// Checks how often the nodes responded to the sampler.
-    pub(super) fn looks(&self) -> Check {
+    pub(super) fn looks(&self) -> GoalCheck {
         let (answered, leaderless) = (&self.seen.answered, self.seen.elections.leaderless);
-        let told = format!("answered {}; {leaderless} named no leader", answered.summary());
+        let detail = format!("answered {}; {leaderless} named no leader", answered.summary());
         let is_there = answered.covers(&self.labels);
-        Check::evidence("looks at the nodes", told, "each node half of the time", is_there)
+        GoalCheck::evidence("looks at the nodes", detail, "each node half of the time", is_there)
     }
 
     /// Checks for failed writes through these nodes.
-    pub(super) fn failed_writes(&self, through: &[&str]) -> Check {
+    pub(super) fn failed_writes(&self, through: &[&str]) -> GoalCheck {
         let what = format!("failed writes through {}", through.join(", "));
         self.failed(what, RequestCounts::default(), |node| through.contains(&node))
     }
 
     /// Checks for failed requests through any node.
-    pub(super) fn failed_requests(&self) -> Check {
+    pub(super) fn failed_requests(&self) -> GoalCheck {
         self.failed("failed requests".to_owned(), self.requests.clone(), |_| true)
     }
 
@@ -124,35 +124,35 @@ impl Observed {
         what: String,
         mut requests: RequestCounts,
         counts: impl Fn(&str) -> bool,
-    ) -> Check {
+    ) -> GoalCheck {
         for write in self.writes.iter().filter(|(node, _)| counts(node)).flat_map(|(_, all)| all) {
             requests.count(write.failure.clone());
         }
         let (failures, all) = (requests.failures(), requests.all());
-        let mut told = format!("{failures} of {all}");
+        let mut detail = format!("{failures} of {all}");
         if failures > 0 {
-            told = format!("{told} ({:.2} %): {}", percent(failures, all), requests.causes());
+            detail = format!("{detail} ({:.2} %): {}", percent(failures, all), requests.causes());
         }
-        Check::at_most(what, failures, 0).told(told).if_tested(all > 0)
+        GoalCheck::at_most(what, failures, 0).detail(detail).if_tested(all > 0)
     }
 
     /// Checks that the load worked and completed no job twice. Returns nothing without clients.
-    pub(super) fn load(&self, clients: u16) -> Vec<Check> {
+    pub(super) fn load(&self, clients: u16) -> Vec<GoalCheck> {
         if clients == 0 {
             return vec![];
         }
         let (completed, twice) = self.completed;
-        let told = format!("{twice} of {completed} completions");
-        let twice = Check::at_most("jobs of the load completed twice", twice, 0)
-            .told(told)
+        let detail = format!("{twice} of {completed} completions");
+        let twice = GoalCheck::at_most("jobs of the load completed twice", twice, 0)
+            .detail(detail)
             .if_tested(completed > 0);
-        let told = format!("{:.0} calls/s of {clients} clients", self.load_rate);
-        let load = Check::evidence("load", told, "some succeed", self.requests.ok > 0);
+        let detail = format!("{:.0} calls/s of {clients} clients", self.load_rate);
+        let load = GoalCheck::evidence("load", detail, "some succeed", self.requests.ok > 0);
         vec![twice, load.valued(self.load_rate)]
     }
 
     /// The latency of acknowledged writes from the time at which they were due, and the longest gap.
-    pub(super) fn latency(&self) -> Vec<Check> {
+    pub(super) fn latency(&self) -> Vec<GoalCheck> {
         let writes = self.writes.iter().flat_map(|(_, writes)| writes);
         let acknowledged = writes.filter(|write| write.failure.is_none());
         let latency: Distribution = acknowledged
@@ -162,17 +162,17 @@ impl Observed {
             let gap = pauses(writes, u64::MAX).longest(self.time?)?;
             Some(Duration::from_nanos(gap.length()))
         });
-        let figures = [
+        let measurements = [
             ("write latency p50, ms", latency.median()),
             ("write latency p99, ms", latency.percentile(99)),
             ("write latency max, ms", latency.max()),
             ("longest without an acknowledged write, ms", gaps.max()),
         ];
-        let told = |(what, value): (&str, Option<Duration>)| {
+        let detail = |(what, value): (&str, Option<Duration>)| {
             let ms = value?.as_secs_f64() * 1000.0;
-            Some(Check::figure(what, ms, format!("{ms:.1}")))
+            Some(GoalCheck::measurement(what, ms, format!("{ms:.1}")))
         };
-        figures.into_iter().filter_map(told).collect()
+        measurements.into_iter().filter_map(detail).collect()
     }
 }
 

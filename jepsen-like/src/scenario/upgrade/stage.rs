@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::rules::Rules;
 use crate::{
     cluster::Cluster, exit::RunError, monitor::ProcessMonitor, nemesis::Nemesis,
-    recorder::Recorder, report::Step, setup::print_progress, verdict::Verdict,
+    recorder::Recorder, report::StepReport, setup::print_progress, verdict::Verdict,
 };
 use jepsen_like::random::SeededRng;
 
@@ -23,7 +23,7 @@ pub(super) struct Stage<'a> {
     pub(super) random: SeededRng,
     /// Whether clients work.
     pub(super) has_clients: bool,
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<StepReport>,
 }
 
 /// The result of a step.
@@ -70,7 +70,15 @@ impl Stage<'_> {
         let until = self.begun.elapsed();
         print_progress(&format!("   {:.1} s: {note}", until.saturating_sub(from).as_secs_f64()));
         let (name, from_ms, until_ms) = (name.to_owned(), in_ms(from), in_ms(until));
-        let step = Step { name, from_ms, until_ms, verdict, note, has_clients, ..Step::default() };
+        let step = StepReport {
+            name,
+            from_ms,
+            until_ms,
+            verdict,
+            note,
+            has_clients,
+            ..StepReport::default()
+        };
         self.steps.push(step);
         result.map(drop)
     }
@@ -80,7 +88,14 @@ impl Stage<'_> {
         print_progress(&format!("{}. {name}\n   left out: {why}", self.steps.len() + 1));
         let (name, note, now) =
             (name.to_owned(), format!("left out: {why}"), in_ms(self.begun.elapsed()));
-        let step = Step { name, note, verdict, from_ms: now, until_ms: now, ..Step::default() };
+        let step = StepReport {
+            name,
+            note,
+            verdict,
+            from_ms: now,
+            until_ms: now,
+            ..StepReport::default()
+        };
         self.steps.push(step);
     }
 
