@@ -58,7 +58,7 @@ impl RunSetup {
             network::enter()?;
         }
         let disk = arguments.dir.clone().unwrap_or_else(std::env::temp_dir);
-        let machine = MachineInfo::look(&disk)?;
+        let machine = MachineInfo::inspect(&disk)?;
         let sweeper = Arc::new(Sweeper::start()?);
         let seed = arguments.seed.unwrap_or_else(fresh_seed);
         print_progress(&format!("{}: {}", binary.path.display(), binary.version));

@@ -91,8 +91,8 @@ impl ProbeWriter {
     }
 
     /// Calls a function with the writes so far.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&[ProbeWrite]) -> T) -> T {
-        look(&self.writes.lock().expect("the writer does not panic under this lock"))
+    pub(crate) fn inspect<T>(&self, inspect: impl FnOnce(&[ProbeWrite]) -> T) -> T {
+        inspect(&self.writes.lock().expect("the writer does not panic under this lock"))
     }
 
     /// Sends nothing more, waits for the responses, and gives all writes.

@@ -42,7 +42,7 @@ pub(crate) fn doctor(format: Format) -> Result<u8, RunError> {
         Row { classes, can: tried.is_ok(), because: tried.unwrap_or_else(|why| why) }
     });
     let report =
-        Report { faults: rows.collect(), machine: MachineInfo::look(&std::env::temp_dir())? };
+        Report { faults: rows.collect(), machine: MachineInfo::inspect(&std::env::temp_dir())? };
     print(&report, || report.text(), format);
     let can_all = report.faults.iter().all(|row| row.can);
     Ok(if can_all { exit::VALID } else { exit::UNKNOWN })

@@ -30,7 +30,7 @@ pub(crate) struct MachineInfo {
 
 impl MachineInfo {
     /// Inspects the machine, and the disk of `folder`.
-    pub(crate) fn look(folder: &Path) -> Result<Self, RunError> {
+    pub(crate) fn inspect(folder: &Path) -> Result<Self, RunError> {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let load_average = read("/proc/loadavg");
         let syncs = time_fsyncs(folder).map_err(RunError::harness(folder.display().to_string()))?;
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn this_machine_has_cores_and_a_disk_that_syncs() {
         let directory = tempfile::tempdir().unwrap();
-        let machine = MachineInfo::look(directory.path()).unwrap();
+        let machine = MachineInfo::inspect(directory.path()).unwrap();
         assert!(machine.cores > 0);
         assert!(machine.to_string().contains("fdatasync"), "{machine}");
     }

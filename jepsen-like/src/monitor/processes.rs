@@ -35,7 +35,7 @@ pub(crate) struct ProcessMonitor {
 impl ProcessMonitor {
     /// Records the nodes that have stopped by themselves. Each is
     /// started again, so that the rest of the run shows what it does to the others.
-    pub(crate) fn look(
+    pub(crate) fn inspect(
         &mut self,
         cluster: &mut Cluster,
         recorder: &Recorder,

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_link_passes_its_rate_and_loses_what_finds_no_room() {
+    fn a_slow_link_passes_its_rate_and_drops_the_overflow() {
         // 1000 bytes a millisecond come, a quarter of that passes.
         let (all, handled) = play(Impairment { rate: Some(250_000), ..Impairment::default() });
         let due: Vec<Instant> =

@@ -17,7 +17,7 @@ use crate::{
     measure::as_number,
     nemesis::{FaultEvidence, FaultSelection},
     recorder::Recorder,
-    scenario::Row,
+    scenario::TrialSeries,
     setup::RunEnvironment,
     verdict::Verdict,
 };
@@ -41,7 +41,7 @@ pub(crate) struct Results {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) checks: Vec<GoalCheck>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) rows: Vec<Row>,
+    pub(crate) rows: Vec<TrialSeries>,
     pub(crate) promises: Vec<PromiseReport>,
     /// By function.
     pub(crate) operations: BTreeMap<String, OperationStats>,

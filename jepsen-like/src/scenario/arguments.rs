@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 
-use super::{attach::AttachArgs, hardships::Hardship};
+use super::{attach::AttachArgs, stressors::Stressor};
 use crate::{arguments::ClusterArgs, cluster::ServerBinary, exit::RunError, nemesis::FaultClass};
 use jepsen_like::workload::Workload;
 
@@ -41,7 +41,7 @@ pub(crate) struct RunArgs {
         value_name = "STRESSOR",
         conflicts_with = "addr"
     )]
-    pub(crate) without: Vec<Hardship>,
+    pub(crate) without: Vec<Stressor>,
     /// Keep the server's default sizes of segments, snapshots and the disk's reserve; the disks are larger
     #[arg(long, conflicts_with = "addr")]
     pub(crate) default_settings: bool,

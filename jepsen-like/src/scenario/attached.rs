@@ -14,8 +14,8 @@ use jepsen_like::random::SeededRng;
 
 use super::{
     RunArgs,
-    play::{conclude, keep},
     run::BASELINE,
+    runner::{conclude, keep},
 };
 use crate::{
     client::{ClientContext, ClientPool, FinalReader},
@@ -77,7 +77,7 @@ pub(super) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
         seed,
         nodes: u8::try_from(context.nodes.len()).unwrap_or(u8::MAX),
         binary: format!("queue {version}"),
-        machine: MachineInfo::look(&folder)?,
+        machine: MachineInfo::inspect(&folder)?,
         network: "a cluster that already ran".to_owned(),
         reproduce: reproduce(seed),
     };

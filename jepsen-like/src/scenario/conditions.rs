@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, fs};
 
-use super::hardships::{Hardship, Hardships};
+use super::stressors::{Stressor, Stressors};
 use crate::{cluster::Cluster, encryption::encryption, report};
 
 /// Something that a run should meet at least once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Condition {
+pub(super) enum CoverageCondition {
     TlsCall,
     LongText,
     /// The longest accepted text of this field, bytes.
@@ -18,7 +18,7 @@ pub(super) enum Condition {
     Compaction,
     DamageWhileRunning,
     DamageAtRest,
-    Mended,
+    Repaired,
     DiskFull,
     MemoryFull,
     ResultWhileFull,
@@ -29,9 +29,9 @@ pub(super) enum Condition {
 }
 
 /// Each condition, its name, and the stressors that it needs.
-const CONDITIONS: [(Condition, &str, &[Hardship]); 19] = {
-    use Condition as C;
-    use Hardship as H;
+const CONDITIONS: [(CoverageCondition, &str, &[Stressor]); 19] = {
+    use CoverageCondition as C;
+    use Stressor as H;
     [
         (C::TlsCall, "calls over TLS", &[H::Encryption]),
         (C::LongText, "calls with long texts or tags during faults", &[H::LongTexts]),
@@ -46,7 +46,7 @@ const CONDITIONS: [(Condition, &str, &[Hardship]); 19] = {
         (C::Compaction, "compactions of payloads", &[H::DiskLimit]),
         (C::DamageWhileRunning, "payloads damaged while running", &[H::Damage]),
         (C::DamageAtRest, "payloads damaged at rest", &[H::Damage]),
-        (C::Mended, "payloads mended", &[H::Damage]),
+        (C::Repaired, "payloads mended", &[H::Damage]),
         (C::DiskFull, "refusals with disk_full", &[H::DiskLimit]),
         (C::MemoryFull, "refusals with memory_full", &[H::MemoryLimit]),
         (C::ResultWhileFull, "results while full", &[H::DiskLimit]),
@@ -91,29 +91,29 @@ const COMMANDS: [&str; 31] = [
 ];
 
 /// The conditions that only the nodes' logs show.
-const LOGGED: [(Condition, &str); 4] = [
-    (Condition::SnapshotWritten, "wrote a snapshot"),
-    (Condition::SnapshotReceived, "installed a snapshot"),
-    (Condition::Compaction, "compacted files of payloads"),
-    (Condition::Mended, "mended a payload"),
+const LOGGED: [(CoverageCondition, &str); 4] = [
+    (CoverageCondition::SnapshotWritten, "wrote a snapshot"),
+    (CoverageCondition::SnapshotReceived, "installed a snapshot"),
+    (CoverageCondition::Compaction, "compacted files of payloads"),
+    (CoverageCondition::Repaired, "mended a payload"),
 ];
 
 /// How often the run has met each condition.
 #[derive(Debug, Default)]
-pub(super) struct Conditions(BTreeMap<Condition, u64>);
+pub(super) struct CoverageCounts(BTreeMap<CoverageCondition, u64>);
 
-impl Conditions {
+impl CoverageCounts {
     /// Notes that the run met a condition this many more times, or with a text of this length.
-    pub(super) fn met(&mut self, condition: Condition, count: u64) {
+    pub(super) fn met(&mut self, condition: CoverageCondition, count: u64) {
         let known = self.0.entry(condition).or_default();
         *known = match condition {
-            Condition::Longest(_) => count.max(*known),
+            CoverageCondition::Longest(_) => count.max(*known),
             _ => count + *known,
         };
     }
 
     /// How often the run has met a condition so far.
-    pub(super) fn count(&self, condition: Condition, cluster: &Cluster) -> u64 {
+    pub(super) fn count(&self, condition: CoverageCondition, cluster: &Cluster) -> u64 {
         if let Some((_, words)) = LOGGED.iter().find(|(logged, _)| *logged == condition) {
             let logs = cluster.logs().into_iter().filter_map(|(_, log)| fs::read(log).ok());
             return logs
@@ -121,8 +121,8 @@ impl Conditions {
                 .sum();
         }
         match condition {
-            Condition::TlsCall => encryption().map_or(0, |encryption| encryption.calls()),
-            Condition::StartFromSnapshot => cluster.starts_from_snapshots,
+            CoverageCondition::TlsCall => encryption().map_or(0, |encryption| encryption.calls()),
+            CoverageCondition::StartFromSnapshot => cluster.starts_from_snapshots,
             _ => self.0.get(&condition).copied().unwrap_or(0),
         }
     }
@@ -131,15 +131,16 @@ impl Conditions {
     pub(super) fn report(
         &self,
         cluster: &Cluster,
-        hardships: &Hardships,
+        stressors: &Stressors,
     ) -> Vec<report::ConditionCount> {
-        let row = |condition, name: String, needs: &[Hardship]| {
-            let mut needs = [Hardship::Filling].into_iter().chain(needs.iter().copied());
-            let left_out = needs.find_map(|needed| hardships.why_not(needed)).map(str::to_owned);
+        let row = |condition, name: String, needs: &[Stressor]| {
+            let mut needs = [Stressor::Filling].into_iter().chain(needs.iter().copied());
+            let left_out = needs.find_map(|needed| stressors.why_not(needed)).map(str::to_owned);
             report::ConditionCount { name, count: self.count(condition, cluster), left_out }
         };
-        let commands = COMMANDS
-            .map(|kind| row(Condition::Command(kind), format!("{}{kind}", report::COMMAND), &[]));
+        let commands = COMMANDS.map(|kind| {
+            row(CoverageCondition::Command(kind), format!("{}{kind}", report::COMMAND), &[])
+        });
         let others = CONDITIONS.map(|(condition, name, needs)| row(condition, name.into(), needs));
         others.into_iter().chain(commands).collect()
     }

@@ -7,9 +7,9 @@ use clap::{Args, value_parser};
 use jepsen_like::watch::DuplicateMode;
 
 use super::{
-    hardships::SMALL_SETTINGS,
-    play::{conclude, play},
     run::work_token,
+    runner::{conclude, run_scenario},
+    stressors::SMALL_SETTINGS,
 };
 use crate::{
     arguments::ClusterArgs,
@@ -69,7 +69,7 @@ pub(crate) fn keys_and_shares(arguments: &KeysAndSharesArgs) -> Result<u8, RunEr
     let mut setup = RunSetup::begin("keys-and-shares", &arguments.cluster, NetworkMode::Loopback)?;
     // Then the killed leaders start from snapshots, which must have the merged adds, periods and pauses.
     setup.plan.variables.extend(SMALL_SETTINGS);
-    let results = play(&setup, &setup.folder, |cluster, recorder| {
+    let results = run_scenario(&setup, &setup.folder, |cluster, recorder| {
         arguments.press(cluster, recorder, setup.seed)
     })?;
     Ok(conclude(&results, arguments.cluster.output))
@@ -121,7 +121,7 @@ impl KeysAndSharesArgs {
         pressure.finish(cluster, recorder)?;
         sampler.finish();
         record_last_samples(cluster, recorder);
-        ProcessMonitor::default().look(cluster, recorder)?;
+        ProcessMonitor::default().inspect(cluster, recorder)?;
         let terms_begun = cluster.greatest_term().saturating_sub(first_term);
         let killed = nemesis.happened.iter().filter(|fault| fault.in_force).count();
         let is_killed = killed == kills && terms_begun >= u64::from(self.kills);

@@ -19,15 +19,15 @@ mod attached;
 mod conditions;
 mod failover;
 mod filling;
-mod hardships;
 mod keys_and_shares;
-mod play;
 mod run;
+mod runner;
 mod steady;
+mod stressors;
 mod upgrade;
 
 pub(crate) use arguments::RunArgs;
-pub(crate) use failover::{GapGoal, Row, Target, failover, matrix, notes, tables};
+pub(crate) use failover::{GapGoal, Target, TrialSeries, failover, matrix, notes, tables};
 pub(crate) use keys_and_shares::{KeysAndSharesArgs, keys_and_shares};
 pub(crate) use run::run;
 pub(crate) use steady::{

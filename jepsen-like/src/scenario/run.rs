@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 
 use super::{
     RunArgs, attached,
-    conditions::{Condition, Conditions},
+    conditions::{CoverageCondition, CoverageCounts},
     filling::Filler,
-    hardships::{Hardship, Hardships},
-    play::{conclude, play},
+    runner::{conclude, run_scenario},
+    stressors::{Stressor, Stressors},
 };
 use crate::{
     client::{ClientContext, ClientPool, FinalReader},
@@ -50,36 +50,36 @@ pub(crate) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
     }
     let arguments = &arguments.with_server()?;
     let network_mode = nemesis::network_mode(&arguments.faults, arguments.proxies)?;
-    let mut hardships = Hardships::choose(arguments);
-    if hardships.needs_mounts()
+    let mut stressors = Stressors::choose(arguments);
+    if stressors.needs_mounts()
         && network_mode != NetworkMode::Namespaces
         && !arguments.cluster.netns
     {
         network::enter_mounts()?;
     }
     let mut setup = RunSetup::begin("run", &arguments.cluster, network_mode)?;
-    hardships.add_to(&mut setup.plan, arguments, setup.seed);
+    stressors.add_to(&mut setup.plan, arguments, setup.seed);
     let site = FaultSelector::new(
         setup.plan.nodes,
         setup.plan.network_mode,
         arguments.test_build.is_some(),
     );
-    let mut site = site.with_disks(hardships.has(Hardship::DiskLimit));
+    let mut site = site.with_disks(stressors.has(Stressor::DiskLimit));
     let choice = if arguments.faults.is_empty() {
         site.choose(arguments.time, setup.seed)
     } else {
         site.choose_named(&arguments.faults)?
     };
-    let results = play(&setup, &setup.folder, |cluster, recorder| {
+    let results = run_scenario(&setup, &setup.folder, |cluster, recorder| {
         let _deadline = deadline(arguments.time, &setup, cluster, recorder)?;
         let run = Run {
             arguments,
             choice: &choice,
-            hardships: &hardships,
+            stressors: &stressors,
             seed: setup.seed,
             recorder,
             processes: ProcessMonitor::default(),
-            conditions: Conditions::default(),
+            conditions: CoverageCounts::default(),
             results: Results::default(),
         };
         run.judge(cluster)
@@ -113,11 +113,11 @@ fn deadline(
 struct Run<'a> {
     arguments: &'a RunArgs,
     choice: &'a FaultSelection,
-    hardships: &'a Hardships,
+    stressors: &'a Stressors,
     seed: u64,
     recorder: &'a Arc<Recorder>,
     processes: ProcessMonitor,
-    conditions: Conditions,
+    conditions: CoverageCounts,
     results: Results,
 }
 
@@ -125,12 +125,12 @@ impl Run<'_> {
     /// Plays both parts. If a node stops or the filling fails, the results have everything up to then.
     fn judge(mut self, cluster: &mut Cluster) -> Result<Results, RunError> {
         let recorder = self.recorder;
-        let work_token = self.hardships.has(Hardship::Encryption).then(|| work_token(cluster));
+        let work_token = self.stressors.has(Stressor::Encryption).then(|| work_token(cluster));
         let work_token = work_token.transpose()?;
         let sampler = StatusSampler::start(cluster, recorder)?;
         let mut played = self.work(cluster, work_token.clone());
         let is_filled =
-            played.is_ok() && !recorder.is_violated() && self.hardships.has(Hardship::Filling);
+            played.is_ok() && !recorder.is_violated() && self.stressors.has(Stressor::Filling);
         if is_filled {
             played = self.fill(cluster, work_token);
         }
@@ -143,13 +143,13 @@ impl Run<'_> {
             }
             Err(failure) => return Err(failure),
         }
-        self.processes.look(cluster, recorder)?;
+        self.processes.inspect(cluster, recorder)?;
         let Results { faults, steps, terms_begun, seconds, .. } = self.results;
         Ok(Results {
             steps,
             terms_begun,
             seconds,
-            conditions: self.conditions.report(cluster, self.hardships),
+            conditions: self.conditions.report(cluster, self.stressors),
             requires_conditions: self.arguments.require_conditions,
             ..Results::judged_of(recorder, self.choice, faults)?
         })
@@ -164,7 +164,7 @@ impl Run<'_> {
             // Otherwise they would claim the jobs of the command workers.
             is_alone: !self.choice.classes.contains(&FaultClass::Worker),
             work_token,
-            has_long_texts: self.hardships.has(Hardship::LongTexts),
+            has_long_texts: self.stressors.has(Stressor::LongTexts),
             ..ClientContext::new(recorder, cluster.addressed(0..cluster.nodes.len()), self.seed)
         });
         let pool = ClientPool::start(&context, ClientPool::SIZE, self.arguments.rate)?;
@@ -189,7 +189,8 @@ impl Run<'_> {
         let gone_wrong = self.inject_faults(cluster, &mut nemesis);
         self.results.faults = nemesis.happened;
         self.results.seconds = recorder.begun().elapsed().as_secs_f64();
-        self.conditions.met(Condition::LongText, context.long_texts.load(Ordering::Relaxed));
+        self.conditions
+            .met(CoverageCondition::LongText, context.long_texts.load(Ordering::Relaxed));
         gone_wrong?;
         cluster.wait_ready("all nodes are ready once everything is healed")?;
         let asked = recorder.now();
@@ -223,7 +224,7 @@ impl Run<'_> {
         let mut reader = FinalReader::new(&context)?;
         reader.write_through_each()?;
         reader.read_each()?;
-        self.processes.look(cluster, recorder)
+        self.processes.inspect(cluster, recorder)
     }
 
     /// Starts the traffic for S27 and S28, or says why it is left out.
@@ -261,13 +262,13 @@ impl Run<'_> {
             }
             // A fault on a node that is still starting would test nothing.
             cluster.wait_up("every node serves before the next fault")?;
-            if self.hardships.has(Hardship::Damage) {
+            if self.stressors.has(Stressor::Damage) {
                 let damaged = damage_payloads(cluster, &mut random);
-                self.conditions.met(Condition::DamageWhileRunning, damaged);
+                self.conditions.met(CoverageCondition::DamageWhileRunning, damaged);
             }
             let rest = if nemesis.is_wanted() { nemesis.next(cluster, None)? } else { BASELINE };
             std::thread::sleep(rest);
-            self.processes.look(cluster, self.recorder)?;
+            self.processes.inspect(cluster, self.recorder)?;
         }
         Ok(())
     }
@@ -275,7 +276,7 @@ impl Run<'_> {
     /// The second part: one client fills the cluster. A long run does that several times.
     fn fill(&mut self, cluster: &mut Cluster, work_token: Option<String>) -> Result<(), RunError> {
         print_progress("filling the cluster until it refuses, and emptying it again");
-        let counted = (self.hardships, &mut self.conditions);
+        let counted = (self.stressors, &mut self.conditions);
         let mut filler = Filler::new(cluster, self.recorder, counted, work_token, self.seed)?;
         let played = filler.play(&self.choice.classes, self.arguments.time / 8);
         self.results.faults.append(&mut filler.faults);
@@ -287,7 +288,7 @@ impl Run<'_> {
     fn on_failure(&mut self, cluster: &mut Cluster, failure: &RunError) -> Result<(), RunError> {
         print_progress(&failure.to_string());
         if has_stopped(cluster) {
-            self.processes.look(cluster, self.recorder)?;
+            self.processes.inspect(cluster, self.recorder)?;
             let begun = Instant::now();
             while !has_stopped(cluster) && begun.elapsed() < SECOND_START {
                 std::thread::sleep(Duration::from_millis(50));

@@ -13,14 +13,14 @@ pub(crate) enum GapGoal {
     /// The project's own limits, by fault.
     Table,
     /// The same limits for every fault.
-    Given(Goal),
+    Given(GapLimits),
     /// No limits, only measurements.
     None,
 }
 
 /// Limits for the gaps of one row; `None`: no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Goal {
+pub(crate) struct GapLimits {
     pub(crate) median: Option<Duration>,
     pub(crate) p99: Option<Duration>,
     pub(crate) max: Option<Duration>,
@@ -30,8 +30,8 @@ impl GapGoal {
     /// The goal for nodes with this longest round trip: the table's limits are for one network.
     pub(crate) const fn at(self, round_trip: Duration) -> Self {
         match (self, round_trip.as_millis()) {
-            (Self::Table, ..=80) => Self::Given(Goal::at_most(1_000)),
-            (Self::Table, ..=160) => Self::Given(Goal::at_most(2_000)),
+            (Self::Table, ..=80) => Self::Given(GapLimits::at_most(1_000)),
+            (Self::Table, ..=160) => Self::Given(GapLimits::at_most(2_000)),
             (Self::Table, _) => Self::None,
             (given, _) => given,
         }
@@ -43,7 +43,7 @@ impl GapGoal {
         fault: MemberFault,
         target: Target,
         is_loaded: bool,
-    ) -> Option<Goal> {
+    ) -> Option<GapLimits> {
         match self {
             Self::Table => Some(of_table(fault, target, is_loaded)),
             Self::Given(goal) => Some(goal),
@@ -53,13 +53,13 @@ impl GapGoal {
 }
 
 /// The project's own limits, ms: median and maximum, idle and under load.
-const fn of_table(fault: MemberFault, target: Target, is_loaded: bool) -> Goal {
+const fn of_table(fault: MemberFault, target: Target, is_loaded: bool) -> GapLimits {
     let (idle, loaded) = match (target, fault) {
         (Target::Worker, _) => {
             let p99 = Some(Duration::from_secs(1));
-            return Goal { median: None, p99, max: None };
+            return GapLimits { median: None, p99, max: None };
         }
-        (Target::Follower, _) => return Goal::at_most(if is_loaded { 100 } else { 50 }),
+        (Target::Follower, _) => return GapLimits::at_most(if is_loaded { 100 } else { 50 }),
         (Target::Leader, MemberFault::Kill) => ((50, 250), (100, 400)),
         (Target::Leader, MemberFault::Stop) => ((200, 500), (250, 600)),
         (Target::Leader, MemberFault::Term) => ((20, 100), (50, 150)),
@@ -67,10 +67,10 @@ const fn of_table(fault: MemberFault, target: Target, is_loaded: bool) -> Goal {
     };
     let (median, max) = if is_loaded { loaded } else { idle };
     let [median, max] = [Some(Duration::from_millis(median)), Some(Duration::from_millis(max))];
-    Goal { median, p99: None, max }
+    GapLimits { median, p99: None, max }
 }
 
-impl Goal {
+impl GapLimits {
     const fn at_most(max_ms: u64) -> Self {
         Self { median: None, p99: None, max: Some(Duration::from_millis(max_ms)) }
     }
@@ -86,7 +86,7 @@ impl Goal {
     }
 }
 
-impl fmt::Display for Goal {
+impl fmt::Display for GapLimits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bound = |bound: Option<Duration>| {
             bound.map_or("-".to_owned(), |bound| bound.as_millis().to_string())
@@ -115,7 +115,7 @@ impl FromStr for GapGoal {
                 .split_once('/')
                 .and_then(|(median, max)| {
                     let (median, max) = (bound(median).ok()?, bound(max).ok()?);
-                    Some(Self::Given(Goal { median, p99: None, max }))
+                    Some(Self::Given(GapLimits { median, p99: None, max }))
                 })
                 .ok_or_else(|| "`table`, `none`, or `MEDIAN/MAX` in ms, `-` for no bound".into()),
         }
@@ -160,7 +160,7 @@ mod tests {
     fn goals_are_read_as_they_are_written() {
         assert_eq!("table".parse(), Ok(GapGoal::Table));
         assert_eq!("none".parse(), Ok(GapGoal::None));
-        assert_eq!("-/50".parse(), Ok(GapGoal::Given(Goal::at_most(50))));
+        assert_eq!("-/50".parse(), Ok(GapGoal::Given(GapLimits::at_most(50))));
         for wrong in ["", "50", "50/", "a/b", "50/60/70"] {
             assert!(wrong.parse::<GapGoal>().is_err(), "{wrong}");
         }

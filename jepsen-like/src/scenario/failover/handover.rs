@@ -5,7 +5,7 @@ use std::{fs, thread::sleep, time::Duration};
 
 use serde_json::Value;
 
-use super::{Outcome, Setting, Trial, trial::to_a_tenth};
+use super::{Outcome, TrialConfig, TrialResult, trial::to_a_tenth};
 use crate::{
     client::LoadGenerator,
     cluster::{Cluster, FaultTarget, holder_of},
@@ -26,11 +26,11 @@ const JITTER_MS: u64 = 250;
 /// Runs one trial, from two idle workers to a completed job.
 pub(crate) fn run(
     cluster: &mut Cluster,
-    setting: &Setting<'_>,
+    setting: &TrialConfig<'_>,
     fault: MemberFault,
     number: u16,
     random: &mut SeededRng,
-) -> Result<Trial, RunError> {
+) -> Result<TrialResult, RunError> {
     let recorder = &setting.stage.recorder;
     let everyone: Vec<usize> = (0..cluster.nodes.len()).collect();
     let asked = *random.one_of(&everyone);
@@ -59,7 +59,7 @@ pub(crate) fn run(
     let has_kept = comes_back && !says_lost(cluster, holder, &job)?;
     let next_at = |took: Duration| recorder.at(begun + took);
     let gap = handed_over.as_ref().map(|(took, _)| next_at(*took) - next_at(Duration::ZERO));
-    Ok(Trial {
+    Ok(TrialResult {
         number,
         fault,
         node: cluster.workers[holder].name.clone(),
@@ -71,7 +71,7 @@ pub(crate) fn run(
         successor: handed_over.map(|(_, successor)| successor),
         cause: ends_of(&last_look).find(|end| *end != "completed").map(str::to_owned),
         completed_twice: completions(&last_look) > 1,
-        ..Trial::default()
+        ..TrialResult::default()
     })
 }
 
@@ -112,7 +112,7 @@ fn is_lost_by(log: &str, job: &str) -> bool {
 /// and returns the other job.
 fn one_holds_a_job(
     cluster: &Cluster,
-    setting: &Setting<'_>,
+    setting: &TrialConfig<'_>,
     number: u16,
     holder: usize,
 ) -> Result<String, RunError> {
@@ -129,7 +129,7 @@ fn one_holds_a_job(
 /// Adds two jobs, and waits until each worker holds one. Returns the jobs and their holders.
 fn both_hold(
     cluster: &Cluster,
-    setting: &Setting<'_>,
+    setting: &TrialConfig<'_>,
     number: u16,
     letters: [&str; 2],
 ) -> Result<([String; 2], [String; 2]), RunError> {
@@ -147,7 +147,7 @@ fn both_hold(
 /// the trial's job, and a new job that lost its lease although both workers live.
 fn is_back(
     cluster: &Cluster,
-    setting: &Setting<'_>,
+    setting: &TrialConfig<'_>,
     number: u16,
     job: &str,
 ) -> Result<(Value, Option<String>), RunError> {

@@ -17,7 +17,7 @@ mod table;
 mod trial;
 
 pub(crate) use goal::GapGoal;
-pub(crate) use row::{Row, Target, prove_nothing};
+pub(crate) use row::{Target, TrialSeries, prove_nothing};
 pub(crate) use run::{failover, matrix};
 pub(crate) use table::{notes, tables};
-pub(crate) use trial::{Outcome, Setting, Trial};
+pub(crate) use trial::{Outcome, TrialConfig, TrialResult};

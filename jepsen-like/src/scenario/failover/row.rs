@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use super::{GapGoal, Outcome, Trial, goal::Goal, table::target};
+use super::{GapGoal, Outcome, TrialResult, goal::GapLimits, table::target};
 use crate::{client::RequestCounts, measure::Distribution, nemesis::MemberFault, verdict::Verdict};
 
 /// Above this share of void trials, in percent, the result is unknown.
@@ -27,30 +27,30 @@ pub(crate) enum Target {
 }
 
 /// Whether there are no trials, or too many void ones.
-pub(crate) fn prove_nothing(trials: &[Trial]) -> bool {
+pub(crate) fn prove_nothing(trials: &[TrialResult]) -> bool {
     trials.is_empty() || voids(trials) * 100 > trials.len() * VOID_PERCENT_MAX
 }
 
-pub(super) fn voids(trials: &[Trial]) -> usize {
+pub(super) fn voids(trials: &[TrialResult]) -> usize {
     trials.iter().filter(|trial| matches!(trial.outcome, Outcome::Void(_))).count()
 }
 
 /// A row with its trials.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Row {
+pub(crate) struct TrialSeries {
     /// The faults that the trials take in turn: one, or the two one-way cuts.
     pub(crate) faults: Vec<MemberFault>,
     pub(crate) target: Target,
     /// Clients of the load; 0: idle.
     pub(crate) load: u16,
-    pub(crate) trials: Vec<Trial>,
+    pub(crate) trials: Vec<TrialResult>,
     /// How many jobs of the load were completed twice.
     pub(crate) load_completed_twice: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) goal: Option<Goal>,
+    pub(crate) goal: Option<GapLimits>,
 }
 
-impl Row {
+impl TrialSeries {
     /// A row without trials.
     pub(super) fn new(faults: &[MemberFault], target: Target, load: u16, goal: GapGoal) -> Self {
         let goal = goal.of(faults[0], target, load > 0);
@@ -76,12 +76,15 @@ impl Row {
         }
     }
 
-    fn measured(&self) -> impl Iterator<Item = &Trial> {
+    fn measured(&self) -> impl Iterator<Item = &TrialResult> {
         self.trials.iter().filter(|trial| trial.outcome == Outcome::Measured)
     }
 
     /// One measurement of all measured trials.
-    pub(super) fn of_trials(&self, measurement: impl Fn(&Trial) -> Option<f64>) -> Distribution {
+    pub(super) fn of_trials(
+        &self,
+        measurement: impl Fn(&TrialResult) -> Option<f64>,
+    ) -> Distribution {
         let seconds = |ms: f64| Duration::from_secs_f64(ms / 1000.0);
         self.measured().filter_map(|trial| measurement(trial).map(seconds)).collect()
     }
@@ -144,16 +147,19 @@ impl Row {
 mod tests {
     use super::*;
 
-    fn trial(outcome: Outcome, gap_ms: f64) -> Trial {
+    fn trial(outcome: Outcome, gap_ms: f64) -> TrialResult {
         let calls = RequestCounts { ok: 10, ..RequestCounts::default() };
-        Trial { outcome, gap_ms: Some(gap_ms), calls, ..Trial::default() }
+        TrialResult { outcome, gap_ms: Some(gap_ms), calls, ..TrialResult::default() }
     }
 
-    fn row(trials: Vec<Trial>) -> Row {
-        Row { trials, ..Row::new(&[MemberFault::Kill], Target::Leader, 0, GapGoal::Table) }
+    fn row(trials: Vec<TrialResult>) -> TrialSeries {
+        TrialSeries {
+            trials,
+            ..TrialSeries::new(&[MemberFault::Kill], Target::Leader, 0, GapGoal::Table)
+        }
     }
 
-    fn void() -> Trial {
+    fn void() -> TrialResult {
         trial(Outcome::Void("state S".to_owned()), 9999.0)
     }
 
@@ -176,7 +182,7 @@ mod tests {
         assert_eq!(row(vec![void(), slow.clone()]).verdict(), Verdict::Missed);
         let stalled = trial(Outcome::Failed("stalled".to_owned()), 30_000.0);
         assert_eq!(row(vec![void(), stalled]).verdict(), Verdict::Missed);
-        let mut without_goal = Row { goal: None, ..row(vec![slow]) };
+        let mut without_goal = TrialSeries { goal: None, ..row(vec![slow]) };
         assert_eq!(without_goal.verdict(), Verdict::Met);
         without_goal.load_completed_twice = 1;
         assert_eq!(without_goal.verdict(), Verdict::Missed);
@@ -193,7 +199,8 @@ mod tests {
 
     #[test]
     fn writes_flow_within_a_second_of_the_healing() {
-        let healed = |ms| Trial { gap_after_heal_ms: Some(ms), ..trial(Outcome::Measured, 20.0) };
+        let healed =
+            |ms| TrialResult { gap_after_heal_ms: Some(ms), ..trial(Outcome::Measured, 20.0) };
         assert_eq!(row(vec![healed(1000.0)]).verdict(), Verdict::Met);
         assert_eq!(row(vec![healed(1001.0)]).verdict(), Verdict::Missed);
     }

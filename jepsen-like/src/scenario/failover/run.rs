@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use super::{
-    Outcome, Row, Setting, Target, Trial, handover,
+    Outcome, Target, TrialConfig, TrialResult, TrialSeries, handover,
     row::{VOID_PERCENT_MAX, voids},
     table::{line, target},
     trial,
@@ -20,7 +20,7 @@ use crate::{
     },
     network::{NetworkMode, RoundTripTimes},
     report::Results,
-    scenario::play::{Stage, conclude, measure},
+    scenario::runner::{ScenarioContext, conclude, measure},
     setup::{RunSetup, print_progress},
 };
 use jepsen_like::random::SeededRng;
@@ -41,7 +41,7 @@ pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, RunError> {
         return matrix_apart(&all, *round_trip);
     };
     let target = if is_of_workers { Target::Worker } else { *target };
-    run(cluster, *round_trip, vec![Row::new(&faults, target, *load, gap_goal)], *trials)
+    run(cluster, *round_trip, vec![TrialSeries::new(&faults, target, *load, gap_goal)], *trials)
 }
 
 /// `failover-matrix`: the exit code.
@@ -51,7 +51,7 @@ pub(crate) fn matrix(arguments: &MatrixArgs) -> Result<u8, RunError> {
 
 fn matrix_apart(arguments: &MatrixArgs, distance: Option<RoundTripTimes>) -> Result<u8, RunError> {
     let MatrixArgs { cluster, load, trials, quick, gap_goal } = arguments;
-    let row = |faults: &[_], target, load| Row::new(faults, target, load, *gap_goal);
+    let row = |faults: &[_], target, load| TrialSeries::new(faults, target, load, *gap_goal);
     let of_nodes = [Target::Leader, Target::Follower].into_iter().flat_map(|target| {
         OF_NODES.into_iter().flat_map(move |faults| [0, *load].map(|load| (faults, target, load)))
     });
@@ -66,7 +66,7 @@ fn matrix_apart(arguments: &MatrixArgs, distance: Option<RoundTripTimes>) -> Res
 fn run(
     arguments: &ClusterArgs,
     distance: Option<RoundTripTimes>,
-    rows: Vec<Row>,
+    rows: Vec<TrialSeries>,
     trials: u16,
 ) -> Result<u8, RunError> {
     let needs_hub = rows.iter().flat_map(|row| &row.faults).any(|f| f.is_of_the_network());
@@ -91,13 +91,13 @@ fn run(
 /// Runs the trials of one row.
 fn fill(
     cluster: &mut Cluster,
-    stage: &Stage,
-    mut row: Row,
+    stage: &ScenarioContext,
+    mut row: TrialSeries,
     trials: u16,
 ) -> Result<Results, RunError> {
     print_progress(&format!("{}, {} clients, {trials} trials", row.name(), row.load));
     let setting =
-        Setting { stage, load: row.load, completed: Arc::default(), waits_for_gossip: true };
+        TrialConfig { stage, load: row.load, completed: Arc::default(), waits_for_gossip: true };
     row.trials = run_trials(cluster, &setting, (&row, trials))?;
     (_, row.load_completed_twice) = setting.completed.counts();
     let seconds = stage.recorder.begun().elapsed().as_secs_f64();
@@ -106,14 +106,14 @@ fn fill(
 
 fn run_trials(
     cluster: &mut Cluster,
-    setting: &Setting<'_>,
-    (row, asked): (&Row, u16),
-) -> Result<Vec<Trial>, RunError> {
+    setting: &TrialConfig<'_>,
+    (row, asked): (&TrialSeries, u16),
+) -> Result<Vec<TrialResult>, RunError> {
     let mut random = SeededRng::of(setting.stage.seed);
     if row.target == Target::Worker {
         command_workers::start(cluster)?;
     }
-    let mut trials: Vec<Trial> = vec![];
+    let mut trials: Vec<TrialResult> = vec![];
     let mut faults = row.faults.iter().copied().cycle();
     // A void trial is repeated at the end.
     let mut again = VecDeque::new();

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Outcome, Row, Target, Trial, row::voids};
+use super::{Outcome, Target, TrialResult, TrialSeries, row::voids};
 use crate::{table::Table, verdict::Verdict};
 
 /// All measurements, and for several rows a second table by goal.
-pub(crate) fn tables(rows: &[Row]) -> Vec<Table> {
+pub(crate) fn tables(rows: &[TrialSeries]) -> Vec<Table> {
     match rows.len() {
         0 => vec![],
         1 => vec![measurements(rows)],
@@ -14,7 +14,7 @@ pub(crate) fn tables(rows: &[Row]) -> Vec<Table> {
     }
 }
 
-fn measurements(rows: &[Row]) -> Table {
+fn measurements(rows: &[TrialSeries]) -> Table {
     let mut table = Table::of(&[
         "fault",
         "of",
@@ -32,7 +32,7 @@ fn measurements(rows: &[Row]) -> Table {
     ]);
     for row in rows {
         let gaps = row.gaps();
-        let pair = |measurement: fn(&Trial) -> Option<f64>| {
+        let pair = |measurement: fn(&TrialResult) -> Option<f64>| {
             let values = row.of_trials(measurement);
             format!("{} / {}", ms(values.median()), ms(values.max()))
         };
@@ -48,7 +48,7 @@ fn measurements(rows: &[Row]) -> Table {
             pair(|trial| trial.gap_after_heal_ms),
             pair(|trial| trial.gap_before_ms),
             ms(row.of_trials(|trial| trial.writer_late_ms).max()),
-            told_as(row),
+            reported_as(row),
             format!("{} of {}", calls.failures(), calls.all()),
             verdict(row).to_owned(),
         ]);
@@ -57,7 +57,7 @@ fn measurements(rows: &[Row]) -> Table {
 }
 
 /// The second table: idle and under load side by side.
-fn goals(rows: &[Row]) -> Table {
+fn goals(rows: &[TrialSeries]) -> Table {
     let mut table = Table::of(&[
         "fault",
         "idle p50 / max",
@@ -74,10 +74,10 @@ fn goals(rows: &[Row]) -> Table {
         }
         named.push(name);
         let pair = [false, true].map(|is_loaded| {
-            let is_it = |row: &&Row| (row.fault_name(), row.target) == name;
+            let is_it = |row: &&TrialSeries| (row.fault_name(), row.target) == name;
             rows.iter().filter(is_it).find(|row| (row.load > 0) == is_loaded)
         });
-        let cell = |row: &Row| {
+        let cell = |row: &TrialSeries| {
             let gaps = row.gaps();
             format!("{} / {} ms", ms(gaps.median()), ms(gaps.max()))
         };
@@ -89,12 +89,12 @@ fn goals(rows: &[Row]) -> Table {
     table
 }
 
-fn goal(row: Option<&Row>) -> String {
+fn goal(row: Option<&TrialSeries>) -> String {
     row.and_then(|row| row.goal).map_or("-".to_owned(), |goal| goal.to_string())
 }
 
 /// The causes and gaps of new leaders that the cluster itself reported.
-fn told_as(row: &Row) -> String {
+fn reported_as(row: &TrialSeries) -> String {
     if row.target == Target::Follower {
         return "-".to_owned(); // The leader stays.
     }
@@ -108,7 +108,7 @@ fn told_as(row: &Row) -> String {
 }
 
 /// Failed requests, void trials, and other remarks on the measurements.
-pub(crate) fn notes(rows: &[Row]) -> Vec<String> {
+pub(crate) fn notes(rows: &[TrialSeries]) -> Vec<String> {
     let mut notes = vec![];
     for row in rows {
         let name = format!("{}, {}", row.name(), load(row));
@@ -123,7 +123,7 @@ pub(crate) fn notes(rows: &[Row]) -> Vec<String> {
         if let Some(late) = row.late_after_heal() {
             note(format!("no write for {} ms after healing", late.as_millis()));
         }
-        for Trial { number, outcome, .. } in &row.trials {
+        for TrialResult { number, outcome, .. } in &row.trials {
             match outcome {
                 Outcome::Measured => {}
                 Outcome::Failed(why) => note(format!("trial {number} failed: {why}")),
@@ -135,7 +135,7 @@ pub(crate) fn notes(rows: &[Row]) -> Vec<String> {
 }
 
 /// A trial, for `--verbose`.
-pub(super) fn line(trial: &Trial, trials: u16) -> String {
+pub(super) fn line(trial: &TrialResult, trials: u16) -> String {
     let measurement =
         |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.1}"));
     let outcome = match &trial.outcome {
@@ -167,14 +167,14 @@ fn ms(value: Option<Duration>) -> String {
     value.map_or("-".to_owned(), |value| format!("{:.1}", value.as_secs_f64() * 1000.0))
 }
 
-fn trials(row: &Row) -> String {
+fn trials(row: &TrialSeries) -> String {
     let counts = [(voids(&row.trials), "void"), (row.failed_trials(), "failed")];
     let counts = counts.into_iter().filter(|(count, _)| *count > 0);
     let counts = counts.map(|(count, name)| format!(", {count} {name}"));
     format!("{}{}", row.trials.len(), counts.collect::<String>())
 }
 
-fn load(row: &Row) -> String {
+fn load(row: &TrialSeries) -> String {
     match row.load {
         0 => "idle".to_owned(),
         clients => format!("{clients} clients"),
@@ -189,7 +189,7 @@ pub(super) const fn target(target: Target) -> &'static str {
     }
 }
 
-fn verdict(row: &Row) -> &'static str {
+fn verdict(row: &TrialSeries) -> &'static str {
     match (row.verdict(), row.goal) {
         (Verdict::Met, None) => "",
         (verdict, _) => verdict.name(),

@@ -15,7 +15,7 @@ use crate::{
     measure::in_ms,
     nemesis::{FaultEvidence, InjectedFault, MemberFault},
     recorder::Recorder,
-    scenario::play::Stage,
+    scenario::runner::ScenarioContext,
 };
 use jepsen_like::random::SeededRng;
 
@@ -40,8 +40,8 @@ const LATE_MAX: u64 = 100_000_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The settings that all trials of a row share.
-pub(crate) struct Setting<'a> {
-    pub(crate) stage: &'a Stage,
+pub(crate) struct TrialConfig<'a> {
+    pub(crate) stage: &'a ScenarioContext,
     /// Clients of the load; 0: none.
     pub(crate) load: u16,
     pub(crate) completed: Arc<CompletedJobs>,
@@ -51,7 +51,7 @@ pub(crate) struct Setting<'a> {
 
 /// The result of one trial. Lengths are in milliseconds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Trial {
+pub(crate) struct TrialResult {
     pub(crate) number: u16,
     pub(crate) fault: MemberFault,
     /// The node that was faulted.
@@ -97,7 +97,7 @@ pub(crate) enum Outcome {
 }
 
 /// The timeline of a fault. Times are ns of the history.
-struct Passed {
+struct FaultTimeline {
     begun: u64,
     in_force: u64,
     healed: u64,
@@ -110,7 +110,7 @@ struct Passed {
     change: serde_json::Value,
 }
 
-impl Setting<'_> {
+impl TrialConfig<'_> {
     pub(super) fn start_load(
         &self,
         cluster: &Cluster,
@@ -124,11 +124,11 @@ impl Setting<'_> {
 /// Runs one trial, from a settled cluster to a settled cluster.
 pub(super) fn run(
     cluster: &mut Cluster,
-    setting: &Setting<'_>,
+    setting: &TrialConfig<'_>,
     (fault, target): (MemberFault, Target),
     number: u16,
     random: &mut SeededRng,
-) -> Result<Trial, RunError> {
+) -> Result<TrialResult, RunError> {
     let leader = cluster.wait_settled("the cluster is settled before a trial")?;
     let but = |node: usize| -> Vec<usize> {
         (0..cluster.nodes.len()).filter(|other| *other != node).collect()
@@ -145,7 +145,7 @@ pub(super) fn run(
     let writer = ProbeWriter::start(recorder, through, every, prefix)?;
     cluster.eventually("writes are acknowledged before the fault", || {
         let is_ok = |write: &&ProbeWrite| write.failure.is_none();
-        let acknowledged = writer.look(|writes| writes.iter().filter(is_ok).count());
+        let acknowledged = writer.inspect(|writes| writes.iter().filter(is_ok).count());
         (acknowledged as u128 >= WRITES_BEFORE.as_millis() / every.as_millis()).then_some(())
     })?;
     sleep(Duration::from_millis(random.below(JITTER_MS)));
@@ -159,7 +159,8 @@ pub(super) fn run(
     let is_led_by_it = passed.successor.as_ref() == Some(&node) && fault != MemberFault::Term;
     let has_moved = leads != Some(leader);
     record(recorder, &passed, (fault, &node), hits_leader);
-    let trial = Trial { number, fault, node, writer_at, load_rate, calls, ..Trial::default() };
+    let trial =
+        TrialResult { number, fault, node, writer_at, load_rate, calls, ..TrialResult::default() };
     Ok(measured(trial, passed, &written, (hits_leader && is_led_by_it, has_moved)))
 }
 
@@ -170,7 +171,7 @@ fn pass(
     writer: &ProbeWriter,
     (fault, node): (MemberFault, usize),
     survivors: &[usize],
-) -> Result<Passed, RunError> {
+) -> Result<FaultTimeline, RunError> {
     let injected = fault.inject(cluster, FaultTarget::Node(node), recorder.begun())?;
     let [begun, in_force] =
         [injected.begun, injected.in_force].map(|time| recorder.at(recorder.begun() + time));
@@ -183,7 +184,7 @@ fn pass(
     cluster.wait_ready("every node is ready after the fault was healed")?;
     sleep(AFTER_HEAL);
     let (over, change) = (recorder.now(), election["last_change"].clone());
-    Ok(Passed { begun, in_force, healed, over, has_recovered, evidence, successor, change })
+    Ok(FaultTimeline { begun, in_force, healed, over, has_recovered, evidence, successor, change })
 }
 
 /// Waits for the first acknowledgement of a write sent under the fault, and then [`STABLE_FOR`].
@@ -195,7 +196,7 @@ fn observe(
 ) -> bool {
     let deadline = recorder.begun() + injected.in_force + STALL_LIMIT;
     let has_recovered = loop {
-        if writer.look(|writes| first_after(writes, in_force)).is_some() {
+        if writer.inspect(|writes| first_after(writes, in_force)).is_some() {
             break true;
         }
         if std::time::Instant::now() > deadline {
@@ -208,7 +209,12 @@ fn observe(
 }
 
 /// Adds the fault to the history.
-fn record(recorder: &Recorder, passed: &Passed, hit: (MemberFault, &str), hits_leader: bool) {
+fn record(
+    recorder: &Recorder,
+    passed: &FaultTimeline,
+    hit: (MemberFault, &str),
+    hits_leader: bool,
+) {
     let fault = Fault {
         t: passed.begun,
         until: passed.healed,
@@ -225,12 +231,13 @@ fn record(recorder: &Recorder, passed: &Passed, hit: (MemberFault, &str), hits_l
 
 /// Adds the writer's measurements to the trial.
 fn measured(
-    mut trial: Trial,
-    passed: Passed,
+    mut trial: TrialResult,
+    passed: FaultTimeline,
     written: &[ProbeWrite],
     (is_still_led, has_moved): (bool, bool),
-) -> Trial {
-    let Passed { begun, healed, over, has_recovered, evidence, successor, change, .. } = passed;
+) -> TrialResult {
+    let FaultTimeline { begun, healed, over, has_recovered, evidence, successor, change, .. } =
+        passed;
     for write in written {
         trial.calls.count(write.failure.clone());
     }
@@ -246,7 +253,7 @@ fn measured(
         }
         outcome => outcome,
     };
-    Trial {
+    TrialResult {
         outcome,
         gap_ms: gap(begun, healed),
         first_write_ms: first.map(|first| to_a_tenth(first.saturating_sub(begun))),
@@ -327,7 +334,7 @@ mod tests {
     #[test]
     fn the_gap_is_whole_and_what_came_before_the_fault_is_told_apart() {
         let sent = (0..=20).chain(44..=100).map(|number| write(number * 5, number * 5));
-        let passed = Passed {
+        let passed = FaultTimeline {
             begun: 103 * MS,
             in_force: 104 * MS,
             healed: 300 * MS,
@@ -338,7 +345,7 @@ mod tests {
             change: serde_json::Value::Null,
         };
         let writes: Vec<ProbeWrite> = sent.collect();
-        let trial = measured(Trial::default(), passed, &writes, (false, false));
+        let trial = measured(TrialResult::default(), passed, &writes, (false, false));
         assert_eq!((trial.gap_ms, trial.first_write_ms), (Some(120.0), Some(118.0)));
         assert_eq!((trial.gap_before_ms, trial.gap_after_heal_ms), (Some(5.0), Some(5.0)));
         assert_eq!((trial.calls.ok, trial.outcome), (78, Outcome::Measured));

@@ -6,11 +6,11 @@ use serde_json::{Map, Value, json};
 
 use super::{
     filler::{Filler, Reply},
-    ledger::Fate,
+    ledger::ExpectedState,
 };
 use crate::{
     exit::RunError,
-    scenario::conditions::Condition,
+    scenario::conditions::CoverageCondition,
     texts::{self, StampedText, any_length},
 };
 
@@ -35,12 +35,12 @@ const STEP_BYTES: usize = 1 << 20;
 
 /// A job that the filler holds.
 #[derive(Debug, Clone)]
-pub(super) struct Held {
+pub(super) struct LeasedJob {
     pub(super) id: String,
     pub(super) token: u64,
 }
 
-impl Held {
+impl LeasedJob {
     /// The body of a holder's call with these further fields.
     pub(super) fn with(&self, mut fields: Value) -> Value {
         (fields["work_id"], fields["token"]) = (self.id.as_str().into(), self.token.into());
@@ -50,7 +50,7 @@ impl Held {
 
 /// The ways to make a cluster's data grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Growth {
+pub(super) enum GrowthMethod {
     Payloads,
     Tags,
     Change,
@@ -63,7 +63,7 @@ pub(super) enum Growth {
     Errors,
 }
 
-impl Growth {
+impl GrowthMethod {
     pub(super) const ALL: [Self; 10] = [
         Self::Payloads,
         Self::Tags,
@@ -96,11 +96,11 @@ impl Growth {
 
 impl Filler<'_> {
     /// Adds up to about a MiB in one way, with texts of this length. Returns whether the cluster accepted that.
-    pub(super) fn grow(&mut self, growth: Growth, len: usize) -> Result<bool, RunError> {
+    pub(super) fn grow(&mut self, growth: GrowthMethod, len: usize) -> Result<bool, RunError> {
         let count = (STEP_BYTES / len).clamp(1, 100);
         match growth {
-            Growth::Payloads => Ok(self.add_payloads(count, len)?.is_done()),
-            Growth::Tags => {
+            GrowthMethod::Payloads => Ok(self.add_payloads(count, len)?.is_done()),
+            GrowthMethod::Tags => {
                 let mut jobs = self.jobs(&[SMALL; 20], SHORT);
                 for job in &mut jobs {
                     job["tags"] = self.tags(len);
@@ -108,9 +108,9 @@ impl Filler<'_> {
                 let is_done = self.add(&jobs)?.is_done();
                 Ok(self.note_longest("tags", len * texts::TAGS_MAX, is_done))
             }
-            Growth::Change => self.change(len),
-            Growth::BulkPayloads => self.change_payloads(count, len),
-            Growth::BulkTags => {
+            GrowthMethod::Change => self.change(len),
+            GrowthMethod::BulkPayloads => self.change_payloads(count, len),
+            GrowthMethod::BulkTags => {
                 let tags = self.tags(len);
                 let change =
                     json!({"do": "change", "where": {"queue": BULK}, "change": {"tags": tags}});
@@ -118,17 +118,17 @@ impl Filler<'_> {
                 self.added_bytes += (changed.unwrap_or(0) * len * texts::TAGS_MAX) as u64;
                 Ok(changed.is_some())
             }
-            Growth::Schedule => self.run_schedule(len),
-            Growth::Results => {
+            GrowthMethod::Schedule => self.run_schedule(len),
+            GrowthMethod::Results => {
                 self.with_jobs(count.min(4), |filler, held| filler.complete_all(held, len))
             }
-            Growth::Then => self.with_jobs(1, |filler, held| {
+            GrowthMethod::Then => self.with_jobs(1, |filler, held| {
                 let then = filler.jobs(&vec![LARGE; count], len);
                 filler.complete(&held[0], SHORT, &then)
             }),
-            Growth::Progress => self
+            GrowthMethod::Progress => self
                 .with_jobs(count.min(4), |filler, held| Ok(filler.heartbeat(held, len)?.is_done())),
-            Growth::Errors => self.with_jobs(1, |filler, held| {
+            GrowthMethod::Errors => self.with_jobs(1, |filler, held| {
                 Ok(filler.fail(&held[0], len, json!({"retry_in_ms": 0}))?.is_done())
             }),
         }
@@ -138,14 +138,15 @@ impl Filler<'_> {
     fn with_jobs(
         &mut self,
         count: usize,
-        work: impl FnOnce(&mut Self, &[Held]) -> Result<bool, RunError>,
+        work: impl FnOnce(&mut Self, &[LeasedJob]) -> Result<bool, RunError>,
     ) -> Result<bool, RunError> {
         let held = self.hold(count)?;
         if held.is_empty() { Ok(false) } else { work(self, &held) }
     }
 
     fn note_longest(&mut self, field: &'static str, len: usize, is_accepted: bool) -> bool {
-        self.conditions.met(Condition::Longest(field), if is_accepted { len as u64 } else { 0 });
+        self.conditions
+            .met(CoverageCondition::Longest(field), if is_accepted { len as u64 } else { 0 });
         is_accepted
     }
 
@@ -178,13 +179,13 @@ impl Filler<'_> {
 
     fn on_added(&mut self, jobs: &[Value]) {
         for job in jobs {
-            self.set_fate(job["work_id"].as_str().unwrap_or_default(), Fate::Open);
+            self.set_expected(job["work_id"].as_str().unwrap_or_default(), ExpectedState::Open);
             self.note_longest("payload", job["payload"].as_str().map_or(0, str::len), true);
         }
     }
 
-    pub(super) fn set_fate(&mut self, id: &str, fate: Fate) {
-        self.ledger.update(id, |job| job.fate = fate);
+    pub(super) fn set_expected(&mut self, id: &str, expected: ExpectedState) {
+        self.ledger.update(id, |job| job.expected = expected);
     }
 
     /// Adds jobs that stay until a purge.
@@ -196,7 +197,7 @@ impl Filler<'_> {
     }
 
     /// Claims up to `count` jobs to work on.
-    pub(super) fn hold(&mut self, count: usize) -> Result<Vec<Held>, RunError> {
+    pub(super) fn hold(&mut self, count: usize) -> Result<Vec<LeasedJob>, RunError> {
         self.claim(WORK, count, LEASE_MS)
     }
 
@@ -206,7 +207,7 @@ impl Filler<'_> {
         queue: &str,
         count: usize,
         lease_ms: u64,
-    ) -> Result<Vec<Held>, RunError> {
+    ) -> Result<Vec<LeasedJob>, RunError> {
         let mut claim = json!({"node_id": WORKER, "queues": [queue], "lease_ms": lease_ms,
             "request_id": self.fresh()});
         let reply = if count == 1 {
@@ -223,14 +224,14 @@ impl Filler<'_> {
             self.ledger
                 .check(job)
                 .map_err(|why| RunError::Cluster(format!("in a claim, {why}")))?;
-            Ok(Held { id: id.to_owned(), token })
+            Ok(LeasedJob { id: id.to_owned(), token })
         });
         held.collect()
     }
 
     /// Reports a progress of this length for each job.
-    pub(super) fn heartbeat(&mut self, held: &[Held], len: usize) -> Result<Reply, RunError> {
-        let item = |job: &Held| {
+    pub(super) fn heartbeat(&mut self, held: &[LeasedJob], len: usize) -> Result<Reply, RunError> {
+        let item = |job: &LeasedJob| {
             job.with(json!({"progress": StampedText::of(len, &mut self.random).json()}))
         };
         let beat = json!({"node_id": WORKER, "items": held.iter().map(item).collect::<Vec<_>>()});
@@ -242,12 +243,12 @@ impl Filler<'_> {
     /// Fails a job with an error of this length, and these further fields.
     pub(super) fn fail(
         &mut self,
-        job: &Held,
+        job: &LeasedJob,
         len: usize,
         mut fields: Value,
     ) -> Result<Reply, RunError> {
         if fields["retry"] == false {
-            self.set_fate(&job.id, Fate::Unsure);
+            self.set_expected(&job.id, ExpectedState::Unsure);
         }
         fields["error"] = StampedText::of(len, &mut self.random).json();
         let reply = self.post("fail", "/work/fail", &job.with(fields))?;
@@ -255,10 +256,10 @@ impl Filler<'_> {
         Ok(reply)
     }
 
-    fn completion(&mut self, job: &Held, len: usize) -> Value {
+    fn completion(&mut self, job: &LeasedJob, len: usize) -> Value {
         let result = StampedText::of(len, &mut self.random);
         self.ledger.update(&job.id, |job| {
-            job.fate = Fate::Unsure;
+            job.expected = ExpectedState::Unsure;
             job.results.push(result);
         });
         job.with(json!({"result": result.json()}))
@@ -268,7 +269,7 @@ impl Filler<'_> {
     /// short result must pass.
     pub(super) fn complete(
         &mut self,
-        job: &Held,
+        job: &LeasedJob,
         len: usize,
         then: &[Value],
     ) -> Result<bool, RunError> {
@@ -285,12 +286,12 @@ impl Filler<'_> {
             let reply = self.post("complete", "/work/complete", &short)?;
             self.must_pass("a short completion", &reply)?;
         }
-        self.set_fate(&job.id, Fate::Ended);
+        self.set_expected(&job.id, ExpectedState::Ended);
         Ok(self.note_longest("result", len, is_done))
     }
 
     /// Completes jobs in one call. Returns whether each result was accepted.
-    fn complete_all(&mut self, held: &[Held], len: usize) -> Result<bool, RunError> {
+    fn complete_all(&mut self, held: &[LeasedJob], len: usize) -> Result<bool, RunError> {
         let items: Vec<Value> = held.iter().map(|job| self.completion(job, len)).collect();
         let reply =
             self.post("complete_batch", "/work/complete_batch", &json!({"items": items}))?;
@@ -298,7 +299,7 @@ impl Filler<'_> {
         let mut are_accepted = true;
         for (place, job) in held.iter().enumerate() {
             if answer["items"][place]["status"] == "completed" {
-                self.set_fate(&job.id, Fate::Ended);
+                self.set_expected(&job.id, ExpectedState::Ended);
             } else {
                 are_accepted &= self.complete(job, len, &[])?;
             }
@@ -389,7 +390,10 @@ impl Filler<'_> {
     pub(super) fn purge(&mut self, queue: &str) -> Result<(), RunError> {
         let reply = self.order("purge queue", &format!("/queues/{queue}/purge"))?;
         self.must_pass("a purge", &reply)?;
-        self.ledger.open_in(queue).iter().for_each(|id| self.set_fate(id, Fate::Ended));
+        self.ledger
+            .open_in(queue)
+            .iter()
+            .for_each(|id| self.set_expected(id, ExpectedState::Ended));
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use jepsen_like::{
 };
 use serde_json::Value;
 
-use super::{commands::QUEUES, ledger::Ledger};
+use super::{commands::QUEUES, ledger::ExpectedJobs};
 use crate::{
     cluster::{Cluster, ControlClient},
     exit::RunError,
@@ -18,8 +18,8 @@ use crate::{
     recorder::Recorder,
     report::{FaultReport, StepReport},
     scenario::{
-        conditions::{Condition, Conditions},
-        hardships::Hardships,
+        conditions::{CoverageCondition, CoverageCounts},
+        stressors::Stressors,
     },
 };
 
@@ -33,10 +33,10 @@ const UNCLEAR: [u16; 3] = [429, 503, 504];
 pub(in crate::scenario) struct Filler<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) recorder: &'a Recorder,
-    pub(super) hardships: &'a Hardships,
-    pub(super) conditions: &'a mut Conditions,
+    pub(super) stressors: &'a Stressors,
+    pub(super) conditions: &'a mut CoverageCounts,
     pub(super) random: SeededRng,
-    pub(super) ledger: Ledger,
+    pub(super) ledger: ExpectedJobs,
     /// The nodes that a fault has hit. No call goes to them.
     pub(super) avoided: Vec<String>,
     /// How many bytes the accepted calls have added to the cluster, roughly.
@@ -56,7 +56,7 @@ pub(in crate::scenario) struct Filler<'a> {
 pub(super) enum Reply {
     Done(Value),
     /// `disk_full` or `memory_full`.
-    Full(Condition),
+    Full(CoverageCondition),
     /// A refusal by the queue's rules.
     Refused(Value),
 }
@@ -65,17 +65,17 @@ impl<'a> Filler<'a> {
     pub(in crate::scenario) fn new(
         cluster: &'a mut Cluster,
         recorder: &'a Recorder,
-        (hardships, conditions): (&'a Hardships, &'a mut Conditions),
+        (stressors, conditions): (&'a Stressors, &'a mut CoverageCounts),
         work_token: Option<String>,
         seed: u64,
     ) -> Result<Self, RunError> {
         Ok(Self {
             cluster,
             recorder,
-            hardships,
+            stressors,
             conditions,
             random: SeededRng::of(!seed),
-            ledger: Ledger::default(),
+            ledger: ExpectedJobs::default(),
             avoided: vec![],
             added_bytes: 0,
             steps: vec![],
@@ -124,8 +124,8 @@ impl<'a> Filler<'a> {
             // A bulk call that is refused after its first steps has an unknown outcome, and names the cause.
             let reply = match json["details"]["cause"].as_str().or(json["code"].as_str()) {
                 _ if answer.is_ok() => Reply::Done(json),
-                Some("disk_full") => Reply::Full(Condition::DiskFull),
-                Some("memory_full") => Reply::Full(Condition::MemoryFull),
+                Some("disk_full") => Reply::Full(CoverageCondition::DiskFull),
+                Some("memory_full") => Reply::Full(CoverageCondition::MemoryFull),
                 _ if UNCLEAR.contains(&answer.status) => {
                     last = json.to_string();
                     return None;
@@ -138,7 +138,7 @@ impl<'a> Filler<'a> {
         match &reply {
             Reply::Done(_) => {
                 self.added_bytes += body.len() as u64;
-                self.conditions.met(Condition::Command(kind), 1);
+                self.conditions.met(CoverageCondition::Command(kind), 1);
             }
             Reply::Full(condition) => self.conditions.met(*condition, 1),
             // Only the state of a job can stand in the way of a valid call.

@@ -10,7 +10,7 @@ const FINISHED: [&str; 4] = ["completed", "failed", "cancelled", "expired"];
 
 /// The state in which the filler expects a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum ExpectedState {
     /// Its add was acknowledged, and no call has tried to end it. Every node must list it as unfinished.
     Open,
     /// It may never have been added, or may have ended.
@@ -21,9 +21,9 @@ pub(super) enum Fate {
 
 /// The expectations for one job.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(super) struct ExpectedJob {
     pub(super) queue: &'static str,
-    pub(super) fate: Fate,
+    pub(super) expected: ExpectedState,
     /// The texts that its payload and its result may be.
     pub(super) payloads: Vec<StampedText>,
     pub(super) results: Vec<StampedText>,
@@ -31,23 +31,31 @@ pub(super) struct Entry {
 
 /// The jobs by id.
 #[derive(Debug, Default)]
-pub(super) struct Ledger(BTreeMap<String, Entry>);
+pub(super) struct ExpectedJobs(BTreeMap<String, ExpectedJob>);
 
-impl Ledger {
+impl ExpectedJobs {
     /// Notes a job whose add is about to be sent.
     pub(super) fn on_add(&mut self, id: &str, queue: &'static str, payload: StampedText) {
-        let entry = Entry { queue, fate: Fate::Unsure, payloads: vec![payload], results: vec![] };
+        let entry = ExpectedJob {
+            queue,
+            expected: ExpectedState::Unsure,
+            payloads: vec![payload],
+            results: vec![],
+        };
         self.0.insert(id.to_owned(), entry);
     }
 
     /// Changes the entry of a job, if there is one.
-    pub(super) fn update(&mut self, id: &str, change: impl FnOnce(&mut Entry)) {
+    pub(super) fn update(&mut self, id: &str, change: impl FnOnce(&mut ExpectedJob)) {
         self.0.get_mut(id).map(change);
     }
 
     /// The jobs of a queue that are certainly unfinished.
     pub(super) fn open_in(&self, queue: &str) -> Vec<String> {
-        let open = self.0.iter().filter(|(_, job)| job.queue == queue && job.fate == Fate::Open);
+        let open = self
+            .0
+            .iter()
+            .filter(|(_, job)| job.queue == queue && job.expected == ExpectedState::Open);
         open.map(|(id, _)| id.clone()).collect()
     }
 
@@ -62,11 +70,11 @@ impl Ledger {
                 return Err(format!("{id} has a {field} that it shouldn't have: {shown}"));
             }
         }
-        match (entry.fate, job["state"].as_str()) {
-            (Fate::Open, Some(state)) if FINISHED.contains(&state) => {
+        match (entry.expected, job["state"].as_str()) {
+            (ExpectedState::Open, Some(state)) if FINISHED.contains(&state) => {
                 Err(format!("{id} is {state}, although no call ended it"))
             }
-            (Fate::Ended, Some(state)) if !FINISHED.contains(&state) => {
+            (ExpectedState::Ended, Some(state)) if !FINISHED.contains(&state) => {
                 Err(format!("{id} is {state}, although its end was acknowledged"))
             }
             _ => Ok(()),
@@ -75,7 +83,10 @@ impl Ledger {
 
     /// Checks that the ids of a complete list include every unfinished job.
     pub(super) fn check_all_listed(&self, listed: &BTreeSet<String>) -> Result<(), String> {
-        let lost = self.0.iter().find(|(id, job)| job.fate == Fate::Open && !listed.contains(*id));
+        let lost = self
+            .0
+            .iter()
+            .find(|(id, job)| job.expected == ExpectedState::Open && !listed.contains(*id));
         lost.map_or(Ok(()), |(id, _)| Err(format!("the unfinished job {id} is missing")))
     }
 }
@@ -87,25 +98,29 @@ mod tests {
 
     use super::*;
 
-    fn ledger(fate: Fate) -> (Ledger, StampedText) {
-        let (mut ledger, text) = (Ledger::default(), StampedText::of(500, &mut SeededRng::of(1)));
+    fn ledger(expected: ExpectedState) -> (ExpectedJobs, StampedText) {
+        let (mut ledger, text) =
+            (ExpectedJobs::default(), StampedText::of(500, &mut SeededRng::of(1)));
         ledger.on_add("a", "q", text);
-        ledger.update("a", |job| job.fate = fate);
+        ledger.update("a", |job| job.expected = expected);
         (ledger, text)
     }
 
     #[test]
     fn only_a_job_that_may_have_ended_may_be_missing() {
-        let check = |fate| ledger(fate).0.check_all_listed(&BTreeSet::new()).is_ok();
-        assert_eq!([Fate::Open, Fate::Unsure, Fate::Ended].map(check), [false, true, true]);
+        let check = |expected| ledger(expected).0.check_all_listed(&BTreeSet::new()).is_ok();
+        assert_eq!(
+            [ExpectedState::Open, ExpectedState::Unsure, ExpectedState::Ended].map(check),
+            [false, true, true]
+        );
     }
 
     #[test]
     fn a_wrong_text_state_or_id_is_found() {
-        let (open, text) = ledger(Fate::Open);
+        let (open, text) = ledger(ExpectedState::Open);
         let good = json!({"work_id": "a", "state": "pending", "payload": text.json()});
         assert_eq!(open.check(&good), Ok(()));
-        assert!(ledger(Fate::Ended).0.check(&good).is_err());
+        assert!(ledger(ExpectedState::Ended).0.check(&good).is_err());
         let other = StampedText::of(500, &mut SeededRng::of(2)).json();
         let wrong = [
             ("payload", other.clone()),

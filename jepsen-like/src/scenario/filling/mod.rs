@@ -7,10 +7,10 @@
 //! It comes after the final read, because a cluster that is short of space removes finished jobs early, and the other
 //! checkers need the attempts of every job. The ledger lets a job be missing only if it may have ended.
 
+mod all_commands;
 mod commands;
 mod filler;
 mod ledger;
 mod rounds;
-mod tour;
 
 pub(super) use filler::Filler;

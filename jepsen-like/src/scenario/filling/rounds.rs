@@ -7,9 +7,9 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::{
-    commands::{BULK, Growth, Held, LARGE, QUEUES, SHORT, SMALL, TIMED, WORK},
+    all_commands::JOBS_TO_END,
+    commands::{BULK, GrowthMethod, LARGE, LeasedJob, QUEUES, SHORT, SMALL, TIMED, WORK},
     filler::{Filler, Reply},
-    tour::JOBS_TO_END,
 };
 use crate::{
     cluster::FaultTarget,
@@ -17,8 +17,8 @@ use crate::{
     nemesis::{FaultClass, FaultParams, StartedFault, damage_payloads},
     report::{FaultReport, StepReport},
     scenario::{
-        conditions::Condition,
-        hardships::{Hardship, MIB},
+        conditions::CoverageCondition,
+        stressors::{MIB, Stressor},
     },
     texts::{PAYLOAD_MAX, PROGRESS_MAX},
     verdict::Verdict,
@@ -42,7 +42,7 @@ const UNLIMITED_BYTES: u64 = 12 * MIB;
 const LOW_MEMORY: u64 = 320 * MIB;
 const MORE_DISK: u64 = 1_024 * MIB;
 /// How long a cluster may take to accept adds after a purge, and to compact its files.
-const ROOM_LIMIT: Duration = Duration::from_mins(1);
+const FREE_SPACE_TIMEOUT: Duration = Duration::from_mins(1);
 const COMPACTION_LIMIT: Duration = Duration::from_secs(20);
 /// The pause before a refused add is sent again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -58,7 +58,7 @@ impl Filler<'_> {
         self.step("send every kind of command", |filler| {
             filler.set_queues()?;
             filler.supply(0)?;
-            filler.tour().map(|()| "with the longest texts".to_owned())
+            filler.send_all_commands().map(|()| "with the longest texts".to_owned())
         })?;
         if classes.contains(&FaultClass::DiskFull) {
             self.step("let another program fill the disks", Self::lose_the_disks)?;
@@ -69,17 +69,17 @@ impl Filler<'_> {
                 break;
             }
         }
-        if self.hardships.has(Hardship::MemoryLimit) { self.memory_round() } else { Ok(()) }
+        if self.stressors.has(Stressor::MemoryLimit) { self.memory_round() } else { Ok(()) }
     }
 
     fn disk_round(&mut self, classes: &[FaultClass]) -> Result<(), RunError> {
-        let has_disks = self.hardships.has(Hardship::DiskLimit);
+        let has_disks = self.stressors.has(Stressor::DiskLimit);
         let starts_in_bulk = self.random.below(2) == 0;
         if has_disks && starts_in_bulk {
             self.step("change more payloads than fit", Self::change_too_much)?;
         }
         // As much as the reserve, and some more.
-        let beyond_bytes = if has_disks { self.hardships.disk_bytes().0 / 4 * 5 } else { 0 };
+        let beyond_bytes = if has_disks { self.stressors.disk_bytes().0 / 4 * 5 } else { 0 };
         self.supply(beyond_bytes)?;
         let held = self.hold(JOBS_TO_END)?;
         self.step("send texts of all sizes", |filler| filler.mix(classes))?;
@@ -103,7 +103,7 @@ impl Filler<'_> {
                 limits.grow_disks(MORE_DISK)?;
                 limits.limit_memory(LOW_MEMORY)
             })?;
-            filler.await_room()?;
+            filler.await_free_space()?;
             filler.supply(LOW_MEMORY / 8)?;
             held = filler.hold(JOBS_TO_END)?;
             filler.fill(2 * LOW_MEMORY, Self::add_progress)
@@ -111,7 +111,7 @@ impl Filler<'_> {
         self.step("go on while full", |filler| filler.press(LOW_MEMORY / 8, &held))?;
         self.step("kill and start all nodes", |filler| {
             filler.restart_all(|_| Ok(()))?;
-            filler.conditions.met(Condition::RestartWhileFull, 1);
+            filler.conditions.met(CoverageCondition::RestartWhileFull, 1);
             Ok(format!("each node has all {} jobs", filler.read_each("&brief=true")?))
         })?;
         self.step("purge all jobs", Self::purge_all)
@@ -151,13 +151,13 @@ impl Filler<'_> {
         let to_change = BULK_JOBS.saturating_sub(self.ledger.open_in(BULK).len());
         for queues in [vec![WORK; to_work], vec![BULK; to_change]].concat().chunks(BULK_JOBS) {
             let jobs = self.jobs(queues, SHORT);
-            self.insist(|filler| filler.add(&jobs))?;
+            self.retry_add(|filler| filler.add(&jobs))?;
         }
         Ok(())
     }
 
     /// Repeats an add until the cluster has freed space for it.
-    fn insist(
+    fn retry_add(
         &mut self,
         mut add: impl FnMut(&mut Self) -> Result<Reply, RunError>,
     ) -> Result<(), RunError> {
@@ -165,8 +165,8 @@ impl Filler<'_> {
         loop {
             match add(self)? {
                 Reply::Done(_) => return Ok(()),
-                reply if begun.elapsed() > ROOM_LIMIT => {
-                    let seconds = ROOM_LIMIT.as_secs();
+                reply if begun.elapsed() > FREE_SPACE_TIMEOUT => {
+                    let seconds = FREE_SPACE_TIMEOUT.as_secs();
                     let why = format!("{seconds} s after a purge, an add still gets {reply:?}");
                     return Err(RunError::Cluster(why));
                 }
@@ -176,18 +176,18 @@ impl Filler<'_> {
     }
 
     /// Waits until the cluster accepts a job with the longest payload.
-    fn await_room(&mut self) -> Result<(), RunError> {
+    fn await_free_space(&mut self) -> Result<(), RunError> {
         let jobs = self.jobs(&[SMALL], PAYLOAD_MAX);
-        self.insist(|filler| filler.add(&jobs))
+        self.retry_add(|filler| filler.add(&jobs))
     }
 
     /// Purges these queues, and waits until the cluster accepts jobs.
     fn purge_and_add(&mut self, queues: &[&str]) -> Result<String, RunError> {
         queues.iter().try_for_each(|queue| self.purge(queue))?;
         let begun = Instant::now();
-        self.await_room()?;
+        self.await_free_space()?;
         self.held(Expectation::TakesJobs);
-        self.conditions.met(Condition::AddAfterPurge, 1);
+        self.conditions.met(CoverageCondition::AddAfterPurge, 1);
         Ok(format!("an add was accepted after {:.1} s", begun.elapsed().as_secs_f64()))
     }
 
@@ -198,10 +198,10 @@ impl Filler<'_> {
     /// Leaves a third of the payloads in each file, and adds jobs until the nodes compact their files.
     fn purge_most(&mut self) -> Result<String, RunError> {
         let compactions =
-            |filler: &Self| filler.conditions.count(Condition::Compaction, filler.cluster);
+            |filler: &Self| filler.conditions.count(CoverageCondition::Compaction, filler.cluster);
         let (before, begun) = (compactions(self), Instant::now());
         let note = self.purge_and_add(&[LARGE, BULK, WORK, TIMED])?;
-        let has_disks = self.hardships.has(Hardship::DiskLimit);
+        let has_disks = self.stressors.has(Stressor::DiskLimit);
         while has_disks && compactions(self) == before && begun.elapsed() < COMPACTION_LIMIT {
             if !self.add_payloads(8, PAYLOAD_MAX / 8)?.is_done() {
                 std::thread::sleep(PAUSE);
@@ -243,14 +243,14 @@ impl Filler<'_> {
             // The claim's entry goes to the disk without a byte left, too. It needs a majority without that node.
             if filler.cluster.nodes.len() > 2 { filler.hold(1).map(drop) } else { Ok(()) }
         })?;
-        self.await_room().map(|()| "adds are accepted again".to_owned())
+        self.await_free_space().map(|()| "adds are accepted again".to_owned())
     }
 
     /// Sends texts of random sizes in every way, under one of the run's faults if one fits.
     fn mix(&mut self, classes: &[FaultClass]) -> Result<String, RunError> {
         let mix = |filler: &mut Self, hit: &[String]| {
             filler.avoided = hit.to_vec();
-            for growth in Growth::ALL {
+            for growth in GrowthMethod::ALL {
                 let len = growth.any_len(&mut filler.random);
                 filler.grow(growth, len)?;
             }
@@ -309,7 +309,7 @@ impl Filler<'_> {
         // The smallest disk stays, or the others could accept more than fits on the absent node.
         let mut by_size: Vec<usize> = (0..self.cluster.nodes.len()).collect();
         by_size.sort_by_key(|node| disks.get(node % disks.len().max(1)));
-        let absent = by_size.get(1).filter(|_| self.hardships.has(Hardship::AbsentFollower));
+        let absent = by_size.get(1).filter(|_| self.stressors.has(Stressor::AbsentFollower));
         if let Some(node) = absent {
             self.cluster.process_of(FaultTarget::Node(*node))?.signal(Signal::KILL)?;
             self.avoided = vec![self.cluster.nodes[*node].label.clone()];
@@ -331,13 +331,13 @@ impl Filler<'_> {
 
     /// Sends one kind of long text to a full cluster, until it refuses or has taken `bytes`. Then tries every other
     /// kind, and ends the held jobs.
-    fn press(&mut self, bytes: u64, held: &[Held]) -> Result<String, RunError> {
-        use Growth::{Change, Progress, Results, Schedule, Then};
+    fn press(&mut self, bytes: u64, held: &[LeasedJob]) -> Result<String, RunError> {
+        use GrowthMethod::{Change, Progress, Results, Schedule, Then};
         let growth = *self.random.one_of(&[Results, Results, Progress, Then, Change, Schedule]);
         let before = self.added_bytes;
         while self.added_bytes < before + bytes && self.grow(growth, growth.len_max())? {}
         let mebibytes = (self.added_bytes - before) / MIB;
-        for growth in Growth::ALL {
+        for growth in GrowthMethod::ALL {
             self.grow(growth, growth.len_max())?;
         }
         self.retry_jobs()?;
@@ -355,7 +355,7 @@ impl Filler<'_> {
             self.cluster.process_of(node)?.signal(Signal::KILL)?;
         }
         for node in nodes.clone() {
-            self.cluster.process_of(node)?.wait_exit(ROOM_LIMIT);
+            self.cluster.process_of(node)?.wait_exit(FREE_SPACE_TIMEOUT);
         }
         meanwhile(self)?;
         nodes.clone().try_for_each(|node| self.cluster.restart(node))?;
@@ -364,8 +364,8 @@ impl Filler<'_> {
         Ok(())
     }
 
-    fn damage(&mut self, condition: Condition) {
-        if self.hardships.has(Hardship::Damage) {
+    fn damage(&mut self, condition: CoverageCondition) {
+        if self.stressors.has(Stressor::Damage) {
             let damaged = damage_payloads(self.cluster, &mut self.random);
             self.conditions.met(condition, damaged);
         }
@@ -375,21 +375,21 @@ impl Filler<'_> {
     fn restart_damaged(&mut self, is_full: bool) -> Result<String, RunError> {
         // Without a snapshot, a start would write the payloads again from the log. A node may lack the space for one.
         for node in
-            self.cluster.nodes.iter().filter(|_| !self.hardships.has(Hardship::SmallSettings))
+            self.cluster.nodes.iter().filter(|_| !self.stressors.has(Stressor::SmallSettings))
         {
             drop(self.cluster.control.post_within(
                 node.http,
                 "/admin/snapshot",
                 &json!({}),
-                ROOM_LIMIT,
+                FREE_SPACE_TIMEOUT,
             ));
         }
-        self.damage(Condition::DamageWhileRunning);
+        self.damage(CoverageCondition::DamageWhileRunning);
         self.restart_all(|filler| {
-            filler.damage(Condition::DamageAtRest);
+            filler.damage(CoverageCondition::DamageAtRest);
             Ok(())
         })?;
-        self.conditions.met(Condition::RestartWhileFull, is_full.into());
+        self.conditions.met(CoverageCondition::RestartWhileFull, is_full.into());
         self.claim(LARGE, 1_000, 1_000)?;
         Ok(format!("each node has all {} jobs whole", self.read_each("")?))
     }

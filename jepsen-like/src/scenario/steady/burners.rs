@@ -19,12 +19,12 @@ const TICKS: f64 = 100.0;
 const SHARE_MIN: f64 = 0.1;
 
 /// The running processes. Dropping this ends them.
-pub(super) struct Burners {
+pub(super) struct CpuBurners {
     processes: Vec<Process>,
     since: Instant,
 }
 
-impl Burners {
+impl CpuBurners {
     pub(super) fn start(count: u16, sweeper: &Arc<Sweeper>) -> Result<Self, RunError> {
         let start = |_| {
             let mut command = Command::new("sh");

@@ -11,9 +11,9 @@ use std::{
 
 use super::{
     GarbageArgs,
-    memory::Memory,
-    stage::{Played, trouble},
-    traffic::{Observed, Traffic},
+    memory::MemoryUsage,
+    runner::{ScenarioResult, run_steady},
+    traffic::{Traffic, TrafficResults},
 };
 use crate::{
     cluster::{Cluster, FaultTarget, Node, Process, WrongKeyNode, resident_bytes},
@@ -23,7 +23,7 @@ use crate::{
     nemesis::{DatagramFlood, FloodConfig, FloodStats, ForgeryKind},
     network::{NetworkMode, Tap},
     report::GoalCheck,
-    scenario::play::Stage,
+    scenario::runner::ScenarioContext,
 };
 
 /// The interval of the writer. It writes little, because jobs need memory too.
@@ -40,12 +40,16 @@ const RATE_MIN: f64 = 90.0;
 
 /// The exit code.
 pub(crate) fn garbage(arguments: &GarbageArgs) -> Result<u8, RunError> {
-    trouble("garbage", &arguments.cluster, NetworkMode::Namespaces, |cluster, stage| {
+    run_steady("garbage", &arguments.cluster, NetworkMode::Namespaces, |cluster, stage| {
         run(cluster, stage, arguments)
     })
 }
 
-fn run(cluster: &mut Cluster, stage: &Stage, arguments: &GarbageArgs) -> Result<Played, RunError> {
+fn run(
+    cluster: &mut Cluster,
+    stage: &ScenarioContext,
+    arguments: &GarbageArgs,
+) -> Result<ScenarioResult, RunError> {
     let nodes: Vec<SocketAddrV4> = (0..cluster.nodes.len())
         .map(|index| {
             let address = cluster.address_of(FaultTarget::Node(index));
@@ -60,20 +64,23 @@ fn run(cluster: &mut Cluster, stage: &Stage, arguments: &GarbageArgs) -> Result<
     let traffic = Traffic::start(cluster, stage, (&[writer], WRITE_EVERY), 0)?;
     sleep(WARM_UP);
 
-    let before = look(cluster);
-    let mut memories: Vec<Memory> = resident(cluster).map(Memory::begin).collect();
+    let before = read_counts(cluster);
+    let mut memories: Vec<MemoryUsage> = resident(cluster).map(MemoryUsage::begin).collect();
     let from = stage.recorder.now();
     let (rate, seed) = (arguments.rate, stage.seed);
     let config = FloodConfig { nodes: nodes.clone(), stranger: Some(stranger.address), rate, seed };
     let flood = DatagramFlood::start(config, tap)?;
     let mut look_at_memory = || {
-        memories.iter_mut().zip(resident(cluster)).for_each(|(memory, bytes)| memory.look(bytes));
+        memories
+            .iter_mut()
+            .zip(resident(cluster))
+            .for_each(|(memory, bytes)| memory.inspect(bytes));
     };
     stage.last(Duration::from_secs(arguments.seconds.into()), &traffic, &mut look_at_memory);
     let sent = flood.finish();
     look_at_memory();
     let until = stage.recorder.now();
-    let after = look(cluster);
+    let after = read_counts(cluster);
     let observed = traffic.finish(cluster, stage);
     let mut checks = vec![
         changes(&observed),
@@ -92,7 +99,7 @@ fn run(cluster: &mut Cluster, stage: &Stage, arguments: &GarbageArgs) -> Result<
     checks.extend(observed.latency());
     checks.push(observed.looks());
     let name = format!("garbage, {rate}/s to each node");
-    Ok(Played { name, nodes: cluster.labels(), from, until, checks })
+    Ok(ScenarioResult { name, nodes: cluster.labels(), from, until, checks })
 }
 
 /// Records datagrams until every sender has enough for forgeries, or the time is over. The check of the kinds shows
@@ -107,7 +114,7 @@ fn listen(tap: &Tap, nodes: &[SocketAddrV4], stranger: &WrongKeyNode) {
 
 /// The counts of a node at one moment.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Look {
+struct DatagramCounts {
     /// Datagrams that arrived in its namespace, and those dropped by full sockets.
     datagrams: u64,
     overflows: u64,
@@ -116,10 +123,10 @@ struct Look {
 }
 
 /// The node's names for what it does with received datagrams.
-const FATES: [&str; 7] =
+const OUTCOME_LABELS: [&str; 7] =
     ["taken", "malformed", "unopened", "stale", "replayed", "copies", "refused"];
 
-fn look(cluster: &Cluster) -> Vec<Look> {
+fn read_counts(cluster: &Cluster) -> Vec<DatagramCounts> {
     let of_node = |node: &Node| {
         let pid = node.process.as_ref().map(Process::pid)?;
         let snmp = fs::read_to_string(format!("/proc/{pid}/net/snmp")).unwrap_or_default();
@@ -129,10 +136,10 @@ fn look(cluster: &Cluster) -> Vec<Look> {
             #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count")]
             count.map(|count| (fate, count as u64))
         };
-        Some(Look {
+        Some(DatagramCounts {
             datagrams: udp_count(&snmp, "InDatagrams").unwrap_or(0),
             overflows: udp_count(&snmp, "RcvbufErrors").unwrap_or(0),
-            fates: FATES.into_iter().filter_map(fate).collect(),
+            fates: OUTCOME_LABELS.into_iter().filter_map(fate).collect(),
         })
     };
     cluster.nodes.iter().map(|node| of_node(node).unwrap_or_default()).collect()
@@ -153,7 +160,7 @@ fn udp_count(snmp: &str, name: &str) -> Option<u64> {
 }
 
 /// Checks that no member's state changed, and that every node showed its view most of the time.
-fn changes(observed: &Observed) -> GoalCheck {
+fn changes(observed: &TrafficResults) -> GoalCheck {
     let members = &observed.seen.members;
     let detail = if members.count() == 0 { "0".to_owned() } else { members.summary() };
     GoalCheck::at_most("changes of members' states", members.count(), 0)
@@ -162,16 +169,17 @@ fn changes(observed: &Observed) -> GoalCheck {
 }
 
 /// Checks that no node listed the node with the wrong key.
-fn strangers(observed: &Observed, stranger: &str) -> GoalCheck {
+fn strangers(observed: &TrafficResults, stranger: &str) -> GoalCheck {
     let is_known = observed.seen.members.names().contains(stranger);
     GoalCheck::at_most("views with the stranger in them", u64::from(is_known), 0)
         .if_tested(observed.seen.whole_views.covers(&observed.labels))
 }
 
 /// Checks that the datagrams arrived, by the counts of the kernel and of the node.
-fn arrival(label: &str, sent: u64, before: &Look, after: &Look) -> GoalCheck {
-    let grown = |count: fn(&Look) -> u64| count(after).saturating_sub(count(before));
-    let (read, overflows) = (grown(|look| look.datagrams), grown(|look| look.overflows));
+fn arrival(label: &str, sent: u64, before: &DatagramCounts, after: &DatagramCounts) -> GoalCheck {
+    let grown = |count: fn(&DatagramCounts) -> u64| count(after).saturating_sub(count(before));
+    let (read, overflows) =
+        (grown(|inspect| inspect.datagrams), grown(|inspect| inspect.overflows));
     let fates: BTreeMap<&str, u64> = after
         .fates
         .iter()
@@ -236,8 +244,8 @@ mod tests {
     }
 
     /// Members that all nodes see, and nodes that saw all of them alive.
-    fn observed(members: &[&str], whole_at: &[&str]) -> Observed {
-        let mut observed = Observed::default();
+    fn observed(members: &[&str], whole_at: &[&str]) -> TrafficResults {
+        let mut observed = TrafficResults::default();
         observed.labels = vec!["n1".to_owned()];
         let alive = |name: &&str| json!({"node_id": name, "state": "alive"});
         let peers: Vec<_> = members.iter().map(alive).collect();
@@ -271,12 +279,12 @@ mod tests {
 
     #[test]
     fn what_did_not_arrive_put_nothing_to_the_test() {
-        let after = |datagrams, overflows, copies| Look {
+        let after = |datagrams, overflows, copies| DatagramCounts {
             datagrams,
             overflows,
             fates: BTreeMap::from([("copies", copies)]),
         };
-        let check = |sent, after| arrival("n1", sent, &Look::default(), &after).verdict;
+        let check = |sent, after| arrival("n1", sent, &DatagramCounts::default(), &after).verdict;
         assert_eq!(check(1000, after(800, 150, 800)), Verdict::Met);
         assert_eq!(check(1000, after(800, 0, 800)), Verdict::Unknown);
         assert_eq!(check(0, after(800, 0, 800)), Verdict::Unknown);

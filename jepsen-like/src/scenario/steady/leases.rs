@@ -19,13 +19,13 @@ const HOLD: Duration = Duration::from_secs(5);
 const LEASES_MIN: u64 = 100;
 
 /// The names of the command workers that hold leases, and their jobs.
-pub(super) struct Leases {
+pub(super) struct LeaseHolders {
     workers: BTreeSet<String>,
     places: u16,
     ids: Vec<String>,
 }
 
-impl Leases {
+impl LeaseHolders {
     /// Starts this many command workers with `slots` leases each.
     pub(super) fn start(cluster: &mut Cluster, workers: u16, slots: u16) -> Result<Self, RunError> {
         let before = cluster.workers.len();
@@ -54,8 +54,8 @@ impl Leases {
     }
 
     /// Reads the attempts of all jobs after ending the held ones.
-    pub(super) fn read(&self, cluster: &Cluster) -> Result<Tally, RunError> {
-        let mut tally = Tally::default();
+    pub(super) fn read(&self, cluster: &Cluster) -> Result<LeaseOutcomes, RunError> {
+        let mut tally = LeaseOutcomes::default();
         for id in &self.ids {
             let job = cluster.eventually("a job is read that agents had", || {
                 serde_json::from_value(cluster.job(0, id)).ok()
@@ -68,7 +68,7 @@ impl Leases {
 
 /// How the leases ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct LeaseOutcomes {
     leases: u64,
     completed: u64,
     worker_down: u64,
@@ -76,7 +76,7 @@ pub(super) struct Tally {
     completed_twice: u64,
 }
 
-impl Tally {
+impl LeaseOutcomes {
     /// Counts the leases of one job that these living workers held.
     fn add(&mut self, job: &JobView, living: &BTreeSet<String>) {
         for attempt in job.attempts.iter().filter(|attempt| living.contains(&attempt.node_id)) {
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn only_leases_of_living_workers_count() {
         let living = BTreeSet::from(["w1".to_owned()]);
-        let mut tally = Tally::default();
+        let mut tally = LeaseOutcomes::default();
         tally.add(
             &job(&json!([
                 attempt(1, "w1", "worker_down"),
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn two_completions_of_one_job_are_one_too_many() {
-        let mut tally = Tally::default();
+        let mut tally = LeaseOutcomes::default();
         let twice = json!([attempt(1, "w1", "completed"), attempt(2, "w2", "completed")]);
         tally.add(&job(&twice), &BTreeSet::from(["w1".to_owned()]));
         assert_eq!(tally.completed_twice_check().verdict, Verdict::Missed);
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn few_leases_say_nothing_of_one_in_a_hundred() {
-        let tally = |leases, expired| Tally { leases, expired, ..Tally::default() };
+        let tally = |leases, expired| LeaseOutcomes { leases, expired, ..LeaseOutcomes::default() };
         let verdict = |leases, expired| tally(leases, expired).lost_check(Some(1.0)).verdict;
         assert_eq!(verdict(0, 0), Verdict::Unknown);
         assert_eq!(verdict(99, 0), Verdict::Unknown);
@@ -175,6 +175,6 @@ mod tests {
         assert_eq!(verdict(100, 1), Verdict::Missed);
         assert_eq!(verdict(101, 1), Verdict::Met);
         assert_eq!(verdict(99, 1), Verdict::Missed, "that is more than one in a hundred");
-        assert_eq!(Tally::default().completed_twice_check().verdict, Verdict::Unknown);
+        assert_eq!(LeaseOutcomes::default().completed_twice_check().verdict, Verdict::Unknown);
     }
 }

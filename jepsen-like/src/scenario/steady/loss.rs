@@ -8,8 +8,8 @@ use std::{
 
 use super::{
     LossArgs,
-    leases::Leases,
-    stage::{Played, trouble},
+    leases::LeaseHolders,
+    runner::{ScenarioResult, run_steady},
     traffic::Traffic,
 };
 use crate::{
@@ -20,8 +20,8 @@ use crate::{
     network::{NetworkMode, Rule, RuleAction},
     report::GoalCheck,
     scenario::{
-        failover::{Outcome, Setting, Trial, handover, prove_nothing},
-        play::Stage,
+        failover::{Outcome, TrialConfig, TrialResult, handover, prove_nothing},
+        runner::ScenarioContext,
     },
     setup::print_progress,
 };
@@ -40,17 +40,21 @@ const SHARE_OFF_MAX: f64 = 4.0;
 
 /// The exit code.
 pub(crate) fn loss(arguments: &LossArgs) -> Result<u8, RunError> {
-    trouble("loss", &arguments.cluster, NetworkMode::Namespaces, |cluster, stage| {
+    run_steady("loss", &arguments.cluster, NetworkMode::Namespaces, |cluster, stage| {
         run(cluster, stage, arguments)
     })
 }
 
-fn run(cluster: &mut Cluster, stage: &Stage, arguments: &LossArgs) -> Result<Played, RunError> {
+fn run(
+    cluster: &mut Cluster,
+    stage: &ScenarioContext,
+    arguments: &LossArgs,
+) -> Result<ScenarioResult, RunError> {
     let LossArgs { udp, minutes, load, agents: living, slots, .. } = arguments;
     let leader = cluster.wait_settled("the cluster is settled before the run")?;
     command_workers::start(cluster)?;
     let first_living = cluster.workers.len();
-    let mut leases = Leases::start(cluster, *living, *slots)?;
+    let mut leases = LeaseHolders::start(cluster, *living, *slots)?;
     cluster.wait_gossip()?;
     let writer = (leader + 1) % cluster.nodes.len();
     let traffic = Traffic::start(cluster, stage, (&[writer], WRITE_EVERY), *load)?;
@@ -89,17 +93,18 @@ fn run(cluster: &mut Cluster, stage: &Stage, arguments: &LossArgs) -> Result<Pla
     checks.extend(observed.load(*load));
     checks.extend([datagrams, living, observed.looks()]);
     let name = format!("loss, {udp} % of all datagrams");
-    Ok(Played { name, nodes: cluster.labels(), from, until, checks })
+    Ok(ScenarioResult { name, nodes: cluster.labels(), from, until, checks })
 }
 
 /// Kills command workers that hold a job, one after another, and measures how long each job has no holder.
 fn kill_again_and_again(
     cluster: &mut Cluster,
-    stage: &Stage,
+    stage: &ScenarioContext,
     deadline: Instant,
-) -> Result<Vec<Trial>, RunError> {
+) -> Result<Vec<TrialResult>, RunError> {
     // Under such a loss gossip may never be whole.
-    let setting = Setting { stage, load: 0, completed: Arc::default(), waits_for_gossip: false };
+    let setting =
+        TrialConfig { stage, load: 0, completed: Arc::default(), waits_for_gossip: false };
     let mut random = SeededRng::of(stage.seed);
     let mut trials = vec![];
     for number in 1..=u16::MAX {
@@ -149,8 +154,8 @@ fn living(cluster: &mut Cluster, first: usize) -> GoalCheck {
 }
 
 /// Checks that the job of each killed worker was handed over, and before the end of its lease if `is_bounded`.
-fn detection(trials: &[Trial], is_bounded: bool) -> GoalCheck {
-    let measured: Vec<&Trial> =
+fn detection(trials: &[TrialResult], is_bounded: bool) -> GoalCheck {
+    let measured: Vec<&TrialResult> =
         trials.iter().filter(|trial| trial.outcome == Outcome::Measured).collect();
     let found_out =
         measured.iter().filter(|trial| trial.cause.as_deref() == Some("worker_down")).count();
@@ -178,8 +183,13 @@ mod tests {
     use super::*;
     use crate::verdict::Verdict;
 
-    fn trial(outcome: Outcome, cause: &str) -> Trial {
-        Trial { outcome, gap_ms: Some(400.0), cause: Some(cause.to_owned()), ..Trial::default() }
+    fn trial(outcome: Outcome, cause: &str) -> TrialResult {
+        TrialResult {
+            outcome,
+            gap_ms: Some(400.0),
+            cause: Some(cause.to_owned()),
+            ..TrialResult::default()
+        }
     }
 
     #[test]

@@ -7,20 +7,20 @@ const GROWTH_MAX_BYTES: u64 = 16 << 20;
 
 /// The resident memory of one node, in bytes; `None` if it can't be read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Memory {
+pub(super) struct MemoryUsage {
     before: Option<u64>,
     peak: Option<u64>,
     last: Option<u64>,
 }
 
-impl Memory {
+impl MemoryUsage {
     /// Starts with the memory before the flood.
     pub(super) const fn begin(bytes: Option<u64>) -> Self {
         Self { before: bytes, peak: bytes, last: bytes }
     }
 
     /// Adds the current memory.
-    pub(super) fn look(&mut self, bytes: Option<u64>) {
+    pub(super) fn inspect(&mut self, bytes: Option<u64>) {
         self.peak = self.peak.max(bytes);
         self.last = bytes;
     }
@@ -51,9 +51,9 @@ mod tests {
     const BASE: u64 = 50 << 20;
 
     fn check(before: Option<u64>, looks: &[Option<u64>]) -> GoalCheck {
-        let mut memory = Memory::begin(before);
+        let mut memory = MemoryUsage::begin(before);
         for bytes in looks {
-            memory.look(*bytes);
+            memory.inspect(*bytes);
         }
         memory.check("n1")
     }

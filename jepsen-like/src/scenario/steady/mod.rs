@@ -13,8 +13,8 @@ mod leases;
 mod loss;
 mod memory;
 mod refuse_pair;
+mod runner;
 mod soak;
-mod stage;
 mod traffic;
 
 pub(crate) use arguments::{GarbageArgs, LossArgs, RefusePairArgs, SoakArgs};

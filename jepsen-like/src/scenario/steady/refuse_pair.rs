@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{
     RefusePairArgs,
     arguments::Pair,
-    stage::{Played, trouble},
+    runner::{ScenarioResult, run_steady},
     traffic::Traffic,
 };
 use crate::{
@@ -25,7 +25,7 @@ pub(crate) fn refuse_pair(arguments: &RefusePairArgs) -> Result<u8, RunError> {
     if common.nodes < 3 {
         return Err(RunError::Unable("needs at least 3 nodes".to_owned()));
     }
-    trouble("refuse-pair", common, NetworkMode::Namespaces, |cluster, stage| {
+    run_steady("refuse-pair", common, NetworkMode::Namespaces, |cluster, stage| {
         let leader = cluster.wait_settled("the cluster is settled before the run")?;
         let pair = chosen(leader, cluster.nodes.len(), *of);
         let everyone: Vec<usize> = (0..cluster.nodes.len()).collect();
@@ -62,7 +62,7 @@ pub(crate) fn refuse_pair(arguments: &RefusePairArgs) -> Result<u8, RunError> {
             Pair::Followers => "two followers",
         };
         let name = format!("refuse-pair, {of}: {}", nodes.join(" and "));
-        Ok(Played { name, nodes: nodes.to_vec(), from, until, checks })
+        Ok(ScenarioResult { name, nodes: nodes.to_vec(), from, until, checks })
     })
 }
 

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use super::{
     SoakArgs,
-    burners::Burners,
-    stage::{Played, trouble_in},
+    burners::CpuBurners,
+    runner::{ScenarioResult, run_steady_in},
     traffic::Traffic,
 };
 use crate::{exit::RunError, network::NetworkMode, report::GoalCheck, setup::RunSetup};
@@ -19,12 +19,12 @@ const READ_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) fn soak(arguments: &SoakArgs) -> Result<u8, RunError> {
     let SoakArgs { cluster: common, minutes, load, round_trip, burn } = arguments;
     let setup = RunSetup::begin_apart("soak", common, NetworkMode::Loopback, *round_trip)?;
-    trouble_in(&setup, "soak", common, |cluster, stage| {
+    run_steady_in(&setup, "soak", common, |cluster, stage| {
         let leader = cluster.wait_settled("the cluster is settled before the run")?;
         // Through a follower, so that the latency includes the way to the leader.
         let writer = (*load > 0).then_some((leader + 1) % cluster.nodes.len());
         let traffic = Traffic::start(cluster, stage, (writer.as_slice(), WRITE_EVERY), *load)?;
-        let burners = Burners::start(*burn, &cluster.sweeper)?;
+        let burners = CpuBurners::start(*burn, &cluster.sweeper)?;
         let from = stage.recorder.now();
         let (mut reads, mut failed_reads, mut read_at) = (0, 0, Instant::now());
         stage.last(*minutes, &traffic, || {
@@ -47,6 +47,6 @@ pub(crate) fn soak(arguments: &SoakArgs) -> Result<u8, RunError> {
         checks.extend([observed.voters(), observed.looks()]);
         checks.extend(burnt);
         let name = format!("soak, {load} clients, {burn} cores burnt");
-        Ok(Played { name, nodes: vec![], from, until, checks })
+        Ok(ScenarioResult { name, nodes: vec![], from, until, checks })
     })
 }

@@ -11,7 +11,7 @@ use crate::{
     measure::{Distribution, percent},
     monitor::{Observations, StatusSampler},
     report::GoalCheck,
-    scenario::play::Stage,
+    scenario::runner::ScenarioContext,
 };
 
 /// Running traffic.
@@ -25,7 +25,7 @@ pub(super) struct Traffic {
 
 /// Everything that the traffic showed.
 #[derive(Default)]
-pub(super) struct Observed {
+pub(super) struct TrafficResults {
     pub(super) seen: Observations,
     /// The names of all nodes.
     pub(super) labels: Vec<String>,
@@ -43,7 +43,7 @@ impl Traffic {
     /// Starts a writer through each of these nodes, and `load` clients on all nodes.
     pub(super) fn start(
         cluster: &Cluster,
-        stage: &Stage,
+        stage: &ScenarioContext,
         (writers, every): (&[usize], Duration),
         load: u16,
     ) -> Result<Self, RunError> {
@@ -61,7 +61,7 @@ impl Traffic {
     }
 
     /// Stops the traffic, and waits for open requests.
-    pub(super) fn finish(self, cluster: &Cluster, stage: &Stage) -> Observed {
+    pub(super) fn finish(self, cluster: &Cluster, stage: &ScenarioContext) -> TrafficResults {
         let time = Some(TimeSpan { from: self.from, until: stage.recorder.now() });
         let mut seen = self.sampler.finish();
         for node in 0..cluster.nodes.len() {
@@ -69,7 +69,7 @@ impl Traffic {
         }
         let load_rate = self.load.as_ref().map_or(0.0, LoadGenerator::rate);
         let writers = self.writers.into_iter();
-        Observed {
+        TrafficResults {
             seen,
             labels: cluster.labels(),
             writes: writers.map(|writer| (writer.node.clone(), writer.finish())).collect(),
@@ -81,7 +81,7 @@ impl Traffic {
     }
 }
 
-impl Observed {
+impl TrafficResults {
     /// Checks the number of elections.
     pub(super) fn elections(&self, bound: u64) -> GoalCheck {
         let (count, summary) = (self.seen.elections.count(), self.seen.elections.summary());
@@ -186,14 +186,14 @@ mod tests {
         ProbeWrite { due, sent: due, ended, failure: failure.map(str::to_owned) }
     }
 
-    fn observed() -> Observed {
+    fn observed() -> TrafficResults {
         let writes = vec![
             ("n1".to_owned(), vec![write(0, 10, None), write(20, 50, None)]),
             ("n2".to_owned(), vec![write(0, 900, Some("503 no_leader"))]),
         ];
         let requests = RequestCounts { ok: 7, ..RequestCounts::default() };
         let time = Some(TimeSpan { from: 0, until: 60_000_000 });
-        Observed { writes, requests, completed: (2, 0), time, ..Observed::default() }
+        TrafficResults { writes, requests, completed: (2, 0), time, ..TrafficResults::default() }
     }
 
     #[test]
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn one_voter_fewer_for_a_moment_is_a_miss() {
         let all = ["n1", "n2"].map(str::to_owned).to_vec();
-        let mut observed = Observed { labels: all.clone(), ..observed() };
+        let mut observed = TrafficResults { labels: all.clone(), ..observed() };
         assert_eq!(observed.voters().verdict, Verdict::Missed, "nobody named them");
         observed.seen.elections.voters.insert(all);
         assert_eq!(observed.voters().verdict, Verdict::Met);
@@ -228,13 +228,13 @@ mod tests {
 
     #[test]
     fn a_load_that_got_nothing_done_was_none() {
-        let verdicts = |observed: &Observed| -> Vec<Verdict> {
+        let verdicts = |observed: &TrafficResults| -> Vec<Verdict> {
             observed.load(8).iter().map(|check| check.verdict).collect()
         };
         assert_eq!(verdicts(&observed()), [Verdict::Met, Verdict::Met]);
-        assert_eq!(verdicts(&Observed::default()), [Verdict::Unknown, Verdict::Unknown]);
+        assert_eq!(verdicts(&TrafficResults::default()), [Verdict::Unknown, Verdict::Unknown]);
         assert_eq!(observed().load(0), [], "none was asked for");
-        let twice = Observed { completed: (2, 1), ..observed() };
+        let twice = TrafficResults { completed: (2, 1), ..observed() };
         assert_eq!(verdicts(&twice), [Verdict::Missed, Verdict::Met]);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jepsen_like::watch::Fault;
 
-use super::stage::Stage;
+use super::steps::UpgradeContext;
 use crate::{
     cluster::{FaultTarget, Process, ServerBinary},
     exit::RunError,
@@ -21,7 +21,7 @@ pub(super) struct Build {
 }
 
 /// A node that has exited after SIGTERM.
-pub(super) struct Gone {
+pub(super) struct StoppedNode {
     pub(super) index: usize,
     leads: bool,
     /// When it got the signal, and when its process had exited, ns.
@@ -31,7 +31,7 @@ pub(super) struct Gone {
     evidence: FaultEvidence,
 }
 
-impl Stage<'_> {
+impl UpgradeContext<'_> {
     /// Restarts each node on this build, one after the other, while clients work. `class` is the name of this change in
     /// the history.
     pub(super) fn change_each(&mut self, to: &Build, class: &str) -> Result<String, RunError> {
@@ -45,7 +45,7 @@ impl Stage<'_> {
             longest = longest.max(away);
             if is_hit {
                 std::thread::sleep(rest);
-                self.processes.look(self.cluster, self.recorder)?;
+                self.processes.inspect(self.cluster, self.recorder)?;
             } else {
                 self.go_on()?;
             }
@@ -59,25 +59,25 @@ impl Stage<'_> {
     }
 
     /// Sends SIGTERM to a node, and waits until it has exited.
-    pub(super) fn stop(&mut self, index: usize) -> Result<Gone, RunError> {
+    pub(super) fn stop(&mut self, index: usize) -> Result<StoppedNode, RunError> {
         let leads = nemesis::leader(self.cluster) == Some(index);
         let told = self.recorder.now();
         let victim = FaultTarget::Node(index);
         let stopped = MemberFault::Term.inject(self.cluster, victim, self.begun)?;
         let evidence = stopped.evidence(self.cluster)?;
-        Ok(Gone { index, leads, told, ended: self.recorder.now(), stopped, evidence })
+        Ok(StoppedNode { index, leads, told, ended: self.recorder.now(), stopped, evidence })
     }
 
     /// Starts the node again, possibly with a fault meanwhile, and waits until it is ready. Returns how long it was
     /// away, and the pause to make now.
     pub(super) fn bring_back(
         &mut self,
-        gone: Gone,
+        gone: StoppedNode,
         word: &str,
         class: &str,
         is_hit: bool,
     ) -> Result<(Duration, Duration), RunError> {
-        let Gone { index, leads, told, ended, stopped, evidence } = gone;
+        let StoppedNode { index, leads, told, ended, stopped, evidence } = gone;
         let label = self.cluster.nodes[index].label.clone();
         stopped.heal(self.cluster)?;
         let rest =

@@ -6,18 +6,18 @@ use jepsen_like::watch::{FixtureKind, FixtureRecord, Record};
 use serde_json::Value;
 
 use super::{
+    carry_over,
     fill::{LOSER, WORKER},
-    heirs,
-    stock::Shelf,
+    fixture::FixtureState,
 };
 use crate::{client::FinalReader, exit::RunError, recorder::Recorder};
 
 /// How many jobs are read at once.
 const PAGE: usize = 1_000;
-const WORKERS: [&str; 4] = [WORKER, LOSER, heirs::WORKER, heirs::DRAINED];
+const WORKERS: [&str; 4] = [WORKER, LOSER, carry_over::WORKER, carry_over::DRAINED];
 
 /// The names of all jobs of the fixture.
-pub(super) type Names = BTreeSet<String>;
+pub(super) type JobIds = BTreeSet<String>;
 
 /// Reads everything from a node and adds it to the history. After an upgrade, `known` has the jobs from before. A job
 /// that is in no list is read by its name.
@@ -25,16 +25,16 @@ pub(super) fn take(
     reader: &mut FinalReader,
     recorder: &Recorder,
     (node, label): (usize, &str),
-    known: Option<&Names>,
-) -> Result<Names, RunError> {
+    known: Option<&JobIds>,
+) -> Result<JobIds, RunError> {
     let keep = |kind: FixtureKind, name: &str, value: Option<Value>| {
         let (node, name, is_after) = (label.to_owned(), name.to_owned(), known.is_some());
         recorder
             .watch(|t| Some(Record::Stock(FixtureRecord { t, node, is_after, kind, name, value })));
     };
-    let mut names = Names::new();
-    let queues = Shelf::ALL.map(Shelf::queue);
-    for queue in queues.iter().chain(&heirs::QUEUES) {
+    let mut names = JobIds::new();
+    let queues = FixtureState::ALL.map(FixtureState::queue);
+    for queue in queues.iter().chain(&carry_over::QUEUES) {
         let mut after = Some(String::new());
         while let Some(from) = after {
             let mut page =

@@ -8,16 +8,16 @@
 //! The clients, faults and checkers are those of `run`. The history lists a change of a node as a fault, because
 //! clients lose the node for a moment.
 
+mod activation;
 mod arguments;
 mod build;
+mod carry_over;
 mod fill;
-mod heirs;
+mod fixture;
 mod inventory;
-mod release;
-mod rules;
+mod log_version;
 mod run;
-mod stage;
-mod stock;
+mod steps;
 
 pub(crate) use arguments::UpgradeArgs;
 pub(crate) use run::upgrade;

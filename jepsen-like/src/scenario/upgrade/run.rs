@@ -7,12 +7,13 @@ use std::{
 
 use super::{
     UpgradeArgs,
+    activation::HOLD,
     build::Build,
+    carry_over,
     fill::fill,
-    heirs, inventory,
-    release::HOLD,
-    stage::{Said, Stage},
-    stock::PREFIX,
+    fixture::PREFIX,
+    inventory,
+    steps::{StepResult, UpgradeContext},
 };
 use crate::{
     client::{ClientContext, ClientPool, FinalReader},
@@ -23,8 +24,8 @@ use crate::{
     recorder::Recorder,
     report::Results,
     scenario::{
-        play::{conclude, play},
         run::{BASELINE, begin_a_term, drain},
+        runner::{conclude, run_scenario},
     },
     setup::{RunEnvironment, RunSetup, print_progress},
     verdict::Verdict,
@@ -48,19 +49,19 @@ pub(crate) fn upgrade(arguments: &UpgradeArgs) -> Result<u8, RunError> {
     }
     let mut site = FaultSelector::new(setup.plan.nodes, setup.plan.network_mode, false);
     let choice = site.choose_named(&arguments.classes()?)?;
-    let results = play(&setup, &setup.folder, |cluster, recorder| {
+    let results = run_scenario(&setup, &setup.folder, |cluster, recorder| {
         let results = work(cluster, recorder, (arguments, &choice), (&old, &new), setup.seed)?;
         let binary = format!("{}, then {}", old.binary.version, new.binary.version);
         let circumstances = Some(RunEnvironment { binary, ..setup.circumstances() });
         Ok(Results { circumstances, ..results })
     })?;
     let code = conclude(&results, arguments.cluster.output);
-    print_progress(&last_word(&results));
+    print_progress(&recommendation(&results));
     Ok(code)
 }
 
 /// Says whether to make this upgrade.
-fn last_word(results: &Results) -> String {
+fn recommendation(results: &Results) -> String {
     let verdict = results.verdict;
     let told = match verdict {
         Verdict::Met => return "the upgrade works".to_owned(),
@@ -89,7 +90,7 @@ fn work(
         Arc::new(ClientContext { prefix: CLIENTS.to_owned(), is_alone: false, ..context });
     let first_term = cluster.greatest_term();
     let sampler = StatusSampler::start(cluster, recorder)?;
-    let mut stage = Stage {
+    let mut stage = UpgradeContext {
         cluster,
         recorder,
         begun: recorder.begun(),
@@ -105,21 +106,21 @@ fn work(
     match played {
         Ok(()) => {
             record_last_samples(stage.cluster, recorder);
-            stage.processes.look(stage.cluster, recorder)?;
+            stage.processes.inspect(stage.cluster, recorder)?;
         }
         // Its step has the reason, and the report has everything up to then.
         Err(RunError::Cluster(why)) => print_progress(&why),
         Err(failure) => return Err(failure),
     }
     let terms_begun = stage.cluster.greatest_term().saturating_sub(first_term);
-    let Stage { steps, nemesis, .. } = stage;
+    let UpgradeContext { steps, nemesis, .. } = stage;
     let judged = Results::judged_of(recorder, choice, nemesis.happened)?;
     Ok(Results { terms_begun, seconds, steps, ..judged })
 }
 
 /// All steps, from the first job to the last read.
 fn go_through(
-    stage: &mut Stage<'_>,
+    stage: &mut UpgradeContext<'_>,
     context: &Arc<ClientContext>,
     arguments: &UpgradeArgs,
     builds: (&Build, &Build),
@@ -141,14 +142,14 @@ fn go_through(
         for (node, (label, _)) in context.nodes.iter().enumerate() {
             inventory::take(&mut reader, stage.recorder, (node, label), Some(&known))?;
         }
-        heirs::try_all(stage.cluster, stage.recorder, filled)?;
-        Ok(Said::Done(format!("{} jobs from before, at each node", known.len())))
+        carry_over::try_all(stage.cluster, stage.recorder, filled)?;
+        Ok(StepResult::Done(format!("{} jobs from before, at each node", known.len())))
     })
 }
 
 /// The steps in which nodes change.
 fn change(
-    stage: &mut Stage<'_>,
+    stage: &mut UpgradeContext<'_>,
     is_away: bool,
     (old, new): (&Build, &Build),
 ) -> Result<(), RunError> {
@@ -176,12 +177,12 @@ fn change(
         for _ in 0..AFTERWARDS {
             stage.go_on()?;
         }
-        Ok(Said::Done("clients kept working".to_owned()))
+        Ok(StepResult::Done("clients kept working".to_owned()))
     })
 }
 
 /// Stops the clients, and waits for their open work.
-fn finish(stage: &mut Stage<'_>, pool: ClientPool) -> Result<(), RunError> {
+fn finish(stage: &mut UpgradeContext<'_>, pool: ClientPool) -> Result<(), RunError> {
     stage.cluster.wait_ready("all nodes are ready once everything is done")?;
     let asked = stage.recorder.now();
     drop(pool);
@@ -199,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_word_says_why_not() {
+    fn the_recommendation_gives_the_reason() {
         let results = serde_json::json!({
             "verdict": "missed",
             "promises": [{
@@ -212,8 +213,8 @@ mod tests {
         let results: Results = serde_json::from_value(results).unwrap();
         let expected = "do not make this upgrade yet\n  \
                         everything from before the upgrade is still there: n2 has stock-7 no more";
-        assert_eq!(last_word(&results), expected);
+        assert_eq!(recommendation(&results), expected);
         let results = Results { verdict: Verdict::Met, ..results };
-        assert_eq!(last_word(&results), "the upgrade works");
+        assert_eq!(recommendation(&results), "the upgrade works");
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{
     fill::{PURGE, add, ask, done, set_queue},
-    stock::{LONG_MS, Shelf},
+    fixture::{FixtureState, LONG_MS},
 };
 use crate::{cluster::Cluster, exit::RunError, recorder::Recorder};
 
@@ -32,7 +32,7 @@ const HOUR_MS: u64 = 3_600_000;
 const REMEMBERED: Duration = Duration::from_secs(280);
 
 /// A call and its expected response.
-struct Trial {
+struct CarryOverCheck {
     what: &'static str,
     method: Method,
     path: String,
@@ -63,7 +63,7 @@ fn jobs() -> Vec<Value> {
         json!({"work_id": ANYWAY, "queue": heirs, "payload": 1, "depends_on": [OFF], "on_dependency_failure": "run"}),
         json!({"work_id": "stock-paused", "queue": paused, "payload": 1}),
         json!({"work_id": "stock-full", "queue": full, "payload": 1}),
-        json!({"work_id": LATER, "queue": Shelf::Cancelled.queue(), "payload": 1}),
+        json!({"work_id": LATER, "queue": FixtureState::Cancelled.queue(), "payload": 1}),
     ]
 }
 
@@ -83,7 +83,7 @@ pub(super) fn try_all(
     }
     for (number, trial) in trials.into_iter().enumerate() {
         let node = number % cluster.nodes.len();
-        let Trial { what, method, path, body, is_right } = trial;
+        let CarryOverCheck { what, method, path, body, is_right } = trial;
         let answer = ask(cluster, node, &method, &path, &body)?;
         let (status, said) = (answer.status, answer.json());
         let (node, what) = (cluster.nodes[node].label.clone(), what.to_owned());
@@ -94,7 +94,7 @@ pub(super) fn try_all(
 }
 
 /// The order matters: some calls depend on earlier ones.
-fn trials(held: &Value, patient: &Value) -> Vec<Trial> {
+fn trials(held: &Value, patient: &Value) -> Vec<CarryOverCheck> {
     let [heirs, paused, full] = QUEUES;
     let claim = |worker: &str, queue: &str| json!({"node_id": worker, "queues": [queue]});
     let is_nothing: fn(u16, &Value) -> bool =
@@ -136,7 +136,7 @@ fn trials(held: &Value, patient: &Value) -> Vec<Trial> {
         post(
             "a drained worker is granted nothing",
             "claim",
-            claim(DRAINED, Shelf::Pending.queue()),
+            claim(DRAINED, FixtureState::Pending.queue()),
             is_nothing,
         ),
         post("a paused queue hands out nothing", "claim", claim(WORKER, paused), is_nothing),
@@ -145,23 +145,28 @@ fn trials(held: &Value, patient: &Value) -> Vec<Trial> {
 }
 
 /// The purge must not happen again: what came after it stays.
-fn repeated_purge() -> [Trial; 2] {
-    let path = format!("/queues/{}/purge", Shelf::Cancelled.queue());
+fn repeated_purge() -> [CarryOverCheck; 2] {
+    let path = format!("/queues/{}/purge", FixtureState::Cancelled.queue());
     let body = json!({"request_id": PURGE});
     let is_right: fn(u16, &Value) -> bool = |_, said| said["duplicate"] == true;
     let what = "a purge is known by its request id";
     [
-        Trial { what, method: Method::POST, path, body, is_right },
+        CarryOverCheck { what, method: Method::POST, path, body, is_right },
         get("what was added after it stays", LATER, |_, said| said["state"] == "pending"),
     ]
 }
 
-fn post(what: &'static str, verb: &str, body: Value, is_right: fn(u16, &Value) -> bool) -> Trial {
-    Trial { what, method: Method::POST, path: format!("/work/{verb}"), body, is_right }
+fn post(
+    what: &'static str,
+    verb: &str,
+    body: Value,
+    is_right: fn(u16, &Value) -> bool,
+) -> CarryOverCheck {
+    CarryOverCheck { what, method: Method::POST, path: format!("/work/{verb}"), body, is_right }
 }
 
-fn get(what: &'static str, job: &str, is_right: fn(u16, &Value) -> bool) -> Trial {
-    Trial {
+fn get(what: &'static str, job: &str, is_right: fn(u16, &Value) -> bool) -> CarryOverCheck {
+    CarryOverCheck {
         what,
         method: Method::GET,
         path: format!("/work/get/{job}"),

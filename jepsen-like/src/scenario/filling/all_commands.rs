@@ -4,11 +4,11 @@ use hyper::Method;
 use serde_json::json;
 
 use super::{
-    commands::{Growth, Held, QUEUES, TIMED, WORK, WORKER},
+    commands::{GrowthMethod, LeasedJob, QUEUES, TIMED, WORK, WORKER},
     filler::Filler,
-    ledger::Fate,
+    ledger::ExpectedState,
 };
-use crate::{exit::RunError, scenario::conditions::Condition, texts};
+use crate::{exit::RunError, scenario::conditions::CoverageCondition, texts};
 
 /// How many held jobs [`Filler::end_jobs`] needs.
 pub(super) const JOBS_TO_END: usize = 4;
@@ -24,8 +24,8 @@ impl Filler<'_> {
     }
 
     /// Sends every kind of command, with the longest texts that it may have.
-    pub(super) fn tour(&mut self) -> Result<(), RunError> {
-        for growth in Growth::ALL {
+    pub(super) fn send_all_commands(&mut self) -> Result<(), RunError> {
+        for growth in GrowthMethod::ALL {
             self.grow(growth, growth.len_max())?;
         }
         let held = self.hold(JOBS_TO_END)?;
@@ -53,7 +53,7 @@ impl Filler<'_> {
     }
 
     /// Ends held jobs in every way. Each of these calls must pass, however full the cluster is.
-    pub(super) fn end_jobs(&mut self, held: &[Held]) -> Result<(), RunError> {
+    pub(super) fn end_jobs(&mut self, held: &[LeasedJob]) -> Result<(), RunError> {
         let [completed, failed, released, cancelled] = held else {
             let count = held.len();
             return Err(RunError::Cluster(format!(
@@ -75,14 +75,14 @@ impl Filler<'_> {
             let reply = self.post(kind, &format!("/work/{kind}"), &body)?;
             self.must_pass(&format!("`{kind}`"), &reply)?;
         }
-        self.set_fate(&cancelled.id, Fate::Ended);
+        self.set_expected(&cancelled.id, ExpectedState::Ended);
         Ok(())
     }
 
     /// Like [`Filler::end_jobs`], on a cluster that refuses adds.
-    pub(super) fn end_jobs_while_full(&mut self, held: &[Held]) -> Result<(), RunError> {
+    pub(super) fn end_jobs_while_full(&mut self, held: &[LeasedJob]) -> Result<(), RunError> {
         self.end_jobs(held)?;
-        self.conditions.met(Condition::ResultWhileFull, 1);
+        self.conditions.met(CoverageCondition::ResultWhileFull, 1);
         Ok(())
     }
 

@@ -33,7 +33,7 @@ const GROWTH_MAX: u64 = 2_048 * MIB;
 
 /// A stressor that `run` sets up by default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub(crate) enum Hardship {
+pub(crate) enum Stressor {
     /// A closed cluster: TLS, and a `work` token for producers and workers.
     Encryption,
     /// Long payloads, tags, results, errors and progress during the faults.
@@ -55,34 +55,34 @@ pub(crate) enum Hardship {
     Filling,
 }
 
-const ALL: [Hardship; 8] = [
-    Hardship::Encryption,
-    Hardship::LongTexts,
-    Hardship::Damage,
-    Hardship::DiskLimit,
-    Hardship::MemoryLimit,
-    Hardship::SmallSettings,
-    Hardship::AbsentFollower,
-    Hardship::Filling,
+const ALL: [Stressor; 8] = [
+    Stressor::Encryption,
+    Stressor::LongTexts,
+    Stressor::Damage,
+    Stressor::DiskLimit,
+    Stressor::MemoryLimit,
+    Stressor::SmallSettings,
+    Stressor::AbsentFollower,
+    Stressor::Filling,
 ];
 
 /// The stressors of one run.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Hardships {
+pub(super) struct Stressors {
     /// The reason for each one that is left out.
-    left_out: BTreeMap<Hardship, String>,
+    left_out: BTreeMap<Stressor, String>,
 }
 
-impl Hardships {
+impl Stressors {
     /// Decides which stressors the arguments and this machine allow.
     pub(super) fn choose(arguments: &RunArgs) -> Self {
-        use Hardship::{AbsentFollower, Damage, DiskLimit, MemoryLimit, SmallSettings};
+        use Stressor::{AbsentFollower, Damage, DiskLimit, MemoryLimit, SmallSettings};
         let mut chosen = Self::default();
         let cluster = &arguments.cluster;
         let sets = |flag: &str| cluster.serve_flag.iter().any(|set| set.starts_with(flag));
         let is_long = growth(arguments.time, arguments.rate) > GROWTH_MAX;
         chosen.leave_out(&arguments.without, "--without names it");
-        for (is_so, hardships, why) in [
+        for (is_so, stressors, why) in [
             (arguments.default_settings, &[SmallSettings][..], "the settings are the defaults"),
             (cluster.nodes < 3, &[Damage, AbsentFollower], "needs 3 nodes"),
             (cluster.dir.is_some(), &[DiskLimit], "--dir names the disk"),
@@ -90,7 +90,7 @@ impl Hardships {
             (sets("--memory-max"), &[MemoryLimit], "--serve-flag sets the limit"),
             (is_long, &[DiskLimit, MemoryLimit], "the run has too many operations for limits"),
         ] {
-            chosen.leave_out(if is_so { hardships } else { &[] }, why);
+            chosen.leave_out(if is_so { stressors } else { &[] }, why);
         }
         if let Some(why) = chosen.needs_mounts().then(network::mount_obstacle).flatten() {
             chosen.leave_out(&[DiskLimit, MemoryLimit], &why);
@@ -98,29 +98,29 @@ impl Hardships {
         chosen
     }
 
-    fn leave_out(&mut self, hardships: &[Hardship], why: &str) {
-        for hardship in hardships {
-            self.left_out.entry(*hardship).or_insert_with(|| why.to_owned());
+    fn leave_out(&mut self, stressors: &[Stressor], why: &str) {
+        for stressor in stressors {
+            self.left_out.entry(*stressor).or_insert_with(|| why.to_owned());
         }
     }
 
-    pub(super) fn has(&self, hardship: Hardship) -> bool {
-        self.why_not(hardship).is_none()
+    pub(super) fn has(&self, stressor: Stressor) -> bool {
+        self.why_not(stressor).is_none()
     }
 
     /// The reason why a stressor is left out.
-    pub(super) fn why_not(&self, hardship: Hardship) -> Option<&str> {
-        self.left_out.get(&hardship).map(String::as_str)
+    pub(super) fn why_not(&self, stressor: Stressor) -> Option<&str> {
+        self.left_out.get(&stressor).map(String::as_str)
     }
 
     /// Whether the run needs a mount namespace of its own.
     pub(super) fn needs_mounts(&self) -> bool {
-        self.has(Hardship::DiskLimit) || self.has(Hardship::MemoryLimit)
+        self.has(Stressor::DiskLimit) || self.has(Stressor::MemoryLimit)
     }
 
     /// The nodes' `disk_reserve_bytes`, and the smallest disk of a short run.
     pub(super) fn disk_bytes(&self) -> (u64, u64) {
-        if self.has(Hardship::SmallSettings) { SMALL_DISK } else { DEFAULT_DISK }
+        if self.has(Stressor::SmallSettings) { SMALL_DISK } else { DEFAULT_DISK }
     }
 
     /// Adds the stressors to the plan of the cluster, and prints those that are left out.
@@ -128,21 +128,21 @@ impl Hardships {
         if !plan.binary.has_cluster_keys {
             self.leave_out(&ALL, "this `queue` is older than release 0.3");
         }
-        for (hardship, why) in &self.left_out {
-            if let Some(value) = hardship.to_possible_value() {
+        for (stressor, why) in &self.left_out {
+            if let Some(value) = stressor.to_possible_value() {
                 print_progress(&format!("left out: {}: {why}", value.get_name()));
             }
         }
         plan.must_stay_up = true;
-        plan.is_encrypted |= self.has(Hardship::Encryption);
-        if self.has(Hardship::SmallSettings) {
+        plan.is_encrypted |= self.has(Stressor::Encryption);
+        if self.has(Stressor::SmallSettings) {
             plan.variables.extend(SMALL_SETTINGS);
             plan.variables.extend([SMALL_RESERVE]);
         }
         let growth = growth(arguments.time, arguments.rate).next_multiple_of(MIB);
         let size = |node| self.disk_bytes().1 + growth + (seed % 5 + node) % 5 * DISK_STEP;
-        let disks = (0..5).map(size).filter(|_| self.has(Hardship::DiskLimit)).collect();
-        let memory = self.has(Hardship::MemoryLimit).then_some(MEMORY + growth);
+        let disks = (0..5).map(size).filter(|_| self.has(Stressor::DiskLimit)).collect();
+        let memory = self.has(Stressor::MemoryLimit).then_some(MEMORY + growth);
         plan.sizes = ResourceSizes { disks, memory };
     }
 }

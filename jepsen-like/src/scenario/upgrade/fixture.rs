@@ -14,7 +14,7 @@ const LARGE: (u32, usize) = (487, 20_000);
 
 /// The final state of a job of the fixture. Each has a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shelf {
+pub(super) enum FixtureState {
     Pending,
     Scheduled,
     Blocked,
@@ -31,30 +31,30 @@ pub(super) enum Shelf {
 }
 
 /// The states of jobs in a row. The first job is scheduled, and the blocked jobs of the row depend on it.
-const ROW: [Shelf; 20] = [
-    Shelf::Scheduled,
-    Shelf::Pending,
-    Shelf::Completed,
-    Shelf::Claimed,
-    Shelf::Blocked,
-    Shelf::Pending,
-    Shelf::Failed,
-    Shelf::Running,
-    Shelf::Completed,
-    Shelf::Pending,
-    Shelf::Cancelled,
-    Shelf::Scheduled,
-    Shelf::Blocked,
-    Shelf::Pending,
-    Shelf::Expired,
-    Shelf::Completed,
-    Shelf::Due,
-    Shelf::Pending,
-    Shelf::Lost,
-    Shelf::Scheduled,
+const ROW: [FixtureState; 20] = [
+    FixtureState::Scheduled,
+    FixtureState::Pending,
+    FixtureState::Completed,
+    FixtureState::Claimed,
+    FixtureState::Blocked,
+    FixtureState::Pending,
+    FixtureState::Failed,
+    FixtureState::Running,
+    FixtureState::Completed,
+    FixtureState::Pending,
+    FixtureState::Cancelled,
+    FixtureState::Scheduled,
+    FixtureState::Blocked,
+    FixtureState::Pending,
+    FixtureState::Expired,
+    FixtureState::Completed,
+    FixtureState::Due,
+    FixtureState::Pending,
+    FixtureState::Lost,
+    FixtureState::Scheduled,
 ];
 
-impl Shelf {
+impl FixtureState {
     pub(super) const ALL: [Self; 11] = [
         Self::Pending,
         Self::Scheduled,
@@ -112,7 +112,7 @@ pub(super) fn id(number: u32) -> String {
 
 /// The content of a job.
 pub(super) fn job(number: u32) -> Value {
-    let shelf = Shelf::of(number);
+    let fixture_state = FixtureState::of(number);
     let (every, bytes) = LARGE;
     let text = if number % every == every - 1 {
         "x".repeat(bytes)
@@ -121,23 +121,23 @@ pub(super) fn job(number: u32) -> Value {
     };
     let mut job = json!({
         "work_id": id(number),
-        "queue": shelf.queue(),
+        "queue": fixture_state.queue(),
         "work_type": TYPES[number as usize % TYPES.len()],
         "priority": number % 101,
         "payload": {"number": number, "text": text, "list": [0.5, null, true, -9_007_199_254_740_991_i64]},
         "tags": {"number": number.to_string(), "of": "stock"},
     });
-    match shelf {
-        Shelf::Pending if number.is_multiple_of(3) => {
+    match fixture_state {
+        FixtureState::Pending if number.is_multiple_of(3) => {
             job["group"] = format!("{PREFIX}{}", number % 50).into();
         }
         // A job with its own settings doesn't need those of the queue.
-        Shelf::Pending => (job["max_attempts"], job["lease_ms"]) = (3.into(), 60_000.into()),
-        Shelf::Scheduled => job["delay_ms"] = LONG_MS.into(),
-        Shelf::Blocked => job["depends_on"] = json!([id(number - number % 20)]),
-        Shelf::Failed => job["max_attempts"] = 1.into(),
-        Shelf::Expired => job["expires_in_ms"] = 1.into(),
-        Shelf::Due => job["delay_ms"] = SOON_MS.into(),
+        FixtureState::Pending => (job["max_attempts"], job["lease_ms"]) = (3.into(), 60_000.into()),
+        FixtureState::Scheduled => job["delay_ms"] = LONG_MS.into(),
+        FixtureState::Blocked => job["depends_on"] = json!([id(number - number % 20)]),
+        FixtureState::Failed => job["max_attempts"] = 1.into(),
+        FixtureState::Expired => job["expires_in_ms"] = 1.into(),
+        FixtureState::Due => job["delay_ms"] = SOON_MS.into(),
         _ => {}
     }
     job
@@ -151,19 +151,21 @@ mod tests {
 
     #[test]
     fn twenty_jobs_have_every_state_and_a_blocked_one_waits_for_an_earlier_one() {
-        let queues: BTreeSet<&str> = (0..20).map(|number| Shelf::of(number).queue()).collect();
-        assert_eq!(queues.len(), Shelf::ALL.len());
+        let queues: BTreeSet<&str> =
+            (0..20).map(|number| FixtureState::of(number).queue()).collect();
+        assert_eq!(queues.len(), FixtureState::ALL.len());
         assert!(queues.iter().all(|queue| queue.starts_with(PREFIX)));
-        for number in (0..1_000).filter(|number| Shelf::of(*number) == Shelf::Blocked) {
+        for number in (0..1_000).filter(|number| FixtureState::of(*number) == FixtureState::Blocked)
+        {
             let first = number - number % 20;
             assert_eq!(job(number)["depends_on"], json!([id(first)]));
-            assert_eq!(Shelf::of(first), Shelf::Scheduled);
+            assert_eq!(FixtureState::of(first), FixtureState::Scheduled);
         }
     }
 
     #[test]
     fn every_job_stands_somewhere() {
-        let counts = Shelf::ALL.map(|shelf| shelf.count(2_000));
+        let counts = FixtureState::ALL.map(|fixture_state| fixture_state.count(2_000));
         assert_eq!(counts.iter().sum::<u64>(), 2_000);
         assert!(counts.iter().all(|count| *count >= 100));
     }

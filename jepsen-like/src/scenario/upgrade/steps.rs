@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::rules::Rules;
+use super::log_version::LogVersionStatus;
 use crate::{
     cluster::Cluster, exit::RunError, monitor::ProcessMonitor, nemesis::Nemesis,
     recorder::Recorder, report::StepReport, setup::print_progress, verdict::Verdict,
@@ -13,7 +13,7 @@ use jepsen_like::random::SeededRng;
 const QUIET: Duration = Duration::from_secs(1);
 
 /// The context of the steps of an upgrade.
-pub(super) struct Stage<'a> {
+pub(super) struct UpgradeContext<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) recorder: &'a Recorder,
     pub(super) begun: Instant,
@@ -28,19 +28,19 @@ pub(super) struct Stage<'a> {
 
 /// The result of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Said {
+pub(super) enum StepResult {
     /// It succeeded.
     Done(String),
     /// It failed.
     Wrong(String),
 }
 
-impl Stage<'_> {
+impl UpgradeContext<'_> {
     /// Does a step unless a promise is already broken: it would only blur that.
     pub(super) fn step_if_sound(
         &mut self,
         name: &str,
-        act: impl FnOnce(&mut Self) -> Result<Said, RunError>,
+        act: impl FnOnce(&mut Self) -> Result<StepResult, RunError>,
     ) -> Result<(), RunError> {
         if self.recorder.is_violated() {
             self.leave_out(name, "a promise is already broken", Verdict::Unknown);
@@ -53,14 +53,14 @@ impl Stage<'_> {
     pub(super) fn step(
         &mut self,
         name: &str,
-        act: impl FnOnce(&mut Self) -> Result<Said, RunError>,
+        act: impl FnOnce(&mut Self) -> Result<StepResult, RunError>,
     ) -> Result<(), RunError> {
         print_progress(&format!("{}. {name}", self.steps.len() + 1));
         let (from, has_clients) = (self.begun.elapsed(), self.has_clients);
         let result = act(self);
         let (verdict, note) = match &result {
-            Ok(Said::Done(what)) => (Verdict::Met, what.clone()),
-            Ok(Said::Wrong(what)) => (Verdict::Missed, what.clone()),
+            Ok(StepResult::Done(what)) => (Verdict::Met, what.clone()),
+            Ok(StepResult::Wrong(what)) => (Verdict::Missed, what.clone()),
             // The lines after the first are the ends of the logs.
             Err(failure) => {
                 let failure = failure.to_string();
@@ -108,26 +108,28 @@ impl Stage<'_> {
         } else {
             std::thread::sleep(QUIET);
         }
-        self.processes.look(self.cluster, self.recorder)
+        self.processes.inspect(self.cluster, self.recorder)
     }
 
     /// The log version that each node follows, and the newest that it knows.
-    pub(super) fn rules(&self) -> Result<Vec<Rules>, RunError> {
+    pub(super) fn rules(&self) -> Result<Vec<LogVersionStatus>, RunError> {
         self.cluster.eventually("every node says which rules it follows", || {
             let nodes = self.cluster.nodes.iter();
             nodes
-                .map(|node| Some(Rules::of(&self.cluster.control.get(node.http, "/status")?)))
+                .map(|node| {
+                    Some(LogVersionStatus::of(&self.cluster.control.get(node.http, "/status")?))
+                })
                 .collect()
         })
     }
 
     /// The result, unless a node follows a newer log version than `held`.
-    pub(super) fn unless_strayed(&self, done: String, held: u64) -> Result<Said, RunError> {
+    pub(super) fn unless_strayed(&self, done: String, held: u64) -> Result<StepResult, RunError> {
         let rules = self.rules()?;
         let stray = rules.iter().zip(&self.cluster.nodes).find(|(rules, _)| rules.in_force != held);
-        Ok(stray.map_or(Said::Done(done), |(rules, node)| {
+        Ok(stray.map_or(StepResult::Done(done), |(rules, node)| {
             let (label, in_force) = (&node.label, rules.in_force);
-            Said::Wrong(format!("{label} follows rules {in_force} instead of {held}"))
+            StepResult::Wrong(format!("{label} follows rules {in_force} instead of {held}"))
         }))
     }
 }

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::{
-    build::Gone,
-    rules::Rules,
-    stage::{Said, Stage},
+    build::StoppedNode,
+    log_version::LogVersionStatus,
+    steps::{StepResult, UpgradeContext},
 };
 use crate::exit::RunError;
 
@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// that.
 const HEARD: Duration = Duration::from_secs(5);
 
-impl Stage<'_> {
+impl UpgradeContext<'_> {
     /// Lets each node switch to the newest log version as soon as all can, and waits until they do. With `is_away` the
     /// first voter is down at that moment.
     pub(super) fn release(
@@ -31,15 +31,15 @@ impl Stage<'_> {
         held: u64,
         newest: u64,
         is_away: bool,
-    ) -> Result<Said, RunError> {
+    ) -> Result<StepResult, RunError> {
         // Whoever starts again from now on holds nothing back.
         self.cluster.variables.remove(HOLD.0);
         let last = self.cluster.nodes.len() - 1;
         for index in 0..last {
             self.release_one(index)?;
         }
-        if let Said::Wrong(stray) = self.unless_strayed(String::new(), held)? {
-            return Ok(Said::Wrong(stray));
+        if let StepResult::Wrong(stray) = self.unless_strayed(String::new(), held)? {
+            return Ok(StepResult::Wrong(stray));
         }
         let gone = if is_away {
             std::thread::sleep(HEARD);
@@ -60,9 +60,9 @@ impl Stage<'_> {
         let back = gone.map(|gone| self.catch_up(gone, ahead)).transpose()?;
         let done = format!("rules {newest} are in force after {took:.1} s, and were {held}");
         Ok(match (late, back) {
-            (Some(late), _) | (None, Some(Said::Wrong(late))) => Said::Wrong(late),
-            (None, Some(Said::Done(back))) => Said::Done(format!("{done}; {back}")),
-            (None, None) => Said::Done(done),
+            (Some(late), _) | (None, Some(StepResult::Wrong(late))) => StepResult::Wrong(late),
+            (None, Some(StepResult::Done(back))) => StepResult::Done(format!("{done}; {back}")),
+            (None, None) => StepResult::Done(done),
         })
     }
 
@@ -71,7 +71,7 @@ impl Stage<'_> {
     }
 
     /// Starts a voter that was down while the others switched to this log version.
-    fn catch_up(&mut self, gone: Gone, ahead: u64) -> Result<Said, RunError> {
+    fn catch_up(&mut self, gone: StoppedNode, ahead: u64) -> Result<StepResult, RunError> {
         let (index, label) = (gone.index, self.cluster.nodes[gone.index].label.clone());
         let (away, _) = self.bring_back(gone, "NEW", AWAY, false)?;
         let back = Instant::now();
@@ -79,11 +79,11 @@ impl Stage<'_> {
         let (away, took) = (away.as_secs_f64(), back.elapsed().as_secs_f64());
         Ok(late.map_or_else(
             || {
-                Said::Done(format!(
+                StepResult::Done(format!(
                     "{label}, away for {away:.1} s, followed {took:.1} s after it was back"
                 ))
             },
-            Said::Wrong,
+            StepResult::Wrong,
         ))
     }
 
@@ -94,7 +94,7 @@ impl Stage<'_> {
             let status = self.cluster.control.get(node.http, "/status");
             let lack = status.map_or_else(
                 || Some("does not answer".to_owned()),
-                |status| Rules::of(&status).lack(newest),
+                |status| LogVersionStatus::of(&status).lack(newest),
             )?;
             if since.elapsed() > PATIENCE {
                 return Some(format!("{} {lack}, after {} s", node.label, PATIENCE.as_secs()));

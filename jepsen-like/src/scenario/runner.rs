@@ -12,14 +12,14 @@ use crate::{
 };
 
 /// The context of a scenario that measures, besides its cluster.
-pub(super) struct Stage {
+pub(super) struct ScenarioContext {
     pub(super) recorder: Arc<Recorder>,
     pub(super) seed: u64,
     pub(super) is_verbose: bool,
 }
 
 /// Starts a cluster for `act`. Its history, logs, results and page stay in `folder`.
-pub(super) fn play(
+pub(super) fn run_scenario(
     setup: &RunSetup,
     folder: &Path,
     act: impl FnOnce(&mut Cluster, &Arc<Recorder>) -> Result<Results, RunError>,
@@ -37,15 +37,15 @@ pub(super) fn play(
     keep(Results { circumstances, ..results }, folder)
 }
 
-/// Like [`play`], for a scenario that has measurements and no verdict on the promises.
+/// Like [`run_scenario`], for a scenario that has measurements and no verdict on the promises.
 pub(super) fn measure(
     setup: &RunSetup,
     folder: &Path,
-    act: impl FnOnce(&mut Cluster, &Stage) -> Result<Results, RunError>,
+    act: impl FnOnce(&mut Cluster, &ScenarioContext) -> Result<Results, RunError>,
 ) -> Result<Results, RunError> {
-    play(setup, folder, |cluster, recorder| {
+    run_scenario(setup, folder, |cluster, recorder| {
         let recorder = Arc::clone(recorder);
-        let stage = Stage { recorder, seed: setup.seed, is_verbose: setup.is_verbose };
+        let stage = ScenarioContext { recorder, seed: setup.seed, is_verbose: setup.is_verbose };
         let results = act(cluster, &stage)?;
         Ok(Results { gaps: Results::observed(&stage.recorder)?.gaps, ..results })
     })

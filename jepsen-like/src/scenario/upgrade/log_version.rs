@@ -4,7 +4,7 @@ use serde_json::Value;
 
 /// `"log_version": {"in_force": 1, "known": 2, "waits_for": "n3 holds it"}` of `GET /status`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Rules {
+pub(super) struct LogVersionStatus {
     /// The log version in force.
     pub(super) in_force: u64,
     /// The newest that the node's build knows.
@@ -13,7 +13,7 @@ pub(super) struct Rules {
     waits_for: Option<String>,
 }
 
-impl Rules {
+impl LogVersionStatus {
     /// A build that reports no log version has version 1.
     pub(super) fn of(status: &Value) -> Self {
         let told = &status["log_version"];
@@ -38,14 +38,14 @@ mod tests {
 
     #[test]
     fn a_build_without_a_word_on_it_is_of_version_1() {
-        let rules = Rules::of(&json!({"term": 3}));
+        let rules = LogVersionStatus::of(&json!({"term": 3}));
         assert_eq!((rules.in_force, rules.known, rules.lack(1)), (1, 1, None));
     }
 
     #[test]
     fn what_is_waited_for_is_told() {
         let told = json!({"log_version": {"in_force": 1, "known": 3, "waits_for": "n2"}});
-        let rules = Rules::of(&told);
+        let rules = LogVersionStatus::of(&told);
         assert_eq!(rules.known, 3);
         assert_eq!(rules.lack(3).unwrap(), "follows rules 1, not 3, and waits for n2");
         assert_eq!(rules.lack(1), None);

@@ -11,17 +11,17 @@ use crate::{
     exit::RunError,
     network::NetworkMode,
     report::{GoalCheck, Results},
-    scenario::play::{Stage, conclude, measure},
+    scenario::runner::{ScenarioContext, conclude, measure},
     setup::{RunSetup, print_progress},
     verdict::Verdict,
 };
 
 /// The intervals for polling the cluster and for printing progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The result of a condition.
-pub(super) struct Played {
+pub(super) struct ScenarioResult {
     /// The command and its condition: `loss, 60 % of all datagrams`.
     pub(super) name: String,
     /// The nodes that it hit, if any.
@@ -33,24 +33,24 @@ pub(super) struct Played {
 }
 
 /// Runs `act` on a new cluster, and prints its checks; the exit code.
-pub(super) fn trouble(
+pub(super) fn run_steady(
     verb: &str,
     arguments: &ClusterArgs,
     network_mode: NetworkMode,
-    act: impl FnOnce(&mut Cluster, &Stage) -> Result<Played, RunError>,
+    act: impl FnOnce(&mut Cluster, &ScenarioContext) -> Result<ScenarioResult, RunError>,
 ) -> Result<u8, RunError> {
-    trouble_in(&RunSetup::begin(verb, arguments, network_mode)?, verb, arguments, act)
+    run_steady_in(&RunSetup::begin(verb, arguments, network_mode)?, verb, arguments, act)
 }
 
-/// Like [`trouble`], in a run that has begun.
-pub(super) fn trouble_in(
+/// Like [`run_steady`], in a run that has begun.
+pub(super) fn run_steady_in(
     setup: &RunSetup,
     verb: &str,
     arguments: &ClusterArgs,
-    act: impl FnOnce(&mut Cluster, &Stage) -> Result<Played, RunError>,
+    act: impl FnOnce(&mut Cluster, &ScenarioContext) -> Result<ScenarioResult, RunError>,
 ) -> Result<u8, RunError> {
     let results = measure(setup, &setup.folder, |cluster, stage| {
-        let Played { name, nodes, from, until, checks } = act(cluster, stage)?;
+        let ScenarioResult { name, nodes, from, until, checks } = act(cluster, stage)?;
         if !nodes.is_empty() {
             let fault = Fault {
                 t: from,
@@ -71,15 +71,15 @@ pub(super) fn trouble_in(
     Ok(conclude(&results, arguments.output))
 }
 
-impl Stage {
-    /// Waits this long and calls `look` all the time. Prints progress if verbose.
-    pub(super) fn last(&self, time: Duration, traffic: &Traffic, mut look: impl FnMut()) {
+impl ScenarioContext {
+    /// Waits this long and calls `inspect` all the time. Prints progress if verbose.
+    pub(super) fn last(&self, time: Duration, traffic: &Traffic, mut inspect: impl FnMut()) {
         let begun = Instant::now();
         let mut detail = begun;
         while let Some(left) = time.checked_sub(begun.elapsed()).filter(|left| !left.is_zero()) {
             std::thread::sleep(left.min(POLL_INTERVAL));
-            look();
-            if self.is_verbose && detail.elapsed() >= TELL_EVERY {
+            inspect();
+            if self.is_verbose && detail.elapsed() >= PROGRESS_INTERVAL {
                 detail = Instant::now();
                 let (seconds, seen) = (begun.elapsed().as_secs_f64(), traffic.sampler.so_far());
                 let (elections, members) = (seen.elections.count(), seen.members.count());
