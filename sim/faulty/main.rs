@@ -1,11 +1,11 @@
 //! The server's test build: `queue` on a platform into which the harness injects faults while it runs.
 //!
 //! Data that isn't fsynced stays in this process's memory, so `kill -9` is a power cut: that data is lost, partly kept
-//! or torn, depending on the process id. `QUORATE_FAULTS` names a directory of fault settings (`orders.rs`) for the
+//! or torn, depending on the process id. `QUORATE_FAULTS` names a directory of fault settings (`settings.rs`) for the
 //! disk and the clocks.
 
 mod clock;
-mod orders;
+mod settings;
 mod space;
 
 use std::{process::ExitCode, sync::Arc};
@@ -19,14 +19,14 @@ fn main() -> ExitCode {
         [usize::try_from(seed % 3).unwrap_or_default()];
     let drive = HangingDisk::default();
     let disk = Arc::new(StagedDisk::new(Arc::new(drive.clone()), loss, seed));
-    let orders = Arc::new(orders::Orders::default());
+    let settings = Arc::new(settings::FaultSettings::default());
     if let Some(folder) = std::env::var_os("QUORATE_FAULTS") {
-        orders::follow(folder.into(), Arc::clone(&orders), drive, Arc::clone(&disk));
+        settings::follow(folder.into(), Arc::clone(&settings), drive, Arc::clone(&disk));
     }
     quorate::cli::main_over(Platform {
         disk,
-        clock: Arc::new(clock::BentClock::new(Arc::clone(&orders))),
-        space: Arc::new(space::OrderedSpace(orders)),
+        clock: Arc::new(clock::SkewedClock::new(Arc::clone(&settings))),
+        space: Arc::new(space::FakeDiskSpace(settings)),
         ..Platform::of_machine()
     })
 }

@@ -24,24 +24,24 @@ use std::{
 use raft::disk::{HangingDisk, StagedDisk};
 
 /// The interval for polling the files.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The value of a setting that isn't set.
 const NONE: i64 = i64::MIN;
 
 /// One fault setting, and how often it was used.
 #[derive(Debug)]
-pub struct Order {
+pub struct FaultSetting {
     value: AtomicI64,
     times: AtomicU64,
 }
 
-impl Default for Order {
+impl Default for FaultSetting {
     fn default() -> Self {
         Self { value: AtomicI64::new(NONE), times: AtomicU64::new(0) }
     }
 }
 
-impl Order {
+impl FaultSetting {
     /// Returns the value, if it is set. That counts as an effect.
     pub fn take(&self) -> Option<i64> {
         let value = Some(self.value.load(Ordering::Relaxed)).filter(|value| *value != NONE);
@@ -60,41 +60,46 @@ impl Order {
 
 /// The fault settings that the clocks and the disk read.
 #[derive(Debug, Default)]
-pub struct Orders {
+pub struct FaultSettings {
     /// How far the wall clock is off, ms.
-    pub wall_offset_ms: Order,
+    pub wall_offset_ms: FaultSetting,
     /// How fast the monotonic clock is; 1000 is right.
-    pub rate_permille: Order,
+    pub rate_permille: FaultSetting,
     /// What is free on the disk, bytes.
-    pub free_bytes: Order,
-    sync_delay_ms: Order,
+    pub free_bytes: FaultSetting,
+    sync_delay_ms: FaultSetting,
 }
 
 /// Polls the files until the process exits.
-pub fn follow(folder: PathBuf, orders: Arc<Orders>, drive: HangingDisk, disk: Arc<StagedDisk>) {
+pub fn follow(
+    folder: PathBuf,
+    settings: Arc<FaultSettings>,
+    drive: HangingDisk,
+    disk: Arc<StagedDisk>,
+) {
     std::thread::spawn(move || {
         let (mut said, mut failed) = (String::new(), 0);
         loop {
-            orders.read(&folder);
-            let delay_ms = orders.sync_delay_ms.take().and_then(|ms| u64::try_from(ms).ok());
+            settings.read(&folder);
+            let delay_ms = settings.sync_delay_ms.take().and_then(|ms| u64::try_from(ms).ok());
             let delayed = drive.slow_down(delay_ms.unwrap_or_default());
             if fs::remove_file(folder.join("fail-sync")).is_ok() {
                 disk.fail_sync_after(0);
                 failed += 1;
             }
-            let text = orders.seen(delayed, failed);
+            let text = settings.seen(delayed, failed);
             if text != said && fs::write(folder.join("seen.new"), &text).is_ok() {
                 // The file is replaced atomically. If it can't be written, the next poll tries again.
                 drop(fs::rename(folder.join("seen.new"), folder.join("seen")));
                 said = text;
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     });
 }
 
-impl Orders {
-    fn named(&self) -> [(&'static str, &Order); 4] {
+impl FaultSettings {
+    fn named(&self) -> [(&'static str, &FaultSetting); 4] {
         [
             ("wall-offset-ms", &self.wall_offset_ms),
             ("rate-permille", &self.rate_permille),
@@ -104,15 +109,18 @@ impl Orders {
     }
 
     fn read(&self, folder: &Path) {
-        self.named().into_iter().for_each(|(name, order)| order.read(&folder.join(name)));
+        self.named().into_iter().for_each(|(name, setting)| setting.read(&folder.join(name)));
     }
 
     fn seen(&self, delayed: u64, failed: u64) -> String {
         let mut text = String::new();
-        for (name, order) in self.named() {
-            let value = order.value.load(Ordering::Relaxed);
-            let times =
-                if name == "sync-delay-ms" { delayed } else { order.times.load(Ordering::Relaxed) };
+        for (name, setting) in self.named() {
+            let value = setting.value.load(Ordering::Relaxed);
+            let times = if name == "sync-delay-ms" {
+                delayed
+            } else {
+                setting.times.load(Ordering::Relaxed)
+            };
             if value != NONE {
                 writeln!(text, "{name} {value} {times}").expect("into a string");
             }
