@@ -22,15 +22,15 @@ use turmoil::Sim;
 
 use crate::{
     clock::{EPOCH_MS, SimClock},
-    datagrams::{SimDatagrams, Weather},
-    departed::Departed,
-    host::{Body, Phase, Progress, peer},
-    net::{Deliveries, Reach, SimNet},
+    datagrams::{DatagramFaults, SimDatagrams},
+    evicted::EvictedJobs,
+    host::{HostContext, PhaseProgress, RunPhase, peer},
+    net::{DeliveryCounter, Reachability, SimNet},
     recorder::Recorder,
     resources,
-    schedule::{self, Cuts, Fault, HOSTS, HostIndex, Planned, Victim},
-    voters::{CHANGES, Order},
-    workload::Rounds,
+    schedule::{self, CutLinks, Fault, FaultTarget, HOSTS, HostIndex, PlannedFault},
+    voters::{CHANGES, VoterChangeRequest},
+    workload::FillRounds,
 };
 
 mod disks;
@@ -60,7 +60,7 @@ const SOCKET_PACKETS: usize = 65_536;
 
 /// One host, seen from outside.
 struct Host {
-    body: Body,
+    body: HostContext,
     /// Its power is off, and at this time it goes down.
     dies_at: Option<Duration>,
     /// How long it will be down then.
@@ -81,11 +81,11 @@ struct Host {
     /// taken.
     may_stop: bool,
     /// A bit of its log that was flipped.
-    flipped: Option<Flip>,
+    flipped: Option<BitFlip>,
 }
 
 impl Host {
-    fn new(body: Body, disk_bytes: u64) -> Self {
+    fn new(body: HostContext, disk_bytes: u64) -> Self {
         body.disk.set_capacity(Some(disk_bytes));
         Self {
             body,
@@ -104,7 +104,7 @@ impl Host {
 }
 
 /// A byte of a file, and the bits that were flipped in it.
-struct Flip {
+struct BitFlip {
     file: PathBuf,
     offset: u64,
     mask: u8,
@@ -112,7 +112,7 @@ struct Flip {
 
 /// How often each fault was injected.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Counts {
+pub struct FaultCounts {
     /// Power cuts.
     pub crashes: u64,
     /// Those that hit the leader.
@@ -144,13 +144,13 @@ pub struct Cluster<'a> {
     sim: Sim<'a>,
     rng: StdRng,
     hosts: Vec<Host>,
-    reach: Reach,
+    reach: Reachability,
     /// Cut links and until when.
-    cuts: Vec<(Cuts, Duration)>,
+    cuts: Vec<(CutLinks, Duration)>,
     /// Whether `cuts` is not yet what is applied.
     are_cuts_new: bool,
     /// The links that are cut now.
-    applied_cuts: Cuts,
+    applied_cuts: CutLinks,
     /// Whose wall clock is off, and until when.
     jumps: Vec<(HostIndex, Duration)>,
     /// When the leader crashes, because a follower is back then that is behind.
@@ -161,27 +161,27 @@ pub struct Cluster<'a> {
     /// Whether its voters change.
     has_changes: bool,
     is_upgrade_held: Arc<AtomicBool>,
-    orders: watch::Sender<Option<Order>>,
+    orders: watch::Sender<Option<VoterChangeRequest>>,
     /// A host whose disk was lost, and the replica that was on it: until another has its vote.
     lost: Option<(HostIndex, PeerId)>,
-    deliveries: Deliveries,
-    weather: Weather,
-    departed: Arc<Departed>,
+    deliveries: DeliveryCounter,
+    datagram_faults: DatagramFaults,
+    evicted: Arc<EvictedJobs>,
     /// Until when datagrams are lost, duplicated and reordered.
     bad_until: Option<Duration>,
     recorder: Recorder,
-    /// See [`Counts`].
-    pub counts: Counts,
+    /// See [`FaultCounts`].
+    pub counts: FaultCounts,
 }
 
 impl Cluster<'_> {
-    /// The hosts of a seed with empty disks. `phase` and `progress` are [`Body`]'s.
+    /// The hosts of a seed with empty disks. `phase` and `progress` are [`HostContext`]'s.
     pub fn new(
         seed: u64,
         mut rng: StdRng,
         recorder: &Recorder,
-        phase: &watch::Receiver<Phase>,
-        progress: &Progress,
+        phase: &watch::Receiver<RunPhase>,
+        progress: &PhaseProgress,
     ) -> Self {
         let one_way = schedule::round_trip(seed) / 2;
         let mut sim = turmoil::Builder::new()
@@ -194,18 +194,18 @@ impl Cluster<'_> {
             .tcp_capacity(SOCKET_PACKETS)
             .enable_random_order()
             .build();
-        let (size, reach) = (schedule::size(seed), Reach::default());
-        let (deliveries, weather) = (Deliveries::default(), Weather::default());
+        let (size, reach) = (schedule::size(seed), Reachability::default());
+        let (deliveries, datagram_faults) = (DeliveryCounter::default(), DatagramFaults::default());
         let (orders, ordered) = watch::channel(None);
         let is_upgrade_held = Arc::new(AtomicBool::new(true));
         let key = schedule::is_closed(seed).then(|| Arc::new(ClusterKey::derive(&rng.random())));
-        let (departed, rounds) = (Arc::new(Departed::default()), Arc::new(Rounds::new(seed)));
+        let (evicted, rounds) = (Arc::new(EvictedJobs::default()), Arc::new(FillRounds::new(seed)));
         let memory_limit_bytes = resources::memory_limit_bytes(&mut rng);
         let mut hosts = Vec::new();
         for (place, name) in HOSTS.into_iter().take(size).enumerate() {
             let loss = [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear]
                 [rng.random_range(0..3)];
-            let body = Body {
+            let body = HostContext {
                 place,
                 founders: &HOSTS[..schedule::founders(seed)],
                 timers: schedule::timers(seed),
@@ -218,7 +218,10 @@ impl Cluster<'_> {
                     recorder: recorder.clone(),
                 },
                 key: key.clone(),
-                datagrams: SimDatagrams { weather: weather.clone(), seed: rng.random() },
+                datagrams: SimDatagrams {
+                    datagram_faults: datagram_faults.clone(),
+                    seed: rng.random(),
+                },
                 has_gossip: schedule::has_gossip(seed),
                 disk: Arc::new(MemoryDisk::new(loss, rng.random())),
                 clock: SimClock::new(&mut rng),
@@ -226,7 +229,7 @@ impl Cluster<'_> {
                 lives: Arc::new(AtomicU64::new(0)),
                 exit: Arc::default(),
                 memory_limit_bytes,
-                departed: Arc::clone(&departed),
+                evicted: Arc::clone(&evicted),
                 rounds: Arc::clone(&rounds),
                 is_flipped: Arc::new(AtomicBool::new(false)),
                 handle: Arc::new(Mutex::new(None)),
@@ -249,7 +252,7 @@ impl Cluster<'_> {
             reach,
             cuts: Vec::new(),
             are_cuts_new: false,
-            applied_cuts: Cuts::new(),
+            applied_cuts: CutLinks::new(),
             jumps: Vec::new(),
             leader_dies_at: None,
             slow_until: None,
@@ -259,11 +262,11 @@ impl Cluster<'_> {
             orders,
             lost: None,
             deliveries,
-            weather,
-            departed,
+            datagram_faults,
+            evicted,
             bad_until: None,
             recorder: recorder.clone(),
-            counts: Counts::default(),
+            counts: FaultCounts::default(),
         }
     }
 
@@ -279,7 +282,7 @@ impl Cluster<'_> {
         self.end_jumps();
         self.crash_leader_if_due();
         self.sim.step().map_err(|error| format!("a host stopped: {error}"))?;
-        self.hosts.iter_mut().try_for_each(Host::check_room)?;
+        self.hosts.iter_mut().try_for_each(Host::check_free_space)?;
         self.recorder.violation().map_or(Ok(()), Err)
     }
 
@@ -291,7 +294,7 @@ impl Cluster<'_> {
     /// How often bytes arrived at a host, and how many calls were made of its disk, all hosts together.
     pub fn events(&self) -> u64 {
         let calls: u64 = self.hosts.iter().map(|host| host.body.disk.calls()).sum();
-        calls + self.deliveries.load(Ordering::Relaxed) + self.weather.received()
+        calls + self.deliveries.load(Ordering::Relaxed) + self.datagram_faults.received()
     }
 
     /// How many writes failed because a disk was full.
@@ -300,8 +303,8 @@ impl Cluster<'_> {
     }
 
     /// How many jobs of the checked history have left the state.
-    pub fn departed(&self) -> u64 {
-        self.departed.count()
+    pub fn evicted(&self) -> u64 {
+        self.evicted.count()
     }
 
     /// Whether all hosts run, and know the cluster to be closed.
@@ -327,8 +330,8 @@ impl Cluster<'_> {
     }
 
     /// How many of gossip's datagrams were lost, came twice, and were overtaken.
-    pub fn weather(&self) -> [u64; 3] {
-        self.weather.met()
+    pub fn datagram_faults(&self) -> [u64; 3] {
+        self.datagram_faults.met()
     }
 
     /// Simulated time since the run began.
@@ -337,13 +340,13 @@ impl Cluster<'_> {
     }
 
     /// Inspects the node of a host that is up: its Raft status, and the queue's hash chain.
-    pub fn glance<T>(
+    pub fn inspect<T>(
         &self,
         place: HostIndex,
         view: impl FnOnce(&Status, (LogIndex, u128)) -> T,
     ) -> Option<T> {
         let handle = self.hosts[place].body.handle.lock().expect("nobody panics with a handle");
-        handle.as_ref().map(|handle| handle.glance(view))
+        handle.as_ref().map(|handle| handle.inspect(view))
     }
 
     /// From now on the log may switch to its newest version.
@@ -374,7 +377,7 @@ impl Cluster<'_> {
     }
 
     fn term(&self, place: HostIndex) -> Option<u64> {
-        self.glance(place, |raft, _| raft.term)
+        self.inspect(place, |raft, _| raft.term)
     }
 
     /// Whether a host runs on after its power was cut.
@@ -387,7 +390,7 @@ impl Cluster<'_> {
         (0..self.size())
             .filter_map(|place| {
                 let led = |raft: &Status, _| (raft.role == Role::Leader).then_some(raft.term);
-                Some((place, self.glance(place, led)??))
+                Some((place, self.inspect(place, led)??))
             })
             .max_by_key(|(_, term)| *term)
             .map(|(place, _)| place)
@@ -423,7 +426,7 @@ impl Cluster<'_> {
         places.shuffle(&mut self.rng);
         let core = places.split_off((self.size() - 1) / 2);
         for place in places {
-            let victim = Victim::Host(place);
+            let victim = FaultTarget::Host(place);
             let fault = match self.rng.random_range(0..4) {
                 0 => {
                     self.note(&format!("{} stays down", HOSTS[place]));
@@ -441,12 +444,12 @@ impl Cluster<'_> {
     }
 
     /// Injects a fault.
-    pub fn begin(&mut self, planned: Planned) {
-        let Planned { lasts, fault, .. } = planned;
+    pub fn begin(&mut self, planned: PlannedFault) {
+        let PlannedFault { lasts, fault, .. } = planned;
         let leader = self.leader();
         let hit = |victim| match victim {
-            Victim::Leader => leader.unwrap_or(0),
-            Victim::Host(place) => place,
+            FaultTarget::Leader => leader.unwrap_or(0),
+            FaultTarget::Host(place) => place,
         };
         match fault {
             Fault::Crash(victim) => {
@@ -482,15 +485,15 @@ impl Cluster<'_> {
                 self.hosts[place].may_stop = true;
             }
             Fault::Ambush(distance) => {
-                let place = (hit(Victim::Leader) + distance) % self.size();
+                let place = (hit(FaultTarget::Leader) + distance) % self.size();
                 self.note(&format!("{} is to crash in its next term", HOSTS[place]));
                 // A host that is down is met in the first term that it comes to.
                 let greatest = || (0..self.size()).filter_map(|place| self.term(place)).max();
                 self.hosts[place].ambushed_in = self.term(place).or_else(greatest);
-                self.begin(Planned { fault: Fault::Crash(Victim::Leader), ..planned });
+                self.begin(PlannedFault { fault: Fault::Crash(FaultTarget::Leader), ..planned });
             }
             Fault::Stale(distance) => {
-                let place = (hit(Victim::Leader) + distance) % self.size();
+                let place = (hit(FaultTarget::Leader) + distance) % self.size();
                 self.note(&format!("{} is to fall behind for {lasts:?}", HOSTS[place]));
                 let until = self.elapsed() + lasts;
                 self.cut(schedule::cuts(fault, place, self.size()), until);
@@ -518,7 +521,7 @@ impl Cluster<'_> {
                 self.order(change);
             }
             Fault::Replace(distance) => {
-                let place = (hit(Victim::Leader) + distance) % self.size();
+                let place = (hit(FaultTarget::Leader) + distance) % self.size();
                 // A second loss could be one too many.
                 if self.is_whole() {
                     self.lose(place, lasts);
@@ -617,7 +620,7 @@ impl Cluster<'_> {
             self.crash(place, downtime);
         } else if host.dies_at.is_none() && host.has_exited()? {
             self.crash(place, RESTART);
-            self.mend(place);
+            self.undo_flip(place);
         } else if is_due(host.down_until) {
             self.note(&format!("{} starts", HOSTS[place]));
             self.hosts[place].down_until = None;
@@ -639,7 +642,7 @@ impl Cluster<'_> {
             let is_lost = |peer: &Peer| self.lost.is_some_and(|(_, id)| id == peer.id);
             raft.voters.len() == size && !raft.voters.iter().any(is_lost)
         };
-        let is_known = |place| self.glance(place, all_vote).unwrap_or(true);
+        let is_known = |place| self.inspect(place, all_vote).unwrap_or(true);
         self.leader().is_some() && (0..size).all(is_known)
     }
 
@@ -662,7 +665,7 @@ impl Cluster<'_> {
     /// The next step to a vote for every host.
     fn owed(&self) -> Option<Change> {
         let leader = self.leader()?;
-        let voters = self.glance(leader, |raft, _| raft.voters.clone())?;
+        let voters = self.inspect(leader, |raft, _| raft.voters.clone())?;
         if let Some((place, id)) = self.lost
             && voters.iter().any(|voter| voter.id == id)
         {
@@ -676,7 +679,7 @@ impl Cluster<'_> {
     /// Has the leader's host ask for a change.
     fn order(&mut self, change: Option<Change>) {
         let Some((by, change)) = self.leader().zip(change) else { return };
-        let order = Some(Order { by, change });
+        let order = Some(VoterChangeRequest { by, change });
         if *self.orders.borrow() != order {
             self.note(&format!("{order:?}"));
             self.orders.send_replace(order);
@@ -685,9 +688,9 @@ impl Cluster<'_> {
 
     /// A host crashes, and its disk is lost.
     fn lose(&mut self, place: HostIndex, downtime: Duration) {
-        let Some(id) = self.glance(place, |raft, _| raft.me.id) else { return };
+        let Some(id) = self.inspect(place, |raft, _| raft.me.id) else { return };
         self.crash(place, downtime);
-        self.mend(place);
+        self.undo_flip(place);
         self.note(&format!("the disk of {} is lost", HOSTS[place]));
         self.hosts[place].body.disk.erase();
         self.lost = Some((place, id));
@@ -716,16 +719,16 @@ impl Cluster<'_> {
         }
         if host.body.disk.flip(&file, offset, mask).is_ok() {
             host.body.is_flipped.store(true, Ordering::Relaxed);
-            host.flipped = Some(Flip { file, offset, mask });
+            host.flipped = Some(BitFlip { file, offset, mask });
             self.counts.flips += 1;
             self.note(&format!("a bit of the log of {} is flipped", HOSTS[place]));
         }
     }
 
     /// Restores the flipped bit.
-    fn mend(&mut self, place: HostIndex) {
+    fn undo_flip(&mut self, place: HostIndex) {
         let host = &mut self.hosts[place];
-        if let Some(Flip { file, offset, mask }) = host.flipped.take() {
+        if let Some(BitFlip { file, offset, mask }) = host.flipped.take() {
             host.body.is_flipped.store(false, Ordering::Relaxed);
             host.body.disk.flip(&file, offset, mask).expect("nobody wrote since");
         }
@@ -773,7 +776,7 @@ impl Cluster<'_> {
     }
 
     fn relink(&mut self) {
-        let wanted: Cuts = self.cuts.iter().flat_map(|(cuts, _)| cuts).copied().collect();
+        let wanted: CutLinks = self.cuts.iter().flat_map(|(cuts, _)| cuts).copied().collect();
         for (from, to) in self.applied_cuts.difference(&wanted) {
             self.sim.repair_oneway(HOSTS[*from], HOSTS[*to]);
         }
@@ -784,14 +787,14 @@ impl Cluster<'_> {
         self.applied_cuts = wanted;
     }
 
-    fn cut(&mut self, cuts: Cuts, until: Duration) {
+    fn cut(&mut self, cuts: CutLinks, until: Duration) {
         self.cuts.push((cuts, until));
         self.are_cuts_new = true;
     }
 
     fn set_bad(&mut self, until: Option<Duration>) {
         self.bad_until = until;
-        self.weather.set_bad(until.is_some());
+        self.datagram_faults.set_bad(until.is_some());
     }
 
     fn set_slow(&mut self, until: Option<Duration>) {

@@ -18,7 +18,7 @@ pub const COMPACTIONS: &str = "compactions";
 /// Payloads in which a bit was flipped.
 pub const PAYLOADS_DAMAGED: &str = "payloads damaged";
 /// Payloads that a server fetched from another voter.
-pub const PAYLOADS_MENDED: &str = "payloads mended";
+pub const PAYLOADS_REPAIRED: &str = "payloads mended";
 /// Accepted commands with a payload of the greatest length.
 pub const LONGEST_PAYLOADS: &str = "longest payloads";
 /// Accepted results of the greatest length.
@@ -56,7 +56,7 @@ pub fn all() -> impl Iterator<Item = &'static str> {
         STARTS_FROM_SNAPSHOTS,
         COMPACTIONS,
         PAYLOADS_DAMAGED,
-        PAYLOADS_MENDED,
+        PAYLOADS_REPAIRED,
         LONGEST_PAYLOADS,
         LONGEST_RESULTS,
         LONGEST_ERRORS,

@@ -23,10 +23,10 @@ const OVERTAKEN: u32 = 15;
 
 /// The fault injector that the datagrams of all hosts pass through.
 #[derive(Debug, Clone, Default)]
-pub struct Weather(Arc<Conditions>);
+pub struct DatagramFaults(Arc<DatagramFaultState>);
 
 #[derive(Debug, Default)]
-struct Conditions {
+struct DatagramFaultState {
     is_bad: AtomicBool,
     met: [AtomicU64; 3],
     received: AtomicU64,
@@ -34,13 +34,13 @@ struct Conditions {
 
 /// A fault of one datagram.
 #[derive(Debug, Clone, Copy)]
-enum Fate {
+enum DatagramFault {
     Lost,
     Repeated,
     Overtaken,
 }
 
-impl Weather {
+impl DatagramFaults {
     /// Turns the faults on or off.
     pub fn set_bad(&self, is_bad: bool) {
         self.0.is_bad.store(is_bad, Ordering::Relaxed);
@@ -56,14 +56,14 @@ impl Weather {
         self.0.received.load(Ordering::Relaxed)
     }
 
-    fn draw(&self, rng: &mut StdRng) -> Option<Fate> {
+    fn draw(&self, rng: &mut StdRng) -> Option<DatagramFault> {
         if !self.0.is_bad.load(Ordering::Relaxed) {
             return None;
         }
         let fate = match rng.random_range(0..100) {
-            0..LOST => Fate::Lost,
-            drawn if drawn < LOST + REPEATED => Fate::Repeated,
-            drawn if drawn < LOST + REPEATED + OVERTAKEN => Fate::Overtaken,
+            0..LOST => DatagramFault::Lost,
+            drawn if drawn < LOST + REPEATED => DatagramFault::Repeated,
+            drawn if drawn < LOST + REPEATED + OVERTAKEN => DatagramFault::Overtaken,
             _ => return None,
         };
         self.0.met[fate as usize].fetch_add(1, Ordering::Relaxed);
@@ -75,7 +75,7 @@ impl Weather {
 #[derive(Debug, Clone)]
 pub struct SimDatagrams {
     /// The shared fault injector.
-    pub weather: Weather,
+    pub datagram_faults: DatagramFaults,
     /// The seed that decides the fault of each datagram.
     pub seed: u64,
 }
@@ -89,8 +89,8 @@ impl DatagramNet for SimDatagrams {
         let seed = self.seed.wrapping_add(listen.port().into());
         Ok(Arc::new(SimSocket {
             socket: Arc::new(socket?),
-            weather: self.weather.clone(),
-            sending: Mutex::new(Sending { rng: StdRng::seed_from_u64(seed), held_back: None }),
+            datagram_faults: self.datagram_faults.clone(),
+            sending: Mutex::new(SendState { rng: StdRng::seed_from_u64(seed), held_back: None }),
             waiting: Mutex::new(None),
         }))
     }
@@ -106,15 +106,15 @@ impl DatagramNet for SimDatagrams {
 
 struct SimSocket {
     socket: Arc<UdpSocket>,
-    weather: Weather,
-    sending: Mutex<Sending>,
+    datagram_faults: DatagramFaults,
+    sending: Mutex<SendState>,
     /// Until something has come.
-    waiting: Mutex<Option<Waiting>>,
+    waiting: Mutex<Option<ReadableFuture>>,
 }
 
-type Waiting = Pin<Box<dyn Future<Output = ()> + Send>>;
+type ReadableFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-struct Sending {
+struct SendState {
     rng: StdRng,
     held_back: Option<(Vec<u8>, SocketAddr)>,
 }
@@ -147,7 +147,7 @@ impl DatagramSocket for SimSocket {
                     *waiting = Some(Box::pin(async move { drop(socket.readable().await) }));
                 }
                 received => {
-                    self.weather.0.received.fetch_add(1, Ordering::Relaxed);
+                    self.datagram_faults.0.received.fetch_add(1, Ordering::Relaxed);
                     return Poll::Ready(received);
                 }
             }
@@ -156,15 +156,15 @@ impl DatagramSocket for SimSocket {
 
     fn try_send(&self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
         let mut sending = lock(&self.sending);
-        let fate = self.weather.draw(&mut sending.rng);
+        let fate = self.datagram_faults.draw(&mut sending.rng);
         match fate {
-            Some(Fate::Lost) => return Ok(()),
-            Some(Fate::Overtaken) if sending.held_back.is_none() => {
+            Some(DatagramFault::Lost) => return Ok(()),
+            Some(DatagramFault::Overtaken) if sending.held_back.is_none() => {
                 sending.held_back = Some((datagram.to_vec(), to));
                 return Ok(());
             }
-            Some(Fate::Repeated) => self.send(datagram, to)?,
-            Some(Fate::Overtaken) | None => {}
+            Some(DatagramFault::Repeated) => self.send(datagram, to)?,
+            Some(DatagramFault::Overtaken) | None => {}
         }
         self.send(datagram, to)?;
         match sending.held_back.take() {

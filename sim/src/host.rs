@@ -31,14 +31,14 @@ use crate::{
     clock::SimClock,
     conditions::{STARTS_FROM_SNAPSHOTS, STARTS_WHILE_FULL},
     datagrams::SimDatagrams,
-    departed::Departed,
+    evicted::EvictedJobs,
     net::SimNet,
     recorder::Recorder,
     resources::{RESERVE_BYTES, SimMemory, SimSpace},
     schedule::{HOSTS, HostIndex},
     view::job_view,
-    voters::{self, Order},
-    workload::{self, Clients, HANDED_ON, Rounds},
+    voters::{self, VoterChangeRequest},
+    workload::{self, Clients, FillRounds, HANDED_ON},
 };
 
 /// What is counted of logs that were found to be corrupt.
@@ -55,7 +55,7 @@ const READ_HOLD: Duration = Duration::from_secs(20);
 
 /// The phase of a run, which tells the clients of all hosts what to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Phase {
+pub enum RunPhase {
     /// Work.
     Run,
     /// Invoke nothing more, but purge until the longest payload is taken, and write once: a majority works, and the others do not.
@@ -68,15 +68,15 @@ pub enum Phase {
 
 /// Which hosts have finished each phase.
 #[derive(Debug, Clone, Default)]
-pub struct Progress(Arc<Mutex<BTreeSet<(Phase, HostIndex)>>>);
+pub struct PhaseProgress(Arc<Mutex<BTreeSet<(RunPhase, HostIndex)>>>);
 
-impl Progress {
-    fn note(&self, phase: Phase, place: HostIndex) {
+impl PhaseProgress {
+    fn note(&self, phase: RunPhase, place: HostIndex) {
         self.0.lock().expect("nothing panics in here").insert((phase, place));
     }
 
     /// Those of these hosts that have not.
-    pub fn missing(&self, phase: Phase, of: &[HostIndex]) -> Vec<HostIndex> {
+    pub fn missing(&self, phase: RunPhase, of: &[HostIndex]) -> Vec<HostIndex> {
         let done = self.0.lock().expect("nothing panics in here");
         of.iter().copied().filter(|place| !done.contains(&(phase, *place))).collect()
     }
@@ -84,7 +84,7 @@ impl Progress {
 
 /// The parts of a host that outlive its process, and are the same at every start.
 #[derive(Clone)]
-pub struct Body {
+pub struct HostContext {
     /// Its index among the hosts.
     pub place: HostIndex,
     /// The names of those that found the cluster.
@@ -108,9 +108,9 @@ pub struct Body {
     /// The memory limit of its process, bytes.
     pub memory_limit_bytes: u64,
     /// The archive of evicted jobs, shared by all hosts.
-    pub departed: Arc<Departed>,
+    pub evicted: Arc<EvictedJobs>,
     /// What the heavy clients do: the same for all.
-    pub rounds: Arc<Rounds>,
+    pub rounds: Arc<FillRounds>,
     /// Its clocks.
     pub clock: SimClock,
     /// The seed of its random choices.
@@ -126,14 +126,14 @@ pub struct Body {
     /// Where its clients record.
     pub recorder: Recorder,
     /// What changes of voters are asked for.
-    pub orders: watch::Receiver<Option<Order>>,
+    pub orders: watch::Receiver<Option<VoterChangeRequest>>,
     /// The current phase of the run.
-    pub phase: watch::Receiver<Phase>,
+    pub phase: watch::Receiver<RunPhase>,
     /// Where it reports the phases that it has finished.
-    pub progress: Progress,
+    pub progress: PhaseProgress,
 }
 
-impl Body {
+impl HostContext {
     /// Starts the node and lets its clients work until the power is cut.
     pub async fn live(mut self) -> turmoil::Result {
         let life = self.lives.fetch_add(1, Ordering::Relaxed);
@@ -173,22 +173,27 @@ impl Body {
             rounds: Arc::clone(&self.rounds),
         };
         let (orders, recorder) = (self.orders.clone(), self.recorder.clone());
-        tokio::task::spawn_local(voters::obey(self.place, handle.clone(), orders, recorder));
+        tokio::task::spawn_local(voters::submit_changes(
+            self.place,
+            handle.clone(),
+            orders,
+            recorder,
+        ));
         clients.run(self.has_gossip.then(|| (self.member(seed), self.keyring()))).await;
         clients.clean_up().await;
-        for phase in [Phase::Core, Phase::Barrier] {
+        for phase in [RunPhase::Core, RunPhase::Barrier] {
             self.phase.wait_for(|now| *now >= phase).await?;
             clients.write_once(phase).await;
             self.progress.note(phase, self.place);
         }
-        self.phase.wait_for(|phase| *phase == Phase::Read).await?;
+        self.phase.wait_for(|phase| *phase == RunPhase::Read).await?;
         self.read(&handle).await?;
-        self.progress.note(Phase::Read, self.place);
+        self.progress.note(RunPhase::Read, self.place);
         std::future::pending().await
     }
 }
 
-impl Body {
+impl HostContext {
     /// Waits until the node can't go on, or the system would kill its process.
     async fn watch(self, handle: Handle, memory: Arc<SimMemory>) {
         let name = self.name;
@@ -224,7 +229,7 @@ impl Body {
 
     /// Reads every job of the state, page by page, and puts them into the history.
     async fn read(&self, handle: &Handle) -> turmoil::Result {
-        let read = |state: &State| (all_jobs(state), self.departed.buried_in(state));
+        let read = |state: &State| (all_jobs(state), self.evicted.buried_in(state));
         let view = handle.read(Consistency::Linearizable, READ_HOLD, read).await?;
         let (mut checked, buried) = view.value;
         let whole = workload::check_jobs(handle, &self.rounds, &checked).await;
@@ -264,7 +269,7 @@ fn all_jobs(state: &State) -> Vec<queue::JobView> {
     }
 }
 
-impl Body {
+impl HostContext {
     /// The environment of the gossip members on this host, including its workers.
     fn member(&self, seed: u64) -> MemberEnvironment {
         MemberEnvironment {
@@ -340,7 +345,7 @@ impl Body {
             clock: Arc::new(self.clock.clone()),
             space: Arc::new(SimSpace(Arc::clone(&self.disk))),
             memory,
-            archive: Arc::clone(&self.departed) as _,
+            archive: Arc::clone(&self.evicted) as _,
         };
         Node::open(options, environment, RaftRuntime::Current).await
     }

@@ -12,7 +12,7 @@ use tracing::{
 };
 
 use crate::{
-    conditions::{COMPACTIONS, PAYLOADS_MENDED, SNAPSHOTS_INSTALLED, SNAPSHOTS_WRITTEN},
+    conditions::{COMPACTIONS, PAYLOADS_REPAIRED, SNAPSHOTS_INSTALLED, SNAPSHOTS_WRITTEN},
     recorder::Recorder,
     schedule::HOSTS,
 };
@@ -22,24 +22,24 @@ const COUNTED: [(&str, &str); 4] = [
     ("wrote a snapshot", SNAPSHOTS_WRITTEN),
     ("installed a snapshot", SNAPSHOTS_INSTALLED),
     ("compacted files of payloads", COMPACTIONS),
-    ("mended a payload", PAYLOADS_MENDED),
+    ("mended a payload", PAYLOADS_REPAIRED),
 ];
 
 /// Gets the log lines of all hosts.
-pub struct Logs {
+pub struct LogSubscriber {
     recorder: Recorder,
     /// The span of the host that runs now: its place, from 1. turmoil opens one for each step of a host.
     running: AtomicU64,
 }
 
-impl Logs {
+impl LogSubscriber {
     /// Creates the reader of one run.
     pub fn new(recorder: &Recorder) -> Self {
         Self { recorder: recorder.clone(), running: AtomicU64::default() }
     }
 }
 
-impl Subscriber for Logs {
+impl Subscriber for LogSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         let is_from = |name| metadata.target().starts_with(name);
         if metadata.is_span() {
@@ -50,7 +50,7 @@ impl Subscriber for Logs {
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
-        let mut line = Line::default();
+        let mut line = LogLine::default();
         span.record(&mut line);
         let place = HOSTS.iter().position(|host| line.fields.contains(host));
         Id::from_u64(place.unwrap_or(HOSTS.len()) as u64 + 1)
@@ -61,9 +61,9 @@ impl Subscriber for Logs {
     }
 
     fn event(&self, event: &Event<'_>) {
-        let mut line = Line::default();
+        let mut line = LogLine::default();
         event.record(&mut line);
-        let Line { message, fields } = line;
+        let LogLine { message, fields } = line;
         if let Some((_, condition)) = COUNTED.iter().find(|(text, _)| message.starts_with(text)) {
             self.recorder.count(condition);
         }
@@ -82,12 +82,12 @@ impl Subscriber for Logs {
 }
 
 #[derive(Default)]
-struct Line {
+struct LogLine {
     message: String,
     fields: String,
 }
 
-impl Visit for Line {
+impl Visit for LogLine {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         // Writing to a string can't fail.
         _ = match field.name() {

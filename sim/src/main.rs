@@ -18,7 +18,7 @@ mod clock;
 mod cluster;
 mod conditions;
 mod datagrams;
-mod departed;
+mod evicted;
 mod host;
 mod logs;
 mod mutants;
@@ -50,7 +50,7 @@ use jepsen_like::{
 use mimalloc::MiMalloc;
 use recorder::{Recorder, RecorderError};
 use run::Outcome;
-use seeds::{Enough, Order, Size, has_panicked, replay, start};
+use seeds::{BatchConfig, RunStats, StopCondition, has_panicked, replay, start};
 use serde_json::json;
 
 #[global_allocator]
@@ -72,21 +72,21 @@ const USAGE: &str = "usage: sim --seed N [--without I,J,…] [--trace FILE] | --
                      | --mutants M2,M5,…|all [--seeds N]";
 
 enum Arguments {
-    One(One),
+    One(SingleRun),
     Shrink { seed: u64 },
-    Many(Order),
+    Many(BatchConfig),
     Mutants { names: Vec<String>, seeds: u64 },
 }
 
 /// The arguments of a single run.
 #[derive(Default)]
-struct One {
+struct SingleRun {
     seed: u64,
     /// The faults to leave out, by their indexes in the seed's plan.
     without: BTreeSet<usize>,
     trace: Option<PathBuf>,
     /// Whether to print the run's statistics first, for the parent process.
-    tells_size: bool,
+    prints_stats: bool,
 }
 
 fn main() -> ExitCode {
@@ -122,10 +122,10 @@ fn parse(arguments: &[String]) -> Option<Arguments> {
             };
             let much = much.parse().ok()?;
             let enough = match arguments[0] {
-                "--seeds" => Enough::Seeds(much),
-                _ => Enough::Simulated(Duration::from_hours(much)),
+                "--seeds" => StopCondition::Seeds(much),
+                _ => StopCondition::Simulated(Duration::from_hours(much)),
             };
-            Some(Arguments::Many(Order {
+            Some(Arguments::Many(BatchConfig {
                 from,
                 enough,
                 requires_conditions: without_flag.is_some(),
@@ -139,10 +139,10 @@ fn parse(arguments: &[String]) -> Option<Arguments> {
         }
         ["--seed", seed, "--shrink"] => Some(Arguments::Shrink { seed: seed.parse().ok()? }),
         ["--seed", seed, ref more @ ..] => {
-            let mut order = One { seed: seed.parse().ok()?, ..One::default() };
+            let mut order = SingleRun { seed: seed.parse().ok()?, ..SingleRun::default() };
             let more = match more {
                 [rest @ .., "--size"] => {
-                    order.tells_size = true;
+                    order.prints_stats = true;
                     rest
                 }
                 _ => more,
@@ -164,17 +164,17 @@ fn parse(arguments: &[String]) -> Option<Arguments> {
 }
 
 /// Does one run in this process.
-fn one(order: &One) -> u8 {
+fn one(order: &SingleRun) -> u8 {
     let begun = Instant::now();
     match judge(order) {
         Ok((outcome, findings)) => {
             let code = verdict(&outcome, &findings);
-            if order.tells_size {
+            if order.prints_stats {
                 let simulated_ms = u64::try_from(outcome.simulated.as_millis());
                 let simulated_ms = simulated_ms.expect("a run is shorter than an age");
                 let coverage = outcome.coverage.iter();
                 let coverage = coverage.map(|(name, count)| ((*name).to_owned(), *count)).collect();
-                let size = Size { simulated_ms, events: outcome.events, coverage };
+                let size = RunStats { simulated_ms, events: outcome.events, coverage };
                 say(&mut io::stdout(), &json!(size).to_string());
             }
             let text = report(order, code, (&outcome, begun.elapsed()), &findings);
@@ -188,7 +188,7 @@ fn one(order: &One) -> u8 {
     }
 }
 
-fn judge(order: &One) -> Result<(Outcome, Vec<Finding>), RecorderError> {
+fn judge(order: &SingleRun) -> Result<(Outcome, Vec<Finding>), RecorderError> {
     let trace: Option<Box<dyn io::Write + Send>> = match &order.trace {
         Some(file) => Some(Box::new(BufWriter::new(File::create(file)?))),
         None => None,
@@ -207,7 +207,7 @@ fn verdict(outcome: &Outcome, findings: &[Finding]) -> u8 {
 }
 
 fn report(
-    order: &One,
+    order: &SingleRun,
     code: u8,
     (outcome, took): (&Outcome, Duration),
     findings: &[Finding],
@@ -230,8 +230,8 @@ fn report(
         lines.push(format!("not put to the test: {}", untested.join(", ")));
     }
     if code == VIOLATED {
-        lines.extend(outcome.story.iter().map(|(place, planned)| {
-            let schedule::Planned { at, lasts, fault } = planned;
+        lines.extend(outcome.fault_plan.iter().map(|(place, planned)| {
+            let schedule::PlannedFault { at, lasts, fault } = planned;
             format!("fault {place} at {at:?} for {lasts:?}: {fault:?}")
         }));
     }
@@ -266,7 +266,7 @@ fn shrink(seed: u64) -> u8 {
         Ok(Some(without))
     };
     match shrunk() {
-        Ok(Some(without)) => one(&One { seed, without, ..One::default() }),
+        Ok(Some(without)) => one(&SingleRun { seed, without, ..SingleRun::default() }),
         Ok(None) => {
             say(
                 &mut io::stdout(),

@@ -80,7 +80,7 @@ fn catch(mutant: &str, seeds: u64) -> io::Result<Option<(u64, String)>> {
     for some in all.chunks(cores) {
         let verdicts: Vec<io::Result<Option<String>>> = thread::scope(|scope| {
             let runs: Vec<_> =
-                some.iter().map(|seed| scope.spawn(move || accusation(mutant, *seed))).collect();
+                some.iter().map(|seed| scope.spawn(move || violation_of(mutant, *seed))).collect();
             let panicked = |_| Err(io::Error::other("its thread panicked"));
             runs.into_iter().map(|run| run.join().unwrap_or_else(panicked)).collect()
         });
@@ -94,7 +94,7 @@ fn catch(mutant: &str, seeds: u64) -> io::Result<Option<(u64, String)>> {
 }
 
 /// What a seed is violated by with this bug, if it is.
-fn accusation(mutant: &str, seed: u64) -> io::Result<Option<String>> {
+fn violation_of(mutant: &str, seed: u64) -> io::Result<Option<String>> {
     let output = Command::new(std::env::current_exe()?)
         .args(["--seed", &seed.to_string()])
         .env("MUTANT", mutant)
@@ -104,7 +104,7 @@ fn accusation(mutant: &str, seed: u64) -> io::Result<Option<String>> {
     if has_panicked(output.status) {
         return Ok(Some(panic_in(&complained)));
     }
-    Ok((output.status.code() == Some(i32::from(VIOLATED))).then(|| accusers(&said)))
+    Ok((output.status.code() == Some(i32::from(VIOLATED))).then(|| violated_promises(&said)))
 }
 
 /// What a process complained of that a panic of a replica ended before it could report.
@@ -115,14 +115,14 @@ fn panic_in(complaints: &str) -> String {
 }
 
 /// What a report says is violated: `S4, S6, inside: n1 and n3 differ at applied index 90`.
-fn accusers(report: &str) -> String {
+fn violated_promises(report: &str) -> String {
     let violated = report.lines().filter_map(|line| {
         let (by, what) = line.split_once(" violated")?;
         let by = by.trim();
         let is_inside = by == "inside";
-        let story = what.trim_start_matches(':').trim();
-        let story: String = story.chars().take(60).collect();
-        Some(if is_inside { format!("inside: {story}") } else { by.to_owned() })
+        let fault_plan = what.trim_start_matches(':').trim();
+        let fault_plan: String = fault_plan.chars().take(60).collect();
+        Some(if is_inside { format!("inside: {fault_plan}") } else { by.to_owned() })
     });
     violated.collect::<Vec<_>>().join(", ")
 }

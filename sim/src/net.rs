@@ -27,7 +27,7 @@ use turmoil::net::{TcpListener, TcpStream};
 use crate::{
     conditions::TLS_CONNECTIONS,
     recorder::Recorder,
-    schedule::{Cuts, HOSTS, HostIndex},
+    schedule::{CutLinks, HOSTS, HostIndex},
 };
 
 /// How long a refusal is under way.
@@ -38,26 +38,26 @@ const HANDSHAKE: [u8; 3] = [0x16, 3, 1];
 
 /// Which hosts can reach each other.
 #[derive(Debug, Clone, Default)]
-pub struct Reach(Arc<Mutex<Links>>);
+pub struct Reachability(Arc<Mutex<LinkStates>>);
 
 #[derive(Debug, Default)]
-struct Links {
-    cuts: Cuts,
+struct LinkStates {
+    cuts: CutLinks,
     is_down: [bool; HOSTS.len()],
     /// Until when the responses of one host to another are under way, in simulated time.
     late: BTreeMap<(HostIndex, HostIndex), Duration>,
 }
 
 /// The outcome of a connection attempt.
-enum Fate {
+enum ConnectOutcome {
     Open,
     Refused,
     Silent,
 }
 
-impl Reach {
+impl Reachability {
     /// These links are cut, and no others.
-    pub fn set_cuts(&self, cuts: Cuts) {
+    pub fn set_cuts(&self, cuts: CutLinks) {
         self.0.lock().expect("nothing panics in here").cuts = cuts;
     }
 
@@ -78,14 +78,14 @@ impl Reach {
         (!left.is_zero()).then_some(left)
     }
 
-    fn fate(&self, from: HostIndex, to: HostIndex) -> Fate {
+    fn fate(&self, from: HostIndex, to: HostIndex) -> ConnectOutcome {
         let links = self.0.lock().expect("nothing panics in here");
         if links.cuts.contains(&(from, to)) || links.cuts.contains(&(to, from)) {
-            Fate::Silent
+            ConnectOutcome::Silent
         } else if links.is_down[to] {
-            Fate::Refused
+            ConnectOutcome::Refused
         } else {
-            Fate::Open
+            ConnectOutcome::Open
         }
     }
 }
@@ -96,15 +96,15 @@ pub struct SimNet {
     /// The host.
     pub place: HostIndex,
     /// Who can reach whom.
-    pub reach: Reach,
+    pub reach: Reachability,
     /// How often bytes came out of a connection, on any host.
-    pub deliveries: Deliveries,
+    pub deliveries: DeliveryCounter,
     /// Where it counts the connections with TLS.
     pub recorder: Recorder,
 }
 
 /// Counts deliveries of bytes.
-pub type Deliveries = Arc<AtomicU64>;
+pub type DeliveryCounter = Arc<AtomicU64>;
 
 impl Net for SimNet {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
@@ -114,12 +114,12 @@ impl Net for SimNet {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
             match self.reach.fate(self.place, to) {
-                Fate::Silent => std::future::pending().await,
-                Fate::Refused => {
+                ConnectOutcome::Silent => std::future::pending().await,
+                ConnectOutcome::Refused => {
                     tokio::time::sleep(REFUSAL).await;
                     Err(io::ErrorKind::ConnectionRefused.into())
                 }
-                Fate::Open => {
+                ConnectOutcome::Open => {
                     let stream = TcpStream::connect(address).await?;
                     let answers = ResponseDelay {
                         reach: self.reach.clone(),
@@ -143,7 +143,7 @@ impl Net for SimNet {
 
 struct SimListener {
     listener: TcpListener,
-    deliveries: Deliveries,
+    deliveries: DeliveryCounter,
 }
 
 impl Listener for SimListener {
@@ -161,16 +161,16 @@ impl Listener for SimListener {
 
 fn counted(
     stream: TcpStream,
-    deliveries: &Deliveries,
+    deliveries: &DeliveryCounter,
     dialled: Option<(ResponseDelay, Recorder)>,
 ) -> Box<dyn Connection> {
     let (answers, first_write) = dialled.unzip();
-    Box::new(Counted { stream, deliveries: Arc::clone(deliveries), answers, first_write })
+    Box::new(CountingStream { stream, deliveries: Arc::clone(deliveries), answers, first_write })
 }
 
 /// Delays the responses on a connection to the host that opened it.
 struct ResponseDelay {
-    reach: Reach,
+    reach: Reachability,
     /// The host that responds, and the one that it responds to.
     ends: (HostIndex, HostIndex),
     arrival: Option<Pin<Box<Sleep>>>,
@@ -189,16 +189,16 @@ impl ResponseDelay {
 }
 
 /// A connection whose deliveries are counted.
-struct Counted {
+struct CountingStream {
     stream: TcpStream,
-    deliveries: Deliveries,
+    deliveries: DeliveryCounter,
     /// `None` where it was accepted.
     answers: Option<ResponseDelay>,
     /// Counts a handshake. `None` where it was accepted, and after the first write.
     first_write: Option<Recorder>,
 }
 
-impl AsyncRead for Counted {
+impl AsyncRead for CountingStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -216,7 +216,7 @@ impl AsyncRead for Counted {
     }
 }
 
-impl AsyncWrite for Counted {
+impl AsyncWrite for CountingStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -15,7 +15,7 @@ pub struct Oracle {
     leaders: BTreeMap<u64, PeerId>,
     /// The hash chain at each applied index, and the first host that had it.
     hashes: BTreeMap<u64, (u128, HostIndex)>,
-    last: [Last; HOSTS.len()],
+    last: [LastReplicaState; HOSTS.len()],
     /// The last index that was ever on each host's disk.
     held: [u64; HOSTS.len()],
     /// How many applied indexes two replicas or more have agreed on.
@@ -26,7 +26,7 @@ pub struct Oracle {
 
 /// Whether a host's writes are durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Disk {
+pub enum DiskHealth {
     /// It is, once fsynced.
     Works,
     /// The power is off, and the host does not know it yet.
@@ -35,7 +35,7 @@ pub enum Disk {
 
 /// The last observed state of a replica.
 #[derive(Debug, Clone, Copy, Default)]
-struct Last {
+struct LastReplicaState {
     life: u64,
     /// The replica's id: a host that lost its disk is another replica.
     id: PeerId,
@@ -66,7 +66,7 @@ impl Oracle {
         place: HostIndex,
         life: u64,
         raft: &Status,
-        disk: Disk,
+        disk: DiskHealth,
     ) -> Result<(), String> {
         let host = HOSTS[place];
         if raft.me.id == 0 {
@@ -74,10 +74,16 @@ impl Oracle {
         }
         let last = &mut self.last[place];
         if last.id != raft.me.id {
-            *last = Last { life, id: raft.me.id, ..Last::default() };
+            *last = LastReplicaState { life, id: raft.me.id, ..LastReplicaState::default() };
         } else if last.life != life {
             let (id, stored_term) = (last.id, last.stored_term);
-            *last = Last { life, id, term: stored_term, stored_term, ..Last::default() };
+            *last = LastReplicaState {
+                life,
+                id,
+                term: stored_term,
+                stored_term,
+                ..LastReplicaState::default()
+            };
         }
         let voters = raft.voters.len();
         if voters > 0 && self.voters.is_some_and(|always| always != voters) {
@@ -93,7 +99,7 @@ impl Oracle {
             }
         }
         (last.term, last.commit, last.applied) = (raft.term, raft.commit_index, raft.applied_index);
-        if disk == Disk::Works && raft.failure.is_none() {
+        if disk == DiskHealth::Works && raft.failure.is_none() {
             last.stored_term = raft.term;
         }
         self.snapshot_index = self.snapshot_index.max(raft.snapshot_index);
@@ -172,29 +178,29 @@ mod tests {
     fn two_leaders_of_one_term_are_seen_and_of_two_terms_are_not() {
         let mut oracle = Oracle::default();
         let leader = |id, term| status(id, Role::Leader, term, 0);
-        assert_eq!(oracle.on_status(0, 1, &leader(11, 3), Disk::Works), Ok(()));
-        assert_eq!(oracle.on_status(1, 1, &leader(12, 4), Disk::Works), Ok(()));
-        assert!(oracle.on_status(2, 1, &leader(13, 4), Disk::Works).is_err());
+        assert_eq!(oracle.on_status(0, 1, &leader(11, 3), DiskHealth::Works), Ok(()));
+        assert_eq!(oracle.on_status(1, 1, &leader(12, 4), DiskHealth::Works), Ok(()));
+        assert!(oracle.on_status(2, 1, &leader(13, 4), DiskHealth::Works).is_err());
     }
 
     #[test]
     fn a_term_that_was_stored_does_not_go_back_at_a_restart() {
         let mut oracle = Oracle::default();
         let follower = |term| status(11, Role::Follower, term, 0);
-        oracle.on_status(0, 1, &follower(3), Disk::Works).unwrap();
+        oracle.on_status(0, 1, &follower(3), DiskHealth::Works).unwrap();
         // Shown after the power was cut: never stored, and never sent.
-        oracle.on_status(0, 1, &follower(4), Disk::Dead).unwrap();
-        assert_eq!(oracle.on_status(0, 2, &follower(3), Disk::Works), Ok(()));
-        assert!(oracle.on_status(0, 3, &follower(2), Disk::Works).is_err());
+        oracle.on_status(0, 1, &follower(4), DiskHealth::Dead).unwrap();
+        assert_eq!(oracle.on_status(0, 2, &follower(3), DiskHealth::Works), Ok(()));
+        assert!(oracle.on_status(0, 3, &follower(2), DiskHealth::Works).is_err());
     }
 
     #[test]
     fn what_is_applied_goes_back_only_at_a_restart() {
         let mut oracle = Oracle::default();
         let follower = |applied| status(11, Role::Follower, 1, applied);
-        oracle.on_status(0, 1, &follower(9), Disk::Works).unwrap();
-        assert_eq!(oracle.on_status(0, 2, &follower(5), Disk::Works), Ok(()));
-        assert!(oracle.on_status(0, 2, &follower(4), Disk::Works).is_err());
+        oracle.on_status(0, 1, &follower(9), DiskHealth::Works).unwrap();
+        assert_eq!(oracle.on_status(0, 2, &follower(5), DiskHealth::Works), Ok(()));
+        assert!(oracle.on_status(0, 2, &follower(4), DiskHealth::Works).is_err());
     }
 
     #[test]
@@ -204,7 +210,7 @@ mod tests {
             let id = 11 + place as PeerId;
             let me = Peer { id, ..Peer::default() };
             let raft = Status { me, commit_index, ..Status::default() };
-            oracle.on_status(place, 1, &raft, Disk::Works).unwrap();
+            oracle.on_status(place, 1, &raft, DiskHealth::Works).unwrap();
             oracle.on_synced(place, synced);
             oracle.check_committed()
         };

@@ -19,7 +19,7 @@ use serde_json::Value;
 
 /// Shared by every client of a run.
 #[derive(Clone)]
-pub struct Recorder(Arc<Mutex<Inner>>);
+pub struct Recorder(Arc<Mutex<RecorderState>>);
 
 impl fmt::Debug for Recorder {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -27,7 +27,7 @@ impl fmt::Debug for Recorder {
     }
 }
 
-struct Inner {
+struct RecorderState {
     judge: HistoryChecker,
     broken: Option<HistoryError>,
     next_event: u64,
@@ -40,7 +40,7 @@ struct Inner {
     violation: Option<String>,
 }
 
-impl Inner {
+impl RecorderState {
     fn trace(&mut self, record: &impl serde::Serialize) {
         let Some(trace) = &mut self.trace else { return };
         if let Err(error) = write_line(trace, record) {
@@ -62,7 +62,7 @@ pub enum RecorderError {
 
 /// The arguments of an operation. The recorder adds the rest of the event.
 #[derive(Debug, Clone, Default)]
-pub struct Asked {
+pub struct Invocation {
     /// See [`Event::q`].
     pub q: Option<String>,
     /// See [`Event::req`].
@@ -75,7 +75,7 @@ pub struct Asked {
     pub args: Value,
 }
 
-impl Asked {
+impl Invocation {
     /// What the history keeps of a call.
     pub fn of(call: &Call) -> Self {
         let Call { queue, job, token, request, args, .. } = call.clone();
@@ -85,7 +85,7 @@ impl Asked {
 
 /// How an operation ended.
 #[derive(Debug, Clone)]
-pub enum Ending {
+pub enum CallOutcome {
     /// It happened.
     Ok {
         /// The revision of the response.
@@ -102,7 +102,7 @@ pub enum Ending {
 }
 
 /// A logical process: one operation at a time, retired by the first whose outcome is unknown.
-pub struct Process {
+pub struct ClientProcess {
     recorder: Recorder,
     number: u64,
     node: String,
@@ -111,7 +111,7 @@ pub struct Process {
 impl Recorder {
     /// Writes the trace, if there is one, as it goes: a history in the format of `jepsen-like`, with notes.
     pub fn new(trace: Option<Box<dyn Write + Send>>) -> Self {
-        Self(Arc::new(Mutex::new(Inner {
+        Self(Arc::new(Mutex::new(RecorderState {
             // Without the replay of the whole queue: the history lacks what the operator does to it.
             judge: HistoryChecker::with(checker::all()),
             broken: None,
@@ -126,15 +126,15 @@ impl Recorder {
         })))
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> MutexGuard<'_, RecorderState> {
         self.0.lock().expect("no client panics while it records: the simulation would have ended")
     }
 
     /// A process that asks `node`.
-    pub fn process(&self, node: &str) -> Process {
+    pub fn process(&self, node: &str) -> ClientProcess {
         let mut inner = self.inner();
         inner.next_process += 1;
-        Process { recorder: self.clone(), number: inner.next_process, node: node.to_owned() }
+        ClientProcess { recorder: self.clone(), number: inner.next_process, node: node.to_owned() }
     }
 
     /// Writes a line that is not an event into the trace.
@@ -232,29 +232,29 @@ impl Recorder {
     }
 }
 
-impl Process {
+impl ClientProcess {
     /// Runs one operation: records that it begins, asks, and records how it ended.
     pub async fn run(
         &mut self,
         f: OperationKind,
-        call: Asked,
-        ask: impl Future<Output = Ending>,
-    ) -> Ending {
+        call: Invocation,
+        ask: impl Future<Output = CallOutcome>,
+    ) -> CallOutcome {
         let (job, tok) = (call.job.clone(), call.tok);
         self.recorder.record(self.event(EventKind::Invoke, f, call));
         let ending = ask.await;
         let mut event = match &ending {
-            Ending::Ok { rev, grant, res } => {
+            CallOutcome::Ok { rev, grant, res } => {
                 let mut event =
-                    self.event(EventKind::Ok, f, Asked { job, tok, ..Asked::default() });
+                    self.event(EventKind::Ok, f, Invocation { job, tok, ..Invocation::default() });
                 (event.rev, event.res) = (Some(*rev), res.clone());
                 if let Some((job, token)) = grant {
                     (event.job, event.tok) = (Some(job.clone()), Some(*token));
                 }
                 event
             }
-            Ending::Fail(failure) => self.failure(EventKind::Fail, f, job, tok, failure),
-            Ending::Info(failure) => self.failure(EventKind::Info, f, job, tok, failure),
+            CallOutcome::Fail(failure) => self.failure(EventKind::Fail, f, job, tok, failure),
+            CallOutcome::Info(failure) => self.failure(EventKind::Info, f, job, tok, failure),
         };
         event.t = now();
         let is_unknown = event.kind == EventKind::Info;
@@ -273,12 +273,12 @@ impl Process {
         tok: Option<u64>,
         failure: &OperationError,
     ) -> Event {
-        let mut event = self.event(kind, f, Asked { job, tok, ..Asked::default() });
+        let mut event = self.event(kind, f, Invocation { job, tok, ..Invocation::default() });
         event.err = Some(failure.clone());
         event
     }
 
-    fn event(&self, kind: EventKind, f: OperationKind, call: Asked) -> Event {
+    fn event(&self, kind: EventKind, f: OperationKind, call: Invocation) -> Event {
         Event {
             i: 0,
             t: now(),

@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use crate::{
     cluster::Cluster,
     conditions::{self, CLOSED, DISKS_ENLARGED, LEFT_EARLY},
-    host::{FLIPS_REFUSED, Phase, Progress},
-    logs::Logs,
-    oracle::{Disk, Oracle},
+    host::{FLIPS_REFUSED, PhaseProgress, RunPhase},
+    logs::LogSubscriber,
+    oracle::{DiskHealth, Oracle},
     recorder::Recorder,
     schedule::{self, HOSTS, HostIndex},
     voters::CHANGES,
@@ -36,7 +36,7 @@ const HEALED: Duration = Duration::from_secs(20);
 const WHOLE: Duration = Duration::from_secs(45);
 const BETWEEN_ORDERS: Duration = Duration::from_secs(1);
 /// How long the cluster may stand still before its operator looks for a disk that is too small for the queue.
-const OPERATOR_LOOKS: Duration = Duration::from_secs(10);
+const OPERATOR_DELAY: Duration = Duration::from_secs(10);
 /// By then all clients have given up what they had begun.
 const DRAINED: Duration = Duration::from_secs(75);
 /// How long the election of a leader of a new term may take.
@@ -59,7 +59,7 @@ pub struct Outcome {
     /// clients asked for. Timers, and what a host does with all that, are not counted.
     pub events: u64,
     /// The planned faults, with their indexes in the seed's plan.
-    pub story: Vec<(usize, schedule::Planned)>,
+    pub fault_plan: Vec<(usize, schedule::PlannedFault)>,
 }
 
 /// Events that only many runs together must have seen: a log may be too short to flip a bit in it, a full disk isn't
@@ -128,9 +128,9 @@ impl Outcome {
 /// happens.
 pub fn run(seed: u64, without: &BTreeSet<usize>, recorder: &Recorder) -> Outcome {
     let panicked = note_panics();
-    let _logs = tracing::subscriber::set_default(Logs::new(recorder));
+    let _logs = tracing::subscriber::set_default(LogSubscriber::new(recorder));
     let mut run = Run::new(seed, without, recorder);
-    let story = run.story.clone();
+    let fault_plan = run.fault_plan.clone();
     let mut inside = run.play();
     // A task that panics ends alone, and may be missed by nobody.
     if let (Ok(()), Some(message)) = (&inside, panicked.lock().expect(NOTED).take()) {
@@ -138,7 +138,7 @@ pub fn run(seed: u64, without: &BTreeSet<usize>, recorder: &Recorder) -> Outcome
     }
     let (coverage, simulated) = (run.coverage(recorder), run.cluster.elapsed());
     let events = run.cluster.events() + recorder.recorded();
-    Outcome { inside, coverage, simulated, events, story }
+    Outcome { inside, coverage, simulated, events, fault_plan }
 }
 
 /// The number of faults in a seed's plan.
@@ -146,7 +146,7 @@ pub fn faults(seed: u64) -> usize {
     plan_of(&mut StdRng::seed_from_u64(seed), seed).len()
 }
 
-fn plan_of(rng: &mut StdRng, seed: u64) -> Vec<schedule::Planned> {
+fn plan_of(rng: &mut StdRng, seed: u64) -> Vec<schedule::PlannedFault> {
     let [from, until] = FAULTS;
     schedule::plan(&mut StdRng::seed_from_u64(rng.random()), seed, from, until)
 }
@@ -167,13 +167,13 @@ fn note_panics() -> Arc<Mutex<Option<String>>> {
 
 struct Run<'a> {
     cluster: Cluster<'a>,
-    story: Vec<(usize, schedule::Planned)>,
+    fault_plan: Vec<(usize, schedule::PlannedFault)>,
     oracle: Oracle,
     upgrade_at: Duration,
     /// Whether the cluster is founded closed, and so with version 5 of the log or a later one.
     is_closed: bool,
-    phase: watch::Sender<Phase>,
-    progress: Progress,
+    phase: watch::Sender<RunPhase>,
+    progress: PhaseProgress,
     /// What every host that is up does, and in which term.
     roles: Roles,
 }
@@ -184,24 +184,24 @@ impl Run<'_> {
     fn new(seed: u64, without: &BTreeSet<usize>, recorder: &Recorder) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let plan = plan_of(&mut rng, seed).into_iter().enumerate();
-        let story: Vec<_> = plan.filter(|(place, _)| !without.contains(place)).collect();
-        let (phase, phases) = watch::channel(Phase::Run);
-        let progress = Progress::default();
+        let fault_plan: Vec<_> = plan.filter(|(place, _)| !without.contains(place)).collect();
+        let (phase, phases) = watch::channel(RunPhase::Run);
+        let progress = PhaseProgress::default();
         let cluster = Cluster::new(seed, rng, recorder, &phases, &progress);
         let roles = Roles::default();
         let oracle = Oracle::new((!schedule::has_changes(seed)).then(|| schedule::size(seed)));
         let (upgrade_at, is_closed) = (schedule::upgrade_at(seed), schedule::is_closed(seed));
-        Self { cluster, story, oracle, upgrade_at, is_closed, phase, progress, roles }
+        Self { cluster, fault_plan, oracle, upgrade_at, is_closed, phase, progress, roles }
     }
 
     fn play(&mut self) -> Result<(), String> {
-        let mut story = std::mem::take(&mut self.story).into_iter().peekable();
+        let mut fault_plan = std::mem::take(&mut self.fault_plan).into_iter().peekable();
         while self.cluster.elapsed() < RUN {
             let now = self.cluster.elapsed();
             if now >= self.upgrade_at {
                 self.cluster.release_upgrade();
             }
-            while let Some((_, planned)) = story.next_if(|(_, planned)| planned.at <= now) {
+            while let Some((_, planned)) = fault_plan.next_if(|(_, planned)| planned.at <= now) {
                 self.cluster.begin(planned);
             }
             self.step()?;
@@ -211,20 +211,20 @@ impl Run<'_> {
         }
         let all: Vec<HostIndex> = (0..self.cluster.size()).collect();
         let core = self.cluster.heal_a_core();
-        self.enter(Phase::Core);
-        self.step_until_done(Phase::Core, &core, CORE)?;
+        self.enter(RunPhase::Core);
+        self.step_until_done(RunPhase::Core, &core, CORE)?;
         self.cluster.note("all are healed");
         self.cluster.heal();
-        self.step_until_done(Phase::Core, &all, HEALED)?;
+        self.step_until_done(RunPhase::Core, &all, HEALED)?;
         self.step_until(self.cluster.elapsed().max(DRAINED))?;
         // In a new term, an entry of an old one is below the barrier or can never commit.
         let leader = self.cluster.leader().ok_or("no leader after heal")?;
         self.cluster.crash(leader, LAST_CRASH);
         self.step_until(self.cluster.elapsed() + ELECTION)?;
-        self.enter(Phase::Barrier);
-        self.step_until_done(Phase::Barrier, &all, READ)?;
-        self.enter(Phase::Read);
-        self.step_until_done(Phase::Read, &all, READ)
+        self.enter(RunPhase::Barrier);
+        self.step_until_done(RunPhase::Barrier, &all, READ)?;
+        self.enter(RunPhase::Read);
+        self.step_until_done(RunPhase::Read, &all, READ)
     }
 
     /// Heals all, and has every host become a voter again. Where no disk was lost so far, because a vote was
@@ -238,9 +238,9 @@ impl Run<'_> {
 
     fn step_until_whole(&mut self) -> Result<(), String> {
         let deadline = self.cluster.elapsed() + WHOLE;
-        let mut looks_at = Some(self.cluster.elapsed() + OPERATOR_LOOKS);
+        let mut looks_at = Some(self.cluster.elapsed() + OPERATOR_DELAY);
         while !self.cluster.is_whole() {
-            self.look_at_disks(&mut looks_at);
+            self.enlarge_disks_if_due(&mut looks_at);
             if self.cluster.elapsed() > deadline {
                 let roles = described(&self.roles);
                 return Err(format!("not every host had a vote again in {WHOLE:?}: {roles}"));
@@ -253,13 +253,13 @@ impl Run<'_> {
 
     /// Enlarges the disks that the queue has outgrown, once, at this time. Nothing is promised unless a majority has
     /// free space.
-    fn look_at_disks(&mut self, at: &mut Option<Duration>) {
+    fn enlarge_disks_if_due(&mut self, at: &mut Option<Duration>) {
         if at.take_if(|at| *at <= self.cluster.elapsed()).is_some() {
             self.cluster.enlarge_outgrown_disks();
         }
     }
 
-    fn enter(&self, phase: Phase) {
+    fn enter(&self, phase: RunPhase) {
         self.cluster.note(&format!("{phase:?}"));
         self.phase.send_replace(phase);
     }
@@ -274,16 +274,16 @@ impl Run<'_> {
     /// Lets these hosts do what a phase asks of them.
     fn step_until_done(
         &mut self,
-        phase: Phase,
+        phase: RunPhase,
         hosts: &[HostIndex],
         limit: Duration,
     ) -> Result<(), String> {
         let deadline = self.cluster.elapsed() + limit;
         // Later phases have all hosts, and a majority of them has free space.
         let is_minority_away = hosts.len() < self.cluster.size();
-        let mut looks_at = is_minority_away.then(|| self.cluster.elapsed() + OPERATOR_LOOKS);
+        let mut looks_at = is_minority_away.then(|| self.cluster.elapsed() + OPERATOR_DELAY);
         loop {
-            self.look_at_disks(&mut looks_at);
+            self.enlarge_disks_if_due(&mut looks_at);
             let missing = self.progress.missing(phase, hosts);
             if missing.is_empty() {
                 return Ok(());
@@ -305,9 +305,10 @@ impl Run<'_> {
         self.cluster.step()?;
         let mut roles = Roles::default();
         for (place, stands) in roles.iter_mut().enumerate().take(self.cluster.size()) {
-            let disk = if self.cluster.is_dying(place) { Disk::Dead } else { Disk::Works };
+            let disk =
+                if self.cluster.is_dying(place) { DiskHealth::Dead } else { DiskHealth::Works };
             let (life, oracle) = (self.cluster.life(place), &mut self.oracle);
-            let checked = self.cluster.glance(place, |raft, (applied_index, hash)| {
+            let checked = self.cluster.inspect(place, |raft, (applied_index, hash)| {
                 oracle.on_status(place, life, raft, disk)?;
                 oracle.on_hash(place, applied_index, hash)?;
                 Ok::<_, String>((raft.role, raft.term))
@@ -332,7 +333,7 @@ impl Run<'_> {
         let applied = (0..self.cluster.size()).filter_map(|place| {
             let host = HOSTS[place];
             let line = |_: &Status, (index, hash)| format!("{host}={index}:{hash:032x}");
-            self.cluster.glance(place, line)
+            self.cluster.inspect(place, line)
         });
         self.cluster.note(&format!("applied {}", applied.collect::<Vec<_>>().join(" ")));
         self.cluster.note(&format!("disks {}", self.cluster.disks()));
@@ -376,7 +377,7 @@ impl Run<'_> {
         coverage
             .extend(Some((DISKS_ENLARGED, recorder.counted(DISKS_ENLARGED))).filter(|it| it.1 > 0));
         if self.cluster.gossips() {
-            let [lost, repeated, overtaken] = self.cluster.weather();
+            let [lost, repeated, overtaken] = self.cluster.datagram_faults();
             coverage.extend([
                 (DATAGRAMS_LOST, lost),
                 (DATAGRAMS_REPEATED, repeated),
@@ -388,7 +389,7 @@ impl Run<'_> {
         coverage.extend(OPERATIONS.map(|what| (what, recorder.counted(what))));
         coverage.extend(conditions::all().map(|what| match what {
             CLOSED => (what, u64::from(self.cluster.is_closed())),
-            LEFT_EARLY => (what, self.cluster.departed()),
+            LEFT_EARLY => (what, self.cluster.evicted()),
             _ => (what, recorder.counted(what)),
         }));
         coverage

@@ -75,7 +75,7 @@ pub type HostIndex = usize;
 
 /// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Victim {
+pub enum FaultTarget {
     /// Whoever leads then; the first host when nobody does.
     Leader,
     /// This host.
@@ -86,21 +86,21 @@ pub enum Victim {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// The power of one host is cut: what was not fsynced is lost, kept in part, or torn.
-    Crash(Victim),
+    Crash(FaultTarget),
     /// The power of all hosts is cut.
     CrashAll,
     /// No bytes pass between one host and the others.
-    Isolate(Victim),
+    Isolate(FaultTarget),
     /// Bytes from one host to the others are lost, and come through the other way.
-    Mute(Victim),
+    Mute(FaultTarget),
     /// Bytes to one host from the others are lost, and go through the other way.
-    Deafen(Victim),
+    Deafen(FaultTarget),
     /// No bytes pass between the hosts of one side and those of the other.
-    Split(Side),
+    Split(PartitionSide),
     /// The same, and one host still reaches both sides.
-    Bridge(Side, HostIndex),
+    Bridge(PartitionSide, HostIndex),
     /// The wall clock of one host is off by this many ms.
-    Jump(Victim, i64),
+    Jump(FaultTarget, i64),
     /// The leader crashes, and the power of one of the others (the next, or the one after it) is cut for
     /// a moment as soon as it has come to a newer term: a vote that it gave then must be on its disk.
     Ambush(HostIndex),
@@ -113,24 +113,24 @@ pub enum Fault {
     /// it received since.
     LateAnswers,
     /// The next fsync of one host fails: it must stop, and is started again.
-    FailSync(Victim),
+    FailSync(FaultTarget),
     /// The log of one host waits for its disk, this many ms for each write.
-    SlowDisk(Victim, u64),
+    SlowDisk(FaultTarget, u64),
     /// Every log waits for its disk, each host's this many ms for each write: acknowledgements come in any order, and
     /// the leader's own may be the last. Without this fault a quorum that is counted wrongly (mutant M13) passes many.
     SlowDisks([u64; HOSTS.len()]),
     /// Other programs take the free space on the disk of one host, except for this many bytes. It may stop if a write
     /// lacks space, and must start again when they give the space back.
-    FullDisk(Victim, u64),
+    FullDisk(FaultTarget, u64),
     /// Bits flip in payloads on the disk of one host. It must go on, and no client may get a wrong payload.
-    DamagePayloads(Victim),
+    DamagePayloads(FaultTarget),
     /// One host crashes, and a bit flips in the durable part of its log: it must refuse to start until that is
     /// repaired.
     Flip(HostIndex),
     /// Every link is slow.
     Slow,
     /// Whoever has no vote gets one; when all have one, this host loses its own.
-    Change(Victim),
+    Change(FaultTarget),
     /// The host that is so many places after the leader crashes and loses its disk, and a fresh directory
     /// takes its place.
     Replace(HostIndex),
@@ -139,11 +139,11 @@ pub enum Fault {
 }
 
 /// One side of a partition: a bit for each host's index.
-pub type Side = u8;
+pub type PartitionSide = u8;
 
 /// One fault and its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlannedFault {
     /// When it begins.
     pub at: Duration,
     /// How long it lasts.
@@ -155,60 +155,66 @@ pub struct Planned {
 /// How the voters change, where they do, beside all else: the newcomer comes in, the leader goes and comes
 /// back, a follower's disk is lost, some voter goes and comes back.
 const CHANGES: [Fault; 6] = [
-    Fault::Change(Victim::Leader),
-    Fault::Change(Victim::Leader),
-    Fault::Change(Victim::Leader),
+    Fault::Change(FaultTarget::Leader),
+    Fault::Change(FaultTarget::Leader),
+    Fault::Change(FaultTarget::Leader),
     Fault::Replace(1),
-    Fault::Change(Victim::Host(1)),
-    Fault::Change(Victim::Host(1)),
+    Fault::Change(FaultTarget::Host(1)),
+    Fault::Change(FaultTarget::Host(1)),
 ];
 
 /// All faults of a seed, in order of time. Each plan hits the leader in each way.
-pub fn plan(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec<Planned> {
+pub fn plan(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec<PlannedFault> {
     let size = size(seed);
     let mut certain = vec![
         Fault::Ambush(rng.random_range(1..size)),
-        Fault::Crash(Victim::Leader),
-        Fault::Isolate(Victim::Leader),
-        Fault::Crash(Victim::Host(rng.random_range(0..size))),
-        Fault::Mute(Victim::Leader),
-        Fault::Deafen(Victim::Leader),
+        Fault::Crash(FaultTarget::Leader),
+        Fault::Isolate(FaultTarget::Leader),
+        Fault::Crash(FaultTarget::Host(rng.random_range(0..size))),
+        Fault::Mute(FaultTarget::Leader),
+        Fault::Deafen(FaultTarget::Leader),
         Fault::Split(side(rng, size)),
-        Fault::Jump(Victim::Leader, jump(rng)),
+        Fault::Jump(FaultTarget::Leader, jump(rng)),
         Fault::Stale(rng.random_range(1..size)),
     ];
     certain.shuffle(rng);
-    let mut story = Vec::new();
+    let mut fault_plan = Vec::new();
     let mut at = from;
     while at < until {
         let fault = certain.pop().unwrap_or_else(|| draw(rng, size));
         let lasts = Duration::from_millis(rng.random_range(300..4_000));
-        story.push(Planned { at, lasts: lasts.min(until.saturating_sub(at)), fault });
+        fault_plan.push(PlannedFault { at, lasts: lasts.min(until.saturating_sub(at)), fault });
         // Sooner than the last one ends, now and then.
         at += Duration::from_millis(rng.random_range(500..6_000));
     }
     let mut quality = vec![
-        Fault::SlowDisk(Victim::Host(rng.random_range(0..size)), 50),
+        Fault::SlowDisk(FaultTarget::Host(rng.random_range(0..size)), 50),
         Fault::SlowDisks(std::array::from_fn(|_| rng.random_range(0..60))),
         // Where writes flow, so that one is refused.
-        Fault::FullDisk(Victim::Leader, 0),
+        Fault::FullDisk(FaultTarget::Leader, 0),
         Fault::Flip(rng.random_range(0..size)),
         Fault::Weather,
     ];
     quality.shuffle(rng);
-    story.extend(spread(rng, &quality, from, until));
-    let victims = [Victim::Host(rng.random_range(0..size)), Victim::Leader, Victim::Leader];
-    story.extend(spread(rng, &victims.map(Fault::DamagePayloads), from, until));
+    fault_plan.extend(spread(rng, &quality, from, until));
+    let victims =
+        [FaultTarget::Host(rng.random_range(0..size)), FaultTarget::Leader, FaultTarget::Leader];
+    fault_plan.extend(spread(rng, &victims.map(Fault::DamagePayloads), from, until));
     if has_changes(seed) {
-        story.extend(spread(rng, &CHANGES, from, until));
+        fault_plan.extend(spread(rng, &CHANGES, from, until));
     }
-    story.extend(late_responses(rng, seed, from, until));
-    story.sort_by_key(|planned| planned.at);
-    story
+    fault_plan.extend(late_responses(rng, seed, from, until));
+    fault_plan.sort_by_key(|planned| planned.at);
+    fault_plan
 }
 
 /// Gives each of these faults, in their order, a share of the time.
-fn spread(rng: &mut StdRng, faults: &[Fault], from: Duration, until: Duration) -> Vec<Planned> {
+fn spread(
+    rng: &mut StdRng,
+    faults: &[Fault],
+    from: Duration,
+    until: Duration,
+) -> Vec<PlannedFault> {
     let share =
         until.saturating_sub(from) / u32::try_from(faults.len()).expect("a plan has few faults");
     let mut begins = from;
@@ -216,7 +222,11 @@ fn spread(rng: &mut StdRng, faults: &[Fault], from: Duration, until: Duration) -
     for fault in faults {
         let at = begins + share.mul_f64(rng.random_range(0.0..0.5));
         let lasts = Duration::from_millis(rng.random_range(300..4_000));
-        planned.push(Planned { at, lasts: lasts.min(until.saturating_sub(at)), fault: *fault });
+        planned.push(PlannedFault {
+            at,
+            lasts: lasts.min(until.saturating_sub(at)),
+            fault: *fault,
+        });
         begins += share;
     }
     planned
@@ -226,7 +236,12 @@ fn spread(rng: &mut StdRng, faults: &[Fault], from: Duration, until: Duration) -
 const AFTER_RESPONSES: Duration = Duration::from_millis(100);
 
 /// Twice, a leader is replaced while responses to it are under way, and gets them before it hears of its successor.
-fn late_responses(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec<Planned> {
+fn late_responses(
+    rng: &mut StdRng,
+    seed: u64,
+    from: Duration,
+    until: Duration,
+) -> Vec<PlannedFault> {
     let lease = Duration::from_millis(timers(seed).0.election_max_ms);
     // Without responses it takes no write once its lease is over: by then the others have its whole log.
     let before_cut = lease.mul_f64(1.1);
@@ -236,29 +251,29 @@ fn late_responses(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) 
     let pair = |begins: Duration| {
         let room = half.saturating_sub(lasts + AFTER_RESPONSES);
         let at = begins + room.mul_f64(rng.random_range(0.0..1.0));
-        let cut_off = Planned {
+        let cut_off = PlannedFault {
             at: at + before_cut,
             lasts: lasts.saturating_sub(before_cut) + AFTER_RESPONSES,
-            fault: Fault::Isolate(Victim::Leader),
+            fault: Fault::Isolate(FaultTarget::Leader),
         };
-        [Planned { at, lasts, fault: Fault::LateAnswers }, cut_off]
+        [PlannedFault { at, lasts, fault: Fault::LateAnswers }, cut_off]
     };
     [from, from + half].into_iter().flat_map(pair).collect()
 }
 
 fn draw(rng: &mut StdRng, size: usize) -> Fault {
-    let host = Victim::Host(rng.random_range(0..size));
+    let host = FaultTarget::Host(rng.random_range(0..size));
     match rng.random_range(0..29) {
-        0 | 1 => Fault::Crash(Victim::Leader),
+        0 | 1 => Fault::Crash(FaultTarget::Leader),
         2 | 3 => Fault::Crash(host),
         4 => Fault::CrashAll,
-        5 | 6 => Fault::Isolate(Victim::Leader),
+        5 | 6 => Fault::Isolate(FaultTarget::Leader),
         7 => Fault::Isolate(host),
-        8 => Fault::Mute(Victim::Leader),
+        8 => Fault::Mute(FaultTarget::Leader),
         9 => Fault::Mute(host),
         10 => Fault::FailSync(host),
         11 | 12 => Fault::Ambush(rng.random_range(1..size)),
-        13 => Fault::Deafen(Victim::Leader),
+        13 => Fault::Deafen(FaultTarget::Leader),
         14 => Fault::Deafen(host),
         15 | 16 => Fault::Split(side(rng, size)),
         17 => Fault::Bridge(side(rng, size), rng.random_range(0..size)),
@@ -273,7 +288,7 @@ fn draw(rng: &mut StdRng, size: usize) -> Fault {
 }
 
 /// Some hosts, not none and not all.
-fn side(rng: &mut StdRng, size: usize) -> Side {
+fn side(rng: &mut StdRng, size: usize) -> PartitionSide {
     rng.random_range(1..(1 << size) - 1)
 }
 
@@ -284,12 +299,12 @@ fn jump(rng: &mut StdRng) -> i64 {
 }
 
 /// The links that are cut at one moment: (from, to).
-pub type Cuts = BTreeSet<(HostIndex, HostIndex)>;
+pub type CutLinks = BTreeSet<(HostIndex, HostIndex)>;
 
 /// The links of so many hosts that a fault cuts, on `victim` if it has one.
-pub fn cuts(fault: Fault, victim: HostIndex, size: usize) -> Cuts {
+pub fn cuts(fault: Fault, victim: HostIndex, size: usize) -> CutLinks {
     let is_cut = |from: HostIndex, to: HostIndex| {
-        let is_between = |one: Side| (one >> from ^ one >> to) & 1 == 1;
+        let is_between = |one: PartitionSide| (one >> from ^ one >> to) & 1 == 1;
         match fault {
             Fault::Isolate(_) | Fault::Stale(_) => from == victim || to == victim,
             Fault::Mute(_) => from == victim,
@@ -312,64 +327,64 @@ mod tests {
     const FROM: Duration = Duration::from_secs(4);
     const UNTIL: Duration = Duration::from_secs(58);
 
-    fn story(seed: u64) -> Vec<Planned> {
+    fn fault_plan(seed: u64) -> Vec<PlannedFault> {
         plan(&mut StdRng::seed_from_u64(seed), seed, FROM, UNTIL)
     }
 
     #[test]
-    fn every_story_hits_the_leader_in_each_way() {
+    fn every_plan_hits_the_leader_in_each_way() {
         for seed in 0..200 {
-            let story = story(seed);
+            let fault_plan = fault_plan(seed);
             for certain in [
-                Fault::Crash(Victim::Leader),
-                Fault::Isolate(Victim::Leader),
-                Fault::Mute(Victim::Leader),
-                Fault::Deafen(Victim::Leader),
+                Fault::Crash(FaultTarget::Leader),
+                Fault::Isolate(FaultTarget::Leader),
+                Fault::Mute(FaultTarget::Leader),
+                Fault::Deafen(FaultTarget::Leader),
             ] {
                 assert!(
-                    story.iter().any(|planned| planned.fault == certain),
+                    fault_plan.iter().any(|planned| planned.fault == certain),
                     "{seed}: {certain:?}"
                 );
             }
-            let has = |is: fn(&Fault) -> bool| story.iter().any(|planned| is(&planned.fault));
+            let has = |is: fn(&Fault) -> bool| fault_plan.iter().any(|planned| is(&planned.fault));
             assert!(has(|fault| matches!(fault, Fault::Ambush(_))), "{seed}");
             assert!(has(|fault| matches!(fault, Fault::Split(_))), "{seed}");
             assert!(has(|fault| *fault == Fault::LateAnswers), "{seed}");
             assert!(has(|fault| matches!(fault, Fault::Stale(_))), "{seed}");
-            assert!(has(|fault| matches!(fault, Fault::Jump(Victim::Leader, _))), "{seed}");
+            assert!(has(|fault| matches!(fault, Fault::Jump(FaultTarget::Leader, _))), "{seed}");
         }
     }
 
     #[test]
-    fn a_story_is_in_order_and_ends_in_time() {
+    fn a_plan_is_in_order_and_ends_in_time() {
         for seed in 0..200 {
-            let story = story(seed);
-            assert!(story.is_sorted_by_key(|planned| planned.at));
-            assert!(story.iter().all(|planned| planned.at >= FROM));
-            assert!(story.iter().all(|planned| planned.at + planned.lasts <= UNTIL));
+            let fault_plan = fault_plan(seed);
+            assert!(fault_plan.is_sorted_by_key(|planned| planned.at));
+            assert!(fault_plan.iter().all(|planned| planned.at >= FROM));
+            assert!(fault_plan.iter().all(|planned| planned.at + planned.lasts <= UNTIL));
         }
     }
 
     #[test]
-    fn a_seed_is_one_story() {
-        assert_eq!(story(7), story(7));
-        assert_ne!(story(7), story(8));
+    fn a_seed_is_deterministic() {
+        assert_eq!(fault_plan(7), fault_plan(7));
+        assert_ne!(fault_plan(7), fault_plan(8));
     }
 
     #[test]
     fn a_muted_host_still_hears_and_a_deaf_one_is_heard() {
-        let victim = Victim::Host(1);
+        let victim = FaultTarget::Host(1);
         let isolated = cuts(Fault::Isolate(victim), 1, 3);
-        assert_eq!(isolated, Cuts::from([(1, 0), (0, 1), (1, 2), (2, 1)]));
-        assert_eq!(cuts(Fault::Mute(victim), 1, 3), Cuts::from([(1, 0), (1, 2)]));
-        assert_eq!(cuts(Fault::Deafen(victim), 1, 3), Cuts::from([(0, 1), (2, 1)]));
-        assert_eq!(cuts(Fault::Slow, 1, 3), Cuts::new());
+        assert_eq!(isolated, CutLinks::from([(1, 0), (0, 1), (1, 2), (2, 1)]));
+        assert_eq!(cuts(Fault::Mute(victim), 1, 3), CutLinks::from([(1, 0), (1, 2)]));
+        assert_eq!(cuts(Fault::Deafen(victim), 1, 3), CutLinks::from([(0, 1), (2, 1)]));
+        assert_eq!(cuts(Fault::Slow, 1, 3), CutLinks::new());
     }
 
     #[test]
     fn a_split_has_two_sides_and_a_bridge_is_on_both() {
         let split = cuts(Fault::Split(0b001), 0, 3);
-        assert_eq!(split, cuts(Fault::Isolate(Victim::Host(0)), 0, 3));
+        assert_eq!(split, cuts(Fault::Isolate(FaultTarget::Host(0)), 0, 3));
         let halves = cuts(Fault::Split(0b00_011), 0, 5);
         assert_eq!(halves.len(), 12);
         let bridged = cuts(Fault::Bridge(0b00_011, 4), 0, 5);

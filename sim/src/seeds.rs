@@ -25,18 +25,18 @@ const PANICKED: i32 = 101;
 
 /// The settings of a batch of consecutive seeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Order {
+pub struct BatchConfig {
     /// The first.
     pub from: u64,
     /// How many.
-    pub enough: Enough,
+    pub enough: StopCondition,
     /// Whether the verdict is unknown if they haven't met every condition of production together.
     pub requires_conditions: bool,
 }
 
 /// When to stop starting seeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Enough {
+pub enum StopCondition {
     /// After this many seeds.
     Seeds(u64),
     /// After this much simulated time.
@@ -45,7 +45,7 @@ pub enum Enough {
 
 /// The statistics of a run: the first line that its process prints for the parent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Size {
+pub struct RunStats {
     /// How much time passed in the simulation, ms.
     pub simulated_ms: u64,
     /// See [`crate::run::Outcome::events`].
@@ -55,17 +55,17 @@ pub struct Size {
 }
 
 /// The result of one seed.
-struct Ended {
+struct SeedResult {
     code: u8,
-    size: Size,
+    size: RunStats,
     /// Its report.
     text: String,
 }
 
 /// Runs seeds until it is enough, and prints them in their order; the worst verdict is the verdict.
-pub fn run(order: Order) -> u8 {
+pub fn run(order: BatchConfig) -> u8 {
     let begun = Instant::now();
-    let mut total = Total::default();
+    let mut total = BatchTotals::default();
     let (next, is_enough) = (AtomicU64::new(order.from), AtomicBool::new(false));
     let (ended, inbox) = mpsc::channel();
     let failed = thread::scope(|scope| {
@@ -75,8 +75,8 @@ pub fn run(order: Order) -> u8 {
                 while !is_enough.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     let is_beyond = match order.enough {
-                        Enough::Seeds(seeds) => seed - order.from >= seeds,
-                        Enough::Simulated(_) => false,
+                        StopCondition::Seeds(seeds) => seed - order.from >= seeds,
+                        StopCondition::Simulated(_) => false,
                     };
                     if is_beyond || ended.send((seed, one(seed))).is_err() {
                         return;
@@ -99,7 +99,7 @@ pub fn run(order: Order) -> u8 {
                 }
                 due += 1;
             }
-            if let Enough::Simulated(enough) = order.enough
+            if let StopCondition::Simulated(enough) = order.enough
                 && Duration::from_millis(total.size.simulated_ms) >= enough
             {
                 is_enough.store(true, Ordering::Relaxed);
@@ -123,16 +123,16 @@ pub fn run(order: Order) -> u8 {
 }
 
 /// Runs one seed to its end.
-fn one(seed: u64) -> io::Result<Ended> {
+fn one(seed: u64) -> io::Result<SeedResult> {
     let begun = Instant::now();
     let all = BTreeSet::new();
     let output = start(seed, &all, &["--size"])?.wait_with_output()?;
     let said = String::from_utf8_lossy(&output.stdout);
     let (first, report) = said.split_once('\n').unwrap_or_default();
-    let size: Size = serde_json::from_str(first).unwrap_or_default();
+    let size: RunStats = serde_json::from_str(first).unwrap_or_default();
     if has_panicked(output.status) {
         let text = format!("VIOLATED seed {seed} by a panic · {}", replay(seed, &all));
-        return Ok(Ended { code: VIOLATED, size, text });
+        return Ok(SeedResult { code: VIOLATED, size, text });
     }
     let code = output.status.code().and_then(|code| u8::try_from(code).ok());
     match code {
@@ -140,9 +140,9 @@ fn one(seed: u64) -> io::Result<Ended> {
             let (simulated, took) = (size.simulated_ms / 1_000, begun.elapsed().as_secs_f64());
             let text =
                 format!("valid {seed} · {simulated} s in {took:.1} s · {} events", size.events);
-            Ok(Ended { code: VALID, size, text })
+            Ok(SeedResult { code: VALID, size, text })
         }
-        Some(code @ (VIOLATED | UNKNOWN)) => Ok(Ended { code, size, text: report.to_owned() }),
+        Some(code @ (VIOLATED | UNKNOWN)) => Ok(SeedResult { code, size, text: report.to_owned() }),
         _ => Err(io::Error::other(format!("it ended with {}\n{said}", output.status))),
     }
 }
@@ -154,14 +154,14 @@ pub fn has_panicked(status: ExitStatus) -> bool {
 
 /// The totals of all seeds so far.
 #[derive(Default)]
-struct Total {
+struct BatchTotals {
     /// How many were valid, violated, and unknown.
     counts: [u64; 3],
-    size: Size,
+    size: RunStats,
 }
 
-impl Total {
-    fn add(&mut self, ended: &Ended) {
+impl BatchTotals {
+    fn add(&mut self, ended: &SeedResult) {
         self.counts[usize::from(ended.code)] += 1;
         self.size.simulated_ms += ended.size.simulated_ms;
         self.size.events += ended.size.events;
@@ -174,7 +174,7 @@ impl Total {
     fn line(&self, from: u64, took: Duration) -> String {
         let [valid, violated, unknown] = self.counts;
         let seeds = valid + violated + unknown;
-        let Size { simulated_ms, events, coverage } = &self.size;
+        let RunStats { simulated_ms, events, coverage } = &self.size;
         let (simulated_ms, events) = (*simulated_ms, *events);
         let coverage = coverage.iter().filter(|(name, _)| *name != REPLICAS);
         let coverage: Vec<_> = coverage.map(|(name, count)| format!("{count} {name}")).collect();

@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// A requested change of the voters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Order {
+pub struct VoterChangeRequest {
     /// The host through whose node it is asked for.
     pub by: HostIndex,
     /// What it is.
@@ -25,15 +25,15 @@ pub struct Order {
 }
 
 /// Submits the change that is requested of this host, until it is made or another one is requested.
-pub async fn obey(
+pub async fn submit_changes(
     place: HostIndex,
     handle: Handle,
-    mut orders: watch::Receiver<Option<Order>>,
+    mut orders: watch::Receiver<Option<VoterChangeRequest>>,
     recorder: Recorder,
 ) {
     loop {
         let order = orders.borrow_and_update().clone();
-        if let Some(Order { by, change }) = order
+        if let Some(VoterChangeRequest { by, change }) = order
             && by == place
         {
             while !orders.has_changed().unwrap_or(false) {

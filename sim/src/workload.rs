@@ -29,8 +29,8 @@ use serde_json::{Value, json};
 use tokio::{sync::watch, time};
 
 use crate::{
-    host::Phase,
-    recorder::{Asked, Ending, Process, Recorder},
+    host::RunPhase,
+    recorder::{CallOutcome, ClientProcess, Invocation, Recorder},
     view::job_view,
 };
 
@@ -42,7 +42,7 @@ mod tenants;
 
 pub use commands::COMMANDS;
 pub use gossip_workers::{DEATHS, HANDED_ON};
-pub use heavy::{Rounds, check_jobs};
+pub use heavy::{FillRounds, check_jobs};
 pub use operate::OPERATIONS;
 
 /// What is counted of reads.
@@ -86,12 +86,12 @@ enum CommandError {
 struct Client {
     handle: Handle,
     recorder: Recorder,
-    process: Process,
+    process: ClientProcess,
     rng: StdRng,
     random: SeededRng,
-    phase: watch::Receiver<Phase>,
+    phase: watch::Receiver<RunPhase>,
     shared_jobs: Arc<SharedJobs>,
-    rounds: Arc<Rounds>,
+    rounds: Arc<FillRounds>,
     name: String,
     made: u64,
 }
@@ -110,11 +110,11 @@ pub struct Clients {
     /// What their choices follow from.
     pub seed: u64,
     /// What they are to do.
-    pub phase: watch::Receiver<Phase>,
+    pub phase: watch::Receiver<RunPhase>,
     /// The jobs that they all know.
     pub shared_jobs: Arc<SharedJobs>,
     /// The stage that the heavy clients of all hosts share.
-    pub rounds: Arc<Rounds>,
+    pub rounds: Arc<FillRounds>,
 }
 
 impl Clients {
@@ -137,7 +137,7 @@ impl Clients {
         StdRng::seed_from_u64(self.seed.wrapping_mul(31).wrapping_add(number))
     }
 
-    /// Runs them while the phase is [`Phase::Run`]; where there is gossip, with command workers among them.
+    /// Runs them while the phase is [`RunPhase::Run`]; where there is gossip, with command workers among them.
     pub async fn run(&self, gossip: Option<(MemberEnvironment, Option<Keyring>)>) {
         let mut tasks = vec![tokio::task::spawn_local(self.client(0).produce())];
         for number in 1..=WORKERS {
@@ -161,10 +161,10 @@ impl Clients {
     }
 
     /// Adds one job, and repeats that until it is acknowledged: writes flow.
-    pub async fn write_once(&self, phase: Phase) {
+    pub async fn write_once(&self, phase: RunPhase) {
         let job = format!("{}.{}.{phase:?}", self.host, self.life);
         let (mut client, add) = (self.client(0), Call::add(BARRIER, &job, json!({"payload": 1})));
-        while !matches!(client.ask(&add).await, Ending::Ok { .. }) {
+        while !matches!(client.ask(&add).await, CallOutcome::Ok { .. }) {
             time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -172,7 +172,7 @@ impl Clients {
 
 impl Client {
     async fn produce(mut self) {
-        self.call_one_off().await;
+        self.add_and_cancel().await;
         while self.pause(20, 250).await {
             self.count().await;
             let profile = self.profile();
@@ -181,7 +181,7 @@ impl Client {
     }
 
     /// Adds a job, and cancels it: in a minute, chance may draw no cancel at all, and S15 wants one of every seed.
-    async fn call_one_off(&mut self) {
+    async fn add_and_cancel(&mut self) {
         let add = Call::add(BARRIER, &self.fresh(), json!({"payload": 1}));
         self.ask(&add).await;
         if let Some(job) = &add.job {
@@ -226,7 +226,7 @@ impl Client {
     async fn pause(&mut self, least_ms: u64, most_ms: u64) -> bool {
         let pause = Duration::from_millis(self.rng.random_range(least_ms..most_ms));
         time::sleep(pause).await;
-        *self.phase.borrow() == Phase::Run
+        *self.phase.borrow() == RunPhase::Run
     }
 
     /// The name under which it claims.
@@ -247,10 +247,10 @@ impl Client {
     }
 
     /// Asks, and asks again under the same identity while the outcome is unknown. How it ended at last.
-    async fn ask(&mut self, call: &Call) -> Ending {
-        let mut last = Ending::Info(failure("never_asked", false));
+    async fn ask(&mut self, call: &Call) -> CallOutcome {
+        let mut last = CallOutcome::Info(failure("never_asked", false));
         for _ in 0..=REPEATS {
-            let (handle, asked) = (&self.handle, Asked::of(call));
+            let (handle, asked) = (&self.handle, Invocation::of(call));
             last = match call.f {
                 OperationKind::Get => self.process.run(call.f, asked, read(handle, call)).await,
                 OperationKind::Claim => self.process.run(call.f, asked, claim(handle, call)).await,
@@ -259,7 +259,7 @@ impl Client {
                     self.process.run(call.f, asked, async { ending(submitted.await) }).await
                 }
             };
-            if !matches!(last, Ending::Info(_)) {
+            if !matches!(last, CallOutcome::Info(_)) {
                 break;
             }
         }
@@ -318,7 +318,7 @@ impl workload::Client for Client {
     }
 
     async fn execute(&mut self, call: &Call) -> Option<Value> {
-        let Ending::Ok { res, .. } = self.ask(call).await else { return None };
+        let CallOutcome::Ok { res, .. } = self.ask(call).await else { return None };
         if call.f == OperationKind::Get {
             self.recorder.count(READS);
         }
@@ -331,7 +331,7 @@ impl workload::Client for Client {
 }
 
 /// Tries a claim once: the body is read as HTTP reads it.
-async fn claim(handle: &Handle, call: &Call) -> Ending {
+async fn claim(handle: &Handle, call: &Call) -> CallOutcome {
     let mut request = ClaimRequest::parse(ClaimKind::One, &body(call), None).expect(VALID);
     let wait = Duration::from_millis(request.wait_ms.unwrap_or_default());
     let request_id = request.request_id.take().expect(VALID);
@@ -340,20 +340,20 @@ async fn claim(handle: &Handle, call: &Call) -> Ending {
 }
 
 /// Reads a job. A read that finds no job, or gets no response, observed nothing.
-async fn read(handle: &Handle, call: &Call) -> Ending {
+async fn read(handle: &Handle, call: &Call) -> CallOutcome {
     let id = named_job(call);
     let read = handle.read(Consistency::Linearizable, HOLD, move |state: &State| state.job(&id));
     match time::timeout(PATIENCE, read).await {
         Ok(Ok(View { value: Some(JobOrTombstone::Job(mut job)), rev })) => {
             let payload = std::iter::once(&mut job.payload.bytes);
             if handle.fill_payloads(payload).await.is_err() {
-                return Ending::Fail(failure("not_read", true));
+                return CallOutcome::Fail(failure("not_read", true));
             }
             let res = serde_json::to_value(job_view(&job)).expect("a job is plain data");
-            Ending::Ok { rev: rev.0, grant: None, res }
+            CallOutcome::Ok { rev: rev.0, grant: None, res }
         }
-        Ok(Ok(_)) => Ending::Fail(failure("not_found", true)),
-        Ok(Err(_)) | Err(_) => Ending::Fail(failure("not_read", true)),
+        Ok(Ok(_)) => CallOutcome::Fail(failure("not_found", true)),
+        Ok(Err(_)) | Err(_) => CallOutcome::Fail(failure("not_read", true)),
     }
 }
 
@@ -411,15 +411,15 @@ fn new_job(queue: &str, id: JobId) -> NewJob {
 }
 
 /// As `jepsen_like::classify`, for a call in the same process.
-fn ending(answer: commands::SubmitResult) -> Ending {
+fn ending(answer: commands::SubmitResult) -> CallOutcome {
     match answer {
-        Err(_) => Ending::Info(failure("timeout", true)),
-        Ok(Err(Unavailable::OutcomeUnknown)) => Ending::Info(failure("outcome_unknown", true)),
+        Err(_) => CallOutcome::Info(failure("timeout", true)),
+        Ok(Err(Unavailable::OutcomeUnknown)) => CallOutcome::Info(failure("outcome_unknown", true)),
         Ok(Err(Unavailable::NotApplied(reason))) => {
-            Ending::Fail(failure(&format!("{reason:?}"), false))
+            CallOutcome::Fail(failure(&format!("{reason:?}"), false))
         }
         Ok(Ok(Outcome { result: Err(rejection), .. })) => {
-            Ending::Fail(failure(code(&rejection), true))
+            CallOutcome::Fail(failure(code(&rejection), true))
         }
         Ok(Ok(Outcome { rev, result: Ok(answer) })) => answered(rev.0, answer),
     }
@@ -429,8 +429,8 @@ fn failure(kind: &str, sent: bool) -> OperationError {
     OperationError { kind: kind.to_owned(), sent }
 }
 
-fn answered(rev: u64, answer: CommandReply) -> Ending {
-    let ok = |res: Value| Ending::Ok { rev, grant: None, res };
+fn answered(rev: u64, answer: CommandReply) -> CallOutcome {
+    let ok = |res: Value| CallOutcome::Ok { rev, grant: None, res };
     let once = |once: CallEffect| ok(json!({"duplicate": once == CallEffect::Duplicate}));
     match answer {
         CommandReply::Added(added) => once(added[0].once),
@@ -447,16 +447,16 @@ fn answered(rev: u64, answer: CommandReply) -> Ending {
                     "attempt": grant.attempt,
                     "payload": payload,
                 });
-                Ending::Ok { rev, grant: Some((grant.job.to_string(), grant.token.0)), res }
+                CallOutcome::Ok { rev, grant: Some((grant.job.to_string(), grant.token.0)), res }
             }
             Some(ClaimedJob::Lost { job, token, .. }) => {
                 let res = json!({"lost": true});
-                Ending::Ok { rev, grant: Some((job.to_string(), token.0)), res }
+                CallOutcome::Ok { rev, grant: Some((job.to_string(), token.0)), res }
             }
         },
         CommandReply::Heartbeat { items, .. } => match items.first().map(|beaten| beaten.status) {
             Some(HeartbeatItemStatus::Extended { .. }) => ok(json!({"status": "extended"})),
-            _ => Ending::Fail(failure("lost", true)),
+            _ => CallOutcome::Fail(failure("lost", true)),
         },
         CommandReply::Started(first)
         | CommandReply::Completed { once: first, .. }

@@ -19,7 +19,7 @@ fn trace(seed: u64, turn: u32) -> Vec<u8> {
 // Situation: a seed is run twice, and another once. Claim: the first two traces are the same to the byte, and the third is
 // another.
 #[test]
-fn a_seed_is_one_story() {
+fn a_seed_is_deterministic() {
     let [first, second, other] = std::thread::scope(|scope| {
         let runs = [(7, 1), (7, 2), (17, 1)];
         let runs = runs.map(|(seed, turn)| scope.spawn(move || trace(seed, turn)));

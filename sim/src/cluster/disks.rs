@@ -75,7 +75,7 @@ impl Host {
     }
 
     /// Checks that no write has lacked space since the last call, unless others had taken it.
-    pub(super) fn check_room(&mut self) -> Result<(), String> {
+    pub(super) fn check_free_space(&mut self) -> Result<(), String> {
         let refused = self.body.disk.refused();
         if std::mem::replace(&mut self.refused_writes, refused) == refused {
             return Ok(());

@@ -13,7 +13,7 @@ use rand::RngExt;
 use tokio::{sync::watch, time};
 
 use super::{Client, Clients, workload};
-use crate::host::{Phase, gossip_addresses};
+use crate::host::{RunPhase, gossip_addresses};
 
 /// How often a worker has crashed.
 pub const DEATHS: &str = "agent deaths";
@@ -29,7 +29,7 @@ const LEASE: Duration = Duration::from_mins(5);
 /// Each has a name of its own, and so a first session.
 const SESSION: u64 = 1;
 
-/// Runs one worker after the other, each with its own name, while the phase is [`Phase::Run`].
+/// Runs one worker after the other, each with its own name, while the phase is [`RunPhase::Run`].
 pub async fn run(clients: Clients, (environment, keyring): (MemberEnvironment, Option<Keyring>)) {
     for number in 0.. {
         let client = clients.client((FIRST + number).into());
@@ -49,9 +49,9 @@ pub async fn run(clients: Clients, (environment, keyring): (MemberEnvironment, O
         let (_, session) = watch::channel(1);
         let opened = Gossip::of_worker(options, session, BTreeMap::new(), environment).await;
         let gossip = opened.expect("its port is free, and its host's name is known");
-        let work = tokio::task::spawn_local(client.work_as_agent());
+        let work = tokio::task::spawn_local(client.work_with_gossip());
         let life = Duration::from_millis(rng.random_range(1_000..8_000));
-        let ends = phase.wait_for(|phase| *phase != Phase::Run);
+        let ends = phase.wait_for(|phase| *phase != RunPhase::Run);
         let is_over = time::timeout(life, ends).await.is_ok();
         if is_over {
             gossip.leave().await;
@@ -68,7 +68,7 @@ pub async fn run(clients: Clients, (environment, keyring): (MemberEnvironment, O
 
 impl Client {
     /// Claims, holds for a while, and completes.
-    async fn work_as_agent(mut self) {
+    async fn work_with_gossip(mut self) {
         while self.pause(5, 200).await {
             let profile = self.profile();
             if let Some(held) = workload::claim(&mut self, profile, Some((SESSION, LEASE))).await

@@ -16,7 +16,7 @@ use quorate::{
 use rand::RngExt;
 use tokio::time;
 
-use self::rounds::{Stage, Target};
+use self::rounds::{FillStage, FillTarget};
 use super::{Client, CommandError, HOLD, name, new_job};
 use crate::{
     conditions::{ADDS_AFTER_PURGES, LONGEST_PAYLOADS},
@@ -27,7 +27,7 @@ mod manage;
 mod rounds;
 mod work;
 
-pub use rounds::Rounds;
+pub use rounds::FillRounds;
 
 /// The queues that are filled. Their payloads share files, so a purge of the first leaves files that are partly outdated.
 const FILLED: [&str; 2] = ["heavy", "heavy-too"];
@@ -47,7 +47,7 @@ pub(super) fn has_queue(queue: &QueueName) -> bool {
 
 /// How long the texts of a command are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Texts {
+enum TextLength {
     /// Of any length, but mostly short.
     Mixed,
     /// From a sixteenth of their limit up to the limit.
@@ -55,16 +55,16 @@ enum Texts {
 }
 
 impl Client {
-    /// Works while the phase is [`crate::host::Phase::Run`].
+    /// Works while the phase is [`crate::host::RunPhase::Run`].
     pub(super) async fn press(mut self) {
         while self.pause(40, 160).await {
             match self.rounds.advance() {
-                (Stage::Calm, _) => self.do_anything().await,
-                (Stage::Filling(target), _) => self.fill(target).await,
-                (Stage::Full(target), _) => self.press_on(target).await,
-                (Stage::Emptying, lasted) => {
+                (FillStage::Calm, _) => self.do_anything().await,
+                (FillStage::Filling(target), _) => self.fill(target).await,
+                (FillStage::Full(target), _) => self.press_on(target).await,
+                (FillStage::Emptying, lasted) => {
                     let queues = if lasted < FIRST_PURGE { &FILLED[..1] } else { &FILLED };
-                    self.make_room(queues).await;
+                    self.free_up_space(queues).await;
                 }
             }
         }
@@ -72,7 +72,7 @@ impl Client {
 
     /// Purges until the cluster takes a payload of the greatest length again.
     pub(super) async fn clean_up(&mut self) {
-        while !self.make_room(&FILLED).await {
+        while !self.free_up_space(&FILLED).await {
             time::sleep(Duration::from_millis(200)).await;
         }
     }
@@ -80,49 +80,49 @@ impl Client {
     async fn do_anything(&mut self) {
         match self.rng.random_range(0..24) {
             0..=2 => {
-                let jobs = (0..self.rng.random_range(1..4)).map(|_| self.job(Texts::Mixed));
+                let jobs = (0..self.rng.random_range(1..4)).map(|_| self.job(TextLength::Mixed));
                 let jobs = jobs.collect();
                 _ = self.add(jobs).await;
             }
-            3..=5 => self.work_on_jobs(Texts::Mixed).await,
+            3..=5 => self.work_on_jobs(TextLength::Mixed).await,
             6 => self.keep_a_job().await,
             7 => self.borrow_kept_jobs().await,
             8 => self.read_payloads().await,
-            9 | 10 => self.change(Texts::Mixed).await,
-            11 => self.change_tags(Texts::Mixed).await,
+            9 | 10 => self.change(TextLength::Mixed).await,
+            11 => self.change_tags(TextLength::Mixed).await,
             12 => self.end_or_retry().await,
-            13 => self.schedule(Texts::Mixed).await,
+            13 => self.schedule(TextLength::Mixed).await,
             14 => self.administer().await,
             _ => {}
         }
     }
 
-    async fn fill(&mut self, target: Target) {
+    async fn fill(&mut self, target: FillTarget) {
         let jobs = match target {
-            Target::Disk => {
-                (0..self.rng.random_range(1..3)).map(|_| self.job(Texts::Long)).collect()
+            FillTarget::Disk => {
+                (0..self.rng.random_range(1..3)).map(|_| self.job(TextLength::Long)).collect()
             }
-            Target::Memory => (0..16).map(|_| self.tagged_job()).collect(),
+            FillTarget::Memory => (0..16).map(|_| self.tagged_job()).collect(),
         };
         if self.add(jobs).await == Err(CommandError::Full) {
             self.rounds.on_refused();
         }
     }
 
-    async fn press_on(&mut self, target: Target) {
+    async fn press_on(&mut self, target: FillTarget) {
         match self.rng.random_range(0..12) {
             0 => self.fill(target).await,
-            1..=5 => self.work_on_jobs(Texts::Long).await,
-            6 | 7 => self.change(Texts::Long).await,
-            8 => self.change_tags(Texts::Long).await,
-            9 => self.schedule(Texts::Long).await,
+            1..=5 => self.work_on_jobs(TextLength::Long).await,
+            6 | 7 => self.change(TextLength::Long).await,
+            8 => self.change_tags(TextLength::Long).await,
+            9 => self.schedule(TextLength::Long).await,
             10 => self.end_or_retry().await,
             _ => self.read_payloads().await,
         }
     }
 
     /// Ends all jobs of these queues, and tries to add one. Returns whether that was taken.
-    async fn make_room(&mut self, queues: &[&str]) -> bool {
+    async fn free_up_space(&mut self, queues: &[&str]) -> bool {
         self.delete_schedule().await;
         for queue in queues.iter().map(|queue| name(queue, QueueName::parse)) {
             self.try_to(Action::PurgeQueue(queue.clone())).await;
@@ -130,7 +130,7 @@ impl Client {
         }
         let job = self.job_with(FILLED[0], self.longest_payload());
         let is_taken = self.add(vec![job]).await.is_ok();
-        if is_taken && self.rounds.on_room() {
+        if is_taken && self.rounds.on_space_freed() {
             self.recorder.count(ADDS_AFTER_PURGES);
         }
         is_taken
@@ -187,14 +187,14 @@ impl Client {
         name(FILLED[usize::from(self.rng.random_range(0..3) == 0)], QueueName::parse)
     }
 
-    fn job(&mut self, texts: Texts) -> NewJob {
+    fn job(&mut self, texts: TextLength) -> NewJob {
         let (queue, len) = (self.filled(), self.length(texts, self.longest_payload()));
         self.job_with(queue.as_str(), len)
     }
 
     fn tagged_job(&mut self) -> NewJob {
         let queue = self.filled();
-        NewJob { tags: self.tags(Texts::Long), ..self.job_with(queue.as_str(), 0) }
+        NewJob { tags: self.tags(TextLength::Long), ..self.job_with(queue.as_str(), 0) }
     }
 
     fn job_with(&mut self, queue: &str, payload_bytes: usize) -> NewJob {
@@ -203,10 +203,10 @@ impl Client {
         NewJob { payload, ..new_job(queue, name(&id, JobId::parse)) }
     }
 
-    fn tags(&mut self, texts: Texts) -> BTreeMap<String, String> {
+    fn tags(&mut self, texts: TextLength) -> BTreeMap<String, String> {
         let (count, len) = match texts {
-            Texts::Mixed => (self.rng.random_range(1..4), self.length(texts, TAG_BYTES_MAX)),
-            Texts::Long => (TAGS_MAX - 1, TAG_BYTES_MAX),
+            TextLength::Mixed => (self.rng.random_range(1..4), self.length(texts, TAG_BYTES_MAX)),
+            TextLength::Long => (TAGS_MAX - 1, TAG_BYTES_MAX),
         };
         let value = format!("{:0>len$}", self.rng.random_range(0..10));
         (0..count).map(|tag| (format!("{tag:0>TAG_BYTES_MAX$}"), value.clone())).collect()
@@ -219,13 +219,13 @@ impl Client {
     }
 
     /// Draws the length of a text, bytes.
-    fn length(&mut self, texts: Texts, limit: usize) -> usize {
+    fn length(&mut self, texts: TextLength, limit: usize) -> usize {
         let halvings = match texts {
-            Texts::Mixed if self.rng.random_range(0..8) > 0 => {
+            TextLength::Mixed if self.rng.random_range(0..8) > 0 => {
                 return self.rng.random_range(1..=limit.min(2_000));
             }
-            Texts::Mixed => self.rng.random_range(0..10),
-            Texts::Long => self.rng.random_range(0..5),
+            TextLength::Mixed => self.rng.random_range(0..10),
+            TextLength::Long => self.rng.random_range(0..5),
         };
         let least = (limit >> halvings).max(1);
         self.rng.random_range(least..=limit.min(least * 2))
@@ -251,7 +251,11 @@ fn check_payload(job: &JobId, queue: &QueueName, payload: &Payload) -> Result<()
 ///
 /// # Errors
 /// What is wrong, for people.
-pub async fn check_jobs(handle: &Handle, rounds: &Rounds, jobs: &[JobView]) -> Result<(), String> {
+pub async fn check_jobs(
+    handle: &Handle,
+    rounds: &FillRounds,
+    jobs: &[JobView],
+) -> Result<(), String> {
     let mut missing = rounds.kept();
     let is_open = |state: JobState| !state.is_terminal();
     for job in jobs.iter().filter(|job| has_queue(&job.queue) && is_open(job.state)) {

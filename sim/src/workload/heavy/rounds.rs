@@ -25,7 +25,7 @@ const NOTICING: Duration = Duration::from_secs(5);
 
 /// The part of the cluster that a round fills.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Target {
+pub enum FillTarget {
     /// The disks, with payloads.
     Disk,
     /// The memory, with tags. They take space in snapshots, too.
@@ -34,24 +34,24 @@ pub enum Target {
 
 /// What the heavy clients do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum FillStage {
     /// They send every kind of command, mostly with short texts.
     Calm,
     /// They add jobs until one is refused.
-    Filling(Target),
+    Filling(FillTarget),
     /// They try to get more in by all other means.
-    Full(Target),
+    Full(FillTarget),
     /// They purge until an add is taken.
     Emptying,
 }
 
 /// The state that the heavy clients share.
 #[derive(Debug)]
-pub struct Rounds(Mutex<Inner>);
+pub struct FillRounds(Mutex<RoundState>);
 
 #[derive(Debug)]
-struct Inner {
-    stage: Stage,
+struct RoundState {
+    stage: FillStage,
     /// When the stage began, in simulated time.
     since: Duration,
     /// The number of the next round. Of three rounds, one fills the memory.
@@ -61,25 +61,26 @@ struct Inner {
     crowded_until: Duration,
 }
 
-impl Rounds {
+impl FillRounds {
     /// Begins calmly. `round` is the number of the first round.
     pub fn new(round: u64) -> Self {
-        let (stage, since, kept) = (Stage::Calm, Duration::ZERO, BTreeSet::new());
-        Self(Mutex::new(Inner { stage, since, round, kept, crowded_until: Duration::ZERO }))
+        let (stage, since, kept) = (FillStage::Calm, Duration::ZERO, BTreeSet::new());
+        Self(Mutex::new(RoundState { stage, since, round, kept, crowded_until: Duration::ZERO }))
     }
 
     /// Returns the stage, and how long it has lasted. Begins the next stage when it is due.
-    pub(super) fn advance(&self) -> (Stage, Duration) {
+    pub(super) fn advance(&self) -> (FillStage, Duration) {
         let mut inner = self.inner();
         let lasted = now().saturating_sub(inner.since);
         match inner.stage {
-            Stage::Calm if lasted >= CALM => {
-                let target = if inner.round % 3 == 2 { Target::Memory } else { Target::Disk };
+            FillStage::Calm if lasted >= CALM => {
+                let target =
+                    if inner.round % 3 == 2 { FillTarget::Memory } else { FillTarget::Disk };
                 inner.round += 1;
-                inner.enter(Stage::Filling(target));
+                inner.enter(FillStage::Filling(target));
             }
-            Stage::Filling(_) if lasted >= FILLING => inner.enter(Stage::Calm),
-            Stage::Full(_) if lasted >= FULL => inner.enter(Stage::Emptying),
+            FillStage::Filling(_) if lasted >= FILLING => inner.enter(FillStage::Calm),
+            FillStage::Full(_) if lasted >= FULL => inner.enter(FillStage::Emptying),
             _ => {}
         }
         (inner.stage, now().saturating_sub(inner.since))
@@ -88,24 +89,24 @@ impl Rounds {
     /// Notes that an add was refused because the cluster is full.
     pub(super) fn on_refused(&self) {
         let mut inner = self.inner();
-        if let Stage::Filling(target) = inner.stage {
-            inner.enter(Stage::Full(target));
+        if let FillStage::Filling(target) = inner.stage {
+            inner.enter(FillStage::Full(target));
         }
     }
 
     /// Notes that an add was taken after a purge. Returns whether that ended a round.
-    pub(super) fn on_room(&self) -> bool {
+    pub(super) fn on_space_freed(&self) -> bool {
         let mut inner = self.inner();
-        let was_emptying = inner.stage == Stage::Emptying;
+        let was_emptying = inner.stage == FillStage::Emptying;
         if was_emptying {
-            inner.enter(Stage::Calm);
+            inner.enter(FillStage::Calm);
         }
         was_emptying
     }
 
     /// Returns whether the cluster has refused an add, and nothing was purged since.
     pub fn is_full(&self) -> bool {
-        matches!(self.inner().stage, Stage::Full(_))
+        matches!(self.inner().stage, FillStage::Full(_))
     }
 
     /// Notes that other programs take the space of a disk until this time.
@@ -129,13 +130,13 @@ impl Rounds {
         self.inner().kept.clone()
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> MutexGuard<'_, RoundState> {
         self.0.lock().expect("nothing panics in here")
     }
 }
 
-impl Inner {
-    fn enter(&mut self, stage: Stage) {
+impl RoundState {
+    fn enter(&mut self, stage: FillStage) {
         (self.stage, self.since) = (stage, now());
     }
 }

@@ -18,9 +18,9 @@ use crate::workload::is_checked;
 
 /// The evicted jobs of the checked history.
 #[derive(Debug, Default)]
-pub struct Departed(Mutex<BTreeMap<JobId, JobView>>);
+pub struct EvictedJobs(Mutex<BTreeMap<JobId, JobView>>);
 
-impl Departed {
+impl EvictedJobs {
     /// Returns how many jobs have left.
     pub fn count(&self) -> u64 {
         self.jobs().len() as u64
@@ -50,9 +50,9 @@ impl Departed {
 }
 
 /// Nodes can't read it, because they would do so on a thread.
-impl Archive for Departed {
-    fn offer(&self, departed: Vec<RemovedJob>) {
-        let jobs = departed.iter().map(|departed| departed.job.view());
+impl Archive for EvictedJobs {
+    fn offer(&self, evicted: Vec<RemovedJob>) {
+        let jobs = evicted.iter().map(|evicted| evicted.job.view());
         let checked = jobs.filter(|job| is_checked(&job.queue));
         self.jobs().extend(checked.map(|job| (job.id.clone(), job)));
     }
