@@ -13,7 +13,7 @@ pub(crate) const SEEDS_MAX: usize = 64;
 const ADDRESSES_MAX: usize = 8;
 
 /// The timeout for looking up one seed.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause between two rounds, while this member is alone and otherwise.
 const ALONE_EVERY: Duration = Duration::from_secs(2);
@@ -67,7 +67,7 @@ impl SeedResolver {
             self.ended = None;
         }
         let (seed, addresses) = &mut self.seeds[self.next];
-        let begin = || Box::pin(timeout(PATIENCE, self.net.resolve(seed.clone())));
+        let begin = || Box::pin(timeout(TIMEOUT, self.net.resolve(seed.clone())));
         let looked_up = self.begun.get_or_insert_with(begin).await;
         self.begun = None;
         match looked_up {

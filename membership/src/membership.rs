@@ -123,9 +123,9 @@ impl Membership {
     }
 
     /// Leaves gracefully, so that the others see this member down at once, and ends the task. Returns when the members
-    /// that it notifies have acknowledged, or after `patience`.
-    pub async fn leave(&self, patience: Duration) {
-        self.command(|done| StopCommand::Leave { patience, done }).await;
+    /// that it notifies have acknowledged, or after `timeout`.
+    pub async fn leave(&self, timeout: Duration) {
+        self.command(|done| StopCommand::Leave { timeout, done }).await;
     }
 
     /// Ends the task without a graceful leave. The others have to find out by probing.

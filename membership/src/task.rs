@@ -73,7 +73,7 @@ impl Shared {
 
 /// A command that ends the task. The task replies when it has ended.
 pub(crate) enum StopCommand {
-    Leave { patience: Duration, done: oneshot::Sender<()> },
+    Leave { timeout: Duration, done: oneshot::Sender<()> },
     Stop(oneshot::Sender<()>),
 }
 
@@ -152,8 +152,8 @@ impl GossipTask {
                 WakeReason::Datagrams | WakeReason::Time => {}
                 WakeReason::Updates => self.apply_updates(),
                 WakeReason::Seeds(addresses) => self.take_seeds(addresses),
-                WakeReason::End(Some(StopCommand::Leave { patience, done })) => {
-                    self.leave(patience).await;
+                WakeReason::End(Some(StopCommand::Leave { timeout, done })) => {
+                    self.leave(timeout).await;
                     // The caller may have stopped waiting.
                     let _ = done.send(());
                     return;
@@ -243,9 +243,9 @@ impl GossipTask {
         self.lookup.add(seeds);
     }
 
-    /// Announces that this member leaves, until that is acknowledged or `patience` has passed.
-    async fn leave(&mut self, patience: Duration) {
-        let end = Instant::now() + patience;
+    /// Announces that this member leaves, until that is acknowledged or `timeout` has passed.
+    async fn leave(&mut self, timeout: Duration) {
+        let end = Instant::now() + timeout;
         self.engine.leave(self.now());
         self.hand_out();
         while !self.engine.has_left() && Instant::now() < end {

@@ -18,7 +18,7 @@ use test_support::{free_address, wait_for_async};
 use tokio::time::{sleep, timeout};
 
 /// The timeout for each step, long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
@@ -56,7 +56,7 @@ async fn open(name: &str, seeds: &[SocketAddr]) -> (Membership, SocketAddr) {
 }
 
 async fn until(what: &str, is_so: impl Fn() -> bool) {
-    wait_for_async(what, PATIENCE, async || is_so()).await;
+    wait_for_async(what, TIMEOUT, async || is_so()).await;
 }
 
 fn sees(viewer: &Membership, name: &str, wanted: MemberState) -> bool {
@@ -75,7 +75,7 @@ async fn event(
             }
         }
     };
-    timeout(PATIENCE, wait).await.expect("the event comes in time")
+    timeout(TIMEOUT, wait).await.expect("the event comes in time")
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn three_members_meet_tell_of_themselves_and_part() {
     }
     until("answers are timed", || n1.member("n2").unwrap().rtt_us.is_some()).await;
 
-    n3.leave(PATIENCE).await;
+    n3.leave(TIMEOUT).await;
     until("who leaves is down", || {
         sees(&n1, "n3", MemberState::Down) && sees(&n2, "n3", MemberState::Down)
     })

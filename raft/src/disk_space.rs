@@ -41,7 +41,7 @@ const DUE_CHECK: Duration = Duration::from_millis(500);
 pub(crate) const WAITING_CHECK: Duration = Duration::from_millis(10);
 /// A leader postpones a purge while a follower reads that part of the log, and forgets it if it stops leading meanwhile. After this
 /// time, only another snapshot is expected to help.
-const PURGE_PATIENCE: Duration = Duration::from_secs(2);
+const PURGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The size of outdated files of the machine that is acceptable on a disk with plenty of space, bytes.
 const OUTDATED_BYTES_MAX: u64 = 512 << 20;
 /// A snapshot or purge that frees less than this is never worth it, bytes.
@@ -192,7 +192,7 @@ impl SpaceManager {
         let can_purge = is_short && !is_needed;
         let has_taken_log = self.log.first_index() <= taken;
         let is_late =
-            |(index, at): (LogIndex, Instant)| index == taken && at.elapsed() >= PURGE_PATIENCE;
+            |(index, at): (LogIndex, Instant)| index == taken && at.elapsed() >= PURGE_TIMEOUT;
         let is_purge_late = has_taken_log && self.purge_asked().is_some_and(is_late);
         let purge_helps = can_purge
             && has_taken_log

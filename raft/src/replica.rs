@@ -567,7 +567,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     #[tokio::test]
     async fn an_entry_keeps_its_reservation_until_it_completes_though_its_caller_gave_up() {
@@ -581,6 +581,6 @@ mod tests {
         tokio::task::yield_now().await;
         assert_eq!(capacity.available_permits(), 0);
         answer.send(()).unwrap();
-        drop(timeout(PATIENCE, capacity.acquire()).await.expect("no capacity in time").unwrap());
+        drop(timeout(TIMEOUT, capacity.acquire()).await.expect("no capacity in time").unwrap());
     }
 }

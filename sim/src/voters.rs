@@ -11,7 +11,7 @@ use crate::{recorder::Recorder, schedule::HostIndex};
 pub const CHANGES: [&str; 3] = ["voters added", "voters removed", "voters replaced"];
 
 /// How long one call may follow a change, and how long it is held while nobody leads.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before a change that was refused is asked for again.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -37,7 +37,7 @@ pub async fn submit_changes(
             && by == place
         {
             while !orders.has_changed().unwrap_or(false) {
-                let asked = handle.change_voters(change.clone(), PATIENCE, PATIENCE).await;
+                let asked = handle.change_voters(change.clone(), TIMEOUT, TIMEOUT).await;
                 let now = turmoil::sim_elapsed().unwrap_or_default();
                 recorder.note(now, &format!("{change}: {asked:?}"));
                 if let Ok(ChangeState::Ended(Ok(made))) = asked {

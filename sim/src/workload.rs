@@ -58,7 +58,7 @@ const AGAIN: &str = "again";
 /// How long a node may hold a request.
 const HOLD: Duration = Duration::from_millis(1_500);
 /// When a client gives up; later than a node does, so that most unknowns are the node's own.
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const TIMEOUT: Duration = Duration::from_millis(2_500);
 /// How often a client repeats a call whose outcome is unknown.
 const REPEATS: usize = 3;
 /// How many workers a host has.
@@ -336,14 +336,14 @@ async fn claim(handle: &Handle, call: &Call) -> CallOutcome {
     let wait = Duration::from_millis(request.wait_ms.unwrap_or_default());
     let request_id = request.request_id.take().expect(VALID);
     let claim = command::claim(request, ClaimKind::One, request_id);
-    ending(time::timeout(PATIENCE, handle.claim_named(claim, wait, HOLD)).await)
+    ending(time::timeout(TIMEOUT, handle.claim_named(claim, wait, HOLD)).await)
 }
 
 /// Reads a job. A read that finds no job, or gets no response, observed nothing.
 async fn read(handle: &Handle, call: &Call) -> CallOutcome {
     let id = named_job(call);
     let read = handle.read(Consistency::Linearizable, HOLD, move |state: &State| state.job(&id));
-    match time::timeout(PATIENCE, read).await {
+    match time::timeout(TIMEOUT, read).await {
         Ok(Ok(View { value: Some(JobOrTombstone::Job(mut job)), rev })) => {
             let payload = std::iter::once(&mut job.payload.bytes);
             if handle.fill_payloads(payload).await.is_err() {

@@ -114,12 +114,12 @@ impl DiskArchive {
         }
     }
 
-    /// Writes the waiting jobs and closes the files. Blocks, but no longer than `patience`. Returns
+    /// Writes the waiting jobs and closes the files. Blocks, but no longer than `timeout`. Returns
     /// `false` if that was too short.
-    pub fn close(&self, patience: Duration) -> bool {
+    pub fn close(&self, timeout: Duration) -> bool {
         self.shared.write_queue.close();
         let is_writing = self.shared.is_writing.lock().expect(UNPOISONED);
-        let ended = self.shared.ended.wait_timeout_while(is_writing, patience, |writing| *writing);
+        let ended = self.shared.ended.wait_timeout_while(is_writing, timeout, |writing| *writing);
         let is_late = ended.expect(UNPOISONED).1.timed_out();
         if is_late && matches!(*self.shared.state(), StoreState::Closed) {
             directory::cancel_opening(&self.shared.options.directory);

@@ -41,7 +41,7 @@ const PART_BYTES: usize = 4 << 10;
 const SCAN_MAX: usize = 100_000;
 const KEY_BYTES: usize = 16;
 /// How long to wait for the lock on the files, and the pause between two tries.
-const LOCK_PATIENCE: Duration = Duration::from_secs(5);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
 type Key = [u8; KEY_BYTES];
@@ -81,7 +81,7 @@ struct IndexEntry {
 
 /// Opens the database. If it was closed a moment ago, sled's threads may still hold its lock.
 fn open_when_free(config: &sled::Config) -> sled::Result<Db> {
-    let deadline = Instant::now() + LOCK_PATIENCE;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match config.open() {
             // sled tells this error apart only by its text.

@@ -65,10 +65,10 @@ impl WriteQueue {
         offered - let_in
     }
 
-    /// Takes up to `most` jobs. Waits at most `patience` for the first job.
-    pub(super) fn take(&self, most: usize, patience: Duration) -> NextBatch {
+    /// Takes up to `most` jobs. Waits at most `timeout` for the first job.
+    pub(super) fn take(&self, most: usize, timeout: Duration) -> NextBatch {
         let is_idle = |waiting: &mut QueueState| waiting.jobs.is_empty() && !waiting.is_closed;
-        let waited = self.changed.wait_timeout_while(self.lock(), patience, is_idle);
+        let waited = self.changed.wait_timeout_while(self.lock(), timeout, is_idle);
         let (mut waiting, _) = waited.expect(UNPOISONED);
         if waiting.jobs.is_empty() && waiting.is_closed {
             return NextBatch::Closed;

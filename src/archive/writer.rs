@@ -69,8 +69,8 @@ impl Writer<'_> {
             if self.shared.must_delete.load(Ordering::Relaxed) {
                 return Ok(StopReason::SpaceNeeded);
             }
-            let patience = if self.is_over() { Duration::ZERO } else { FLUSH_EVERY };
-            match self.shared.write_queue.take(BATCH_JOBS, patience) {
+            let timeout = if self.is_over() { Duration::ZERO } else { FLUSH_EVERY };
+            match self.shared.write_queue.take(BATCH_JOBS, timeout) {
                 NextBatch::Closed => return self.store.flush().map(|()| StopReason::Closed),
                 NextBatch::Jobs(jobs) => {
                     is_flushed &= jobs.is_empty();

@@ -27,7 +27,7 @@ use crate::{
 /// The most bytes read from a token's file. A token has at most 256 characters.
 const TOKEN_FILE_BYTES_MAX: usize = 4096;
 /// How long a server may take to show that it belongs to the cluster of this machine's service.
-const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The settings of the service that the package installs.
 pub(super) const SERVICE_SETTINGS: &str = "/etc/quorate/config.toml";
 
@@ -158,7 +158,7 @@ impl Credentials {
 fn leads_to_cluster(addresses: &[String], token: &AccessToken) -> bool {
     let options = Options {
         addresses: addresses.iter().filter_map(|address| address.parse().ok()).collect(),
-        timeout: HANDSHAKE_PATIENCE,
+        timeout: HANDSHAKE_TIMEOUT,
         patience: Duration::ZERO,
         access_token: Some(token.clone()),
     };
@@ -178,7 +178,7 @@ fn leads_to_cluster(addresses: &[String], token: &AccessToken) -> bool {
     };
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        let found = runtime.block_on(async { timeout(HANDSHAKE_PATIENCE, any).await });
+        let found = runtime.block_on(async { timeout(HANDSHAKE_TIMEOUT, any).await });
         // The look-up of a name may still run.
         runtime.shutdown_background();
         found.ok()

@@ -22,7 +22,7 @@ use super::{
     parts::Node,
     peers::{PollingWorker, Request, Response},
     report::ProblemStartTimes,
-    request::{ATTEMPT_PATIENCE, Backoff, RetryState},
+    request::{ATTEMPT_TIMEOUT, Backoff, RetryState},
     routing::Route,
     shared::Shared,
     state::Machine,
@@ -238,7 +238,7 @@ impl Handle {
         let deadline = Instant::now() + hold;
         let mut backoff = Backoff::default();
         loop {
-            let attempt_by = deadline.max(Instant::now() + ATTEMPT_PATIENCE);
+            let attempt_by = deadline.max(Instant::now() + ATTEMPT_TIMEOUT);
             if requests.reads().reach_barrier(attempt_by).await
                 && let Some(seen) = look()
             {
@@ -284,16 +284,16 @@ impl Handle {
     pub async fn pollers_everywhere(&self, consistency: Consistency) -> Vec<PollingWorker> {
         let mut voters = self.shared().peers.voters();
         voters.retain(|voter| self.node().health.of(voter.id).is_none_or(|it| !it.is_silent()));
-        let patience = match consistency {
+        let timeout = match consistency {
             Consistency::Linearizable => POLLERS_WITHIN,
             Consistency::Stale => POLLERS_WITHIN_STALE,
         };
-        self.pollers_with(voters, patience).await
+        self.pollers_with(voters, timeout).await
     }
 
-    async fn pollers_with(&self, peers: Vec<raft::Peer>, patience: Duration) -> Vec<PollingWorker> {
+    async fn pollers_with(&self, peers: Vec<raft::Peer>, timeout: Duration) -> Vec<PollingWorker> {
         let mut pollers = self.pollers_here();
-        let mut asked = self.shared().peers.ask_each(peers, &Request::Pollers.encode(), patience);
+        let mut asked = self.shared().peers.ask_each(peers, &Request::Pollers.encode(), timeout);
         while let Some(answered) = asked.join_next().await {
             if let Ok((_, Ok(Response::Pollers(theirs)))) = answered {
                 pollers.extend(theirs);

@@ -11,9 +11,9 @@ use crate::{
 
 /// How long a worker that servers accepted before keeps asking after a refusal. Somebody may be distributing new access
 /// tokens.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 /// How long a worker without jobs waits for a new token in its file, after the cluster has ended the old token.
-const IDLE_PATIENCE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A refused worker asks every few seconds. After this time without a refusal, it counts as accepted again: a call that
 /// waits shows its success only much later.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(8);
@@ -23,21 +23,25 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(8);
 pub(super) struct RefusalStreak(Option<(Instant, Instant)>);
 
 impl RefusalStreak {
-    /// Notes a refusal. Returns whether refusals have lasted for `patience`.
-    pub(super) fn have_lasted(&mut self, patience: Duration, now: Instant) -> bool {
+    /// Notes a refusal. Returns whether refusals have lasted for `timeout`.
+    pub(super) fn have_lasted(&mut self, timeout: Duration, now: Instant) -> bool {
         let series = self.0.filter(|(_, last)| now < *last + FORGOTTEN_AFTER);
         let first = series.map_or(now, |(first, _)| first);
         self.0 = Some((first, now));
-        first + patience <= now
+        first + timeout <= now
     }
 }
 
 /// How long a worker with this token and this many jobs keeps asking after this refusal.
-pub(super) fn patience(error: &ClientError, token: Option<&AccessToken>, jobs: usize) -> Duration {
+pub(super) fn refusal_timeout(
+    error: &ClientError,
+    token: Option<&AccessToken>,
+    jobs: usize,
+) -> Duration {
     match token.filter(|token| has_ended(error, token)) {
         Some(token) if !token.has_source() => Duration::ZERO,
-        Some(_) if jobs == 0 => IDLE_PATIENCE,
-        _ => PATIENCE,
+        Some(_) if jobs == 0 => IDLE_TIMEOUT,
+        _ => TIMEOUT,
     }
 }
 
@@ -62,7 +66,7 @@ mod tests {
     fn only_an_unbroken_series_of_refusals_counts() {
         let (mut refusals, start) = (RefusalStreak::default(), Instant::now());
         let lasted = [0, 3, 6, 60, 63, 66, 69, 72]
-            .map(|second| refusals.have_lasted(IDLE_PATIENCE, start + Duration::from_secs(second)));
+            .map(|second| refusals.have_lasted(IDLE_TIMEOUT, start + Duration::from_secs(second)));
         assert_eq!(lasted, [false, false, false, false, false, false, false, true]);
     }
 
@@ -73,7 +77,7 @@ mod tests {
             (AccessToken::generate(), AccessToken::parse("0123456789abcdef").unwrap());
         let in_file = fixed.clone().with_source(|| None);
         let seconds = [(&fixed, 1), (&in_file, 0), (&in_file, 1), (&of_access_file, 0)]
-            .map(|(token, jobs)| patience(&unknown, Some(token), jobs).as_secs());
+            .map(|(token, jobs)| refusal_timeout(&unknown, Some(token), jobs).as_secs());
         assert_eq!(seconds, [0, 10, 120, 120]);
     }
 }

@@ -43,10 +43,10 @@ const _: () = assert!(LOST_GRACE.as_millis() < Lease::MARGIN.as_millis());
 pub(super) const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// How long a command's output is passed on after the command has ended. It may have no reader, and processes that the
 /// command started may keep it open forever.
-const OUTPUT_PATIENCE: Duration = Duration::from_secs(1);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the worker tries to report the result of a command. The job's token decides whether a late result still
 /// counts.
-const SETTLE_PATIENCE: Duration = Duration::from_hours(1);
+const SETTLE_TIMEOUT: Duration = Duration::from_hours(1);
 /// How long a job that this machine could not run is held back after it was returned. Other machines may then run it.
 const RELEASE_DELAY: Duration = Duration::from_secs(5);
 /// When a job that was posted is reported as running. Most requests end sooner, and save the servers a write.
@@ -140,7 +140,7 @@ impl Attempt {
             Ok(Ok(status)) => self.on_end(status, streams, arguments).await,
             Ok(Err(error)) => {
                 let error = format!("can't wait for the command: {error}");
-                self.settle(Settlement::Fail(error), None, SETTLE_PATIENCE).await;
+                self.settle(Settlement::Fail(error), None, SETTLE_TIMEOUT).await;
                 AttemptOutcome::Nothing
             }
             Err(why) => {
@@ -198,13 +198,13 @@ impl Attempt {
     async fn settle_and_claim(&self, settlement: Settlement) -> AttemptOutcome {
         let session = *self.next_session.borrow();
         let claim = session.map(|session| self.options.claim(session));
-        AttemptOutcome::Worked { next: self.settle(settlement, claim, SETTLE_PATIENCE).await }
+        AttemptOutcome::Worked { next: self.settle(settlement, claim, SETTLE_TIMEOUT).await }
     }
 
     /// Releases the job. Its attempt doesn't count, because the failure was local.
     async fn release(&self, local_failure: LocalFailure) -> AttemptOutcome {
         let release = Settlement::Release { delay: RELEASE_DELAY };
-        self.settle(release, None, SETTLE_PATIENCE).await;
+        self.settle(release, None, SETTLE_TIMEOUT).await;
         AttemptOutcome::LocalFailure(local_failure)
     }
 
@@ -215,7 +215,7 @@ impl Attempt {
         &self,
         mut settlement: Settlement,
         claim: Option<ClaimRequest>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<Box<GrantedWork>> {
         let (how, work) = (settlement.name(), Arc::clone(&self.work));
         let retrying = |settlement: &Settlement, error: &_| {
@@ -226,7 +226,7 @@ impl Attempt {
             biased;
             reported = settlement.report(&self.client, &self.work, claim, retrying) => Some(reported),
             () = last_moment(self.settle_by.clone()) => None,
-            () = sleep(patience) => None,
+            () = sleep(timeout) => None,
         };
         let (next, event) = match reported {
             Some(Ok(next)) => {
@@ -329,10 +329,10 @@ impl<L: Inspector + Send + 'static> OutputStream<L> {
     /// is held open or its copy isn't read for too long.
     async fn taken<T>(self, take: impl FnOnce(&mut L) -> T) -> T {
         let Self { mut passing, inspector, goes_on } = self;
-        if timeout(OUTPUT_PATIENCE, &mut passing).await.is_err() {
+        if timeout(OUTPUT_TIMEOUT, &mut passing).await.is_err() {
             drop(goes_on);
             // The stream then ends at once, unless processes that the command started keep printing.
-            drop(timeout(OUTPUT_PATIENCE, &mut passing).await);
+            drop(timeout(OUTPUT_TIMEOUT, &mut passing).await);
         }
         passing.abort();
         take(&mut inspector.lock().expect("nothing panics while it is locked"))

@@ -34,7 +34,7 @@ const CLAIM_WAIT_MS: u64 = 20_000;
 /// The pause after a claim that no server responded.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
 /// How long the worker tries to release jobs that it was granted when it began to drain.
-const GIVE_BACK_PATIENCE: Duration = Duration::from_secs(5);
+const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The lease of a worker whose death is noticed at once. Its jobs continue this long while no server is available. A
 /// longer lease would delay jobs when many workers die together: their deaths can't be distinguished from a network
 /// failure, so their jobs wait this long, too.
@@ -268,7 +268,7 @@ impl CommandWorker {
         let leases = Leases::new(&client, options.worker.clone());
         let warm_up = match &options.handler {
             JobHandler::Command { .. } => Duration::ZERO,
-            JobHandler::Post(endpoint) => endpoint.connect_patience(),
+            JobHandler::Post(endpoint) => endpoint.connect_timeout(),
         };
         Self {
             client,
@@ -509,9 +509,12 @@ impl CommandWorker {
 
     /// Fails if the servers have refused the worker for too long.
     fn on_refusal(&mut self, error: &ClientError) -> Result<(), WorkerError> {
-        let patience =
-            access::patience(error, self.client.access_token().as_ref(), self.attempts.len());
-        if self.refusals.have_lasted(patience, Instant::now()) {
+        let timeout = access::refusal_timeout(
+            error,
+            self.client.access_token().as_ref(),
+            self.attempts.len(),
+        );
+        if self.refusals.have_lasted(timeout, Instant::now()) {
             return Err(WorkerError::Refused(error.clone()));
         }
         Ok(())
@@ -523,10 +526,10 @@ impl CommandWorker {
         self.settle_by.send_replace(Some(Instant::now() + SHUTDOWN_GRACE));
     }
 
-    /// Claims no more jobs, and lets running commands continue for `patience`. Withdraws the claim in flight and
+    /// Claims no more jobs, and lets running commands continue for `timeout`. Withdraws the claim in flight and
     /// releases the jobs that it was granted, so that they don't wait until their leases end.
-    fn drain(&mut self, patience: Duration) {
-        let stop_by = Instant::now() + patience;
+    fn drain(&mut self, timeout: Duration) {
+        let stop_by = Instant::now() + timeout;
         for (time, by) in
             [(&self.stop_by, stop_by), (&self.settle_by, stop_by + FINAL_REPORT_GRACE)]
         {
@@ -558,7 +561,7 @@ impl CommandWorker {
         };
         // Runs in its own task, so that the worker still handles its running commands.
         self.releasing.spawn(async move {
-            drop(timeout(GIVE_BACK_PATIENCE, release).await);
+            drop(timeout(GIVE_BACK_TIMEOUT, release).await);
         });
     }
 }

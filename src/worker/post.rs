@@ -138,7 +138,7 @@ impl Endpoint {
     }
 
     /// How long a request waits for its connection.
-    pub(super) fn connect_patience(&self) -> Duration {
+    pub(super) fn connect_timeout(&self) -> Duration {
         self.timeout.min(CONNECT_MAX)
     }
 
@@ -211,9 +211,9 @@ impl Endpoint {
 
     /// Waits until the connection or the reply is overdue, and says which.
     async fn too_late(&self, parcel: &TakeOnceBody) -> String {
-        let patience = self.connect_patience();
-        if timeout(patience, parcel.taken.notified()).await.is_err() {
-            return format!("timeout: no connection within {patience:?}");
+        let time_limit = self.connect_timeout();
+        if timeout(time_limit, parcel.taken.notified()).await.is_err() {
+            return format!("timeout: no connection within {time_limit:?}");
         }
         sleep(self.timeout).await;
         format!("timeout: no complete reply within {:?}", self.timeout)

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::harness::{PATIENCE, Server, User, finish, signal, two_ports, until};
+use crate::harness::{Server, TIMEOUT, User, finish, signal, two_ports, until};
 
 #[test]
 fn a_server_that_wants_access_tokens_is_used_with_one() {
@@ -15,11 +15,11 @@ fn a_server_that_wants_access_tokens_is_used_with_one() {
     let words = ["serve", "--data-dir", &data, "--listen", &listen, "--access-file", &access];
     let server = Server::spawn(&user, port, &words);
     user.set("QUEUE_ADDR", &server.address);
-    assert!(until(PATIENCE, || user.queue(&["leader"]).code == Some(6)), "it asks for a token");
+    assert!(until(TIMEOUT, || user.queue(&["leader"]).code == Some(6)), "it asks for a token");
     assert!(user.queue(&["add"]).complaint(6).contains("access token"));
 
     user.set("QUEUE_ACCESS_TOKEN_FILE", &token);
-    assert!(until(PATIENCE, || user.queue(&["leader"]).code == Some(0)));
+    assert!(until(TIMEOUT, || user.queue(&["leader"]).code == Some(0)));
     user.queue(&["add", "--id", "j"]).with_code(0);
     assert!(user.queue(&["purge", "default"]).complaint(6).contains("for `admin`"));
     // The command of a worker finds the same variable. It may be faster than the worker's report that the job runs.
@@ -29,7 +29,7 @@ fn a_server_that_wants_access_tokens_is_used_with_one() {
     let worker = ["worker", "--", "sh", "-c", command, program];
     let worker = user.command(&worker).spawn().unwrap();
     let is_done = || user.queue(&["get", "j"]).with_code(0).contains("completed");
-    assert!(until(PATIENCE, is_done), "{:?}", user.queue(&["get", "j", "-o", "json"]));
+    assert!(until(TIMEOUT, is_done), "{:?}", user.queue(&["get", "j", "-o", "json"]));
     signal(&worker, Signal::TERM);
     assert!(finish(worker).with_code(0).contains("running"), "it saw its own job");
 
@@ -95,7 +95,7 @@ fn a_worker_works_with_a_token_for_claims() {
     let worker = ["worker", "--access-token-file", &file, "--", "true"];
     let worker = user.command(&worker).spawn().unwrap();
     let is_done = || user.queue(&["get", "j"]).with_code(0).contains("completed");
-    assert!(until(PATIENCE, is_done), "{:?}", user.queue(&["get", "j", "-o", "json"]));
+    assert!(until(TIMEOUT, is_done), "{:?}", user.queue(&["get", "j", "-o", "json"]));
     signal(&worker, Signal::TERM);
     finish(worker).with_code(0);
 }

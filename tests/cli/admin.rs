@@ -90,7 +90,7 @@ fn the_log_and_the_hold_change_while_the_node_runs_and_nothing_else_does() {
     // A thread of its own writes the log.
     let says_so =
         || server.log(&user).strip_prefix(&quiet).unwrap().contains("settings were changed");
-    assert!(crate::harness::until(crate::harness::PATIENCE, says_so), "at its new level");
+    assert!(crate::harness::until(crate::harness::TIMEOUT, says_so), "at its new level");
     assert!(!quiet.contains("settings were changed"), "and it did not at `error`: {quiet}");
 }
 
@@ -105,7 +105,7 @@ fn a_request_is_held_for_the_new_time_and_no_longer() {
     let words = [&words[..], &["--bootstrap-expect", "3", "--join", &others]].concat();
     let server = Server::spawn(&user, port, &words);
     let is_up = || TcpStream::connect(("127.0.0.1", port)).is_ok();
-    assert!(crate::harness::until(crate::harness::PATIENCE, is_up), "{}", server.log(&user));
+    assert!(crate::harness::until(crate::harness::TIMEOUT, is_up), "{}", server.log(&user));
     let (status, _) = ask(&server, "POST", "/admin/config", r#"{"hold_ms": 1}"#);
     assert_eq!(status, 200);
     let asked_at = std::time::Instant::now();

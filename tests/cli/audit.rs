@@ -1,6 +1,6 @@
 //! `queue audit`.
 
-use crate::harness::{PATIENCE, Server, User, until};
+use crate::harness::{Server, TIMEOUT, User, until};
 
 /// api 4.audit
 #[test]
@@ -14,7 +14,7 @@ fn the_audit_shows_who_changed_what() {
     let token = user.write("token", &secret);
     user.queue(&["purge", "mail", "--access-token-file", &token]).with_code(0);
     let audit = |words: &[&str]| user.queue(&[&["audit"], words].concat()).with_code(0);
-    assert!(until(PATIENCE, || audit(&[]).lines().count() == 3), "{}", audit(&[]));
+    assert!(until(TIMEOUT, || audit(&[]).lines().count() == 3), "{}", audit(&[]));
     let calls = audit(&[]);
     let calls: Vec<&str> = calls.lines().map(|line| line.split_once(' ').unwrap().1).collect();
     let expected = [

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use rustix::process::Signal;
 
-use crate::harness::{PATIENCE, Server, User, finish, signal, until};
+use crate::harness::{Server, TIMEOUT, User, finish, signal, until};
 
 /// A server with some jobs.
 fn served(user: &User) -> Server {
@@ -134,7 +134,7 @@ fn two_backups_to_the_same_file_at_once_do_not_mix() {
     let (go_on, is_to_go_on) = mpsc::channel();
     let address = canned_in_two(other[..2048].to_vec(), is_to_go_on, other[2048..].to_vec());
     let slow = user.command(&["backup", &name, "--addr", &address]).spawn().unwrap();
-    assert!(until(PATIENCE, || partials(&user) == 1));
+    assert!(until(TIMEOUT, || partials(&user) == 1));
     user.queue(&["backup", &name, "--addr", &server.address]).with_code(0);
     let whole = fs::read(&file).unwrap();
     go_on.send(()).unwrap();
@@ -150,7 +150,7 @@ fn a_backup_that_is_told_to_end_leaves_nothing() {
     let (_go_on, is_to_go_on) = mpsc::channel();
     let address = canned_in_two(chunked(b"QUEUEBAK", false), is_to_go_on, vec![]);
     let running = user.command(&["backup", &name, "--addr", &address]).spawn().unwrap();
-    assert!(until(PATIENCE, || partials(&user) == 1));
+    assert!(until(TIMEOUT, || partials(&user) == 1));
     signal(&running, Signal::TERM);
     finish(running).complaint(130);
     assert_eq!(partials(&user), 0);

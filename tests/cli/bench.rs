@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, Server, User, finish, signal, until};
+use crate::harness::{Server, TIMEOUT, User, finish, signal, until};
 
 /// api 4.bench
 ///
@@ -46,7 +46,7 @@ fn a_bench_that_is_told_to_end_removes_its_queue() {
     let queues = || user.queue(&["queues"]).with_code(0);
     for signal_sent in [Signal::INT, Signal::TERM] {
         let bench = user.command(&["bench", "--duration", "1h"]).spawn().unwrap();
-        assert!(until(PATIENCE, || !queues().is_empty()), "it has a queue");
+        assert!(until(TIMEOUT, || !queues().is_empty()), "it has a queue");
         signal(&bench, signal_sent);
         finish(bench).with_code(130);
         assert_eq!(queues(), "");

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::{
     closed::ClosedServer,
-    harness::{PATIENCE, Server, User, finish, two_ports, until},
+    harness::{Server, TIMEOUT, User, finish, two_ports, until},
 };
 
 /// A user whose commands find an open server.
@@ -181,7 +181,7 @@ fn a_node_without_a_leader_is_passed_over_for_one_that_knows() {
     let alone = Server::spawn(&user, port, &[&words[..], &expects].concat());
     let asked = ["status", "--addr", &alone.address];
     let mut said = String::new();
-    assert!(until(PATIENCE, || {
+    assert!(until(TIMEOUT, || {
         let status = user.queue(&asked);
         said = status.stdout;
         status.code == Some(0)

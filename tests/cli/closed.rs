@@ -5,7 +5,7 @@ use std::{fs, process::Command, thread};
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{PATIENCE, Server, User, finish, two_ports, until},
+    harness::{Server, TIMEOUT, User, finish, two_ports, until},
     worker::WorkerProcess,
 };
 
@@ -64,7 +64,7 @@ impl ClosedServer {
     #[track_caller]
     pub(crate) fn job_when(&self, id: &str, states: &[&str]) -> Value {
         let mut job = Value::Null;
-        let is_so = until(PATIENCE, || {
+        let is_so = until(TIMEOUT, || {
             job =
                 serde_json::from_str(&self.operator.queue(&["get", id, "-o", "json"]).with_code(0))
                     .unwrap();

@@ -8,7 +8,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, Server, User, finish, signal, two_ports, until};
+use crate::harness::{Server, TIMEOUT, User, finish, signal, two_ports, until};
 
 /// The status of an answer over a fresh connection; 0 when there is none.
 fn status(port: u16, path: &str, headers: &str) -> u16 {
@@ -59,7 +59,7 @@ fn a_directory_keeps_its_node_when_the_host_gets_another_name() {
         server.await_leader(&user);
         let job = user.queue(&["get", "mine", "--addr", &server.address]).with_code(0);
         assert_eq!(job, "mine pending");
-        assert!(until(PATIENCE, || server.log(&user).contains(&origin)), "{}", server.log(&user));
+        assert!(until(TIMEOUT, || server.log(&user).contains(&origin)), "{}", server.log(&user));
         assert_eq!(server.terminate(), Some(0));
     }
 }
@@ -94,7 +94,7 @@ fn a_value_from_a_secret_has_no_line_end() {
     let words = ["serve", "--listen", &port.to_string(), "--access-file", &access];
     let server = Server::spawn(&user, port, &words);
     let token = "Host: localhost\r\nAuthorization: Bearer 0123456789abcdef\r\n";
-    assert!(until(PATIENCE, || status(port, "/work/status", token) == 200));
+    assert!(until(TIMEOUT, || status(port, "/work/status", token) == 200));
     assert_eq!(server.terminate(), Some(0));
 }
 
@@ -113,7 +113,7 @@ fn a_node_behind_a_proxy_answers_to_the_names_that_it_was_given() {
         let server = Server::spawn(&user, port, &words);
         server.await_leader(&user);
         // A node leads a moment before it is ready.
-        assert!(until(PATIENCE, || status(port, "/ready", "Host: localhost\r\n") == 200));
+        assert!(until(TIMEOUT, || status(port, "/ready", "Host: localhost\r\n") == 200));
         assert_eq!(status(port, "/ready", through_proxy), answer);
         assert_eq!(status(port, "/ready", "Host: evil.example\r\n"), 403);
         assert_eq!(status(port, "/admin/config", through_proxy), 403);
@@ -134,9 +134,9 @@ fn a_node_that_leaves_serves_until_balancers_know() {
     let words = ["serve", "--data-dir", &data, "--listen", &listen, "--leave-ms", "10m"];
     let node = user.command(&words).spawn().unwrap();
     let host = "Host: localhost\r\n";
-    assert!(until(PATIENCE, || status(port, "/ready", host) == 200));
+    assert!(until(TIMEOUT, || status(port, "/ready", host) == 200));
     signal(&node, Signal::TERM);
-    assert!(until(PATIENCE, || status(port, "/ready", host) == 503));
+    assert!(until(TIMEOUT, || status(port, "/ready", host) == 503));
     let address = format!("http://127.0.0.1:{port}");
     for job in ["a", "b", "c"] {
         user.queue(&["add", "--id", job, "--addr", &address]).with_code(0);

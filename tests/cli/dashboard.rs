@@ -10,7 +10,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, Server, User, finish, signal, two_ports, until};
+use crate::harness::{Server, TIMEOUT, User, finish, signal, two_ports, until};
 
 /// A server with a cluster key that requires tokens, and `queue dashboard` with a token.
 struct DashboardFixture {
@@ -38,7 +38,7 @@ impl DashboardFixture {
             Server::spawn(&user, port, &[&words[..], &["--cluster-key-file", &key]].concat());
         user.set("QUEUE_ADDR", &server.address);
         user.set("QUEUE_CLUSTER_KEY_FILE", &key);
-        assert!(until(PATIENCE, || user.queue(&["leader"]).code == Some(0)));
+        assert!(until(TIMEOUT, || user.queue(&["leader"]).code == Some(0)));
         let token = user.queue(&["token", "create", "reader", "--scope", scope]).with_code(0);
         let token = user.write("token", &token);
         Self::of(user, server, &["--access-token-file", &token])
@@ -78,7 +78,7 @@ impl DashboardFixture {
 
     fn open(&self, first: &str, host: &str, headers: &str) -> TcpStream {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let request =
             format!("{first} HTTP/1.1\r\nHost: {host}\r\n{headers}Connection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).unwrap();
@@ -205,13 +205,13 @@ fn the_page_changes_what_its_token_allows() {
 /// Reads the head of the next request.
 fn next_request(listener: &TcpListener) -> (TcpStream, String) {
     let mut accepted = None;
-    assert!(until(PATIENCE, || {
+    assert!(until(TIMEOUT, || {
         accepted = listener.accept().ok();
         accepted.is_some()
     }));
     let (stream, _) = accepted.unwrap();
     stream.set_nonblocking(false).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let lines = BufReader::new(&stream).lines().map(Result::unwrap);
     let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
     (stream, head.join("\n"))
@@ -236,7 +236,7 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
         }
         has_mark
     };
-    assert!(until(PATIENCE, is_at_first), "it asks the first server first");
+    assert!(until(TIMEOUT, is_at_first), "it asks the first server first");
     drop(first);
     let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
     listener.set_nonblocking(true).unwrap();
@@ -297,7 +297,7 @@ fn silent_connections_are_bounded() {
     waiting.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
     assert!(waiting.read(&mut [0]).is_err(), "no place is free");
     drop(silent);
-    waiting.set_read_timeout(Some(PATIENCE)).unwrap();
+    waiting.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut answer = String::new();
     waiting.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");

@@ -10,7 +10,7 @@ use serde_json::Value;
 use test_support::free_ports;
 
 use crate::{
-    harness::{PATIENCE, User, finish, has_ended, signal, until},
+    harness::{TIMEOUT, User, finish, has_ended, signal, until},
     terminal::Terminal,
 };
 
@@ -78,7 +78,7 @@ fn no_node_outlives_a_dev_that_was_killed() {
     let (mut dev, said) = start(&user, &port());
     dev.kill().unwrap();
     dev.wait().unwrap();
-    assert!(until(PATIENCE, || ids(&said).iter().all(|id| has_ended(id))));
+    assert!(until(TIMEOUT, || ids(&said).iter().all(|id| has_ended(id))));
 }
 
 /// Situation: somebody at a terminal gives three nodes work and kills the leader. Claim: another one leads, no call

@@ -9,7 +9,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, Server, User, signal, two_ports, until};
+use crate::harness::{Server, TIMEOUT, User, signal, two_ports, until};
 
 /// A `queue events` under way.
 struct EventsProcess {
@@ -26,7 +26,7 @@ impl EventsProcess {
     fn start_at(user: &User, server: &Server, addresses: &str, words: &[&str]) -> Self {
         let words = [&["events", "--addr", addresses], words].concat();
         let listening = Self::spawn(user, &words);
-        assert!(until(PATIENCE, || listeners(server) == 1), "nobody listens");
+        assert!(until(TIMEOUT, || listeners(server) == 1), "nobody listens");
         listening
     }
 
@@ -45,13 +45,13 @@ impl EventsProcess {
     }
 
     fn line(&self) -> String {
-        self.lines.recv_timeout(PATIENCE).expect("a line in time")
+        self.lines.recv_timeout(TIMEOUT).expect("a line in time")
     }
 
     /// Its exit code and stderr, once it has ended.
     fn ended(mut self) -> (Option<i32>, String) {
         let mut status = None;
-        until(PATIENCE, || {
+        until(TIMEOUT, || {
             status = self.child.try_wait().unwrap();
             status.is_some()
         });
@@ -102,7 +102,7 @@ fn events_prints_a_line_for_each_and_ends_after_as_many_as_were_asked_for() {
     user.queue(&["cancel", "b", "--addr", &server.address]).with_code(0);
     assert!(plain.line().contains(" job_cancelled b "));
     assert_eq!(plain.ended(), (Some(0), String::new()));
-    assert!(until(PATIENCE, || listeners(&server) == 0), "it gives its place up");
+    assert!(until(TIMEOUT, || listeners(&server) == 0), "it gives its place up");
 
     let json = EventsProcess::start(&user, &server, &["-o", "jsonl"]);
     add("c", "mail");

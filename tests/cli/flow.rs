@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{PATIENCE, Server, User, finish, until};
+use crate::harness::{Server, TIMEOUT, User, finish, until};
 
 fn with_server(mut user: User) -> (User, Server) {
     let server = Server::start(&user, &user.path("data"));
@@ -75,7 +75,7 @@ fn waiting_follows_the_other_job(user: &User, server: &Server) {
     let adds = || server.metric("queue_http_requests_total", r#"{method="POST",route="/work/add""#);
     let before = adds();
     let waiting = user.command(&words("add waits --unique k --id second --wait")).spawn().unwrap();
-    assert!(until(PATIENCE, || adds() > before));
+    assert!(until(TIMEOUT, || adds() > before));
     run(user, &format!("complete {held}"));
     assert_eq!(finish(waiting).with_code(0), "first completed");
 }

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use test_support::{free_ports, poll};
 
 /// Longer than anything here takes on a machine that does something else besides.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a finished command said.
 #[derive(Debug)]
@@ -107,7 +107,7 @@ impl User {
 pub(crate) fn finish(mut child: Child) -> CommandOutput {
     let stdout = child.stdout.take().map(read_aside);
     let stderr = child.stderr.take().map(read_aside);
-    let status = poll(PATIENCE, || child.try_wait().unwrap());
+    let status = poll(TIMEOUT, || child.try_wait().unwrap());
     if status.is_none() {
         child.kill().unwrap();
         child.wait().unwrap();
@@ -196,7 +196,7 @@ impl Server {
     #[track_caller]
     pub(crate) fn await_leader(&self, user: &User) {
         let words = ["leader", "--addr", &self.address];
-        let is_there = until(PATIENCE, || user.queue(&words).code == Some(0));
+        let is_there = until(TIMEOUT, || user.queue(&words).code == Some(0));
         assert!(is_there, "no leader: {}", self.log(user));
     }
 
@@ -227,7 +227,7 @@ impl Server {
     #[track_caller]
     pub(crate) fn ended(mut self) -> Option<i32> {
         let mut child = self.child.take().unwrap();
-        let status = poll(PATIENCE, || child.try_wait().unwrap());
+        let status = poll(TIMEOUT, || child.try_wait().unwrap());
         if status.is_none() {
             child.kill().unwrap();
             child.wait().unwrap();

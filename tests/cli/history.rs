@@ -8,7 +8,7 @@ use quorate::{
     queue::{Add, Cancel, ClockMs, Command, Entry, JobId, Limits, NewJob, Stamp, State, WallMs},
 };
 
-use crate::harness::{PATIENCE, Server, User, until};
+use crate::harness::{Server, TIMEOUT, User, until};
 
 /// Puts cancelled jobs into the archive of a node that does not run, as if it had lived for an hour.
 fn fill_archive(data_dir: &Path, ids: &[&str]) {
@@ -32,7 +32,7 @@ fn fill_archive(data_dir: &Path, ids: &[&str]) {
     });
     archive.offer(departed.into_iter().map(RemovedJob::from).collect());
     archive.start();
-    assert!(archive.close(PATIENCE));
+    assert!(archive.close(TIMEOUT));
     assert_eq!(archive.status().written, ids.len() as u64);
 }
 
@@ -40,7 +40,7 @@ fn fill_archive(data_dir: &Path, ids: &[&str]) {
 fn history(user: &User, server: &Server) -> String {
     let mut shown = String::new();
     let words = ["history", "--addr", &server.address];
-    let is_open = until(PATIENCE, || {
+    let is_open = until(TIMEOUT, || {
         let said = user.queue(&words);
         shown.clone_from(&said.stdout);
         said.code == Some(0) && said.stderr.is_empty()
@@ -91,7 +91,7 @@ fn a_damaged_archive_costs_a_killed_node_its_history_and_nothing_else() {
     let server = Server::start(&user, &data_dir);
     assert_eq!(history(&user, &server), "");
     // A thread of its own writes the log.
-    assert!(until(PATIENCE, || server.log(&user).contains("is damaged")), "{}", server.log(&user));
+    assert!(until(TIMEOUT, || server.log(&user).contains("is damaged")), "{}", server.log(&user));
     let log = server.log(&user);
     let lines = log.lines().filter(|line| line.contains("archive of finished jobs"));
     let warnings: Vec<_> = lines.filter(|line| line.contains("WARN")).collect();

@@ -6,7 +6,7 @@ use flate2::{Compression, write::GzEncoder};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{PATIENCE, Server, User, finish, signal, until};
+use crate::harness::{Server, TIMEOUT, User, finish, signal, until};
 
 fn user_and_server() -> (User, Server) {
     let mut user = User::new();
@@ -84,7 +84,7 @@ fn an_interrupted_import_says_how_far_it_came() {
     let mut stdin = child.stdin.take().unwrap();
     stdin.write_all(lines(1000).as_bytes()).unwrap();
     let last = ["get", "imp-1000"];
-    assert!(until(PATIENCE, || user.queue(&last).code == Some(0)));
+    assert!(until(TIMEOUT, || user.queue(&last).code == Some(0)));
     signal(&child, Signal::INT);
     let error: Value = serde_json::from_str(&finish(child).complaint(130)).unwrap();
     assert_eq!(

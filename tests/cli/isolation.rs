@@ -18,7 +18,7 @@ use self::{
     calls::{Call, Tenant, World},
     site::Fixture,
 };
-use crate::harness::{PATIENCE, until};
+use crate::harness::{TIMEOUT, until};
 
 const SEEDS: u64 = 4;
 const CALLS: usize = 250;
@@ -123,7 +123,7 @@ fn a_schedule_loses_no_run() {
     }
     for name in ["by-tag", "by-id"] {
         let path = format!("/work/count?queue=b&tag=schedule:{name}");
-        assert!(until(PATIENCE, || b.get(&path)["count"].as_u64() > Some(0)), "{name} has no job");
+        assert!(until(TIMEOUT, || b.get(&path)["count"].as_u64() > Some(0)), "{name} has no job");
     }
 }
 
@@ -150,7 +150,7 @@ fn a_worker_neither_hears_nor_ends_its_namesake() {
             "/work/heartbeat",
             &json!({"node_id": "w", "items": [item], "wait_ms": 25_000}),
         );
-        assert!(until(PATIENCE, || a.get("/work/get/a-1")["progress"] == progress));
+        assert!(until(TIMEOUT, || a.get("/work/get/a-1")["progress"] == progress));
         waiting
     };
     let mut waiting = wait("listens");
@@ -161,7 +161,7 @@ fn a_worker_neither_hears_nor_ends_its_namesake() {
     b.post("/workers/w/resume", &json!({}));
 
     drop(wait("hangs up"));
-    assert!(until(PATIENCE, || b.get("/work/get/a-1")["state"] == "pending"));
+    assert!(until(TIMEOUT, || b.get("/work/get/a-1")["state"] == "pending"));
     assert_eq!(b.get("/work/get/b-1")["state"], "claimed");
 }
 
@@ -219,7 +219,7 @@ fn a_tombstone_belongs_to_the_side_of_its_job() {
     });
     site.restart(&["--disk-reserve-bytes", &(1_u64 << 40).to_string()]);
     let mut all = site.connect("all");
-    assert!(until(PATIENCE, || all.get("/work/get/b")["tombstone"] == true));
+    assert!(until(TIMEOUT, || all.get("/work/get/b")["tombstone"] == true));
     site.restart(&[]);
     let mut a = site.connect("a");
     assert_eq!(a.get("/work/get/a")["state"], "completed");

@@ -8,7 +8,7 @@ use std::{
 
 use rustix::fs::OFlags;
 
-use crate::harness::{PATIENCE, Server, User, two_ports, until};
+use crate::harness::{Server, TIMEOUT, User, two_ports, until};
 
 /// Starts a server that has much to log, with its log there.
 fn serve(user: &User, stderr: PipeWriter) -> Server {
@@ -18,7 +18,7 @@ fn serve(user: &User, stderr: PipeWriter) -> Server {
         ["serve", "--listen", &listen, "--data-dir", &data, "--node-id", "n1", "--log", "trace"];
     let server = Server::spawn_into(user, port, &words, stderr);
     let asked = || user.queue(&["leader", "--addr", &server.address]).code == Some(0);
-    assert!(until(PATIENCE, asked), "it leads");
+    assert!(until(TIMEOUT, asked), "it leads");
     server
 }
 

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use serde_json::Value;
 
 use crate::{
-    harness::{PATIENCE, Server, User, finish, until},
+    harness::{Server, TIMEOUT, User, finish, until},
     worker::WorkerProcess,
 };
 
@@ -37,7 +37,7 @@ fn after_a_bad_night() -> (User, Server) {
     let child = user.command(&words).stderr(Stdio::null()).spawn().unwrap();
     let worker = WorkerProcess { child: Some(child) };
     let failed = || user.queue(&["count", "mail", "--state", "failed"]).with_code(0) == "200";
-    assert!(until(PATIENCE, failed), "all have failed");
+    assert!(until(TIMEOUT, failed), "all have failed");
     worker.terminate().with_code(0);
     (user, server)
 }
@@ -127,7 +127,7 @@ fn the_output_of_a_command_is_followed_while_it_runs() {
     let has_both =
         |text: &str| ["one", "two"].iter().all(|line| text.lines().any(|it| it == *line));
     let is_there = || has_both(&user.queue(&["logs", "a"]).stdout);
-    assert!(until(PATIENCE, is_there), "it is in the job while the command runs");
+    assert!(until(TIMEOUT, is_there), "it is in the job while the command runs");
     user.write("seen", "");
     let printed = finish(follower).with_code(0);
     assert!(has_both(&printed) && printed.ends_with("three"), "{printed}");

@@ -4,7 +4,7 @@ use std::{net::UdpSocket, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::harness::{PATIENCE, Server, User, two_ports, until};
+use crate::harness::{Server, TIMEOUT, User, two_ports, until};
 
 /// A user whose commands find the server.
 fn user_and_server() -> (User, Server) {
@@ -29,7 +29,7 @@ fn refusal(user: &User, words: &[&str]) -> String {
 #[test]
 fn members_shows_the_node_itself_in_every_format() {
     let (user, _server) = user_and_server();
-    let shown = until(PATIENCE, || user.queue(&["members"]).with_code(0).ends_with(" alive voter"));
+    let shown = until(TIMEOUT, || user.queue(&["members"]).with_code(0).ends_with(" alive voter"));
     assert!(shown, "{:?}", user.queue(&["members"]));
     let answer: Value =
         serde_json::from_str(&user.queue(&["members", "-o", "json"]).with_code(0)).unwrap();
@@ -55,7 +55,7 @@ fn a_node_that_joins_waits_to_be_taken_in_and_is_seen_as_fresh() {
         ["serve", "--node-id", "n2", "--listen", &listen, "--data-dir", &data, "--join", &peer];
     let joining = Server::spawn(&user, port, &words);
     for address in [&server.address, &joining.address] {
-        let shown = until(PATIENCE, || {
+        let shown = until(TIMEOUT, || {
             let said = user.queue(&["members", "--addr", address]).stdout;
             said.lines().collect::<Vec<_>>() == ["n1 alive voter", "n2 alive fresh"]
         });

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, Server, User, until};
+use crate::harness::{Server, TIMEOUT, User, until};
 
 /// A user whose commands find the server.
 fn user_and_server() -> (User, Server) {
@@ -274,7 +274,7 @@ fn a_reader_that_goes_away_stops_no_retry() {
     let mut child = user.command(&words).spawn().unwrap();
     drop(child.stdout.take());
     let retried = || json(&user, &["queues", "mail"])["by_status"]["pending"] == 2100;
-    assert!(until(PATIENCE, retried));
+    assert!(until(TIMEOUT, retried));
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::harness::{CommandOutput, PATIENCE, Server, User, finish, until};
+use crate::harness::{CommandOutput, Server, TIMEOUT, User, finish, until};
 
 /// A user whose commands find the server, and one job, `j`.
 fn user_and_server() -> (User, Server) {
@@ -144,7 +144,7 @@ fn every_format_is_taken_by_every_verb() {
         let listening =
             user.command(&["events", "--types", "job_added", "--limit", "1", "-o", format]);
         let listening = { listening }.spawn().unwrap();
-        let is_heard = until(PATIENCE, || server.metric("queue_event_listeners", " ") == 1);
+        let is_heard = until(TIMEOUT, || server.metric("queue_event_listeners", " ") == 1);
         assert!(is_heard, "nobody listens");
         ask(&["add", format, "--id", format, "--max-attempts", "9"]);
         is_in_form(format, &["events"], &finish(listening).with_code(0));
@@ -191,7 +191,7 @@ fn every_format_is_taken_by_every_verb() {
         let (id, token) = dead.split_once(' ').unwrap();
         user.queue(&["fail", id, "--token", token, "--error", "boom"]).with_code(0);
         ask(&["errors"]);
-        let is_kept = until(PATIENCE, || !user.queue(&["history"]).with_code(0).is_empty());
+        let is_kept = until(TIMEOUT, || !user.queue(&["history"]).with_code(0).is_empty());
         assert!(is_kept, "the archive has it");
         let key = user.write("servers.key", &"5e".repeat(32));
         let copy = user.path(&format!("{format}.backup")).display().to_string();

@@ -21,7 +21,7 @@ use self::receiver::{Receiver, Reply, Request, bytes};
 use crate::{
     clients::user_and_server,
     closed::ClosedServer,
-    harness::{PATIENCE, User, signal, two_ports, until},
+    harness::{TIMEOUT, User, signal, two_ports, until},
     worker::WorkerProcess,
 };
 
@@ -42,7 +42,7 @@ fn worker(user: &User, url: &str, words: &[&str]) -> WorkerProcess {
 #[track_caller]
 fn says(user: &User, what: &str) -> String {
     let said = || fs::read_to_string(user.path("worker.log")).unwrap();
-    assert!(until(PATIENCE, || said().contains(what)), "not said: {what}: {}", said());
+    assert!(until(TIMEOUT, || said().contains(what)), "not said: {what}: {}", said());
     said()
 }
 
@@ -275,7 +275,7 @@ fn connections_are_kept_and_a_closed_one_costs_no_attempt() {
     }
     let jobs = user.write("jobs.ndjson", &"{\"payload\": 1}\n".repeat(20));
     user.queue(&["add", "--file", &jobs]).with_code(0);
-    assert!(until(PATIENCE, || receiver.requests().len() == 24));
+    assert!(until(TIMEOUT, || receiver.requests().len() == 24));
     let last = receiver.requests().pop().unwrap();
     assert!(last.connection < 14, "{} connections", last.connection);
     // The worker closes an idle connection before a web server would.
@@ -287,7 +287,7 @@ fn a_cancelled_job_and_a_second_signal_drop_the_request() {
     let (user, _server, receiver, worker) = site(|_| Reply::silence(), &["--post-timeout", "1h"]);
     add(&user, "a", &[]);
     let request = &receiver.requests_for("a")[0];
-    assert!(until(PATIENCE, || get(&user, "a")["state"] == "running"));
+    assert!(until(TIMEOUT, || get(&user, "a")["state"] == "running"));
     user.queue(&["cancel", "a"]).with_code(0);
     receiver.until_closed(request);
     says(&user, "job a was cancelled; its request was dropped");

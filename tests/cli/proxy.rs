@@ -17,7 +17,7 @@ use rustix::process::Signal;
 
 use crate::{
     closed::{ClosedServer, worker},
-    harness::{PATIENCE, User, signal, two_ports, until},
+    harness::{TIMEOUT, User, signal, two_ports, until},
 };
 
 /// nginx with this server block. Ends with the test.
@@ -42,7 +42,7 @@ impl Nginx {
         let nginx = Self(command.spawn().unwrap());
         let is_up = || TcpStream::connect(("127.0.0.1", port)).is_ok();
         let log = || fs::read_to_string(folder.join("error.log"));
-        assert!(until(PATIENCE, is_up), "{:?}", log());
+        assert!(until(TIMEOUT, is_up), "{:?}", log());
         nginx
     }
 }
@@ -104,7 +104,7 @@ fn workers_behind_nginx_keep_long_jobs_through_a_restart() {
     );
     let options = Options {
         addresses: vec![address.parse().unwrap()],
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
         patience: Options::DEFAULT_PATIENCE,
         access_token: Some(AccessToken::parse(&closed.token).unwrap()),
     };

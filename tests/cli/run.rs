@@ -10,7 +10,7 @@ use std::{
 
 use rustix::process::Signal;
 
-use crate::harness::{PATIENCE, Server, User, finish, has_ended, signal, until};
+use crate::harness::{Server, TIMEOUT, User, finish, has_ended, signal, until};
 
 /// api 4.run.server, 4.run.output
 #[test]
@@ -87,13 +87,13 @@ fn ends_with_all_that_it_started(by: Signal) {
         mark.display()
     );
     let running = user.command(&["run", "--", "sh", "-c", &script]).spawn().unwrap();
-    assert!(until(PATIENCE, || mark.exists()));
+    assert!(until(TIMEOUT, || mark.exists()));
     let said = std::fs::read_to_string(&mark).unwrap();
     let (id, grandchild) = said.trim().split_once(' ').unwrap();
     signal(&running, by);
     // It ends only when the pipe is closed, which the grandchild holds too.
     assert_eq!(finish(running).code, Some(130));
-    assert!(until(PATIENCE, || has_ended(grandchild)));
+    assert!(until(TIMEOUT, || has_ended(grandchild)));
     assert_eq!(user.queue(&["get", id]).with_code(0), format!("{id} failed"));
 }
 
@@ -110,7 +110,7 @@ fn an_interrupted_command_keeps_its_lease_while_it_cleans_up() {
     );
     let words = ["run", "--lease", "3s", "--", "sh", "-c", &script];
     let running = user.command(&words).spawn().unwrap();
-    assert!(until(PATIENCE, || mark.exists()));
+    assert!(until(TIMEOUT, || mark.exists()));
     signal(&running, Signal::INT);
     let said = finish(running);
     assert_eq!(said.code, Some(130), "{}", said.stderr);
@@ -127,7 +127,7 @@ fn a_cancelled_job_ends_its_command() {
         format!("echo $QUEUE_WORK_ID > {}.new; mv {0}.new {0}; exec sleep 600", mark.display());
     let words = ["run", "--lease", "3s", "--", "sh", "-c", &script];
     let running = user.command(&words).spawn().unwrap();
-    assert!(until(PATIENCE, || mark.exists()));
+    assert!(until(TIMEOUT, || mark.exists()));
     let id = std::fs::read_to_string(&mark).unwrap();
     user.queue(&["cancel", id.trim()]).with_code(0);
     let said = finish(running);
@@ -144,7 +144,7 @@ fn a_command_whose_server_is_gone_ends_with_its_lease() {
     let script = format!("touch {}; exec sleep 600", mark.display());
     let words = ["run", "--lease", "3s", "--", "sh", "-c", &script];
     let running = user.command(&words).spawn().unwrap();
-    assert!(until(PATIENCE, || mark.exists()));
+    assert!(until(TIMEOUT, || mark.exists()));
     drop(server);
     let said = finish(running);
     assert_eq!(said.code, Some(4), "{}", said.stderr);
@@ -167,12 +167,12 @@ fn a_job_is_settled_as_soon_as_a_server_is_back() {
     );
     let mut command = user.command(&["run", "--lease", "10m", "--", "sh", "-c", &script]);
     let running = command.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap();
-    assert!(until(PATIENCE, || mark.exists()));
+    assert!(until(TIMEOUT, || mark.exists()));
     let port = server.port;
     drop(server);
     std::fs::write(&go, "").unwrap();
     let said = || std::fs::read_to_string(&log).unwrap();
-    assert!(until(PATIENCE, || said().contains("trying again")), "{}", said());
+    assert!(until(TIMEOUT, || said().contains("trying again")), "{}", said());
     let listen = format!("127.0.0.1:{port}");
     let words = ["serve", "--listen", &listen, "--data-dir", &data, "--node-id", "n1"];
     let _server = Server::spawn(&user, port, &words);
@@ -209,7 +209,7 @@ fn an_interrupt_ends_it_before_its_job_is_claimed() {
     let user = User::new();
     let words = ["run", "--addr", &address, "--timeout", "10m", "--", "touch", "ran"];
     let running = user.command(&words).stdout(Stdio::null()).spawn().unwrap();
-    is_asked.recv_timeout(PATIENCE).unwrap();
+    is_asked.recv_timeout(TIMEOUT).unwrap();
     signal(&running, Signal::INT);
     let said = finish(running);
     assert_eq!((said.code, said.stderr.as_str()), (Some(130), "error: interrupted\n"));

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, Server, User, until};
+use crate::harness::{Server, TIMEOUT, User, until};
 
 #[test]
 fn a_schedule_is_set_shown_run_and_deleted() {
@@ -30,7 +30,7 @@ fn a_schedule_is_set_shown_run_and_deleted() {
     assert_eq!((&job["queue"], &job["tags"]["schedule"]), (&"reports".into(), &"nightly".into()));
     user.queue(&["schedule", "set", "tick", "--every", "1s", "--payload", "{}"]).with_code(0);
     let has_jobs = || user.queue(&["count", "--tag", "schedule=tick"]).with_code(0) != "0";
-    assert!(until(PATIENCE, has_jobs), "its time comes");
+    assert!(until(TIMEOUT, has_jobs), "its time comes");
     assert_eq!(user.queue(&["schedule", "pause", "tick"]).with_code(0), "paused");
     assert_eq!(user.queue(&["schedule", "list"]).with_code(0), "nightly\ntick");
     let table = user.queue(&["schedule", "list", "-o", "table"]).with_code(0);

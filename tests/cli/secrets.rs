@@ -15,7 +15,7 @@ use flate2::{Compression, write::GzEncoder};
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::Value;
 
-use crate::harness::{CommandOutput, PATIENCE, Server, User, finish, two_ports, until};
+use crate::harness::{CommandOutput, Server, TIMEOUT, User, finish, two_ports, until};
 
 /// A user who is the operator of a closed server. The server's settings are in `config.toml`, and its data in `data`.
 fn closed(settings: &str, user: &mut User) -> Server {
@@ -97,7 +97,7 @@ fn status_and_metrics_warn_before_an_outage() {
     };
     let await_trouble = |code: &str, part: &str| {
         let is_there = || troubles().lines().any(|it| it.contains(code) && it.contains(part));
-        assert!(until(PATIENCE, is_there), "{code}, {part}: {}", troubles());
+        assert!(until(TIMEOUT, is_there), "{code}, {part}: {}", troubles());
     };
     assert_eq!(troubles(), "");
     user.queue(&["status", "--access-token-file", &mailer]).with_code(0);
@@ -136,7 +136,7 @@ fn status_and_metrics_warn_before_an_outage() {
         user.write(file, &right);
     }
     user.queue(&["token", "revoke", "mailer"]).with_code(0);
-    assert!(until(PATIENCE, || troubles().is_empty()), "{}", troubles());
+    assert!(until(TIMEOUT, || troubles().is_empty()), "{}", troubles());
 }
 
 // Situation: all that is left of a closed cluster is a compressed backup. Claim: it is restored from a pipe, doesn't start without a

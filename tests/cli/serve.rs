@@ -4,7 +4,7 @@ use std::{net::TcpListener, path::Path};
 
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, Server, User, two_ports, until};
+use crate::harness::{Server, TIMEOUT, User, two_ports, until};
 
 /// The complaint of a `serve` that must not start and must not write.
 #[track_caller]
@@ -24,7 +24,7 @@ fn a_node_tells_systemd_when_it_answers_and_when_it_stops() {
     let mut user = User::new();
     let path = user.path("notify");
     let told = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
-    told.set_read_timeout(Some(PATIENCE)).unwrap();
+    told.set_read_timeout(Some(TIMEOUT)).unwrap();
     let hear = || {
         let mut said = [0; 256];
         let length = told.recv(&mut said).unwrap();
@@ -51,7 +51,7 @@ fn no_flags_is_a_single_voter_that_is_ready_to_use() {
     user.set("QUEUE_ADDR", &server.address);
     user.queue(&["add", "--id", "a"]).with_code(0);
     let greeting = format!("serves http://127.0.0.1:{port}, peers 127.0.0.1:{}", port + 1);
-    assert!(until(PATIENCE, || server.log(&user).contains(&greeting)), "{}", server.log(&user));
+    assert!(until(TIMEOUT, || server.log(&user).contains(&greeting)), "{}", server.log(&user));
     assert!(user.path(".local/share/quorate").is_dir(), "in the user's data folder");
 }
 
@@ -153,7 +153,7 @@ fn a_port_that_was_taken_for_the_other_is_named() {
             let log = second.log(&user);
             log.lines().filter(|line| line.contains(" WARN ") && line.contains(&reason)).count()
         };
-        assert!(until(PATIENCE, || warnings() == 1), "{}", second.log(&user));
+        assert!(until(TIMEOUT, || warnings() == 1), "{}", second.log(&user));
         let status = user.queue(&["status", "--addr", &second.address]).stdout;
         assert!(status.contains(&reason), "{status}");
     }
@@ -161,7 +161,7 @@ fn a_port_that_was_taken_for_the_other_is_named() {
     let said = user.queue(&["status", "--addr", &address, "--timeout", "1s"]);
     assert!(said.code != Some(0), "{said:?}");
     let is_logged = || first.log(&user).contains("it sent HTTP to the port for other servers");
-    assert!(until(PATIENCE, is_logged), "{}", first.log(&user));
+    assert!(until(TIMEOUT, is_logged), "{}", first.log(&user));
 }
 
 /// api 5.fault.nothing-written
@@ -239,7 +239,7 @@ fn one_cluster_file_starts_three_nodes_and_one_may_die() {
     assert_eq!(user.queue(&["add", "--id", "a", "--addr", &all]).with_code(0), "a");
     // A leader that stalls is replaced, and for a moment there is none.
     let mut leader = String::new();
-    let is_known = until(PATIENCE, || {
+    let is_known = until(TIMEOUT, || {
         let said = user.queue(&["leader", "--addr", &all]);
         said.stdout.trim().clone_into(&mut leader);
         said.code == Some(0)
@@ -249,7 +249,7 @@ fn one_cluster_file_starts_three_nodes_and_one_may_die() {
     drop(servers.remove(place - 1));
     // One command, no retry of its caller's: the address that is gone costs a step, the election a wait.
     assert_eq!(user.queue(&["add", "--id", "b", "--addr", &all]).with_code(0), "b");
-    let is_replaced = until(PATIENCE, || {
+    let is_replaced = until(TIMEOUT, || {
         let now = user.queue(&["leader", "--addr", &all]);
         now.code == Some(0) && now.stdout.trim() != leader
     });
@@ -257,7 +257,7 @@ fn one_cluster_file_starts_three_nodes_and_one_may_die() {
     // The log has nothing below the level of warnings.
     for server in &servers {
         let warns = || is_lost(&server.log(&user));
-        assert!(until(PATIENCE, warns), "{}", server.log(&user));
+        assert!(until(TIMEOUT, warns), "{}", server.log(&user));
     }
     assert_eq!(user.queue(&["get", "a", "--addr", &all]).with_code(0), "a pending");
 }

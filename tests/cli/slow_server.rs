@@ -10,7 +10,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, Server, User, finish, signal, until};
+use crate::harness::{Server, TIMEOUT, User, finish, signal, until};
 
 /// What went through a relay.
 #[derive(Default)]
@@ -65,7 +65,7 @@ fn await_heartbeat(client: &TcpStream, record: &Record) -> bool {
     let passed = record.0.lock().unwrap();
     let before = passed.heartbeats;
     let none_yet = |passed: &mut RelayLog| passed.heartbeats == before;
-    drop(record.1.wait_timeout_while(passed, PATIENCE, none_yet).unwrap());
+    drop(record.1.wait_timeout_while(passed, TIMEOUT, none_yet).unwrap());
     client.set_nonblocking(true).unwrap();
     let is_there = client.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
     client.set_nonblocking(false).unwrap();
@@ -103,12 +103,12 @@ fn what_runs_is_kept_while_a_claim_is_called_back() {
     let words = ["worker", "--slots", "2", "--no-gossip", "--addr", &address];
     let words = [&words[..], &["--", "sh", "-c", &script]].concat();
     let worker = user.command(&words).spawn().unwrap();
-    assert!(until(PATIENCE, || started.exists()), "the job runs");
+    assert!(until(TIMEOUT, || started.exists()), "the job runs");
     // From its first heartbeat on it waits in a second claim.
-    assert!(until(PATIENCE, || record.0.lock().unwrap().heartbeats > 0), "it beats");
+    assert!(until(TIMEOUT, || record.0.lock().unwrap().heartbeats > 0), "it beats");
     signal(&worker, Signal::TERM);
     let beat_meanwhile = || record.0.lock().unwrap().beat_meanwhile;
-    assert!(until(PATIENCE, || beat_meanwhile().is_some()), "the claim is called back");
+    assert!(until(TIMEOUT, || beat_meanwhile().is_some()), "the claim is called back");
     assert_eq!(beat_meanwhile(), Some(true), "it stood still while it called its claim back");
     std::fs::write(&go, "").unwrap();
     finish(worker).with_code(0);

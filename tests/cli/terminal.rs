@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use crate::harness::{PATIENCE, User};
+use crate::harness::{TIMEOUT, User};
 
 pub(crate) struct Terminal {
     script: Child,
@@ -42,7 +42,7 @@ impl Terminal {
 
     /// Waits for this text, after the last text or key.
     pub(crate) fn wait_for(&mut self, wanted: &str) {
-        let deadline = std::time::Instant::now() + PATIENCE;
+        let deadline = std::time::Instant::now() + TIMEOUT;
         while !self.unread.contains(wanted) {
             let more = self.output.recv_timeout(deadline - std::time::Instant::now());
             self.unread += &more.unwrap_or_else(|_| panic!("{wanted}: {}", self.unread));

@@ -4,13 +4,13 @@ use serde_json::Value;
 
 use crate::{
     clients::user_and_server,
-    harness::{PATIENCE, User, until},
+    harness::{TIMEOUT, User, until},
     terminal::Terminal,
 };
 
 /// Lets a job of `mail` fail for good with this error, and completes another.
 fn work(user: &User, error: &str) {
-    assert!(until(PATIENCE, || user.queue(&["usage"]).code == Some(0)), "usage is counted");
+    assert!(until(TIMEOUT, || user.queue(&["usage"]).code == Some(0)), "usage is counted");
     for ending in [&["fail", "--error", error][..], &["complete"]] {
         user.queue(&["add", "mail", "--max-attempts", "1"]).with_code(0);
         let claimed = user.queue(&["claim", "--worker", "w"]).with_code(0);
@@ -26,7 +26,7 @@ fn top_has_the_words_of_the_dashboard_and_no_control_characters() {
     assert!(empty.contains("All is well") && empty.contains("queue add"), "{empty}");
     work(&user, "\x1b]0;title\x07no route \x1b[2Jto host");
     let mut status = Value::Null;
-    let has_trouble = until(PATIENCE, || {
+    let has_trouble = until(TIMEOUT, || {
         status = serde_json::from_str(&user.queue(&["top", "-o", "json"]).with_code(0)).unwrap();
         status["troubles"][0].is_object()
     });

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::harness::{PATIENCE, Server, User, finish, signal, until};
+use crate::harness::{Server, TIMEOUT, User, finish, signal, until};
 
 /// A server with a cluster key, its HTTPS address, the file with the certificate of its CA, and a token, which the user
 /// has without its pin.
@@ -39,7 +39,7 @@ fn a_server_is_trusted_by_the_file_of_its_ca() {
     let worker = [&worker[..], &[env!("CARGO_BIN_EXE_queue")]].concat();
     let worker = user.command(&worker).spawn().unwrap();
     let is_done = || user.queue(&["get", "j"]).with_code(0).contains("completed");
-    assert!(until(PATIENCE, is_done), "{:?}", user.queue(&["get", "j", "-o", "json"]));
+    assert!(until(TIMEOUT, is_done), "{:?}", user.queue(&["get", "j", "-o", "json"]));
     signal(&worker, Signal::TERM);
     // The worker reports the start while the command already runs.
     let seen = finish(worker).with_code(0);

@@ -10,7 +10,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{CommandOutput, PATIENCE, Server, User, finish, has_ended, signal, until};
+use crate::harness::{CommandOutput, Server, TIMEOUT, User, finish, has_ended, signal, until};
 
 /// A server with a user, and calls for the tests of workers.
 struct Fixture {
@@ -49,7 +49,7 @@ impl Fixture {
     #[track_caller]
     fn claims_wait(&self, count: u64) {
         let waiting = || self.server.metric("queue_claims_parked", " ");
-        assert!(until(PATIENCE, || waiting() == count), "{} claims wait", waiting());
+        assert!(until(TIMEOUT, || waiting() == count), "{} claims wait", waiting());
     }
 
     /// The number of successful requests for a path.
@@ -66,7 +66,7 @@ impl Fixture {
     #[track_caller]
     fn until(&self, id: &str, state: &str) -> Value {
         let mut job = Value::Null;
-        let is_so = until(PATIENCE, || {
+        let is_so = until(TIMEOUT, || {
             job = self.job(id);
             job["state"] == state
         });
@@ -79,13 +79,13 @@ impl Fixture {
     #[track_caller]
     fn has_output(&self, id: &str) {
         let is_there = || self.job(id)["progress"]["log"].is_string();
-        assert!(until(PATIENCE, is_there), "no output: {}", self.job(id));
+        assert!(until(TIMEOUT, is_there), "no output: {}", self.job(id));
     }
 
     /// Waits for a file that a script writes, and returns its text.
     #[track_caller]
     fn written(&self, name: &str) -> String {
-        assert!(until(PATIENCE, || self.user.path(name).exists()), "nothing wrote {name}");
+        assert!(until(TIMEOUT, || self.user.path(name).exists()), "nothing wrote {name}");
         fs::read_to_string(self.user.path(name)).unwrap().trim().to_owned()
     }
 
@@ -132,7 +132,7 @@ impl Drop for WorkerProcess {
 #[track_caller]
 fn says(path: &Path, what: &str) {
     let said = || fs::read_to_string(path).unwrap();
-    assert!(until(PATIENCE, || said().contains(what)), "not said: {what}: {}", said());
+    assert!(until(TIMEOUT, || said().contains(what)), "not said: {what}: {}", said());
 }
 
 /// api 4.worker.command, 4.worker.result
@@ -193,7 +193,7 @@ fn what_this_machine_cannot_run_is_given_back_and_counts_for_nothing() {
     says(&said, "pyhton");
     for id in ["a", "b"] {
         let is_back = || site.job(id)["attempts"][0]["end"] == "released";
-        assert!(until(PATIENCE, is_back), "{}", site.job(id));
+        assert!(until(TIMEOUT, is_back), "{}", site.job(id));
     }
     worker.terminate().with_code(0);
     for id in ["a", "b"] {
@@ -515,7 +515,7 @@ fn a_worker_that_slept_past_its_lease_ends_its_command_and_goes_on() {
     let token = site.user.queue(&["claim", "--worker", "other", "--lease", "1m"]).with_code(0);
     assert!(!has_ended(&pid), "it sleeps");
     worker.signal(Signal::CONT);
-    assert!(until(PATIENCE, || has_ended(&pid)));
+    assert!(until(TIMEOUT, || has_ended(&pid)));
     let (id, token) = token.split_once(' ').unwrap();
     site.user.queue(&["complete", id, "--token", token]).with_code(0);
     site.add("b", &[]);
@@ -582,7 +582,7 @@ fn a_worker_that_is_told_to_drain_claims_nothing_until_it_is_told_otherwise() {
     site.add("b", &[]);
     // It asks whether it still is to drain, and for no job.
     let has_asked = || site.answered("/work/heartbeat") > beats + 1;
-    assert!(until(PATIENCE, has_asked), "it asks no more");
+    assert!(until(TIMEOUT, has_asked), "it asks no more");
     site.claims_wait(0);
     assert_eq!(site.answered("/work/claim_batch"), claims);
     let b = site.job("b");
@@ -649,7 +649,7 @@ fn a_worker_claims_its_next_job_when_it_ends_a_job() {
         site.add(id, &[]);
     }
     let worker = site.worker(&["--no-gossip"], "true");
-    assert!(until(PATIENCE, || site.answered("/work/complete") == 20));
+    assert!(until(TIMEOUT, || site.answered("/work/complete") == 20));
     site.claims_wait(1);
     assert_eq!(site.answered("/work/claim_batch"), 1, "the claim that waits is not answered yet");
     drop(worker);

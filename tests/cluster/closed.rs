@@ -19,7 +19,7 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, pem::PemObject as _},
 };
 
-use crate::support::{CALL_PATIENCE, Cluster, Timers, read_answer};
+use crate::support::{CALL_TIMEOUT, Cluster, Timers, read_answer};
 
 pub(crate) const QUEUE: &str = env!("CARGO_BIN_EXE_queue");
 /// Each byte of the key with which clusters are founded.
@@ -111,7 +111,7 @@ pub(crate) fn trusting(pem: &str) -> ClientConfig {
 
 pub(crate) fn in_clear(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(CALL_PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(CALL_TIMEOUT)).unwrap();
     stream.set_nodelay(true).unwrap();
     stream
 }
@@ -147,7 +147,7 @@ fn hello_of(name: &str) -> Vec<u8> {
     new.start(0);
     let (mut stream, _) = new.eventually("the new server dials", || listener.accept().ok());
     stream.set_nonblocking(false).unwrap();
-    stream.set_read_timeout(Some(CALL_PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(CALL_TIMEOUT)).unwrap();
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();
     let mut frame = vec![0; u32::from_le_bytes(length) as usize];

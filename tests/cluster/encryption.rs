@@ -20,7 +20,7 @@ use quorate::{
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::support::{CALL_PATIENCE, Caller, Cluster, Reply, SetOnFailure, Timers};
+use crate::support::{CALL_TIMEOUT, Caller, Cluster, Reply, SetOnFailure, Timers};
 
 const QUEUE: &str = env!("CARGO_BIN_EXE_queue");
 /// How many jobs are done after each step.
@@ -145,7 +145,7 @@ fn during(addresses: &[String], token: Option<&AccessToken>, step: impl FnOnce()
         runtime.expect("a runtime").block_on(async {
             let client = Client::new(Options {
                 addresses: urls.clone(),
-                timeout: CALL_PATIENCE,
+                timeout: CALL_TIMEOUT,
                 patience: Options::DEFAULT_PATIENCE,
                 access_token: token.cloned(),
             });

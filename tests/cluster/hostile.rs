@@ -30,7 +30,7 @@ const EXACT_MEMORY: [&str; 2] = ["MIMALLOC_PURGE_DELAY", "MIMALLOC_ALLOW_THP"];
 /// Between two jobs of the one that means well.
 const PACE: Duration = Duration::from_millis(20);
 /// Everybody hears of their end within this, the dawdlers aside.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn post(header: &str, body: &[u8]) -> Vec<u8> {
     let head = format!("POST /work/add HTTP/1.1\r\nHost: localhost\r\n{header}\r\n\r\n");
@@ -70,8 +70,8 @@ fn by_chance(chance: &mut TestRunner) -> Vec<u8> {
 
 fn connected(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).expect("the port is open");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a TCP socket");
-    stream.set_write_timeout(Some(PATIENCE)).expect("a TCP socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a TCP socket");
+    stream.set_write_timeout(Some(TIMEOUT)).expect("a TCP socket");
     stream
 }
 

@@ -21,7 +21,7 @@ use serde_json::json;
 
 use crate::{
     drain::all_replicas_agree,
-    support::{CALL_PATIENCE, Caller, Cluster, Reply, SetOnFailure},
+    support::{CALL_TIMEOUT, Caller, Cluster, Reply, SetOnFailure},
 };
 
 /// Clients of each kind. Those of plain HTTP know one node at a time and leave it when it is announced to
@@ -202,7 +202,7 @@ impl<'load> TypedClient<'load> {
         let url = |address: &String| format!("http://{address}").parse().expect("a URL");
         let client = Client::new(Options {
             addresses: load.addresses.iter().map(url).collect(),
-            timeout: CALL_PATIENCE,
+            timeout: CALL_TIMEOUT,
             patience: Options::DEFAULT_PATIENCE,
             access_token: None,
         });

@@ -17,7 +17,7 @@ use test_support::{free_port, poll, wait_for};
 /// How long servers hold a request while nobody leads. An election on a starved machine can outlast the default.
 const HOLD_MS: &str = "25000";
 /// How long a call may take: longer than its wait for a job and its hold together.
-pub(crate) const CALL_PATIENCE: Duration = Duration::from_secs(45);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(45);
 /// Settings with which gossip doesn't take an agent for dead that a busy machine holds up.
 pub(crate) const PATIENT_GOSSIP: &[(&str, &str)] = &[("QUEUE_GOSSIP_PROFILE", "wan")];
 
@@ -368,7 +368,7 @@ impl Caller {
         self.addresses[self.at].clone()
     }
 
-    /// One request and its answer; the wait is bounded by [`CALL_PATIENCE`].
+    /// One request and its answer; the wait is bounded by [`CALL_TIMEOUT`].
     pub(crate) fn call(&mut self, method: &str, path: &str, body: Option<&Value>) -> Reply {
         let text = body.map(Value::to_string).unwrap_or_default();
         let request = format!(
@@ -430,8 +430,8 @@ impl Caller {
             let address = self.addresses[self.at].parse().expect("a socket address");
             if let Ok(stream) = TcpStream::connect_timeout(&address, Duration::from_secs(5)) {
                 stream.set_nodelay(true).expect("a TCP socket");
-                stream.set_read_timeout(Some(CALL_PATIENCE)).expect("a TCP socket");
-                stream.set_write_timeout(Some(CALL_PATIENCE)).expect("a TCP socket");
+                stream.set_read_timeout(Some(CALL_TIMEOUT)).expect("a TCP socket");
+                stream.set_write_timeout(Some(CALL_TIMEOUT)).expect("a TCP socket");
                 self.connection = Some(BufReader::new(stream));
                 return true;
             }

@@ -17,7 +17,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, Setup, TestNode, eventually};
+use crate::support::{Setup, TIMEOUT, TestNode, eventually};
 
 /// A process that records its orders.
 #[derive(Debug, Default)]
@@ -165,7 +165,7 @@ async fn a_backup_has_every_acknowledged_job_and_is_whole() {
     let name = "content-disposition: attachment; filename=\"queue-20.backup\"\r\n";
     assert!(head.contains(name) && head.contains("x-queue-rev: 20\r\n"), "{head}");
     let mut body = Vec::new();
-    timeout(PATIENCE, stream.read_to_end(&mut body)).await.expect("it ends").unwrap();
+    timeout(TIMEOUT, stream.read_to_end(&mut body)).await.expect("it ends").unwrap();
     let (backup, is_whole) = unchunked(&body);
     assert!(is_whole);
     assert_eq!(judged(&backup), Ok(backup.len() as u64));
@@ -192,7 +192,7 @@ async fn a_backup_of_any_node_has_what_another_has_acknowledged() {
         let (mut stream, head) = begin_backup(site).await;
         assert!(head.starts_with("HTTP/1.1 200"), "{head}");
         let mut body = Vec::new();
-        timeout(PATIENCE, stream.read_to_end(&mut body)).await.expect("it ends").unwrap();
+        timeout(TIMEOUT, stream.read_to_end(&mut body)).await.expect("it ends").unwrap();
         let (backup, is_whole) = unchunked(&body);
         assert!(is_whole && judged(&backup).is_ok());
         assert!(backup.windows(id.len()).any(|window| window == id.as_bytes()), "{id}");
@@ -223,7 +223,7 @@ async fn one_backup_at_a_time_and_one_that_nobody_takes_any_more_gives_its_place
             }
         }
     };
-    let (backup, is_whole) = timeout(PATIENCE, again).await.expect("the place is free again");
+    let (backup, is_whole) = timeout(TIMEOUT, again).await.expect("the place is free again");
     assert!(is_whole && judged(&backup).is_ok());
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, TestNode};
+use crate::support::{TIMEOUT, TestNode};
 
 /// Claims jobs for `w1` with these further fields. Returns the whole answer.
 async fn claim_with(site: &TestNode, extra: Value) -> Value {
@@ -132,7 +132,7 @@ async fn each_of_three_jobs_ends_one_of_three_long_polls() {
         }
     };
     let all = async { tokio::join!(poll("w1"), poll("w2"), poll("w3"), adds) };
-    let (one, two, three, ()) = timeout(PATIENCE, all).await.expect("each gets one");
+    let (one, two, three, ()) = timeout(TIMEOUT, all).await.expect("each gets one");
     let mut got = [one, two, three].map(|work_id| work_id.as_str().unwrap().to_owned());
     got.sort();
     assert_eq!(got, ["a", "b", "c"]);

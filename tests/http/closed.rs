@@ -13,7 +13,7 @@ use tokio::{
 
 use crate::{
     clients::gzip,
-    support::{PATIENCE, Reply, Setup, TestNode, encrypted, pause},
+    support::{Reply, Setup, TIMEOUT, TestNode, encrypted, pause},
 };
 
 async fn closed() -> TestNode {
@@ -248,7 +248,7 @@ async fn refused_calls_do_not_end_their_http2_connection() {
             sender.clone().send_request(request)
         };
         let calls: JoinSet<_> = (0..100).map(call).collect();
-        for answer in timeout(PATIENCE, calls.join_all()).await.unwrap() {
+        for answer in timeout(TIMEOUT, calls.join_all()).await.unwrap() {
             assert_eq!(answer.unwrap().status(), status);
         }
     }
@@ -293,5 +293,5 @@ async fn gossip_keys_are_never_sent_in_clear() {
     assert_eq!(as_operator(&site, "POST /cluster/open", json!({})).await.status, 200);
     let refused = site.send_in_clear("GET /gossip/keys", "").await;
     refused.failed(403, "forbidden");
-    assert!(timeout(PATIENCE, site.get("/gossip/keys")).await.is_ok());
+    assert!(timeout(TIMEOUT, site.get("/gossip/keys")).await.is_ok());
 }

@@ -12,7 +12,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, Setup, TestNode, cluster, eventually, pause};
+use crate::support::{Setup, TIMEOUT, TestNode, cluster, eventually, pause};
 
 /// A stream of server-sent events.
 struct Stream {
@@ -58,7 +58,7 @@ impl Stream {
                 assert_ne!(stream.socket.read_buf(&mut stream.raw).await.unwrap(), 0, "a head");
             }
         };
-        timeout(PATIENCE, head).await.expect("a head in time");
+        timeout(TIMEOUT, head).await.expect("a head in time");
         assert!(stream.head.starts_with("HTTP/1.1 200 "), "{}", stream.head);
         let Some(Block::Other(opening)) = stream.block().await else { panic!("an opening block") };
         assert!(opening.starts_with("retry: 1000\nid: "), "{opening}");
@@ -67,7 +67,7 @@ impl Stream {
 
     /// The next block; `None` at the end of the stream.
     async fn block(&mut self) -> Option<Block> {
-        let block = timeout(PATIENCE, async {
+        let block = timeout(TIMEOUT, async {
             loop {
                 if let Some((block, rest)) = self.text.split_once("\n\n") {
                     let (block, rest) = (block.to_owned(), rest.to_owned());
@@ -315,7 +315,7 @@ async fn a_browser_too_many_comes_back_later() {
     let request = "GET /events HTTP/1.0\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n";
     socket.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
-    timeout(PATIENCE, socket.read_to_string(&mut answer)).await.expect("it ends").unwrap();
+    timeout(TIMEOUT, socket.read_to_string(&mut answer)).await.expect("it ends").unwrap();
     assert!(answer.starts_with("HTTP/1.0 200 ") && answer.contains("\nretry: "), "{answer}");
     assert!(!answer.contains("\nid:") && !answer.contains("\ndata:"), "{answer}");
 }
@@ -396,7 +396,7 @@ async fn a_client_that_takes_nothing_is_cut_off_and_holds_nobody_up() {
             site.call("/work/add_batch", json!({"items": items})).await;
         }
     };
-    timeout(PATIENCE, more_and_more).await.expect("it is cut off");
+    timeout(TIMEOUT, more_and_more).await.expect("it is cut off");
     site.add(json!({"work_id": "a"})).await;
     site.call("/work/cancel", json!({"work_id": "a"})).await;
     assert_eq!(other.first("job_cancelled").await["work_id"], "a");
@@ -442,7 +442,7 @@ async fn until_told(body: &mut hyper::body::Incoming, text: &str) {
             }
         }
     };
-    timeout(PATIENCE, told).await.unwrap_or_else(|_| panic!("not in time: {text}"));
+    timeout(TIMEOUT, told).await.unwrap_or_else(|_| panic!("not in time: {text}"));
 }
 
 /// api 3.events.end

@@ -9,7 +9,7 @@ use quorate::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{self, PATIENCE, Setup, SkippingClock, TestNode, eventually};
+use crate::support::{self, Setup, SkippingClock, TIMEOUT, TestNode, eventually};
 
 /// The time after which a finished job is in the archive, ms: the queue's retention and a little more.
 const RETENTION_MS: u64 = 3_600_000 + 1_000;
@@ -66,7 +66,7 @@ impl ArchiveFixture {
                 self.site.post("/work/cancel", r#"{"work_id":"nobody"}"#).await;
             }
         };
-        tokio::time::timeout(PATIENCE, archived).await.expect("the jobs get to the archive");
+        tokio::time::timeout(TIMEOUT, archived).await.expect("the jobs get to the archive");
     }
 
     async fn history(&self, query: &str) -> Vec<(String, bool)> {
@@ -165,7 +165,7 @@ async fn an_earlier_job_of_the_same_id_does_not_stand_for_a_tombstone() {
     bench.finish("x", "complete", json!({})).await;
     bench.archive_all(2).await;
     bench.finish("same", "complete", json!({})).await;
-    assert!(bench.archive.close(PATIENCE));
+    assert!(bench.archive.close(TIMEOUT));
     let second = bench.site.get("/work/get/same").await.json();
     assert_eq!((&second["state"], second.get("archived")), (&json!("completed"), None));
     bench.clock.skip(RETENTION_MS);

@@ -19,7 +19,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, TestNode, read_reply};
+use crate::support::{TIMEOUT, TestNode, read_reply};
 
 fn impatient() -> Limits {
     Limits {
@@ -35,7 +35,7 @@ fn impatient() -> Limits {
 /// Reads until the server closes the connection.
 async fn until_closed(stream: &mut TcpStream) -> Vec<u8> {
     let mut read = Vec::new();
-    _ = timeout(PATIENCE, stream.read_to_end(&mut read)).await.expect("the server closes");
+    _ = timeout(TIMEOUT, stream.read_to_end(&mut read)).await.expect("the server closes");
     read
 }
 
@@ -50,7 +50,7 @@ async fn trickle(stream: &mut TcpStream, byte: u8) {
             }
         }
     };
-    timeout(PATIENCE, closed).await.expect("the server closes");
+    timeout(TIMEOUT, closed).await.expect("the server closes");
 }
 
 /// api 1.error.nothing-else
@@ -139,7 +139,7 @@ async fn a_body_of_4_gib_is_refused_before_it_comes() {
         String::from_utf8(answer).unwrap()
     };
     let both = async { tokio::join!(sending, answered).1 };
-    let answer = timeout(PATIENCE, both).await.expect("the server closes");
+    let answer = timeout(TIMEOUT, both).await.expect("the server closes");
     assert!(answer.starts_with("HTTP/1.1 413") && answer.contains("payload_too_large"), "{answer}");
 }
 
@@ -178,7 +178,7 @@ async fn a_body_that_trickles_in_is_refused_and_cut_off() {
         answer
     };
     let both = async { tokio::join!(trickling, answered).1 };
-    let answer = timeout(PATIENCE, both).await.expect("the server closes");
+    let answer = timeout(TIMEOUT, both).await.expect("the server closes");
     let text = String::from_utf8(answer).unwrap();
     assert!(text.starts_with("HTTP/1.1 408") && text.contains("invalid_json"), "{text}");
     assert!(text.contains(r#""retryable":true"#), "the network may only have paused: {text}");
@@ -205,7 +205,7 @@ async fn a_client_that_reads_nothing_is_cut_off() {
     let request = b"GET /work/get/big HTTP/1.1\r\nHost: localhost\r\n\r\n";
     // The answers are much larger than the sockets' buffers, and the client reads none.
     let asking = async { while stream.write_all(request).await.is_ok() {} };
-    timeout(PATIENCE, asking).await.expect("the server closes");
+    timeout(TIMEOUT, asking).await.expect("the server closes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -270,7 +270,7 @@ async fn head_has_the_head_of_get_and_no_body() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_http2_client_that_keeps_its_window_shut_is_cut_off() {
-    let site = TestNode::with(Limits { idle_timeout: 10 * PATIENCE, ..impatient() }).await;
+    let site = TestNode::with(Limits { idle_timeout: 10 * TIMEOUT, ..impatient() }).await;
     let stream = TokioIo::new(site.connect().await);
     let handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
         .initial_stream_window_size(16)
@@ -281,7 +281,7 @@ async fn an_http2_client_that_keeps_its_window_shut_is_cut_off() {
     let request = request.body(Full::new(bytes::Bytes::new())).unwrap();
     let unread = sender.send_request(request).await.unwrap();
     // The connection works and answers pings. Only the answer isn't read.
-    _ = timeout(PATIENCE, connection).await.expect("the server closes");
+    _ = timeout(TIMEOUT, connection).await.expect("the server closes");
     drop(unread);
 }
 
@@ -290,7 +290,7 @@ async fn an_http2_client_that_keeps_its_window_shut_is_cut_off() {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_answers_are_refused_while_others_wait_to_be_taken() {
     let limits =
-        Limits { answers_bytes_max: 500_000, idle_timeout: 10 * PATIENCE, ..Limits::default() };
+        Limits { answers_bytes_max: 500_000, idle_timeout: 10 * TIMEOUT, ..Limits::default() };
     let site = TestNode::with(limits).await;
     // The second answer would fit alone.
     for (id, bytes) in [("a", 900_000), ("b", 300_000)] {
@@ -327,7 +327,7 @@ async fn large_answers_are_refused_while_others_wait_to_be_taken() {
     connection.abort();
     drop(untaken);
     let answered = async { while site.post("/work/claim", claim).await.status != 200 {} };
-    timeout(PATIENCE, answered).await.expect("there is room again");
+    timeout(TIMEOUT, answered).await.expect("there is room again");
 }
 
 #[tokio::test(flavor = "multi_thread")]

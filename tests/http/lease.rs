@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, TestNode};
+use crate::support::{Setup, TIMEOUT, TestNode};
 
 async fn status(site: &TestNode) -> Value {
     let reply = site.get("/lease/status").await;
@@ -55,9 +55,9 @@ async fn a_leader_names_who_acknowledged_and_a_follower_only_who_leads() {
             }
         }
     };
-    let status = timeout(PATIENCE, followed).await.expect("everyone follows");
+    let status = timeout(TIMEOUT, followed).await.expect("everyone follows");
     // The nodes send heartbeats every 200 ms, but a busy machine may be late.
     let acknowledged =
         Duration::from_millis(status["quorum_acknowledged_ms_ago"].as_u64().unwrap());
-    assert!(acknowledged < PATIENCE, "{acknowledged:?}");
+    assert!(acknowledged < TIMEOUT, "{acknowledged:?}");
 }

@@ -7,7 +7,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
 use tokio::{io::AsyncWriteExt as _, time::timeout};
 
-use crate::support::{PATIENCE, TestNode, poll, read_reply};
+use crate::support::{TIMEOUT, TestNode, poll, read_reply};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_added_job_ends_one_long_poll() {
@@ -26,7 +26,7 @@ async fn a_long_poll_without_work_ends_in_time() {
     let start = Instant::now();
     let claim = site.done("/work/claim", r#"{"node_id":"w","wait_ms":300}"#).await;
     assert_eq!(claim["status"], "no_work_available");
-    assert!(start.elapsed() >= Duration::from_millis(300) && start.elapsed() < PATIENCE);
+    assert!(start.elapsed() >= Duration::from_millis(300) && start.elapsed() < TIMEOUT);
 }
 
 // Situation: a waiting worker disconnects, and another waits behind it. Claim: the other worker gets the job, at its

@@ -9,7 +9,7 @@ use std::{
 use quorate::node::ProblemCode;
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, TestNode, eventually};
+use crate::support::{Setup, TIMEOUT, TestNode, eventually};
 
 /// The series of an answer with their values, and the names of the metrics.
 struct Scrape {
@@ -81,7 +81,7 @@ async fn the_metrics_are_those_of_the_manual() {
             }
         }
     };
-    let scrape = timeout(PATIENCE, looked_at_machine).await.expect("a look at disk and clock");
+    let scrape = timeout(TIMEOUT, looked_at_machine).await.expect("a look at disk and clock");
     let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/metrics.md");
     let manual = fs::read_to_string(manual).unwrap();
     let names = |text: &str| -> BTreeSet<String> {
@@ -188,7 +188,7 @@ async fn a_waiting_claim_is_parked_and_the_leader_says_that_it_leads() {
     };
     let scrape = tokio::select! {
         reply = claim => panic!("nothing to claim: {reply:?}"),
-        scrape = timeout(PATIENCE, parked) => scrape.expect("it parks"),
+        scrape = timeout(TIMEOUT, parked) => scrape.expect("it parks"),
     };
     assert_counts(
         &scrape,

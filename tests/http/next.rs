@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, time::timeout};
 
-use crate::support::{PATIENCE, TestNode, poll, read_reply};
+use crate::support::{TIMEOUT, TestNode, poll, read_reply};
 
 /// Adds these jobs to the queue `q`, and claims the first for `w1`.
 async fn first_of(site: &TestNode, jobs: &[&str]) -> Value {
@@ -186,7 +186,7 @@ async fn a_claim_that_waits_keeps_its_place_beside_next() {
     let ended = site.settle("complete", &work, next()).await;
     assert_eq!(ended["next"], Value::Null);
     site.add(json!({"work_id": "b", "queue": "q"})).await;
-    let claimed = timeout(PATIENCE, read_reply(&mut waiting)).await.unwrap().unwrap().json();
+    let claimed = timeout(TIMEOUT, read_reply(&mut waiting)).await.unwrap().unwrap().json();
     assert_eq!(claimed["work"]["work_id"], "b");
 }
 

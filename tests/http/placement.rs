@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, TestNode, cluster, ids, pause};
+use crate::support::{Setup, TIMEOUT, TestNode, cluster, ids, pause};
 
 async fn started() -> TestNode {
     let site = TestNode::start().await;
@@ -54,7 +54,7 @@ async fn a_worker_that_ends_a_job_has_room_for_one_that_waits() {
     tokio::pin!(waiting);
     assert!(timeout(Duration::from_millis(100), &mut waiting).await.is_err(), "it waits");
     site.settle("complete", &held["work"], json!({})).await;
-    assert_eq!(timeout(PATIENCE, waiting).await.unwrap(), "b");
+    assert_eq!(timeout(TIMEOUT, waiting).await.unwrap(), "b");
 }
 
 /// api 2.claim.rank
@@ -80,7 +80,7 @@ async fn the_best_of_those_who_wait_gets_the_job_also_through_a_follower() {
     // The claims of all nodes wait together at the leader.
     let got =
         async { tokio::join!(asks("low", 10, 0), asks("best", 90, 1), asks("good", 50, 2), add) };
-    let (low, best, good, ()) = timeout(PATIENCE, got).await.unwrap();
+    let (low, best, good, ()) = timeout(TIMEOUT, got).await.unwrap();
     assert_eq!([best, good, low], ["first", "second", "third"]);
 }
 
@@ -156,9 +156,9 @@ async fn a_job_that_needs_a_whole_worker_gets_one_while_small_ones_keep_coming()
     tokio::pin!(other);
     assert!(timeout(Duration::from_millis(100), &mut other).await.is_err(), "it waits, too");
     site.add(json!({"work_id": "plain", "payload": 1})).await;
-    assert_eq!(timeout(PATIENCE, other).await.unwrap(), "plain");
+    assert_eq!(timeout(TIMEOUT, other).await.unwrap(), "plain");
     site.settle("complete", &small, json!({})).await;
-    assert_eq!(timeout(PATIENCE, waits).await.unwrap(), "great");
+    assert_eq!(timeout(TIMEOUT, waits).await.unwrap(), "great");
 }
 
 /// The codes of the reasons why a job isn't running.
@@ -215,7 +215,7 @@ async fn every_node_knows_who_waits_and_what_they_have() {
         }
         sites[2].add(json!({"work_id": "b", "payload": 1, "queue": "gpu"})).await;
     };
-    let (got, ()) = timeout(PATIENCE, async { tokio::join!(waits, looks) }).await.unwrap();
+    let (got, ()) = timeout(TIMEOUT, async { tokio::join!(waits, looks) }).await.unwrap();
     assert_eq!(got, "b");
 }
 

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::{
     disks::{CROWDED, FakeDiskSpace, RESERVE, ROOMY},
     overview::fail,
-    support::{PATIENCE, Reply, Setup, TestNode, cluster, eventually, pause, poll, with_stall},
+    support::{Reply, Setup, TIMEOUT, TestNode, cluster, eventually, pause, poll, with_stall},
 };
 
 /// The machine's clocks, with a wall clock that tests can move forward.
@@ -102,7 +102,7 @@ async fn add_until_another_leads(sites: &[TestNode], label: &str) -> Result<(), 
         }
         Ok(())
     };
-    timeout(PATIENCE, adding).await.expect("another leads")
+    timeout(TIMEOUT, adding).await.expect("another leads")
 }
 
 // Situation: the leader's disk fills up, and the others have space. Claim: another voter takes over, no add fails

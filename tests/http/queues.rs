@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tokio::{net::TcpStream, task::JoinSet, time::timeout};
 
-use crate::support::{PATIENCE, Reply, Setup, TestNode, cluster, poll, poll_with, read_reply};
+use crate::support::{Reply, Setup, TIMEOUT, TestNode, cluster, poll, poll_with, read_reply};
 
 /// Sends a PUT for a queue. Returns the whole answer.
 async fn put(site: &TestNode, queue: &str, body: Value) -> Reply {
@@ -137,7 +137,7 @@ async fn an_idle_queues_oldest_job_waits_on() {
         shown.iter().all(|queue| queue["oldest_pending_ms"].as_u64() > Some(0))
     };
     let told = async { while !waits().await {} };
-    timeout(PATIENCE, told).await.expect("it is told how long the job has waited");
+    timeout(TIMEOUT, told).await.expect("it is told how long the job has waited");
 }
 
 #[tokio::test(flavor = "multi_thread")]

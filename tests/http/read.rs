@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, TestNode};
+use crate::support::{TIMEOUT, TestNode};
 
 /// The names of an object's fields, in alphabetical order.
 fn names(object: &Value) -> Vec<&str> {
@@ -102,7 +102,7 @@ async fn get_waits_until_a_job_is_terminal_or_the_time_is_up() {
     let work = site.claim().await;
     let completed = site.settle("complete", &work, json!({}));
     let both = async { tokio::join!(site.get("/work/get/j?wait_ms=60s"), completed) };
-    let (waited, _) = timeout(PATIENCE, both).await.expect("its end answers");
+    let (waited, _) = timeout(TIMEOUT, both).await.expect("its end answers");
     assert_eq!(waited.json()["state"], "completed");
     assert_eq!(site.get("/work/get/j?wait_ms=60s").await.json()["state"], "completed");
 }

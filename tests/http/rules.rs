@@ -6,7 +6,7 @@ use raft::Role;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, TestNode};
+use crate::support::{Setup, TIMEOUT, TestNode};
 
 /// api 1.http.json
 #[tokio::test(flavor = "multi_thread")]
@@ -187,7 +187,7 @@ async fn an_empty_claim_never_enters_the_log() {
     // changes after the acknowledgement.
     let of_the_add = json!(2);
     let shown = async { while index().await != of_the_add {} };
-    timeout(PATIENCE, shown).await.expect("the status shows the add");
+    timeout(TIMEOUT, shown).await.expect("the status shows the add");
     for _ in 0..3 {
         let claim = json!({"node_id": "w", "queues": ["empty"], "request_id": "r"});
         assert_eq!(site.call("/work/claim", claim).await["status"], "no_work_available");

@@ -19,7 +19,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, Setup, TestNode, key};
+use crate::support::{Setup, TIMEOUT, TestNode, key};
 
 /// A closed cluster of one node.
 struct ClosedCluster {
@@ -64,7 +64,7 @@ impl ClosedCluster {
 fn client(site: &TestNode, access_token: Option<AccessToken>) -> Client {
     Client::new(Options {
         addresses: vec![format!("http://{}", site.address).parse().unwrap()],
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
         patience: Options::DEFAULT_PATIENCE,
         access_token,
     })
@@ -80,7 +80,7 @@ async fn add(client: &Client, id: &str, payload: Value) {
 
 /// The end of a job: its state, its result and its last error.
 async fn end(client: &Client, id: &str) -> (String, Value, String) {
-    let job = client.get(&id.parse().unwrap(), PATIENCE).await.unwrap().value.job;
+    let job = client.get(&id.parse().unwrap(), TIMEOUT).await.unwrap().value.job;
     let result = job.result.map(|result| serde_json::from_str(result.get()).unwrap());
     (job.state.as_str().to_owned(), result.unwrap_or_default(), job.error.unwrap_or_default())
 }
@@ -116,7 +116,7 @@ async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(worker.run_until(work, async { _ = stopped.await }))
     });
-    let ended = |id| timeout(PATIENCE, end(&client, id));
+    let ended = |id| timeout(TIMEOUT, end(&client, id));
     let computed = ("completed".to_owned(), json!({"attempt": 1}), String::new());
     assert_eq!(ended("computes").await.unwrap(), computed, "its lease was kept");
     assert_eq!(ended("stumbles").await.unwrap().1, json!({"attempt": 2}));
@@ -127,7 +127,7 @@ async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
     let (state, _, error) = ended("overflows").await.unwrap();
     assert!(state == "failed" && error.contains("refuse its result"), "{state}: {error}");
     stop.send(()).unwrap();
-    timeout(PATIENCE, running).await.unwrap().unwrap().unwrap();
+    timeout(TIMEOUT, running).await.unwrap().unwrap().unwrap();
     let jobs = client.work_status().await.unwrap().value.by_status;
     assert_eq!(jobs.values().sum::<u64>(), 7, "the six, and the one that was chained: {jobs:?}");
     assert_eq!(
@@ -168,13 +168,13 @@ async fn the_function_of_a_cancelled_job_is_dropped() {
     let (stop, stopped) = oneshot::channel::<()>();
     let running =
         tokio::spawn(async move { worker.run_until(function, async { _ = stopped.await }).await });
-    timeout(PATIENCE, has_begun).await.unwrap().unwrap();
+    timeout(TIMEOUT, has_begun).await.unwrap().unwrap();
     client.cancel("long".parse().unwrap()).await.unwrap();
     add(&client, "next", json!({})).await;
-    assert_eq!(timeout(PATIENCE, end(&client, "next")).await.unwrap().1, 1);
+    assert_eq!(timeout(TIMEOUT, end(&client, "next")).await.unwrap().1, 1);
     assert_eq!(dropped.load(Ordering::SeqCst), 2);
     stop.send(()).unwrap();
-    timeout(PATIENCE, running).await.unwrap().unwrap().unwrap();
+    timeout(TIMEOUT, running).await.unwrap().unwrap().unwrap();
 }
 
 // Situation: a worker with two places gets two jobs with one attempt each, and the first blocks the only thread of its runtime.
@@ -200,16 +200,16 @@ async fn a_job_that_cannot_begin_goes_back_uncounted() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(worker.run_until(function, async { _ = stopped.await }))
     });
-    let first = timeout(PATIENCE, have_begun.recv()).await.unwrap().unwrap();
+    let first = timeout(TIMEOUT, have_begun.recv()).await.unwrap().unwrap();
     let other = if first == "a" { "b" } else { "a" };
     let is_back = |job: Value| job["state"] == "pending" && !job["attempts"][0].is_null();
-    timeout(PATIENCE, async { while !is_back(site.job(other).await) {} }).await.unwrap();
+    timeout(TIMEOUT, async { while !is_back(site.job(other).await) {} }).await.unwrap();
     drop(block);
     for id in ["a", "b"] {
         assert_eq!(site.ended(id).await["state"], "completed");
     }
     stop.send(()).unwrap();
-    timeout(PATIENCE, running).await.unwrap().unwrap().unwrap();
+    timeout(TIMEOUT, running).await.unwrap().unwrap().unwrap();
     assert_eq!(have_begun.try_recv().unwrap(), other);
     assert!(have_begun.try_recv().is_err(), "a job ran twice");
 }
@@ -235,7 +235,7 @@ async fn a_time_limit_ends_the_attempt_and_frees_the_place() {
         assert_eq!(end(&client, "next").await.0, "completed");
     };
     let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
-    timeout(PATIENCE, worker.run_until(function, both_end)).await.unwrap().unwrap();
+    timeout(TIMEOUT, worker.run_until(function, both_end)).await.unwrap().unwrap();
 }
 
 // Situation: a worker with 20 short jobs is told to end while it works on the 10th. Claim: each job cost one request, and no
@@ -256,7 +256,7 @@ async fn a_worker_claims_its_next_job_when_it_ends_a_job() {
         async { Ok::<_, Failure>(()) }
     };
     let running = worker.run_until(function, async { _ = stopped.await });
-    timeout(PATIENCE, running).await.unwrap().unwrap();
+    timeout(TIMEOUT, running).await.unwrap().unwrap();
     let jobs = client.work_status().await.unwrap().value.by_status;
     assert_eq!(jobs.get(&JobState::Claimed).copied().unwrap_or_default(), 0, "{jobs:?}");
     let completed = jobs[&JobState::Completed];
@@ -289,8 +289,7 @@ async fn a_replaced_token_costs_no_job_and_no_event() {
         .events(EventsRequest { types: vec!["job_*".to_owned()], ..EventsRequest::default() });
     assert!(matches!(events.next().await, Ok(Told::Listening { .. })));
     let mut next_event = async || loop {
-        if let Told::Event { event, .. } = timeout(PATIENCE, events.next()).await.unwrap().unwrap()
-        {
+        if let Told::Event { event, .. } = timeout(TIMEOUT, events.next()).await.unwrap().unwrap() {
             return event.event_type.as_str();
         }
     };
@@ -327,7 +326,7 @@ async fn a_replaced_token_costs_no_job_and_no_event() {
     assert!(!closed.send("GET", "/tokens", "").await.contains("exposed"));
 
     closed.send("DELETE", "/tokens/new", "").await;
-    let error = timeout(PATIENCE, running).await.unwrap().unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, running).await.unwrap().unwrap().unwrap_err();
     assert!(error.is_unauthorized() && error.to_string().contains("revoked"), "{error}");
 }
 
@@ -360,10 +359,7 @@ async fn a_function_can_release_its_job_and_pause_its_share() {
         assert_eq!(end(&client, "c").await.0, "completed");
     };
     let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
-    timeout(PATIENCE, worker.run_until(function, until_third_share_went_on))
-        .await
-        .unwrap()
-        .unwrap();
+    timeout(TIMEOUT, worker.run_until(function, until_third_share_went_on)).await.unwrap().unwrap();
     assert_eq!(state("releases").await, (JobState::Scheduled, 0, None));
     assert_eq!(state("fails").await, (JobState::Scheduled, 1, Some("429".to_owned())));
     for id in ["a2", "b2"] {

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, TestNode, ids};
+use crate::support::{TIMEOUT, TestNode, ids};
 
 async fn set(site: &TestNode, name: &str, body: Value) -> Value {
     let reply = site.put(&format!("/schedules/{name}"), &body.to_string()).await;
@@ -36,7 +36,7 @@ async fn each_time_has_one_job_that_says_whose_it_is() {
             }
         }
     };
-    let jobs = timeout(PATIENCE, two).await.expect("two times come");
+    let jobs = timeout(TIMEOUT, two).await.expect("two times come");
     assert_eq!(first % 1000, 0);
     for (nth, id) in (0..).zip(ids(&jobs)) {
         let second = (first / 1000 + nth) % 60;

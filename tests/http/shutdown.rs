@@ -6,7 +6,7 @@ use quorate::http::Limits;
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
-use crate::support::{PATIENCE, Reply, TestNode, pause, read_reply};
+use crate::support::{Reply, TIMEOUT, TestNode, pause, read_reply};
 
 /// Much longer than the test takes, for long polls that the server ends early.
 const WAIT_MS: u64 = 60_000;
@@ -26,14 +26,14 @@ fn is_last(reply: &Reply) -> bool {
 // stops with the last connection, before its farewell is over.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kept_connection_ends_with_an_answer() {
-    let limits = Limits { shutdown_grace: 10 * PATIENCE, ..Limits::default() };
+    let limits = Limits { shutdown_grace: 10 * TIMEOUT, ..Limits::default() };
     let mut site = TestNode::with(limits).await;
     let (mut kept, mut idle) = (site.connect().await, site.connect().await);
     assert!(!is_last(&ask(&mut idle, "/health").await));
     assert!(!is_last(&ask(&mut kept, "/health").await));
     site.begin_to_stop();
     let until_last = async { while !is_last(&ask(&mut kept, "/health").await) {} };
-    timeout(PATIENCE, until_last).await.expect("it says so");
+    timeout(TIMEOUT, until_last).await.expect("it says so");
     assert!(is_last(&ask(&mut site.connect().await, "/health").await));
     assert!(is_last(&ask(&mut idle, "/health").await));
     site.stop_serving().await;
@@ -69,10 +69,10 @@ async fn who_waits_is_answered_when_the_server_stops() {
         site.stop_serving().await;
     };
     let both = async { tokio::join!(ended, stopped) };
-    timeout(PATIENCE, both).await.expect("nobody waits any longer");
+    timeout(TIMEOUT, both).await.expect("nobody waits any longer");
     let claimed = claiming.await.unwrap().unwrap();
     assert_eq!(claimed.status(), 200);
     let body = claimed.into_body().collect().await.unwrap().to_bytes();
     assert_eq!(serde_json::from_slice::<Value>(&body).unwrap()["status"], "no_work_available");
-    assert!(timeout(PATIENCE, connection).await.unwrap().unwrap().is_ok(), "it ends in order");
+    assert!(timeout(TIMEOUT, connection).await.unwrap().unwrap().is_ok(), "it ends in order");
 }

@@ -39,7 +39,7 @@ use tokio_rustls::{
 };
 
 /// Longer than anything here takes on a working machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request may take unless it says otherwise. The usual 5 s are too few for a large request on a busy machine.
 const HOLD: Duration = Duration::from_secs(25);
 /// With the usual silence of 120 ms, a busy machine has leaders replaced. One that has stopped is still missed at once.
@@ -55,7 +55,7 @@ pub(crate) async fn eventually<O: Outcome, F: Future<Output = O>>(
     what: &str,
     check: impl Fn() -> F,
 ) -> O::Value {
-    wait_for_async(what, PATIENCE, check).await
+    wait_for_async(what, TIMEOUT, check).await
 }
 
 /// The machine's clock, plus the time that a test has skipped.
@@ -252,12 +252,12 @@ impl TestNode {
     pub(crate) async fn until_ready(&self) {
         let ready = async {
             // This read waits for a leader, so no polling is needed.
-            _ = self.handle.read(Consistency::Linearizable, PATIENCE, |_| ()).await;
+            _ = self.handle.read(Consistency::Linearizable, TIMEOUT, |_| ()).await;
             while self.get("/ready").await.status != 200 {
                 pause().await;
             }
         };
-        let in_time = timeout(PATIENCE, ready).await;
+        let in_time = timeout(TIMEOUT, ready).await;
         assert!(in_time.is_ok(), "the node does not get ready: {:?}", self.handle.status());
     }
 
@@ -421,7 +421,7 @@ impl TestNode {
     pub(crate) async fn stop_serving(&mut self) {
         self.begin_to_stop();
         let server = self.server.take().unwrap();
-        timeout(PATIENCE, server.stopped()).await.expect("it stops");
+        timeout(TIMEOUT, server.stopped()).await.expect("it stops");
     }
 
     /// The current state of a job.
@@ -506,7 +506,7 @@ pub(crate) async fn with_stall<T>(work: impl Future<Output = T>) -> (T, bool) {
     }
 }
 
-/// Starts a long poll for jobs of this queue. It outlasts [`PATIENCE`], so a test fails if only its end brings a job.
+/// Starts a long poll for jobs of this queue. It outlasts [`TIMEOUT`], so a test fails if only its end brings a job.
 pub(crate) async fn poll(site: &TestNode, worker: &str, queue: &str) -> TcpStream {
     poll_with(site, json!({"node_id": worker, "queues": [queue]})).await
 }
@@ -575,7 +575,7 @@ pub(crate) async fn read_reply(stream: &mut (impl AsyncRead + Unpin)) -> Option<
         }
         Some(Reply { status, headers, body })
     };
-    timeout(PATIENCE, read).await.expect("an answer or an end in time")
+    timeout(TIMEOUT, read).await.expect("an answer or an end in time")
 }
 
 /// The ids of a list of jobs.

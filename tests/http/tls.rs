@@ -23,7 +23,7 @@ use tokio_rustls::{
     },
 };
 
-use crate::support::{PATIENCE, Setup, TestNode, encrypted, key};
+use crate::support::{Setup, TIMEOUT, TestNode, encrypted, key};
 
 async fn closed(number: u8) -> TestNode {
     let site = Setup { key: Some(number), ..Setup::default() }.start().await;
@@ -156,7 +156,7 @@ async fn a_connection_that_says_nothing_is_closed_in_time() {
     for begun in [&b""[..], b"\x16\x03\x01"] {
         let mut stream = site.connect().await;
         tokio::io::AsyncWriteExt::write_all(&mut stream, begun).await.unwrap();
-        let end = timeout(PATIENCE, stream.read(&mut [0; 64])).await.unwrap();
+        let end = timeout(TIMEOUT, stream.read(&mut [0; 64])).await.unwrap();
         assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
     }
 }

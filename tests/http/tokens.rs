@@ -12,9 +12,7 @@ use quorate::node::{Clock, Consistency, MachineClock};
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
-use crate::support::{
-    PATIENCE, Reply, Setup, TestNode, cluster, encrypted, eventually, read_reply,
-};
+use crate::support::{Reply, Setup, TIMEOUT, TestNode, cluster, encrypted, eventually, read_reply};
 
 const SCOPES: [&str; 6] = ["read", "add", "claim", "manage", "work", "admin"];
 
@@ -169,7 +167,7 @@ async fn a_revoked_token_is_refused_by_every_server() {
         assert_eq!((revoked.status, &revoked.json()["status"]), (200, &json!("deleted")));
         for other in &sites {
             // The server has applied the revocation then.
-            other.handle.read(Consistency::Linearizable, PATIENCE, |_| ()).await.unwrap();
+            other.handle.read(Consistency::Linearizable, TIMEOUT, |_| ()).await.unwrap();
             let details = send(other, "GET /work/status", &token).await.failed(401, "unauthorized");
             assert_eq!(details["field"], "Authorization");
         }

@@ -13,7 +13,7 @@ use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
 use crate::{
     disks::{CROWDED, FakeDiskSpace, FakeMemory, RESERVE, ROOMY},
-    support::{PATIENCE, Reply, Setup, TestNode, cluster, eventually, read_reply},
+    support::{Reply, Setup, TIMEOUT, TestNode, cluster, eventually, read_reply},
 };
 
 /// Checks that the error says that nothing happened and when to retry.
@@ -72,7 +72,7 @@ async fn a_claim_too_many_is_told_so_and_the_waiting_one_stays() {
             _ = other.readable() => false,
         }
     };
-    let is_one = timeout(PATIENCE, answered).await.expect("one of them is answered");
+    let is_one = timeout(TIMEOUT, answered).await.expect("one of them is answered");
     let (mut answered, mut waiting) = if is_one { (one, other) } else { (other, one) };
     let refused = read_reply(&mut answered).await;
     assert_refused(&refused.unwrap(), 429, "too_many_waiters");
@@ -316,7 +316,7 @@ async fn a_removed_voter_refuses_requests_at_once() {
     let leader = leader_of(&sites).await;
     let removed = &sites[(leader + 1) % sites.len()];
     let change = node::Change::Remove { label: removed.handle.status().raft.me.label };
-    let ended = sites[leader].handle.change_voters(change, PATIENCE, PATIENCE).await.unwrap();
+    let ended = sites[leader].handle.change_voters(change, TIMEOUT, TIMEOUT).await.unwrap();
     assert!(matches!(ended, node::ChangeState::Ended(Ok(_))), "{ended:?}");
     eventually("it notices", async || {
         (add_held(removed, "j", "0").await.json()["code"] == "not_ready").then_some(())

@@ -10,10 +10,10 @@ use tokio::{
 };
 
 use crate::support::{
-    PATIENCE, Setup, TestNode, cluster, eventually, pause, read_reply, with_stall,
+    Setup, TIMEOUT, TestNode, cluster, eventually, pause, read_reply, with_stall,
 };
 
-/// Longer than [`PATIENCE`], so no answer that a test gets is due to the end of a wait.
+/// Longer than [`TIMEOUT`], so no answer that a test gets is due to the end of a wait.
 const WAIT_MS: u64 = 60_000;
 
 /// Sends a waiting heartbeat of `w1` for these jobs.
@@ -276,7 +276,7 @@ async fn a_call_that_is_cut_for_its_token_is_no_death() {
         wait("/work/heartbeat", json!({"node_id": "w1", "items": items, "wait_ms": WAIT_MS}));
     let claim = wait("/work/claim", json!({"node_id": "w1", "wait_ms": WAIT_MS}));
     let all = Box::pin(async { tokio::join!(beat, claim, revoke) });
-    let (beat, claim, ()) = timeout(PATIENCE, all).await.expect("both are cut");
+    let (beat, claim, ()) = timeout(TIMEOUT, all).await.expect("both are cut");
     assert!(beat.is_none() && claim.is_none(), "{beat:?} {claim:?}");
     drop(dying);
     let next = site.call("/work/claim", json!({"node_id": "w3", "wait_ms": WAIT_MS})).await;

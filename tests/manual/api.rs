@@ -10,7 +10,7 @@ use serde_json::{Deserializer, Value};
 use tls::ClusterKey;
 
 use crate::{
-    harness::{PATIENCE, Server, User, finish, two_ports, until},
+    harness::{Server, TIMEOUT, User, finish, two_ports, until},
     page::read,
 };
 
@@ -101,7 +101,7 @@ fn run_examples(page: &str, access: Access) -> usize {
         peers.any(|peer| peer["node_id"] == "n2" && peer["rtt_us"].is_number())
     };
     // A closed cluster lets a node into its gossip only when it has been added.
-    assert!(access == Access::Closed || until(PATIENCE, is_measured), "no second node");
+    assert!(access == Access::Closed || until(TIMEOUT, is_measured), "no second node");
     let mut run = 0;
     for block in page.split("```sh\n").skip(1) {
         let (script, rest) = block.split_once("```\n").unwrap();

@@ -7,7 +7,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use crate::{
     harness::until,
     page::Page,
-    site::{BackgroundCommand, Machine, PATIENCE, PROXY, TestNetwork, installed},
+    site::{BackgroundCommand, Machine, PROXY, TIMEOUT, TestNetwork, installed},
 };
 
 const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
@@ -104,7 +104,7 @@ fn nginx(proxy: &Machine<'_>, settings: &str) -> BackgroundCommand {
     let program = installed("nginx").unwrap().display().to_string();
     let running = proxy.start_sh(&format!("exec {program} -e stderr -p \"$HOME\" -c nginx.conf"));
     // It writes its pid when it listens.
-    let listens = until(PATIENCE, || !proxy.read("pid").is_empty());
+    let listens = until(TIMEOUT, || !proxy.read("pid").is_empty());
     assert!(listens, "{}", running.output());
     running
 }

@@ -3,7 +3,7 @@
 use crate::{
     harness::until,
     page::Page,
-    site::{Machine, PATIENCE, TestNetwork},
+    site::{Machine, TIMEOUT, TestNetwork},
 };
 
 #[test]
@@ -23,7 +23,7 @@ fn one_server_loses_its_data(page: &Page, site: &TestNetwork) {
     n2.run(&page.block("node.damaged"));
     // While the others still hear the old server, the page promises a conflict.
     let replace = page.block("replace-voter");
-    assert!(until(PATIENCE, || n1.try_block(&replace).code != Some(4)));
+    assert!(until(TIMEOUT, || n1.try_block(&replace).code != Some(4)));
     n2.await_ready();
     n2.await_output("sudo queue get first", "first pending");
     assert_eq!(n1.voters(), "n1,n2,n3");

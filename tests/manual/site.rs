@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// How long a block or a wait may take. A block can restart a server and wait for an election, on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(2);
 /// Settings for servers and clients, with which a busy machine fails nothing.
 const PATIENT: [(&str, &str); 4] = [
     ("QUEUE_TIMING", "wide"),
@@ -258,7 +258,7 @@ impl Machine<'_> {
     /// Repeats commands until their output has these words.
     #[track_caller]
     pub(crate) fn await_output(&self, script: &str, words: &str) {
-        let is_said = until(PATIENCE, || {
+        let is_said = until(TIMEOUT, || {
             let is_said = self.try_sh(script).stdout.contains(words);
             // Each look starts processes, so it leaves the servers some time.
             thread::park_timeout(if is_said { Duration::ZERO } else { Duration::from_millis(100) });
@@ -348,7 +348,7 @@ impl BackgroundCommand {
     #[track_caller]
     pub(crate) fn await_output(&self, words: &str) -> String {
         assert!(
-            until(PATIENCE, || self.output().contains(words)),
+            until(TIMEOUT, || self.output().contains(words)),
             "no {words:?}: {}",
             self.output()
         );
@@ -365,7 +365,7 @@ impl BackgroundCommand {
 
     #[track_caller]
     pub(crate) fn finish(mut self) -> CommandOutput {
-        let has_ended = until(PATIENCE, || self.child.try_wait().unwrap().is_some());
+        let has_ended = until(TIMEOUT, || self.child.try_wait().unwrap().is_some());
         assert!(has_ended, "it did not end: {}", self.output());
         let [stdout, stderr] = self.printed();
         CommandOutput { code: self.child.wait().unwrap().code(), stdout, stderr }

@@ -27,7 +27,7 @@ use serde_json::value::RawValue;
 
 use crate::{
     data,
-    harness::{PATIENCE, Server, User},
+    harness::{Server, TIMEOUT, User},
 };
 
 /// Reads fields, each as the type that it had.
@@ -61,7 +61,7 @@ fn job(id: &str) -> AddRequest {
 fn client(server: &Server) -> Client {
     Client::new(Options {
         addresses: vec![server.address.parse().unwrap()],
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
         patience: Options::DEFAULT_PATIENCE,
         access_token: AccessToken::parse("0123456789abcdef").ok(),
     })
@@ -233,7 +233,7 @@ async fn a_program_of_a_release_runs_queues_workers_and_voters() {
     read!(operated => status: Done, node_id: WorkerId, duplicate: bool, rev: Rev);
     client.resume_worker(&worker()).await.unwrap();
     client.purge_queue(&queue()).await.unwrap();
-    client.get(&job_id("a"), PATIENCE).await.unwrap();
+    client.get(&job_id("a"), TIMEOUT).await.unwrap();
     client.delete_queue(&queue()).await.unwrap();
 
     let totals = client.work_status().await.unwrap().value;
@@ -477,8 +477,8 @@ async fn a_program_of_0_2_is_a_worker() {
         Err(Failure::for_good("boom"))
     };
     let has_ended = async {
-        client.get(&job_id("a"), PATIENCE).await.unwrap();
-        client.get(&job_id("b"), PATIENCE).await.unwrap();
+        client.get(&job_id("a"), TIMEOUT).await.unwrap();
+        client.get(&job_id("b"), TIMEOUT).await.unwrap();
     };
     let worker = quorate::client::Worker::new(&client, claim).concurrency(2);
     worker.run_until(work, has_ended).await.unwrap();
@@ -505,7 +505,7 @@ async fn a_program_of_0_3_uses_a_closed_cluster() {
     let admin = AccessToken::parse(&admin).unwrap();
     let options = Options {
         addresses: vec![server.address.parse().unwrap()],
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
         patience: Options::DEFAULT_PATIENCE,
         access_token: Some(admin.clone()),
     };
@@ -682,7 +682,7 @@ async fn a_program_of_0_4_uses_unique_jobs_and_share_limits() {
     let work = move |_: Claimed| async move {
         Err::<(), _>(Failure::release(Duration::ZERO).pause_share(hour))
     };
-    let has_paused = tokio::time::timeout(PATIENCE, async { while !is_paused().await {} });
+    let has_paused = tokio::time::timeout(TIMEOUT, async { while !is_paused().await {} });
     let worker = quorate::client::Worker::new(&client, claim);
     worker.run_until(work, async { has_paused.await.unwrap() }).await.unwrap();
 

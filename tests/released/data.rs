@@ -6,7 +6,7 @@ use std::{path::Path, process::Command, thread};
 use crate::{
     clocks::set_wall_clock,
     compare::{AFTER_A_RESTART, BETWEEN_SERVERS},
-    harness::{PATIENCE, Server, User, two_ports, until},
+    harness::{Server, TIMEOUT, User, two_ports, until},
     programs::built,
     release::Release,
     transcript::{Named, Step, ask, compare},
@@ -99,7 +99,7 @@ pub(crate) fn start(user: &mut User) -> Result<Server, String> {
     let words = ["serve", "--node-id", "n1", "--data-dir", &data, "--listen", &listen];
     let server = Server::spawn(user, port, &words);
     user.set("QUEUE_ADDR", &server.address);
-    if until(PATIENCE, || is_open(user, &server)) { Ok(server) } else { Err(server.log(user)) }
+    if until(TIMEOUT, || is_open(user, &server)) { Ok(server) } else { Err(server.log(user)) }
 }
 
 /// Whether the node leads, uses its newest log version, and has its archive, which it opens beside all else.

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use crate::{
     compare::BETWEEN_SERVERS,
     data::is_open,
-    harness::{PATIENCE, Server, User, until},
+    harness::{Server, TIMEOUT, User, until},
     release::Release,
     transcript::{Step, compare},
 };
@@ -54,7 +54,7 @@ pub(crate) fn with_server<T>(
         user.set("QUEUE_ACCESS_TOKEN_FILE", &token);
     }
     let server = Server::start(&user, Path::new("data"));
-    assert!(until(PATIENCE, || is_open(&user, &server)), "{}", server.log(&user));
+    assert!(until(TIMEOUT, || is_open(&user, &server)), "{}", server.log(&user));
     user.set("QUEUE_ADDR", &server.address);
     ask(&user, server.port)
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::{
     clocks::an_hour_later,
     data,
-    harness::{PATIENCE, Server, User, until},
+    harness::{Server, TIMEOUT, User, until},
     programs::{self, built},
     release::{Release, here},
     transcript::{Named, Step, ask, filled, part},
@@ -115,7 +115,7 @@ fn record_data(release: &Release, queue: &Path) {
         let job = ask(&user, server.port, ["GET /work/get/left-expired"], &mut Named::new());
         job[0].answer["archived"] == true
     };
-    assert!(until(PATIENCE, has_left), "finished jobs do not leave: {}", server.log(&user));
+    assert!(until(TIMEOUT, has_left), "finished jobs do not leave: {}", server.log(&user));
     assert_eq!(server.terminate(), Some(0));
     fs::remove_file(hour).unwrap();
 
@@ -200,7 +200,7 @@ fn await_audit(user: &User, server: &Server) {
         let audit = ask(user, server.port, [line.as_str()], &mut Named::new());
         audit[0].answer["calls"][0]["path"] == "/tokens/revoked"
     };
-    assert!(until(PATIENCE, has_last_call), "the audit stays behind: {}", server.log(user));
+    assert!(until(TIMEOUT, has_last_call), "the audit stays behind: {}", server.log(user));
 }
 
 fn pack(release: &Release, file: &str, user: &User, files: &[impl AsRef<OsStr>]) {

@@ -24,7 +24,7 @@ use serde_json::Value;
 
 use crate::{
     compare::{self, Varying},
-    harness::{PATIENCE, User, finish, signal, until},
+    harness::{TIMEOUT, User, finish, signal, until},
     readings,
 };
 
@@ -132,7 +132,7 @@ impl Asked {
         let mut bytes = [0; 4096];
         let has_id = |bytes: &[u8]| bytes.windows(5).any(|window| window == b"\nid: ");
         let has_begun = || stream.peek(&mut bytes).is_ok_and(|length| has_id(&bytes[..length]));
-        assert!(until(PATIENCE, has_begun), "the stream does not begin");
+        assert!(until(TIMEOUT, has_begun), "the stream does not begin");
     }
 
     fn answered(self, line: &str) -> Step {
@@ -182,7 +182,7 @@ fn call(port: u16, method: &str, rest: &str) -> TcpStream {
         head.extend(["Content-Length: ", &body.len().to_string(), "\r\n"]);
     }
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(format!("{head}\r\n{body}").as_bytes()).unwrap();
     stream
 }

@@ -31,7 +31,7 @@ const PAYLOAD: [u8; 128] = [b'x'; 128];
 /// How many clients the callers of one side share, where they do.
 const SHARED_CLIENTS: usize = 8;
 /// How long the server may take to finish what was added.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A system with an empty queue of its own.
 trait Peer: 'static {
@@ -142,13 +142,13 @@ async fn cycle(peer: impl Peer, clients: usize, callers: usize, lasts: Duration)
     while let Some(produced) = producing.join_next().await {
         produced??;
     }
-    let give_up_at = Instant::now() + PATIENCE;
+    let give_up_at = Instant::now() + TIMEOUT;
     while completed.get() < added.get() || peer.left().await? > 0 {
         if let Some(ended) = consuming.try_join_next() {
             ended??;
         }
         if Instant::now() > give_up_at {
-            bail!("the server did not finish what it had within {PATIENCE:?}");
+            bail!("the server did not finish what it had within {TIMEOUT:?}");
         }
         sleep(Duration::from_millis(10)).await;
     }

@@ -15,7 +15,7 @@ const CONNECTIONS: usize = 8;
 /// The shortest time from one small job to the next.
 const BETWEEN: Duration = Duration::from_millis(20);
 /// The longest time for the answer to a job.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Adds the jobs. Each connection has up to `at_once` unconfirmed jobs.
 pub(crate) async fn fill(peer: impl Peer, jobs: u32, bytes: usize, at_once: usize) -> Result<()> {
@@ -29,7 +29,7 @@ pub(crate) async fn fill(peer: impl Peer, jobs: u32, bytes: usize, at_once: usiz
             adding.spawn_local(async move {
                 while let Some(others) = left.get().checked_sub(1) {
                     left.set(others);
-                    timeout(PATIENCE, producer.add(payload)).await.context("no answer")??;
+                    timeout(TIMEOUT, producer.add(payload)).await.context("no answer")??;
                 }
                 anyhow::Ok(())
             });
@@ -48,7 +48,7 @@ pub(crate) async fn add_small(producer: impl Producer) -> Result<()> {
     loop {
         ticks.tick().await;
         let begun = Instant::now();
-        timeout(PATIENCE, producer.add(&PAYLOAD)).await.context("no answer")??;
+        timeout(TIMEOUT, producer.add(&PAYLOAD)).await.context("no answer")??;
         println!("{:.2}", begun.elapsed().as_secs_f64() * 1e3);
     }
 }

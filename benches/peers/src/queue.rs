@@ -3,7 +3,7 @@
 use anyhow::Result;
 use quorate_client::{Client, Options, wire::AddRequest};
 
-use crate::{Producer, night::PATIENCE};
+use crate::{Producer, night::TIMEOUT};
 
 pub(crate) struct Small(Client);
 
@@ -12,7 +12,7 @@ impl Small {
     pub(crate) fn to(port: u16) -> Result<Self> {
         Ok(Self(Client::new(Options {
             addresses: vec![format!("http://127.0.0.1:{port}").parse()?],
-            timeout: PATIENCE,
+            timeout: TIMEOUT,
             patience: Options::DEFAULT_PATIENCE,
             access_token: None,
         })))

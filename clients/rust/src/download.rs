@@ -18,12 +18,12 @@ pub struct Download {
     source: DownloadSource,
     body: Incoming,
     /// The longest pause between two pieces.
-    patience: Duration,
+    idle_timeout: Duration,
 }
 
 impl Download {
-    pub(super) fn new(source: DownloadSource, body: Incoming, patience: Duration) -> Self {
-        Self { source, body, patience }
+    pub(super) fn new(source: DownloadSource, body: Incoming, idle_timeout: Duration) -> Self {
+        Self { source, body, idle_timeout }
     }
 
     /// The server that sends the response.
@@ -32,8 +32,8 @@ impl Download {
     }
 
     /// Changes the longest pause between two pieces.
-    pub(super) fn with_patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub(super) fn with_idle_timeout(self, idle_timeout: Duration) -> Self {
+        Self { idle_timeout, ..self }
     }
 
     /// The next piece; `None` at the end, which the server marks. Returns an error if the response breaks off.
@@ -44,7 +44,7 @@ impl Download {
             let waits_since = Instant::now();
             let frame = tokio::select! {
                 biased;
-                frame = timeout(self.patience, self.body.frame()) => frame,
+                frame = timeout(self.idle_timeout, self.body.frame()) => frame,
                 () = self.source.hangs(waits_since) => {
                     return Some(Err(self.broken_off("the server does not answer at all")));
                 }

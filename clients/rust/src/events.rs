@@ -151,7 +151,7 @@ impl Events {
 
     async fn listen(&mut self) -> Result<Told, ClientError> {
         let path = self.wanted.path();
-        let patience = match self.listened_at {
+        let timeout = match self.listened_at {
             None => self.options.patience,
             Some(listened_at) => {
                 // A server that ends each stream at once must not be asked without a pause.
@@ -169,7 +169,7 @@ impl Events {
                     let address = download.address();
                     self.options.access_token = transport.options().access_token;
                     self.begin_with(&address);
-                    let download = download.with_patience(SILENCE_MAX);
+                    let download = download.with_idle_timeout(SILENCE_MAX);
                     self.open = Some(OpenStream {
                         download,
                         reader: SseParser::default(),
@@ -179,7 +179,7 @@ impl Events {
                     return Ok(Told::Listening { address: address.to_string() });
                 }
                 Err(error) => {
-                    let is_over = self.lost_at.elapsed() >= patience;
+                    let is_over = self.lost_at.elapsed() >= timeout;
                     if is_over || !error.may_be_answered_yet() {
                         return Err(error);
                     }

@@ -80,10 +80,10 @@ impl UploadProgress {
         *self.taken.borrow()
     }
 
-    /// Waits until no piece has been taken for `patience`.
-    pub(super) async fn stalls(&self, patience: Duration) {
+    /// Waits until no piece has been taken for `timeout`.
+    pub(super) async fn stalls(&self, timeout: Duration) {
         loop {
-            let until = self.last_progress() + patience;
+            let until = self.last_progress() + timeout;
             if until <= Instant::now() {
                 return;
             }

@@ -31,7 +31,7 @@ const FIRST_PROBE_AFTER: Duration = Duration::from_millis(150);
 const ANSWERED_WITHIN: Duration = Duration::from_millis(150);
 
 /// How long the first call waits for the addresses of names. Without them, each connection looks up its own name.
-const LOOK_UP_PATIENCE: Duration = Duration::from_millis(300);
+const LOOK_UP_TIMEOUT: Duration = Duration::from_millis(300);
 /// The time after which names are looked up again, without delaying calls.
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(30);
 
@@ -118,7 +118,7 @@ impl Servers {
                     drop(one.await);
                 }
             };
-            let _ = timeout(LOOK_UP_PATIENCE, all).await;
+            let _ = timeout(LOOK_UP_TIMEOUT, all).await;
         }
     }
 
@@ -280,13 +280,13 @@ impl Servers {
         quiet: Duration,
     ) {
         let server = self.server(server_index);
-        let mut patience = FIRST_PROBE_AFTER + ANSWERED_WITHIN;
+        let mut timeout = FIRST_PROBE_AFTER + ANSWERED_WITHIN;
         let mut known = since;
         loop {
-            sleep_until(known + patience).await;
+            sleep_until(known + timeout).await;
             let well = server.liveness().well;
             match well.filter(|well| *well > known) {
-                Some(well) => (known, patience) = (well, quiet * 2),
+                Some(well) => (known, timeout) = (well, quiet * 2),
                 None => return,
             }
         }

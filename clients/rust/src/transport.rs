@@ -47,7 +47,7 @@ const PROBE_AFTER_LONG_CALL: Duration = Duration::from_secs(1);
 /// take longer while there is no leader.
 const PROBE_AFTER_SHORT_CALL: Duration = Duration::from_millis(300);
 /// How long a server may take to respond to a probe. If it doesn't respond, it gets no calls for a while.
-const ASKED_PATIENCE: Duration = Duration::from_millis(1500);
+const ASKED_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The largest request that is sent to another server before the first server is given up, bytes. Sending a larger
 /// request twice would keep a slow link busy.
 const SENT_TWICE_BYTES_MAX: usize = 64 << 10;
@@ -179,14 +179,14 @@ impl Transport {
                 }
                 return ended;
             }
-            let is_patience_over = match call.persistence {
+            let is_timed_out = match call.persistence {
                 RetryPolicy::OneRound => true,
                 RetryPolicy::WhoeverListens => false,
                 RetryPolicy::UntilDeadline if history.has_responded() => false,
                 RetryPolicy::UntilDeadline => start.elapsed() >= self.options.patience,
             };
             let rest = jittered(pause).max(history.retry_after);
-            if is_patience_over || Instant::now() + rest >= deadline {
+            if is_timed_out || Instant::now() + rest >= deadline {
                 return Err(self.end(history));
             }
             sleep(rest).await;
@@ -273,11 +273,11 @@ impl Transport {
         };
         let quiet = if wait.is_zero() { PROBE_AFTER_SHORT_CALL } else { PROBE_AFTER_LONG_CALL };
         let sending = request.body().sending();
-        let patience = remaining.min(wait + hold + GRACE);
+        let timeout = remaining.min(wait + hold + GRACE);
         let attempt = tokio::select! {
             biased;
             ended = self.exchange(server_index, request) => Ok(ended),
-            () = sending.stalls(patience) => Err("did not answer in time"),
+            () = sending.stalls(timeout) => Err("did not answer in time"),
             () = self.hangs(server_index, &sending, quiet) => Err("does not answer at all"),
             never = self.hedge_when_silent(server_index, &sending, quiet, hedge_signal) => match never {},
         };
@@ -337,7 +337,7 @@ impl Transport {
                 Err(_) => false,
             }
         };
-        timeout(ASKED_PATIENCE, asked).await.unwrap_or(false)
+        timeout(ASKED_TIMEOUT, asked).await.unwrap_or(false)
     }
 
     /// Opens a response that is read piece by piece, at the first address that gives one. Asks each address once.
@@ -416,7 +416,7 @@ impl Transport {
         given: &Request<Bytes>,
     ) -> Result<Response<Incoming>, ClientError> {
         let is_read = given.method() == Method::GET;
-        let (hold, patience) = if is_read {
+        let (hold, time_limit) = if is_read {
             (GRACE, GRACE * 2)
         } else {
             (HOLD_OF_ONE, self.options.timeout.max(HOLD_OF_ONE + GRACE))
@@ -432,7 +432,7 @@ impl Transport {
                 request.headers_mut().extend(given.headers().clone());
                 self.begin(server_index, request).await
             };
-            let ended = timeout(patience, begun).await;
+            let ended = timeout(time_limit, begun).await;
             let is_unsent = matches!(ended, Ok(Err(AttemptOutcome::NotSent(_))));
             let reason = match ended {
                 Ok(Ok(response)) => {
@@ -467,16 +467,16 @@ impl Transport {
         hedge_signal: &Notify,
     ) -> Result<Download, AttemptOutcome> {
         let (address, now) = (self.servers.address(server_index), Instant::now());
-        let patience = self.options.timeout;
+        let time_limit = self.options.timeout;
         let rendered = PreparedRequest { path: path.to_owned(), body: Bytes::new() };
         let request =
-            self.request(&Method::GET, server_index, rendered, patience.saturating_sub(GRACE));
+            self.request(&Method::GET, server_index, rendered, time_limit.saturating_sub(GRACE));
         let request = request.map_err(AttemptOutcome::NotSent)?;
         let sending = request.body().sending();
         let begun = self.begin_download(server_index, request);
         let ended = tokio::select! {
             biased;
-            ended = timeout(patience, begun) => ended.map_err(|_| "did not answer in time"),
+            ended = timeout(time_limit, begun) => ended.map_err(|_| "did not answer in time"),
             () = self.servers.hangs(server_index, now, PROBE_AFTER_SHORT_CALL, || self.probe(server_index)) => {
                 Err("does not answer at all")
             }

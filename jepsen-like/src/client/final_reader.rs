@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// How long a node may take to respond correctly after healing.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// Longer than a node holds a request.
 const CALL_LIMIT: Duration = Duration::from_secs(8);
 /// The pause before a retry.
@@ -51,9 +51,9 @@ impl FinalReader {
         for (index, (label, _)) in self.context.nodes.iter().enumerate() {
             let number = usize::from(ClientPool::SIZE_MAX) + 1 + index;
             let caller = RecordingClient::new(&self.context, number, Duration::ZERO);
-            let writing = caller.write_through(index, PATIENCE);
+            let writing = caller.write_through(index, TIMEOUT);
             if !LocalSet::new().block_on(&self.runtime, writing) {
-                let limit = PATIENCE.as_secs();
+                let limit = TIMEOUT.as_secs();
                 return Err(RunError::Cluster(format!("{label} took no write within {limit} s")));
             }
         }
@@ -126,8 +126,8 @@ impl FinalReader {
             if let Some(answer) = result.ok().filter(is_answer) {
                 return Ok(answer);
             }
-            if begun.elapsed() > PATIENCE {
-                let (label, limit) = (&self.context.nodes[node].0, PATIENCE.as_secs());
+            if begun.elapsed() > TIMEOUT {
+                let (label, limit) = (&self.context.nodes[node].0, TIMEOUT.as_secs());
                 let complaint =
                     format!("{label} did not answer {path} within {limit} s: {failure}");
                 return Err(RunError::Cluster(complaint));

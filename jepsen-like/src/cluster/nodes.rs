@@ -25,7 +25,7 @@ use crate::{
 /// The default ports, which every node uses in its own namespace.
 pub(super) const HTTP_PORT: u16 = 8770;
 /// How long a cluster may take to start or recover.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// The interval for polling the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -289,7 +289,7 @@ impl Cluster {
         what: &str,
         mut ask: impl FnMut() -> Option<T>,
     ) -> Result<T, RunError> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(answer) = ask() {
                 return Ok(answer);
@@ -298,7 +298,7 @@ impl Cluster {
             if Instant::now() > deadline {
                 return Err(RunError::Cluster(format!(
                     "not within {} s: {what}\n{}",
-                    PATIENCE.as_secs(),
+                    TIMEOUT.as_secs(),
                     self.last_lines()
                 )));
             }

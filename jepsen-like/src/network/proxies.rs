@@ -421,7 +421,7 @@ mod tests {
     const A: Ipv4Addr = Proxies::address_of(241);
     const B: Ipv4Addr = Proxies::address_of(242);
     const SOON: Duration = Duration::from_millis(100);
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     fn rule(from: Ipv4Addr, to: Ipv4Addr, effect: RuleAction) -> Vec<Rule> {
         vec![Rule { from, to, effect }]
@@ -439,7 +439,7 @@ mod tests {
     }
 
     fn wait_for_a_dropped_packet(proxies: &Proxies) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while proxies.packets()[0].1 == 0 {
             assert!(Instant::now() < deadline, "the rule takes it");
             std::thread::yield_now();
@@ -456,7 +456,7 @@ mod tests {
         let mut heard = vec![0; hello.len()];
         far.read_exact(&mut heard).unwrap();
         assert_eq!(heard, hello.as_bytes());
-        near.set_read_timeout(Some(PATIENCE)).unwrap();
+        near.set_read_timeout(Some(TIMEOUT)).unwrap();
         far.set_read_timeout(Some(SOON)).unwrap();
         (near, far)
     }
@@ -508,7 +508,7 @@ mod tests {
         let mut abandoned = send("a");
         wait_for_a_dropped_packet(&proxies);
         abandoned.sock.shutdown(Shutdown::Write).unwrap();
-        abandoned.sock.set_read_timeout(Some(PATIENCE)).unwrap();
+        abandoned.sock.set_read_timeout(Some(TIMEOUT)).unwrap();
         abandoned.sock.read_to_end(&mut vec![]).expect("the proxy drops an abandoned connection");
         proxies.set(rule(A, B, RuleAction::Drop));
         let _from_a = send("a");

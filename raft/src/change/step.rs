@@ -38,9 +38,9 @@ use crate::{
 /// first snapshot may be outdated by the time it arrives.
 const SNAPSHOTS_MAX: u32 = 3;
 /// The timeout for committing a configuration.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(10);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for connecting to a new node.
-const MEET_PATIENCE: Duration = Duration::from_secs(3);
+const MEET_TIMEOUT: Duration = Duration::from_secs(3);
 /// A new node is given up if it hasn't answered any append within this time.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A new node is given up if it receives nothing more of the log or a snapshot within this time. It must exceed the 60
@@ -53,15 +53,15 @@ const ROUNDS_MAX: usize = 60;
 /// A voter counts as responsive if it has acknowledged something within this time.
 const LIVENESS_WINDOW: Duration = Duration::from_secs(1);
 /// How long to wait for a response from a voter. A new leader or a short hiccup may need that long.
-const HEARD_PATIENCE: Duration = Duration::from_secs(3);
+const HEARD_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that a removed voter gets to learn of its removal.
 const REMOVAL_GRACE: Duration = Duration::from_secs(1);
 /// The time that a leader that is being removed has to find a successor.
-const HAND_OVER_PATIENCE: Duration = Duration::from_secs(2);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(10);
 // A change ends within 30 s after the new node has caught up.
 const _: () = assert!(
-    2 * HEARD_PATIENCE.as_secs() + 2 * COMMIT_PATIENCE.as_secs() + REMOVAL_GRACE.as_secs() < 30
+    2 * HEARD_TIMEOUT.as_secs() + 2 * COMMIT_TIMEOUT.as_secs() + REMOVAL_GRACE.as_secs() < 30
 );
 
 type MembershipChange = ChangeMembers<PeerId, Peer>;
@@ -188,7 +188,7 @@ impl ChangeRunner {
             let matched = match last_index_of(voter, &self.rpc_client, &self.dialer).await {
                 Ok(last) if last >= target => return Ok(true),
                 Ok(last) => last,
-                Err(lag) if moved.1.elapsed() > MEET_PATIENCE => {
+                Err(lag) if moved.1.elapsed() > MEET_TIMEOUT => {
                     let Peer { label, address, .. } = voter.clone();
                     return Err(ChangeError::Unreachable {
                         label,
@@ -294,7 +294,7 @@ impl ChangeRunner {
 
     /// Hands leadership to another voter, which can then remove this one.
     async fn hand_over(&self) -> ChangeError {
-        let deadline = Instant::now() + HAND_OVER_PATIENCE;
+        let deadline = Instant::now() + HAND_OVER_TIMEOUT;
         let round_trip = self.dialer.distance.farthest();
         if tasks::hand_over(&self.raft, self.me.id, None, deadline, round_trip).await {
             let metrics = self.raft.metrics();
@@ -307,7 +307,7 @@ impl ChangeRunner {
     /// Asks the node at `address` for its identity. The node must be fresh or already in this cluster.
     async fn identify(&self, label: &str, address: &str) -> Result<Peer, ChangeError> {
         let wanted = Peer { id: 0, label: label.to_owned(), address: address.to_owned() };
-        let deadline = Instant::now() + MEET_PATIENCE;
+        let deadline = Instant::now() + MEET_TIMEOUT;
         let unreachable = |error: &DialError| ChangeError::Unreachable {
             label: label.to_owned(),
             address: address.to_owned(),
@@ -316,7 +316,7 @@ impl ChangeRunner {
         let link = loop {
             // The node's round-trip time isn't known yet, and a proxy hides it.
             let dialling = self.dialer.dial_with_long_timeout(&wanted, Channel::Bootstrap, || {});
-            match timeout(MEET_PATIENCE, dialling).await.unwrap_or(Err(DialError::Timeout)) {
+            match timeout(MEET_TIMEOUT, dialling).await.unwrap_or(Err(DialError::Timeout)) {
                 Ok(link) => break link,
                 Err(DialError::Refused(
                     refusal @ (RefusalReason::Cluster { .. } | RefusalReason::ClusterId { .. }),
@@ -448,7 +448,7 @@ impl ChangeRunner {
         change: impl Fn(&mut BTreeSet<PeerId>) -> bool,
     ) -> Result<(), ChangeError> {
         let began = Instant::now();
-        let deadline = began + HEARD_PATIENCE;
+        let deadline = began + HEARD_TIMEOUT;
         let committed = self.raft.metrics().borrow_watched().local_committed;
         let committed = committed.map_or(0, |committed| committed.index);
         let has_answered = |known: &&PeerProgress| {
@@ -477,7 +477,7 @@ impl ChangeRunner {
 
     /// Waits until the voter has been unresponsive for [`LIVENESS_WINDOW`]. Fails if it keeps responding.
     async fn must_be_unresponsive(&self, old: &Peer) -> Result<(), ChangeError> {
-        let deadline = Instant::now() + HEARD_PATIENCE;
+        let deadline = Instant::now() + HEARD_TIMEOUT;
         let mut silent_since = None;
         loop {
             let peers = self.peers()?;
@@ -549,7 +549,7 @@ impl ChangeRunner {
 
     /// Commits a change of the configuration, in two steps if it needs a joint configuration.
     async fn commit(&self, members: MembershipChange) -> Result<(), ChangeError> {
-        let deadline = Instant::now() + COMMIT_PATIENCE;
+        let deadline = Instant::now() + COMMIT_TIMEOUT;
         loop {
             let changing = async {
                 let written = self.raft.change_membership(members.clone(), true).await;

@@ -28,7 +28,7 @@ struct FsyncGate {
 }
 
 /// The longest hang. After it, the fsync fails, so that a failed test still ends.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 const UNPOISONED: &str = "nothing panics while the gate is locked";
 
 impl FsyncGate {
@@ -39,7 +39,7 @@ impl FsyncGate {
             self.delayed.fetch_add(1, Ordering::Relaxed);
         }
         let is_shut = self.is_shut.lock().expect(UNPOISONED);
-        let waited = self.opened.wait_timeout_while(is_shut, PATIENCE, |is_shut| *is_shut);
+        let waited = self.opened.wait_timeout_while(is_shut, TIMEOUT, |is_shut| *is_shut);
         if waited.expect(UNPOISONED).1.timed_out() {
             Err(io::ErrorKind::TimedOut.into())
         } else {

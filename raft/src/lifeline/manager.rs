@@ -199,13 +199,13 @@ impl Lifelines {
     }
 
     /// Returns Raft's vote and last log id after it has processed everything that it received
-    /// before. Returns `None` if that takes longer than `patience`.
-    pub(super) async fn election_state(&self, patience: Duration) -> Option<ElectionState> {
+    /// before. Returns `None` if that takes longer than `time_limit`.
+    pub(super) async fn election_state(&self, time_limit: Duration) -> Option<ElectionState> {
         let state = self.raft.with_raft_state(|state| ElectionState {
             vote: *state.vote_ref(),
             last_log_id: state.log_ids.last().copied().map(Into::into),
         });
-        timeout(patience, state).await.ok()?.ok()
+        timeout(time_limit, state).await.ok()?.ok()
     }
 
     /// Returns whether this voter follows that one as its leader.

@@ -153,12 +153,12 @@ mod tests {
     use super::*;
     use crate::{Connection, consensus::types::Vote};
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     fn split(end: DuplexStream) -> (FrameReader, FrameWriter) {
         let (source, sink) = tokio::io::split(Box::new(end) as Box<dyn Connection>);
-        let mut reader = FrameReader::new(source, 1 << 10, PATIENCE);
-        reader.trust(PATIENCE);
+        let mut reader = FrameReader::new(source, 1 << 10, TIMEOUT);
+        reader.trust(TIMEOUT);
         (reader, FrameWriter::new(sink))
     }
 
@@ -207,7 +207,7 @@ mod tests {
         let (reached, mut seen) = mpsc::unbounded_channel();
         let (disk, hangs) = watch::channel(());
         let first = connect(&slots, &reached, &hangs).await;
-        timeout(PATIENCE, seen.recv()).await.unwrap().unwrap();
+        timeout(TIMEOUT, seen.recv()).await.unwrap().unwrap();
         let mut older = vec![first];
         let (mut newest, newest_served) = loop {
             let next = connect(&slots, &reached, &hangs).await;
@@ -217,20 +217,20 @@ mod tests {
             older.push(next);
         };
         for (reader, _) in &mut older {
-            let ended = timeout(PATIENCE, reader.next()).await.unwrap();
+            let ended = timeout(TIMEOUT, reader.next()).await.unwrap();
             assert!(matches!(ended, Err(FrameError::Closed)), "{ended:?}");
         }
         for (_, served) in older.drain(1..) {
-            assert!(timeout(PATIENCE, served).await.unwrap().unwrap().is_err());
+            assert!(timeout(TIMEOUT, served).await.unwrap().unwrap().is_err());
         }
         assert!(!older[0].1.is_finished(), "Raft holds its request");
         assert!(seen.try_recv().is_err(), "a later request reached Raft as well");
 
         drop(disk);
-        let answer = timeout(PATIENCE, newest.next()).await.unwrap().unwrap();
+        let answer = timeout(TIMEOUT, newest.next()).await.unwrap().unwrap();
         assert_eq!((answer.kind, answer.id), (FrameKind::AppendReply, 1));
         drop(newest);
-        assert!(timeout(PATIENCE, newest_served).await.unwrap().unwrap().is_err());
+        assert!(timeout(TIMEOUT, newest_served).await.unwrap().unwrap().is_err());
         let _other = slots.enter(2, Channel::Append);
         assert_eq!(slots.slots.lock().unwrap().len(), 1, "an empty lane is kept");
     }

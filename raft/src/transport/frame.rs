@@ -175,10 +175,10 @@ impl FrameReader {
                 return Ok(frame);
             }
             let is_partial = !self.buffer.is_empty();
-            let patience = if is_partial { FRAME_DEADLINE.min(self.idle) } else { self.idle };
+            let timeout = if is_partial { FRAME_DEADLINE.min(self.idle) } else { self.idle };
             self.buffer.reserve(READ_BYTES);
             let read = self.source.read_buf(&mut self.buffer);
-            match timeout_at(self.waits_since + patience, read).await {
+            match timeout_at(self.waits_since + timeout, read).await {
                 Err(_) if is_partial => return Err(FrameError::Stalled),
                 Err(_) => return Err(FrameError::Idle),
                 Ok(read) => match read? {

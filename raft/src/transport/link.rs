@@ -118,13 +118,13 @@ impl Dialer {
         if let Some(link) = self.spares.take(peer, channel).await {
             return Ok(link);
         }
-        let patience = match channel {
+        let timeout = match channel {
             // Replication keeps the attempt open and uses the connection as soon as it is ready.
             Channel::Append | Channel::Heartbeat | Channel::Snapshot => HELLO_TIMEOUT_FACTOR,
             // For these purposes, the caller needs to know quickly whether the peer is there.
             Channel::Bootstrap | Channel::Control | Channel::Calls | Channel::Lifeline => 1,
         };
-        self.attempt(peer, channel, patience, || {}).await
+        self.attempt(peer, channel, timeout, || {}).await
     }
 
     /// Starts to open the connections that a leader needs to `peer`, on the runtime that will use them.
@@ -155,7 +155,7 @@ impl Dialer {
         &self,
         peer: &Peer,
         channel: Channel,
-        patience: u32,
+        time_limit: u32,
         on_connected: impl Fn() + Send,
     ) -> Result<PeerConnection, DialError> {
         let began = Instant::now();
@@ -169,7 +169,7 @@ impl Dialer {
         let reached = timeout_at(began + self.deadline, reach).await;
         let (mut ways, mut connection) = reached.map_err(|_| DialError::Unreached)??;
         // The connection took one round trip, and TLS and the hello take one each.
-        let greeted_by = began + self.deadline * patience + 3 * began.elapsed();
+        let greeted_by = began + self.deadline * time_limit + 3 * began.elapsed();
         loop {
             on_connected();
             // Another node may have this address by now, so reserve some of the time for the remaining addresses.

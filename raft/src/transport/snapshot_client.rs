@@ -129,7 +129,7 @@ pub(crate) async fn send(
             link.writer.queue_raw(FrameKind::SnapshotChunk, offset, &chunk)?;
         }
         let is_complete = progress.received == length;
-        let patience = if is_complete { install_deadline } else { CHUNK_DEADLINE };
+        let timeout = if is_complete { install_deadline } else { CHUNK_DEADLINE };
         let has_queued = link.writer.has_queued();
         let PeerConnection { reader, writer, .. } = &mut link;
         tokio::select! { biased;
@@ -146,7 +146,7 @@ pub(crate) async fn send(
                 taken.note(target.id, (index, progress.received));
             }
             flushed = writer.flush(), if has_queued => flushed?,
-            () = sleep_until(heard + patience) => return Err(FrameError::Stalled.into()),
+            () = sleep_until(heard + timeout) => return Err(FrameError::Stalled.into()),
         }
     }
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use raft::ProposeError;
 
 use crate::{
-    cluster::{Node, PATIENCE, STEADY, converged, eventually, leader, three_with, write},
+    cluster::{Node, STEADY, TIMEOUT, converged, eventually, leader, three_with, write},
     cut_net::CutNet,
     register::{BOMB, POISON, SLOW, SLOW_GATE, UNREADABLE},
 };
@@ -124,7 +124,7 @@ async fn one_needs_a_snapshot_of(value: &str) -> (Vec<Node>, usize, Range<u64>) 
     converged(&nodes, last.index).await;
     purged(&nodes).await;
     // A leader keeps the entries that it tries to send to a silent follower. The next leader has purged them.
-    assert!(nodes[first].replica().hand_over(PATIENCE).await);
+    assert!(nodes[first].replica().hand_over(TIMEOUT).await);
     (nodes, late, old.index..last.index)
 }
 
@@ -162,7 +162,7 @@ async fn a_term_is_not_shown_before_it_is_stored() {
 
     let term = nodes[next].status().term;
     eventually("it shows the leader's term", || follower.stored_status().term == term).await;
-    assert!(nodes[next].replica().hand_over(PATIENCE).await);
+    assert!(nodes[next].replica().hand_over(TIMEOUT).await);
     eventually("it hears of the next term", || follower.status_now().term > term).await;
     let shown = follower.stored_status();
     assert_eq!((shown.term, shown.leader), (term, None));
@@ -238,7 +238,7 @@ async fn an_entry_that_the_machine_does_not_understand_stops_the_replica() {
     assert_eq!(poisoned, Err(ProposeError::Unknown));
     eventually("a failure", || nodes[0].status().failure.is_some()).await;
     assert!(nodes[0].status().failure.unwrap().contains("poison"));
-    let refused = tokio::time::timeout(PATIENCE, replica.propose("x".into())).await;
+    let refused = tokio::time::timeout(TIMEOUT, replica.propose("x".into())).await;
     assert_eq!(refused.unwrap(), Err(ProposeError::Stopped));
 }
 

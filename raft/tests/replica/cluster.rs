@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use crate::register::{Register, WriteOutcome};
 
 /// The timeout for each step, long enough for a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Timers under which a stall of the machine neither ends a leader's lease nor fails a dial. For tests that need
 /// the same leader throughout.
@@ -31,7 +31,7 @@ pub(crate) const STEADY: Timing =
 
 /// Waits until `condition` holds.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    wait_for_async(what, PATIENCE, || ready(condition())).await;
+    wait_for_async(what, TIMEOUT, || ready(condition())).await;
 }
 
 /// A handler that responds with the request itself, or with the caller's id, or never.
@@ -205,14 +205,14 @@ pub(crate) async fn write(nodes: &[Node], value: &str) -> WriteOutcome {
             }
         }
     };
-    timeout(PATIENCE, written).await.expect("not in time: a write")
+    timeout(TIMEOUT, written).await.expect("not in time: a write")
 }
 
 /// Waits until all running nodes have applied `index` and have equal registers.
 pub(crate) async fn converged(nodes: &[Node], index: u64) {
     let running: Vec<_> = nodes.iter().filter(|node| node.is_running()).collect();
     for node in &running {
-        let applied = timeout(PATIENCE, node.replica().wait_applied(index)).await;
+        let applied = timeout(TIMEOUT, node.replica().wait_applied(index)).await;
         applied.expect("not in time: applied").unwrap();
     }
     eventually("equal registers", || {

@@ -6,7 +6,7 @@ use raft::{ProposeError, ReadError, Role};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    cluster::{Node, PATIENCE, converged, eventually, fresh, leader, write},
+    cluster::{Node, TIMEOUT, converged, eventually, fresh, leader, write},
     cut_net::CutNet,
     memory_cluster::MemoryCluster,
     switchboard::LinkState,
@@ -44,7 +44,7 @@ async fn a_leader_that_is_cut_off_is_replaced_and_what_it_took_alone_is_unknown(
     // The old leader confirms no reads, and refuses further writes once its lease is over.
     let read = old.replica().read_index().await;
     assert!(matches!(read, Err(ReadError::NoQuorum | ReadError::NotLeader { .. })), "{read:?}");
-    let refused = timeout(PATIENCE, async {
+    let refused = timeout(TIMEOUT, async {
         loop {
             match timeout(Duration::from_millis(50), old.replica().propose("late".into())).await {
                 Ok(Err(ProposeError::NotLeader { leader: None })) => return,
@@ -60,7 +60,7 @@ async fn a_leader_that_is_cut_off_is_replaced_and_what_it_took_alone_is_unknown(
     let later = write(&nodes, "healed").await;
     assert!(later.index > after.index);
     converged(&nodes, later.index).await;
-    let alone = timeout(PATIENCE, alone).await.unwrap().unwrap();
+    let alone = timeout(TIMEOUT, alone).await.unwrap().unwrap();
     assert_eq!(alone, Err(ProposeError::Unknown), "its place in the log was taken by another's");
 }
 
@@ -140,7 +140,7 @@ async fn an_idle_leader_stays_known() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hand_over_that_the_successor_does_not_heed_is_undone() {
-    a_failed_hand_over_is_undone(PATIENCE).await;
+    a_failed_hand_over_is_undone(TIMEOUT).await;
 }
 
 // Situation: the caller stops waiting while the successor still has time to take over.
@@ -149,8 +149,8 @@ async fn a_failed_hand_over_is_undone_without_its_caller() {
     a_failed_hand_over_is_undone(Duration::from_millis(30)).await;
 }
 
-/// The caller waits for `patience` at most.
-async fn a_failed_hand_over_is_undone(patience: Duration) {
+/// The caller waits for `time_limit` at most.
+async fn a_failed_hand_over_is_undone(time_limit: Duration) {
     let (nodes, cables) = three_with_cables().await;
     let at = loop {
         let written = write(&nodes, "before").await;
@@ -161,7 +161,7 @@ async fn a_failed_hand_over_is_undone(patience: Duration) {
         let hangs = (at + 1) % 3;
         cables[hangs].set_cut(true);
         let handed = nodes[at].replica().hand_over(Duration::from_millis(60));
-        let handed = timeout(patience, handed).await == Ok(true);
+        let handed = timeout(time_limit, handed).await == Ok(true);
         let leads_anew = |node: &Node| {
             let status = node.status();
             status.role == Role::Leader && status.term > term
@@ -176,7 +176,7 @@ async fn a_failed_hand_over_is_undone(patience: Duration) {
     };
     let replica = nodes[at].replica();
     let writes = async { while replica.propose("after".into()).await.is_err() {} };
-    timeout(PATIENCE, writes).await.unwrap();
+    timeout(TIMEOUT, writes).await.unwrap();
     for cable in &cables {
         cable.set_cut(false);
     }

@@ -9,7 +9,7 @@ use raft::{
 };
 use tokio::time::{Instant, timeout};
 
-use crate::cluster::{Node, PATIENCE, converged, eventually, fresh, leader, write};
+use crate::cluster::{Node, TIMEOUT, converged, eventually, fresh, leader, write};
 
 /// Starts three voters, each with an in-memory disk.
 async fn three_in_memory(loss: PowerLossMode) -> (Vec<Node>, Vec<Arc<MemoryDisk>>) {
@@ -77,13 +77,13 @@ async fn a_failed_sync_stops_the_replica_and_the_others_go_on() {
     let at = leader(&nodes).await;
     disks[at].fail_sync_after(0);
     let replica = nodes[at].replica();
-    let failed = timeout(PATIENCE, replica.propose("lost?".into())).await.unwrap();
+    let failed = timeout(TIMEOUT, replica.propose("lost?".into())).await.unwrap();
     assert!(
         matches!(failed, Ok(_) | Err(ProposeError::Unknown | ProposeError::NotLeader { .. })),
         "{failed:?}"
     );
     eventually("a failure", || nodes[at].status().failure.is_some()).await;
-    let refused = timeout(PATIENCE, replica.propose("x".into())).await.unwrap();
+    let refused = timeout(TIMEOUT, replica.propose("x".into())).await.unwrap();
     assert_eq!(refused, Err(ProposeError::Stopped));
     let others: Vec<Node> =
         nodes.into_iter().filter(|node| node.status().failure.is_none()).collect();
@@ -165,11 +165,11 @@ async fn a_follower_whose_disk_hung_through_many_connections_catches_up() {
     let (follower, stall) = ((at + 1) % 3, 4 * nodes[at].options.timing.election_max_ms);
     disks[follower].set_hanging(true);
     let until = Instant::now() + Duration::from_millis(3 * stall);
-    let mut last = timeout(PATIENCE, nodes[at].replica().propose("during".into())).await;
+    let mut last = timeout(TIMEOUT, nodes[at].replica().propose("during".into())).await;
     while Instant::now() < until {
         // The disk must hang for three stall limits. This is the pause between two writes.
         tokio::time::sleep(Duration::from_millis(50)).await;
-        last = timeout(PATIENCE, nodes[at].replica().propose("during".into())).await;
+        last = timeout(TIMEOUT, nodes[at].replica().propose("during".into())).await;
     }
     disks[follower].set_hanging(false);
     assert!(last.is_ok(), "the two others go on");

@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use crate::{
-    cluster::{PATIENCE, write},
+    cluster::{TIMEOUT, write},
     memory_cluster::MemoryCluster,
     switchboard::LinkState,
     voters::{add, change},
@@ -141,7 +141,7 @@ async fn a_far_leader_that_fails_is_replaced_in_a_few_round_trips() {
             let leader = wired.nodes[successor].replica();
             // A leader takes entries once a quorum has answered its first.
             while leader.propose("after".into()).await.is_err() {
-                assert!(began.elapsed() < PATIENCE, "{round_trip:?}, {fault:?}");
+                assert!(began.elapsed() < TIMEOUT, "{round_trip:?}, {fault:?}");
                 sleep(ms(1)).await;
             }
             let (took, case) = (began.elapsed(), (round_trip, fault));
@@ -181,7 +181,7 @@ async fn a_busy_leader_hands_over_to_the_one_far_voter() {
     let wired = MemoryCluster::start_over(3, change, over).await;
     sleep(Duration::from_secs(5)).await;
     let label = |at: usize| wired.nodes[at].options.label.as_str();
-    wired.nodes[wired.leader().await].replica().hand_over_to(label(1), PATIENCE).await.unwrap();
+    wired.nodes[wired.leader().await].replica().hand_over_to(label(1), TIMEOUT).await.unwrap();
     assert_eq!(wired.leader().await, 1);
     let (leader, term) = (wired.nodes[1].replica(), wired.nodes[1].status().term);
     let writing = async {

@@ -7,7 +7,7 @@ use raft::ReadError;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    cluster::{PATIENCE, eventually},
+    cluster::{TIMEOUT, eventually},
     memory_cluster::MemoryCluster,
     switchboard::LinkState,
 };
@@ -45,12 +45,12 @@ async fn late_responses_confirm_no_read_at_a_leader_that_was_replaced() {
     let read = tokio::spawn(async move { replica.read_index().await });
     sleep(MOMENT).await;
     wired.set(heir, old, LinkState::Answers);
-    let before = timeout(PATIENCE, before).await.unwrap().unwrap().unwrap();
+    let before = timeout(TIMEOUT, before).await.unwrap().unwrap().unwrap();
     assert!(before.index < after.index);
     sleep(MOMENT).await;
     assert!(!read.is_finished(), "it was confirmed by one of three");
     wired.set(voter, old, LinkState::Answers);
-    let read = timeout(PATIENCE, read).await.unwrap().unwrap();
+    let read = timeout(TIMEOUT, read).await.unwrap().unwrap();
     assert_eq!(
         read,
         Err(ReadError::NoQuorum),

@@ -9,7 +9,7 @@ use raft::{Lifeline, Options, Role, SuspicionReason, Timing};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    cluster::{Node, PATIENCE, converged, eventually, leader, three_with, write},
+    cluster::{Node, TIMEOUT, converged, eventually, leader, three_with, write},
     memory_cluster::MemoryCluster,
     switchboard::LinkState,
 };
@@ -70,7 +70,7 @@ async fn a_leader_that_is_cut_off_is_told_from_one_that_hangs() {
     assert!(took < Duration::from_millis(150), "{took:?}");
     // Without the others it confirms no reads and accepts no writes.
     let old = wired.nodes[at].replica();
-    assert!(timeout(PATIENCE, old.read_index()).await.unwrap().is_err());
+    assert!(timeout(TIMEOUT, old.read_index()).await.unwrap().is_err());
     eventually("it names no leader", || wired.nodes[at].status().leader.is_none()).await;
     wired.set_all(at, LinkState::Up);
     let written = write(&wired.nodes, "after").await;

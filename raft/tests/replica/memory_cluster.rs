@@ -11,7 +11,7 @@ use test_support::free_port;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    cluster::{Node, PATIENCE, fresh, leader, write},
+    cluster::{Node, TIMEOUT, fresh, leader, write},
     switchboard::{LinkState, MemoryNetwork},
 };
 
@@ -103,7 +103,7 @@ impl MemoryCluster {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        let at = timeout(PATIENCE, found).await.expect("not in time: a successor");
+        let at = timeout(TIMEOUT, found).await.expect("not in time: a successor");
         let status = self.nodes[at].status();
         let early_election =
             status.early_election.filter(|early_election| early_election.term == status.term);

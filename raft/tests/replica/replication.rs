@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{ProposeError, ReadError, Role};
 
-use crate::cluster::{Node, PATIENCE, converged, leader, steady_three, three, write};
+use crate::cluster::{Node, TIMEOUT, converged, leader, steady_three, three, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_voter_answers_its_own_writes_and_reads() {
@@ -87,7 +87,7 @@ async fn a_leader_without_a_quorum_confirms_no_read() {
         nodes[other].stop().await;
     }
     let replica = nodes[at].replica().clone();
-    let read = tokio::time::timeout(PATIENCE, replica.read_index()).await.unwrap();
+    let read = tokio::time::timeout(TIMEOUT, replica.read_index()).await.unwrap();
     assert!(read.is_err(), "{read:?}");
 }
 
@@ -134,7 +134,7 @@ async fn leadership_is_handed_to_a_caught_up_voter() {
     let nodes = steady_three().await;
     write(&nodes, "x").await;
     let old = leader(&nodes).await;
-    assert!(nodes[old].replica().hand_over(PATIENCE).await);
+    assert!(nodes[old].replica().hand_over(TIMEOUT).await);
     let new = leader(&nodes).await;
     assert_ne!(new, old);
     assert_eq!(nodes[old].status().role, Role::Follower);

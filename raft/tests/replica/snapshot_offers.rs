@@ -19,7 +19,7 @@ use raft::{
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    cluster::{EchoHandler, PATIENCE, eventually, fresh},
+    cluster::{EchoHandler, TIMEOUT, eventually, fresh},
     register::{Register, WriteOutcome},
     switchboard::MemoryNetwork,
 };
@@ -216,7 +216,7 @@ impl Voter {
     }
 
     async fn catch_up_with(&self, leader: &Self) {
-        let applied = timeout(PATIENCE, self.replica().wait_applied(leader.applied())).await;
+        let applied = timeout(TIMEOUT, self.replica().wait_applied(leader.applied())).await;
         applied.expect("not in time: a snapshot on the follower").unwrap();
     }
 }
@@ -259,7 +259,7 @@ async fn one_behind_by(long_entries: usize) -> [Voter; 3] {
         first.replica().propose(vec![1; 1 << 20].into()).await.unwrap();
     }
     // A leader keeps the entries that it tries to send to a silent follower. The next leader has purged them.
-    assert!(first.replica().hand_over(PATIENCE).await);
+    assert!(first.replica().hand_over(TIMEOUT).await);
     eventually("the next leader", || next.leads()).await;
     [next, first, late]
 }

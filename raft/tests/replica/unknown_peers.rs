@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use crate::{
-    cluster::{EchoHandler, Node, PATIENCE, fresh, three, write},
+    cluster::{EchoHandler, Node, TIMEOUT, fresh, three, write},
     register::{Register, WriteOutcome},
 };
 
@@ -64,7 +64,7 @@ async fn is_dropped(node: &Node, bytes: &[u8]) {
     let mut stream = TcpStream::connect(&node.options.advertise).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     let mut rest = Vec::new();
-    let read = timeout(PATIENCE, stream.read_to_end(&mut rest)).await;
+    let read = timeout(TIMEOUT, stream.read_to_end(&mut rest)).await;
     let read = read.expect("a stranger is not hung up on");
     assert!(read.is_err() || rest.is_empty(), "a stranger was answered: {rest:?}");
 }
@@ -99,7 +99,7 @@ async fn a_client_is_told_that_this_is_the_port_for_other_servers() {
         let mut stream = TcpStream::connect(&node.options.advertise).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
-        timeout(PATIENCE, stream.read_to_string(&mut answer)).await.expect("in time").unwrap();
+        timeout(TIMEOUT, stream.read_to_string(&mut answer)).await.expect("in time").unwrap();
         assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
         assert!(answer.contains("is the port for the other servers"), "{answer}");
     }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::{
     cluster::{
-        Node, PATIENCE, STEADY, converged, eventually, leader, steady_three, three, three_with,
+        Node, STEADY, TIMEOUT, converged, eventually, leader, steady_three, three, three_with,
         write,
     },
     memory_cluster::MemoryCluster,
@@ -43,8 +43,7 @@ fn replace(label: &str, with: &Node) -> Change {
 async fn change_at(node: &Node, change: &Change) -> Result<ChangeOutcome, ChangeError> {
     let mut state = node.replica().change_voters(change.clone())?;
     let is_over = |state: &ChangeState| matches!(state, ChangeState::Ended(_));
-    let ended =
-        timeout(PATIENCE * 2, state.wait_for(is_over)).await.expect("not in time: a change");
+    let ended = timeout(TIMEOUT * 2, state.wait_for(is_over)).await.expect("not in time: a change");
     match ended.expect("it ends before it is dropped").clone() {
         ChangeState::Ended(ended) => ended,
         ChangeState::Underway(_) => unreachable!("waited for"),
@@ -292,7 +291,7 @@ async fn leadership_is_handed_to_the_voter_that_is_named() {
         nodes[wanted].status().applied_index >= nodes[old].status().commit_index
     })
     .await;
-    replica.hand_over_to(&label, PATIENCE).await.unwrap();
+    replica.hand_over_to(&label, TIMEOUT).await.unwrap();
     assert_eq!(leader(&nodes).await, wanted);
     let refused = nodes[wanted].replica().hand_over_to("nobody", Duration::ZERO).await;
     assert_eq!(refused, Err(ChangeError::NoSuchVoter { label: "nobody".to_owned() }));
@@ -390,7 +389,7 @@ async fn a_replacement_that_a_leader_left_is_finished_when_it_is_asked_for_again
             }
         }
     };
-    assert_eq!(timeout(PATIENCE, made).await.expect("one leads"), (MADE, MADE_BEFORE));
+    assert_eq!(timeout(TIMEOUT, made).await.expect("one leads"), (MADE, MADE_BEFORE));
     eventually("nobody replicates to the dead one any more", || {
         staying.iter().all(|node| learners(*node).is_empty())
     })
@@ -420,7 +419,7 @@ async fn a_voter_that_comes_back_while_it_is_being_replaced_stays() {
     converged(&wired.nodes[..3], index).await;
     wired.set_all(fresh, LinkState::Up);
     let is_over = |state: &ChangeState| matches!(state, ChangeState::Ended(_));
-    let ended = timeout(PATIENCE, state.wait_for(is_over)).await.unwrap().unwrap().clone();
+    let ended = timeout(TIMEOUT, state.wait_for(is_over)).await.unwrap().unwrap().clone();
     assert_eq!(ended, ChangeState::Ended(Err(ChangeError::StillHeard { label })));
     all_have(&wired.nodes[..3], &["n0", "n1", "n2"]).await;
 }
@@ -567,7 +566,7 @@ async fn leadership_is_not_handed_to_a_voter_that_does_not_answer() {
     let dead = (at + 1) % 3;
     nodes[dead].stop().await;
     let (term, label) = (nodes[at].status().term, nodes[dead].options.label.clone());
-    let refused = nodes[at].replica().hand_over_to(&label, PATIENCE).await;
+    let refused = nodes[at].replica().hand_over_to(&label, TIMEOUT).await;
     assert!(matches!(refused, Err(ChangeError::Unreachable { .. })), "{refused:?}");
     write(&nodes, "x").await;
     assert_eq!((leader(&nodes).await, nodes[at].status().term), (at, term));

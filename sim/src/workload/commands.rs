@@ -12,7 +12,7 @@ use quorate::{
 };
 use tokio::time::{self, error::Elapsed};
 
-use super::{Client, HOLD, PATIENCE};
+use super::{Client, HOLD, TIMEOUT};
 use crate::conditions::{DISK_FULL, MEMORY_FULL};
 
 /// The longest result that a full cluster must take, bytes.
@@ -79,7 +79,7 @@ impl Client {
         let command = if is_limited { reach().limit(command) } else { command };
         async move {
             let (kind, must_pass) = (kind(&command), must_pass(command.inner()));
-            let answer = time::timeout(PATIENCE, handle.submit(vec![command], HOLD)).await?;
+            let answer = time::timeout(TIMEOUT, handle.submit(vec![command], HOLD)).await?;
             let answer = answer.map(|mut all| all.pop().expect("one command has one outcome"));
             match &answer {
                 Ok(Outcome { result: Ok(_), .. }) => recorder.count(kind),

@@ -11,7 +11,7 @@ use quorate::queue::{
 use rand::RngExt;
 use tokio::time;
 
-use super::{AGAIN, Client, HOLD, PATIENCE, Workload, name, new_job};
+use super::{AGAIN, Client, HOLD, TIMEOUT, Workload, name, new_job};
 
 /// What is counted of operators.
 pub const OPERATIONS: [&str; 6] =
@@ -134,7 +134,7 @@ impl Client {
             labels: BTreeMap::new(),
         };
         let claimed = self.handle.claim_named(claim, Duration::ZERO, HOLD);
-        let Ok(Ok(outcome)) = time::timeout(PATIENCE, claimed).await else { return Vec::new() };
+        let Ok(Ok(outcome)) = time::timeout(TIMEOUT, claimed).await else { return Vec::new() };
         let Ok(CommandReply::Claimed(jobs)) = outcome.result else { return Vec::new() };
         let held = jobs.into_iter().filter_map(|job| match job {
             ClaimedJob::Granted(grant) => Some(LeaseRef { job: grant.job, token: grant.token }),

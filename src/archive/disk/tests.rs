@@ -13,7 +13,7 @@ use crate::{
     node::FileSystem,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn options(parent: &TempDir) -> Options {
     Options {
@@ -35,7 +35,7 @@ fn started(options: Options) -> DiskArchive {
 #[track_caller]
 fn until(archive: &DiskArchive, holds: impl Fn(&ArchiveStatus) -> bool) {
     let what = fmt::from_fn(|out| write!(out, "another status than {:?}", archive.status()));
-    wait_for(what, PATIENCE, || holds(&archive.status()));
+    wait_for(what, TIMEOUT, || holds(&archive.status()));
 }
 
 fn all() -> ArchiveQuery {
@@ -58,7 +58,7 @@ fn what_was_offered_is_found_and_outlives_the_process() {
     archive.start();
     until(&archive, |status| status.written == 3);
     assert_eq!(archive.find(&id_of("job-1")).unwrap(), Some(jobs[1].view()));
-    assert!(archive.close(PATIENCE));
+    assert!(archive.close(TIMEOUT));
     assert!(archive.find(&id_of("job-1")).unwrap_err().0.contains("stopping"));
     let archive = started(options(&parent));
     until(&archive, |status| status.jobs == 3 && status.is_available);
@@ -72,7 +72,7 @@ fn the_oldest_go_when_there_are_too_many_jobs_or_too_many_bytes() {
     archive.offer(samples::offered(samples::departed_with(5, 1_000)));
     until(&archive, |status| status.written == 5 && status.jobs == 3);
     assert_eq!(ids(&archive), ["job-4", "job-3", "job-2"]);
-    assert!(archive.close(PATIENCE));
+    assert!(archive.close(TIMEOUT));
     let archive = started(Options { bytes_max: 3 * 2_900, ..options(&parent) });
     until(&archive, |status| status.jobs == 2);
     assert_eq!(ids(&archive), ["job-4", "job-3"]);
@@ -104,7 +104,7 @@ fn offers_return_at_once_while_the_writer_hangs_and_what_is_dropped_is_counted()
     let archive = started(Options { space, jobs_max: u64::MAX, ..options(&parent) });
     let job = samples::departed(1);
     archive.offer(samples::offered(job.clone()));
-    is_asked.recv_timeout(PATIENCE).unwrap();
+    is_asked.recv_timeout(TIMEOUT).unwrap();
     for _ in 0..WAITING_JOBS_MAX + 7 {
         archive.offer(samples::offered(job.clone()));
     }
@@ -141,7 +141,7 @@ fn the_archive_takes_only_the_space_that_it_is_allowed_and_releases_it() {
     archive.allow(1 << 20);
     archive.offer(samples::offered(samples::departed(1)));
     until(&archive, |status| status.jobs == 1);
-    assert!(archive.close(PATIENCE));
+    assert!(archive.close(TIMEOUT));
     archive.clear();
     assert_eq!(archive.disk_bytes(), 0, "it needs no writer for that");
 }
@@ -157,7 +157,7 @@ fn an_archive_that_cannot_be_had_is_off_says_why_and_takes_nothing() {
     second.offer(samples::offered(samples::departed(2)));
     until(&second, |status| status.dropped == 3);
     assert!(second.find(&id_of("job-0")).is_err());
-    assert!(second.close(PATIENCE));
+    assert!(second.close(TIMEOUT));
     first.offer(samples::offered(samples::departed(1)));
     until(&first, |status| status.jobs == 1);
 }
@@ -179,7 +179,7 @@ fn a_directory_deleted_while_it_is_open_is_no_crash_and_the_next_start_begins_an
         });
         drop((archive.history(&all()), archive.find(&id_of(&format!("job-{round}")))));
     }
-    assert!(archive.close(PATIENCE));
+    assert!(archive.close(TIMEOUT));
     let archive = started(options(&parent));
     until(&archive, |status| status.is_available);
     assert_eq!(archive.status().jobs, 0);
@@ -195,7 +195,7 @@ fn files_overwritten_while_they_are_open_end_the_archive_at_the_most() {
     let jobs = samples::departed_with(300, 3_000);
     archive.offer(samples::offered(jobs.clone()));
     until(&archive, |status| status.written == 300);
-    assert!(archive.close(PATIENCE));
+    assert!(archive.close(TIMEOUT));
     let archive = started(options(&parent));
     until(&archive, |status| status.is_available);
     let file = parent.path().join("archive/db");
@@ -211,7 +211,7 @@ fn files_overwritten_while_they_are_open_end_the_archive_at_the_most() {
     }
     let gave_up = !archive.status().is_available;
     assert!(gave_up, "noise in every page is noticed");
-    assert!(archive.close(PATIENCE));
+    assert!(archive.close(TIMEOUT));
     // A panic may leave sled's lock held in this process. The copy shows what the next process finds.
     let next = parent.path().join("next");
     fs::create_dir(&next).unwrap();

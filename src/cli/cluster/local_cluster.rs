@@ -27,7 +27,7 @@ use crate::{
 /// Ports below the range that systems use for outgoing connections.
 const PORTS: std::ops::Range<u16> = 20_000..32_766;
 /// How long the servers may take to elect a leader.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long killed processes may take to end.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long `kill` waits for a process to end.
@@ -108,7 +108,7 @@ impl LocalCluster {
     }
 
     async fn wait_for_a_leader(&mut self) -> Result<(), Failure> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for (voter, address) in self.voters.iter_mut().zip(&self.addresses) {
             let client = client(
                 std::slice::from_ref(address),

@@ -76,11 +76,11 @@ impl LogWriter {
     }
 
     /// Waits until all queued lines are written or lost, but no longer than this.
-    pub(super) fn flush(&self, patience: Duration) {
+    pub(super) fn flush(&self, timeout: Duration) {
         let (written, is_written) = sync_channel(1);
         // If there is no space for the mark, the writer is stuck, and waiting wouldn't help.
         if self.waiting.try_send(LogMessage::Mark(written)).is_ok() {
-            _ = is_written.recv_timeout(patience);
+            _ = is_written.recv_timeout(timeout);
         }
     }
 }
@@ -184,7 +184,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     /// A writer with a scripted result for each write. It records the bytes that it accepted.
     struct ScriptedWriter {
@@ -222,7 +222,7 @@ mod tests {
             answer.send(taken.map_err(io::Error::from)).unwrap();
         }
         lines.line(b"hello\n".to_vec());
-        lines.flush(PATIENCE);
+        lines.flush(TIMEOUT);
         assert_eq!(*taken.lock().unwrap(), b"hello\n");
     }
 
@@ -236,7 +236,7 @@ mod tests {
             .unwrap();
         lines.error("error: one\nerror: two\n");
         lines.line(b"hello\n".to_vec());
-        lines.flush(PATIENCE);
+        lines.flush(TIMEOUT);
         let expected = "<4>WARN slow\n<3>error: one\n<3>error: two\nhello\n";
         assert_eq!(String::from_utf8_lossy(&taken.lock().unwrap()), expected);
     }
@@ -249,10 +249,10 @@ mod tests {
             answer.send(taken.map_err(io::Error::from)).unwrap();
         }
         lines.line(b"first\n".to_vec());
-        lines.flush(PATIENCE);
+        lines.flush(TIMEOUT);
         assert_eq!(lines.lost.load(Ordering::Relaxed), 1);
         lines.line(b"second\n".to_vec());
-        lines.flush(PATIENCE);
+        lines.flush(TIMEOUT);
         assert_eq!(*taken.lock().unwrap(), b"fir\nsecond\n");
         assert_eq!(lines.lost.load(Ordering::Relaxed), 0, "it was told");
     }

@@ -32,10 +32,10 @@ use crate::{
 };
 
 /// How long to wait for the archive when stopping; it is written a little later than the log.
-const ARCHIVE_PATIENCE: Duration = Duration::from_secs(2);
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a server without the cluster key, whose data is closed, waits to learn that the cluster was opened since.
-const OPENING_PATIENCE: Duration = Duration::from_secs(5);
+const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often it checks meanwhile.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -168,7 +168,7 @@ impl Server {
         self.http.stopped().await;
         self.handle.stop().await;
         if let Some(archive) = self.archive {
-            let closed = tokio::task::spawn_blocking(move || archive.close(ARCHIVE_PATIENCE)).await;
+            let closed = tokio::task::spawn_blocking(move || archive.close(ARCHIVE_TIMEOUT)).await;
             if !matches!(closed, Ok(true)) {
                 tracing::warn!(
                     "stopping before the archive of finished jobs was completely written"
@@ -180,7 +180,7 @@ impl Server {
 
 /// Whether the cluster is closed. A node that is behind may have yet to apply an entry that opens it.
 async fn stays_closed(handle: &Handle) -> bool {
-    let deadline = Instant::now() + OPENING_PATIENCE;
+    let deadline = Instant::now() + OPENING_TIMEOUT;
     while handle.is_closed() && !handle.status().is_ready && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
     }

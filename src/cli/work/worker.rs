@@ -39,7 +39,7 @@ use crate::{
 };
 
 /// How long a server may take to say whether an earlier worker had this name.
-const PREDECESSOR_PATIENCE: Duration = Duration::from_secs(1);
+const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much of the host's name becomes part of a worker's name.
 const HOST_BYTES_MAX: usize = 80;
 /// How long to wait for the last messages to be written.
@@ -265,7 +265,7 @@ fn generated_name(host: Option<&str>, process: u32) -> WorkerId {
 
 /// Returns the earlier worker with this name, if a server knows one and responds soon.
 async fn predecessor(client: &Client, name: &WorkerId) -> Option<Worker> {
-    let asked = timeout(PREDECESSOR_PATIENCE, client.worker(name)).await;
+    let asked = timeout(PREDECESSOR_TIMEOUT, client.worker(name)).await;
     let worker = asked.ok()?.ok()?.value.worker;
     worker.session.is_some().then_some(worker)
 }

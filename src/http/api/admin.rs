@@ -32,7 +32,7 @@ use crate::{
 pub(super) const OCTETS: &str = "application/octet-stream";
 /// How long the call waits for a snapshot. After that its outcome is unknown, and the node still
 /// writes the snapshot.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_mins(1);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Stops the process. The server sends this response before it stops.
 pub(super) async fn shutdown(call: LocalCall) -> Result<Reply, Failure> {
@@ -67,7 +67,7 @@ pub(super) async fn reload(call: LocalCall) -> Result<Reply, Failure> {
 pub(super) async fn snapshot(call: LocalCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
     let handle = &call.0.server.handle;
-    let written = timeout(SNAPSHOT_PATIENCE, handle.snapshot()).await;
+    let written = timeout(SNAPSHOT_TIMEOUT, handle.snapshot()).await;
     let log_index = written.map_err(|_| Unavailable::OutcomeUnknown)??;
     let node_id = handle.status().raft.me.label;
     let body = SnapshotResponse { status: "written".to_owned(), node_id, log_index };

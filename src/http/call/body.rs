@@ -77,11 +77,11 @@ impl hyper::body::Body for RequestBody {
 impl Drop for RequestBody {
     fn drop(&mut self) {
         // The stream stays open meanwhile, so the limit of streams also limits these tasks.
-        if let Some(patience) = self.discard_for
+        if let Some(time_limit) = self.discard_for
             && let Some(mut rest) = self.incoming.take().filter(|body| !body.is_end_stream())
             && let Ok(runtime) = runtime::Handle::try_current()
         {
-            runtime.spawn(timeout(patience, async move {
+            runtime.spawn(timeout(time_limit, async move {
                 while let Some(Ok(_)) = rest.frame().await {}
             }));
         }
@@ -150,8 +150,8 @@ async fn read_as_it_comes(
     }
     let (mut read, start) = (BytesMut::new(), Instant::now());
     loop {
-        let patience = patience(limits, read.len(), start.elapsed());
-        let Ok(frame) = timeout(patience, body.frame()).await else { return Err(too_slow()) };
+        let time_limit = time_left(limits, read.len(), start.elapsed());
+        let Ok(frame) = timeout(time_limit, body.frame()).await else { return Err(too_slow()) };
         let Some(frame) = frame else { return Ok(read.freeze()) };
         let Ok(chunk) = frame.map_err(|problem| broken_off(&problem))?.into_data() else {
             continue;
@@ -169,7 +169,7 @@ async fn read_as_it_comes(
 
 /// How long to wait for the next piece of a body: the idle timeout, or less for a slow body. In total, a body may
 /// take the idle timeout plus the time that its received bytes take at the minimum rate.
-fn patience(limits: &Limits, received: usize, elapsed: Duration) -> Duration {
+fn time_left(limits: &Limits, received: usize, elapsed: Duration) -> Duration {
     let idle = limits.body_idle_timeout;
     let rate = f64::from(limits.body_bytes_per_second_min.max(1));
     let received = u32::try_from(received).unwrap_or(u32::MAX);
@@ -202,11 +202,12 @@ mod tests {
     #[test]
     fn a_body_must_keep_up_with_the_least_rate() {
         let limits = Limits::default();
-        let patience =
-            |received, seconds| patience(&limits, received, Duration::from_secs(seconds)).as_secs();
-        assert_eq!(patience(0, 0), 10);
-        assert_eq!(patience(0, 4), 6);
-        assert_eq!(patience(11, 11), 0);
-        assert_eq!(patience(1 << 20, 11), 10);
+        let left = |received, seconds| {
+            time_left(&limits, received, Duration::from_secs(seconds)).as_secs()
+        };
+        assert_eq!(left(0, 0), 10);
+        assert_eq!(left(0, 4), 6);
+        assert_eq!(left(11, 11), 0);
+        assert_eq!(left(1 << 20, 11), 10);
     }
 }

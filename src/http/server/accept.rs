@@ -328,10 +328,10 @@ impl Connections {
         }
     }
 
-    async fn close(mut self, patience: Duration) {
+    async fn close(mut self, time_limit: Duration) {
         self.closing.send_replace(true);
         let all = async { while self.open.join_next().await.is_some() {} };
-        if timeout(patience, all).await.is_err() {
+        if timeout(time_limit, all).await.is_err() {
             tracing::warn!(
                 connections = self.open.len(),
                 "closed connections with unfinished requests"

@@ -25,7 +25,7 @@ const SMALL_DEBT_MAX: Duration = Duration::from_secs(2);
 /// The longest wait that any calls can cause.
 const DEBT_MAX: Duration = Duration::from_secs(10);
 /// How long a completion with `then` waits for its turn. If that is later, it is refused, and its worker keeps the lease.
-const TURN_PATIENCE: Duration = Duration::from_secs(1);
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How much of its limits each token has used.
 #[derive(Debug, Default)]
@@ -99,7 +99,7 @@ impl RateLimits {
         let bytes = payloads.map(|payload| payload.get().len() as u64).sum();
         let turn = self.with(rates, |Usage { then, .. }, now| {
             let wait = then.wait(now);
-            if wait > TURN_PATIENCE {
+            if wait > TURN_TIMEOUT {
                 return Err(then.refusal(rates, now));
             }
             then.add(rates.cost(1, bytes), Enforcement::WithinLimit, now);

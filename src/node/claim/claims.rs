@@ -17,7 +17,7 @@ use crate::{
     node::{
         basics::{Lifecycle, Phase, Reason, Unavailable},
         peers::AttemptError,
-        request::{ATTEMPT_PATIENCE, Backoff, EncodedCommands, RequestExecutor, RetryState},
+        request::{ATTEMPT_TIMEOUT, Backoff, EncodedCommands, RequestExecutor, RetryState},
         routing::{Route, Routing},
         shared::Shared,
     },
@@ -276,8 +276,8 @@ impl ClaimRouter {
         // This replica's state is a moment old, but nearly always right. The claim can then share a request
         // with other commands.
         if self.at_leader.would_grant(&claimant.asked) {
-            let patience = claimant.hold.max(ATTEMPT_PATIENCE);
-            let attempt_by = claimant.deadline.min(Instant::now() + patience);
+            let timeout = claimant.hold.max(ATTEMPT_TIMEOUT);
+            let attempt_by = claimant.deadline.min(Instant::now() + timeout);
             let outcomes = self.requests.forward(claimant.work.clone(), attempt_by).await?;
             let outcome = self.grants.answer_of(outcomes);
             if !is_nothing(&outcome) {
@@ -290,5 +290,5 @@ impl ClaimRouter {
 
 /// The time by which a claim must have its outcome.
 pub(crate) fn claimed_by(wait_until: Instant, hold: Duration) -> Instant {
-    wait_until + hold.max(ATTEMPT_PATIENCE)
+    wait_until + hold.max(ATTEMPT_TIMEOUT)
 }

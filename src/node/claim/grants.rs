@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// How long to try to release a job that nobody took.
-const GIVE_BACK_PATIENCE: Duration = Duration::from_secs(10);
+const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delivers granted jobs, or releases them.
 #[derive(Debug)]
@@ -112,7 +112,7 @@ impl GrantDispatcher {
         }
         let requests = Arc::clone(&self.requests);
         self.lifecycle.spawn(async move {
-            let deadline = Instant::now() + GIVE_BACK_PATIENCE;
+            let deadline = Instant::now() + GIVE_BACK_TIMEOUT;
             for work in EncodedCommands::cut(&releases) {
                 if let Err(reason) = requests.carry_out(work, deadline).await {
                     tracing::warn!(%reason, "granted jobs that no worker took stay leased until their leases end");

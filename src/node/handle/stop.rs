@@ -5,21 +5,21 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, timeout_at};
 
 use super::Handle;
-use crate::node::{basics::Phase, leader::TRY_PATIENCE, parts::Node, routing::Route};
+use crate::node::{basics::Phase, leader::TRY_TIMEOUT, parts::Node, routing::Route};
 
-/// How often a stopping leader tries to find a successor. A failed attempt takes up to [`TRY_PATIENCE`], and then as long
+/// How often a stopping leader tries to find a successor. A failed attempt takes up to [`TRY_TIMEOUT`], and then as long
 /// again until this node leads again. All attempts fit into the 5 s that requests wait for a leader by default (3 × 2 ×
 /// 700 ms).
 const HAND_OVER_ATTEMPTS: u32 = 3;
-const _: () = assert!(HAND_OVER_ATTEMPTS as u128 * 2 * TRY_PATIENCE.as_millis() < 5_000);
+const _: () = assert!(HAND_OVER_ATTEMPTS as u128 * 2 * TRY_TIMEOUT.as_millis() < 5_000);
 /// How long a stopping node continues to work on open requests.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Handle {
     /// Hands the leadership to another voter. `false` if this node doesn't lead, or if no voter took over within
-    /// `patience`. In the second case this node may still lead.
-    pub async fn hand_over(&self, patience: Duration) -> bool {
-        self.node().hand_over.to_best_voter(patience, &mut BTreeSet::new()).await
+    /// `timeout`. In the second case this node may still lead.
+    pub async fn hand_over(&self, timeout: Duration) -> bool {
+        self.node().hand_over.to_best_voter(timeout, &mut BTreeSet::new()).await
     }
 
     /// The first step of a stop that no client notices: reports this node as not ready, and hands its leadership over.
@@ -53,7 +53,7 @@ impl Handle {
             node.shared.lifecycle.reached(Phase::Stopped).await;
             return;
         };
-        let drained_by = Instant::now() + DRAIN_PATIENCE;
+        let drained_by = Instant::now() + DRAIN_TIMEOUT;
         // After `leave`, this node may have been elected again. Then it tries only once more.
         let attempts = if before == Phase::Running { HAND_OVER_ATTEMPTS } else { 1 };
         self.hand_over_at_last(attempts).await;
@@ -74,12 +74,11 @@ impl Handle {
         for _ in 0..attempts {
             let is_alone = node.shared.replica.status().borrow().voters.len() < 2;
             let leads = matches!(route, Route::Here { .. });
-            if is_alone || !leads || node.hand_over.to_best_voter(TRY_PATIENCE, &mut in_vain).await
-            {
+            if is_alone || !leads || node.hand_over.to_best_voter(TRY_TIMEOUT, &mut in_vain).await {
                 break;
             }
             // After a failed try, this node may be elected again. Wait for the new leader.
-            let found = node.routing.route_by(Instant::now() + TRY_PATIENCE).await;
+            let found = node.routing.route_by(Instant::now() + TRY_TIMEOUT).await;
             route = found.unwrap_or(Route::Nowhere);
         }
     }

@@ -11,9 +11,9 @@ use super::Handle;
 use crate::node::{
     basics::{Unavailable, whole_ms},
     health::{LaggingVoter, LogVersion},
-    leader::TRANSFER_PATIENCE,
+    leader::TRANSFER_TIMEOUT,
     peers::{AttemptError, Request, Response},
-    request::{ATTEMPT_PATIENCE, Backoff, RetryState},
+    request::{ATTEMPT_TIMEOUT, Backoff, RetryState},
     routing::Route,
 };
 
@@ -37,7 +37,7 @@ impl Handle {
         let node = self.node();
         let routing = &node.routing;
         let wait_until = Instant::now() + wait;
-        let deadline = Instant::now() + hold.max(wait).max(ATTEMPT_PATIENCE);
+        let deadline = Instant::now() + hold.max(wait).max(ATTEMPT_TIMEOUT);
         let (mut retry, mut backoff) = (RetryState::default(), Backoff::default());
         let mut seen = None;
         while let Some(route) = routing.route_by(deadline).await {
@@ -88,7 +88,7 @@ impl Handle {
         self.must_run()?;
         let node = self.node();
         let routing = &node.routing;
-        let deadline = Instant::now() + hold.max(TRANSFER_PATIENCE);
+        let deadline = Instant::now() + hold.max(TRANSFER_TIMEOUT);
         let (mut retry, mut backoff) = (RetryState::default(), Backoff::default());
         let mut is_first = true;
         while let Some(route) = routing.route_by(deadline).await {
@@ -101,7 +101,7 @@ impl Handle {
                 Route::Here { .. } => Ok(node.hand_over.to_voter(to).await),
                 Route::There { .. } => {
                     let request = Request::HandOver { to: to.to_owned() };
-                    match routing.ask(&route, &request, TRANSFER_PATIENCE + RESPONSE_MARGIN).await {
+                    match routing.ask(&route, &request, TRANSFER_TIMEOUT + RESPONSE_MARGIN).await {
                         Ok(Response::HandedOver(handed)) => Ok(handed),
                         Ok(_) => Err(AttemptError::NotProposed),
                         Err(attempt_error) => Err(attempt_error),

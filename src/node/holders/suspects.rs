@@ -49,7 +49,7 @@ const SILENCE_OF_MANY: Duration = Duration::from_secs(4);
 /// A node that wakes up this much too late was stalled itself.
 const STALLED: Duration = Duration::from_millis(100);
 /// How long a node may take to say whether it has heard from the workers.
-const ASK_PATIENCE: Duration = Duration::from_millis(250);
+const ASK_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long to check a worker again and again while its claims still wait at a node.
 const SUSPECTED_FOR: Duration = Duration::from_mins(1);
 /// Workers that are missed within this time of each other count as missed together.
@@ -63,7 +63,7 @@ const SUSPECTS_MAX: usize = 1_000;
 /// The most leases to end at a time.
 const HANDED_ON_MAX: usize = 500;
 /// How long the commands of one such batch may take.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason why a worker may be gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -266,7 +266,7 @@ impl SuspectWorkers {
         let (began, peers) = (Instant::now(), &self.shared.peers);
         self.listen_for(workers);
         let request = Request::ListenFor { workers: workers.to_vec() }.encode();
-        let told = peers.ask_each(peers.all(), &request, ASK_PATIENCE);
+        let told = peers.ask_each(peers.all(), &request, ASK_TIMEOUT);
         wait_out(began, silence).await;
         drop(told);
         let rev = self.shared.replica.look(|machine| machine.state().rev());
@@ -284,7 +284,7 @@ impl SuspectWorkers {
         let votes = |id| status.voters.iter().any(|voter| voter.id == id);
         let (mut answered, mut all) = (usize::from(votes(status.me.id)), self.liveness_of(workers));
         let request = Request::HearingOf { workers: workers.to_vec() }.encode();
-        let mut asked = peers.ask_each(peers.all(), &request, ASK_PATIENCE);
+        let mut asked = peers.ask_each(peers.all(), &request, ASK_TIMEOUT);
         while let Some(Ok((peer, answer))) = asked.join_next().await {
             if let Ok(Response::Hearing(liveness)) = answer {
                 answered += usize::from(votes(peer.id));
@@ -297,7 +297,7 @@ impl SuspectWorkers {
     /// Ends the leases that a worker was granted up to this revision. Each counts as a failed attempt.
     async fn hand_on(&self, worker: &WorkerId, until: Rev, requests: &RequestExecutor) {
         'batches: loop {
-            let is_current = requests.reads().reach_barrier(Instant::now() + COMMIT_PATIENCE).await;
+            let is_current = requests.reads().reach_barrier(Instant::now() + COMMIT_TIMEOUT).await;
             if !is_current {
                 break;
             }
@@ -309,8 +309,8 @@ impl SuspectWorkers {
                 return;
             }
             for work in EncodedCommands::cut(&commands) {
-                let done = requests.carry_out(work, Instant::now() + COMMIT_PATIENCE);
-                if !matches!(timeout(COMMIT_PATIENCE, done).await, Ok(Ok(_))) {
+                let done = requests.carry_out(work, Instant::now() + COMMIT_TIMEOUT);
+                if !matches!(timeout(COMMIT_TIMEOUT, done).await, Ok(Ok(_))) {
                     break 'batches;
                 }
             }

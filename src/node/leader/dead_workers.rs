@@ -34,12 +34,12 @@ use crate::{
 /// Sessions that end within this time of each other count as ending together, ms.
 const TOGETHER_MS: u64 = 5_000;
 /// How long a voter may take to give its verdict on a command worker.
-const ASK_PATIENCE: Duration = Duration::from_millis(250);
+const ASK_TIMEOUT: Duration = Duration::from_millis(250);
 /// The pause before the next check: while the end of a session isn't agreed on, and otherwise.
 const AGAIN: Duration = Duration::from_millis(50);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the command may take. The next check proposes it again.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most sessions to decide on in one check.
 const DECIDED_MAX: usize = 256;
 
@@ -111,8 +111,8 @@ impl DeadWorkerReaper {
                 tracing::info!(%worker, session, "a worker is down: its jobs go to other workers");
                 let down =
                     EncodedCommands::one(&Command::WorkerDown(WorkerDown { worker, session }));
-                let done = this.requests.carry_out(down, Instant::now() + COMMIT_PATIENCE);
-                matches!(timeout(COMMIT_PATIENCE, done).await, Ok(Ok(_)))
+                let done = this.requests.carry_out(down, Instant::now() + COMMIT_TIMEOUT);
+                matches!(timeout(COMMIT_TIMEOUT, done).await, Ok(Ok(_)))
             });
         }
         deciding.join_all().await.into_iter().all(|is_decided| is_decided)
@@ -122,7 +122,7 @@ impl DeadWorkerReaper {
     async fn is_agreed_down(&self, worker: &WorkerId, session: u64) -> bool {
         let voters = self.replica.status().borrow().voters.len();
         let request = Request::WorkerDown { worker: worker.clone(), session }.encode();
-        let mut asked = self.peers.ask_each(self.peers.voters(), &request, ASK_PATIENCE);
+        let mut asked = self.peers.ask_each(self.peers.voters(), &request, ASK_TIMEOUT);
         let mut verdicts = vec![self.sessions.verdict_on(worker, session)];
         while let Some(Ok((_, answer))) = asked.join_next().await {
             if let Ok(Response::WorkerDown(verdict)) = answer {

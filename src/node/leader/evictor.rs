@@ -21,7 +21,7 @@ const JOBS_MAX: u32 = 600;
 /// How often to check whether eviction is needed, and how long to wait when nothing is left to remove.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the removal may take until it is applied.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Evicts finished jobs to free memory and disk space on all voters.
 #[derive(Debug)]
@@ -72,7 +72,7 @@ impl Evictor {
             return false;
         }
         let proposed =
-            self.requests.propose(EncodedCommands::one(command), Instant::now() + PATIENCE);
+            self.requests.propose(EncodedCommands::one(command), Instant::now() + TIMEOUT);
         let outcomes = proposed.await.unwrap_or_default();
         outcomes.iter().any(|outcome| matches!(outcome.result, Ok(CommandReply::RoomMade(1..))))
     }

@@ -13,13 +13,13 @@ use crate::node::{
 };
 
 /// How long each peer may take to acknowledge the coming hand-over.
-const NOTICE_PATIENCE: Duration = Duration::from_millis(50);
+const NOTICE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long one try to hand over may take for a leader that has to go. Nothing is written meanwhile, so a try
 /// that fails should fail soon.
-pub(crate) const TRY_PATIENCE: Duration = Duration::from_millis(700);
+pub(crate) const TRY_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long one try to hand the leadership to a certain voter may take.
-pub(crate) const TRANSFER_PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Hands over the leadership, if this node has it. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -48,16 +48,16 @@ impl LeaderTransfer {
     /// Returns `false` if this node doesn't lead, or may still lead.
     pub(crate) async fn to_best_voter(
         &self,
-        patience: Duration,
+        timeout: Duration,
         tried: &mut BTreeSet<String>,
     ) -> bool {
-        self.to_one(patience, tried, |_| true).await
+        self.to_one(timeout, tried, |_| true).await
     }
 
     /// Like [`LeaderTransfer::to_best_voter`], but only to a voter that is known to have enough disk space.
     pub(crate) async fn to_voter_with_disk_space(&self) -> bool {
         let has_room = |candidate: &TransferCandidate| candidate.has_room == Some(true);
-        self.to_one(TRY_PATIENCE, &mut BTreeSet::new(), has_room).await
+        self.to_one(TRY_TIMEOUT, &mut BTreeSet::new(), has_room).await
     }
 
     /// Whether there is a voter for [`LeaderTransfer::to_voter_with_disk_space`].
@@ -78,7 +78,7 @@ impl LeaderTransfer {
         if self.announce().await.is_none() {
             return Err(ChangeError::NotLeader { leader: None });
         }
-        let handed = self.replica.hand_over_to(to, TRANSFER_PATIENCE).await;
+        let handed = self.replica.hand_over_to(to, TRANSFER_TIMEOUT).await;
         if handed.is_err() {
             self.lead_on();
         }
@@ -87,7 +87,7 @@ impl LeaderTransfer {
 
     async fn to_one(
         &self,
-        patience: Duration,
+        timeout: Duration,
         tried: &mut BTreeSet<String>,
         may_lead: impl Fn(&TransferCandidate) -> bool,
     ) -> bool {
@@ -99,7 +99,7 @@ impl LeaderTransfer {
         };
         // Remembered first: the caller may be gone before a try that fails is over.
         tried.insert(to.clone());
-        let is_over = self.replica.hand_over_to(&to, patience).await.is_ok();
+        let is_over = self.replica.hand_over_to(&to, timeout).await.is_ok();
         if !is_over {
             self.lead_on();
         }
@@ -113,7 +113,7 @@ impl LeaderTransfer {
         self.changes.note_resignation(term);
         let voters = self.peers.voters();
         let request = Request::Resigning { term }.encode();
-        let mut told = self.peers.ask_each(self.peers.all(), &request, NOTICE_PATIENCE);
+        let mut told = self.peers.ask_each(self.peers.all(), &request, NOTICE_TIMEOUT);
         let mut answered = Vec::new();
         while let Some(Ok((peer, answer))) = told.join_next().await {
             let is_there = !matches!(answer, Err(NoResponse::Unreachable | NoResponse::Lost));

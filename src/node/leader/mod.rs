@@ -20,7 +20,7 @@ mod voter_changes;
 pub(super) use dead_workers::DeadWorkerReaper;
 pub(super) use duties::Leader;
 pub(super) use evictor::Evictor;
-pub(super) use hand_over::{LeaderTransfer, TRANSFER_PATIENCE, TRY_PATIENCE};
+pub(super) use hand_over::{LeaderTransfer, TRANSFER_TIMEOUT, TRY_TIMEOUT};
 pub(super) use step_down::StepDown;
 #[cfg(test)]
 pub(super) use term_start::EntryWriter;

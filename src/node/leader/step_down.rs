@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::hand_over::{LeaderTransfer, TRY_PATIENCE};
+use super::hand_over::{LeaderTransfer, TRY_TIMEOUT};
 use crate::node::health::{HealthMonitor, Pressure};
 
 /// How often a leader checks its disk.
@@ -86,7 +86,7 @@ impl StepDown {
             let is_wrong = clocks.borrow_and_update().is_aside;
             let mut tried = self.tried.lock().await;
             if is_wrong {
-                self.hand_over.to_best_voter(TRY_PATIENCE, &mut tried).await;
+                self.hand_over.to_best_voter(TRY_TIMEOUT, &mut tried).await;
             } else {
                 tried.clear();
             }

@@ -28,13 +28,13 @@ use crate::{
 /// How long a newly elected leader waits between two attempts to reach its quorum.
 const PAUSE: Duration = Duration::from_millis(5);
 /// How long one try to reach the quorum may take.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// How long requests may wait for a comparison of the voters' wall clocks, after a stop of the whole cluster.
-const CLOCK_PATIENCE: Duration = Duration::from_secs(2);
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often the leader checks whether it can switch to a later version of the log, and how long the switch may take.
 const SWITCH_EVERY: Duration = Duration::from_secs(1);
-const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The log into which a leader writes its first entries.
 pub(in crate::node) trait EntryWriter: fmt::Debug + Send + Sync {
@@ -102,8 +102,8 @@ impl TermStart {
                     "all servers support a later version of the log: switching"
                 );
                 let switch = EncodedCommands::one(&Command::Switch(Version(next)));
-                let submitted = self.requests.propose(switch, Instant::now() + COMMIT_PATIENCE);
-                if !matches!(timeout(COMMIT_PATIENCE, submitted).await, Ok(Ok(_))) {
+                let submitted = self.requests.propose(switch, Instant::now() + COMMIT_TIMEOUT);
+                if !matches!(timeout(COMMIT_TIMEOUT, submitted).await, Ok(Ok(_))) {
                     tracing::warn!(
                         "the switch to a later version of the log may have failed; trying again"
                     );
@@ -119,7 +119,7 @@ impl TermStart {
 
     /// The clocks after all entries of earlier terms; `None` if no quorum confirmed this leader.
     async fn last_stamp(&self) -> Option<Stamp> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let index = timeout_at(deadline, self.replica.read_index()).await.ok()?.ok()?;
         timeout_at(deadline, self.replica.wait_applied(index)).await.ok()?.ok()?;
         Some(self.replica.look(|machine| {
@@ -158,7 +158,7 @@ impl TermStart {
         let commands: Vec<_> = commands.iter().map(codec::encode_command).collect();
         while let Some(stamp) = self.clock().stamp(term) {
             let proposed = self.log.write(codec::encode_entry(stamp, commands.iter()));
-            if matches!(timeout(COMMIT_PATIENCE, proposed).await, Ok(Ok(()))) {
+            if matches!(timeout(COMMIT_TIMEOUT, proposed).await, Ok(Ok(()))) {
                 return;
             }
             sleep(PAUSE).await;
@@ -172,7 +172,7 @@ impl TermStart {
             TermGap::ByWall(0) => Some(0),
             // Another voter wrote the last entry. If its clock is behind this one's, less time was lost than it seems.
             TermGap::ByWall(ms) => {
-                let ahead_ms = self.health.clock_ahead_ms(Instant::now() + CLOCK_PATIENCE).await?;
+                let ahead_ms = self.health.clock_ahead_ms(Instant::now() + CLOCK_TIMEOUT).await?;
                 let last_leader_ms = self.health.slowest_leader_ms(ahead_ms);
                 Some(ms.saturating_add(last_leader_ms).max(0))
             }

@@ -22,7 +22,7 @@ use crate::{
 /// A change of leader can then lose at most this much time (guarantees, rule 4).
 const TICK_MS_MAX: u64 = 1_000;
 /// How long a tick may take until it is applied.
-const TICK_PATIENCE: Duration = Duration::from_secs(5);
+const TICK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a tick that failed.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -64,7 +64,7 @@ impl Ticker {
     }
 
     async fn tick(&self) {
-        let deadline = Instant::now() + TICK_PATIENCE;
+        let deadline = Instant::now() + TICK_TIMEOUT;
         if self.requests.propose(EncodedCommands::tick(), deadline).await.is_err() {
             sleep(PAUSE).await;
         }

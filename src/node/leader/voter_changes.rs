@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use raft::{Change, ChangeError, ChangeState, Replica};
 use tokio::time::timeout;
 
-use super::{LeaderTransfer, TRANSFER_PATIENCE};
+use super::{LeaderTransfer, TRANSFER_TIMEOUT};
 use crate::node::{routing::Routing, shared::Shared, state::Machine};
 
 /// Changes the voters, while this node leads.
@@ -29,7 +29,7 @@ impl VoterChanges {
             return not_leader();
         }
         if self.is_own_removal(&change)
-            && self.hand_over.to_best_voter(TRANSFER_PATIENCE, &mut BTreeSet::new()).await
+            && self.hand_over.to_best_voter(TRANSFER_TIMEOUT, &mut BTreeSet::new()).await
         {
             return not_leader();
         }

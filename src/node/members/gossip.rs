@@ -26,7 +26,7 @@ const GOSSIP_THREADS: usize = 1;
 /// The most events that wait for a listener.
 const EVENTS_MAX: usize = 1024;
 /// How long a farewell may take.
-const LEAVE_PATIENCE: Duration = Duration::from_millis(300);
+const LEAVE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// This process as a member of gossip. It has its own thread, so that load on other threads doesn't make
 /// it look dead. It ends with its last clone.
@@ -163,7 +163,7 @@ impl Gossip {
     /// member received the announcement.
     pub async fn leave(&self) {
         if let Some(membership) = self.inner.membership.get() {
-            membership.leave(LEAVE_PATIENCE).await;
+            membership.leave(LEAVE_TIMEOUT).await;
         }
     }
 

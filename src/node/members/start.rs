@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::{MemberEnvironment, MemberOptions, gossip::GossipState, watcher};
 
 /// How long one look-up of the node's own name may take, and the pause between two look-ups.
-const LOOK_UP_PATIENCE: Duration = Duration::from_secs(3);
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(1);
 
 /// Starts gossip. If the advertised name can't be resolved yet, keeps trying in the background.
@@ -67,7 +67,7 @@ impl StartParams {
             return Ok(address);
         }
         let looked_up = self.environment.datagrams.resolve(self.options.advertise.clone());
-        let found = timeout(LOOK_UP_PATIENCE, looked_up).await;
+        let found = timeout(LOOK_UP_TIMEOUT, looked_up).await;
         let found = found.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         let is_ipv4 = self.options.listen.is_ipv4();
         let found = found.into_iter().find(|address| address.is_ipv4() == is_ipv4);

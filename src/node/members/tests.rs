@@ -21,7 +21,7 @@ use crate::node::{
     members::delegate::{GossipDelegate, WorkerDelegate},
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node that records the news it receives.
 #[derive(Debug)]
@@ -116,7 +116,7 @@ async fn sealed_member(
 }
 
 async fn eventually<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) {
-    wait_for_async(what, PATIENCE, condition).await;
+    wait_for_async(what, TIMEOUT, condition).await;
 }
 
 fn find(gossip: &Gossip, name: &str) -> Option<Member> {
@@ -135,7 +135,7 @@ async fn knows(gossip: &Gossip, name: &str, kind: MemberRole, state: MemberState
 /// Waits for the next event that reports a worker as down.
 async fn down(events: &mut broadcast::Receiver<WorkerEvent>) -> (String, u64) {
     loop {
-        let event = timeout(PATIENCE, events.recv()).await.expect("an event in time").unwrap();
+        let event = timeout(TIMEOUT, events.recv()).await.expect("an event in time").unwrap();
         if let WorkerEvent::Down { name, session } = event {
             return (name, session);
         }
@@ -313,6 +313,6 @@ async fn the_nodes_own_knowledge_of_a_member_comes_first() {
             }
         }
     };
-    assert_eq!(timeout(PATIENCE, down).await.unwrap().kind, Some(MemberRole::Voter));
+    assert_eq!(timeout(TIMEOUT, down).await.unwrap().kind, Some(MemberRole::Voter));
     learner.stop().await;
 }

@@ -43,9 +43,9 @@ impl PeerClient {
         &self,
         peer: &Peer,
         request: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Response, NoResponse> {
-        match self.replica.call(peer, request, patience).await {
+        match self.replica.call(peer, request, timeout).await {
             Ok(answer) => Response::decode(&answer).map_err(NoResponse::Unreadable),
             Err(CallError::Unreachable) => Err(NoResponse::Unreachable),
             Err(CallError::Lost) => Err(NoResponse::Lost),
@@ -58,13 +58,13 @@ impl PeerClient {
         &self,
         peers: Vec<Peer>,
         request: &Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> JoinSet<PeerResponse> {
         let mut asked = JoinSet::new();
         for peer in peers {
             let (this, request) = (self.clone(), request.clone());
             let answered = async move {
-                let answer = this.ask(&peer, request, patience).await;
+                let answer = this.ask(&peer, request, timeout).await;
                 (peer, answer)
             };
             asked.spawn_on(answered, self.lifecycle.runtime());

@@ -25,5 +25,5 @@ pub use admission::{LaneLoad, Limits};
 pub(crate) use admission::{Permit, PriorityLane};
 pub(crate) use cluster_clock::{ClusterClock, TermGap};
 pub(crate) use requests::RequestExecutor;
-pub(crate) use retry::{ATTEMPT_PATIENCE, Backoff, RetryState};
+pub(crate) use retry::{ATTEMPT_TIMEOUT, Backoff, RetryState};
 pub(crate) use work::EncodedCommands;

@@ -21,7 +21,7 @@ use crate::node::{
 };
 
 /// How long a round may take before its reads try again.
-const ROUND_PATIENCE: Duration = Duration::from_secs(1);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reads that wait for the next round.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ impl LinearizableReads {
         match &route {
             Route::Nowhere => None,
             Route::Here { .. } => {
-                let asked = timeout(ROUND_PATIENCE, self.replica.read_index());
+                let asked = timeout(ROUND_TIMEOUT, self.replica.read_index());
                 tokio::select! {
                     biased;
                     index = asked => index.ok()?.ok(),
@@ -101,7 +101,7 @@ impl LinearizableReads {
                 }
             }
             Route::There { .. } => {
-                let answer = self.routing.ask(&route, &Request::ReadIndex, ROUND_PATIENCE).await;
+                let answer = self.routing.ask(&route, &Request::ReadIndex, ROUND_TIMEOUT).await;
                 match answer {
                     Ok(Response::ReadIndex(Ok(index))) => Some(index),
                     _ => None,

@@ -14,7 +14,7 @@ use super::{
     proposer::Proposer,
     reads::LinearizableReads,
     responder::Responder,
-    retry::{ATTEMPT_PATIENCE, AttemptResult, Backoff, RetryState},
+    retry::{ATTEMPT_TIMEOUT, AttemptResult, Backoff, RetryState},
     work::EncodedCommands,
 };
 use crate::{
@@ -138,7 +138,7 @@ impl RequestExecutor {
     }
 
     /// Sends work to the current leader, again and again, until it has outcomes or the deadline has
-    /// passed. An attempt that begins before the deadline has at least [`ATTEMPT_PATIENCE`]. Repeating a
+    /// passed. An attempt that begins before the deadline has at least [`ATTEMPT_TIMEOUT`]. Repeating a
     /// command is safe, because each command has an identity.
     pub(crate) async fn carry_out(
         &self,
@@ -148,7 +148,7 @@ impl RequestExecutor {
         let mut retry = RetryState::default();
         let mut backoff = Backoff::default();
         while let Some(route) = self.routing.route_by(deadline).await {
-            let attempt_by = deadline.max(Instant::now() + ATTEMPT_PATIENCE);
+            let attempt_by = deadline.max(Instant::now() + ATTEMPT_TIMEOUT);
             let attempt = match &route {
                 Route::Nowhere => Err(AttemptError::NotProposed),
                 Route::Here { .. } => self.propose(work.clone(), attempt_by).await,

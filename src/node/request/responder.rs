@@ -23,7 +23,7 @@ use crate::{
 /// How long a job waits while a voter that may have its payload doesn't respond, ms.
 const UNKNOWN_DELAY_MS: u64 = 60_000;
 /// How long it may take to take jobs without a payload back.
-const TAKE_BACK_PATIENCE: Duration = Duration::from_secs(5);
+const TAKE_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The error of a job whose payload is lost.
 const LOST: &str = "the payload is damaged on every server: give the job a new one with `queue change --payload`, and retry it";
 
@@ -101,7 +101,7 @@ impl Responder {
             take(job, true);
         }
         for work in EncodedCommands::cut(&ends) {
-            let ended = self.proposed.submit(work, Instant::now() + TAKE_BACK_PATIENCE).await;
+            let ended = self.proposed.submit(work, Instant::now() + TAKE_BACK_TIMEOUT).await;
             ended.map_err(|_| AttemptError::Unknown)?;
         }
         Ok(())

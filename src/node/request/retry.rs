@@ -15,7 +15,7 @@ use crate::{
 
 /// The shortest time that an attempt gets, even with a shorter `hold`. A `hold` of 0 means that the request
 /// shouldn't wait for a leader; it must still succeed when there is a leader.
-pub(crate) const ATTEMPT_PATIENCE: Duration = Duration::from_millis(500);
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of one attempt: one outcome for each command.
 pub(super) type AttemptResult = Result<Vec<Outcome>, AttemptError>;

@@ -27,11 +27,11 @@ use crate::node::{
 const SETTLED_MAX: usize = 64;
 /// How long the new leader may take to say why it leads, how often it is asked, and the pause between two
 /// questions.
-const ASK_PATIENCE: Duration = Duration::from_millis(300);
+const ASK_TIMEOUT: Duration = Duration::from_millis(300);
 const ASK_ATTEMPTS: usize = 5;
 const ASK_PAUSE: Duration = Duration::from_millis(50);
 /// How long a former leader has to respond to a ping.
-const PING_PATIENCE: Duration = Duration::from_millis(300);
+const PING_TIMEOUT: Duration = Duration::from_millis(300);
 /// A connection that fails within this time was refused, because nothing listens there any more.
 const REFUSED_WITHIN: Duration = Duration::from_millis(100);
 
@@ -140,7 +140,7 @@ impl LeaderChanges {
             let status = self.replica.status().borrow().clone();
             let leader = status.leader.filter(|leader| status.term == term && leader.id != me)?;
             let request = Request::Cause { term }.encode();
-            if let Ok(Response::Cause(cause)) = self.peers.ask(&leader, request, ASK_PATIENCE).await
+            if let Ok(Response::Cause(cause)) = self.peers.ask(&leader, request, ASK_TIMEOUT).await
             {
                 return cause;
             }
@@ -160,7 +160,7 @@ impl LeaderChanges {
             return false;
         }
         let asked_at = Instant::now();
-        let answer = self.peers.ask(peer, Request::Ping.encode(), PING_PATIENCE).await;
+        let answer = self.peers.ask(peer, Request::Ping.encode(), PING_TIMEOUT).await;
         answer == Err(NoResponse::Unreachable) && asked_at.elapsed() < REFUSED_WITHIN
     }
 

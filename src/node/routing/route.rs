@@ -19,7 +19,7 @@ use crate::node::{
 };
 
 /// How long one try to catch up with the leader may take, and the pause after it.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 
 /// A new leader is usually elected within half a second. If there is none for this long, somebody should know.
@@ -167,12 +167,12 @@ impl Routing {
         &self,
         route: &Route,
         request: &Request,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Response, AttemptError> {
         let Route::There { leader, .. } = route else { return Err(AttemptError::NotProposed) };
         let answer = tokio::select! {
             biased;
-            answer = self.peers.ask(leader, request.encode(), patience) => answer,
+            answer = self.peers.ask(leader, request.encode(), timeout) => answer,
             () = self.rerouted(route) => Err(NoResponse::Lost),
         };
         answer.map_err(|missing| match missing {
@@ -259,9 +259,9 @@ impl Routing {
     /// Applies everything that the leader knew as committed, once. Until then a restarted replica isn't ready.
     async fn catch_up(self: Arc<Self>, route: Route) {
         while !self.has_caught_up() && self.route() == route {
-            let asked = self.ask(&route, &Request::ReadIndex, CATCH_UP_PATIENCE).await;
+            let asked = self.ask(&route, &Request::ReadIndex, CATCH_UP_TIMEOUT).await;
             if let Ok(Response::ReadIndex(Ok(index))) = asked {
-                let applied = timeout(CATCH_UP_PATIENCE, self.replica.wait_applied(index)).await;
+                let applied = timeout(CATCH_UP_TIMEOUT, self.replica.wait_applied(index)).await;
                 if matches!(applied, Ok(Ok(()))) {
                     self.has_caught_up.send_replace(true);
                     return;

@@ -23,7 +23,7 @@ const AGREE_MS: u64 = 1_000;
 /// How often to follow the wall clock.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the other voters may take to respond.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Determines the current time.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl ScheduleClock {
         {
             return Some(WallMs(wall));
         }
-        let others = self.health.refresh_clocks(Instant::now() + PATIENCE).await?;
+        let others = self.health.refresh_clocks(Instant::now() + TIMEOUT).await?;
         let (wall, monotonic) = (self.clock.wall_ms(), self.clock.monotonic_ms());
         let now = judged(wall, self.expected(monotonic), &others)?;
         self.know(now, monotonic);

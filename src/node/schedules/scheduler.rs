@@ -27,7 +27,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How many schedules one check handles.
 const DUE_MAX: usize = 200;
 /// How long the commands of a check may take. The next check repeats commands that were lost.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before a schedule is tried again whose job was refused.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The pause before the times of a schedule are computed again that this node can't compute.
@@ -101,7 +101,7 @@ impl Scheduler {
         }
         let commands: Vec<Command> =
             fires.iter().cloned().map(|fire| Command::Fire(Box::new(fire))).collect();
-        let deadline = Instant::now() + COMMIT_PATIENCE;
+        let deadline = Instant::now() + COMMIT_TIMEOUT;
         let Ok(outcomes) = self.requests.submit(&commands, deadline).await else { return };
         for (fire, outcome) in fires.into_iter().zip(outcomes) {
             if let Err(rejection) = outcome.result {

@@ -19,7 +19,7 @@ use crate::queue::{Job, JobId, JobNumber, JobState, JobView};
 const READS_MAX: usize = 4;
 /// How long a caller waits for a read. A disk that hangs blocks at most [`READS_MAX`] threads, and no
 /// caller.
-const READ_PATIENCE: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Stores finished jobs after they have left the replicated state.
 pub trait Archive: fmt::Debug + Send + Sync {
@@ -168,7 +168,7 @@ impl ArchiveReads {
             return Err(ArchiveUnavailable(status.detail));
         }
         let is_late = |_| ArchiveUnavailable("the archive did not answer in time".to_owned());
-        let deadline = Instant::now() + READ_PATIENCE;
+        let deadline = Instant::now() + READ_TIMEOUT;
         let permit = timeout_at(deadline, Arc::clone(&self.permits).acquire_owned());
         let permit = permit.await.map_err(is_late)?;
         let archive = Arc::clone(&self.archive);

@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, pem::PemObject as _},
 };
 
-use crate::harness::{PATIENCE, Server, User, two_ports};
+use crate::harness::{Server, TIMEOUT, User, two_ports};
 
 pub(super) struct Fixture {
     server: Option<Server>,
@@ -66,7 +66,7 @@ impl Fixture {
 
     pub(super) fn connect(&self, token: &str) -> Connection {
         let socket = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket.set_nodelay(true).unwrap();
         let tls = ClientConnection::new(Arc::clone(&self.tls), "localhost".try_into().unwrap());
         let stream = BufReader::new(StreamOwned::new(tls.unwrap(), socket));

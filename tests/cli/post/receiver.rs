@@ -11,7 +11,7 @@ use std::{
 use serde_json::Value;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::harness::{PATIENCE, until};
+use crate::harness::{TIMEOUT, until};
 
 /// A request that has arrived whole.
 #[derive(Debug, Clone)]
@@ -102,7 +102,7 @@ impl Receiver {
     #[track_caller]
     pub(super) fn requests_for(&self, id: &str) -> Vec<Request> {
         let found = || self.requests().into_iter().filter(|it| it.id() == id).collect::<Vec<_>>();
-        assert!(until(PATIENCE, || !found().is_empty()), "{id} was not posted");
+        assert!(until(TIMEOUT, || !found().is_empty()), "{id} was not posted");
         found()
     }
 
@@ -110,7 +110,7 @@ impl Receiver {
     #[track_caller]
     pub(super) fn until_closed(&self, request: &Request) {
         let is_closed = || self.seen.lock().unwrap().connections[request.connection].is_none();
-        assert!(until(PATIENCE, is_closed), "the connection of {} stays open", request.id());
+        assert!(until(TIMEOUT, is_closed), "the connection of {} stays open", request.id());
     }
 }
 

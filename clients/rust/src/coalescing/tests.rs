@@ -11,11 +11,11 @@ use crate::{
     wire::{ApiError, Code},
 };
 
-const PATIENCE_MS: u64 = 5000;
+const TIMEOUT_MS: u64 = 5000;
 
 async fn scripted(script: Vec<Reply>) -> (Server, Coalescing) {
     let server = Server::start(script).await;
-    let client = Coalescing::new(client_of(&[&server.address], PATIENCE_MS));
+    let client = Coalescing::new(client_of(&[&server.address], TIMEOUT_MS));
     (server, client)
 }
 
@@ -117,7 +117,7 @@ async fn a_claimant_whose_time_is_up_does_not_wait_for_the_polls_of_others() {
         scripted(vec![Reply::Hang, Reply::Hang, granted(&["a"]), granted(&[])]).await;
     wait_for_an_hour(&server, &client).await;
     let in_time = async |wait_ms| {
-        let claimed = timeout(Duration::from_millis(PATIENCE_MS), client.claim(claim(wait_ms)));
+        let claimed = timeout(Duration::from_millis(TIMEOUT_MS), client.claim(claim(wait_ms)));
         claimed.await.expect("it is not held up").unwrap()
     };
     assert!(matches!(in_time(0).await, Some(Work::Granted(work)) if work.work_id.as_str() == "a"));

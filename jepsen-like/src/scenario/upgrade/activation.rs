@@ -16,7 +16,7 @@ pub(super) const HOLD: (&str, &str) = ("QUEUE_HOLD_UPGRADE", "true");
 /// The history's word for a voter that is away.
 const AWAY: &str = "away";
 /// How long the new log version may take to come into force.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The leader uses a voter's last response. After this time, a voter that no longer holds the upgrade has reported
@@ -96,8 +96,8 @@ impl UpgradeContext<'_> {
                 || Some("does not answer".to_owned()),
                 |status| LogVersionStatus::of(&status).lack(newest),
             )?;
-            if since.elapsed() > PATIENCE {
-                return Some(format!("{} {lack}, after {} s", node.label, PATIENCE.as_secs()));
+            if since.elapsed() > TIMEOUT {
+                return Some(format!("{} {lack}, after {} s", node.label, TIMEOUT.as_secs()));
             }
             std::thread::sleep(POLL_INTERVAL);
         }

@@ -18,7 +18,7 @@ use crate::{
         LONGEST_ERRORS, LONGEST_PROGRESS, LONGEST_RESULTS, RESULTS_SHORTENED, RESULTS_WHILE_FULL,
     },
     texts::text,
-    workload::{Client, CommandError, HOLD, PATIENCE, commands::SHORT_RESULT_BYTES, name},
+    workload::{Client, CommandError, HOLD, TIMEOUT, commands::SHORT_RESULT_BYTES, name},
 };
 
 /// The length of a lease, ms.
@@ -58,7 +58,7 @@ impl Client {
             request_id: name(&self.fresh_name(), RequestId::parse),
             labels: BTreeMap::new(),
         };
-        let claimed = time::timeout(PATIENCE, self.handle.claim(claim, Duration::ZERO, HOLD)).await;
+        let claimed = time::timeout(TIMEOUT, self.handle.claim(claim, Duration::ZERO, HOLD)).await;
         let Ok(Ok(Outcome { result: Ok(CommandReply::Claimed(jobs)), .. })) = claimed else {
             return Vec::new();
         };

@@ -60,7 +60,7 @@ fn is_script() -> bool {
     iter::successors(parent_of(&"self".to_owned()), parent_of).take(3).any(reads_script)
 }
 
-fn read(patience: Duration) -> Result<Option<Keyring>, KeyringError> {
+fn read(timeout: Duration) -> Result<Option<Keyring>, KeyringError> {
     let (sender, lines) = mpsc::channel();
     // A read can't be given a deadline. The thread ends with the process.
     thread::spawn(move || {
@@ -69,7 +69,7 @@ fn read(patience: Duration) -> Result<Option<Keyring>, KeyringError> {
     });
     let (mut text, mut is_answered) = (String::new(), false);
     loop {
-        match lines.recv_timeout(if is_answered { FURTHER_WITHIN } else { patience }) {
+        match lines.recv_timeout(if is_answered { FURTHER_WITHIN } else { timeout }) {
             Ok(line) => {
                 let line = String::from_utf8_lossy(&line);
                 let line = line.trim_start_matches('\u{feff}').trim();
@@ -78,7 +78,7 @@ fn read(patience: Duration) -> Result<Option<Keyring>, KeyringError> {
                 text.extend([line, "\n"]);
             }
             Err(RecvTimeoutError::Timeout) if !is_answered => {
-                let seconds = patience.as_secs();
+                let seconds = timeout.as_secs();
                 print_stderr(&format!(
                     "note: no key came on stdin in {seconds} s. `</dev/null` avoids this wait.\n"
                 ));

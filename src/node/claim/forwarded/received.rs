@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::sent::{PING_EVERY, PING_PATIENCE};
+use super::sent::{PING_EVERY, PING_TIMEOUT};
 use crate::{
     node::{
         basics::Lifecycle,
@@ -31,12 +31,12 @@ use crate::{
 };
 
 /// A node with claims here that is silent for longer than this is gone, or one of its pings has failed: 1.5 s.
-const SILENCE_MAX: Duration = PING_EVERY.saturating_mul(2).saturating_add(PING_PATIENCE);
+const SILENCE_MAX: Duration = PING_EVERY.saturating_mul(2).saturating_add(PING_TIMEOUT);
 /// How long the leader tries to reach the node that sent a claim. After that, all claims of the node are given up,
 /// so that a job isn't granted to each of them in turn.
-const REACH_PATIENCE: Duration = Duration::from_secs(2);
+const REACH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one try to reach the node may take, and the pause after it.
-const CALL_PATIENCE: Duration = Duration::from_secs(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const REACH_PAUSE: Duration = Duration::from_millis(20);
 
 /// Receives the result of a claim, in place of a client.
@@ -158,9 +158,9 @@ impl ReceivedClaims {
     /// doesn't want it.
     async fn is_taken(&self, peer: &Peer, settle: &Request) -> bool {
         let request = settle.encode();
-        let give_up_at = Instant::now() + REACH_PATIENCE;
+        let give_up_at = Instant::now() + REACH_TIMEOUT;
         while Instant::now() < give_up_at {
-            match self.peers.ask(peer, request.clone(), CALL_PATIENCE).await {
+            match self.peers.ask(peer, request.clone(), CALL_TIMEOUT).await {
                 Ok(Response::Settled { is_wanted: false } | Response::Declined) => return false,
                 Ok(_) | Err(NoResponse::Lost | NoResponse::Unreadable(_)) => return true,
                 Err(NoResponse::Unreachable) if self.register.maybe_give_up(peer.id) => break,
@@ -350,9 +350,9 @@ mod tests {
     async fn a_silent_peer_is_given_up_and_told_later() {
         let register = Arc::new(ClaimRegistry::default());
         let _sent = [1, 2].map(|peer| register.receive(peer, 7, &claim("w", "r")));
-        sleep(PING_EVERY + PING_PATIENCE).await;
+        sleep(PING_EVERY + PING_TIMEOUT).await;
         assert!(register.note_contact(1));
-        sleep(PING_EVERY + PING_PATIENCE).await;
+        sleep(PING_EVERY + PING_TIMEOUT).await;
         assert!(!register.maybe_give_up(1) && register.maybe_give_up(2));
         let _another = register.receive(2, 8, &claim("w", "q"));
         assert!(!register.maybe_give_up(2));

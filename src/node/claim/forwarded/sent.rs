@@ -22,7 +22,7 @@ use crate::{
             AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
             Request, Response,
         },
-        request::ATTEMPT_PATIENCE,
+        request::ATTEMPT_TIMEOUT,
         routing::{Route, Routing},
         shared::Shared,
     },
@@ -30,13 +30,13 @@ use crate::{
 };
 
 /// How much longer than its wait a claim may stay at the leader without an outcome.
-const SETTLE_PATIENCE: Duration = Duration::from_secs(2);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a request that tells the leader to forget a claim may take.
-const FORGET_PATIENCE: Duration = Duration::from_secs(1);
+const FORGET_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to ask a leader with waiting claims whether it is there, and how long it may take to respond. Raft may
 /// keep naming a leader that is gone while no other leader can be elected.
 pub(super) const PING_EVERY: Duration = Duration::from_millis(250);
-pub(super) const PING_PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The claims that this node has sent to the leader.
 #[derive(Debug)]
@@ -83,8 +83,8 @@ impl SentClaims {
             let (capacity, rank) = (capacity.clone(), *rank);
             Request::ClaimWith(ForwardedRankedClaim { forwarded, capacity, rank })
         };
-        let patience = claimant.hold.max(ATTEMPT_PATIENCE).min(remaining);
-        match self.routing.ask(route, &request, patience).await? {
+        let timeout = claimant.hold.max(ATTEMPT_TIMEOUT).min(remaining);
+        match self.routing.ask(route, &request, timeout).await? {
             Response::Claimed(outcome) => return outcome,
             Response::Waiting => claimant.has_waited = true,
             Response::Declined => return Err(AttemptError::NotProposed),
@@ -99,7 +99,7 @@ impl SentClaims {
                 settled.close().unwrap_or(Err(AttemptError::Unknown))
             }
             () = self.routing.rerouted(route) => Err(AttemptError::Unknown),
-            () = sleep_until(wait_until + SETTLE_PATIENCE) => Err(AttemptError::Unknown),
+            () = sleep_until(wait_until + SETTLE_TIMEOUT) => Err(AttemptError::Unknown),
         }
     }
 
@@ -115,7 +115,7 @@ impl SentClaims {
             if self.tickets.lock().is_empty() || !matches!(route, Route::There { .. }) {
                 continue;
             }
-            let answer = self.routing.ask(&route, &Request::Ping, PING_PATIENCE).await;
+            let answer = self.routing.ask(&route, &Request::Ping, PING_TIMEOUT).await;
             if answer != Ok(Response::Pong) {
                 self.tickets.lose_all();
             }
@@ -137,7 +137,7 @@ impl SentClaims {
         self.lifecycle.spawn(async move {
             // If this request is lost, the claim stays in the wait list until its wait is over. A job that it is granted
             // isn't wanted here, and so is released.
-            let _ = routing.ask(&route, &forget, FORGET_PATIENCE).await;
+            let _ = routing.ask(&route, &forget, FORGET_TIMEOUT).await;
         });
         Err(AttemptError::NotProposed)
     }

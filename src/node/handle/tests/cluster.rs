@@ -27,9 +27,9 @@ use crate::{
 };
 
 /// How long anything may take in these tests before they fail. The machine may be busy.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 /// A hold that is longer than any test.
-pub(super) const HOLD: Duration = PATIENCE;
+pub(super) const HOLD: Duration = TIMEOUT;
 /// For claims that do not wait for a job.
 pub(super) const NO_WAIT: Duration = Duration::ZERO;
 
@@ -39,7 +39,7 @@ pub(super) const STEADY: Timing =
 
 /// Waits until `condition` holds.
 pub(super) async fn eventually<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) {
-    wait_for_async(what, PATIENCE, condition).await;
+    wait_for_async(what, TIMEOUT, condition).await;
 }
 
 /// The machine's clocks, with a wall clock that a test can set forward.
@@ -162,7 +162,7 @@ impl Cluster {
         let leads = |node: &Option<Handle>| {
             node.as_ref().is_some_and(|node| node.status().raft.role == Role::Leader)
         };
-        wait_for_async("a leader", PATIENCE, async || self.nodes.iter().position(leads)).await
+        wait_for_async("a leader", TIMEOUT, async || self.nodes.iter().position(leads)).await
     }
 
     /// The numbers of the nodes that do not lead.

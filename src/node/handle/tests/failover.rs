@@ -130,7 +130,7 @@ async fn a_leader_hands_over_to_one_that_is_there() {
         for follower in gone.map(|place| followers[place]) {
             cluster.crash(follower).await;
         }
-        assert!(cluster.node(leader).hand_over(PATIENCE).await);
+        assert!(cluster.node(leader).hand_over(TIMEOUT).await);
         submit(cluster.node(leader), add("b")).await;
         cluster.end().await;
     }
@@ -142,7 +142,7 @@ async fn a_leader_that_is_asked_to_hands_over_under_load() {
     let load = Load::on(cluster.running());
     let leader = cluster.leader().await;
     advance(cluster.node(leader), 100).await;
-    assert!(cluster.node(leader).hand_over(PATIENCE).await);
+    assert!(cluster.node(leader).hand_over(TIMEOUT).await);
     advance(cluster.node(leader), 100).await;
     assert_each_exactly_once(cluster.node(leader), &load.end().await).await;
     cluster.end().await;

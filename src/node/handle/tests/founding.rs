@@ -37,7 +37,7 @@ async fn a_new_cluster_is_closed_although_its_first_entry_is_refused() {
     let (routing, health) = (&node.routing, &node.health);
     let term_start =
         TermStart::new(&node.shared, log, routing, health, &node.upgrade, &node.requests, true);
-    timeout(PATIENCE, term_start.take(handle.status().raft.term)).await.expect("the term starts");
+    timeout(TIMEOUT, term_start.take(handle.status().raft.term)).await.expect("the term starts");
     submit(handle, add("first")).await;
     assert!(handle.is_closed(), "the cluster came up open");
     cluster.end().await;

@@ -16,7 +16,7 @@ async fn an_idle_cluster_ends_an_expired_lease() {
     // A worker counts its lease from before its request.
     let asked_at = Instant::now();
     let first = claim_one(follower, short("r1"), NO_WAIT).await;
-    let second = claim_one(follower, short("r2"), PATIENCE).await;
+    let second = claim_one(follower, short("r2"), TIMEOUT).await;
     assert!(asked_at.elapsed() >= Duration::from_millis(150), "not before the lease was over");
     assert_eq!((second.job, second.attempt), (id("a"), 2));
     assert!(second.token > first.token);
@@ -32,7 +32,7 @@ async fn a_delayed_job_wakes_a_waiter_when_it_is_due() {
     let later = NewJob { delay: Delay::For(250), ..new_job("later") };
     let added_at = Instant::now();
     submit(cluster.node(0), Command::Add(Add { jobs: vec![later] })).await;
-    let grant = claim_one(cluster.node(1), claim("w", "r"), PATIENCE).await;
+    let grant = claim_one(cluster.node(1), claim("w", "r"), TIMEOUT).await;
     assert_eq!(grant.job, id("later"));
     assert!(added_at.elapsed() >= delay);
     cluster.end().await;

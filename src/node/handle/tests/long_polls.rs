@@ -32,7 +32,7 @@ fn poll_for_job(
     request: &str,
 ) -> tokio::task::JoinHandle<Result<Outcome, Unavailable>> {
     let (node, claim) = (node.clone(), claim("w", request));
-    tokio::spawn(async move { node.claim(claim, PATIENCE, HOLD).await })
+    tokio::spawn(async move { node.claim(claim, TIMEOUT, HOLD).await })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -42,7 +42,7 @@ async fn a_followers_long_poll_gets_a_job_added_elsewhere() {
     let polling = poll_for_job(cluster.node(followers[0]), "r");
     wait_for_claims(&cluster, 1).await;
     submit(cluster.node(followers[1]), add("a")).await;
-    let granted = timeout(PATIENCE, polling).await.unwrap().unwrap().unwrap();
+    let granted = timeout(TIMEOUT, polling).await.unwrap().unwrap().unwrap();
     assert_eq!(grant_of(&granted).unwrap().job, id("a"));
     cluster.end().await;
 }
@@ -54,7 +54,7 @@ async fn a_followers_long_poll_gets_a_job_added_elsewhere() {
 async fn a_repeat_through_another_node_gets_the_first_claims_job() {
     let mut cluster = Cluster::steady(3).await;
     let followers = cluster.followers().await;
-    let long = PATIENCE * 10;
+    let long = TIMEOUT * 10;
     let poll = |number: usize| {
         let node = cluster.node(number).clone();
         tokio::spawn(async move { node.claim_named(claim("w", "r"), long, HOLD).await })
@@ -65,7 +65,7 @@ async fn a_repeat_through_another_node_gets_the_first_claims_job() {
     wait_for_claims(&cluster, 2).await;
     cluster.crash(followers[0]).await;
     submit(cluster.node(leader), add("a")).await;
-    let granted = timeout(PATIENCE, second).await.expect("soon").unwrap().unwrap();
+    let granted = timeout(TIMEOUT, second).await.expect("soon").unwrap().unwrap();
     assert_eq!(grant_of(&granted).unwrap().job, id("a"));
     first.abort();
     cluster.end().await;
@@ -89,12 +89,12 @@ async fn a_job_passes_by_a_dead_nodes_claims() {
     // Data sent on a connection that is about to break may have arrived, and then the job isn't released.
     eventually("the leader knows that nobody is there", async || {
         let ping = Request::Ping.encode();
-        let answer = cluster.node(leader).shared().replica.call(&peer, ping, PATIENCE).await;
+        let answer = cluster.node(leader).shared().replica.call(&peer, ping, TIMEOUT).await;
         answer == Err(raft::CallError::Unreachable)
     })
     .await;
     submit(cluster.node(leader), add("a")).await;
-    let granted = timeout(PATIENCE, live).await.unwrap().unwrap().unwrap();
+    let granted = timeout(TIMEOUT, live).await.unwrap().unwrap().unwrap();
     assert_eq!(grant_of(&granted).unwrap().job, id("a"));
     let job = job(cluster.node(leader), "a").await.unwrap();
     assert!(job.attempts.len() <= 2, "{:?}", job.attempts);
@@ -118,7 +118,7 @@ async fn a_returning_follower_resends_the_claims_that_were_given_up() {
     leader.node().claims.received().give_up(peer);
     wait_for_claims(&cluster, 1).await;
     submit(leader, add("a")).await;
-    let granted = timeout(PATIENCE, polling).await.unwrap().unwrap().unwrap();
+    let granted = timeout(TIMEOUT, polling).await.unwrap().unwrap().unwrap();
     assert_eq!(grant_of(&granted).unwrap().job, id("a"));
     cluster.end().await;
 }
@@ -133,7 +133,7 @@ async fn only_the_node_that_a_worker_asked_has_heard_it() {
     let follower = (old + 1) % 3;
     let waiting = cluster.node(follower).clone();
     let claim = Claim { session: Some(7), ..claim("w", "r") };
-    let polling = tokio::spawn(async move { waiting.claim(claim, PATIENCE, HOLD).await });
+    let polling = tokio::spawn(async move { waiting.claim(claim, TIMEOUT, HOLD).await });
     wait_for_claims(&cluster, 1).await;
     let has_heard =
         |number: usize| cluster.node(number).node().sessions.has_heard_of(&worker("w"), 7);
@@ -156,12 +156,12 @@ async fn one_added_job_wakes_one_waiter_wherever_it_waits() {
     for number in 0..3 {
         let node = cluster.node(number).clone();
         let claim = claim("w", &format!("r{number}"));
-        polls.spawn(async move { node.claim(claim, PATIENCE, HOLD).await });
+        polls.spawn(async move { node.claim(claim, TIMEOUT, HOLD).await });
     }
     wait_for_claims(&cluster, 3).await;
     for (name, left) in [("a", 2), ("b", 1), ("c", 0)] {
         submit(cluster.node(0), add(name)).await;
-        let granted = timeout(PATIENCE, polls.join_next()).await.unwrap().unwrap().unwrap();
+        let granted = timeout(TIMEOUT, polls.join_next()).await.unwrap().unwrap().unwrap();
         assert_eq!(grant_of(&granted.unwrap()).unwrap().job, id(name));
         assert_eq!(polls.len(), left);
         wait_for_claims(&cluster, left).await;
@@ -196,7 +196,7 @@ async fn a_caller_that_goes_away_frees_its_slot() {
     let staying = poll_for_job(cluster.node(0), "stays");
     wait_for_claims(&cluster, 1).await;
     submit(cluster.node(1), add("a")).await;
-    let granted = timeout(PATIENCE, staying).await.unwrap().unwrap().unwrap();
+    let granted = timeout(TIMEOUT, staying).await.unwrap().unwrap().unwrap();
     assert_eq!(grant_of(&granted).unwrap().attempt, 1);
     cluster.end().await;
 }
@@ -297,7 +297,7 @@ async fn a_parked_claim_moves_on_to_the_next_leader() {
     cluster.crash(leader).await;
     wait_for_claims(&cluster, 1).await;
     submit(cluster.node(second), add("a")).await;
-    let granted = timeout(PATIENCE, polling).await.unwrap().unwrap().unwrap();
+    let granted = timeout(TIMEOUT, polling).await.unwrap().unwrap().unwrap();
     assert_eq!(grant_of(&granted).unwrap().job, id("a"));
     cluster.end().await;
 }
@@ -311,14 +311,14 @@ async fn many_long_polls_at_one_follower_hold_up_nothing_else() {
     for number in 0..300 {
         let node = follower.clone();
         let claim = claim("w", &format!("r{number}"));
-        polls.spawn(async move { node.claim(claim, PATIENCE, HOLD).await });
+        polls.spawn(async move { node.claim(claim, TIMEOUT, HOLD).await });
     }
     wait_for_claims(&cluster, 300).await;
     for number in 0..300 {
         submit(follower, add(&format!("j{number}"))).await;
     }
     let mut jobs = BTreeSet::new();
-    while let Some(granted) = timeout(PATIENCE, polls.join_next()).await.unwrap() {
+    while let Some(granted) = timeout(TIMEOUT, polls.join_next()).await.unwrap() {
         let grant = grant_of(&granted.unwrap().unwrap()).unwrap();
         assert!(jobs.insert(grant.job), "one job to one claim");
     }
@@ -334,13 +334,13 @@ async fn a_long_poll_without_a_leader_ends_with_its_hold() {
     let hold = Duration::from_millis(600);
     let polling = tokio::spawn({
         let node = cluster.node(survivor).clone();
-        async move { node.claim(claim("w", "r"), PATIENCE, hold).await }
+        async move { node.claim(claim("w", "r"), TIMEOUT, hold).await }
     });
     wait_for_claims(&cluster, 1).await;
     let leader = cluster.leader().await;
     cluster.crash(other).await;
     cluster.crash(leader).await;
-    let refused = timeout(PATIENCE / 2, polling).await.unwrap().unwrap();
+    let refused = timeout(TIMEOUT / 2, polling).await.unwrap().unwrap();
     assert!(refused.is_err(), "{refused:?}");
     cluster.end().await;
 }
@@ -354,10 +354,10 @@ async fn a_stopping_node_answers_its_own_long_polls() {
     let at_follower = poll_for_job(cluster.node(follower), "others");
     wait_for_claims(&cluster, 2).await;
     cluster.stop(leader).await;
-    let empty = timeout(PATIENCE, at_leader).await.unwrap().unwrap().unwrap();
+    let empty = timeout(TIMEOUT, at_leader).await.unwrap().unwrap().unwrap();
     assert_eq!(grant_of(&empty), None);
     submit(cluster.node(follower), add("a")).await;
-    let granted = timeout(PATIENCE, at_follower).await.unwrap().unwrap().unwrap();
+    let granted = timeout(TIMEOUT, at_follower).await.unwrap().unwrap().unwrap();
     assert_eq!(grant_of(&granted).unwrap().job, id("a"));
     cluster.end().await;
 }
@@ -375,28 +375,28 @@ async fn a_node_that_leaves_serves_to_the_end() {
         let mut polls = JoinSet::new();
         for request in ["a", "b"] {
             let node = node.clone();
-            polls.spawn(async move { node.claim(claim("w", request), PATIENCE, HOLD).await });
+            polls.spawn(async move { node.claim(claim("w", request), TIMEOUT, HOLD).await });
         }
         wait_for_claims(&cluster, 2).await;
         node.leave().await;
         assert_ne!(cluster.leader().await, leaving, "it has handed over, if it had to");
         assert!(node.is_leaving() && node.lets_wait());
         submit(&node, add("leaving")).await;
-        let granted = timeout(PATIENCE, polls.join_next()).await.unwrap().unwrap().unwrap();
+        let granted = timeout(TIMEOUT, polls.join_next()).await.unwrap().unwrap().unwrap();
         assert!(grant_of(&granted.unwrap()).is_some(), "its polls are still served");
         wait_for_claims(&cluster, 1).await;
         polls.spawn({
             let (node, job) = (node.clone(), id("leaving"));
             async move {
-                node.ended(&job, PATIENCE).await?;
+                node.ended(&job, TIMEOUT).await?;
                 node.claim_named(claim("w", "c"), NO_WAIT, HOLD).await
             }
         });
         node.end_waits();
-        while let Some(sent_home) = timeout(PATIENCE / 2, polls.join_next()).await.unwrap() {
+        while let Some(sent_home) = timeout(TIMEOUT / 2, polls.join_next()).await.unwrap() {
             assert_eq!(grant_of(&sent_home.unwrap().unwrap()), None);
         }
-        let late = timeout(PATIENCE / 2, node.claim(claim("w", "d"), PATIENCE, HOLD));
+        let late = timeout(TIMEOUT / 2, node.claim(claim("w", "d"), TIMEOUT, HOLD));
         assert_eq!(grant_of(&late.await.unwrap().unwrap()), None);
         submit(&node, add("after")).await;
         assert!(claim_one(&node, claim("w", "e"), NO_WAIT).await.token.0 > 0);
@@ -419,7 +419,7 @@ async fn each_free_slot_of_a_limited_queue_wakes_one_claim() {
     for name in ["a", "b", "c", "d"] {
         submit(node, add(name)).await;
     }
-    let held = node.claim(Claim { max: 2, ..claim("v", "both") }, PATIENCE, HOLD).await.unwrap();
+    let held = node.claim(Claim { max: 2, ..claim("v", "both") }, TIMEOUT, HOLD).await.unwrap();
     let Ok(CommandReply::Claimed(held)) = held.result else { panic!("{held:?}") };
     let polls = ["r1", "r2"].map(|request| poll_for_job(node, request));
     wait_for_claims(&cluster, 2).await;
@@ -429,7 +429,7 @@ async fn each_free_slot_of_a_limited_queue_wakes_one_claim() {
     });
     node.submit(ends.collect(), HOLD).await.unwrap();
     for polling in polls {
-        let granted = timeout(PATIENCE / 2, polling).await.expect("it was woken").unwrap().unwrap();
+        let granted = timeout(TIMEOUT / 2, polling).await.expect("it was woken").unwrap().unwrap();
         assert!(grant_of(&granted).is_some());
     }
     cluster.end().await;

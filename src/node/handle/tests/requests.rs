@@ -5,7 +5,7 @@ use tokio::{task::JoinSet, time::timeout};
 use super::{super::*, cluster::*};
 use crate::{
     node::{
-        request::ATTEMPT_PATIENCE,
+        request::ATTEMPT_TIMEOUT,
         samples::{self, add, claim, complete, heartbeat, id},
     },
     queue::{Add, CallEffect, Claim, CommandReply, JobState, NewJob, Payload, Release},
@@ -277,7 +277,7 @@ async fn an_unreadable_entry_stops_the_node() {
     let unreadable = bytes::Bytes::from_static(&[9, 0]);
     let replica = node.shared().replica.clone();
     let proposed = tokio::spawn(async move { replica.propose(unreadable).await });
-    let reason = timeout(PATIENCE, failing).await.unwrap().unwrap();
+    let reason = timeout(TIMEOUT, failing).await.unwrap().unwrap();
     assert!(reason.contains("format 9"), "{reason}");
     assert!(proposed.await.unwrap().is_err());
     let refused = node.submit(vec![add("a")], Duration::from_millis(50)).await;
@@ -317,7 +317,7 @@ async fn a_jobs_end_is_noticed_on_every_replica() {
     let token = claim_one(ending, claim("w", "r"), NO_WAIT).await.token.0;
     assert!(!watch.is_finished());
     submit(ending, complete("a", token)).await;
-    timeout(PATIENCE, watch).await.unwrap().unwrap().unwrap();
+    timeout(TIMEOUT, watch).await.unwrap().unwrap().unwrap();
     assert_eq!(job(watching, "a").await.unwrap().state, JobState::Completed);
     let in_time = watching.ended(&id("b"), Duration::from_millis(10)).await;
     assert_eq!(in_time, Ok(()), "a job that is gone has ended");
@@ -351,7 +351,7 @@ async fn a_leader_carries_out_a_request_without_hold() {
             match carried_out.await {
                 Ok(outcome) => break outcome,
                 // Only a stall that uses up the time of the one attempt excuses a failure.
-                Err(error) => assert!(asked_at.elapsed() > ATTEMPT_PATIENCE * 4 / 5, "{error:?}"),
+                Err(error) => assert!(asked_at.elapsed() > ATTEMPT_TIMEOUT * 4 / 5, "{error:?}"),
             }
         };
         assert!(grant_of(&outcome).is_some());

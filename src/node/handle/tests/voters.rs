@@ -19,7 +19,7 @@ async fn a_change_whose_leader_dies_has_an_unknown_outcome() {
     let address = newcomer.local_addr().unwrap().to_string();
     let change = Change::Add { label: "n2".to_owned(), address };
     let asked = tokio::spawn(async move { other.change_voters(change, WAIT, NO_WAIT).await });
-    let met = timeout(PATIENCE, newcomer.accept()).await;
+    let met = timeout(TIMEOUT, newcomer.accept()).await;
     drop(met.expect("not in time: the leader dials the newcomer").unwrap());
     cluster.crash(leader).await;
     assert_eq!(asked.await.unwrap(), Err(Unavailable::OutcomeUnknown));

@@ -9,7 +9,7 @@ use tokio::{
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const ANSWER: &[u8] = b"welcome";
 
 /// One peer's address in memory: whoever connects is accepted in turn.
@@ -94,7 +94,7 @@ async fn dial(dials: &dyn Net, listens: &dyn Net) -> io::Result<Box<dyn Connecti
         Ok(connection)
     };
     tokio::select! {
-        asked = timeout(PATIENCE, ask) => asked.expect("the peer answers or hangs up"),
+        asked = timeout(TIMEOUT, ask) => asked.expect("the peer answers or hangs up"),
         () = serve => unreachable!("it serves until the end"),
     }
 }

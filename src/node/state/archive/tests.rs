@@ -36,7 +36,7 @@ impl Archive for HungArchive {
     }
 }
 
-// Situation: the archive's disk hangs. Claim: no caller waits longer than `READ_PATIENCE`, at most
+// Situation: the archive's disk hangs. Claim: no caller waits longer than `READ_TIMEOUT`, at most
 // `READS_MAX` threads are blocked, and all permits are free again when the disk responds.
 #[tokio::test]
 async fn a_hanging_disk_takes_no_more_than_four_threads() {
@@ -54,7 +54,7 @@ async fn a_hanging_disk_takes_no_more_than_four_threads() {
         tokio::task::yield_now().await;
     }
     tokio::task::yield_now().await;
-    tokio::time::advance(2 * READ_PATIENCE).await;
+    tokio::time::advance(2 * READ_TIMEOUT).await;
     for answer in callers.join_all().await {
         assert_eq!(answer.unwrap_err().0, "the archive did not answer in time");
     }

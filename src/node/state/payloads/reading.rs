@@ -9,7 +9,7 @@ use super::{ANSWER_BYTES, Files, PayloadStore};
 use crate::queue::{Filter, PayloadBytes, Rev, StoredPayload};
 
 /// How long a read waits while earlier responses take all memory for payloads.
-const MEMORY_PATIENCE: Duration = Duration::from_secs(2);
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A payload that was read for a response. Its memory counts until the response's last payload is dropped.
 struct PayloadWithPermit {
@@ -96,7 +96,7 @@ impl PayloadStore {
         let bytes: usize = stored.iter().map(|payload| payload.len as usize).sum();
         let bytes = u32::try_from(bytes.min(ANSWER_BYTES)).unwrap_or(u32::MAX);
         let permit = Arc::clone(&self.folder.reads).acquire_many_owned(bytes);
-        let permit = Arc::new(timeout(MEMORY_PATIENCE, permit).await?.map_err(io::Error::other)?);
+        let permit = Arc::new(timeout(MEMORY_TIMEOUT, permit).await?.map_err(io::Error::other)?);
         let read = self.on_thread(move |store| Ok(store.read_each(&stored))).await?;
         let mut damaged = Vec::new();
         for (payload, read) in missing.into_iter().zip(read) {
