@@ -270,7 +270,7 @@ fn put_in_the_way(state: &mut State, load: &mut Load, obstacle: Obstacle, jobs: 
         let claim = Claim { queues: vec![queue("held")], ..load.claim() };
         let applied = state.apply(load.entry(vec![Command::Claim(claim)]));
         assert!(
-            applied.outcomes[0].result.as_ref().is_ok_and(|answer| !granted(answer).is_empty())
+            applied.outcomes[0].result.as_ref().is_ok_and(|response| !granted(response).is_empty())
         );
     }
     if obstacle == Obstacle::Purged {

@@ -89,8 +89,8 @@ fn serve(state: &mut State, load: &mut Load, jobs: u64, bytes_max: u64) -> bool 
         commands.push(Command::MakeRoom(EvictFinishedJobs { most: 600, with_results: true }));
     }
     let applied = state.apply(load.entry(commands));
-    let Ok(answer) = &applied.outcomes[1].result else { return false };
-    let held = granted(answer);
+    let Ok(response) = &applied.outcomes[1].result else { return false };
+    let held = granted(response);
     let is_served = applied.outcomes[0].result.is_ok() && held.len() as u64 == jobs;
     load.clock += ENTRY_MS / 2 - 1;
     let complete =

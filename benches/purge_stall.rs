@@ -230,8 +230,8 @@ impl Bench {
 
     fn apply(&mut self, commands: Vec<Command>) -> Vec<CommandReply> {
         let applied = self.state.apply(self.load.entry(commands));
-        let answers = applied.outcomes.into_iter();
-        answers.map(|outcome| outcome.result.expect("nothing is refused here")).collect()
+        let responses = applied.outcomes.into_iter();
+        responses.map(|outcome| outcome.result.expect("nothing is refused here")).collect()
     }
 
     fn settle(&mut self) {

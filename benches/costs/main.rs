@@ -124,8 +124,8 @@ fn counted(operation: &str) {
 
 /// The job that its command was granted, if any.
 fn granted_by(applied: &ApplyResult) -> Option<LeaseRef> {
-    let answer = applied.outcomes[0].result.as_ref();
-    granted(answer.expect("nothing is wrong with the command")).pop()
+    let response = applied.outcomes[0].result.as_ref();
+    granted(response.expect("nothing is wrong with the command")).pop()
 }
 
 /// How often [`counted`] has this one counted.

@@ -43,8 +43,8 @@ impl Load {
 }
 
 /// What a claim was granted; nothing if this answers something else.
-pub(crate) fn granted(answer: &CommandReply) -> Vec<LeaseRef> {
-    let CommandReply::Claimed(claimed) = answer else { return Vec::new() };
+pub(crate) fn granted(response: &CommandReply) -> Vec<LeaseRef> {
+    let CommandReply::Claimed(claimed) = response else { return Vec::new() };
     let granted = claimed.iter().filter_map(|claimed| match claimed {
         ClaimedJob::Granted(grant) => Some(LeaseRef { job: grant.job.clone(), token: grant.token }),
         ClaimedJob::Lost { .. } => None,

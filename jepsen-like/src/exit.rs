@@ -44,11 +44,11 @@ impl RunError {
     }
 
     /// Adds the last response that a failure of the cluster followed, if there was one.
-    pub(crate) fn after(self, answer: &str) -> Self {
+    pub(crate) fn after(self, response: &str) -> Self {
         match self {
-            Self::Cluster(why) if !answer.is_empty() => {
+            Self::Cluster(why) if !response.is_empty() => {
                 let (first, logs) = why.split_once('\n').unwrap_or((&why, ""));
-                Self::Cluster(format!("{first}; the last try got {answer}\n{logs}"))
+                Self::Cluster(format!("{first}; the last try got {response}\n{logs}"))
             }
             other => other,
         }

@@ -123,10 +123,10 @@ impl Connection {
             Ok((HttpResponse { status, body }, is_last))
         };
         let exchanged = timeout(limit, exchange).await.map_err(|_| TransportError::TimedOut)?;
-        let (answer, is_last) = exchanged.map_err(|_: hyper::Error| TransportError::Lost)?;
+        let (reply, is_last) = exchanged.map_err(|_: hyper::Error| TransportError::Lost)?;
         self.is_over |= is_last;
         encryption().inspect(|encryption| encryption.on_response());
-        Ok(answer)
+        Ok(reply)
     }
 }
 
@@ -160,11 +160,11 @@ impl HttpResponse {
 /// The name under which a failed call is counted, such as `503 no_leader` or `timed out`; `None` for a success.
 pub(crate) fn failure_of(result: &Result<HttpResponse, TransportError>) -> Option<String> {
     match result {
-        Ok(answer) if answer.is_ok() => None,
-        Ok(answer) => {
-            let body = answer.json();
+        Ok(response) if response.is_ok() => None,
+        Ok(response) => {
+            let body = response.json();
             let code = body["code"].as_str().unwrap_or("without a code");
-            Some(format!("{} {code}", answer.status))
+            Some(format!("{} {code}", response.status))
         }
         Err(TransportError::NotConnected) => Some("not connected".to_owned()),
         Err(TransportError::Lost) => Some("connection lost".to_owned()),
@@ -195,17 +195,17 @@ mod tests {
     }
 
     /// Serves one connection: sends these responses, one per request, and then closes it.
-    fn serve(answers: &'static [&'static str]) -> SocketAddr {
+    fn serve(responses: &'static [&'static str]) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            for answer in answers {
+            for answer in responses {
                 let mut request = [0; 4096];
                 assert_ne!(stream.read(&mut request).unwrap(), 0);
                 stream.write_all(answer.as_bytes()).unwrap();
             }
-            if answers.is_empty() {
+            if responses.is_empty() {
                 // Reads and never responds, until the client gives up.
                 drop(stream.read_to_end(&mut vec![]));
             }

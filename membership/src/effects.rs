@@ -99,7 +99,7 @@ impl Runtime<Identity> for Effects {
                 FocaEvent::Probed(dst.clone(), *number)
             }
             Notification::DataReceived(Header { src, message: Message::Ack(number), .. }) => {
-                self.distances.on_answer(src.address(), *number, self.now_us);
+                self.distances.on_response(src.address(), *number, self.now_us);
                 FocaEvent::Answered(src.clone(), *number)
             }
             Notification::DataReceived(Header { src, .. }) => FocaEvent::Heard(src.clone()),

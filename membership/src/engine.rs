@@ -504,7 +504,7 @@ impl Engine {
                     && (&probe.of, probe.number) == (&identity, number)
                 {
                     probe.is_answered = true;
-                    write(&self.roster).on_answer(&identity, now.us - probe.sent_us);
+                    write(&self.roster).on_response(&identity, now.us - probe.sent_us);
                 }
                 self.on_heard(&identity, now);
             }
@@ -629,11 +629,11 @@ impl Engine {
             self.roster.read().unwrap_or_else(PoisonError::into_inner).member(name).is_some()
         });
         for (asker, known) in self.metadata_store.take_asked() {
-            self.answer(&asker, known);
+            self.respond(&asker, known);
         }
     }
 
-    fn answer(&mut self, asker: &Identity, known: MetadataVersion) {
+    fn respond(&mut self, asker: &Identity, known: MetadataVersion) {
         if let Some(record) = self.own_record().filter(|own| own.edition > known) {
             self.send_item(asker, &record.encode());
         }

@@ -97,7 +97,7 @@ impl Roster {
     }
 
     /// Adds the round-trip time of an answered probe to the average, smoothed as in RFC 6298 §2.
-    pub(crate) fn on_answer(&mut self, identity: &Identity, sample_us: u64) {
+    pub(crate) fn on_response(&mut self, identity: &Identity, sample_us: u64) {
         let Some(member) = self.living(identity) else { return };
         let smoothed = member.rtt_us.map_or(sample_us, |rtt_us| (7 * rtt_us + sample_us) / 8);
         member.rtt_us = Some(smoothed);

@@ -37,7 +37,7 @@ impl RoundTripTimes {
     }
 
     /// Records a response, which may be too late for its probe.
-    pub(crate) fn on_answer(&mut self, from: SocketAddr, number: u8, now_us: u64) {
+    pub(crate) fn on_response(&mut self, from: SocketAddr, number: u8, now_us: u64) {
         let probe = self.probes.iter().find(|probe| (probe.0, probe.1) == (from, number));
         if let Some((.., sent_us)) = probe {
             let trips = self.trips.entry(from).or_default();

@@ -147,9 +147,10 @@ pub(crate) async fn last_index_of(
     let request = VoteRequest { vote, last_log_id: None, leadership_transfer: false };
     let body = Bytes::from(codec::encode(&request));
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
-    let answer = rpc_client.ask(voter, Channel::Control, FrameKind::PreVote, body, deadline).await;
-    if let Ok(answer) = answer
-        && let Ok(VoteResponse { last_log_id, .. }) = codec::decode(&answer)
+    let response =
+        rpc_client.ask(voter, Channel::Control, FrameKind::PreVote, body, deadline).await;
+    if let Ok(response) = response
+        && let Ok(VoteResponse { last_log_id, .. }) = codec::decode(&response)
     {
         return Ok(last_log_id.map_or(0, |id| id.index));
     }

@@ -166,12 +166,12 @@ impl<S: StateMachine> Replica<S> {
             bytes => Some(self.inner.space_manager.enter(bytes as u64, EntrySource::Own).await),
         };
         let capacity = ProposalReservation { _in_memory: capacity, _on_disk: on_disk };
-        let (responder, answer) = ProgressResponder::complete_only();
+        let (responder, reply) = ProgressResponder::complete_only();
         let sent = self.inner.raft.client_write_ff(Command(entry), Some(responder)).await;
         // openraft's queue is closed, so the entry never entered it.
         sent.map_err(|_| ProposeError::Stopped)?;
         // From here on, openraft either responds or stops, and then the outcome is unknown.
-        let Ok(answered) = (PendingProposal { waits: Some((answer, capacity)) }).await else {
+        let Ok(answered) = (PendingProposal { waits: Some((reply, capacity)) }).await else {
             return Err(ProposeError::Unknown);
         };
         match answered {
@@ -529,24 +529,24 @@ impl<F: Future<Output: Send> + Unpin + Send + 'static> Future for PendingProposa
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let (answer, _capacity) =
+        let (response, _capacity) =
             self.waits.as_mut().expect("it is not polled after it has completed");
-        let answer = ready!(Pin::new(answer).poll(context));
+        let response = ready!(Pin::new(response).poll(context));
         self.waits = None;
-        Poll::Ready(answer)
+        Poll::Ready(response)
     }
 }
 
 impl<F: Future<Output: Send> + Unpin + Send + 'static> Drop for PendingProposal<F> {
     fn drop(&mut self) {
         // Without a runtime there is no pending entry any more.
-        let (Some((answer, capacity)), Ok(runtime)) = (self.waits.take(), Handle::try_current())
+        let (Some((response, capacity)), Ok(runtime)) = (self.waits.take(), Handle::try_current())
         else {
             return;
         };
         // This doesn't need `consensus::spawn`, because it never calls openraft.
         runtime.spawn(async move {
-            let _ = answer.await;
+            let _ = response.await;
             drop(capacity);
         });
     }
@@ -574,13 +574,13 @@ mod tests {
         let capacity = Arc::new(Semaphore::new(1));
         let held = capacity.clone().acquire_owned().await.unwrap();
         let held = ProposalReservation { _in_memory: held, _on_disk: None };
-        let (answer, answered) = oneshot::channel::<()>();
+        let (response, answered) = oneshot::channel::<()>();
         let given_up =
             timeout(Duration::ZERO, PendingProposal { waits: Some((answered, held)) }).await;
         assert!(given_up.is_err());
         tokio::task::yield_now().await;
         assert_eq!(capacity.available_permits(), 0);
-        answer.send(()).unwrap();
+        response.send(()).unwrap();
         drop(timeout(TIMEOUT, capacity.acquire()).await.expect("no capacity in time").unwrap());
     }
 }

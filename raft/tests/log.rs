@@ -60,13 +60,13 @@ fn purge(upto: u64) -> Record {
 /// Writes to a log whose disk has no threads, so that the callback has been called when this
 /// returns.
 fn write_now(log: &Log, records: Vec<Record>) -> io::Result<()> {
-    let answer = Arc::new(Mutex::new(None));
-    let slot = Arc::clone(&answer);
+    let response = Arc::new(Mutex::new(None));
+    let slot = Arc::clone(&response);
     log.write(records, move |result| {
         let before = slot.lock().unwrap().replace(result);
         assert!(before.is_none(), "the callback came twice");
     });
-    let result = answer.lock().unwrap().take();
+    let result = response.lock().unwrap().take();
     result.expect("without a thread the callback comes before write returns")
 }
 
@@ -265,7 +265,7 @@ fn group_commits_on_a_thread_survive_power_cuts() {
             let mut shown = LogContents::of(&log, &recovered);
             issued.check(&shown, &context);
             staged.cut_power_after(rng.random_range(5..60));
-            let (results, answers) = mpsc::channel();
+            let (results, responses) = mpsc::channel();
             let mut writes = Vec::new();
             for number in 0..60_usize {
                 let records = random_records(&mut rng, &shown, options);
@@ -276,7 +276,7 @@ fn group_commits_on_a_thread_survive_power_cuts() {
             }
             let mut outcomes: Vec<Option<io::Result<()>>> = writes.iter().map(|_| None).collect();
             for _ in &writes {
-                let (number, result) = answers.recv_timeout(Duration::from_secs(10)).unwrap();
+                let (number, result) = responses.recv_timeout(Duration::from_secs(10)).unwrap();
                 let comes_in_order = outcomes[..number].iter().all(Option::is_some);
                 assert!(result.is_err() || comes_in_order, "{context}");
                 outcomes[number] = Some(result);
@@ -594,13 +594,13 @@ fn after_a_panic_in_a_callback_every_write_is_still_answered() {
     let temp = tempfile::tempdir().unwrap();
     let (log, _) = Log::open(Arc::new(OsDisk), temp.path(), OPTIONS).unwrap();
     log.write(vec![append(0, "0")], |_| panic!("a bug in a callback"));
-    let (done, answer) = mpsc::channel();
+    let (done, response) = mpsc::channel();
     let later = done.clone();
     log.write(vec![append(1, "1")], move |result| later.send(result).unwrap());
-    let _ = answer.recv_timeout(Duration::from_secs(10)).unwrap();
+    let _ = response.recv_timeout(Duration::from_secs(10)).unwrap();
     assert!(log.close().is_err() && log.is_poisoned());
     log.write(vec![append(2, "2")], move |result| done.send(result).unwrap());
-    assert!(answer.try_recv().unwrap().is_err());
+    assert!(response.try_recv().unwrap().is_err());
 }
 
 #[test]
@@ -608,15 +608,15 @@ fn a_closed_log_takes_nothing_and_loses_nothing() {
     let temp = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let (log, _) = Log::open(Arc::clone(&disk), temp.path(), OPTIONS).unwrap();
-    let (done, answers) = mpsc::channel();
+    let (done, responses) = mpsc::channel();
     for index in 0..100 {
         let done = done.clone();
         log.write(vec![append(index, "waits")], move |result| done.send(result).unwrap());
     }
     log.close().unwrap();
-    assert_eq!(answers.try_iter().flatten().count(), 100);
+    assert_eq!(responses.try_iter().flatten().count(), 100);
     log.write(vec![append(100, "late")], move |result| done.send(result).unwrap());
-    assert!(answers.try_recv().unwrap().is_err());
+    assert!(responses.try_recv().unwrap().is_err());
     log.close().unwrap();
     assert_eq!(Log::open(disk, temp.path(), OPTIONS).unwrap().1.last.unwrap().index, 99);
 }

@@ -121,12 +121,12 @@ impl Net for SimNet {
                 }
                 ConnectOutcome::Open => {
                     let stream = TcpStream::connect(address).await?;
-                    let answers = ResponseDelay {
+                    let responses = ResponseDelay {
                         reach: self.reach.clone(),
                         ends: (to, self.place),
                         arrival: None,
                     };
-                    Ok(counted(stream, &self.deliveries, Some((answers, self.recorder.clone()))))
+                    Ok(counted(stream, &self.deliveries, Some((responses, self.recorder.clone()))))
                 }
             }
         })
@@ -204,8 +204,8 @@ impl AsyncRead for CountingStream {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Some(answers) = &mut self.answers {
-            ready!(answers.poll_arrived(context));
+        if let Some(responses) = &mut self.answers {
+            ready!(responses.poll_arrived(context));
         }
         let before = into.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, into);

@@ -411,8 +411,8 @@ fn new_job(queue: &str, id: JobId) -> NewJob {
 }
 
 /// As `jepsen_like::classify`, for a call in the same process.
-fn ending(answer: commands::SubmitResult) -> CallOutcome {
-    match answer {
+fn ending(response: commands::SubmitResult) -> CallOutcome {
+    match response {
         Err(_) => CallOutcome::Info(failure("timeout", true)),
         Ok(Err(Unavailable::OutcomeUnknown)) => CallOutcome::Info(failure("outcome_unknown", true)),
         Ok(Err(Unavailable::NotApplied(reason))) => {
@@ -421,7 +421,7 @@ fn ending(answer: commands::SubmitResult) -> CallOutcome {
         Ok(Ok(Outcome { result: Err(rejection), .. })) => {
             CallOutcome::Fail(failure(code(&rejection), true))
         }
-        Ok(Ok(Outcome { rev, result: Ok(answer) })) => answered(rev.0, answer),
+        Ok(Ok(Outcome { rev, result: Ok(response) })) => answered(rev.0, response),
     }
 }
 
@@ -429,10 +429,10 @@ fn failure(kind: &str, sent: bool) -> OperationError {
     OperationError { kind: kind.to_owned(), sent }
 }
 
-fn answered(rev: u64, answer: CommandReply) -> CallOutcome {
+fn answered(rev: u64, response: CommandReply) -> CallOutcome {
     let ok = |res: Value| CallOutcome::Ok { rev, grant: None, res };
     let once = |once: CallEffect| ok(json!({"duplicate": once == CallEffect::Duplicate}));
-    match answer {
+    match response {
         CommandReply::Added(added) => once(added[0].once),
         CommandReply::Claimed(claimed) => match claimed.into_iter().next() {
             None => ok(Value::Null),

@@ -139,7 +139,7 @@ impl DiskArchive {
             drop(store);
             Ok(())
         });
-        asked.and_then(|answer| let_go.map(|()| answer)).map_err(|failure| {
+        asked.and_then(|response| let_go.map(|()| response)).map_err(|failure| {
             self.shared.fail(&failure);
             ArchiveUnavailable(failure.to_string())
         })

@@ -164,9 +164,9 @@ impl RunState {
 
     /// Counts a claim when its response arrives.
     pub(super) async fn counted<T>(&self, claim: impl Future<Output = T>) -> T {
-        let answer = claim.await;
+        let response = claim.await;
         self.claims.set(self.claims.get() + 1);
-        answer
+        response
     }
 
     /// Notes that a consumer got jobs with these payloads.
@@ -234,14 +234,14 @@ pub(super) async fn consume(run_state: Rc<RunState>, number: usize) {
         if is_one { ("/work/claim", "work") } else { ("/work/claim_batch", "items") };
     let mut ended = None;
     loop {
-        let (answer, jobs) = if let Some(answer) = ended.take() {
-            (answer, "next")
+        let (response, jobs) = if let Some(response) = ended.take() {
+            (response, "next")
         } else {
             let claim = run_state.ask(&mut connection, path, asked.clone());
-            let Some(answer) = run_state.counted(claim).await else { continue };
-            (answer, jobs)
+            let Some(response) = run_state.counted(claim).await else { continue };
+            (response, jobs)
         };
-        let Some(held) = granted(&answer, jobs) else {
+        let Some(held) = granted(&response, jobs) else {
             run_state.measurements.borrow_mut().fail(format!("{path} sent an unreadable answer"));
             return;
         };
@@ -253,9 +253,9 @@ pub(super) async fn consume(run_state: Rc<RunState>, number: usize) {
         loop {
             let next = Some(&*next).filter(|_| run_state.completions_claim.get());
             let (path, body) = completion(&held, is_one, next);
-            if let Some(answer) = run_state.ask(&mut connection, path, body).await {
-                run_state.note_completed(begun, completed(&answer));
-                ended = next.map(|_| answer);
+            if let Some(response) = run_state.ask(&mut connection, path, body).await {
+                run_state.note_completed(begun, completed(&response));
+                ended = next.map(|_| response);
             } else if next.is_some() && !run_state.completions_claim.get() {
                 continue;
             }
@@ -265,8 +265,8 @@ pub(super) async fn consume(run_state: Rc<RunState>, number: usize) {
 }
 
 /// The jobs in a field of a response: a job, a list of jobs, or `null`.
-fn granted<'a>(answer: &'a [u8], field: &str) -> Option<Vec<ClaimedJob<'a>>> {
-    let fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(answer).ok()?;
+fn granted<'a>(response: &'a [u8], field: &str) -> Option<Vec<ClaimedJob<'a>>> {
+    let fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(response).ok()?;
     let jobs = fields.get(field)?.get();
     if jobs.starts_with('[') {
         return serde_json::from_str(jobs).ok();
@@ -290,8 +290,8 @@ fn completion(held: &[ClaimedJob<'_>], is_one: bool, next: Option<&str>) -> (&'s
 }
 
 /// Whether a server of an older version refused a completion because of `next`.
-fn refuses_next(answer: &[u8]) -> bool {
-    serde_json::from_slice::<ApiError>(answer)
+fn refuses_next(response: &[u8]) -> bool {
+    serde_json::from_slice::<ApiError>(response)
         .is_ok_and(|refusal| refusal.details.get("field") == Some(&"next".into()))
 }
 

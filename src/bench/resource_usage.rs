@@ -26,8 +26,8 @@ impl ResourceUsage {
             let token = plan.access_token.as_ref();
             let mut connection = Connection::to(server, dialer.clone(), token);
             let unreachable = |why| BenchError::Unreachable { server: server.clone(), why };
-            let answer = connection.call(Method::GET, "/metrics", String::new()).await;
-            let (status, body) = answer.map_err(unreachable)?;
+            let response = connection.call(Method::GET, "/metrics", String::new()).await;
+            let (status, body) = response.map_err(unreachable)?;
             if !status.is_success() {
                 return Err(unreachable(refusal(status, &body).0));
             }

@@ -95,7 +95,7 @@ impl Session {
         }
         for client in &self.each {
             match ask(client).await {
-                Ok(answer) if knows(&answer.value) => return Ok(answer),
+                Ok(response) if knows(&response.value) => return Ok(response),
                 Ok(_) | Err(_) => {}
             }
         }

@@ -126,7 +126,7 @@ impl Handle {
     /// were refused (S3).
     async fn repeated_adds(&self, commands: &[Command], hold: Duration) -> Option<Vec<Outcome>> {
         let repeated = |state: &State| {
-            let outcome = |answer| Outcome { rev: state.rev(), result: Ok(answer) };
+            let outcome = |response| Outcome { rev: state.rev(), result: Ok(response) };
             commands.iter().map(|command| state.repeated_add(command).map(outcome)).collect()
         };
         self.read(Consistency::Linearizable, hold, repeated).await.ok()?.value

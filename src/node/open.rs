@@ -144,8 +144,8 @@ impl Node {
             hand_over,
             raft_threads,
         });
-        let answers: Arc<dyn RequestHandler> = Arc::clone(&node) as _;
-        inbox.open(Arc::downgrade(&answers));
+        let responses: Arc<dyn RequestHandler> = Arc::clone(&node) as _;
+        inbox.open(Arc::downgrade(&responses));
         start(&node, folder);
         Ok(Handle::new(node))
     }

@@ -16,17 +16,17 @@ use super::{
 use crate::queue::Outcome;
 
 impl RequestHandler for Node {
-    fn answer(
+    fn respond(
         self: Arc<Self>,
         from: PeerId,
         request: Request,
         remaining: Duration,
     ) -> BoxFuture<'static, Response> {
-        Box::pin(async move { answer(&self, from, request, remaining).await })
+        Box::pin(async move { respond(&self, from, request, remaining).await })
     }
 }
 
-async fn answer(node: &Node, from: PeerId, request: Request, remaining: Duration) -> Response {
+async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duration) -> Response {
     match request {
         Request::Submit(submitted) => {
             Response::Submitted(on_submit(node, submitted, remaining).await)
@@ -97,7 +97,7 @@ async fn on_submit(
     // Enqueue all submissions before waiting for the first, so that they share a log entry.
     let take_in = |submitted| node.requests.take_in(submitted, remaining);
     let pending: Vec<_> = submitted.into_iter().map(take_in).collect();
-    let mut answers = Vec::with_capacity(pending.len());
+    let mut responses = Vec::with_capacity(pending.len());
     let mut budget = ResponseBudget::default();
     for pending in pending {
         let attempt = match pending {
@@ -105,7 +105,7 @@ async fn on_submit(
             Err(attempt_error) => Err(attempt_error),
         };
         let attempt = attempt.and_then(|outcomes| node.claims.grants().fit(outcomes, &mut budget));
-        answers.push(attempt);
+        responses.push(attempt);
     }
-    answers
+    responses
 }

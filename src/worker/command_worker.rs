@@ -431,13 +431,13 @@ impl CommandWorker {
 
     fn on_claimed(&mut self, claimed: ClaimResult) -> Result<(), WorkerError> {
         match claimed {
-            Ok(answer) => {
+            Ok(response) => {
                 self.refusals = RefusalStreak::default();
-                if answer.value.items.len() >= self.free_slots() {
+                if response.value.items.len() >= self.free_slots() {
                     // A short command may end before the next turn of the loop.
                     self.publish_next_session();
                 }
-                for work in answer.value.items {
+                for work in response.value.items {
                     if let Work::Granted(work) = work {
                         self.begin(Arc::new(*work));
                     }
@@ -540,7 +540,7 @@ impl CommandWorker {
         let again = ClaimRequest { wait_ms: None, ..claim };
         let client = self.client.clone();
         self.release(async move {
-            client.claim_batch(again).await.map(|answer| answer.value.items).unwrap_or_default()
+            client.claim_batch(again).await.map(|response| response.value.items).unwrap_or_default()
         });
     }
 

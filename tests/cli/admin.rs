@@ -15,9 +15,9 @@ fn ask(server: &Server, method: &str, path: &str, body: &str) -> (u16, Value) {
     let length = body.len();
     let head = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n");
     write!(stream, "{head}Content-Length: {length}\r\n\r\n{body}").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     (status, serde_json::from_str(body).unwrap())
 }
@@ -38,8 +38,8 @@ fn pair(value: &str, origin: &str) -> (String, String) {
 fn a_node_that_is_told_to_shut_down_answers_and_ends_well() {
     let user = User::new();
     let server = Server::start(&user, &user.path("data"));
-    let (status, answer) = ask(&server, "POST", "/admin/shutdown", "");
-    assert_eq!((status, answer["status"].as_str()), (202, Some("shutting_down")));
+    let (status, response) = ask(&server, "POST", "/admin/shutdown", "");
+    assert_eq!((status, response["status"].as_str()), (202, Some("shutting_down")));
     let port = server.port;
     assert_eq!(server.ended(), Some(0), "as after SIGTERM");
     assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "the port is free");
@@ -138,8 +138,8 @@ fn files_are_read_again_all_or_none() {
 
     std::fs::write(&access, new).unwrap();
     settings(6000, "false");
-    let answer = r#"{"applied":["hold_ms","access_file"],"restart":["gossip"]}"#;
-    assert_eq!(reload().with_code(0).trim(), answer);
+    let response = r#"{"applied":["hold_ms","access_file"],"restart":["gossip"]}"#;
+    assert_eq!(reload().with_code(0).trim(), response);
     reload().with_code(6); // The old token.
     show(new);
     std::fs::write(&access, "admin short").unwrap();
@@ -147,6 +147,6 @@ fn files_are_read_again_all_or_none() {
     reload().with_code(2);
     std::fs::write(&access, new).unwrap();
     settings(6000, "false");
-    let answer = r#"{"applied":["access_file"],"restart":["gossip"]}"#;
-    assert_eq!(reload().with_code(0).trim(), answer, "the mistake changed nothing");
+    let response = r#"{"applied":["access_file"],"restart":["gossip"]}"#;
+    assert_eq!(reload().with_code(0).trim(), response, "the mistake changed nothing");
 }

@@ -28,8 +28,8 @@ fn served(user: &User) -> Server {
 }
 
 /// A server that answers one request with these bytes and closes.
-fn canned(answer: Vec<u8>) -> String {
-    canned_in_two(answer, mpsc::channel().1, vec![])
+fn canned(response: Vec<u8>) -> String {
+    canned_in_two(response, mpsc::channel().1, vec![])
 }
 
 /// The same, in two pieces: the second when it is told to, or nobody is left to tell it.
@@ -108,13 +108,13 @@ fn a_backup_that_is_cut_or_damaged_leaves_no_file() {
     damaged[half.len()] ^= 1;
     let file = user.path("torn.backup");
     let name = file.display().to_string();
-    for (case, answer, reason) in [
+    for (case, response, reason) in [
         ("the connection is cut", chunked(half, false), "broke off"),
         ("the answer ends early", chunked(half, true), "its end is missing"),
         ("a byte has changed", chunked(&damaged, true), "checksum"),
         ("it is something else", chunked(b"<html>hello</html>", true), "isn't a backup"),
     ] {
-        let complaint = user.queue(&["backup", &name, "--addr", &canned(answer)]).complaint(5);
+        let complaint = user.queue(&["backup", &name, "--addr", &canned(response)]).complaint(5);
         assert!(complaint.contains(reason), "{case}: {complaint}");
         assert!(!file.exists() && partials(&user) == 0, "{case}");
     }

@@ -204,8 +204,8 @@ fn the_clients_configuration_file_is_found_and_flags_beat_it() {
     std::fs::create_dir_all(user.path(".config/queue")).unwrap();
     let file = format!("addr = \"{}\"\noutput = \"json\"\n", server.address);
     user.write(".config/queue/config.toml", &file);
-    let answer: Value = serde_json::from_str(&user.queue(&["leader"]).with_code(0)).unwrap();
-    assert_eq!(answer["leader_id"], "n1");
+    let response: Value = serde_json::from_str(&user.queue(&["leader"]).with_code(0)).unwrap();
+    assert_eq!(response["leader_id"], "n1");
     assert_eq!(user.queue(&["leader", "-o", "plain"]).with_code(0), "n1");
     user.write(".config/queue/config.toml", "adr = \"x\"\n");
     let complaint = user.queue(&["leader"]).complaint(2);

@@ -12,13 +12,13 @@ use crate::harness::{Server, TIMEOUT, User, finish, signal, two_ports, until};
 
 /// The status of an answer over a fresh connection; 0 when there is none.
 fn status(port: u16, path: &str, headers: &str) -> u16 {
-    let mut answer = String::new();
+    let mut response = String::new();
     if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) {
         let request = format!("GET {path} HTTP/1.1\r\n{headers}Connection: close\r\n\r\n");
         let asked = stream.write_all(request.as_bytes());
-        drop(asked.and_then(|()| stream.read_to_string(&mut answer)));
+        drop(asked.and_then(|()| stream.read_to_string(&mut response)));
     }
-    answer.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0)
+    response.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0)
 }
 
 /// The name that a `serve` with these words would have, and who gives it.
@@ -106,7 +106,7 @@ fn a_node_behind_a_proxy_answers_to_the_names_that_it_was_given() {
     let user = User::new();
     let data = user.path("data").display().to_string();
     let through_proxy = "Host: queue.example.org\r\nOrigin: https://queue.example.org\r\n";
-    for (flags, answer) in [(&[][..], 403), (&["--host-names", "queue.example.org"], 200)] {
+    for (flags, response) in [(&[][..], 403), (&["--host-names", "queue.example.org"], 200)] {
         let port = two_ports();
         let listen = port.to_string();
         let words = [&["serve", "--data-dir", &data, "--listen", &listen], flags].concat();
@@ -114,7 +114,7 @@ fn a_node_behind_a_proxy_answers_to_the_names_that_it_was_given() {
         server.await_leader(&user);
         // A node leads a moment before it is ready.
         assert!(until(TIMEOUT, || status(port, "/ready", "Host: localhost\r\n") == 200));
-        assert_eq!(status(port, "/ready", through_proxy), answer);
+        assert_eq!(status(port, "/ready", through_proxy), response);
         assert_eq!(status(port, "/ready", "Host: evil.example\r\n"), 403);
         assert_eq!(status(port, "/admin/config", through_proxy), 403);
         let passed_on = "Host: localhost\r\nX-Forwarded-For: 203.0.113.9\r\n";

@@ -87,9 +87,9 @@ impl DashboardFixture {
 
     /// The whole answer.
     fn ask(&self, first: &str, host: &str, headers: &str) -> String {
-        let mut answer = Vec::new();
-        self.open(first, host, headers).read_to_end(&mut answer).unwrap();
-        String::from_utf8_lossy(&answer).into_owned()
+        let mut response = Vec::new();
+        self.open(first, host, headers).read_to_end(&mut response).unwrap();
+        String::from_utf8_lossy(&response).into_owned()
     }
 
     /// The whole answer to a request of the page with a body.
@@ -99,9 +99,9 @@ impl DashboardFixture {
         let headers = format!("{key}Content-Length: {length}\r\n");
         let mut stream = self.open(first, &own, &headers);
         stream.write_all(body.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
     }
 
     fn get(&self, path: &str) -> String {
@@ -177,8 +177,8 @@ fn the_dashboard_is_for_its_user_alone() {
         // Without an answer to this, pages of other origins can't send the header.
         ("OPTIONS /work/add", &own, "", "405"),
     ] {
-        let answer = shown.ask(first, host, headers);
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{first} {host}: {answer}");
+        let response = shown.ask(first, host, headers);
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{first} {host}: {response}");
     }
     assert_eq!(shown.user.queue(&["count"]).with_code(0), "0");
 }
@@ -194,10 +194,10 @@ fn the_page_changes_what_its_token_allows() {
         ("POST /work/claim", r#"{"node_id":"w"}"#, 403, "requires an access token for"),
         ("POST /work/add", &too_long, 400, "at most 8 MiB"),
     ] {
-        let answer = shown.send(first, body);
+        let response = shown.send(first, body);
         assert!(
-            answer.starts_with(&format!("HTTP/1.1 {status} ")) && answer.contains(said),
-            "{first}: {answer}"
+            response.starts_with(&format!("HTTP/1.1 {status} ")) && response.contains(said),
+            "{first}: {response}"
         );
     }
 }
@@ -255,19 +255,22 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
             b"HTTP/1.1 200 OK\r\ncontent-encoding: gzip\r\ncontent-length: 2\r\n\r\n\x1f\x8b",
         )
         .unwrap();
-    let mut answer = Vec::new();
-    page.read_to_end(&mut answer).unwrap();
+    let mut response = Vec::new();
+    page.read_to_end(&mut response).unwrap();
     assert!(
-        answer.ends_with(b"\x1f\x8b")
-            && String::from_utf8_lossy(&answer).contains("content-encoding: gzip")
+        response.ends_with(b"\x1f\x8b")
+            && String::from_utf8_lossy(&response).contains("content-encoding: gzip")
     );
 
-    let answer = std::thread::scope(|scope| {
+    let response = std::thread::scope(|scope| {
         // The write comes over the same connection.
         scope.spawn(move || stream.read(&mut [0]).unwrap());
         shown.send("POST /work/add", "{}")
     });
-    assert!(answer.starts_with("HTTP/1.1 504 ") && answer.contains("outcome_unknown"), "{answer}");
+    assert!(
+        response.starts_with("HTTP/1.1 504 ") && response.contains("outcome_unknown"),
+        "{response}"
+    );
     assert_eq!(count(), "0");
     assert!(
         shown.send("POST /work/add", "{}").starts_with("HTTP/1.1 201 "),
@@ -298,7 +301,7 @@ fn silent_connections_are_bounded() {
     assert!(waiting.read(&mut [0]).is_err(), "no place is free");
     drop(silent);
     waiting.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let mut answer = String::new();
-    waiting.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+    let mut response = String::new();
+    waiting.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
 }

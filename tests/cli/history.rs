@@ -63,8 +63,11 @@ fn history_shows_finished_jobs_in_every_format() {
     assert_eq!(queue(&["history", "--limit", "1"]).with_code(0), "new cancelled");
     assert_eq!(queue(&["history", "--status", "completed,failed"]).with_code(0), "");
     let json = queue(&["history", "-o", "json"]).with_code(0);
-    let answer: serde_json::Value = serde_json::from_str(&json).unwrap();
-    assert_eq!((&answer["count"], &answer["history"][1]["archived"]), (&2.into(), &true.into()));
+    let response: serde_json::Value = serde_json::from_str(&json).unwrap();
+    assert_eq!(
+        (&response["count"], &response["history"][1]["archived"]),
+        (&2.into(), &true.into())
+    );
     let lines = queue(&["history", "-o", "jsonl"]).with_code(0);
     assert_eq!(lines.lines().count(), 2);
     let table = queue(&["history", "-o", "table"]).with_code(0);
@@ -135,7 +138,7 @@ fn history_shows_what_is_finished_the_newest_first() {
         user.queue(&["cancel", id]).with_code(0);
     }
     let printed = user.queue(&["history", "-o", "json"]).with_code(0);
-    let answer: serde_json::Value = serde_json::from_str(&printed).unwrap();
-    let ids = answer["history"].as_array().unwrap().iter().map(|job| job["work_id"].clone());
+    let response: serde_json::Value = serde_json::from_str(&printed).unwrap();
+    let ids = response["history"].as_array().unwrap().iter().map(|job| job["work_id"].clone());
     assert_eq!(ids.collect::<Vec<_>>(), ["a", "b"]);
 }

@@ -40,13 +40,13 @@ fn each_side_gets_the_answers_that_it_gets_alone() {
             let side = if rng.random_bool(0.5) { Tenant::A } else { Tenant::B };
             let call = Call::draw(&mut rng, side, &both, step);
             let is_taken = both.is_taken(&call);
-            let answer = both.make(&call);
-            codes.extend(answer["code"].as_str().map(str::to_owned));
-            if is_taken && answer["code"] == "id_conflict" {
+            let response = both.make(&call);
+            codes.extend(response["code"].as_str().map(str::to_owned));
+            if is_taken && response["code"] == "id_conflict" {
                 continue;
             }
             let expected = alone[side as usize].make(&call);
-            assert_eq!(answer, expected, "seed {seed}, step {step}: {call:?}");
+            assert_eq!(response, expected, "seed {seed}, step {step}: {call:?}");
         }
     }
     for code in ["id_conflict", "not_found", "invalid_argument", "stale_session", "stale_token"] {
@@ -198,8 +198,8 @@ fn jobs_that_others_have_linked_show_nothing_of_the_other_side() {
     b.post("/work/change", &json!({"work_id": "moved", "queue": "a"}));
     let moved = a.get("/work/get/moved");
     assert_eq!(moved["changes"][0]["fields"], json!(["queue"]), "{moved}");
-    for answer in [&claimed, &repeated, &failed, &moved] {
-        assert!(!answer.to_string().contains("secret"), "{answer}");
+    for response in [&claimed, &repeated, &failed, &moved] {
+        assert!(!response.to_string().contains("secret"), "{response}");
     }
     // The answer doesn't wait for the job, either: the connection's patience is shorter.
     assert_eq!(a.get("/work/get/secret-3?wait_ms=60s")["code"], "not_found");

@@ -31,13 +31,13 @@ fn members_shows_the_node_itself_in_every_format() {
     let (user, _server) = user_and_server();
     let shown = until(TIMEOUT, || user.queue(&["members"]).with_code(0).ends_with(" alive voter"));
     assert!(shown, "{:?}", user.queue(&["members"]));
-    let answer: Value =
+    let response: Value =
         serde_json::from_str(&user.queue(&["members", "-o", "json"]).with_code(0)).unwrap();
-    assert_eq!((&answer["gossip"], &answer["count"]), (&json!(true), &json!(1)));
+    assert_eq!((&response["gossip"], &response["count"]), (&json!(true), &json!(1)));
     let item: Value =
         serde_json::from_str(&user.queue(&["members", "-o", "jsonl"]).with_code(0)).unwrap();
     for field in ["node_id", "incarnation", "peer_addr"] {
-        assert_eq!(item[field], answer["peers"][0][field]);
+        assert_eq!(item[field], response["peers"][0][field]);
     }
     let table = user.queue(&["members", "-o", "table"]).with_code(0);
     assert!(table.contains("MEMBER") && table.contains("self"), "{table}");

@@ -128,8 +128,8 @@ fn dead_letters_of_a_queue_are_retried_together() {
     assert_eq!(user.queue(&[&retry[..], &["--limit", "1"]].concat()).with_code(0), "a");
     let table = user.queue(&[&retry[..], &["--all", "-o", "table"]].concat()).with_code(0);
     assert!(table.ends_with("2 jobs queued again"), "{table}");
-    let answer = json(&user, &retry);
-    assert_eq!((&answer["status"], &answer["count"]), (&"retried".into(), &0.into()));
+    let response = json(&user, &retry);
+    assert_eq!((&response["status"], &response["count"]), (&"retried".into(), &0.into()));
     assert_eq!(user.queue(&["list", "--state", "pending"]).with_code(0), "a\nb\nc\nd");
     assert!(user.queue(&["retry", "--queue", "nowhere"]).complaint(3).contains("nowhere"));
     user.queue(&["retry", "--queue", "nowhere", "--all"]).complaint(3);
@@ -143,10 +143,10 @@ fn more_jobs_than_a_round_takes_are_retried_in_rounds() {
     let retry = ["retry", "--queue", "mail", "--state", "cancelled"];
     let dry = json(&user, &[&retry[..], &["--all", "--dry-run"]].concat());
     assert_eq!((&dry["count"], &dry["more"]), (&1000.into(), &true.into()));
-    let answer = json(&user, &[&retry[..], &["--all"]].concat());
-    assert_eq!((&answer["count"], &answer["dry_run"]), (&1500.into(), &false.into()));
-    assert_eq!(answer["work_ids"].as_array().unwrap().len(), 1500);
-    assert_eq!(answer["work_ids"][1499], "j-1500");
+    let response = json(&user, &[&retry[..], &["--all"]].concat());
+    assert_eq!((&response["count"], &response["dry_run"]), (&1500.into(), &false.into()));
+    assert_eq!(response["work_ids"].as_array().unwrap().len(), 1500);
+    assert_eq!(response["work_ids"][1499], "j-1500");
     let pending = json(&user, &["queues", "mail"]);
     assert_eq!(pending["by_status"]["pending"], 1500);
 }

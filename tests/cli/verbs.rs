@@ -23,8 +23,8 @@ fn job(user: &User, id: &str) -> Value {
 /// Claims one job with these words; the answer's `work`.
 fn claim(user: &User, words: &[&str]) -> Value {
     let claim = [&["claim", "--worker", "w", "-o", "json"], words].concat();
-    let answer: Value = serde_json::from_str(&user.queue(&claim).with_code(0)).unwrap();
-    answer["work"].clone()
+    let response: Value = serde_json::from_str(&user.queue(&claim).with_code(0)).unwrap();
+    response["work"].clone()
 }
 
 /// api 4.add.queue, 4.add.payload, 4.add.type, 4.add.id, 4.add.priority, 4.add.delay

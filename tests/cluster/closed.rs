@@ -19,7 +19,7 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, pem::PemObject as _},
 };
 
-use crate::support::{CALL_TIMEOUT, Cluster, Timers, read_answer};
+use crate::support::{CALL_TIMEOUT, Cluster, Timers, read_response};
 
 pub(crate) const QUEUE: &str = env!("CARGO_BIN_EXE_queue");
 /// Each byte of the key with which clusters are founded.
@@ -129,11 +129,12 @@ pub(crate) fn bearer(token: Option<&str>) -> String {
 pub(crate) fn call(mut stream: impl Read + Write, call: &str, headers: &str) -> (u16, String) {
     let request = format!("{call} HTTP/1.0\r\nHost: localhost\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // The server may close the connection without the farewell of TLS.
-    drop(stream.read_to_end(&mut answer));
-    let answer = String::from_utf8_lossy(&answer);
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{call}: {answer}"));
+    drop(stream.read_to_end(&mut response));
+    let response = String::from_utf8_lossy(&response);
+    let (head, body) =
+        response.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{call}: {response}"));
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
@@ -238,12 +239,12 @@ fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
                 let request =
                     format!("{first} HTTP/1.1\r\nHost: localhost\r\n{}\r\n", headers(token));
                 kept.get_mut().write_all(request.as_bytes()).unwrap();
-                let answer =
-                    read_answer(&mut kept).unwrap_or_else(|error| panic!("{first}: {error}"));
-                if answer.is_last {
+                let response =
+                    read_response(&mut kept).unwrap_or_else(|error| panic!("{first}: {error}"));
+                if response.is_last {
                     kept = BufReader::new(ClosedCluster::connect(address));
                 }
-                answer.status
+                response.status
             };
             let expected =
                 |is_allowed, refusal| if scopes.is_empty() || is_allowed { 400 } else { refusal };

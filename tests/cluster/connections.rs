@@ -157,20 +157,20 @@ fn gossip_that_ends_with_its_stdin_costs_the_worker_nothing() {
 fn keep_jobs_while(cluster: &Cluster, name: &str, addresses: &[String], happens: impl FnOnce()) {
     let names: Vec<String> = (0..WORKERS).map(|number| format!("{name}{number}")).collect();
     let bodies: Vec<Value> = names.iter().map(|name| heartbeat_of(cluster, name, 1_000)).collect();
-    let answers: Vec<AtomicU64> = names.iter().map(|_| AtomicU64::new(0)).collect();
+    let responses: Vec<AtomicU64> = names.iter().map(|_| AtomicU64::new(0)).collect();
     let is_over = AtomicBool::new(false);
-    let all_have = |count: u64| answers.iter().all(|it| it.load(Ordering::Relaxed) >= count);
+    let all_have = |count: u64| responses.iter().all(|it| it.load(Ordering::Relaxed) >= count);
     thread::scope(|scope| {
         let _end = SetOnFailure(&is_over);
         for (number, body) in bodies.iter().enumerate() {
-            let (answers, is_over) = (&answers[number], &is_over);
+            let (responses, is_over) = (&responses[number], &is_over);
             scope.spawn(move || {
                 let _end = SetOnFailure(is_over);
                 let mut caller = Caller::to(addresses).starting_at(number);
                 while !is_over.load(Ordering::Relaxed) {
-                    let (_, answer) = caller.insist("POST", "/work/heartbeat", Some(body));
-                    assert_eq!(answer["items"][0]["status"], "extended", "{answer}");
-                    answers.fetch_add(1, Ordering::Relaxed);
+                    let (_, response) = caller.insist("POST", "/work/heartbeat", Some(body));
+                    assert_eq!(response["items"][0]["status"], "extended", "{response}");
+                    responses.fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
@@ -181,7 +181,7 @@ fn keep_jobs_while(cluster: &Cluster, name: &str, addresses: &[String], happens:
         };
         hold(1);
         happens();
-        let so_far = answers.iter().map(|it| it.load(Ordering::Relaxed)).max().unwrap_or(0);
+        let so_far = responses.iter().map(|it| it.load(Ordering::Relaxed)).max().unwrap_or(0);
         hold(so_far + ANSWERS);
         is_over.store(true, Ordering::Relaxed);
     });

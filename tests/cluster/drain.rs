@@ -131,16 +131,16 @@ impl Drain {
             assert!(Instant::now() < deadline, "{completed} of {JOBS} in {DRAIN_MAX:?}");
             let is_forgotten = claim.wrapping_add(self.seed).is_multiple_of(FORGOTTEN);
             let request = format!("{}-{number}-{claim}", self.seed);
-            let (status, answer) = client.insist(&Call {
+            let (status, response) = client.insist(&Call {
                 function: OperationKind::Claim,
                 job: None,
                 token: None,
                 request: Some(&request),
                 body: claim_body(&worker, &request, if is_forgotten { 200 } else { 60_000 }, 200),
             });
-            assert_eq!(status, 200, "{answer}");
+            assert_eq!(status, 200, "{response}");
             let (Some(job), Some(token)) =
-                (answer["work"]["work_id"].as_str(), answer["work"]["token"].as_u64())
+                (response["work"]["work_id"].as_str(), response["work"]["token"].as_u64())
             else {
                 continue;
             };
@@ -154,7 +154,7 @@ impl Drain {
 
     /// Completes under a token; counts it when this call did it.
     fn complete(&self, client: &mut Client<'_>, job: &str, token: u64) {
-        let (status, answer) = client.insist(&Call {
+        let (status, response) = client.insist(&Call {
             function: OperationKind::Complete,
             job: Some(job),
             token: Some(token),
@@ -163,8 +163,8 @@ impl Drain {
         });
         match status {
             200 => _ = self.completed.fetch_add(1, Ordering::Relaxed),
-            409 => assert_eq!(answer["code"], "stale_token", "{answer}"),
-            _ => panic!("{status}: {answer}"),
+            409 => assert_eq!(response["code"], "stale_token", "{response}"),
+            _ => panic!("{status}: {response}"),
         }
     }
 }
@@ -200,8 +200,8 @@ fn a_voter_that_was_away_past_the_purge_comes_back_by_snapshot_while_writes_flow
             while !is_done.load(Ordering::Relaxed) {
                 let id = format!("job-{}", added.load(Ordering::Relaxed));
                 let body = json!({"work_id": id, "payload": "x".repeat(40_000)});
-                let (status, answer) = caller.insist("POST", "/work/add", Some(&body));
-                assert!(status == 201 || status == 200, "{answer}");
+                let (status, response) = caller.insist("POST", "/work/add", Some(&body));
+                assert!(status == 201 || status == 200, "{response}");
                 added.fetch_add(1, Ordering::Relaxed);
             }
         });

@@ -176,9 +176,9 @@ impl<'load> PlainClient<'load> {
             }
             let body = json!({"node_id": format!("p{number}"), "lease_ms": LEASE_MS,
                 "wait_ms": WAIT_MS, "request_id": format!("p{number}-{claim}")});
-            let Some(answer) = self.call("/work/claim", &body) else { continue };
+            let Some(response) = self.call("/work/claim", &body) else { continue };
             let (Some(job), Some(token)) =
-                (answer["work"]["work_id"].as_str(), answer["work"]["token"].as_u64())
+                (response["work"]["work_id"].as_str(), response["work"]["token"].as_u64())
             else {
                 continue;
             };
@@ -233,7 +233,7 @@ impl<'load> TypedClient<'load> {
                 ..ClaimRequest::new(worker.clone())
             };
             let work = match self.runtime.block_on(self.client.claim(claim)) {
-                Ok(answer) => answer.value.work,
+                Ok(response) => response.value.work,
                 Err(error) => {
                     self.load.fail(format!("a typed claim: {error:?}"));
                     None

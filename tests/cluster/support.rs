@@ -380,11 +380,11 @@ impl Caller {
             return Reply::NotSent;
         }
         let connection = self.connection.as_mut().expect("connected above");
-        let answer = connection
+        let response = connection
             .get_mut()
             .write_all(request.as_bytes())
-            .and_then(|()| read_answer(connection));
-        let Ok(RawResponse { status, body, is_last }) = answer else {
+            .and_then(|()| read_response(connection));
+        let Ok(RawResponse { status, body, is_last }) = response else {
             self.next();
             return Reply::Lost;
         };
@@ -472,7 +472,7 @@ pub(crate) struct RawResponse {
 }
 
 /// Reads one answer with a body of JSON from a kept connection.
-pub(crate) fn read_answer(connection: &mut impl BufRead) -> std::io::Result<RawResponse> {
+pub(crate) fn read_response(connection: &mut impl BufRead) -> std::io::Result<RawResponse> {
     let gone = || std::io::Error::from(std::io::ErrorKind::UnexpectedEof);
     let mut line = String::new();
     if connection.read_line(&mut line)? == 0 {

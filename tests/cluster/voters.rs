@@ -91,9 +91,9 @@ fn work(at: &str, client: usize, is_done: &AtomicBool) -> usize {
         }
         let body = json!({"node_id": format!("w{client}"), "lease_ms": 3_600_000, "wait_ms": 100,
             "request_id": format!("{client}-{claim}")});
-        let answer = served(&mut caller, "/work/claim", &body);
+        let response = served(&mut caller, "/work/claim", &body);
         if let (Some(job), Some(token)) =
-            (answer["work"]["work_id"].as_str(), answer["work"]["token"].as_u64())
+            (response["work"]["work_id"].as_str(), response["work"]["token"].as_u64())
         {
             served(&mut caller, "/work/complete", &json!({"work_id": job, "token": token}));
             completed += 1;

@@ -57,8 +57,8 @@ async fn those_that_failed_with_one_error_are_retried_at_once_and_the_others_sta
     );
 }
 
-fn ids_of(answer: &Value) -> Vec<&str> {
-    answer["work_ids"].as_array().unwrap().iter().map(|id| id.as_str().unwrap()).collect()
+fn ids_of(response: &Value) -> Vec<&str> {
+    response["work_ids"].as_array().unwrap().iter().map(|id| id.as_str().unwrap()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

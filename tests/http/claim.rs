@@ -253,7 +253,7 @@ async fn a_repeated_claim_gets_the_same_jobs_and_is_told_what_is_no_longer_held(
     let token = &first["items"][0]["token"];
     let lost = json!({"work_id": "a", "token": token, "lost": true, "state": "completed"});
     assert_eq!(again["items"][0], lost);
-    let left = |answer: &Value| answer["items"][1]["lease_expires_in_ms"].as_u64().unwrap();
+    let left = |response: &Value| response["items"][1]["lease_expires_in_ms"].as_u64().unwrap();
     assert!(left(&again) <= left(&first), "what remains of the lease");
     let mut same = again["items"][1].clone();
     same["lease_expires_in_ms"] = first["items"][1]["lease_expires_in_ms"].clone();

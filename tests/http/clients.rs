@@ -138,7 +138,7 @@ async fn slashes_too_many_lead_where_the_path_does_but_not_to_the_operators_call
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slip_is_taken_and_the_answer_has_a_hint() {
     let site = TestNode::start().await;
-    let hint = |answer: &Value| answer["hint"].as_str().unwrap_or_default().to_owned();
+    let hint = |response: &Value| response["hint"].as_str().unwrap_or_default().to_owned();
     let added = site.add(json!({"work_id": "a", "priorty": 90})).await;
     assert!(hint(&added).contains("`priority`") && added["priority"] == 50, "{added}");
     assert_eq!(site.job("a").await["payload"], json!({"priorty": 90}));

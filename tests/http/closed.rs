@@ -248,8 +248,8 @@ async fn refused_calls_do_not_end_their_http2_connection() {
             sender.clone().send_request(request)
         };
         let calls: JoinSet<_> = (0..100).map(call).collect();
-        for answer in timeout(TIMEOUT, calls.join_all()).await.unwrap() {
-            assert_eq!(answer.unwrap().status(), status);
+        for response in timeout(TIMEOUT, calls.join_all()).await.unwrap() {
+            assert_eq!(response.unwrap().status(), status);
         }
     }
     assert!(!connection.is_finished());

@@ -314,10 +314,10 @@ async fn a_browser_too_many_comes_back_later() {
     let mut socket = site.connect().await;
     let request = "GET /events HTTP/1.0\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n";
     socket.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    timeout(TIMEOUT, socket.read_to_string(&mut answer)).await.expect("it ends").unwrap();
-    assert!(answer.starts_with("HTTP/1.0 200 ") && answer.contains("\nretry: "), "{answer}");
-    assert!(!answer.contains("\nid:") && !answer.contains("\ndata:"), "{answer}");
+    let mut response = String::new();
+    timeout(TIMEOUT, socket.read_to_string(&mut response)).await.expect("it ends").unwrap();
+    assert!(response.starts_with("HTTP/1.0 200 ") && response.contains("\nretry: "), "{response}");
+    assert!(!response.contains("\nid:") && !response.contains("\ndata:"), "{response}");
 }
 
 /// api 3.events.bounded

@@ -38,13 +38,13 @@ async fn fill(site: &TestNode) -> u64 {
     for added in 0..1000 {
         let id = format!("fill-{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let job = json!({"work_id": id, "payload": "x".repeat(PAYLOAD_BYTES)}).to_string();
-        let mut answer = site.post("/work/add", &job).await;
+        let mut response = site.post("/work/add", &job).await;
         // The leader may change while an add is under way. Like a client, ask again with the same id.
-        if answer.json()["code"] == "outcome_unknown" {
-            answer = site.post("/work/add", &job).await;
+        if response.json()["code"] == "outcome_unknown" {
+            response = site.post("/work/add", &job).await;
         }
-        if answer.status >= 300 {
-            assert_eq!(answer.json()["code"], "disk_full", "{answer:?}");
+        if response.status >= 300 {
+            assert_eq!(response.json()["code"], "disk_full", "{response:?}");
             return added;
         }
     }
@@ -100,9 +100,9 @@ async fn workers_can_end_their_jobs_but_not_fill_the_disk() {
     let then = json!({"then": [{"payload": "x".repeat(PAYLOAD_BYTES)}]});
     let job = loop {
         let job = site.claim().await;
-        let answer = site.post("/work/complete", &holding(&job, then.clone())).await;
-        if answer.status != 200 {
-            answer.failed(503, "disk_full");
+        let response = site.post("/work/complete", &holding(&job, then.clone())).await;
+        if response.status != 200 {
+            response.failed(503, "disk_full");
             break job;
         }
     };

@@ -70,10 +70,13 @@ impl ArchiveFixture {
     }
 
     async fn history(&self, query: &str) -> Vec<(String, bool)> {
-        let answer = self.site.get(&format!("/work/history{query}")).await.json();
-        let jobs = answer["history"].as_array().unwrap();
-        assert_eq!(answer["count"], jobs.len(), "{answer}");
-        assert!(answer["rev"].is_u64() && answer.get("archive_unavailable").is_none(), "{answer}");
+        let response = self.site.get(&format!("/work/history{query}")).await.json();
+        let jobs = response["history"].as_array().unwrap();
+        assert_eq!(response["count"], jobs.len(), "{response}");
+        assert!(
+            response["rev"].is_u64() && response.get("archive_unavailable").is_none(),
+            "{response}"
+        );
         let shown = |job: &Value| {
             (job["work_id"].as_str().unwrap().to_owned(), job.get("archived") == Some(&json!(true)))
         };
@@ -104,8 +107,8 @@ async fn history_goes_on_from_the_state_into_the_archive_newest_first() {
     assert_eq!(named(&bench.history("?status=failed").await), ["d", "b"]);
     assert_eq!(named(&bench.history("?status=expired,completed").await), ["c", "a"]);
     assert_eq!(bench.history("?status=cancelled").await, []);
-    let answer = bench.site.get("/work/history?status=completed").await.json();
-    let archived = &answer["history"][1];
+    let response = bench.site.get("/work/history?status=completed").await.json();
+    let archived = &response["history"][1];
     assert_eq!(archived["result"], json!({"n": 1}));
     assert_eq!(archived["payload"], json!({"id": "a"}));
     assert_eq!(archived["attempts"][0]["end"], "completed");
@@ -187,9 +190,9 @@ async fn a_node_whose_archive_is_off_stays_ready_and_says_so() {
     let status = bench.site.get("/status").await.json();
     assert_eq!(status["archive"]["available"], false);
     assert_eq!(bench.site.get("/ready").await.status, 200);
-    let answer = bench.site.get("/work/history").await.json();
-    assert_eq!((&answer["count"], &answer["history"][0]["work_id"]), (&json!(1), &json!("b")));
-    assert!(answer["archive_unavailable"].is_string(), "{answer}");
+    let response = bench.site.get("/work/history").await.json();
+    assert_eq!((&response["count"], &response["history"][0]["work_id"]), (&json!(1), &json!("b")));
+    assert!(response["archive_unavailable"].is_string(), "{response}");
     assert_eq!(bench.site.get("/work/get/a").await.json()["tombstone"], true);
 }
 

@@ -134,13 +134,16 @@ async fn a_body_of_4_gib_is_refused_before_it_comes() {
         }
     };
     let answered = async {
-        let mut answer = Vec::new();
-        _ = reading.read_to_end(&mut answer).await;
-        String::from_utf8(answer).unwrap()
+        let mut response = Vec::new();
+        _ = reading.read_to_end(&mut response).await;
+        String::from_utf8(response).unwrap()
     };
     let both = async { tokio::join!(sending, answered).1 };
-    let answer = timeout(TIMEOUT, both).await.expect("the server closes");
-    assert!(answer.starts_with("HTTP/1.1 413") && answer.contains("payload_too_large"), "{answer}");
+    let response = timeout(TIMEOUT, both).await.expect("the server closes");
+    assert!(
+        response.starts_with("HTTP/1.1 413") && response.contains("payload_too_large"),
+        "{response}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -173,13 +176,13 @@ async fn a_body_that_trickles_in_is_refused_and_cut_off() {
         }
     };
     let answered = async {
-        let mut answer = Vec::new();
-        _ = reading.read_to_end(&mut answer).await;
-        answer
+        let mut response = Vec::new();
+        _ = reading.read_to_end(&mut response).await;
+        response
     };
     let both = async { tokio::join!(trickling, answered).1 };
-    let answer = timeout(TIMEOUT, both).await.expect("the server closes");
-    let text = String::from_utf8(answer).unwrap();
+    let response = timeout(TIMEOUT, both).await.expect("the server closes");
+    let text = String::from_utf8(response).unwrap();
     assert!(text.starts_with("HTTP/1.1 408") && text.contains("invalid_json"), "{text}");
     assert!(text.contains(r#""retryable":true"#), "the network may only have paused: {text}");
 }

@@ -163,8 +163,8 @@ async fn a_job_that_needs_a_whole_worker_gets_one_while_small_ones_keep_coming()
 
 /// The codes of the reasons why a job isn't running.
 async fn why(site: &TestNode, path: &str) -> Vec<String> {
-    let answer = site.get(path).await.json();
-    let reasons = answer["reasons"].as_array().unwrap_or_else(|| panic!("{answer}"));
+    let response = site.get(path).await.json();
+    let reasons = response["reasons"].as_array().unwrap_or_else(|| panic!("{response}"));
     reasons.iter().map(|reason| reason["code"].as_str().unwrap().to_owned()).collect()
 }
 
@@ -204,9 +204,9 @@ async fn every_node_knows_who_waits_and_what_they_have() {
         let job = json!({"work_id": "a", "payload": 1, "queue": "gpu", "needs": {"vram_gb": 24}});
         sites[1].add(job).await;
         for site in &sites {
-            let answer = site.get("/work/why/a").await.json();
-            assert_eq!(answer["reasons"][0]["code"], "no_fit", "{answer}");
-            let text = answer["reasons"][0]["text"].as_str().unwrap();
+            let response = site.get("/work/why/a").await.json();
+            assert_eq!(response["reasons"][0]["code"], "no_fit", "{response}");
+            let text = response["reasons"][0]["text"].as_str().unwrap();
             assert!(text.contains("vram_gb 24, and workers have at most 16"), "{text}");
             let worker = site.get("/workers").await.json()["workers"][0].clone();
             assert_eq!((&worker["node_id"], &worker["waiting"]), (&json!("w"), &json!(true)));

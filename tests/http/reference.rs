@@ -90,8 +90,8 @@ impl<'document> Reference<'document> {
     fn described(&mut self, call: &str, before: &str) -> String {
         let (verb, path) = call.split_once(' ').unwrap();
         let operation = &self.document["paths"][path][verb.to_lowercase()];
-        let (request, answer) = before.split_once("**Answer**").unwrap_or((before, before));
-        let [request, answer] = [request, answer]
+        let (request, response) = before.split_once("**Answer**").unwrap_or((before, before));
+        let [request, response] = [request, response]
             .map(|rows| rows.lines().filter_map(|row| row.split('`').nth(1)).collect::<Vec<_>>());
         let mut text = format!("{}\n", operation["summary"].as_str().unwrap());
         let fields = fields_of_request(call, operation, self.document);
@@ -112,7 +112,7 @@ impl<'document> Reference<'document> {
         for (media_type, content) in success["content"].as_object().unwrap() {
             if content["schema"].is_object() {
                 let fields = fields_of_type(&content["schema"], self.document);
-                self.table(call, "Answer", fields, false, &answer, &mut text);
+                self.table(call, "Answer", fields, false, &response, &mut text);
             } else if path != "/openapi.json" {
                 write!(text, "\nAnswer: `{media_type}`.\n").unwrap();
             }

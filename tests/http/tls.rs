@@ -143,9 +143,9 @@ async fn http2_is_chosen_when_tls_begins() {
     tokio::spawn(connection);
     let request =
         hyper::Request::get("https://localhost/ready").body(Full::<bytes::Bytes>::default());
-    let answer = sender.send_request(request.unwrap()).await.unwrap();
-    assert_eq!(answer.status(), 200);
-    answer.into_body().collect().await.unwrap();
+    let response = sender.send_request(request.unwrap()).await.unwrap();
+    assert_eq!(response.status(), 200);
+    response.into_body().collect().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -112,8 +112,8 @@ async fn a_heartbeat_waits_as_long_as_it_says_and_names_its_worker() {
     let mut site = TestNode::start().await;
     let begun = Instant::now();
     let body = json!({"node_id": "w1", "items": [], "wait_ms": 200});
-    let answer = site.call("/work/heartbeat", body).await;
-    assert_eq!((&answer["lost"], &answer["drain"]), (&json!([]), &json!(false)));
+    let response = site.call("/work/heartbeat", body).await;
+    assert_eq!((&response["lost"], &response["drain"]), (&json!([]), &json!(false)));
     assert!(begun.elapsed() >= Duration::from_millis(200));
     let plain = site.call("/work/heartbeat", json!({"node_id": "w1", "items": []})).await;
     assert_eq!(plain.get("lost"), None, "{plain}");

@@ -110,10 +110,10 @@ fn run_examples(page: &str, access: Access) -> usize {
         }
         let here =
             here.iter().fold(script.to_owned(), |text, (page, here)| text.replace(page, here));
-        let (answered, said) = if let Some(answer) = rest.strip_prefix("```json\n") {
+        let (answered, said) = if let Some(response) = rest.strip_prefix("```json\n") {
             let ended = finish(bash(&user, &here).spawn().unwrap());
             assert_eq!(ended.code, Some(0), "{script}{}", ended.stderr);
-            (ended.stdout, answer.split_once("```").unwrap().0)
+            (ended.stdout, response.split_once("```").unwrap().0)
         } else {
             let (_, said) = rest.split_once("\ndata: ").expect("an answer follows every example");
             (next_event(&user, &here, &server, said), said.split_once("\n```").unwrap().0)

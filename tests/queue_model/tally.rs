@@ -14,7 +14,7 @@ pub(crate) fn count(tally: &mut Tally, entry: &Entry, applied: &ApplyResult) {
     for (command, outcome) in entry.commands.iter().zip(&applied.outcomes) {
         let is_operation = matches!(command, Command::Operate(_));
         let names = match &outcome.result {
-            Ok(answer) => names_of(answer),
+            Ok(reply) => names_of(reply),
             Err(rejection) if is_operation => {
                 vec![format!("operation: {}", name_of_refusal(rejection))]
             }
@@ -418,9 +418,9 @@ fn assert_has_seen(tally: &Tally, name: &str, least: u64) {
     assert!(seen >= least, "{name:?} was seen {seen} times; of {tally:#?}");
 }
 
-fn names_of(answer: &CommandReply) -> Vec<String> {
+fn names_of(reply: &CommandReply) -> Vec<String> {
     let named = |verb: &str, once: &CallEffect| vec![format!("{verb} {once:?}")];
-    match answer {
+    match reply {
         CommandReply::Added(jobs) => jobs.iter().flat_map(names_of_added).collect(),
         CommandReply::Claimed(jobs) if jobs.is_empty() => vec!["claimed nothing".into()],
         CommandReply::Claimed(jobs) => jobs.iter().map(name_of_claimed).collect(),

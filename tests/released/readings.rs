@@ -8,13 +8,13 @@ use serde_json::{Map, Value, json, value::RawValue};
 pub(crate) fn of_body(media: &str, body: &str) -> Value {
     match media.split(';').next() {
         Some("application/json" | "application/x-amz-json-1.0") => {
-            let mut answer = without_texts(serde_json::from_str(body).unwrap_or_default());
+            let mut response = without_texts(serde_json::from_str(body).unwrap_or_default());
             // A payload is kept as the bytes that came.
             let fields: Option<BTreeMap<&str, &RawValue>> = serde_json::from_str(body).ok();
             if let Some(payload) = fields.and_then(|fields| fields.get("payload").copied()) {
-                answer["payload"] = payload.get().into();
+                response["payload"] = payload.get().into();
             }
-            answer
+            response
         }
         Some("application/openmetrics-text") => metrics(body),
         Some("text/event-stream") => events(body),
@@ -49,9 +49,9 @@ pub(crate) fn of_stdout(command: &str, text: &str) -> Value {
 }
 
 /// The answer without what the document of the API says to people, and with the names of its required fields as fields.
-fn without_texts(answer: Value) -> Value {
+fn without_texts(response: Value) -> Value {
     const TEXTS: [&str; 3] = ["description", "summary", "examples"];
-    match answer {
+    match response {
         Value::Object(fields) => {
             let is_text = |name: &str, value: &Value| TEXTS.contains(&name) && !value.is_object();
             let fields = fields.into_iter().filter(|(name, value)| !is_text(name, value));

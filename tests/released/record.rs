@@ -168,8 +168,8 @@ fn record_closed(release: &Release, queue: &Path) {
     drop(server); // By SIGKILL.
 
     let mut files = vec!["data".to_owned(), data::KEY.to_owned()];
-    for (name, answer) in &named {
-        if let Some(secret) = answer["secret"].as_str() {
+    for (name, response) in &named {
+        if let Some(secret) = response["secret"].as_str() {
             files.push(format!("{name}.token"));
             user.write(&format!("{name}.token"), secret);
         }

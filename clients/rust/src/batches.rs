@@ -47,8 +47,8 @@ impl Batchable for AddRequest {
     async fn send(client: &Client, jobs: &[Self]) -> Result<Vec<Item<AddedItem>>, ClientError> {
         let items: Vec<&Self> = jobs.iter().collect();
         let batch = AddBatchRequest { items, atomic: false, request_id: None };
-        let answer = client.post::<AddBatchResponse>("/work/add_batch", &batch).await?;
-        Ok(answer.value.items)
+        let response = client.post::<AddBatchResponse>("/work/add_batch", &batch).await?;
+        Ok(response.value.items)
     }
 }
 
@@ -65,8 +65,8 @@ impl Batchable for CompleteRequest {
         requests: &[Self],
     ) -> Result<Vec<Item<SettleResponse>>, ClientError> {
         let batch = CompleteBatchRequest { items: requests.iter().collect::<Vec<&Self>>() };
-        let answer = client.post::<CompleteBatchResponse>("/work/complete_batch", &batch).await?;
-        Ok(answer.value.items)
+        let response = client.post::<CompleteBatchResponse>("/work/complete_batch", &batch).await?;
+        Ok(response.value.items)
     }
 }
 
@@ -95,19 +95,19 @@ impl Batchable for CompleteAndClaim {
         let claim = ClaimRequest { max: u32::try_from(max).ok(), ..first.claim.clone() };
         let items = requests.iter().map(|request| &request.complete).collect::<Vec<_>>();
         let batch = CompleteBatchRequest { items };
-        let answer = client.end_and_claim("/work/complete_batch", &batch, claim).await?;
-        let (CompleteBatchResponse { items, .. }, jobs): (_, Vec<Work>) = answer;
+        let response = client.end_and_claim("/work/complete_batch", &batch, claim).await?;
+        let (CompleteBatchResponse { items, .. }, jobs): (_, Vec<Work>) = response;
         // A job that no caller gets is released.
         let mut grants =
             jobs.into_iter().map(|work| Grant::new(client, Some(work))).collect::<VecDeque<_>>();
-        let answers = items.into_iter().zip(requests).map(|(item, request)| match item {
+        let responses = items.into_iter().zip(requests).map(|(item, request)| match item {
             Item::Done(ended) => {
                 let grant = if is_alike(request) { grants.pop_front() } else { None };
                 Item::Done((ended, grant.unwrap_or_else(|| Grant::new(client, None))))
             }
             Item::Refused(refusal) => Item::Refused(refusal),
         });
-        Ok(answers.collect())
+        Ok(responses.collect())
     }
 }
 
@@ -142,11 +142,11 @@ impl<R: Batchable> Batcher<R> {
         client: &Client,
         request: R,
     ) -> Result<R::Answer, ClientError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         if self.push(request, reply) {
             tokio::spawn(send_batches(Arc::clone(self), client.clone()));
         }
-        answer.await.unwrap_or_else(|_| {
+        response.await.unwrap_or_else(|_| {
             Err(ClientError::Unknown { reason: "the program is ending".to_owned() })
         })
     }
@@ -181,10 +181,10 @@ impl<R: Batchable> Batcher<R> {
 /// Sends batches until no request waits.
 async fn send_batches<R: Batchable>(line: Arc<Batcher<R>>, client: Client) {
     while let Some((requests, replies)) = line.take() {
-        let answers = send(&client, &requests).await;
-        for (reply, answer) in replies.into_iter().zip(answers) {
+        let responses = send(&client, &requests).await;
+        for (reply, response) in replies.into_iter().zip(responses) {
             // The caller may have stopped waiting.
-            let _ = reply.send(answer);
+            let _ = reply.send(response);
         }
     }
 }
@@ -208,16 +208,16 @@ async fn send<R: Batchable>(
     }
     // One request may have caused the refusal of the whole batch. So send each request alone, to get its own
     // response.
-    let mut answers = Vec::with_capacity(requests.len());
+    let mut responses = Vec::with_capacity(requests.len());
     for request in requests {
-        answers.extend(Box::pin(send(client, slice::from_ref(request))).await);
+        responses.extend(Box::pin(send(client, slice::from_ref(request))).await);
     }
-    answers
+    responses
 }
 
 fn answer_of<A>(item: Item<A>) -> Result<A, ClientError> {
     match item {
-        Item::Done(answer) => Ok(answer),
+        Item::Done(response) => Ok(response),
         Item::Refused(refusal) => Err(ClientError::Api(Box::new(refusal.alone()))),
     }
 }

@@ -119,7 +119,7 @@ impl Client {
     /// Claims a job, and waits up to `wait_ms` for it, even if that takes several long polls. A claim without
     /// `request_id` gets a new id.
     pub async fn claim(&self, claim: ClaimRequest) -> Result<Answer<ClaimResponse>, ClientError> {
-        let is_over = |answer: &ClaimResponse| answer.work.is_some();
+        let is_over = |response: &ClaimResponse| response.work.is_some();
         self.claim_at("/work/claim", claim, is_over).await
     }
 
@@ -128,7 +128,7 @@ impl Client {
         &self,
         claim: ClaimRequest,
     ) -> Result<Answer<ClaimBatchResponse>, ClientError> {
-        let is_over = |answer: &ClaimBatchResponse| !answer.items.is_empty();
+        let is_over = |response: &ClaimBatchResponse| !response.items.is_empty();
         self.claim_at("/work/claim_batch", claim, is_over).await
     }
 
@@ -194,9 +194,11 @@ impl Client {
     ) -> Result<HeartbeatResponse, ClientError> {
         let (wait, begun) = (wait.min(NEWS_WITHIN), Instant::now());
         let (node_id, wait_ms) = (Some(worker.clone()), Some(milliseconds(wait)));
-        let answer = self.heartbeat(&HeartbeatRequest { node_id, items, wait_ms }).await;
-        let pause = match &answer {
-            Ok(answer) if answer.value.lost.as_ref().is_some_and(|lost| !lost.is_empty()) => None,
+        let response = self.heartbeat(&HeartbeatRequest { node_id, items, wait_ms }).await;
+        let pause = match &response {
+            Ok(response) if response.value.lost.as_ref().is_some_and(|lost| !lost.is_empty()) => {
+                None
+            }
             // A server that is shutting down responds at once.
             Ok(_) => Some(NEWS_PAUSE).filter(|_| begun.elapsed() < wait / 2),
             Err(error) if error.may_be_answered_yet() => Some(NEWS_PAUSE),
@@ -207,7 +209,7 @@ impl Client {
         if let Some(pause) = pause {
             sleep(pause).await;
         }
-        answer.map(|answer| answer.value)
+        response.map(|response| response.value)
     }
 
     /// Finishes a job.
@@ -259,7 +261,7 @@ impl Client {
             },
             body: Bytes::new(),
         };
-        let has_ended = |answer: &GetResponse| is_terminal(answer.job.state);
+        let has_ended = |response: &GetResponse| is_terminal(response.job.state);
         self.poll(Method::GET, wait, &render, has_ended).await
     }
 
@@ -360,9 +362,9 @@ impl Client {
         loop {
             let left = end.saturating_duration_since(Instant::now());
             let one = left.min(Duration::from_millis(WAIT_MS_MAX));
-            let answer = self.once(method.clone(), one, persistence, render).await?;
-            if is_over(&answer.value) || Instant::now() >= end {
-                return Ok(answer);
+            let response = self.once(method.clone(), one, persistence, render).await?;
+            if is_over(&response.value) || Instant::now() >= end {
+                return Ok(response);
             }
             persistence = RetryPolicy::WhoeverListens;
             sleep_until(end.min(Instant::now() + POLL_PAUSE)).await;

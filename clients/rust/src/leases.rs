@@ -28,7 +28,7 @@ use clock::now;
 use table::LeaseTable;
 
 /// How long the servers may take to respond to a heartbeat.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often to check whether this machine has slept, and how late this check must be to count as sleep.
 const SLEEP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SLEEP_THRESHOLD: Duration = Duration::from_millis(300);
@@ -212,7 +212,7 @@ impl LeasesInner {
             let beats =
                 HeartbeatRequest { node_id: Some(self.worker.clone()), items, wait_ms: None };
             match self.client().heartbeat(&beats).await {
-                Ok(answer) => self.note(&answer.value, begun),
+                Ok(response) => self.note(&response.value, begun),
                 Err(error) => {
                     self.table().miss(beats.items, error.may_be_answered_yet(), now());
                     self.status.send_modify(|status| status.error = Some(error));
@@ -247,11 +247,11 @@ impl LeasesInner {
     }
 
     /// Updates the leases after a response to a request that was sent at `asked`.
-    fn note(&self, answer: &HeartbeatResponse, asked: Duration) {
-        self.change(|table| table.note(answer, asked));
+    fn note(&self, response: &HeartbeatResponse, asked: Duration) {
+        self.change(|table| table.note(response, asked));
         self.status.send_if_modified(|status| {
-            let is_new = status.error.is_some() || status.drain != answer.drain;
-            *status = HeartbeatStatus { drain: answer.drain, error: None };
+            let is_new = status.error.is_some() || status.drain != response.drain;
+            *status = HeartbeatStatus { drain: response.drain, error: None };
             is_new
         });
     }
@@ -259,7 +259,7 @@ impl LeasesInner {
 
 fn for_heartbeats(client: &Client) -> Client {
     let options = client.transport.options();
-    let options = Options { timeout: ANSWER_WITHIN, patience: Duration::ZERO, ..options };
+    let options = Options { timeout: RESPONSE_TIMEOUT, patience: Duration::ZERO, ..options };
     Client::trusting(options, client.transport.trust.clone())
 }
 

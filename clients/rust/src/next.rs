@@ -80,7 +80,7 @@ impl Client {
                 {
                     *self.separate_claims.until() = Some(Instant::now() + SEPARATE_FOR);
                 }
-                answer => return answer.map(|it| (it.value.answer, it.value.next)),
+                response => return response.map(|it| (it.value.answer, it.value.next)),
             }
         }
         Ok((self.post(path, request).await?.value, Jobs::default()))

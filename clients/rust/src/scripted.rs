@@ -67,13 +67,13 @@ impl Server {
         let this = server.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(this.clone().answer(stream, script.clone(), tls.clone()));
+                tokio::spawn(this.clone().respond(stream, script.clone(), tls.clone()));
             }
         });
         server
     }
 
-    async fn answer(self, stream: TcpStream, script: Vec<Reply>, tls: Option<TlsAcceptor>) {
+    async fn respond(self, stream: TcpStream, script: Vec<Reply>, tls: Option<TlsAcceptor>) {
         let token = tls.is_some().then(|| format!("Bearer {}", key().operator_token()));
         let service = service_fn(|request: Request<Incoming>| {
             let given = request.headers().get("authorization").map(|it| it.to_str().unwrap());
@@ -124,7 +124,7 @@ async fn reply(
         seen.len() - 1
     };
     let (status, body) = match script[place.min(script.len() - 1)].clone() {
-        Reply::Json(answer) => (200, answer.to_string().replace("\"?\"", &work_id)),
+        Reply::Json(response) => (200, response.to_string().replace("\"?\"", &work_id)),
         Reply::Refuse(error) => (error.code.http_status(), serde_json::to_string(&error).unwrap()),
         Reply::Text(status, text) => (status, text.to_owned()),
         Reply::Hang => std::future::pending().await,

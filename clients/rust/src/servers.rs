@@ -28,7 +28,7 @@ const AVOIDED_FOR: Duration = Duration::from_secs(5);
 /// How long after a request a silent server is first probed.
 const FIRST_PROBE_AFTER: Duration = Duration::from_millis(150);
 /// How long the server may then take to report that it is healthy. After that the next server gets the request, too.
-const ANSWERED_WITHIN: Duration = Duration::from_millis(150);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// How long the first call waits for the addresses of names. Without them, each connection looks up its own name.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_millis(300);
@@ -199,7 +199,7 @@ impl Servers {
     }
 
     /// Notes that a server responded, and isn't about to stop.
-    pub(super) fn note_answer(&self, server_index: usize) {
+    pub(super) fn note_response(&self, server_index: usize) {
         self.note_sign_of_life(server_index);
         self.server(server_index).liveness().failed = None;
     }
@@ -280,7 +280,7 @@ impl Servers {
         quiet: Duration,
     ) {
         let server = self.server(server_index);
-        let mut timeout = FIRST_PROBE_AFTER + ANSWERED_WITHIN;
+        let mut timeout = FIRST_PROBE_AFTER + PROBE_TIMEOUT;
         let mut known = since;
         loop {
             sleep_until(known + timeout).await;
@@ -354,7 +354,7 @@ mod tests {
         servers.note_failure(1);
         servers.note_failure(2);
         assert_eq!(servers.by_preference(), [0, 1, 2]);
-        servers.note_answer(2);
+        servers.note_response(2);
         assert_eq!(servers.by_preference(), [2, 0, 1]);
         advance(AVOIDED_FOR).await;
         assert_eq!(servers.by_preference(), [1, 2, 0]);
@@ -414,7 +414,7 @@ mod tests {
         tokio::pin!(waiting);
         for _ in 0..20 {
             assert!(timeout(FIRST_PROBE_AFTER * 2 / 3, &mut waiting).await.is_err());
-            servers.note_answer(0);
+            servers.note_response(0);
         }
         timeout(QUIET, &mut waiting).await.unwrap();
     }

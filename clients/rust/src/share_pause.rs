@@ -72,22 +72,22 @@ impl Client {
         Request: PausesShare,
         Sending: Future<Output = Result<Answer, ClientError>>,
     {
-        let answer = send(request.clone()).await;
-        let Err(ClientError::Api(refusal)) = &answer else { return answer };
+        let response = send(request.clone()).await;
+        let Err(ClientError::Api(refusal)) = &response else { return response };
         let mut plain = request.clone();
         // A server of this release names the same field for a pause that is out of range.
         let is_valid = |ms: u64| (1..=SHARE_PAUSE_MS_MAX).contains(&ms);
         if !(plain.pause_share_ms().take().is_some_and(is_valid) && is_too_new(refusal)) {
-            return answer;
+            return response;
         }
-        let answer = send(plain).await?;
+        let response = send(plain).await?;
         if !self.warning.is_given.swap(true, Ordering::Relaxed) {
             (self.warning.warn)(
                 "the share wasn't paused, because that requires release 0.4 on all servers (log version 6; see `queue \
                  status`). Until then, jobs are failed and released without the pause",
             );
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 

@@ -102,7 +102,7 @@ impl SharedClaims {
     ) -> Result<Option<Work>, ClientError> {
         let until = Instant::now() + Duration::from_millis(claim.wait_ms.unwrap_or(0));
         let claim = ClaimRequest { wait_ms: None, max: None, ..claim };
-        let (reply, mut answer) = oneshot::channel();
+        let (reply, mut response) = oneshot::channel();
         let key = json(&claim).to_vec();
         let start = |slot| {
             let (shared, client) = (Arc::clone(self), client.clone());
@@ -111,18 +111,18 @@ impl SharedClaims {
         if let Some(slot) = self.join(&key, Claimant { until, reply }) {
             start(slot);
         }
-        let answer = if let Ok(answer) = timeout_at(until, &mut answer).await {
-            answer
+        let response = if let Ok(response) = timeout_at(until, &mut response).await {
+            response
         } else {
             if let Some(slot) = self.hurry(&key) {
                 start(slot);
             }
-            answer.await
+            response.await
         };
-        let answer = answer.unwrap_or_else(|_| {
+        let response = response.unwrap_or_else(|_| {
             Err(ClientError::Unknown { reason: "the program is ending".to_owned() })
         });
-        Ok(answer?.and_then(Grant::take))
+        Ok(response?.and_then(Grant::take))
     }
 
     /// Ends the wait of all claimants, also of later ones. Jobs that were already granted still reach them.
@@ -142,13 +142,13 @@ impl SharedClaims {
         let withdrawn = async {
             _ = self.is_withdrawn.subscribe().wait_for(|is_withdrawn| *is_withdrawn).await;
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = client.claim_batch(claim.clone()) => answer,
+            response = client.claim_batch(claim.clone()) => response,
             // Jobs may be on their way. The same claim without a wait gets them again.
             () = withdrawn => client.claim_batch(ClaimRequest { wait_ms: None, ..claim }).await,
         };
-        Ok(answer?.value.items)
+        Ok(response?.value.items)
     }
 
     fn lines(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, ClaimantQueue>> {

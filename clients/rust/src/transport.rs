@@ -55,7 +55,7 @@ const SENT_TWICE_BYTES_MAX: usize = 64 << 10;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The longest response that is accepted, bytes. 1000 payloads of the usual size are much smaller.
-const ANSWER_BYTES_MAX: usize = 128 << 20;
+const RESPONSE_BYTES_MAX: usize = 128 << 20;
 
 /// One call. Its request depends on how much of the wait is left.
 pub(super) struct Call<'a> {
@@ -88,7 +88,7 @@ pub(super) struct PreparedRequest {
 
 /// A response with a successful status.
 #[derive(Debug)]
-pub(super) struct RawAnswer {
+pub(super) struct RawResponse {
     pub(super) address: Uri,
     pub(super) body: Bytes,
 }
@@ -155,7 +155,7 @@ impl Transport {
     }
 
     /// Makes a call at any address that responds, before the call's deadline.
-    pub(super) async fn call(&self, call: &Call<'_>) -> Result<RawAnswer, ClientError> {
+    pub(super) async fn call(&self, call: &Call<'_>) -> Result<RawResponse, ClientError> {
         let start = Instant::now();
         self.servers.look_up().await;
         let deadline = start + self.options.timeout + call.wait;
@@ -202,7 +202,7 @@ impl Transport {
         start: Instant,
         deadline: Instant,
         history: &mut CallHistory,
-    ) -> Option<Result<RawAnswer, ClientError>> {
+    ) -> Option<Result<RawResponse, ClientError>> {
         history.retry_after = Duration::ZERO;
         let hedge_signal = Notify::new();
         let mut race = HedgedRequest::new(self.servers.by_preference(), &hedge_signal);
@@ -225,7 +225,7 @@ impl Transport {
             match ended.outcome {
                 AttemptOutcome::Answered(body) => {
                     self.servers.prefer(ended.server_index);
-                    return Some(Ok(RawAnswer { address, body }));
+                    return Some(Ok(RawResponse { address, body }));
                 }
                 AttemptOutcome::Refused(error) if error.retryable => history.on_refusal(error),
                 // Some calls are only accepted on a node's own machine, and the server that was asked first may be
@@ -401,8 +401,8 @@ impl Transport {
     ) -> Result<Response<Incoming>, ClientError> {
         let used = self.link.get();
         let ended = self.forward_once(given).await;
-        let may_be_token = ended.as_ref().map_or_else(may_be_token, |answer| {
-            matches!(answer.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+        let may_be_token = ended.as_ref().map_or_else(may_be_token, |response| {
+            matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
         });
         if may_be_token && self.has_new_token(&used) {
             self.forward_once(given).await
@@ -439,7 +439,7 @@ impl Transport {
                     if is_closing(&response) {
                         self.servers.note_failure(server_index);
                     } else {
-                        self.servers.note_answer(server_index);
+                        self.servers.note_response(server_index);
                         self.servers.prefer(server_index);
                     }
                     return Ok(response);
@@ -536,7 +536,7 @@ impl Transport {
         if is_closing(&response) {
             self.servers.note_failure(server_index);
         } else {
-            self.servers.note_answer(server_index);
+            self.servers.note_response(server_index);
         }
         if response.status().is_success() {
             let source = DownloadSource { transport: self.clone(), server_index };
@@ -586,7 +586,7 @@ impl Transport {
                 self.servers.note_failure(server_index);
             }
             _ if is_leaving => self.servers.note_failure(server_index),
-            _ => self.servers.note_answer(server_index),
+            _ => self.servers.note_response(server_index),
         }
         attempt
     }
@@ -670,7 +670,7 @@ fn is_closing(response: &Response<Incoming>) -> bool {
 /// Reads a response to its end.
 async fn read(address: &Uri, response: Response<Incoming>) -> AttemptOutcome {
     let (head, body) = response.into_parts();
-    let body = match Limited::new(body, ANSWER_BYTES_MAX).collect().await {
+    let body = match Limited::new(body, RESPONSE_BYTES_MAX).collect().await {
         Ok(body) => body.to_bytes(),
         Err(error) => {
             let address = address.authority().map(ToString::to_string).unwrap_or_default();

@@ -93,10 +93,10 @@ impl PauseAndPurgeTracker {
         let (queue, added) = self.jobs.get(job)?;
         let queue = self.queues.get(queue)?;
         let is_before = |closing: &&Operation| {
-            let answer = &closing.completion;
+            let response = &closing.completion;
             let is_greater =
-                grant.completion.tok.zip(answer.rev).is_some_and(|(tok, rev)| tok > rev);
-            answer.i < grant.invoke.i || is_greater
+                grant.completion.tok.zip(response.rev).is_some_and(|(tok, rev)| tok > rev);
+            response.i < grant.invoke.i || is_greater
         };
         // A claim that is answered again was granted before.
         let is_repeat = grant.completion.tok < grant.completion.rev;

@@ -59,8 +59,8 @@ impl Checker for LinearizabilityChecker {
         if let (EventKind::Ok, Some(rev)) = (completion.kind, completion.rev) {
             self.judge_rev(operation, rev, before);
         }
-        let answer = (completion.kind != EventKind::Info).then(|| Arc::clone(completion));
-        self.know(&operation.invoke, answer, operation.job());
+        let response = (completion.kind != EventKind::Info).then(|| Arc::clone(completion));
+        self.know(&operation.invoke, response, operation.job());
     }
 
     fn finish(mut self: Box<Self>, read: &FinalRead) -> Finding {
@@ -91,11 +91,11 @@ impl LinearizabilityChecker {
     fn judge_rev(&mut self, operation: &Operation, rev: u64, before: Option<LatestRevision>) {
         let completion = &operation.completion;
         self.finding.counts.add("revisions");
-        if let Some((earlier, answer)) = before.filter(|(earlier, _)| *earlier > rev) {
+        if let Some((earlier, response)) = before.filter(|(earlier, _)| *earlier > rev) {
             let sentence = format!(
                 "revision {rev} was answered to what was asked after revision {earlier} was"
             );
-            self.finding.violate(&[&answer, &operation.invoke, completion], sentence);
+            self.finding.violate(&[&response, &operation.invoke, completion], sentence);
         }
         if self.latest.as_ref().is_none_or(|(latest, _)| *latest < rev) {
             self.latest = Some((rev, Arc::clone(completion)));
@@ -130,9 +130,9 @@ fn judge(
 ) {
     let is_retried = known.iter().any(|known| known.invoke.f == OperationKind::Retry);
     let is_repeated = known.iter().any(|known| {
-        let answer = known.answer.as_ref();
+        let response = known.answer.as_ref();
         known.invoke.f == OperationKind::Complete
-            && answer.is_some_and(|answer| answer.is_duplicate())
+            && response.is_some_and(|response| response.is_duplicate())
     });
     // A repeated completion after a retry gets the old response.
     if is_retried && is_repeated {
@@ -150,8 +150,8 @@ fn judge(
         SearchResult::Unknown => finding.counts.add("jobs_too_hard"),
         SearchResult::None { blocked } => {
             let events = calls[blocked].1.map(|place| &known[place]).map(|known| {
-                let answer = known.answer.as_ref().unwrap_or(&known.invoke);
-                [&known.invoke, answer]
+                let response = known.answer.as_ref().unwrap_or(&known.invoke);
+                [&known.invoke, response]
             });
             finding.violate(
                 events.as_ref().map_or(&[], |events| events.as_slice()),

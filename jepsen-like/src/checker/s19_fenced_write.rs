@@ -40,9 +40,9 @@ impl FencingChecker {
     /// An operation ends.
     pub fn on_completion(&mut self, operation: &Operation) {
         if operation.grant().is_some()
-            && let Some((_, answer)) = self.claims.get_mut(&ClaimIdentity::of(&operation.invoke))
+            && let Some((_, response)) = self.claims.get_mut(&ClaimIdentity::of(&operation.invoke))
         {
-            answer.get_or_insert_with(|| Arc::clone(&operation.completion));
+            response.get_or_insert_with(|| Arc::clone(&operation.completion));
         }
     }
 
@@ -99,7 +99,7 @@ impl FencingChecker {
     /// Whether the holder that wrote `one` claimed the job after the grant of `other` had been answered.
     fn is_newer(&self, one: &StoreWrite, other: &StoreWrite) -> bool {
         let asked = self.claim(one).map(|(invoke, _)| invoke.i);
-        let granted = self.claim(other).and_then(|(_, answer)| Some(answer.as_ref()?.i));
+        let granted = self.claim(other).and_then(|(_, response)| Some(response.as_ref()?.i));
         asked.zip(granted).is_some_and(|(asked, granted)| asked > granted)
     }
 

@@ -14,9 +14,9 @@ pub(super) fn judged(
     result: Result<HttpResponse, TransportError>,
 ) -> (EventKind, Option<OperationError>, Value) {
     let outcome = match result {
-        Ok(answer) => {
-            let body = serde_json::from_slice(&answer.body).ok();
-            HttpOutcome::Answered { status: answer.status, body }
+        Ok(response) => {
+            let body = serde_json::from_slice(&response.body).ok();
+            HttpOutcome::Answered { status: response.status, body }
         }
         Err(TransportError::NotConnected) => HttpOutcome::NotConnected,
         Err(TransportError::Lost) => HttpOutcome::Closed(SendState::Perhaps),

@@ -385,7 +385,7 @@ impl RecordingClient {
             body => (Method::POST, body.to_string().into()),
         };
         let result = connection.call(method, &call.path, body, CALL_LIMIT).await;
-        if matches!(&result, Ok(answer) if answer.status < 500) {
+        if matches!(&result, Ok(response) if response.status < 500) {
             self.connection = Some((connection, Instant::now()));
         } else {
             self.leave();
@@ -459,7 +459,7 @@ impl Client for RecordingClient {
 
     async fn execute(&mut self, call: &Call) -> Option<Value> {
         match self.ask(call).await {
-            CallOutcome::Ok(answer) => Some(answer),
+            CallOutcome::Ok(response) => Some(response),
             CallOutcome::Fail(_) | CallOutcome::Info(_) => None,
         }
     }

@@ -109,8 +109,9 @@ impl FinalReader {
 
     /// Like `ask`, but returns `None` if there is no such thing.
     pub(crate) fn find(&mut self, node: usize, path: &str) -> Result<Option<Value>, RunError> {
-        let answer = self.ask_until(node, path, |answer| answer.is_ok() || answer.status == 404)?;
-        Ok(answer.is_ok().then(|| answer.json()))
+        let response =
+            self.ask_until(node, path, |response| response.is_ok() || response.status == 404)?;
+        Ok(response.is_ok().then(|| response.json()))
     }
 
     fn ask_until(
@@ -123,8 +124,8 @@ impl FinalReader {
         loop {
             let result = self.call(node, Method::GET, path);
             let failure = failure_of(&result).unwrap_or_default();
-            if let Some(answer) = result.ok().filter(is_answer) {
-                return Ok(answer);
+            if let Some(response) = result.ok().filter(is_answer) {
+                return Ok(response);
             }
             if begun.elapsed() > TIMEOUT {
                 let (label, limit) = (&self.context.nodes[node].0, TIMEOUT.as_secs());
@@ -145,15 +146,15 @@ impl FinalReader {
     ) -> Result<HttpResponse, TransportError> {
         let kept = self.connection.take().filter(|(kept, _)| *kept == node);
         let (context, runtime) = (&self.context, &self.runtime);
-        let (connection, answer) = runtime.block_on(async {
+        let (connection, response) = runtime.block_on(async {
             let mut connection = match kept {
                 Some((_, connection)) => connection,
                 None => context.connect(node).await?,
             };
-            let answer = connection.call(method, path, Bytes::new(), CALL_LIMIT).await?;
-            Ok((connection, answer))
+            let response = connection.call(method, path, Bytes::new(), CALL_LIMIT).await?;
+            Ok((connection, response))
         })?;
         self.connection = Some((node, connection));
-        Ok(answer)
+        Ok(response)
     }
 }

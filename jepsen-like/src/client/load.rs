@@ -112,8 +112,8 @@ impl RecordingClient {
             };
             let args = json!({"result": number});
             let complete = Call::of_holder(OperationKind::Complete, &self.name, job, token, args);
-            let answer = self.request(&complete, &requests).await;
-            if answer.is_some_and(|answer| answer["duplicate"] != true) {
+            let response = self.request(&complete, &requests).await;
+            if response.is_some_and(|response| response["duplicate"] != true) {
                 completed.on_completed(job);
             }
         }
@@ -125,7 +125,7 @@ impl RecordingClient {
         let failure = failure_of(&result);
         let has_failed = failure.is_some();
         requests.lock().expect("nobody panics under this lock").count(failure);
-        result.ok().filter(|_| !has_failed).map(|answer| answer.json())
+        result.ok().filter(|_| !has_failed).map(|response| response.json())
     }
 }
 

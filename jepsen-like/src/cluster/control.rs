@@ -38,8 +38,8 @@ impl ControlClient {
 
     /// The JSON of a 200; `None` for anything else, and for silence.
     pub(crate) fn get(&self, address: SocketAddr, path: &str) -> Option<Value> {
-        let answer = self.call(address, Method::GET, path, Bytes::new(), LIMIT).ok()?;
-        answer.is_ok().then(|| answer.json())
+        let response = self.call(address, Method::GET, path, Bytes::new(), LIMIT).ok()?;
+        response.is_ok().then(|| response.json())
     }
 
     /// Whether a `GET` succeeds within the time that a client would wait.
@@ -56,15 +56,15 @@ impl ControlClient {
     ) -> Result<u16, TransportError> {
         self.runtime.block_on(async {
             let mut connection = Connection::open(address).await?.with_token(Some(token));
-            let answer = connection.call(Method::GET, path, Bytes::new(), LIMIT).await?;
-            Ok(answer.status)
+            let response = connection.call(Method::GET, path, Bytes::new(), LIMIT).await?;
+            Ok(response.status)
         })
     }
 
     /// The text of a 200.
     pub(crate) fn text(&self, address: SocketAddr, path: &str) -> Option<String> {
-        let answer = self.call(address, Method::GET, path, Bytes::new(), LIMIT).ok()?;
-        answer.is_ok().then(|| String::from_utf8_lossy(&answer.body).into_owned())
+        let response = self.call(address, Method::GET, path, Bytes::new(), LIMIT).ok()?;
+        response.is_ok().then(|| String::from_utf8_lossy(&response.body).into_owned())
     }
 
     pub(crate) fn post(

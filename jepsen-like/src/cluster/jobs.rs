@@ -21,8 +21,8 @@ impl Cluster {
             let body = json!({"items": items});
             self.eventually("jobs are added", || {
                 let node = self.nodes[0].http;
-                let answer = self.control.post(node, "/work/add_batch", &body).ok()?;
-                answer.is_ok().then_some(())
+                let response = self.control.post(node, "/work/add_batch", &body).ok()?;
+                response.is_ok().then_some(())
             })?;
         }
         Ok(())

@@ -262,8 +262,8 @@ impl Cluster {
 
     fn all_answer(&self, path: &str, what: &str) -> Result<(), RunError> {
         self.eventually(what, || {
-            let answers = |node: &Node| self.control.get(node.http, path).is_some();
-            self.nodes.iter().all(answers).then_some(())
+            let responses = |node: &Node| self.control.get(node.http, path).is_some();
+            self.nodes.iter().all(responses).then_some(())
         })
     }
 
@@ -291,8 +291,8 @@ impl Cluster {
     ) -> Result<T, RunError> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            if let Some(answer) = ask() {
-                return Ok(answer);
+            if let Some(response) = ask() {
+                return Ok(response);
             }
             self.nodes.iter().try_for_each(|node| self.check_stays_up(node))?;
             if Instant::now() > deadline {

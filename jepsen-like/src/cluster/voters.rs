@@ -54,15 +54,15 @@ impl Cluster {
     /// Repeats a request to change voters, the leader or settings until it succeeds. A final refusal is an error of the
     /// cluster, not of the harness.
     pub(crate) fn change(&self, path: &str, body: &Value, asked: usize) -> Result<(), RunError> {
-        let answer = self.eventually(&format!("{path} {body}"), || {
-            let answer = self.call_locally(asked, (Method::POST, path), body)?;
+        let response = self.eventually(&format!("{path} {body}"), || {
+            let response = self.call_locally(asked, (Method::POST, path), body)?;
             // Still under way, or without a leader.
-            (!matches!(answer.status, 202 | 429 | 503 | 504)).then_some(answer)
+            (!matches!(response.status, 202 | 429 | 503 | 504)).then_some(response)
         })?;
-        if answer.is_ok() {
+        if response.is_ok() {
             return Ok(());
         }
-        let (status, said) = (answer.status, answer.json());
+        let (status, said) = (response.status, response.json());
         Err(RunError::Cluster(format!("{path} {body}: {status} {said}")))
     }
 

@@ -90,10 +90,10 @@ impl NetworkTestbed {
     /// A cut takes packets, and nothing comes through it.
     pub(super) fn cut(&mut self) -> Result<Result<String, String>, RunError> {
         self.network.set(self.there(RuleAction::Drop))?;
-        let answer = self.round_trip();
+        let response = self.round_trip();
         let taken: u64 = self.network.packets()?.iter().map(|(_, packets)| packets).sum();
         self.network.heal()?;
-        Ok(match answer {
+        Ok(match response {
             Err(_) if taken > 0 => {
                 Ok(format!("a cut dropped {taken} packets, and nothing came through"))
             }

@@ -38,13 +38,13 @@ pub(crate) fn calls(
     let leases = LeaseLengths::of(known, log);
     let told = known.iter().enumerate().filter_map(|(place, known)| {
         let effect = effect_of(job, known, &leases)?;
-        let answered = known.answer.as_ref().filter(|answer| !is_doubtful(answer));
+        let answered = known.answer.as_ref().filter(|response| !is_doubtful(response));
         let call = Call {
             effect,
             // A repeated claim returns the grant of the original.
             invoked: known.first.i,
-            answered: answered.map(|answer| answer.i),
-            until: answered.map_or(u64::MAX, |answer| answer.t),
+            answered: answered.map(|response| response.i),
+            until: answered.map_or(u64::MAX, |response| response.t),
         };
         Some((call, Some(place)))
     });
@@ -77,8 +77,8 @@ impl LeaseLengths {
         };
         let granted = known.iter().filter_map(|known| {
             let token = grant_of(known)?;
-            let answer = known.answer.as_ref()?;
-            let lease = answer.res.get("lease_ms").or_else(|| known.invoke.args.get("lease_ms"));
+            let response = known.answer.as_ref()?;
+            let lease = response.res.get("lease_ms").or_else(|| known.invoke.args.get("lease_ms"));
             Some((token, lease.and_then(Value::as_u64)?))
         });
         Self(granted.filter(|(token, _)| ends_in_time(*token)).collect())
@@ -93,15 +93,16 @@ impl LeaseLengths {
 
 /// The token of a claim that was granted the job.
 fn grant_of(known: &JobOperation) -> Option<u64> {
-    let answer = known.answer.as_ref()?;
-    let is_grant =
-        known.invoke.f == OperationKind::Claim && answer.kind == EventKind::Ok && !answer.is_lost();
-    answer.tok.filter(|_| is_grant)
+    let response = known.answer.as_ref()?;
+    let is_grant = known.invoke.f == OperationKind::Claim
+        && response.kind == EventKind::Ok
+        && !response.is_lost();
+    response.tok.filter(|_| is_grant)
 }
 
 /// The effect of an operation on the job, or its possible effect. `None`: no visible effect.
 fn effect_of(job: &str, known: &JobOperation, leases: &LeaseLengths) -> Option<Effect> {
-    let (invoke, answer) = (&known.invoke, known.answer.as_deref());
+    let (invoke, response) = (&known.invoke, known.answer.as_deref());
     if invoke.f == OperationKind::Claim {
         let token = grant_of(known)?;
         return Some(Effect::Claim {
@@ -111,18 +112,18 @@ fn effect_of(job: &str, known: &JobOperation, leases: &LeaseLengths) -> Option<E
     }
     if invoke.job.as_deref() != Some(job) {
         // For a job that a completion adds.
-        let is_refused = answer.is_some_and(|answer| answer.kind == EventKind::Fail);
+        let is_refused = response.is_some_and(|response| response.kind == EventKind::Fail);
         return (!is_refused).then_some(Effect::CreateOrFind);
     }
-    match answer {
-        Some(answer) if answer.kind == EventKind::Fail => {
-            let kind = answer.err.as_ref().map(|failure| failure.kind.as_str());
+    match response {
+        Some(response) if response.kind == EventKind::Fail => {
+            let kind = response.err.as_ref().map(|failure| failure.kind.as_str());
             let is_stale = matches!(kind, Some("stale_token" | "lost" | "lease_lost"));
             is_stale.then_some(())?;
             Some(Effect::FindStale { token: invoke.tok? })
         }
-        Some(answer) if answer.is_duplicate() => found(invoke),
-        Some(answer) if invoke.f == OperationKind::Get => seen(&answer.res),
+        Some(response) if response.is_duplicate() => found(invoke),
+        Some(response) if invoke.f == OperationKind::Get => seen(&response.res),
         Some(_) if matches!(invoke.f, OperationKind::Start | OperationKind::Heartbeat) => {
             let token = invoke.tok?;
             let asked = invoke.args.get("lease_ms").and_then(Value::as_u64);
@@ -136,10 +137,10 @@ fn effect_of(job: &str, known: &JobOperation, leases: &LeaseLengths) -> Option<E
 
 /// Whether the effect may come from this operation, its repeat by the node, or an earlier one. Then the response is as
 /// good as indeterminate.
-fn is_doubtful(answer: &Event) -> bool {
+fn is_doubtful(response: &Event) -> bool {
     let is_doubtful =
-        matches!(answer.f, OperationKind::Fail | OperationKind::Release | OperationKind::Retry);
-    is_doubtful && answer.is_duplicate()
+        matches!(response.f, OperationKind::Fail | OperationKind::Release | OperationKind::Retry);
+    is_doubtful && response.is_duplicate()
 }
 
 /// The effect of an operation that is no repeat.

@@ -43,8 +43,8 @@ impl EventList {
             .iter()
             .enumerate()
             .flat_map(|(call, Call { invoked, answered, .. })| {
-                let answer = answered.map(|place| (place, call, true));
-                [Some((*invoked, call, false)), answer].into_iter().flatten()
+                let response = answered.map(|place| (place, call, true));
+                [Some((*invoked, call, false)), response].into_iter().flatten()
             })
             .collect();
         places.sort_unstable_by_key(|(place, call, is_answer)| (*place, *is_answer, *call));
@@ -63,11 +63,11 @@ impl EventList {
 
     /// The position of each call's response; `HEAD` if there is none.
     fn answers(&self, calls: usize) -> Vec<usize> {
-        let mut answers = vec![HEAD; calls];
+        let mut responses = vec![HEAD; calls];
         for (at, entry) in self.0.iter().enumerate().skip(1).filter(|(_, entry)| entry.is_answer) {
-            answers[entry.call] = at;
+            responses[entry.call] = at;
         }
-        answers
+        responses
     }
 
     fn take_out(&mut self, at: usize) {
@@ -100,8 +100,8 @@ impl LinearizedSet {
 /// Looks for an order of the calls on one job.
 pub(crate) fn search(calls: &[Call]) -> SearchResult {
     let mut list = EventList::of(calls);
-    let answers = list.answers(calls.len());
-    let mut left = answers.iter().filter(|at| **at != HEAD).count();
+    let responses = list.answers(calls.len());
+    let mut left = responses.iter().filter(|at| **at != HEAD).count();
     let (mut job, mut ordered) = (JobState::new(), LinearizedSet::none_of(calls.len()));
     let mut seen = HashSet::new();
     let mut choices: Vec<(usize, JobState)> = vec![];
@@ -117,8 +117,8 @@ pub(crate) fn search(calls: &[Call]) -> SearchResult {
                 return SearchResult::None { blocked };
             };
             let call = list.0[chosen].call;
-            if answers[call] != HEAD {
-                list.put_back(answers[call]);
+            if responses[call] != HEAD {
+                list.put_back(responses[call]);
                 left += 1;
             }
             list.put_back(chosen);
@@ -138,8 +138,8 @@ pub(crate) fn search(calls: &[Call]) -> SearchResult {
             choices.push((at, job));
             job = next;
             list.take_out(at);
-            if answers[call] != HEAD {
-                list.take_out(answers[call]);
+            if responses[call] != HEAD {
+                list.take_out(responses[call]);
                 left -= 1;
             }
             at = list.0[HEAD].after;

@@ -50,8 +50,8 @@ pub(crate) fn finish(
 
 /// Asks a node from its own machine, because other machines need a token for the audit.
 fn audit(cluster: &Cluster, node: usize, path: &str) -> Option<Value> {
-    let answer = cluster.call_locally(node, (Method::GET, path), &Value::Null)?;
-    answer.is_ok().then(|| answer.json())
+    let response = cluster.call_locally(node, (Method::GET, path), &Value::Null)?;
+    response.is_ok().then(|| response.json())
 }
 
 fn is_refused(call: &Value) -> bool {

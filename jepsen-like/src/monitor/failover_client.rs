@@ -43,7 +43,9 @@ impl FailoverClient {
             let head = (Method::POST, path, headers);
             match self.control.call_with(self.nodes[self.at], head, body.to_string().into(), LIMIT)
             {
-                Ok(answer) if answer.status < 500 => return Some((answer.is_ok(), answer.json())),
+                Ok(response) if response.status < 500 => {
+                    return Some((response.is_ok(), response.json()));
+                }
                 _ => self.at = (self.at + 1) % self.nodes.len(),
             }
         }

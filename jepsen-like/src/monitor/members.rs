@@ -19,8 +19,8 @@ pub(crate) struct MembershipTracker {
 
 impl MembershipTracker {
     /// A response of `GET /peers`, and whether each of `all` is alive in it.
-    pub(crate) fn on_peers(&mut self, node: &str, answer: &Value, all: &[String]) -> bool {
-        let Some(peers) = answer["peers"].as_array() else { return false };
+    pub(crate) fn on_peers(&mut self, node: &str, response: &Value, all: &[String]) -> bool {
+        let Some(peers) = response["peers"].as_array() else { return false };
         let mut seen = BTreeSet::new();
         for peer in peers {
             let Some(member) = peer["node_id"].as_str() else { continue };

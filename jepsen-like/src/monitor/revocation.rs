@@ -18,8 +18,8 @@ pub(crate) fn begin(cluster: &Cluster) -> Result<bool, RunError> {
         let create =
             json!({"name": name, "scopes": ["read"], "secret": secret(name), "request_id": name});
         let status = cluster.eventually("an access token is created", || {
-            let answer = cluster.call_locally(0, (Method::POST, "/tokens"), &create)?;
-            (answer.is_ok() || answer.status == NOT_FOUND).then_some(answer.status)
+            let response = cluster.call_locally(0, (Method::POST, "/tokens"), &create)?;
+            (response.is_ok() || response.status == NOT_FOUND).then_some(response.status)
         })?;
         if status == NOT_FOUND {
             return Ok(false);

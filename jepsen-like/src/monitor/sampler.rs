@@ -165,9 +165,9 @@ async fn get(kept: &mut Option<Connection>, address: SocketAddr, path: &str) -> 
             Some(connection) => connection,
             None => Connection::open(address).await.ok()?,
         };
-        let answer = connection.call(Method::GET, path, Bytes::new(), LIMIT).await.ok()?;
+        let response = connection.call(Method::GET, path, Bytes::new(), LIMIT).await.ok()?;
         *kept = Some(connection);
-        answer.is_ok().then(|| answer.json())
+        response.is_ok().then(|| response.json())
     };
     timeout(LIMIT, asked).await.ok().flatten()
 }

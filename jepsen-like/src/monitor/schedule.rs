@@ -51,13 +51,13 @@ impl ScheduleMonitor {
         let set = json!({"every_ms": PERIOD_MS, "missed": "all", "missed_max": 1000,
             "job": {"queue": QUEUE, "work_type": QUEUE, "payload": {}}});
         let asked_at = now_ms();
-        let answer = cluster.eventually("a schedule is set", || {
+        let response = cluster.eventually("a schedule is set", || {
             put(&format!("/queues/{QUEUE}"), &json!({"private": true}))
-                .filter(|answer| answer.status < 300)?;
-            let answer = put(SCHEDULE, &set)?;
-            (answer.status < 300 || answer.status == NOT_FOUND).then_some(answer)
+                .filter(|response| response.status < 300)?;
+            let response = put(SCHEDULE, &set)?;
+            (response.status < 300 || response.status == NOT_FOUND).then_some(response)
         })?;
-        let Some(first_ms) = next_ms(&answer.json()) else { return Ok(None) };
+        let Some(first_ms) = next_ms(&response.json()) else { return Ok(None) };
         let ahead_ms = BackgroundThread::start("times", move |is_over| {
             let mut ahead_ms = 0;
             let Ok(control) = ControlClient::new() else { return ahead_ms };
@@ -132,6 +132,6 @@ fn jobs(control: &ControlClient, node: SocketAddr) -> Option<Vec<u64>> {
 }
 
 /// The time that the schedule waits for.
-fn next_ms(answer: &Value) -> Option<u64> {
-    answer["schedule"]["times_ms"][0].as_u64()
+fn next_ms(response: &Value) -> Option<u64> {
+    response["schedule"]["times_ms"][0].as_u64()
 }

@@ -87,8 +87,8 @@ impl SqsTraffic {
             let create = json!({"QueueName": queue, "Attributes": {"VisibilityTimeout": "1", "RedrivePolicy": redrive}});
             let begun = Instant::now();
             let exists = cluster.eventually("a queue of SQS is created", || {
-                let (is_ok, answer) = last.call("CreateQueue", &create)?;
-                (is_ok || answer["__type"].is_null() || begun.elapsed() > SWITCH).then_some(is_ok)
+                let (is_ok, response) = last.call("CreateQueue", &create)?;
+                (is_ok || response["__type"].is_null() || begun.elapsed() > SWITCH).then_some(is_ok)
             })?;
             if !exists {
                 return Ok(None);
@@ -160,8 +160,8 @@ impl SqsClient {
             let request = json!({"QueueUrl": queue, "MessageBody": message.body, "MessageGroupId": self.name,
                 "MessageDeduplicationId": message.body});
             while message.id.is_none() && !is_over.load(Relaxed) {
-                let answer = self.retry("SendMessage", &request).unwrap_or_default().1;
-                message.id = answer["MessageId"].as_str().map(str::to_owned);
+                let response = self.retry("SendMessage", &request).unwrap_or_default().1;
+                message.id = response["MessageId"].as_str().map(str::to_owned);
                 std::thread::sleep(SEND_PAUSE);
             }
             sent.push(message);
@@ -205,8 +205,8 @@ impl SqsClient {
             let messages = self.receive(queue);
             if messages.is_empty() {
                 let count = json!({"QueueUrl": queue, "AttributeNames": counts});
-                let answer = self.call("GetQueueAttributes", &count).unwrap_or_default().1;
-                if counts.iter().all(|name| answer["Attributes"][name] == "0") {
+                let response = self.call("GetQueueAttributes", &count).unwrap_or_default().1;
+                if counts.iter().all(|name| response["Attributes"][name] == "0") {
                     return;
                 }
                 std::thread::sleep(RECEIVE_PAUSE);
@@ -221,8 +221,8 @@ impl SqsClient {
     fn receive(&mut self, queue: &str) -> Vec<Value> {
         let asked = self.recorder.now();
         let receive = json!({"QueueUrl": queue, "MaxNumberOfMessages": 10});
-        let mut answer = self.call("ReceiveMessage", &receive).unwrap_or_default().1;
-        let messages = answer.get_mut("Messages").map(Value::take).unwrap_or_default();
+        let mut response = self.call("ReceiveMessage", &receive).unwrap_or_default().1;
+        let messages = response.get_mut("Messages").map(Value::take).unwrap_or_default();
         let messages: Vec<Value> = serde_json::from_value(messages).unwrap_or_default();
         for message in &messages {
             let (calls, call) = self.noted(queue, message, asked, true);

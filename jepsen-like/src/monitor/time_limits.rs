@@ -49,8 +49,8 @@ impl TimeLimitMonitor {
         let set = json!({"private": true, "reserve_after_ms": RESERVE_AFTER_MS}).to_string();
         cluster.eventually("a queue keeps workers free", || {
             let (path, body) = (format!("/queues/{QUEUE}"), set.clone().into());
-            let answer = cluster.control.call(nodes[0], Method::PUT, &path, body, LIMIT).ok()?;
-            (answer.status < 300).then_some(())
+            let response = cluster.control.call(nodes[0], Method::PUT, &path, body, LIMIT).ok()?;
+            (response.status < 300).then_some(())
         })?;
         let work = move |is_over: Arc<AtomicBool>| {
             let mut rounds =
@@ -161,11 +161,11 @@ impl BusyWorker {
         let beat = json!({"work_id": long.id, "token": long.token, "node_id": "holder",
             "lease_ms": LEASE_MS});
         match self.api.ask("/work/heartbeat", &beat) {
-            Some((_, answer)) if answer["items"][0]["status"] == "lost" => {
+            Some((_, response)) if response["items"][0]["status"] == "lost" => {
                 self.held_ms.push(ms(long.time));
             }
-            answer => {
-                let is_held = answer.is_some_and(|(is_taken, _)| is_taken);
+            response => {
+                let is_held = response.is_some_and(|(is_taken, _)| is_taken);
                 long.time += if is_held { begun.elapsed().min(ROUND_MAX) } else { Duration::ZERO };
                 self.long = Some(long);
             }
@@ -193,8 +193,8 @@ impl BusyWorker {
         self.made += 1;
         let claim = json!({"node_id": worker, "queues": [QUEUE], "work_types": [kind], "wait_ms": 0,
             "capacity": capacity, "lease_ms": LEASE_MS, "request_id": format!("{QUEUE}-{}", self.made)});
-        let (_, answer) = self.api.ask("/work/claim", &claim)?;
-        let work = &answer["work"];
+        let (_, response) = self.api.ask("/work/claim", &claim)?;
+        let work = &response["work"];
         Some((work["work_id"].as_str()?.to_owned(), work["token"].as_u64()?))
     }
 

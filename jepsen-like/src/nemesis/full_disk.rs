@@ -57,7 +57,8 @@ fn try_calls(cluster: &Cluster, completion: &Value) -> Result<FaultEvidence, Run
     take_all()?;
     let (begun, add) = (Instant::now(), json!({"queue": QUEUE, "payload": 1}));
     loop {
-        if post(cluster, "/work/add", &add).is_some_and(|answer| answer["code"] == "disk_full") {
+        if post(cluster, "/work/add", &add).is_some_and(|response| response["code"] == "disk_full")
+        {
             break;
         }
         if begun.elapsed() > NOTICE_LIMIT {
@@ -67,14 +68,14 @@ fn try_calls(cluster: &Cluster, completion: &Value) -> Result<FaultEvidence, Run
         // The nodes reclaim space, and the other program takes that, too.
         take_all()?;
     }
-    let answer = cluster.eventually("a completion is answered on full disks", || {
-        let answer = post(cluster, "/work/complete", completion)?;
-        (answer["retryable"] != true || answer["code"] == "disk_full").then_some(answer)
+    let response = cluster.eventually("a completion is answered on full disks", || {
+        let response = post(cluster, "/work/complete", completion)?;
+        (response["retryable"] != true || response["code"] == "disk_full").then_some(response)
     })?;
-    Ok(if answer["status"] == "completed" {
+    Ok(if response["status"] == "completed" {
         FaultEvidence::InForce
     } else {
-        FaultEvidence::Misbehaved(format!("a held job couldn't be completed: {answer}"))
+        FaultEvidence::Misbehaved(format!("a held job couldn't be completed: {response}"))
     })
 }
 
@@ -143,7 +144,7 @@ fn fill(disk: &Path, left_bytes: u64) -> io::Result<()> {
 /// The response of the first node that gives one.
 fn post(cluster: &Cluster, path: &str, body: &Value) -> Option<Value> {
     let mut nodes = cluster.nodes.iter();
-    let answer =
+    let response =
         nodes.find_map(|node| cluster.control.post_within(node.http, path, body, CALL_LIMIT).ok());
-    answer.map(|answer| answer.json())
+    response.map(|response| response.json())
 }

@@ -159,13 +159,13 @@ impl Operation {
         let until = self.completion.as_ref().map_or(columns.0.len() + 2, |end| columns.at(end.t));
         let title = escape(each(self.events(), |event| format!("{}\n", json!(event))));
         let token = self.invoke.tok.map(|token| format!(" {token}")).unwrap_or_default();
-        let (call, answer) = (self.invoke.f, escape(self.answer()));
+        let (call, response) = (self.invoke.f, escape(self.answer()));
         let lease = self.lease().and_then(|(from, until)| columns.overlap(from, until));
         let lease = lease.map(|(from, until)| {
             format!(r#"<hr class="lease" style="grid-area:{row}/{from}/auto/{until}">"#)
         });
         format!(
-            r#"<div class="{mark}" style="grid-area:{row}/{from}/auto/{until}" title="{title}">{call}{token}<hr class="{outcome}">{answer}</div>{}"#,
+            r#"<div class="{mark}" style="grid-area:{row}/{from}/auto/{until}" title="{title}">{call}{token}<hr class="{outcome}">{response}</div>{}"#,
             lease.unwrap_or_default()
         )
     }

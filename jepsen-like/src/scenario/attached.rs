@@ -167,7 +167,8 @@ fn call(command: &str) -> Option<String> {
 fn leave_nothing(context: &ClientContext, reader: &mut FinalReader) {
     for queue in context.queues() {
         let purged = reader.call(0, Method::POST, &format!("/queues/{queue}/purge"));
-        let is_left = !matches!(&purged, Ok(answer) if answer.is_ok() || answer.status == 404);
+        let is_left =
+            !matches!(&purged, Ok(response) if response.is_ok() || response.status == 404);
         if is_left {
             print_progress(&format!("can't empty the queue {queue}: it may still have jobs"));
         }

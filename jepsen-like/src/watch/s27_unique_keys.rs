@@ -150,28 +150,29 @@ impl UniqueKeyChecker {
         lookup: &KeyIndex<'_>,
         KeyAdd { id, sent_ms, answers, .. }: &KeyAdd,
     ) {
-        let Some((answer, repeats)) = answers.split_first() else {
+        let Some((response, repeats)) = answers.split_first() else {
             return self.finding.counts.add("adds without an answer");
         };
         self.finding.counts.add(key.mode.counts().0);
         for repeat in repeats {
             self.finding.counts.add("repeats");
-            if repeat != answer {
-                self.violate(key, &format!("{id} got {answer}, and its repeat got {repeat}"));
+            if repeat != response {
+                self.violate(key, &format!("{id} got {response}, and its repeat got {repeat}"));
             }
         }
-        let Some(job) = lookup.jobs.get(answer.as_str()) else {
-            return self.violate(key, &format!("{id} got {answer}, which isn't a job of this key"));
+        let Some(job) = lookup.jobs.get(response.as_str()) else {
+            return self
+                .violate(key, &format!("{id} got {response}, which isn't a job of this key"));
         };
         if job.started_ms.is_none() {
-            self.violate(key, &format!("{id} was acknowledged, and {answer} never started"));
+            self.violate(key, &format!("{id} was acknowledged, and {response} never started"));
         }
-        if answer == id {
+        if response == id {
             return;
         }
         self.finding.counts.add("merged");
         if key.mode.finds_until(job) < *sent_ms {
-            self.violate(key, &format!("{id} merged into {answer} too late, and is lost"));
+            self.violate(key, &format!("{id} merged into {response} too late, and is lost"));
         } else if job.started_ms.is_some_and(|started_ms| started_ms < *sent_ms) {
             self.finding.counts.add("merged into a running job");
         }
@@ -187,7 +188,7 @@ impl UniqueKeyChecker {
         // The add of this id, unless its response names another job.
         let find = |wanted: &str| {
             let add = *lookup.adds.get(wanted)?;
-            add.answers.first().is_none_or(|answer| answer == id).then_some(add)
+            add.answers.first().is_none_or(|response| response == id).then_some(add)
         };
         if find(id).is_none() {
             self.violate(key, &format!("{id} is a job, and no add created it"));

@@ -187,7 +187,7 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
         while let Some(next) = entries.next().await {
             let (id, change, responder) = next?;
             self.wait_for_files().await?;
-            let answer = {
+            let response = {
                 let _watch = PanicGuard { failure: &self.failure, doing: "apply an entry" };
                 let mut applied = self.write();
                 applied.last = Some(id);
@@ -195,12 +195,12 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
                     DecodedEntry::None => ApplyOutcome::default(),
                     DecodedEntry::Machine(entry) => {
                         let before = applied.machine.version();
-                        let answer = applied.machine.apply(entry);
+                        let response = applied.machine.apply(entry);
                         let version = applied.machine.version();
                         if version != before {
                             self.note_version(version);
                         }
-                        answer
+                        response
                     }
                     DecodedEntry::Membership(membership) => {
                         applied.membership = membership;
@@ -210,7 +210,7 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
             };
             self.index.send_replace(id.index);
             if let Some(responder) = responder {
-                responder.send(answer);
+                responder.send(response);
             }
             // Yield now and then, so that a long batch doesn't delay heartbeats on this thread.
             tokio::task::coop::consume_budget().await;

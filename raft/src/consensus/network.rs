@@ -244,8 +244,8 @@ impl NetStreamAppend<TypeConfig> for Client {
             });
             let first = first.await;
             if let Some(request) = first.as_ref().filter(|request| !request.entries.is_empty()) {
-                if let Some(answer) = since.and_then(|_| log_hints.answer(target, request)) {
-                    return Ok(stream::iter([Ok(answer)]).boxed());
+                if let Some(response) = since.and_then(|_| log_hints.answer(target, request)) {
+                    return Ok(stream::iter([Ok(response)]).boxed());
                 }
                 log_hints.forget(target);
             }

@@ -20,19 +20,19 @@ const QUESTIONS_MAX: usize = 16;
 
 impl Lifelines {
     /// Responds to pings and questions on one connection until it ends, on the lifelines' own thread.
-    pub(crate) async fn answer(
+    pub(crate) async fn respond(
         self: Arc<Self>,
         reader: FrameReader,
         writer: FrameWriter,
     ) -> Result<(), FrameError> {
         let lifelines = self.clone();
         let answering =
-            self.executor.spawn(async move { lifelines.answer_here(reader, writer).await });
+            self.executor.spawn(async move { lifelines.respond_locally(reader, writer).await });
         let mut answering = AbortOnDrop(answering);
         (&mut answering.0).await.unwrap_or(Err(FrameError::Closed))
     }
 
-    async fn answer_here(
+    async fn respond_locally(
         self: Arc<Self>,
         reader: FrameReader,
         writer: FrameWriter,
@@ -45,9 +45,9 @@ impl Lifelines {
             tokio::select! { biased;
                 flushed = writer.flush(), if has_queued => flushed?,
                 Some(done) = in_hand.join_next(), if !in_hand.is_empty() => {
-                    let Ok((id, answer)): Result<(u64, Option<LeaderQueryReply>), _> = done else { continue };
-                    match answer {
-                        Some(answer) => writer.queue(FrameKind::Reply, id, &answer)?,
+                    let Ok((id, response)): Result<(u64, Option<LeaderQueryReply>), _> = done else { continue };
+                    match response {
+                        Some(response) => writer.queue(FrameKind::Reply, id, &response)?,
                         None => writer.queue_raw(FrameKind::Expired, id, &[])?,
                     }
                 }

@@ -307,14 +307,14 @@ impl LeaderMonitor {
         let voters: BTreeSet<PeerId> = suspect.configs.iter().flatten().copied().collect();
         let others = voters.into_iter().filter(|id| *id != suspect.leader() && *id != me);
         let asked = others.map(|id| self.ask(id, question));
-        let answers: BTreeMap<PeerId, LeaderQueryReply> =
+        let responses: BTreeMap<PeerId, LeaderQueryReply> =
             join_all(asked).await.into_iter().flatten().collect();
         // Read the state again, because all voters keep processing messages that the leader had sent.
         let mine = self.lifelines.election_state(QUERY_TIMEOUT).await?;
         self.lifelines.detector().doubt(suspect.leader(), suspect.term())?;
         let candidate = LocalVoter { id: me, last_log_id: mine.last_log_id };
-        let verdict = judge(candidate, suspect.term(), &answers, &suspect.configs);
-        let reached = answers.into_keys().chain([me]).collect();
+        let verdict = judge(candidate, suspect.term(), &responses, &suspect.configs);
+        let reached = responses.into_keys().chain([me]).collect();
         Some(QueryResult { mine, verdict, reached })
     }
 

@@ -38,26 +38,26 @@ pub(crate) struct LocalVoter {
 pub(crate) fn judge(
     me: LocalVoter,
     term: u64,
-    answers: &BTreeMap<PeerId, LeaderQueryReply>,
+    responses: &BTreeMap<PeerId, LeaderQueryReply>,
     configs: &[BTreeSet<PeerId>],
 ) -> LeaderVerdict {
     let is_later = |vote: &Vote| vote.term > term;
-    if answers.values().any(|answer| is_later(&answer.vote) && answer.vote.committed) {
+    if responses.values().any(|response| is_later(&response.vote) && response.vote.committed) {
         return LeaderVerdict::Succeeded;
     }
-    let deaf = || answers.iter().filter(|(_, answer)| !answer.hears);
+    let deaf = || responses.iter().filter(|(_, response)| !response.hears);
     let gave_up: BTreeSet<PeerId> = deaf().map(|(id, _)| *id).chain([me.id]).collect();
     if configs.is_empty() || !configs.iter().all(|config| is_quorum(&gave_up, config)) {
         return LeaderVerdict::Kept;
     }
     let is_voter = |id: &PeerId| configs.iter().any(|config| config.contains(id));
     let better = || {
-        deaf().filter(|(id, answer)| {
-            is_voter(id) && (answer.last_log_id, **id) > (me.last_log_id, me.id)
+        deaf().filter(|(id, response)| {
+            is_voter(id) && (response.last_log_id, **id) > (me.last_log_id, me.id)
         })
     };
-    let is_candidate = |(id, answer): (&PeerId, &LeaderQueryReply)| {
-        is_later(&answer.vote) && answer.vote.voted_for == *id
+    let is_candidate = |(id, response): (&PeerId, &LeaderQueryReply)| {
+        is_later(&response.vote) && response.vote.voted_for == *id
     };
     LeaderVerdict::GivenUp { rank: better().count(), is_contested: better().any(is_candidate) }
 }
@@ -92,9 +92,9 @@ mod tests {
         LeaderQueryReply { hears: false, vote: elected(TERM, LEADER), last_log_id }
     }
 
-    fn verdict(answers: &[(PeerId, LeaderQueryReply)], configs: &[&[PeerId]]) -> LeaderVerdict {
+    fn verdict(responses: &[(PeerId, LeaderQueryReply)], configs: &[&[PeerId]]) -> LeaderVerdict {
         let configs: Vec<_> = configs.iter().map(|ids| ids.iter().copied().collect()).collect();
-        judge(me(), TERM, &answers.iter().copied().collect(), &configs)
+        judge(me(), TERM, &responses.iter().copied().collect(), &configs)
     }
 
     fn given_up(rank: usize) -> LeaderVerdict {

@@ -352,8 +352,8 @@ mod tests {
         let (mut lane, peer) = connected();
         let began = Instant::now();
         let peer = tokio::spawn(take_slowly(peer));
-        let answer = pin!(lane.stream(stream::iter([append(LARGE)]))).next().await;
-        assert!(matches!(answer, Some(Ok(Ok(None)))), "{answer:?} after {:?}", began.elapsed());
+        let response = pin!(lane.stream(stream::iter([append(LARGE)]))).next().await;
+        assert!(matches!(response, Some(Ok(Ok(None)))), "{response:?} after {:?}", began.elapsed());
         assert!(began.elapsed() > 2 * STALL);
         peer.await.unwrap();
     }
@@ -362,8 +362,8 @@ mod tests {
     async fn a_link_that_takes_nothing_more_is_given_up_in_time() {
         let (mut lane, _peer) = connected();
         let began = Instant::now();
-        let answer = pin!(lane.stream(stream::iter([append(LARGE)]))).next().await;
-        assert!(matches!(answer, Some(Err(AppendError::Stalled))), "{answer:?}");
+        let response = pin!(lane.stream(stream::iter([append(LARGE)]))).next().await;
+        assert!(matches!(response, Some(Err(AppendError::Stalled))), "{response:?}");
         assert!(began.elapsed() <= STALL + Duration::from_millis(1), "{:?}", began.elapsed());
     }
 
@@ -377,8 +377,8 @@ mod tests {
             sleep(STALL / 20).await;
             append(1)
         });
-        let answer = pin!(lane.stream(appends.boxed())).next().await;
-        assert!(matches!(answer, Some(Err(AppendError::Stalled))), "{answer:?}");
+        let response = pin!(lane.stream(appends.boxed())).next().await;
+        assert!(matches!(response, Some(Err(AppendError::Stalled))), "{response:?}");
         let most = STALL + STALL / 20 + Duration::from_millis(2);
         assert!(began.elapsed() <= most, "{:?}", began.elapsed());
     }
@@ -393,8 +393,8 @@ mod tests {
         let (notes, mut counted_from) = mpsc::unbounded_channel();
         let input = stream::poll_fn(move |context| taken.poll_recv(context));
         let input = input.inspect(move |_| notes.send(ScaledInstant::now()).unwrap());
-        let answers = lane.stream(input).for_each(async |answer| {
-            assert!(matches!(answer, Ok(Ok(None))), "{answer:?}");
+        let responses = lane.stream(input).for_each(async |response| {
+            assert!(matches!(response, Ok(Ok(None))), "{response:?}");
         });
         let story = async {
             let mut hand_out = async |entries: Vec<Entry>| {
@@ -423,6 +423,6 @@ mod tests {
             drop(requests);
             writer
         };
-        let ((), _open_until_then) = tokio::join!(answers, story);
+        let ((), _open_until_then) = tokio::join!(responses, story);
     }
 }

@@ -227,8 +227,8 @@ mod tests {
         assert!(seen.try_recv().is_err(), "a later request reached Raft as well");
 
         drop(disk);
-        let answer = timeout(TIMEOUT, newest.next()).await.unwrap().unwrap();
-        assert_eq!((answer.kind, answer.id), (FrameKind::AppendReply, 1));
+        let response = timeout(TIMEOUT, newest.next()).await.unwrap().unwrap();
+        assert_eq!((response.kind, response.id), (FrameKind::AppendReply, 1));
         drop(newest);
         assert!(timeout(TIMEOUT, newest_served).await.unwrap().unwrap().is_err());
         let _other = slots.enter(2, Channel::Append);

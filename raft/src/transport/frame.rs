@@ -426,8 +426,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_response_of_an_http_server_is_recognized() {
-        let answer = reader(b"HTTP/1.1 400 Bad Request\r\n\r\n", 4096).await.next().await;
-        assert!(matches!(answer, Err(FrameError::Http)), "{answer:?}");
+        let response = reader(b"HTTP/1.1 400 Bad Request\r\n\r\n", 4096).await.next().await;
+        assert!(matches!(response, Err(FrameError::Http)), "{response:?}");
     }
 
     // Situation: a frame arrives byte by byte, over a link so slow that it takes minutes. Claims: the

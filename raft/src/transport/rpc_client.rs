@@ -331,11 +331,11 @@ fn take(link: &mut PeerConnection, request: Request, id: u64, in_flight: &mut In
 
 fn answer(frame: Frame, in_flight: &mut InFlight) {
     let Some(sent) = in_flight.remove(&frame.id) else { return };
-    let answer = match frame.kind {
+    let response = match frame.kind {
         FrameKind::Reply => Ok(frame.body),
         _ => Err(CallError::Lost),
     };
-    let _ = sent.reply.send(answer);
+    let _ = sent.reply.send(response);
 }
 
 /// Encodes the body of a call.

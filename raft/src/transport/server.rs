@@ -298,7 +298,7 @@ impl Server {
                 let mut place = self.slots.enter(hello.from.id, hello.channel);
                 tokio::select! { biased;
                     () = place.superseded() => Err(FrameError::Closed),
-                    ended = lifelines.answer(reader, writer) => ended,
+                    ended = lifelines.respond(reader, writer) => ended,
                 }
             }
             // A peer that connects again has given up its earlier requests. After a network failure, such a request may
@@ -381,15 +381,15 @@ impl Server {
                 }
                 frame = reader.next(), if in_hand.len() < REQUESTS_MAX && !is_full => {
                     let Frame { kind, id, body } = frame?;
-                    let answer = self.answer(hello.channel, hello.from.id, kind, &body)?;
-                    in_hand.spawn(in_scope(async move { (id, answer.await) }));
+                    let response = self.respond(hello.channel, hello.from.id, kind, &body)?;
+                    in_hand.spawn(in_scope(async move { (id, response.await) }));
                 }
             }
         }
     }
 
     /// Responds to one request. The result is `None` if its deadline passed first.
-    fn answer(
+    fn respond(
         &self,
         channel: Channel,
         from: PeerId,
@@ -400,13 +400,13 @@ impl Server {
         Ok(match (channel, kind) {
             (Channel::Control, FrameKind::Vote) => {
                 let request: layout::VoteRequest = codec::decode(body)?;
-                Box::pin(answer_by(VOTE_DEADLINE, async move {
+                Box::pin(respond_by(VOTE_DEADLINE, async move {
                     raft.vote(request.into()).await.map(layout::VoteResponse::from)
                 }))
             }
             (Channel::Control, FrameKind::PreVote) => {
                 let request: layout::VoteRequest = codec::decode(body)?;
-                Box::pin(answer_by(VOTE_DEADLINE, async move {
+                Box::pin(respond_by(VOTE_DEADLINE, async move {
                     raft.pre_vote(request.into()).await.map(layout::VoteResponse::from)
                 }))
             }
@@ -415,7 +415,7 @@ impl Server {
                 if let Some(lifelines) = &self.lifelines {
                     lifelines.prepare_to_succeed(None);
                 }
-                Box::pin(answer_by(VOTE_DEADLINE, async move {
+                Box::pin(respond_by(VOTE_DEADLINE, async move {
                     let response = raft.handle_transfer_leader(request.into()).await;
                     response.map(layout::TransferResponse::from)
                 }))
@@ -430,25 +430,24 @@ impl Server {
             (Channel::Bootstrap, FrameKind::Bootstrap) => {
                 let message = codec::decode(body)?;
                 let bootstrapper = self.bootstrapper.clone();
-                Box::pin(answer_by(
-                    VOTE_DEADLINE,
-                    async move { bootstrapper.on_message(message).await },
-                ))
+                Box::pin(respond_by(VOTE_DEADLINE, async move {
+                    bootstrapper.on_message(message).await
+                }))
             }
             (_, other) => return Err(FrameError::UnknownKind(other as u8)),
         })
     }
 }
 
-async fn answer_by<T, E>(
+async fn respond_by<T, E>(
     deadline: Duration,
-    answer: impl Future<Output = Result<T, E>>,
+    response: impl Future<Output = Result<T, E>>,
 ) -> Option<Bytes>
 where
     T: Layout,
 {
-    let answer = timeout(deadline, answer).await.ok()?.ok()?;
-    Some(codec::encode(&answer).into())
+    let response = timeout(deadline, response).await.ok()?.ok()?;
+    Some(codec::encode(&response).into())
 }
 
 fn queue_reply(writer: &mut FrameWriter, id: u64, reply: Option<Bytes>) -> Result<(), FrameError> {

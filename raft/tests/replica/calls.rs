@@ -39,8 +39,8 @@ async fn many_calls_share_a_connection_and_none_waits_for_a_slow_one() {
         let request = Bytes::copy_from_slice(&number.to_le_bytes());
         nodes[0].replica().call(&peer, request, TIMEOUT)
     });
-    for (number, answer) in (0_u64..).zip(futures_util::future::join_all(quick).await) {
-        assert_eq!(answer.unwrap(), number.to_le_bytes().as_slice());
+    for (number, response) in (0_u64..).zip(futures_util::future::join_all(quick).await) {
+        assert_eq!(response.unwrap(), number.to_le_bytes().as_slice());
     }
     assert!(!slowest.is_finished());
     assert_eq!(slow.await.unwrap(), Err(CallError::Lost));
@@ -53,8 +53,8 @@ async fn the_handlers_future_is_dropped_when_its_deadline_passes() {
     // Long enough for the request to be sent in spite of a stall.
     let timeout = Duration::from_millis(1_500);
     let never = Bytes::from_static(b"never");
-    let answer = nodes[0].replica().call(&nodes[1].peer(), never, timeout).await;
-    assert_eq!(answer, Err(CallError::Lost));
+    let response = nodes[0].replica().call(&nodes[1].peer(), never, timeout).await;
+    assert_eq!(response, Err(CallError::Lost));
     assert!(began.elapsed() >= timeout);
     eventually("no handler is alive", || nodes[1].calls.load(Ordering::SeqCst) == 0).await;
 }

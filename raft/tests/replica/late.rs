@@ -137,8 +137,8 @@ async fn a_peer_that_hangs_up_is_left_alone_for_a_while() {
     let (before, end) = (faults.dialled(), Instant::now() + Duration::from_secs(20));
     while Instant::now() < end {
         let caller = wired.nodes[follower].replica();
-        let answer = caller.call(&peer, Bytes::new(), Duration::from_millis(100)).await;
-        assert!(answer.is_err());
+        let response = caller.call(&peer, Bytes::new(), Duration::from_millis(100)).await;
+        assert!(response.is_err());
         sleep(Duration::from_millis(3)).await;
     }
     let dialled = faults.dialled() - before;

@@ -98,10 +98,10 @@ async fn a_client_is_told_that_this_is_the_port_for_other_servers() {
     ] {
         let mut stream = TcpStream::connect(&node.options.advertise).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        timeout(TIMEOUT, stream.read_to_string(&mut answer)).await.expect("in time").unwrap();
-        assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
-        assert!(answer.contains("is the port for the other servers"), "{answer}");
+        let mut response = String::new();
+        timeout(TIMEOUT, stream.read_to_string(&mut response)).await.expect("in time").unwrap();
+        assert!(response.starts_with("HTTP/1.1 400 "), "{response}");
+        assert!(response.contains("is the port for the other servers"), "{response}");
     }
 }
 

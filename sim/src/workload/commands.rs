@@ -79,9 +79,9 @@ impl Client {
         let command = if is_limited { reach().limit(command) } else { command };
         async move {
             let (kind, must_pass) = (kind(&command), must_pass(command.inner()));
-            let answer = time::timeout(TIMEOUT, handle.submit(vec![command], HOLD)).await?;
-            let answer = answer.map(|mut all| all.pop().expect("one command has one outcome"));
-            match &answer {
+            let response = time::timeout(TIMEOUT, handle.submit(vec![command], HOLD)).await?;
+            let response = response.map(|mut all| all.pop().expect("one command has one outcome"));
+            match &response {
                 Ok(Outcome { result: Ok(_), .. }) => recorder.count(kind),
                 Err(Unavailable::NotApplied(reason @ (Reason::DiskFull | Reason::MemoryFull))) => {
                     recorder.count(if *reason == Reason::DiskFull {
@@ -95,7 +95,7 @@ impl Client {
                 }
                 Ok(_) | Err(_) => {}
             }
-            Ok(answer)
+            Ok(response)
         }
     }
 }

@@ -147,22 +147,22 @@ impl Client {
     /// host leads by then.
     pub(super) async fn act(&mut self, what: &'static str, action: Action) {
         let command = self.operation(action);
-        let Ok(answer) = self.answer(command.clone()).await else { return };
+        let Ok(response) = self.answer(command.clone()).await else { return };
         self.recorder.count(what);
         if self.rng.random_range(0..3) > 0 {
             return;
         }
         self.pause(1, 1_500).await;
         if let Ok(repeated) = self.answer(command).await {
-            assert_eq!(repeated, as_duplicate(answer), "{what} is not safe to repeat");
+            assert_eq!(repeated, as_duplicate(response), "{what} is not safe to repeat");
             self.recorder.count("repeats");
         }
     }
 }
 
 /// The result that a repeat must get, given the result of the original operation.
-fn as_duplicate(mut answer: CommandReply) -> CommandReply {
-    match &mut answer {
+fn as_duplicate(mut response: CommandReply) -> CommandReply {
+    match &mut response {
         CommandReply::Retried { once, .. }
         | CommandReply::QueueSet { once, .. }
         | CommandReply::Purged { once, .. }
@@ -170,5 +170,5 @@ fn as_duplicate(mut answer: CommandReply) -> CommandReply {
         | CommandReply::DrainSet(once) => *once = CallEffect::Duplicate,
         other => panic!("{other:?} is the result of no operation"),
     }
-    answer
+    response
 }

@@ -99,8 +99,8 @@ impl DiskMeter for BlockingSpace {
 fn offers_return_at_once_while_the_writer_hangs_and_what_is_dropped_is_counted() {
     let parent = tempfile::tempdir().unwrap();
     let (asked, is_asked) = sync_channel(1_000);
-    let (answer, answers) = sync_channel(1_000);
-    let space = Arc::new(BlockingSpace { asked, answers: Mutex::new(answers) });
+    let (response, responses) = sync_channel(1_000);
+    let space = Arc::new(BlockingSpace { asked, answers: Mutex::new(responses) });
     let archive = started(Options { space, jobs_max: u64::MAX, ..options(&parent) });
     let job = samples::departed(1);
     archive.offer(samples::offered(job.clone()));
@@ -111,7 +111,7 @@ fn offers_return_at_once_while_the_writer_hangs_and_what_is_dropped_is_counted()
     let status = archive.status();
     assert_eq!((status.dropped, status.written), (7, 0));
     for _ in 0..1_000 {
-        answer.send(u64::MAX).unwrap();
+        response.send(u64::MAX).unwrap();
     }
     until(&archive, |status| status.written == WAITING_JOBS_MAX as u64 + 1);
     assert_eq!(archive.status().jobs, 1);

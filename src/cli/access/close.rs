@@ -49,10 +49,10 @@ impl OpenArgs {
     }
 }
 
-fn report(answer: &Answer<AccessResponse>) -> Report {
-    let done = if answer.value.is_closed { "closed" } else { "open" };
+fn report(response: &Answer<AccessResponse>) -> Report {
+    let done = if response.value.is_closed { "closed" } else { "open" };
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![done.to_owned()],
         table: Table::of_pairs([("cluster", Cell::from(done))]),

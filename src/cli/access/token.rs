@@ -151,10 +151,10 @@ impl CreateArgs {
     }
 }
 
-fn created(answer: &Answer<CreateTokenResponse>) -> Report {
-    let CreateTokenResponse { name, secret, .. } = &answer.value;
+fn created(response: &Answer<CreateTokenResponse>) -> Report {
+    let CreateTokenResponse { name, secret, .. } = &response.value;
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![secret.as_str().to_owned()],
         table: Table::of_pairs([
@@ -168,12 +168,12 @@ fn created(answer: &Answer<CreateTokenResponse>) -> Report {
     }
 }
 
-fn aws_key(answer: &Answer<AwsKeyResponse>) -> Report {
-    let AwsKeyResponse { access_key_id, secret_access_key } = &answer.value;
+fn aws_key(response: &Answer<AwsKeyResponse>) -> Report {
+    let AwsKeyResponse { access_key_id, secret_access_key } = &response.value;
     let variables =
         [("AWS_ACCESS_KEY_ID", access_key_id), ("AWS_SECRET_ACCESS_KEY", secret_access_key)];
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: variables.iter().map(|(name, value)| format!("{name}={value}")).collect(),
         table: Table::of_pairs(variables.map(|(name, value)| (name, Cell::from(value.as_str())))),
@@ -218,11 +218,11 @@ fn name(text: &str) -> Result<TokenName, String> {
     TokenName::parse(text).map_err(|error| error.to_string())
 }
 
-fn listed(answer: &Answer<TokensResponse>) -> Report {
-    let (tokens, now_ms) = (&answer.value.tokens, now_ms());
+fn listed(response: &Answer<TokensResponse>) -> Report {
+    let (tokens, now_ms) = (&response.value.tokens, now_ms());
     Report {
-        json: answer.body.clone(),
-        items: Some(items_of(&answer.body, "tokens")),
+        json: response.body.clone(),
+        items: Some(items_of(&response.body, "tokens")),
         plain: tokens.iter().map(|token| token.name.to_string()).collect(),
         table: Table::list(
             ["TOKEN", "SCOPES", "QUEUES", "CREATED", "EXPIRES", "LAST USED"],
@@ -246,11 +246,11 @@ fn row(token: &TokenInfo, now_ms: u64) -> [Cell; 6] {
     ]
 }
 
-fn revoked(answer: &Answer<RevokeTokenResponse>) -> Report {
-    let RevokeTokenResponse { status, name, .. } = &answer.value;
+fn revoked(response: &Answer<RevokeTokenResponse>) -> Report {
+    let RevokeTokenResponse { status, name, .. } = &response.value;
     let done = serde_name(status);
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![done.clone()],
         table: Table::of_pairs([("token", Cell::from(name)), ("status", done.into())]),

@@ -42,10 +42,10 @@ impl AuditArgs {
         let mut pages = PagePrinter::new(session.style, "calls");
         let (mut after, mut left) = (None, self.limit);
         loop {
-            let answer = session.client.audit(self.since, after, page_size(left)).await?;
-            let AuditResponse { count, next, rev, .. } = answer.value;
+            let response = session.client.audit(self.since, after, page_size(left)).await?;
+            let AuditResponse { count, next, rev, .. } = response.value;
             left = left.saturating_sub(count as u64);
-            let page = report(&answer);
+            let page = report(&response);
             if next.is_none() || left == 0 {
                 let count = self.limit - left;
                 let rest = serde_json::json!({"count": count, "next": next, "rev": rev});
@@ -61,15 +61,15 @@ impl AuditArgs {
     }
 }
 
-fn report(answer: &Answer<AuditResponse>) -> Report {
-    let (calls, now_ms) = (&answer.value.calls, now_ms());
+fn report(response: &Answer<AuditResponse>) -> Report {
+    let (calls, now_ms) = (&response.value.calls, now_ms());
     let table = Table::list(
         ["AT", "CALLER", "FROM", "STATUS", "CALL", "REV", "DETAILS"],
         calls.iter().map(|call| row(call, now_ms)),
     );
     Report {
-        json: answer.body.clone(),
-        items: Some(items_of(&answer.body, "calls")),
+        json: response.body.clone(),
+        items: Some(items_of(&response.body, "calls")),
         plain: calls.iter().map(line).collect(),
         table: table.without_usual(&[]),
     }

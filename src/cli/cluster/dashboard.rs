@@ -123,15 +123,15 @@ async fn serve(listener: &TcpListener, proxy: &Arc<Proxy>) -> Infallible {
         };
         let proxy = Arc::clone(proxy);
         tokio::spawn(async move {
-            let answer = service_fn(|request| {
+            let response = service_fn(|request| {
                 let proxy = Arc::clone(&proxy);
-                async move { Ok::<_, Infallible>(proxy.answer(request).await) }
+                async move { Ok::<_, Infallible>(proxy.respond(request).await) }
             });
             let connection = http1::Builder::new()
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEAD_WITHIN)
                 .max_buf_size(HEAD_BYTES_MAX)
-                .serve_connection(TokioIo::new(stream), answer);
+                .serve_connection(TokioIo::new(stream), response);
             drop(connection.await);
             drop(place);
         });
@@ -146,7 +146,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    async fn answer(&self, mut request: Request<Incoming>) -> Response<Body> {
+    async fn respond(&self, mut request: Request<Incoming>) -> Response<Body> {
         let (uri, headers) = (request.uri(), request.headers());
         // The owner of another site can point its name to 127.0.0.1 (DNS rebinding).
         if !is_own(headers.get(HOST)) {
@@ -172,16 +172,16 @@ impl Proxy {
 
     async fn forward(&self, request: &Request<Bytes>) -> Response<Body> {
         match self.client.forward(request).await {
-            Ok(answer) if answer.status() == StatusCode::UNAUTHORIZED => denial(
+            Ok(response) if response.status() == StatusCode::UNAUTHORIZED => denial(
                 "The cluster doesn't accept the access token of `queue dashboard` any more: start it again with \
                  another token.",
             ),
-            Ok(mut answer) => {
+            Ok(mut response) => {
                 // They are about the connection to the server.
                 for name in [CONNECTION, TRANSFER_ENCODING] {
-                    answer.headers_mut().remove(name);
+                    response.headers_mut().remove(name);
                 }
-                answer.map(Either::Left)
+                response.map(Either::Left)
             }
             Err(ClientError::Unknown { reason }) => {
                 let error = format!(

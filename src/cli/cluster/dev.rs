@@ -34,7 +34,7 @@ use crate::{
 /// How often the servers are asked and the screen is updated.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(150);
 /// How long a server may take to respond before it counts as unavailable.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -139,11 +139,11 @@ impl Console {
         let mut answered = 0;
         loop {
             let picture = self.view();
-            let answer = picture.voters.iter().filter(|voter| voter.answers()).count();
-            if answer > answered {
+            let response = picture.voters.iter().filter(|voter| voter.answers()).count();
+            if response > answered {
                 self.work.spread()?;
             }
-            answered = answer;
+            answered = response;
             if self.awaits_leader && picture.leader().is_some() {
                 self.press(b'l', &picture).await?;
             }
@@ -204,7 +204,7 @@ impl Console {
 async fn move_leader_off_first(cluster: &LocalCluster) -> Result<(), Failure> {
     let [_, second, ..] = &cluster.voters[..] else { return Ok(()) };
     let client =
-        client(&cluster.addresses[..1], ANSWER_WITHIN, Duration::ZERO, &Credentials::default())?;
+        client(&cluster.addresses[..1], RESPONSE_TIMEOUT, Duration::ZERO, &Credentials::default())?;
     if client.election_status().await.is_ok_and(|election| election.value.is_leader) {
         // If this fails, the page links to the other servers.
         drop(client.transfer(&TransferRequest { to: second.name.clone() }).await);
@@ -216,7 +216,7 @@ async fn move_leader_off_first(cluster: &LocalCluster) -> Result<(), Failure> {
 async fn listen_to(address: &String) -> Result<watch::Receiver<Option<ServerStatus>>, Failure> {
     let client = client(
         std::slice::from_ref(address),
-        ANSWER_WITHIN,
+        RESPONSE_TIMEOUT,
         Duration::ZERO,
         &Credentials::default(),
     )?;

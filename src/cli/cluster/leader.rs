@@ -25,17 +25,17 @@ impl LeaderArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let knows = |status: &ElectionStatus| status.leader_id.is_some();
         let ask = async |client: &Client| client.election_status().await;
-        let answer = session.ask_server_with_leader(ask, knows).await?;
-        let exit = match answer.value.leader_id {
+        let response = session.ask_server_with_leader(ask, knows).await?;
+        let exit = match response.value.leader_id {
             Some(_) => Exit::OK,
             None => Exit::UNAVAILABLE,
         };
-        session.end(&report(&answer), exit)
+        session.end(&report(&response), exit)
     }
 }
 
-fn report(answer: &Answer<ElectionStatus>) -> Report {
-    let status = &answer.value;
+fn report(response: &Answer<ElectionStatus>) -> Report {
+    let status = &response.value;
     let leader = status.leader_id.clone();
     let mut pairs: Vec<(&'static str, Cell)> = vec![
         ("leader", leader.as_deref().unwrap_or("nobody").into()),
@@ -56,7 +56,7 @@ fn report(answer: &Answer<ElectionStatus>) -> Report {
         pairs.push((if place == 0 { "changes" } else { "" }, line.into()));
     }
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: leader.into_iter().collect(),
         table: Table::of_pairs(pairs),

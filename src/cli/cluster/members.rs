@@ -27,21 +27,21 @@ pub(crate) struct MembersArgs {}
 impl MembersArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let ask = async |client: &Client| client.peers().await;
-        let answer = session.ask_server_with_leader(ask, |peers| peers.gossip).await?;
-        if !answer.value.gossip {
+        let response = session.ask_server_with_leader(ask, |peers| peers.gossip).await?;
+        if !response.value.gossip {
             let message =
-                format!("node {} does not gossip (`gossip` is off)", answer.value.node_id);
+                format!("node {} does not gossip (`gossip` is off)", response.value.node_id);
             return Err(Failure::new(Exit::UNAVAILABLE, "gossip_off", message));
         }
-        session.end(&report(&answer), Exit::OK)
+        session.end(&report(&response), Exit::OK)
     }
 }
 
-fn report(answer: &Answer<PeersResponse>) -> Report {
-    let peers = &answer.value.peers;
+fn report(response: &Answer<PeersResponse>) -> Report {
+    let peers = &response.value.peers;
     Report {
-        json: answer.body.clone(),
-        items: Some(items_of(&answer.body, "peers")),
+        json: response.body.clone(),
+        items: Some(items_of(&response.body, "peers")),
         plain: peers.iter().map(plain).collect(),
         table: Table::list(
             ["MEMBER", "KIND", "STATE", "FOR", "RTT", "HTTP", "PEERS", "LABELS"],
@@ -104,8 +104,8 @@ mod tests {
              "gossip_addr":"127.0.0.1:9001","labels":{"gpu":"a100"},"rtt_us":1234,"since_at_ms":5,"since_ms_ago":40},
             {"node_id":"x","state":"down","kind":null,"incarnation":9,"gossip_addr":"127.0.0.1:9002",
              "rtt_us":null,"since_at_ms":5,"since_ms_ago":1000}]}"#;
-        let answer = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
-        let report = report(&answer);
+        let response = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
+        let report = report(&response);
         assert_eq!(report.plain, ["n1 alive voter", "w1 suspect worker", "x down unknown"]);
         assert_eq!(report.items.unwrap().len(), 3);
         let rows = format!("{:?}", report.table.rows);

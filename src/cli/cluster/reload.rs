@@ -23,22 +23,23 @@ pub(crate) struct ReloadArgs {}
 impl ReloadArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         if session.each.is_empty() {
-            let answer = session.client.reload().await?;
-            warn_of_restart(session, "the server", &answer.value);
-            let plain = listed(&answer.value.applied);
+            let response = session.client.reload().await?;
+            warn_of_restart(session, "the server", &response.value);
+            let plain = listed(&response.value.applied);
             let mut pairs = vec![("applied", plain.join(", ").into())];
-            if !answer.value.restart.is_empty() {
-                pairs.push(("needs a restart", answer.value.restart.join(", ").into()));
+            if !response.value.restart.is_empty() {
+                pairs.push(("needs a restart", response.value.restart.join(", ").into()));
             }
             let table = Table::of_pairs(pairs);
-            return session.end(&Report { json: answer.body, items: None, plain, table }, Exit::OK);
+            return session
+                .end(&Report { json: response.body, items: None, plain, table }, Exit::OK);
         }
         let (mut done, mut failures) = (Vec::new(), Vec::new());
         for (address, client) in session.addresses.iter().zip(&session.each) {
             match client.reload().await {
-                Ok(answer) => {
-                    warn_of_restart(session, address, &answer.value);
-                    done.push((address.as_str(), answer.value));
+                Ok(response) => {
+                    warn_of_restart(session, address, &response.value);
+                    done.push((address.as_str(), response.value));
                 }
                 Err(error) => failures.push((address, Failure::from(error))),
             }
@@ -59,11 +60,11 @@ impl ReloadArgs {
 }
 
 /// Names the settings that need a restart on stderr, if the output has only those that were applied.
-fn warn_of_restart(session: &Session, server: &str, answer: &ReloadResponse) {
-    if session.style.format == Format::Plain && !answer.restart.is_empty() {
+fn warn_of_restart(session: &Session, server: &str, response: &ReloadResponse) {
+    if session.style.format == Format::Plain && !response.restart.is_empty() {
         print_stderr(&format!(
             "note: {server} needs a restart for {}\n",
-            answer.restart.join(", ")
+            response.restart.join(", ")
         ));
     }
 }
@@ -76,7 +77,7 @@ fn listed(applied: &[String]) -> Vec<String> {
 fn report(done: &[(&str, ReloadResponse)]) -> Report {
     let of_any = |list: fn(&ReloadResponse) -> &Vec<String>| {
         let mut all = Vec::new();
-        for key in done.iter().flat_map(|(_, answer)| list(answer)) {
+        for key in done.iter().flat_map(|(_, response)| list(response)) {
             if !all.contains(key) {
                 all.push(key.clone());
             }

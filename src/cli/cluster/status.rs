@@ -24,13 +24,13 @@ impl StatusArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let knows = |status: &NodeStatus| status.leader_id.is_some();
         let ask = async |client: &Client| client.status().await;
-        let answer = session.ask_server_with_leader(ask, knows).await?;
-        session.end(&report(&answer), Exit::OK)
+        let response = session.ask_server_with_leader(ask, knows).await?;
+        session.end(&report(&response), Exit::OK)
     }
 }
 
-fn report(answer: &Answer<NodeStatus>) -> Report {
-    let status = &answer.value;
+fn report(response: &Answer<NodeStatus>) -> Report {
+    let status = &response.value;
     let pairs = pairs(status);
     let plain = |(name, value): &(String, String)| format!("{name} {value}");
     let mut rows = problems(status);
@@ -64,7 +64,7 @@ fn report(answer: &Answer<NodeStatus>) -> Report {
         ]);
     }
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: pairs.iter().map(plain).chain(troubles(status).iter().map(in_a_line)).collect(),
         table: Table { header: vec![], rows },
@@ -142,8 +142,8 @@ mod tests {
             "version":"0","work":{"total_items":2,"by_status":{"pending":2},"by_type":{},
             "queues":{"default":{"pending":2,"oldest_pending_ms":70000,"paused":true}},
             "is_leader":true,"leader_id":"n1","rev":3}}"#;
-        let answer = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
-        let report = report(&answer);
+        let response = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
+        let report = report(&response);
         assert!(report.plain.contains(&"leader n1".to_owned()), "{:?}", report.plain);
         assert!(report.plain.contains(&"pending 2".to_owned()), "{:?}", report.plain);
         assert!(report.plain.contains(&"voters n1,n2".to_owned()), "{:?}", report.plain);
@@ -184,8 +184,8 @@ mod tests {
             "learners":[],"commit_index":5,"applied_index":5,"rev":3,"state_hash":"","uptime_ms":2500,
             "version":"0","work":{"total_items":2,"by_status":{"pending":2},"by_type":{},
             "queues":{},"is_leader":false,"leader_id":null,"rev":3}}"#;
-        let answer = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
-        let rows = format!("{:?}", report(&answer).table.rows);
+        let response = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
+        let rows = format!("{:?}", report(&response).table.rows);
         assert!(rows.contains("may be old"), "{rows}");
     }
 }

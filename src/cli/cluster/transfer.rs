@@ -22,20 +22,20 @@ pub(crate) struct TransferArgs {
 
 impl TransferArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let answer = session.client.transfer(&TransferRequest { to: self.to }).await?;
-        session.end(&report(&answer), Exit::OK)
+        let response = session.client.transfer(&TransferRequest { to: self.to }).await?;
+        session.end(&report(&response), Exit::OK)
     }
 }
 
-fn report(answer: &Answer<TransferResponse>) -> Report {
-    let TransferResponse { leader_id, term, duplicate, .. } = &answer.value;
+fn report(response: &Answer<TransferResponse>) -> Report {
+    let TransferResponse { leader_id, term, duplicate, .. } = &response.value;
     let mut pairs: Vec<(&'static str, Cell)> =
         vec![("leader", leader_id.into()), ("term", (*term).into())];
     if *duplicate {
         pairs.push(("duplicate", "yes: it was already the leader".into()));
     }
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![leader_id.clone()],
         table: Table::of_pairs(pairs),

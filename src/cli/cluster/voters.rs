@@ -123,15 +123,16 @@ async fn change(
             peer_addr: peer_addr.clone(),
             wait_ms: Some(wait_ms),
         };
-        let answer = ask(&session.client, &request).await?;
-        if let Some(hint) = answer.value.hint.as_ref().filter(|hint| told.as_ref() != Some(*hint)) {
+        let response = ask(&session.client, &request).await?;
+        if let Some(hint) = response.value.hint.as_ref().filter(|hint| told.as_ref() != Some(*hint))
+        {
             print_stderr(&format!("note: {hint}\n"));
             told = Some(hint.clone());
         }
-        if is_done(&answer.value) {
-            return session.end(&report(&answer), Exit::OK);
+        if is_done(&response.value) {
+            return session.end(&report(&response), Exit::OK);
         }
-        let progress = progress(&answer.value);
+        let progress = progress(&response.value);
         if Instant::now() >= until {
             let message = format!(
                 "{progress}. The change continues; run the same command to wait for it again"
@@ -145,12 +146,12 @@ async fn change(
     }
 }
 
-fn is_done(answer: &VoterResponse) -> bool {
-    matches!(answer.status.as_str(), "added" | "removed" | "replaced")
+fn is_done(response: &VoterResponse) -> bool {
+    matches!(response.status.as_str(), "added" | "removed" | "replaced")
 }
 
-fn progress(answer: &VoterResponse) -> String {
-    let VoterResponse { node_id, status, match_index, target_index, .. } = answer;
+fn progress(response: &VoterResponse) -> String {
+    let VoterResponse { node_id, status, match_index, target_index, .. } = response;
     match (match_index, target_index) {
         (Some(matched), Some(target)) => {
             format!("{node_id}: catching up, {matched} of {target} entries")
@@ -159,15 +160,15 @@ fn progress(answer: &VoterResponse) -> String {
     }
 }
 
-fn report(answer: &Answer<VoterResponse>) -> Report {
-    let VoterResponse { node_id, status, duplicate, .. } = &answer.value;
+fn report(response: &Answer<VoterResponse>) -> Report {
+    let VoterResponse { node_id, status, duplicate, .. } = &response.value;
     let mut pairs: Vec<(&'static str, Cell)> =
         vec![("voter", node_id.into()), ("status", status.into())];
     if *duplicate {
         pairs.push(("duplicate", "yes: it was already done".into()));
     }
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![status.clone()],
         table: Table::of_pairs(pairs),

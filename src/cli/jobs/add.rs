@@ -151,13 +151,13 @@ impl AddArgs {
         let mut request = self.request()?;
         let work_id = request.work_id.get_or_insert_with(fresh_job_id).clone();
         let added = session.client.add(request).await.map_err(Failure::from);
-        let answer = added.map_err(|failure| with_retry_hint(failure, &work_id))?;
-        if let Some(hint) = &answer.value.hint {
+        let response = added.map_err(|failure| with_retry_hint(failure, &work_id))?;
+        if let Some(hint) = &response.value.hint {
             print_stderr(&format!("hint: {hint}\n"));
         }
         match wait {
-            Some(_) => get::show(session, &answer.value.work_id, wait).await,
-            None => session.end(&report(&answer, &work_id), Exit::OK),
+            Some(_) => get::show(session, &response.value.work_id, wait).await,
+            None => session.end(&report(&response, &work_id), Exit::OK),
         }
     }
 
@@ -233,8 +233,8 @@ fn with_retry_hint(failure: Failure, work_id: &JobId) -> Failure {
 }
 
 /// Reports the response to the add of the job `sent`.
-fn report(answer: &Answer<AddResponse>, sent: &JobId) -> Report {
-    let job = &answer.value;
+fn report(response: &Answer<AddResponse>, sent: &JobId) -> Report {
+    let job = &response.value;
     let mut pairs: Vec<(&'static str, Cell)> = vec![
         ("work_id", (&job.work_id).into()),
         ("state", Cell::state(job.state)),
@@ -249,7 +249,7 @@ fn report(answer: &Answer<AddResponse>, sent: &JobId) -> Report {
     }
     pairs.push(("rev", job.rev.0.into()));
     Report {
-        json: Bytes::clone(&answer.body),
+        json: Bytes::clone(&response.body),
         items: None,
         plain: vec![job.work_id.to_string()],
         table: Table::of_pairs(pairs),
@@ -337,8 +337,8 @@ mod tests {
     fn plain_is_the_bare_id() {
         let body = r#"{"status":"added","work_id":"a","queue":"q","work_type":"t","priority":50,
             "state":"pending","duplicate":true,"rev":3}"#;
-        let answer = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
-        let report = report(&answer, &JobId::parse("a").unwrap());
+        let response = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
+        let report = report(&response, &JobId::parse("a").unwrap());
         assert_eq!(report.plain, ["a"]);
         assert!(format!("{:?}", report.table).contains("already existed"));
     }

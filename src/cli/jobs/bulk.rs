@@ -243,18 +243,18 @@ impl BulkOperation {
         }
     }
 
-    fn end(&self, session: &Session, answer: &BulkResponse, exit: Exit) -> Result<Exit, Failure> {
-        let is_more = answer.next.is_some() && !answer.dry_run && answer.stopped.is_none();
+    fn end(&self, session: &Session, response: &BulkResponse, exit: Exit) -> Result<Exit, Failure> {
+        let is_more = response.next.is_some() && !response.dry_run && response.stopped.is_none();
         if is_more && !session.style.is_json() {
             print_stderr("there may be more jobs: use --limit N or --all\n");
         }
-        session.end(&self.report(answer), exit)
+        session.end(&self.report(response), exit)
     }
 
-    fn report(&self, answer: &BulkResponse) -> Report {
-        let count = answer.count;
-        let said = if answer.dry_run {
-            let ids: Vec<&str> = answer.work_ids.iter().map(JobId::as_str).collect();
+    fn report(&self, response: &BulkResponse) -> Report {
+        let count = response.count;
+        let said = if response.dry_run {
+            let ids: Vec<&str> = response.work_ids.iter().map(JobId::as_str).collect();
             let some =
                 if ids.is_empty() { String::new() } else { format!(", such as {}", ids.join(" ")) };
             format!("{} would be {}{some}", jobs(count), self.done())
@@ -262,7 +262,7 @@ impl BulkOperation {
             self.so_far(count)
         };
         Report {
-            json: serde_json::to_vec(answer).expect("plain data serializes").into(),
+            json: serde_json::to_vec(response).expect("plain data serializes").into(),
             items: None,
             plain: vec![count.to_string()],
             table: Table { header: vec![], rows: vec![vec![said.into()]] },

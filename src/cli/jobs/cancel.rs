@@ -48,8 +48,8 @@ impl CancelArgs {
                 .await;
         }
         if let Some(work_id) = work_id {
-            let answer = session.client.cancel(work_id).await?;
-            return session.end(&settled::report(&answer), Exit::OK);
+            let response = session.client.cancel(work_id).await?;
+            return session.end(&settled::report(&response), Exit::OK);
         }
         let deed = BulkDeed::Cancel;
         let states = if self.state.is_empty() { deed.states(None) } else { self.state };

@@ -126,8 +126,8 @@ impl ChangedJobsArgs {
         }
         if let Some(work_id) = work_id {
             let request = ChangeRequest { work_id, changes, by, request_id: None };
-            let answer = session.client.change(request).await?;
-            return session.end(&report(&answer), Exit::OK);
+            let response = session.client.change(request).await?;
+            return session.end(&report(&response), Exit::OK);
         }
         let deed = BulkDeed::Change;
         let states = if self.state.is_empty() { deed.states(Some(&changes)) } else { self.state };
@@ -136,13 +136,13 @@ impl ChangedJobsArgs {
     }
 }
 
-fn report(answer: &Answer<ChangeResponse>) -> Report {
-    let ChangeResponse { status, work_id, rev, .. } = &answer.value;
+fn report(response: &Answer<ChangeResponse>) -> Report {
+    let ChangeResponse { status, work_id, rev, .. } = &response.value;
     let done = serde_name(status);
     let pairs =
         [("work_id", work_id.into()), ("status", done.as_str().into()), ("rev", rev.0.into())];
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![done],
         table: Table::of_pairs(pairs),

@@ -46,11 +46,11 @@ enum GroupBy {
 impl CountArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let wanted = self.which.request(self.of_queue, self.states);
-        let answer = match self.by {
+        let response = match self.by {
             None => session.client.count(&wanted).await?,
             Some(GroupBy::State) => session.client.count_by_state(&wanted).await?,
         };
-        session.end(&report(answer), Exit::OK)
+        session.end(&report(response), Exit::OK)
     }
 }
 

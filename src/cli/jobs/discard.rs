@@ -63,12 +63,12 @@ impl DiscardArgs {
                 (None, None) => unreachable!("one of them is there"),
             };
             let request = DiscardRequest { which, request_id: None };
-            let answer = session.client.discard(request).await;
-            let answer = answer.map_err(|error| after(Failure::from(error), count))?.value;
-            count += answer.count;
-            left = left.saturating_sub(answer.count);
-            if !answer.more || left == 0 || answer.count == 0 {
-                return session.end(&report(&DiscardResponse { count, ..answer }), Exit::OK);
+            let response = session.client.discard(request).await;
+            let response = response.map_err(|error| after(Failure::from(error), count))?.value;
+            count += response.count;
+            left = left.saturating_sub(response.count);
+            if !response.more || left == 0 || response.count == 0 {
+                return session.end(&report(&DiscardResponse { count, ..response }), Exit::OK);
             }
         }
     }
@@ -84,17 +84,17 @@ fn after(failure: Failure, count: u64) -> Failure {
     told.with("count", count)
 }
 
-fn report(answer: &DiscardResponse) -> Report {
+fn report(response: &DiscardResponse) -> Report {
     let pairs = vec![
-        ("status", answer.status.as_str().into()),
-        ("count", answer.count.into()),
-        ("more", if answer.more { "yes: use --limit N or --all" } else { "no" }.into()),
-        ("rev", answer.rev.0.into()),
+        ("status", response.status.as_str().into()),
+        ("count", response.count.into()),
+        ("more", if response.more { "yes: use --limit N or --all" } else { "no" }.into()),
+        ("rev", response.rev.0.into()),
     ];
     Report {
-        json: serde_json::to_vec(answer).expect("plain data serializes").into(),
+        json: serde_json::to_vec(response).expect("plain data serializes").into(),
         items: None,
-        plain: vec![answer.count.to_string()],
+        plain: vec![response.count.to_string()],
         table: Table::of_pairs(pairs),
     }
 }

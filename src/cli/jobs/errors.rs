@@ -49,8 +49,8 @@ impl ErrorsArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let wanted =
             ListRequest { limit: self.limit, ..self.which.request(self.of_queue, self.states) };
-        let answer = session.client.errors(&wanted).await?;
-        let note = match answer.value.errors.first() {
+        let response = session.client.errors(&wanted).await?;
+        let note = match response.value.errors.first() {
             Some(first) => format!(
                 "To run the jobs of a group again: queue retry --error-group {} --all",
                 first.id
@@ -58,17 +58,17 @@ impl ErrorsArgs {
             None => "no errors".to_owned(),
         };
         let pages = PagePrinter::new(session.style, "errors");
-        pages.finish(&report(&answer), &serde_json::json!({}), Some(&note))?;
+        pages.finish(&report(&response), &serde_json::json!({}), Some(&note))?;
         Ok(Exit::OK)
     }
 }
 
-fn report(answer: &Answer<ErrorsResponse>) -> Report {
-    let errors = &answer.value.errors;
+fn report(response: &Answer<ErrorsResponse>) -> Report {
+    let errors = &response.value.errors;
     let now_ms = now_ms();
     Report {
-        json: answer.body.clone(),
-        items: Some(items_of(&answer.body, "errors")),
+        json: response.body.clone(),
+        items: Some(items_of(&response.body, "errors")),
         plain: errors
             .iter()
             .map(|group| format!("{} {} {}", group.id, group.count, gist(&group.error)))

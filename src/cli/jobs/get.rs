@@ -54,18 +54,18 @@ pub(super) async fn show(
     work_id: &JobId,
     wait: Option<Duration>,
 ) -> Result<Exit, Failure> {
-    let answer = session.client.get(work_id, wait.unwrap_or_default()).await?;
+    let response = session.client.get(work_id, wait.unwrap_or_default()).await?;
     let exit = match wait {
-        Some(_) => Exit::of_waited_for(answer.value.job.state),
+        Some(_) => Exit::of_waited_for(response.value.job.state),
         None => Exit::OK,
     };
-    session.end(&report(&answer), exit)
+    session.end(&report(&response), exit)
 }
 
-fn report(answer: &Answer<GetResponse>) -> Report {
-    let job = &answer.value.job;
+fn report(response: &Answer<GetResponse>) -> Report {
+    let job = &response.value.job;
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![format!("{} {}", job.work_id, state_name(job.state))],
         table: Table::of_pairs(pairs(job)),
@@ -170,8 +170,8 @@ mod tests {
 
     #[test]
     fn a_job_is_shown_with_its_attempts() {
-        let answer = Answer { value: serde_json::from_str(FAILED).unwrap(), body: FAILED.into() };
-        let report = report(&answer);
+        let response = Answer { value: serde_json::from_str(FAILED).unwrap(), body: FAILED.into() };
+        let report = report(&response);
         assert_eq!(report.plain, ["a failed"]);
         let rows = format!("{:?}", report.table.rows);
         let change = "by me: queue (was mail), tags";

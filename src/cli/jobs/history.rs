@@ -35,22 +35,22 @@ pub(crate) struct HistoryArgs {
 
 impl HistoryArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let answer = session.client.history(&self.states, self.limit).await?;
-        if let Some(reason) = &answer.value.archive_unavailable
+        let response = session.client.history(&self.states, self.limit).await?;
+        if let Some(reason) = &response.value.archive_unavailable
             && !session.style.is_json()
         {
             print_stderr(&format!("note: archived jobs are missing from this list: {reason}\n"));
         }
-        session.end(&report(&answer), Exit::OK)
+        session.end(&report(&response), Exit::OK)
     }
 }
 
-fn report(answer: &Answer<HistoryResponse>) -> Report {
-    let jobs = &answer.value.history;
+fn report(response: &Answer<HistoryResponse>) -> Report {
+    let jobs = &response.value.history;
     let plain = |job: &Job| format!("{} {}", job.work_id, state_name(job.state));
     Report {
-        json: answer.body.clone(),
-        items: Some(items_of(&answer.body, "history")),
+        json: response.body.clone(),
+        items: Some(items_of(&response.body, "history")),
         plain: jobs.iter().map(plain).collect(),
         table: table(jobs),
     }
@@ -72,8 +72,8 @@ mod tests {
         let body = r#"{"history":[
             {"work_id":"b","state":"completed","queue":"q","work_type":"t","attempt":1,"result":{"n":1},"added_at_ms":1000,"ended_at_ms":2500},
             {"work_id":"a","state":"failed","queue":"q","work_type":"t","attempt":3,"error":"boom","archived":true}],"count":2,"rev":9}"#;
-        let answer = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
-        let report = report(&answer);
+        let response = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
+        let report = report(&response);
         assert_eq!(report.plain, ["b completed", "a failed"]);
         let items = report.items.unwrap();
         assert!(items[0].starts_with(r#"{"work_id":"b","state":"completed","#), "{items:?}");

@@ -102,7 +102,7 @@ struct FinishedBatch {
 
 /// Waits for the response to the oldest batch in flight; returns `None` at once if there is none. Dropping the
 /// future loses nothing.
-async fn oldest_answer(under_way: &mut VecDeque<SentBatch>) -> Option<FinishedBatch> {
+async fn oldest_response(under_way: &mut VecDeque<SentBatch>) -> Option<FinishedBatch> {
     let answer = (&mut under_way.front_mut()?.answer).await;
     let SentBatch { lines, ids, .. } = under_way.pop_front()?;
     Some(FinishedBatch { lines, ids, answer })
@@ -159,8 +159,8 @@ impl Import {
             }
             tokio::select! {
                 biased;
-                Some(answer) = oldest_answer(&mut under_way) => {
-                    let taken = self.acknowledge(session, answer, progress);
+                Some(response) = oldest_response(&mut under_way) => {
+                    let taken = self.acknowledge(session, response, progress);
                     failure = failure.or(taken.err());
                 }
                 Some((batch, error)) = batches.recv(), if next.is_none() && failure.is_none() => {
@@ -183,8 +183,8 @@ impl Import {
         under_way: &mut VecDeque<SentBatch>,
         progress: &ProgressBar,
     ) -> Result<(), Failure> {
-        while let Some(answer) = oldest_answer(under_way).await {
-            self.acknowledge(session, answer, progress)?;
+        while let Some(response) = oldest_response(under_way).await {
+            self.acknowledge(session, response, progress)?;
         }
         if let Some(batch) = last {
             self.print_hints(&batch, progress);
@@ -221,15 +221,15 @@ impl Import {
         answered: FinishedBatch,
         progress: &ProgressBar,
     ) -> Result<(), Failure> {
-        let answer = match answered.answer {
-            Ok(answer) => answer.map_err(|error| of_line(error, &answered.lines))?,
+        let response = match answered.answer {
+            Ok(response) => response.map_err(|error| of_line(error, &answered.lines))?,
             Err(error) => return Err(Failure::new(Exit::FAILED, "internal", error.to_string())),
         };
         let added = |item: &Item<AddedItem>| match item {
             Item::Done(added) => Some(added.clone()),
             Item::Refused(_) => None,
         };
-        let added: Vec<AddedItem> = answer.value.items.iter().filter_map(added).collect();
+        let added: Vec<AddedItem> = response.value.items.iter().filter_map(added).collect();
         self.acknowledged += added.len() as u64;
         self.duplicates += added.iter().filter(|item| item.duplicate).count() as u64;
         let answered_ids = added.iter().map(|item| Some(&item.work_id)).zip(&answered.ids);

@@ -66,18 +66,18 @@ impl ListArgs {
         let mut pages = PagePrinter::new(session.style, "items");
         loop {
             wanted.limit = page_size(left);
-            let answer = session.client.list_as(&wanted, form).await?;
-            left = left.saturating_sub(answer.value.items.len() as u64);
-            if left == 0 || answer.value.next.is_none() {
-                let list = &answer.value;
+            let response = session.client.list_as(&wanted, form).await?;
+            left = left.saturating_sub(response.value.items.len() as u64);
+            if left == 0 || response.value.next.is_none() {
+                let list = &response.value;
                 let rest = json!({"next": list.next, "rev": list.rev});
-                pages.finish(&report(&answer), &rest, note(list).as_deref())?;
+                pages.finish(&report(&response), &rest, note(list).as_deref())?;
                 return Ok(Exit::OK);
             }
-            if pages.print(&report(&answer))? == StdoutState::Gone {
+            if pages.print(&report(&response))? == StdoutState::Gone {
                 return Ok(Exit::OK);
             }
-            wanted.after = answer.value.next;
+            wanted.after = response.value.next;
         }
     }
 
@@ -103,11 +103,11 @@ fn note(list: &ListResponse) -> Option<String> {
     }
 }
 
-fn report(answer: &Answer<ListResponse>) -> Report {
-    let jobs = &answer.value.items;
+fn report(response: &Answer<ListResponse>) -> Report {
+    let jobs = &response.value.items;
     Report {
-        json: answer.body.clone(),
-        items: Some(items_of(&answer.body, "items")),
+        json: response.body.clone(),
+        items: Some(items_of(&response.body, "items")),
         plain: jobs.iter().map(|job| job.work_id.to_string()).collect(),
         table: job_table::of(jobs),
     }

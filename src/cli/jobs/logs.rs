@@ -41,8 +41,8 @@ impl LogsArgs {
         let mut shown = String::new();
         let mut wait = Duration::ZERO;
         loop {
-            let answer = session.client.get(&self.work_id, wait).await?;
-            let job = answer.value.job;
+            let response = session.client.get(&self.work_id, wait).await?;
+            let job = response.value.job;
             let output = readable(&output(&job).unwrap_or_default());
             let has_ended = is_terminal(job.state);
             if !is_json {
@@ -56,7 +56,7 @@ impl LogsArgs {
                 print_stderr("the job has no saved output\n");
             }
             let exit = if self.follow { Exit::of_waited_for(job.state) } else { Exit::OK };
-            let body = json!({"work_id": job.work_id, "state": job.state, "output": output, "rev": answer.value.rev});
+            let body = json!({"work_id": job.work_id, "state": job.state, "output": output, "rev": response.value.rev});
             let report = Report {
                 json: body.to_string().into(),
                 items: None,

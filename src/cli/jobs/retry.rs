@@ -91,11 +91,11 @@ impl RetryArgs {
 }
 
 async fn retry_once(session: &Session, which: Retried, dry_run: bool) -> Result<Exit, Failure> {
-    let answer = session.client.retry(request(which, dry_run)).await?;
-    let note = note(answer.value.count, &answer.value);
+    let response = session.client.retry(request(which, dry_run)).await?;
+    let note = note(response.value.count, &response.value);
     // The only page is printed as it came.
     PagePrinter::new(session.style, "work_ids").finish(
-        &report(&answer),
+        &report(&response),
         &json!({}),
         Some(&note),
     )?;
@@ -119,19 +119,19 @@ async fn retry_many(
     loop {
         let limit = page_size(left);
         let which = Retried::Jobs(RetriedJobs { queue: queue.clone(), state, limit });
-        let answer = session.client.retry(request(which, false)).await;
-        let answer = answer.map_err(|error| after(Failure::from(error), count))?;
-        let round = &answer.value;
+        let response = session.client.retry(request(which, false)).await;
+        let response = response.map_err(|error| after(Failure::from(error), count))?;
+        let round = &response.value;
         count += round.count;
         left = left.saturating_sub(round.count as u64);
         if left == 0 || round.count < limit as usize {
             let rest = json!({"status": round.status, "count": count, "dry_run": false,
                               "more": round.more, "rev": round.rev});
-            pages.finish(&without_table(&answer), &rest, Some(&note(count, round)))?;
+            pages.finish(&without_table(&response), &rest, Some(&note(count, round)))?;
             return Ok(Exit::OK);
         }
         // Continue even if the reader closed the pipe: the user still wants the jobs retried.
-        pages.print(&without_table(&answer))?;
+        pages.print(&without_table(&response))?;
     }
 }
 
@@ -141,8 +141,8 @@ async fn count_in(
     queue: &QueueName,
     state: JobState,
 ) -> Result<u64, ClientError> {
-    let answer = session.client.queue(queue).await?;
-    Ok(answer.value.queue.by_status.get(&state).copied().unwrap_or(0))
+    let response = session.client.queue(queue).await?;
+    Ok(response.value.queue.by_status.get(&state).copied().unwrap_or(0))
 }
 
 fn request(which: Retried, dry_run: bool) -> RetryRequest {
@@ -161,24 +161,24 @@ fn after(failure: Failure, count: usize) -> Failure {
         .with("count", count)
 }
 
-fn report(answer: &Answer<RetryResponse>) -> Report {
-    let ids: Vec<String> = answer.value.work_ids.iter().map(ToString::to_string).collect();
+fn report(response: &Answer<RetryResponse>) -> Report {
+    let ids: Vec<String> = response.value.work_ids.iter().map(ToString::to_string).collect();
     Report {
-        json: answer.body.clone(),
-        items: Some(items_of(&answer.body, "work_ids")),
+        json: response.body.clone(),
+        items: Some(items_of(&response.body, "work_ids")),
         table: Table::list(["WORK ID"], ids.iter().map(|id| [id.into()])),
         plain: ids,
     }
 }
 
 /// The report of jobs that were retried: a table of perhaps 200,000 ids would hide how many there were.
-fn without_table(answer: &Answer<RetryResponse>) -> Report {
-    Report { table: Table::default(), ..report(answer) }
+fn without_table(response: &Answer<RetryResponse>) -> Report {
+    Report { table: Table::default(), ..report(response) }
 }
 
-fn note(count: usize, answer: &RetryResponse) -> String {
-    let done = if answer.dry_run { "would be queued again" } else { "queued again" };
-    let more = if answer.more { "; there are more: use --limit N or --all" } else { "" };
+fn note(count: usize, response: &RetryResponse) -> String {
+    let done = if response.dry_run { "would be queued again" } else { "queued again" };
+    let more = if response.more { "; there are more: use --limit N or --all" } else { "" };
     format!("{} {done}{more}", jobs(count as u64))
 }
 

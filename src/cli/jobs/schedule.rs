@@ -145,12 +145,12 @@ impl ScheduleArgs {
             ScheduleCommand::Set(args) => return args.run(session).await,
             ScheduleCommand::List => return list(session).await,
             ScheduleCommand::Show(NameArg { schedule }) => {
-                let answer = client.schedule(&schedule, 1).await?;
-                return session.end(&whole(&answer), Exit::OK);
+                let response = client.schedule(&schedule, 1).await?;
+                return session.end(&whole(&response), Exit::OK);
             }
             ScheduleCommand::Next(NextArgs { of, limit }) => {
-                let answer = client.schedule(&of.schedule, limit).await?;
-                return session.end(&times(&answer), Exit::OK);
+                let response = client.schedule(&of.schedule, limit).await?;
+                return session.end(&times(&response), Exit::OK);
             }
             ScheduleCommand::Pause(NameArg { schedule }) => {
                 client.pause_schedule(&schedule).await?
@@ -170,11 +170,11 @@ impl ScheduleArgs {
 impl SetArgs {
     async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let schedule = self.of.schedule.clone();
-        let answer = session.client.set_schedule(&schedule, self.request()?).await?;
-        if let Some(hint) = &answer.value.hint {
+        let response = session.client.set_schedule(&schedule, self.request()?).await?;
+        if let Some(hint) = &response.value.hint {
             print_stderr(&format!("hint: {hint}\n"));
         }
-        session.end(&whole(&answer), Exit::OK)
+        session.end(&whole(&response), Exit::OK)
     }
 
     fn request(self) -> Result<SetScheduleRequest, Failure> {
@@ -211,27 +211,27 @@ async fn list(session: &Session) -> Result<Exit, Failure> {
     let mut count = 0;
     let mut after: Option<ScheduleName> = None;
     loop {
-        let answer = session.client.schedules(after.as_ref()).await?;
-        let list = &answer.value;
+        let response = session.client.schedules(after.as_ref()).await?;
+        let list = &response.value;
         count += list.schedules.len();
         if list.next.is_none() {
             let rest = json!({"count": count, "next": null, "rev": list.rev});
             let note = (count == 0).then_some("no schedules");
-            pages.finish(&report(&answer), &rest, note)?;
+            pages.finish(&report(&response), &rest, note)?;
             return Ok(Exit::OK);
         }
-        if pages.print(&report(&answer))? == StdoutState::Gone {
+        if pages.print(&report(&response))? == StdoutState::Gone {
             return Ok(Exit::OK);
         }
-        after = answer.value.next;
+        after = response.value.next;
     }
 }
 
-fn report(answer: &Answer<SchedulesResponse>) -> Report {
-    let (schedules, now_ms) = (&answer.value.schedules, now_ms());
+fn report(response: &Answer<SchedulesResponse>) -> Report {
+    let (schedules, now_ms) = (&response.value.schedules, now_ms());
     Report {
-        json: answer.body.clone(),
-        items: Some(items_of(&answer.body, "schedules")),
+        json: response.body.clone(),
+        items: Some(items_of(&response.body, "schedules")),
         plain: schedules.iter().map(|schedule| schedule.schedule.to_string()).collect(),
         table: Table::list(
             ["SCHEDULE", "TIMES", "NEXT", "LAST JOB", "ADDED", "SKIPPED"],
@@ -274,8 +274,8 @@ fn in_its_zone(schedule: &Schedule, at_ms: u64) -> String {
     at.map_or_else(|| at_ms.to_string(), |at| at.strftime("%FT%T%:z").to_string())
 }
 
-fn times(answer: &Answer<ScheduleResponse>) -> Report {
-    let (schedule, now_ms) = (&answer.value.schedule, now_ms());
+fn times(response: &Answer<ScheduleResponse>) -> Report {
+    let (schedule, now_ms) = (&response.value.schedule, now_ms());
     let at = |at: &u64| in_its_zone(schedule, *at);
     let weekday = |at: &u64| {
         let zone = schedule.time_zone.as_deref().and_then(|zone| TimeZone::get(zone).ok());
@@ -285,16 +285,16 @@ fn times(answer: &Answer<ScheduleResponse>) -> Report {
         [at(time).into(), weekday(time).unwrap_or_default().into(), from_now(*time, now_ms).into()]
     };
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: schedule.times_ms.iter().map(at).collect(),
         table: Table::list(["TIME", "DAY", "FROM NOW"], schedule.times_ms.iter().map(row)),
     }
 }
 
-fn whole(answer: &Answer<ScheduleResponse>) -> Report {
-    let (schedule, now_ms) = (&answer.value.schedule, now_ms());
-    let done = answer.value.status.as_ref().map(serde_name);
+fn whole(response: &Answer<ScheduleResponse>) -> Report {
+    let (schedule, now_ms) = (&response.value.schedule, now_ms());
+    let done = response.value.status.as_ref().map(serde_name);
     let missed = match schedule.missed_max {
         Some(most) => format!("{}, at most {most}", serde_name(&schedule.missed)),
         None => serde_name(&schedule.missed),
@@ -312,7 +312,7 @@ fn whole(answer: &Answer<ScheduleResponse>) -> Report {
     ]);
     pairs.extend(schedule.last_work_id.as_ref().map(|job| ("last job", job.into())));
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![
             done.unwrap_or_else(|| format!("{} {}", schedule.schedule, describe(schedule))),
@@ -321,8 +321,8 @@ fn whole(answer: &Answer<ScheduleResponse>) -> Report {
     }
 }
 
-fn done(answer: &Answer<ScheduleOperated>) -> Report {
-    let ScheduleOperated { status, schedule, work_id, duplicate, rev } = &answer.value;
+fn done(response: &Answer<ScheduleOperated>) -> Report {
+    let ScheduleOperated { status, schedule, work_id, duplicate, rev } = &response.value;
     let done = serde_name(status);
     let mut pairs: Vec<(&'static str, Cell)> =
         vec![("schedule", schedule.into()), ("status", done.as_str().into())];
@@ -332,7 +332,7 @@ fn done(answer: &Answer<ScheduleOperated>) -> Report {
     }
     pairs.push(("rev", rev.0.into()));
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![work_id.as_ref().map_or(done, ToString::to_string)],
         table: Table::of_pairs(pairs),
@@ -349,11 +349,11 @@ mod tests {
 
     #[test]
     fn coming_times_are_shown_in_the_schedules_zone() {
-        let answer = Answer { value: serde_json::from_str(BODY).unwrap(), body: BODY.into() };
-        let report = times(&answer);
+        let response = Answer { value: serde_json::from_str(BODY).unwrap(), body: BODY.into() };
+        let report = times(&response);
         assert_eq!(report.plain, ["2026-12-22T03:00:00+01:00", "2026-12-23T03:00:00+01:00"]);
-        assert_eq!(whole(&answer).plain, ["created"]);
-        let rows = format!("{:?}", whole(&answer).table.rows);
+        assert_eq!(whole(&response).plain, ["created"]);
+        let rows = format!("{:?}", whole(&response).table.rows);
         assert!(rows.contains("0 3 * * * Europe/Berlin"), "{rows}");
     }
 }

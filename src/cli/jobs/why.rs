@@ -26,17 +26,17 @@ pub(crate) struct WhyArgs {
 
 impl WhyArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let answer = match (&self.work_id, &self.queue) {
+        let response = match (&self.work_id, &self.queue) {
             (Some(work_id), _) => session.client.why(work_id).await?,
             (None, Some(queue)) => session.client.why_queue(queue).await?,
             (None, None) => unreachable!("one of them is required"),
         };
-        session.end(&report(&answer), Exit::OK)
+        session.end(&report(&response), Exit::OK)
     }
 }
 
-fn report(answer: &Answer<WhyResponse>) -> Report {
-    let why = &answer.value;
+fn report(response: &Answer<WhyResponse>) -> Report {
+    let why = &response.value;
     let mut pairs: Vec<(&'static str, Cell)> = Vec::new();
     pairs.extend(why.work_id.as_ref().map(|work_id| ("work_id", work_id.into())));
     pairs.extend(why.state.map(|state| ("state", Cell::state(state))));
@@ -48,7 +48,7 @@ fn report(answer: &Answer<WhyResponse>) -> Report {
         format!("{name} {state} {code} {}", reason.text)
     };
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: why.reasons.iter().map(line).collect(),
         table: Table::of_pairs(pairs),

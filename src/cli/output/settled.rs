@@ -4,8 +4,8 @@ use super::report::{Cell, Report, Table, serde_name};
 use crate::{client::Answer, wire::SettleResponse};
 
 /// Reports what became of the job.
-pub(crate) fn report(answer: &Answer<SettleResponse>) -> Report {
-    let SettleResponse { status, work_id, run_at_ms, then, duplicate, rev } = &answer.value;
+pub(crate) fn report(response: &Answer<SettleResponse>) -> Report {
+    let SettleResponse { status, work_id, run_at_ms, then, duplicate, rev } = &response.value;
     let done = serde_name(status);
     let mut pairs: Vec<(&'static str, Cell)> =
         vec![("work_id", work_id.into()), ("status", done.as_str().into())];
@@ -19,7 +19,7 @@ pub(crate) fn report(answer: &Answer<SettleResponse>) -> Report {
     }
     pairs.push(("rev", rev.0.into()));
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![done],
         table: Table::of_pairs(pairs),

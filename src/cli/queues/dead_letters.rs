@@ -35,18 +35,18 @@ pub(crate) struct DeadLettersArgs {
 impl DeadLettersArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let Self { max_jobs, max_bytes } = self;
-        let answer = if max_jobs.is_none() && max_bytes.is_none() {
+        let response = if max_jobs.is_none() && max_bytes.is_none() {
             session.client.dead_letters().await?
         } else {
             let change = SetDeadLettersRequest { max_jobs, max_bytes, request_id: None };
             session.client.set_dead_letters(change).await?
         };
-        session.end(&report(&answer), Exit::OK)
+        session.end(&report(&response), Exit::OK)
     }
 }
 
-fn report(answer: &Answer<DeadLettersResponse>) -> Report {
-    let DeadLettersResponse { max_jobs, max_bytes, jobs, bytes, dropped, .. } = answer.value;
+fn report(response: &Answer<DeadLettersResponse>) -> Report {
+    let DeadLettersResponse { max_jobs, max_bytes, jobs, bytes, dropped, .. } = response.value;
     let pairs = [
         ("jobs", jobs),
         ("max_jobs", max_jobs),
@@ -55,7 +55,7 @@ fn report(answer: &Answer<DeadLettersResponse>) -> Report {
         ("dropped", dropped),
     ];
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: pairs.iter().map(|(name, value)| format!("{name} {value}")).collect(),
         table: Table::of_pairs(pairs.map(|(name, value)| (name, value.into()))),

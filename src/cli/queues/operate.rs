@@ -37,12 +37,12 @@ fn duration(text: &str) -> Result<Duration, String> {
 impl PauseArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let (client, queue) = (&session.client, &self.of.queue);
-        let answer = match (&self.share, self.duration) {
+        let response = match (&self.share, self.duration) {
             (Some(share), Some(duration)) => client.pause_share(queue, share, duration).await?,
             (None, None) => client.pause_queue(queue).await?,
             _ => unreachable!("each requires the other"),
         };
-        session.end(&report(&answer), Exit::OK)
+        session.end(&report(&response), Exit::OK)
     }
 }
 
@@ -58,11 +58,11 @@ pub(crate) struct ResumeArgs {
 
 impl ResumeArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let answer = match &self.share {
+        let response = match &self.share {
             Some(share) => session.client.resume_share(&self.of.queue, share).await?,
             None => session.client.resume_queue(&self.of.queue).await?,
         };
-        session.end(&report(&answer), Exit::OK)
+        session.end(&report(&response), Exit::OK)
     }
 }
 
@@ -85,17 +85,17 @@ pub(crate) struct PurgeArgs {
 impl PurgeArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         if self.dry_run {
-            let answer = session.client.queue(&self.of.queue).await?;
-            return session.end(&dry(&answer), Exit::OK);
+            let response = session.client.queue(&self.of.queue).await?;
+            return session.end(&dry(&response), Exit::OK);
         }
-        let answer = session.client.purge_queue(&self.of.queue).await?;
-        session.end(&report(&answer), Exit::OK)
+        let response = session.client.purge_queue(&self.of.queue).await?;
+        session.end(&report(&response), Exit::OK)
     }
 }
 
 /// Reports what a purge would do now, in the format of its response.
-fn dry(answer: &Answer<QueueResponse>) -> Report {
-    let QueueResponse { queue, rev } = &answer.value;
+fn dry(response: &Answer<QueueResponse>) -> Report {
+    let QueueResponse { queue, rev } = &response.value;
     let would = json!({"status": "purged", "queue": queue.queue, "count": queue.jobs,
                        "dry_run": true, "rev": rev});
     Report {
@@ -119,8 +119,8 @@ pub(crate) struct DeleteQueueArgs {
 
 impl DeleteQueueArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let answer = session.client.delete_queue(&self.of.queue).await?;
-        session.end(&report(&answer), Exit::OK)
+        let response = session.client.delete_queue(&self.of.queue).await?;
+        session.end(&report(&response), Exit::OK)
     }
 }
 
@@ -133,8 +133,8 @@ struct QueueArg {
 }
 
 /// Reports the response of a call about a queue.
-fn report(answer: &Answer<QueueOperated>) -> Report {
-    let QueueOperated { status, queue, share, count, duplicate, rev } = &answer.value;
+fn report(response: &Answer<QueueOperated>) -> Report {
+    let QueueOperated { status, queue, share, count, duplicate, rev } = &response.value;
     let done = serde_name(status);
     let mut pairs: Vec<(&'static str, Cell)> =
         vec![("queue", queue.into()), ("status", done.as_str().into())];
@@ -145,7 +145,7 @@ fn report(answer: &Answer<QueueOperated>) -> Report {
     }
     pairs.push(("rev", rev.0.into()));
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![count.map_or(done, |count| count.to_string())],
         table: Table::of_pairs(pairs),

@@ -38,8 +38,8 @@ impl QueuesArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         match self.queue {
             Some(queue) => {
-                let answer = session.client.queue(&queue).await?;
-                session.end(&whole(&answer), Exit::OK)
+                let response = session.client.queue(&queue).await?;
+                session.end(&whole(&response), Exit::OK)
             }
             None => list(session).await,
         }
@@ -51,27 +51,27 @@ async fn list(session: &Session) -> Result<Exit, Failure> {
     let mut count = 0;
     let mut after: Option<QueueName> = None;
     loop {
-        let answer = session.client.queues(after.as_ref()).await?;
-        let list = &answer.value;
+        let response = session.client.queues(after.as_ref()).await?;
+        let list = &response.value;
         count += list.queues.len();
         if list.next.is_none() {
             let rest = json!({"count": count, "next": null, "rev": list.rev});
             let note = (count == 0).then_some("no queues");
-            pages.finish(&report(&answer), &rest, note)?;
+            pages.finish(&report(&response), &rest, note)?;
             return Ok(Exit::OK);
         }
-        if pages.print(&report(&answer))? == StdoutState::Gone {
+        if pages.print(&report(&response))? == StdoutState::Gone {
             return Ok(Exit::OK);
         }
-        after = answer.value.next;
+        after = response.value.next;
     }
 }
 
-fn report(answer: &Answer<QueuesResponse>) -> Report {
-    let queues = &answer.value.queues;
+fn report(response: &Answer<QueuesResponse>) -> Report {
+    let queues = &response.value.queues;
     Report {
-        json: answer.body.clone(),
-        items: Some(items_of(&answer.body, "queues")),
+        json: response.body.clone(),
+        items: Some(items_of(&response.body, "queues")),
         plain: queues.iter().map(|queue| queue.queue.to_string()).collect(),
         table: Table::list(
             ["QUEUE", "PENDING", "WAITING", "LEASED", "FAILED", "OLDEST", "LIMITS"],
@@ -114,10 +114,10 @@ fn limits(queue: &Queue) -> String {
     limits.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-fn whole(answer: &Answer<QueueResponse>) -> Report {
-    let pairs = pairs(&answer.value.queue);
+fn whole(response: &Answer<QueueResponse>) -> Report {
+    let pairs = pairs(&response.value.queue);
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: pairs.iter().map(|(name, value)| format!("{name} {value}")).collect(),
         table: Table {
@@ -179,8 +179,8 @@ mod tests {
     #[test]
     fn a_queue_is_a_name_for_scripts_and_a_row_for_people() {
         let body = format!("{{\"queues\":[{QUEUE}}}],\"count\":1,\"rev\":7}}");
-        let answer = Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() };
-        let report = report(&answer);
+        let response = Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() };
+        let report = report(&response);
         assert_eq!(report.plain, ["mail"]);
         let limits = "paused, 15 of 100 jobs, 3 of 3 leased, 50/s";
         let row = ["mail", "9", "3", "3", "4", "1 min 3 s", limits].map(Cell::from);
@@ -190,8 +190,8 @@ mod tests {
     #[test]
     fn one_queue_is_shown_whole() {
         let body = format!("{QUEUE},\"rev\":7}}");
-        let answer = Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() };
-        let plain = whole(&answer).plain.join("\n");
+        let response = Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() };
+        let plain = whole(&response).plain.join("\n");
         for claim in ["max_jobs 100\n", "max_bytes none\n", "default_lease_ms 60000\n", "failed 4"]
         {
             assert!(plain.contains(claim), "{claim} in {plain}");

@@ -117,8 +117,8 @@ impl SetQueueArgs {
             dead_letters_after: patch(self.dead_letters_after),
             ..SetQueueRequest::default()
         };
-        let answer = session.client.set_queue(&self.queue, change).await?;
-        session.end(&report(&answer), Exit::OK)
+        let response = session.client.set_queue(&self.queue, change).await?;
+        session.end(&report(&response), Exit::OK)
     }
 }
 
@@ -191,12 +191,12 @@ where
     number.ok_or_else(|| format!("must be {} to {}, or `none`", range.start(), range.end()))
 }
 
-fn report(answer: &Answer<SetQueueResponse>) -> Report {
-    let done = serde_name(&answer.value.status);
-    let mut pairs = queues::pairs(&answer.value.queue);
+fn report(response: &Answer<SetQueueResponse>) -> Report {
+    let done = serde_name(&response.value.status);
+    let mut pairs = queues::pairs(&response.value.queue);
     pairs.insert(1, ("status".into(), done.clone()));
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![done],
         table: Table {

@@ -54,14 +54,14 @@ impl UsageArgs {
         if self.csv {
             return print_csv(session, &query).await;
         }
-        let answer = session.client.usage(&query).await?;
-        let UsageResponse { from_ms, since_ms, gaps, .. } = &answer.value;
+        let response = session.client.usage(&query).await?;
+        let UsageResponse { from_ms, since_ms, gaps, .. } = &response.value;
         let dated = |at_ms| dated(at_ms, now_ms());
         let mut notes = vec![format!("Counted since {}.", dated(*from_ms.max(since_ms)))];
         let gaps = gaps.iter().map(|gap| (dated(gap.from_ms), dated(gap.to_ms)));
         notes.extend(gaps.map(|(from, to)| format!("Jobs from {from} to {to} are missing.")));
         let pages = PagePrinter::new(session.style, "rows");
-        pages.finish(&report(&answer), &serde_json::json!({}), Some(&notes.join(" ")))?;
+        pages.finish(&report(&response), &serde_json::json!({}), Some(&notes.join(" ")))?;
         Ok(Exit::OK)
     }
 }
@@ -78,8 +78,8 @@ async fn print_csv(session: &Session, query: &UsageQuery) -> Result<Exit, Failur
     Ok(Exit::OK)
 }
 
-fn report(answer: &Answer<UsageResponse>) -> Report {
-    let UsageResponse { rows, other, .. } = &answer.value;
+fn report(response: &Answer<UsageResponse>) -> Report {
+    let UsageResponse { rows, other, .. } = &response.value;
     let named =
         rows.iter().map(|row| (if row.name.is_empty() { "(none)" } else { &row.name }, row.usage));
     let other = (*other != Usage::default()).then_some(("(other)", *other));
@@ -91,8 +91,8 @@ fn report(answer: &Answer<UsageResponse>) -> Report {
         [name.into(), usage.jobs.into(), usage.failed.into(), for_people(usage.run_ms).into()]
     };
     Report {
-        json: answer.body.clone(),
-        items: Some(items_of(&answer.body, "rows")),
+        json: response.body.clone(),
+        items: Some(items_of(&response.body, "rows")),
         plain: all.iter().map(line).collect(),
         table: Table::list(["NAME", "JOBS", "FAILED", "RUN TIME"], all.iter().map(row)),
     }

@@ -210,16 +210,16 @@ mod tests {
     type Answers = mpsc::Sender<io::Result<usize>>;
 
     fn scripted() -> (LogWriter, Answers, Arc<Mutex<Vec<u8>>>) {
-        let ((answer, answers), taken) = (mpsc::channel(), Arc::default());
+        let ((response, answers), taken) = (mpsc::channel(), Arc::default());
         let to = ScriptedWriter { answers, taken: Arc::clone(&taken) };
-        (LogWriter::start(to, false), answer, taken)
+        (LogWriter::start(to, false), response, taken)
     }
 
     #[test]
     fn a_line_is_written_whole_however_slowly_it_is_taken() {
-        let (lines, answer, taken) = scripted();
+        let (lines, response, taken) = scripted();
         for taken in [Ok(2), Err(ErrorKind::WouldBlock), Err(ErrorKind::Interrupted), Ok(9)] {
-            answer.send(taken.map_err(io::Error::from)).unwrap();
+            response.send(taken.map_err(io::Error::from)).unwrap();
         }
         lines.line(b"hello\n".to_vec());
         lines.flush(TIMEOUT);
@@ -228,9 +228,9 @@ mod tests {
 
     #[test]
     fn the_journal_gets_the_priority_of_each_line() {
-        let (mut lines, answer, taken) = scripted();
+        let (mut lines, response, taken) = scripted();
         lines.is_journal = true;
-        (0..3).for_each(|_| answer.send(Ok(99)).unwrap());
+        (0..3).for_each(|_| response.send(Ok(99)).unwrap());
         LevelWriter { lines: lines.clone(), level: Level::WARN }
             .write_all(b"  WARN slow\n")
             .unwrap();
@@ -244,9 +244,9 @@ mod tests {
     // Situation: a log file's disk is full in the middle of a line, and has space again later.
     #[test]
     fn a_line_that_failed_is_counted_and_the_next_one_begins_anew() {
-        let (lines, answer, taken) = scripted();
+        let (lines, response, taken) = scripted();
         for taken in [Ok(3), Err(ErrorKind::StorageFull), Ok(1), Ok(9)] {
-            answer.send(taken.map_err(io::Error::from)).unwrap();
+            response.send(taken.map_err(io::Error::from)).unwrap();
         }
         lines.line(b"first\n".to_vec());
         lines.flush(TIMEOUT);
@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn lines_that_nobody_takes_are_lost_and_hold_nobody_up() {
-        let (lines, answer, taken) = scripted();
+        let (lines, response, taken) = scripted();
         for _ in 0..3 * WAITING_MAX {
             lines.line(b"x\n".to_vec());
         }
@@ -267,7 +267,7 @@ mod tests {
         let lost = usize::try_from(lines.lost.load(Ordering::Relaxed)).unwrap();
         assert!((2 * WAITING_MAX - 1..=2 * WAITING_MAX).contains(&lost), "{lost}");
         lines.flush(Duration::ZERO);
-        drop(answer);
+        drop(response);
         assert!(taken.lock().unwrap().is_empty());
     }
 }

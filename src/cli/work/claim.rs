@@ -65,11 +65,11 @@ impl ClaimArgs {
             ..ClaimRequest::new(self.worker)
         };
         let (items, body) = if self.max.is_some() {
-            let answer = session.client.claim_batch(claim).await?;
-            (answer.value.items, answer.body)
+            let response = session.client.claim_batch(claim).await?;
+            (response.value.items, response.body)
         } else {
-            let answer = session.client.claim(claim).await?;
-            (answer.value.work.into_iter().collect(), answer.body)
+            let response = session.client.claim(claim).await?;
+            (response.value.work.into_iter().collect(), response.body)
         };
         let exit = if items.is_empty() { Exit::NOTHING_TO_CLAIM } else { Exit::OK };
         session.end(&report(&items, body), exit)

@@ -32,7 +32,7 @@ impl CompleteArgs {
             result: self.result.map(read).transpose()?,
             then: vec![],
         };
-        let answer = session.client.complete(&request).await?;
-        session.end(&settled::report(&answer), Exit::OK)
+        let response = session.client.complete(&request).await?;
+        session.end(&settled::report(&response), Exit::OK)
     }
 }

@@ -45,7 +45,7 @@ impl FailArgs {
             retry_in_ms: self.retry_in.map(input::milliseconds),
             pause_share_ms: self.pause_share.map(input::milliseconds),
         };
-        let answer = session.client.fail(&request).await?;
-        session.end(&settled::report(&answer), Exit::OK)
+        let response = session.client.fail(&request).await?;
+        session.end(&settled::report(&response), Exit::OK)
     }
 }

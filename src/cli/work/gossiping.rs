@@ -185,10 +185,10 @@ pub(super) async fn gossip_until(
 /// second.
 fn is_watched_by_voters(members: &[node::Member]) -> bool {
     let voters = || members.iter().filter(|member| member.kind == Some(MemberRole::Voter));
-    let answers = |member: &&node::Member| {
+    let responses = |member: &&node::Member| {
         member.state == node::MemberState::Alive && member.rtt_us.is_some()
     };
-    voters().filter(answers).count() > voters().count() / 2
+    voters().filter(responses).count() > voters().count() / 2
 }
 
 async fn begin(
@@ -200,10 +200,10 @@ async fn begin(
 ) -> Result<Gossip, String> {
     let peers = loop {
         match client.peers().await {
-            Ok(answer) if !answer.value.gossip => {
+            Ok(response) if !response.value.gossip => {
                 return Err("gossip is off on the servers".to_owned());
             }
-            Ok(answer) => break answer.value,
+            Ok(response) => break response.value,
             // A token for some queues stays one.
             Err(ClientError::Api(error)) if error.details.contains_key("queues") => {
                 return Err("its access token is for some queues only".to_owned());
@@ -239,7 +239,7 @@ async fn begin(
 async fn keys_of_servers(client: &Client) -> Option<Keyring> {
     loop {
         match client.gossip_keys().await {
-            Ok(answer) => return Keyring::parse(&answer.value.keys.join("\n")).ok(),
+            Ok(response) => return Keyring::parse(&response.value.keys.join("\n")).ok(),
             Err(error) if error.may_be_answered_yet() => sleep(PAUSE).await,
             Err(_) => return None,
         }

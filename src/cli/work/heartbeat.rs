@@ -40,24 +40,24 @@ impl HeartbeatArgs {
             progress: self.progress.map(read).transpose()?,
         };
         let beats = HeartbeatRequest { node_id: None, items: vec![beat], wait_ms: None };
-        let answer = session.client.heartbeat(&beats).await?;
-        session.end(&report(&answer), exit(&answer.value))
+        let response = session.client.heartbeat(&beats).await?;
+        session.end(&report(&response), exit(&response.value))
     }
 }
 
-fn exit(answer: &HeartbeatResponse) -> Exit {
-    let is_held = answer.items.iter().all(|item| item.status == BeatStatus::Extended);
+fn exit(response: &HeartbeatResponse) -> Exit {
+    let is_held = response.items.iter().all(|item| item.status == BeatStatus::Extended);
     if is_held { Exit::OK } else { Exit::CONFLICT }
 }
 
-fn report(answer: &Answer<HeartbeatResponse>) -> Report {
-    let items = &answer.value.items;
+fn report(response: &Answer<HeartbeatResponse>) -> Report {
+    let items = &response.value.items;
     let row = |item: &wire::Beaten| {
         let left = item.lease_expires_in_ms.map_or_else(String::new, for_people);
         vec![item.work_id.as_str().into(), serde_name(&item.status).into(), left.into()]
     };
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: Some(items.iter().filter_map(|item| serde_json::to_string(item).ok()).collect()),
         plain: items.iter().map(|item| serde_name(&item.status)).collect(),
         table: Table {

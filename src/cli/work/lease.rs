@@ -82,12 +82,12 @@ pub(super) async fn keep(
     loop {
         sleep_until(next).await;
         let sent = Instant::now();
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = client.heartbeat(&beats) => answer,
+            response = client.heartbeat(&beats) => response,
             () = sleep_until(term.until) => return LeaseEnd::Lost,
         };
-        let first = answer.map(|answer| answer.value.items.into_iter().next());
+        let first = response.map(|response| response.value.items.into_iter().next());
         match first {
             Ok(Some(item)) if item.status == BeatStatus::Extended => {
                 *term =

@@ -37,7 +37,7 @@ impl ReleaseArgs {
             delay_ms: self.delay.map(input::milliseconds),
             pause_share_ms: self.pause_share.map(input::milliseconds),
         };
-        let answer = session.client.release(&request).await?;
-        session.end(&settled::report(&answer), Exit::OK)
+        let response = session.client.release(&request).await?;
+        session.end(&settled::report(&response), Exit::OK)
     }
 }

@@ -34,8 +34,8 @@ impl WorkersArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         match self.worker {
             Some(worker) => {
-                let answer = session.client.worker(&worker).await?;
-                session.end(&whole(&answer), Exit::OK)
+                let response = session.client.worker(&worker).await?;
+                session.end(&whole(&response), Exit::OK)
             }
             None => list(session).await,
         }
@@ -47,27 +47,27 @@ async fn list(session: &Session) -> Result<Exit, Failure> {
     let mut count = 0;
     let mut after: Option<WorkerId> = None;
     loop {
-        let answer = session.client.workers(after.as_ref()).await?;
-        let list = &answer.value;
+        let response = session.client.workers(after.as_ref()).await?;
+        let list = &response.value;
         count += list.workers.len();
         if list.next.is_none() {
             let rest = json!({"count": count, "next": null, "rev": list.rev});
             let note = (count == 0).then_some("no workers");
-            pages.finish(&report(&answer), &rest, note)?;
+            pages.finish(&report(&response), &rest, note)?;
             return Ok(Exit::OK);
         }
-        if pages.print(&report(&answer))? == StdoutState::Gone {
+        if pages.print(&report(&response))? == StdoutState::Gone {
             return Ok(Exit::OK);
         }
-        after = answer.value.next;
+        after = response.value.next;
     }
 }
 
-fn report(answer: &Answer<WorkersResponse>) -> Report {
-    let workers = &answer.value.workers;
+fn report(response: &Answer<WorkersResponse>) -> Report {
+    let workers = &response.value.workers;
     Report {
-        json: answer.body.clone(),
-        items: Some(items_of(&answer.body, "workers")),
+        json: response.body.clone(),
+        items: Some(items_of(&response.body, "workers")),
         plain: workers.iter().map(|worker| worker.node_id.to_string()).collect(),
         table: Table::list(
             ["WORKER", "HOLDS", "DRAINING", "LAST SEEN", "LABELS"],
@@ -86,8 +86,8 @@ fn row(worker: &Worker) -> [Cell; 5] {
     ]
 }
 
-fn whole(answer: &Answer<WorkerResponse>) -> Report {
-    let worker = &answer.value.worker;
+fn whole(response: &Answer<WorkerResponse>) -> Report {
+    let worker = &response.value.worker;
     let mut pairs: Vec<(&'static str, Cell)> = vec![
         ("worker", (&worker.node_id).into()),
         ("holds", worker.held.into()),
@@ -112,7 +112,7 @@ fn whole(answer: &Answer<WorkerResponse>) -> Report {
     }
     let state = if worker.draining { " draining" } else { "" };
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![format!("{} {}{state}", worker.node_id, worker.held)],
         table: Table::of_pairs(pairs),
@@ -156,8 +156,8 @@ pub(crate) struct DrainArgs {
 
 impl DrainArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let answer = session.client.drain_worker(&self.of.worker).await?;
-        session.end(&operated(&answer), Exit::OK)
+        let response = session.client.drain_worker(&self.of.worker).await?;
+        session.end(&operated(&response), Exit::OK)
     }
 }
 
@@ -170,14 +170,14 @@ pub(crate) struct UndrainArgs {
 
 impl UndrainArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let answer = session.client.resume_worker(&self.of.worker).await?;
-        session.end(&operated(&answer), Exit::OK)
+        let response = session.client.resume_worker(&self.of.worker).await?;
+        session.end(&operated(&response), Exit::OK)
     }
 }
 
 /// Reports the response of a call about a worker.
-fn operated(answer: &Answer<WorkerOperated>) -> Report {
-    let WorkerOperated { status, node_id, duplicate, rev } = &answer.value;
+fn operated(response: &Answer<WorkerOperated>) -> Report {
+    let WorkerOperated { status, node_id, duplicate, rev } = &response.value;
     let done = serde_name(status);
     let mut pairs: Vec<(&'static str, Cell)> =
         vec![("worker", node_id.into()), ("status", done.as_str().into())];
@@ -186,7 +186,7 @@ fn operated(answer: &Answer<WorkerOperated>) -> Report {
     }
     pairs.push(("rev", rev.0.into()));
     Report {
-        json: answer.body.clone(),
+        json: response.body.clone(),
         items: None,
         plain: vec![done],
         table: Table::of_pairs(pairs),
@@ -203,8 +203,8 @@ mod tests {
     #[test]
     fn a_worker_is_a_name_for_scripts_and_a_row_for_people() {
         let body = format!("{{\"workers\":[{WORKER}}}],\"count\":1,\"rev\":7}}");
-        let answer = Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() };
-        let report = report(&answer);
+        let response = Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() };
+        let report = report(&response);
         assert_eq!(report.plain, ["w1"]);
         let row = ["w1", "2", "yes", "1 min 3 s ago", "gpu=a100, zone=b"].map(Cell::from);
         assert_eq!(report.table.rows, [row.to_vec()]);
@@ -213,8 +213,8 @@ mod tests {
     #[test]
     fn one_worker_is_shown_with_what_it_holds() {
         let body = format!("{WORKER},\"rev\":7}}");
-        let answer = Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() };
-        let report = whole(&answer);
+        let response = Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() };
+        let report = whole(&response);
         assert_eq!(report.plain, ["w1 2 draining"]);
         let rows = format!("{:?}", report.table.rows);
         assert!(rows.contains("gpu=a100, zone=b") && rows.contains("session"), "{rows}");

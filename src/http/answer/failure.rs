@@ -27,7 +27,7 @@ pub(crate) fn accepted<T>(
 ) -> Result<(T, Rev), Failure> {
     let rev = outcome.rev;
     match outcome.result {
-        Ok(answer) => Ok((read(answer).ok_or(Unavailable::OutcomeUnknown)?, rev)),
+        Ok(response) => Ok((read(response).ok_or(Unavailable::OutcomeUnknown)?, rev)),
         Err(rejection) => Err(Failure { rev: Some(rev), ..rejected(rejection, shape).into() }),
     }
 }

@@ -70,10 +70,10 @@ impl Reply {
 }
 
 impl From<Reply> for Response {
-    fn from(answer: Reply) -> Self {
-        let body = FullBody::new(answer.json.into(), answer.delivery);
-        let mut response = response(answer.status, JSON, Either::Left(body), answer.rev);
-        let freshness = HeaderValue::from_static(answer.freshness.as_str());
+    fn from(reply: Reply) -> Self {
+        let body = FullBody::new(reply.json.into(), reply.delivery);
+        let mut response = response(reply.status, JSON, Either::Left(body), reply.rev);
+        let freshness = HeaderValue::from_static(reply.freshness.as_str());
         response.headers_mut().insert(X_QUEUE_CONSISTENCY, freshness);
         response
     }

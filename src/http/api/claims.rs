@@ -46,10 +46,10 @@ struct ClaimedJobs {
 struct Delivery(Option<(Arc<Activity>, UndeliveredJobs)>);
 
 impl Delivery {
-    fn carried_by(self, answer: Reply) -> Reply {
+    fn carried_by(self, response: Reply) -> Reply {
         match self.0 {
-            Some((activity, grants)) => answer.delivering(activity, grants),
-            None => answer,
+            Some((activity, grants)) => response.delivering(activity, grants),
+            None => response,
         }
     }
 }
@@ -107,8 +107,8 @@ pub(super) struct NextJobs {
 
 impl NextJobs {
     /// Sends the jobs with this response.
-    pub(super) fn carried_by(self, answer: Reply) -> Reply {
-        self.delivery.carried_by(answer)
+    pub(super) fn carried_by(self, response: Reply) -> Reply {
+        self.delivery.carried_by(response)
     }
 }
 

@@ -24,15 +24,15 @@ pub(super) async fn close(LocalCall(mut call): LocalCall) -> Result<Reply, Failu
     if !call.server.handle.is_closed() && !force {
         check(&call.server.handle.lockout().await)?;
     }
-    answer(&LocalCall(call), true, request_id).await
+    respond(&LocalCall(call), true, request_id).await
 }
 
 pub(super) async fn open(mut call: LocalCall) -> Result<Reply, Failure> {
     let request = OperationRequest::parse(&call.0.body_alone()?)?;
-    answer(&call, false, request.request_id).await
+    respond(&call, false, request.request_id).await
 }
 
-async fn answer(
+async fn respond(
     LocalCall(call): &LocalCall,
     is_closed: bool,
     request_id: Option<RequestId>,

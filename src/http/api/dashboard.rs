@@ -50,7 +50,7 @@ impl FromRequest for PageRequest {
 /// another host or a path prefix, or already be encrypted. So the response then says what to set.
 pub(super) async fn page(visit: PageRequest) -> Result<Response, Failure> {
     let PageRequest { headers, is_through_proxy, call } = visit;
-    let mut page = PAGE.answer(&headers, &call)?;
+    let mut page = PAGE.respond(&headers, &call)?;
     if call.caller.peer.is_encrypted || !call.server.is_closed_to(call.caller.peer) {
         return Ok(page);
     }
@@ -83,11 +83,11 @@ fn is_through_proxy<B>(request: &Request<B>) -> bool {
 }
 
 pub(super) async fn style((headers, call): (HeaderMap, Call)) -> Result<Response, Failure> {
-    STYLE.answer(&headers, &call)
+    STYLE.respond(&headers, &call)
 }
 
 pub(super) async fn script((headers, call): (HeaderMap, Call)) -> Result<Response, Failure> {
-    SCRIPT.answer(&headers, &call)
+    SCRIPT.respond(&headers, &call)
 }
 
 /// A file of the dashboard.
@@ -103,7 +103,7 @@ impl Asset {
         Self { media_type, text, compressed: OnceLock::new() }
     }
 
-    fn answer(&'static self, request: &HeaderMap, call: &Call) -> Result<Response, Failure> {
+    fn respond(&'static self, request: &HeaderMap, call: &Call) -> Result<Response, Failure> {
         call.no_query()?;
         let is_compressed = accepts_gzip(request);
         let body = if is_compressed { self.compressed() } else { self.text.as_bytes() };

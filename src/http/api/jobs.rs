@@ -50,7 +50,7 @@ pub(super) async fn add_batch(mut call: Call) -> Result<Reply, Failure> {
         Item::Done(added) => Some(added),
         Item::Refused(_) => None,
     }));
-    Ok(batch_answer(items, rev))
+    Ok(batch_response(items, rev))
 }
 
 /// The result for each job of a batch, and the revision after them.
@@ -88,7 +88,7 @@ fn added_alone(outcome: Outcome, index: usize) -> Item<AddedItem> {
     }
 }
 
-fn batch_answer(items: Vec<Item<AddedItem>>, rev: Rev) -> Reply {
+fn batch_response(items: Vec<Item<AddedItem>>, rev: Rev) -> Reply {
     let accepted = items.iter().filter_map(|item| match item {
         Item::Done(added) => Some(added.work_id.clone()),
         Item::Refused(_) => None,

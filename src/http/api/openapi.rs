@@ -18,7 +18,7 @@ use crate::{
 /// The name of the document's only security scheme.
 const ACCESS_TOKEN: &str = "AccessToken";
 /// The headers that every response has.
-const ANSWER_HEADERS: [(&str, &str); 5] = [
+const RESPONSE_HEADERS: [(&str, &str); 5] = [
     ("X-Queue-Node", "The node that answered."),
     ("X-Queue-Leader", "The leader's name; empty if the node knows no leader."),
     ("X-Queue-Rev", "The revision of the answer."),
@@ -69,7 +69,7 @@ pub(super) fn document() -> Value {
                     the scopes of which it requires one (`x-scopes`). `admin` includes all scopes, and `work` includes `read`.",
             } },
             "parameters": request_headers(),
-            "headers": answer_headers(),
+            "headers": response_headers(),
             "responses": { "Failure": failure },
             "schemas": schemas.take_definitions(true),
         },
@@ -193,19 +193,19 @@ fn request_headers() -> Value {
     })
 }
 
-fn answer_headers() -> Value {
+fn response_headers() -> Value {
     let header = |(name, description): (&str, &str)| {
         let header = json!({ "description": description, "schema": { "type": "string" } });
         (name.to_owned(), header)
     };
-    ANSWER_HEADERS.into_iter().map(header).collect::<Map<_, _>>().into()
+    RESPONSE_HEADERS.into_iter().map(header).collect::<Map<_, _>>().into()
 }
 
 fn header_references() -> Value {
     let reference = |(name, _): (&str, &str)| {
         (name.to_owned(), json!({ "$ref": format!("#/components/headers/{name}") }))
     };
-    ANSWER_HEADERS.into_iter().map(reference).collect::<Map<_, _>>().into()
+    RESPONSE_HEADERS.into_iter().map(reference).collect::<Map<_, _>>().into()
 }
 
 /// Describes the response that all errors share.

@@ -72,7 +72,7 @@ pub(super) async fn pause(mut call: Call) -> Result<Reply, Failure> {
         Some((share, ms)) => Action::PauseShare { queue: name.clone(), share, ms },
         None => Action::PauseQueue { queue: name.clone(), is_paused: true },
     };
-    answer(&call, name, Done::Paused, request.request_id, action).await
+    respond(&call, name, Done::Paused, request.request_id, action).await
 }
 
 pub(super) async fn resume(mut call: Call) -> Result<Reply, Failure> {
@@ -82,7 +82,7 @@ pub(super) async fn resume(mut call: Call) -> Result<Reply, Failure> {
         Some(share) => Action::PauseShare { queue: name.clone(), share, ms: 0 },
         None => Action::PauseQueue { queue: name.clone(), is_paused: false },
     };
-    answer(&call, name, Done::Resumed, request.request_id, action).await
+    respond(&call, name, Done::Resumed, request.request_id, action).await
 }
 
 pub(super) async fn purge(call: Call) -> Result<Reply, Failure> {
@@ -100,11 +100,11 @@ async fn operate(
 ) -> Result<Reply, Failure> {
     let name = call.named("queue", QueueName::parse)?;
     let request = OperationRequest::parse(&call.body_alone()?)?;
-    answer(&call, name.clone(), status, request.request_id, action(name)).await
+    respond(&call, name.clone(), status, request.request_id, action(name)).await
 }
 
 /// Applies an action on a queue, and responds with its result.
-async fn answer(
+async fn respond(
     call: &Call,
     queue: QueueName,
     status: Done,

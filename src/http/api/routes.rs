@@ -162,94 +162,94 @@ fn jobs() -> Vec<Route> {
             .with_summary("Adds a job. The status is 201, or 200 if the job already existed or the add was merged.")
             .takes::<AddRequest>()
             .takes_idempotency_key()
-            .answers::<AddResponse>()
+            .returns::<AddResponse>()
             .with_statuses(&[201, 200]),
         Route::new(Method::POST, "/work/add_batch", ADD, jobs::add_batch)
             .fails(ADDS)
             .with_summary("Adds up to 1000 jobs: all or none, or each independently.")
             .takes::<AddBatchRequest>()
             .takes_idempotency_key()
-            .answers::<AddBatchResponse>(),
+            .returns::<AddBatchResponse>(),
         Route::new(Method::POST, "/work/cancel", CHANGE, jobs::cancel)
             .fails(&[Code::NotFound, Code::WrongState])
             .with_summary("Cancels an unfinished job. Its worker's token becomes invalid at once.")
             .takes::<CancelRequest>()
-            .answers::<SettleResponse>(),
+            .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/retry", CHANGE, retry::retry)
             .audits_those_of_queues(&["queue", "state", "limit", "dry_run"])
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict, Code::QueueFull])
             .with_summary("Retries one finished job, or several of a queue.")
             .takes::<RetryRequest>()
             .takes_idempotency_key()
-            .answers::<RetryResponse>(),
+            .returns::<RetryResponse>(),
         Route::new(Method::POST, "/work/discard", CHANGE, dead_letters::discard)
             .audits_those_of_queues(&["queue", "limit"])
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
             .with_summary("Deletes one dead letter, or those of a queue, oldest first.")
             .takes::<DiscardRequest>()
             .takes_idempotency_key()
-            .answers::<DiscardResponse>(),
+            .returns::<DiscardResponse>(),
         Route::new(Method::GET, "/dead-letters", READ, dead_letters::get)
             .with_summary("Shows how many dead letters the cluster keeps, and the limits.")
             .query::<ReadQuery>(&["consistency"])
-            .answers::<DeadLettersResponse>(),
+            .returns::<DeadLettersResponse>(),
         Route::new(Method::PUT, "/dead-letters", MANAGE, dead_letters::set)
             .audits(&["max_jobs", "max_bytes"])
             .fails(&[Code::IdConflict])
             .with_summary("Limits how many dead letters the cluster keeps.")
             .takes::<SetDeadLettersRequest>()
             .takes_idempotency_key()
-            .answers::<DeadLettersResponse>(),
+            .returns::<DeadLettersResponse>(),
         Route::new(Method::GET, "/work/list", READ, list::list)
             .with_summary("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
             .query::<PageQuery>(&[FILTER_QUERY, &["limit", "after", "consistency", "order", "brief"]].concat())
-            .answers::<ListResponse>(),
+            .returns::<ListResponse>(),
         Route::new(Method::GET, "/work/count", READ, bulk::count)
             .with_summary("Counts the jobs that meet all conditions.")
             .query::<CountQuery>(&[FILTER_QUERY, &["limit", "consistency", "by"]].concat())
-            .answers::<CountResponse>(),
+            .returns::<CountResponse>(),
         Route::new(Method::GET, "/work/errors", READ, bulk::errors)
             .with_summary("Groups the errors of failed jobs, the most frequent first.")
             .query::<ListQuery>(&[FILTER_QUERY, &["limit", "consistency"]].concat())
-            .answers::<ErrorsResponse>(),
+            .returns::<ErrorsResponse>(),
         Route::new(Method::POST, "/work/change", CHANGE, bulk::change)
             .fails(CHANGES)
             .with_summary("Changes a job that no worker holds.")
             .takes::<ChangeRequest>()
             .takes_idempotency_key()
-            .answers::<ChangeResponse>(),
+            .returns::<ChangeResponse>(),
         Route::new(Method::POST, "/work/bulk", MANAGE, bulk::bulk)
             .audits(BULK_AUDIT)
             .fails(&[Code::IdConflict, Code::WrongState, Code::DiskFull, Code::MemoryFull])
             .with_summary("Retries, cancels, discards or changes all jobs that meet the conditions.")
             .takes::<BulkRequest>()
             .takes_idempotency_key()
-            .answers::<BulkResponse>(),
+            .returns::<BulkResponse>(),
         Route::new(Method::GET, "/work/history", READ, history::history)
             .with_summary("Lists finished jobs, the latest first.")
             .query::<HistoryQuery>(HISTORY_QUERY)
-            .answers::<HistoryResponse>(),
+            .returns::<HistoryResponse>(),
         Route::new(Method::GET, "/work/get/{work_id}", READ, read::get)
             .fails(&[Code::NotFound, Code::TooManyWaiters])
             .with_summary("Shows a job. Can wait until it ends.")
             .of::<JobId>()
             .query::<GetQuery>(&["wait_ms", "consistency", "related"])
-            .answers::<GetResponse>(),
+            .returns::<GetResponse>(),
         Route::new(Method::GET, "/work/why/{work_id}", READ, why::of_job)
             .fails(&[Code::NotFound])
             .with_summary("Explains why a job isn't running.")
             .of::<JobId>()
             .query::<ReadQuery>(&["consistency"])
-            .answers::<WhyResponse>(),
+            .returns::<WhyResponse>(),
         Route::new(Method::GET, "/work/status", READ, read::status)
             .with_summary("Counts the jobs by state, type and queue.")
             .query::<ReadQuery>(&["consistency"])
-            .answers::<WorkStatus>(),
+            .returns::<WorkStatus>(),
         Route::new(Method::GET, "/work/for-node/{node_id}", READ, read::for_node)
             .with_summary("Lists the jobs that a worker holds, the oldest lease first.")
             .of::<WorkerId>()
             .query::<ReadQuery>(&["consistency"])
-            .answers::<ForNodeResponse>(),
+            .returns::<ForNodeResponse>(),
     ]
 }
 
@@ -260,14 +260,14 @@ fn statistics() -> Vec<Route> {
                 "Shows how many jobs were added, completed and failed over time, for up to a day.",
             )
             .query::<RatesQuery>(&["steps", "step_ms", "queue"])
-            .answers::<RatesResponse>(),
+            .returns::<RatesResponse>(),
         Route::new(Method::GET, "/usage", READ, statistics::usage)
             .fails(&[Code::WrongState])
             .with_summary(
                 "Shows jobs, failures and run time by queue, type or share, for up to 400 days.",
             )
             .query::<UsageQuery>(&["by", "step", "steps", "name", "format", "consistency"])
-            .answers::<UsageResponse>(),
+            .returns::<UsageResponse>(),
     ]
 }
 
@@ -279,26 +279,26 @@ fn leases() -> Vec<Route> {
             .query::<ClaimRequest>(CLAIM_QUERY)
             .may_take::<ClaimRequest>()
             .takes_idempotency_key()
-            .answers::<ClaimResponse>(),
+            .returns::<ClaimResponse>(),
         Route::new(Method::POST, "/work/claim_batch", CLAIM, claims::claim_batch)
             .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
             .with_summary("Gives a worker up to `max` ready jobs. Can wait for one.")
             .query::<ClaimRequest>(&[CLAIM_QUERY, &["max"]].concat())
             .may_take::<ClaimRequest>()
             .takes_idempotency_key()
-            .answers::<ClaimBatchResponse>(),
+            .returns::<ClaimBatchResponse>(),
         Route::new(Method::POST, "/work/start", CLAIM, settle::start)
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Marks a claimed job as `running`. The first heartbeat does the same.")
             .takes::<StartRequest>()
-            .answers::<SettleResponse>(),
+            .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/heartbeat", CLAIM, settle::heartbeat)
             .fails(&[Code::PayloadTooLarge, Code::TooManyWaiters])
             .with_summary(
                 "Extends a worker's leases, and reports cancelled jobs. Can wait for news.",
             )
             .takes::<HeartbeatRequest>()
-            .answers::<HeartbeatResponse>(),
+            .returns::<HeartbeatResponse>(),
         Route::new(Method::POST, "/work/complete", CLAIM, settle::complete)
             .fails(&[
                 Code::DiskFull,
@@ -311,47 +311,47 @@ fn leases() -> Vec<Route> {
             ])
             .with_summary("Ends a job as `completed`. Can add the next jobs in the same step.")
             .takes::<CompleteRequest>()
-            .answers::<SettleResponse>(),
+            .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/complete_batch", CLAIM, settle::complete_batch)
             .fails(&[Code::PayloadTooLarge, Code::DiskFull, Code::MemoryFull])
             .with_summary("Completes up to 1000 jobs, each independently.")
             .takes::<CompleteBatchRequest>()
-            .answers::<CompleteBatchResponse>(),
+            .returns::<CompleteBatchResponse>(),
         Route::new(Method::POST, "/work/fail", CLAIM, settle::fail)
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Reports a failed attempt. The job is retried, or becomes a dead letter.")
             .takes::<FailRequest>()
-            .answers::<SettleResponse>(),
+            .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/release", CLAIM, settle::release)
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Returns a job to its queue. The attempt doesn't count.")
             .takes::<ReleaseRequest>()
-            .answers::<SettleResponse>(),
+            .returns::<SettleResponse>(),
     ]
 }
 
 fn queues() -> Vec<Route> {
     let operation = |route: Route, summary| {
         let route = route.with_summary(summary).of::<QueueName>();
-        route.may_take::<OperationRequest>().takes_idempotency_key().answers::<QueueOperated>()
+        route.may_take::<OperationRequest>().takes_idempotency_key().returns::<QueueOperated>()
     };
     vec![
         Route::new(Method::GET, "/queues", READ, queues::list)
             .with_summary("Lists the queues by name, with their settings and counts.")
             .query::<NamesQuery<QueueName>>(NAMES_QUERY)
-            .answers::<QueuesResponse>(),
+            .returns::<QueuesResponse>(),
         Route::new(Method::GET, "/queues/{name}", READ, queues::get)
             .fails(&[Code::NotFound])
             .with_summary("Shows a queue.")
             .of::<QueueName>()
             .query::<ReadQuery>(&["consistency"])
-            .answers::<QueueResponse>(),
+            .returns::<QueueResponse>(),
         Route::new(Method::GET, "/queues/{name}/why", READ, why::of_queue)
             .fails(&[Code::NotFound])
             .with_summary("Explains why the next job of a queue isn't running.")
             .of::<QueueName>()
             .query::<ReadQuery>(&["consistency"])
-            .answers::<WhyResponse>(),
+            .returns::<WhyResponse>(),
         Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
             .audits(QUEUE_AUDIT)
             .fails(&[Code::IdConflict])
@@ -359,7 +359,7 @@ fn queues() -> Vec<Route> {
             .of::<QueueName>()
             .may_take::<SetQueueRequest>()
             .takes_idempotency_key()
-            .answers::<SetQueueResponse>()
+            .returns::<SetQueueResponse>()
             .with_statuses(&[200, 201]),
         operation(
             Route::new(Method::DELETE, "/queues/{name}", CHANGE, queues::delete)
@@ -393,19 +393,19 @@ fn queues() -> Vec<Route> {
 fn schedules() -> Vec<Route> {
     let operation = |route: Route, summary| {
         let route = route.with_summary(summary).of::<ScheduleName>();
-        route.may_take::<OperationRequest>().takes_idempotency_key().answers::<ScheduleOperated>()
+        route.may_take::<OperationRequest>().takes_idempotency_key().returns::<ScheduleOperated>()
     };
     vec![
         Route::new(Method::GET, "/schedules", READ, schedules::list)
             .with_summary("Lists the schedules by name, each with its next times.")
             .query::<SchedulesQuery>(&["limit", "after", "consistency", "times"])
-            .answers::<SchedulesResponse>(),
+            .returns::<SchedulesResponse>(),
         Route::new(Method::GET, "/schedules/{name}", READ, schedules::get)
             .fails(&[Code::NotFound])
             .with_summary("Shows a schedule and its next times.")
             .of::<ScheduleName>()
             .query::<GetScheduleQuery>(&["times", "consistency"])
-            .answers::<ScheduleResponse>(),
+            .returns::<ScheduleResponse>(),
         Route::new(Method::PUT, "/schedules/{name}", MANAGE, schedules::set)
             .audits(SCHEDULE_AUDIT)
             .fails(&[Code::IdConflict])
@@ -413,7 +413,7 @@ fn schedules() -> Vec<Route> {
             .of::<ScheduleName>()
             .takes::<SetScheduleRequest>()
             .takes_idempotency_key()
-            .answers::<ScheduleResponse>()
+            .returns::<ScheduleResponse>()
             .with_statuses(&[200, 201]),
         operation(
             Route::new(Method::DELETE, "/schedules/{name}", MANAGE, schedules::delete)
@@ -445,19 +445,19 @@ fn schedules() -> Vec<Route> {
 fn workers() -> Vec<Route> {
     let operation = |route: Route, summary| {
         let route = route.with_summary(summary).of::<WorkerId>();
-        route.may_take::<OperationRequest>().takes_idempotency_key().answers::<WorkerOperated>()
+        route.may_take::<OperationRequest>().takes_idempotency_key().returns::<WorkerOperated>()
     };
     vec![
         Route::new(Method::GET, "/workers", READ, workers::list)
             .with_summary("Lists the workers that were active in the last hour, by name.")
             .query::<NamesQuery<WorkerId>>(NAMES_QUERY)
-            .answers::<WorkersResponse>(),
+            .returns::<WorkersResponse>(),
         Route::new(Method::GET, "/workers/{node_id}", READ, workers::get)
             .fails(&[Code::NotFound])
             .with_summary("Shows a worker.")
             .of::<WorkerId>()
             .query::<ReadQuery>(&["consistency"])
-            .answers::<WorkerResponse>(),
+            .returns::<WorkerResponse>(),
         operation(
             Route::new(Method::POST, "/workers/{node_id}/drain", MANAGE, workers::drain)
                 .audits(&[])
@@ -477,41 +477,41 @@ fn node() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/health", EVERYONE, cluster::health)
             .with_summary("Answers 200 while the process runs.")
-            .answers::<Health>(),
+            .returns::<Health>(),
         Route::new(Method::GET, "/ready", EVERYONE, cluster::ready)
             .fails(&[Code::NotReady, Code::ShuttingDown])
             .with_summary("Answers 200 if the node knows a leader and has caught up.")
-            .answers::<Ready>(),
+            .returns::<Ready>(),
         Route::new(Method::GET, "/ca", EVERYONE, ca::ca)
             .fails(&[Code::NotFound])
             .with_summary("Answers the certificates of the cluster's authorities as PEM, for clients without a pinned token.")
-            .answers_media(ca::PEM),
+            .returns_media(ca::PEM),
         Route::new(Method::GET, "/status", READ, cluster::status)
             .with_summary("Shows the node, its cluster, the number of jobs, and everything that is wrong.")
             .query::<StatusQuery>(&["queues"])
-            .answers::<NodeStatus>(),
+            .returns::<NodeStatus>(),
         Route::new(Method::GET, "/election/status", READ, cluster::election)
             .with_summary("Shows the leader, and the changes of leader that this node has seen.")
-            .answers::<ElectionStatus>(),
+            .returns::<ElectionStatus>(),
         Route::new(Method::GET, "/lease/status", READ, lease::status)
             .with_summary("Shows when a quorum of the voters last acknowledged the leader.")
             .query::<LeaseQuery>(&["of"])
-            .answers::<LeaseStatus>(),
+            .returns::<LeaseStatus>(),
         // Workers find the gossip with it.
         Route::new(Method::GET, "/peers", &[Scope::Read, Scope::Claim], peers::peers)
             .with_summary("Lists the nodes and workers that gossip knows, as this node sees them.")
-            .answers::<PeersResponse>(),
+            .returns::<PeersResponse>(),
         Route::new(Method::GET, "/gossip/peers", READ, peers::peers)
             .with_summary("The same as `/peers`.")
-            .answers::<PeersResponse>(),
+            .returns::<PeersResponse>(),
         Route::new(Method::GET, "/gossip/keys", CLAIM, peers::gossip_keys)
             .fails(&[Code::Forbidden])
             .with_summary("Answers the keys of the gossip to workers that take part in it.")
-            .answers::<GossipKeysResponse>(),
+            .returns::<GossipKeysResponse>(),
         Route::new(Method::GET, "/aws-key", ANY, tokens::aws_key)
             .fails(&[Code::Forbidden])
             .with_summary("Answers the AWS access key of the caller's own token, for programs that use SQS.")
-            .answers::<AwsKeyResponse>(),
+            .returns::<AwsKeyResponse>(),
         Route::new(Method::GET, "/events", READ, events::events)
             .fails(&[Code::TooManyWaiters])
             .with_summary("Streams events of jobs, nodes and workers as server-sent events.")
@@ -519,26 +519,26 @@ fn node() -> Vec<Route> {
             .streams::<Event>(),
         Route::new(Method::GET, "/metrics", READ, metrics::metrics)
             .with_summary("Answers the node's metrics as OpenMetrics text, which Prometheus reads.")
-            .answers_media(metrics::OPEN_METRICS),
+            .returns_media(metrics::OPEN_METRICS),
         Route::new(Method::GET, "/openapi.json", READ, openapi::openapi)
             .with_summary("Answers this API as an OpenAPI document.")
-            .answers_media("application/json"),
+            .returns_media("application/json"),
         Route::new(Method::GET, "/", EVERYONE, dashboard::page)
             .with_summary("Answers the dashboard, a web page.")
-            .answers_media(dashboard::HTML),
+            .returns_media(dashboard::HTML),
         Route::new(Method::GET, "/dashboard.css", EVERYONE, dashboard::style)
             .with_summary("Answers the dashboard's style sheet.")
-            .answers_media(dashboard::CSS),
+            .returns_media(dashboard::CSS),
         Route::new(Method::GET, "/dashboard.js", EVERYONE, dashboard::script)
             .with_summary("Answers the dashboard's script.")
-            .answers_media(dashboard::JAVASCRIPT),
+            .returns_media(dashboard::JAVASCRIPT),
     ]
 }
 
 fn changes() -> Vec<Route> {
     let change = |route: Route, summary| {
         let route = route.with_summary(summary);
-        route.answers::<VoterResponse>().with_statuses(&[200, 202])
+        route.returns::<VoterResponse>().with_statuses(&[200, 202])
     };
     vec![
         change(
@@ -568,25 +568,25 @@ fn changes() -> Vec<Route> {
             .may_take::<CloseRequest>()
             .audits(&["force"])
             .takes_idempotency_key()
-            .answers::<AccessResponse>(),
+            .returns::<AccessResponse>(),
         Route::new(Method::POST, "/cluster/open", ADMIN, closing::open)
             .fails(&[Code::IdConflict])
             .with_summary("Opens a closed cluster again: calls without an access token may do what the servers' settings allow.")
             .may_take::<OperationRequest>()
             .audits(&[])
             .takes_idempotency_key()
-            .answers::<AccessResponse>(),
+            .returns::<AccessResponse>(),
         Route::new(Method::POST, "/election/transfer", ADMIN, voters::transfer)
             .audits(&["node_id", "peer_addr"])
             .fails(&[Code::NotFound, Code::WrongState])
             .with_summary("Makes another voter the leader.")
             .takes::<TransferRequest>()
-            .answers::<TransferResponse>(),
+            .returns::<TransferResponse>(),
         Route::new(Method::POST, "/election/start", ADMIN, voters::start)
             .audits(&[])
             .fails(&[Code::NotFound, Code::WrongState])
             .with_summary("Makes this node the leader. Without a leader, it starts an election.")
-            .answers::<TransferResponse>(),
+            .returns::<TransferResponse>(),
     ]
 }
 
@@ -595,14 +595,14 @@ fn tokens() -> Vec<Route> {
         Route::new(Method::GET, "/tokens", ADMIN, tokens::list)
             .with_summary("Lists the access tokens by name, without their secrets.")
             .query::<ReadQuery>(&["consistency"])
-            .answers::<TokensResponse>(),
+            .returns::<TokensResponse>(),
         Route::new(Method::POST, "/tokens", ADMIN, tokens::create)
             .audits(&["name", "scopes", "expires_in_ms"])
             .fails(&[Code::IdConflict])
             .with_summary("Creates an access token, and answers its secret this once.")
             .takes::<CreateTokenRequest>()
             .takes_idempotency_key()
-            .answers::<CreateTokenResponse>()
+            .returns::<CreateTokenResponse>()
             .with_statuses(&[201, 200]),
         Route::new(Method::DELETE, "/tokens/{name}", ADMIN, tokens::revoke)
             .audits(&[])
@@ -613,7 +613,7 @@ fn tokens() -> Vec<Route> {
             .of::<TokenName>()
             .may_take::<OperationRequest>()
             .takes_idempotency_key()
-            .answers::<RevokeTokenResponse>(),
+            .returns::<RevokeTokenResponse>(),
     ]
 }
 
@@ -625,37 +625,37 @@ fn admin() -> Vec<Route> {
                 "Lists who changed the cluster and which calls were refused, the latest first.",
             )
             .query::<AuditQuery>(&["since_ms", "limit", "after", "consistency"])
-            .answers::<AuditResponse>(),
+            .returns::<AuditResponse>(),
         Route::new(Method::POST, "/admin/shutdown", ADMIN, admin::shutdown)
             .audits(&[])
             .with_summary("Stops this node after the answer, as SIGTERM does.")
-            .answers::<ShutdownResponse>()
+            .returns::<ShutdownResponse>()
             .with_statuses(&[202]),
         Route::new(Method::GET, "/admin/config", ADMIN, admin::config)
             .with_summary("Lists the node's settings, and where each value comes from.")
-            .answers::<ConfigResponse>(),
+            .returns::<ConfigResponse>(),
         Route::new(Method::POST, "/admin/config", ADMIN, admin::change_config)
             .audits(&["hold_ms", "hold_upgrade", "log"])
             .with_summary("Changes settings of the running node, all or none.")
             .takes::<ConfigChange>()
-            .answers::<ConfigResponse>(),
+            .returns::<ConfigResponse>(),
         Route::new(Method::POST, "/admin/reload", ADMIN, admin::reload)
             .audits(&[])
             .with_summary(
                 "Reads the configuration file, access tokens and gossip keys again, all or none.",
             )
-            .answers::<ReloadResponse>(),
+            .returns::<ReloadResponse>(),
         Route::new(Method::POST, "/admin/snapshot", ADMIN, admin::snapshot)
             .audits(&[])
             .fails(&[Code::OutcomeUnknown])
             .with_summary("Writes a snapshot of this node's replica now.")
-            .answers::<SnapshotResponse>(),
+            .returns::<SnapshotResponse>(),
         Route::new(Method::GET, "/admin/backup", ADMIN, admin::backup)
             .audits(&[])
             .fails(&[Code::RateLimited, Code::WrongState])
             .with_summary("Downloads a copy of the whole queue.")
             .query::<ReadQuery>(&["consistency"])
-            .answers_media(admin::OCTETS),
+            .returns_media(admin::OCTETS),
     ]
 }
 

@@ -66,7 +66,7 @@ async fn beat_and_wait(
 async fn beat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatResponse, Failure> {
     let outcome = call.submit_one(Command::Heartbeat(heartbeat)).await?;
     let rev = outcome.rev;
-    let read = |answer| present::heartbeat(answer, rev);
+    let read = |response| present::heartbeat(response, rev);
     accepted(outcome, RequestShape::Batch("items"), read).map(|(body, _)| body)
 }
 

@@ -23,22 +23,22 @@ pub(super) async fn add(mut call: LocalCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::Required)?;
     let address = request.peer_addr.clone().unwrap_or_default();
     let change = Change::Add { label: request.node_id.clone(), address };
-    answer(&call, &request, change, "added").await
+    respond(&call, &request, change, "added").await
 }
 
 pub(super) async fn remove(mut call: LocalCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::No)?;
     let change = Change::Remove { label: request.node_id.clone() };
-    answer(&call, &request, change, "removed").await
+    respond(&call, &request, change, "removed").await
 }
 
 pub(super) async fn replace(mut call: LocalCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::Optional)?;
     let (label, address) = (request.node_id.clone(), request.peer_addr.clone());
-    answer(&call, &request, Change::Replace { label, address }, "replaced").await
+    respond(&call, &request, Change::Replace { label, address }, "replaced").await
 }
 
-async fn answer(
+async fn respond(
     call: &LocalCall,
     request: &VoterRequest,
     change: Change,

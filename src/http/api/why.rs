@@ -27,7 +27,7 @@ pub(super) async fn of_job(call: Call) -> Result<Reply, Failure> {
         JobOrTombstone::Job(view) => Some(JobLookup::Job(state.why(&job)?, error_of(&view))),
         JobOrTombstone::Tombstone(left) => Some(JobLookup::Left(left.id, left.state)),
     };
-    answer(&call, looked, || Rejection::JobNotFound { job: job.clone() }, None).await
+    respond(&call, looked, || Rejection::JobNotFound { job: job.clone() }, None).await
 }
 
 /// Explains why no worker is processing the next job of a queue.
@@ -40,10 +40,10 @@ pub(super) async fn of_queue(call: Call) -> Result<Reply, Failure> {
             .map(|_| next().map_or(JobLookup::Nothing, |it| JobLookup::Job(it, None)))
     };
     let unknown = || Rejection::QueueNotFound { queue: queue.clone() };
-    answer(&call, looked, unknown, Some(&queue)).await
+    respond(&call, looked, unknown, Some(&queue)).await
 }
 
-async fn answer(
+async fn respond(
     call: &Call,
     looked: impl FnOnce(&State) -> Option<JobLookup> + Send,
     unknown: impl FnOnce() -> Rejection + Send,

@@ -59,13 +59,13 @@ impl Handler {
         F: Future<Output = Result<A, Failure>> + Send + 'static,
         A: Into<Response> + 'static,
     {
-        let answer = async move |arrival| handle(C::of(arrival).await?).await;
+        let respond = async move |arrival| handle(C::of(arrival).await?).await;
         Self(Box::new(move |arrival| {
-            Box::pin(async move { answer(arrival).await.map_or_else(Response::from, A::into) })
+            Box::pin(async move { respond(arrival).await.map_or_else(Response::from, A::into) })
         }))
     }
 
-    pub(crate) fn answer(&self, arrival: AdmittedRequest) -> ResponseFuture {
+    pub(crate) fn respond(&self, arrival: AdmittedRequest) -> ResponseFuture {
         (self.0)(arrival)
     }
 }
@@ -166,7 +166,7 @@ impl Route {
     }
 
     /// Responds with a `T` as JSON.
-    pub(crate) fn answers<T: JsonSchema>(self) -> Self {
+    pub(crate) fn returns<T: JsonSchema>(self) -> Self {
         Self { answer: ResponseContent::Json(schema_of::<T>), ..self }
     }
 
@@ -176,7 +176,7 @@ impl Route {
     }
 
     /// Responds with a body of this media type.
-    pub(crate) fn answers_media(self, media_type: &'static str) -> Self {
+    pub(crate) fn returns_media(self, media_type: &'static str) -> Self {
         Self { answer: ResponseContent::Other(media_type), ..self }
     }
 

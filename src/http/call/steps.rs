@@ -97,8 +97,8 @@ impl<'call> SteppedCall<'call> {
         &mut self,
         plan: StepPlan,
     ) -> Result<Option<(OperationResult, Rev)>, Failure> {
-        let answer = self.try_plan(plan).await;
-        answer.map_err(|failure| self.failed(failure))
+        let response = self.try_plan(plan).await;
+        response.map_err(|failure| self.failed(failure))
     }
 
     /// Corrects a failure that says that nothing was applied, if earlier steps were.
@@ -127,9 +127,9 @@ impl<'call> SteppedCall<'call> {
     }
 
     fn remembered(&self, state: &State) -> Vec<(usize, OperationResult)> {
-        let answers = state.answers_under(&self.prefix);
-        let read = answers.filter_map(|(number, answer)| {
-            Some((number.parse().ok()?, present::operated(answer.clone())?))
+        let responses = state.answers_under(&self.prefix);
+        let read = responses.filter_map(|(number, response)| {
+            Some((number.parse().ok()?, present::operated(response.clone())?))
         });
         read.collect()
     }

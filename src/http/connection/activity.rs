@@ -204,8 +204,8 @@ impl Activity {
     pub(crate) fn on_flushed(&self) -> bool {
         let mut state = self.state();
         let delivered = std::mem::take(&mut state.unflushed);
-        if let Some(answer) = state.copied.take() {
-            state.answers.remove(&answer);
+        if let Some(response) = state.copied.take() {
+            state.answers.remove(&response);
         }
         state.unwritten = 0;
         let is_vital = std::mem::take(&mut state.is_vital);
@@ -215,7 +215,7 @@ impl Activity {
     }
 
     /// Notes that hyper has taken the response with these granted jobs.
-    pub(crate) fn on_answer_taken(&self, grants: UndeliveredJobs) {
+    pub(crate) fn on_response_read(&self, grants: UndeliveredJobs) {
         self.state().unflushed.push(grants);
     }
 
@@ -311,8 +311,9 @@ impl Activity {
             (0, true) => Some((state.since + self.header_timeout, MissedDeadline::Header)),
             (0, false) => Some((state.since + self.idle_timeout, MissedDeadline::Idle)),
         };
-        let answer = state.answers.first().map(|(deadline, _)| (*deadline, MissedDeadline::Answer));
-        [write, read, answer].into_iter().flatten().min_by_key(|(deadline, _)| *deadline)
+        let response =
+            state.answers.first().map(|(deadline, _)| (*deadline, MissedDeadline::Answer));
+        [write, read, response].into_iter().flatten().min_by_key(|(deadline, _)| *deadline)
     }
 }
 
@@ -327,7 +328,7 @@ pub(crate) struct InFlightRequest {
 /// The part of a response that the client hasn't read yet.
 #[derive(Debug, Default)]
 struct UnreadResponse {
-    /// Its entry in [`ActivityState::answers`].
+    /// Its entry in [`ActivityState::returns`].
     answer: Option<(Instant, u64)>,
     /// Its part of [`ActivityState::answers_bytes`]; 0 for a stream.
     bytes: usize,
@@ -371,12 +372,12 @@ impl InFlightRequest {
     pub(crate) fn taken(&self) {
         let mut due = self.due();
         due.pieces -= 1;
-        let Some(answer) = due.answer.filter(|_| due.pieces == 0) else { return };
+        let Some(response) = due.answer.filter(|_| due.pieces == 0) else { return };
         let mut state = self.activity.state();
         if state.is_http2 {
-            state.answers.remove(&answer);
+            state.answers.remove(&response);
         } else {
-            state.copied = Some(answer);
+            state.copied = Some(response);
         }
     }
 
@@ -392,10 +393,10 @@ impl InFlightRequest {
         if let Some((before, _)) = state.copied.take() {
             deadline = deadline.min(before + self.activity.time_for(bytes));
         }
-        let answer = (deadline, state.next_answer);
+        let response = (deadline, state.next_answer);
         state.next_answer += 1;
-        state.answers.insert(answer);
-        if let Some(before) = due.answer.replace(answer) {
+        state.answers.insert(response);
+        if let Some(before) = due.answer.replace(response) {
             state.answers.remove(&before);
         }
     }
@@ -405,9 +406,9 @@ impl Drop for InFlightRequest {
     fn drop(&mut self) {
         let mut state = self.activity.state();
         let due = self.due.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if let Some(answer) = &due.answer {
-            state.answers.remove(answer);
-            if state.copied == Some(*answer) {
+        if let Some(response) = &due.answer {
+            state.answers.remove(response);
+            if state.copied == Some(*response) {
                 state.copied = None;
             }
         }

@@ -57,7 +57,7 @@ impl hyper::body::Body for FullBody {
             return Poll::Ready(Some(Ok(Frame::data(piece))));
         }
         if let Some((activity, grants)) = self.delivery.take() {
-            activity.on_answer_taken(grants);
+            activity.on_response_read(grants);
         }
         Poll::Ready(Some(Ok(Frame::data(bytes))))
     }

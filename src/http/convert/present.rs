@@ -30,14 +30,14 @@ fn is_duplicate(once: CallEffect) -> bool {
 // The functions that take an [`CommandReply`] return `None` for results of other commands.
 
 /// The jobs of an `add`.
-pub(crate) fn added(answer: CommandReply) -> Option<Vec<AddedJob>> {
-    let CommandReply::Added(added) = answer else { return None };
+pub(crate) fn added(response: CommandReply) -> Option<Vec<AddedJob>> {
+    let CommandReply::Added(added) = response else { return None };
     Some(added)
 }
 
 /// The only job of an `add`.
-pub(crate) fn added_one(answer: CommandReply) -> Option<AddedJob> {
-    added(answer)?.pop()
+pub(crate) fn added_one(response: CommandReply) -> Option<AddedJob> {
+    added(response)?.pop()
 }
 
 pub(crate) fn add_response(job: AddedJob, rev: Rev) -> AddResponse {
@@ -59,8 +59,8 @@ pub(crate) fn added_item(job: AddedJob) -> AddedItem {
 }
 
 /// The jobs of a claim; empty when nothing was ready.
-pub(crate) fn claimed(answer: CommandReply) -> Option<Vec<ClaimedJob>> {
-    let CommandReply::Claimed(claimed) = answer else { return None };
+pub(crate) fn claimed(response: CommandReply) -> Option<Vec<ClaimedJob>> {
+    let CommandReply::Claimed(claimed) = response else { return None };
     Some(claimed)
 }
 
@@ -113,13 +113,13 @@ pub(crate) fn json(bytes: &Bytes) -> Box<RawValue> {
 /// The response to a command for one job.
 pub(crate) fn settled(job: JobId, outcome: Outcome) -> Result<SettleResponse, Failure> {
     let rev = outcome.rev;
-    let read = |answer| settle_response(job, answer, rev);
+    let read = |response| settle_response(job, response, rev);
     accepted(outcome, RequestShape::Batch("then"), read).map(|(body, _)| body)
 }
 
 /// The response to `start`, `complete`, `fail`, `release` and `cancel`.
-fn settle_response(work_id: JobId, answer: CommandReply, rev: Rev) -> Option<SettleResponse> {
-    let (status, once, run_at, then) = match answer {
+fn settle_response(work_id: JobId, response: CommandReply, rev: Rev) -> Option<SettleResponse> {
+    let (status, once, run_at, then) = match response {
         CommandReply::Started(once) => (Done::Started, once, None, Vec::new()),
         CommandReply::Completed { once, then } => (Done::Completed, once, None, then),
         CommandReply::Retrying { once, run_at } => (Done::Retrying, once, Some(run_at), Vec::new()),
@@ -132,8 +132,8 @@ fn settle_response(work_id: JobId, answer: CommandReply, rev: Rev) -> Option<Set
     Some(SettleResponse { status, work_id, run_at_ms, then, duplicate: is_duplicate(once), rev })
 }
 
-pub(crate) fn heartbeat(answer: CommandReply, rev: Rev) -> Option<HeartbeatResponse> {
-    let CommandReply::Heartbeat { items, drain } = answer else { return None };
+pub(crate) fn heartbeat(response: CommandReply, rev: Rev) -> Option<HeartbeatResponse> {
+    let CommandReply::Heartbeat { items, drain } = response else { return None };
     let items = items.into_iter().map(beaten).collect();
     Some(HeartbeatResponse { items, drain, lost: None, rev })
 }
@@ -167,9 +167,9 @@ pub(crate) struct OperationResult {
 }
 
 /// The result of an operation on a queue, a schedule, a worker or jobs.
-pub(crate) fn operated(answer: CommandReply) -> Option<OperationResult> {
+pub(crate) fn operated(response: CommandReply) -> Option<OperationResult> {
     let rest = OperationResult::default();
-    let (once, operated) = match answer {
+    let (once, operated) = match response {
         CommandReply::QueueDeleted(once)
         | CommandReply::DrainSet(once)
         | CommandReply::DeadLettersBound(once)
@@ -208,8 +208,8 @@ mod tests {
     #[test]
     fn a_duplicate_completion_says_so_beside_the_jobs_of_then() {
         let job = JobId::parse("j").unwrap();
-        let answer = CommandReply::Completed { once: CallEffect::Duplicate, then: Vec::new() };
-        let json = serde_json::to_string(&settle_response(job, answer, Rev(9)).unwrap()).unwrap();
+        let response = CommandReply::Completed { once: CallEffect::Duplicate, then: Vec::new() };
+        let json = serde_json::to_string(&settle_response(job, response, Rev(9)).unwrap()).unwrap();
         assert_eq!(json, r#"{"status":"completed","work_id":"j","duplicate":true,"rev":9}"#);
     }
 }

@@ -250,7 +250,7 @@ impl ConnectionContext {
             let (context, activity) = (Arc::clone(&context), Arc::clone(&own_activity));
             // Not in the future, because hyper looks for the end before it polls that.
             activity.withhold_end(request.version());
-            async move { Ok::<_, Infallible>(context.dispatcher.answer(activity, peer, request).await) }
+            async move { Ok::<_, Infallible>(context.dispatcher.respond(activity, peer, request).await) }
         });
         let connection = self.builder.serve_connection(stream, service).into_owned();
         tokio::pin!(connection);
@@ -388,13 +388,13 @@ mod tests {
     // than a connection may be idle. Claim: it gets the whole response.
     #[tokio::test(start_paused = true)]
     async fn a_client_that_takes_a_large_answer_slowly_is_not_idle() {
-        const ANSWER_BYTES: usize = 8 << 20;
+        const RESPONSE_BYTES: usize = 8 << 20;
         let limits = Limits::default();
         let activity = Activity::new(&limits, Arc::default());
         let service = service_fn(|request: hyper::Request<Incoming>| {
             let in_flight = activity.begin(request.version());
-            in_flight.answered(ANSWER_BYTES).unwrap();
-            let body = Either::Left(FullBody::new(vec![b' '; ANSWER_BYTES].into(), None));
+            in_flight.answered(RESPONSE_BYTES).unwrap();
+            let body = Either::Left(FullBody::new(vec![b' '; RESPONSE_BYTES].into(), None));
             async { Ok::<_, Infallible>(hyper::Response::new(TrackedBody::new(body, in_flight))) }
         });
         let (mut client, server) = tokio::io::duplex(20 << 10);
@@ -413,7 +413,7 @@ mod tests {
             }
         };
         tokio::select! {
-            (_, taken) = async { tokio::join!(connection, taking) } => assert!(taken > ANSWER_BYTES),
+            (_, taken) = async { tokio::join!(connection, taking) } => assert!(taken > RESPONSE_BYTES),
             overdue = activity.overdue() => panic!("{overdue:?}"),
         }
     }

@@ -69,7 +69,7 @@ impl Dispatcher {
     }
 
     /// Handles one request of a connection. Never fails: an error becomes a response, too.
-    pub(super) async fn answer(
+    pub(super) async fn respond(
         &self,
         activity: Arc<Activity>,
         peer: Peer,
@@ -121,7 +121,7 @@ impl Dispatcher {
                 let details = trace.as_ref().map(AuditGuard::details);
                 let arrival =
                     AdmittedRequest { request, parameter, server, activity, peer, caller, details };
-                let response = route.handler.answer(arrival).await;
+                let response = route.handler.respond(arrival).await;
                 if let Some(trace) = trace {
                     trace.end(&response);
                 }

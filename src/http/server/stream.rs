@@ -88,16 +88,16 @@ impl<S: Socket> AsyncWrite for Stream<S> {
         if self.substitute.is_none() {
             self.substitute = substitute(bytes);
         }
-        let Some(mut answer) = self.substitute.take() else {
+        let Some(mut response) = self.substitute.take() else {
             return self.poll_write_some(context, bytes);
         };
-        while answer.has_remaining() {
-            match self.poll_write_some(context, &answer) {
+        while response.has_remaining() {
+            match self.poll_write_some(context, &response) {
                 Poll::Ready(Ok(0)) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                Poll::Ready(Ok(written)) => answer.advance(written),
+                Poll::Ready(Ok(written)) => response.advance(written),
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Pending => {
-                    self.substitute = Some(answer);
+                    self.substitute = Some(response);
                     return Poll::Pending;
                 }
             }

@@ -188,7 +188,7 @@ fn text(name: &str, json: &[u8]) -> Result<String, Failure> {
 }
 
 /// The response to a batch: the result of each entry, with its id.
-pub(super) fn batch_answer<T: Serialize>(
+pub(super) fn batch_response<T: Serialize>(
     ids: &[String],
     results: Vec<Result<T, Failure>>,
 ) -> Reply {

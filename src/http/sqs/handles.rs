@@ -7,7 +7,7 @@ use data_encoding::BASE64URL_NOPAD;
 use super::{
     call::SqsCall,
     errors::{error, invalid, missing},
-    fields::{EmptyResponse, Fields, batch_answer},
+    fields::{EmptyResponse, Fields, batch_response},
     settings::{QueueAttributes as _, VISIBILITY_SECONDS_MAX},
 };
 use crate::{
@@ -78,7 +78,7 @@ async fn batch(sqs: &SqsCall, request: Fields, verb: HandleAction) -> Result<Rep
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let (ids, entries) = request.entries()?;
     drop(request);
-    Ok(batch_answer(&ids, act(sqs, &queue, entries, verb).await?))
+    Ok(batch_response(&ids, act(sqs, &queue, entries, verb).await?))
 }
 
 async fn act(

@@ -292,11 +292,11 @@ pub(super) async fn sources(sqs: &SqsCall, request: Fields) -> Result<Reply, Fai
     Ok(Reply::ok(&with_next(json!({"queueUrls": urls}), next)))
 }
 
-fn with_next(mut answer: serde_json::Value, next: Option<QueueName>) -> serde_json::Value {
+fn with_next(mut response: serde_json::Value, next: Option<QueueName>) -> serde_json::Value {
     if let Some(next) = next {
-        answer["NextToken"] = next.as_str().into();
+        response["NextToken"] = next.as_str().into();
     }
-    answer
+    response
 }
 
 /// The URLs of a page of queues, and the token for the next page if the request has `MaxResults`.

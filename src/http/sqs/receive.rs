@@ -115,10 +115,10 @@ pub(super) async fn receive(sqs: &SqsCall, request: Fields) -> Result<Reply, Fai
         };
         asked.message(sqs, &queue, &grant, job.as_deref())
     });
-    let answer = Reply::ok(&ReceiveResponse { messages: messages.collect() }).at(rev);
+    let response = Reply::ok(&ReceiveResponse { messages: messages.collect() }).at(rev);
     Ok(match undelivered {
-        Some(grants) => answer.delivering(Arc::clone(&sqs.call.activity), grants),
-        None => answer,
+        Some(grants) => response.delivering(Arc::clone(&sqs.call.activity), grants),
+        None => response,
     })
 }
 

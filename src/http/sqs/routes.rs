@@ -49,11 +49,11 @@ pub(crate) struct SqsRouter {
 macro_rules! action {
     ($name:literal, $scopes:expr, $handler:path) => {{
         async fn handle(arrival: AdmittedRequest) -> Result<Response, Failure> {
-            let answer = async {
+            let response = async {
                 let (sqs, body) = open(arrival).await?;
                 $handler(&sqs, body).await
             };
-            Ok(answer.await.map_or_else(refusal, respond))
+            Ok(response.await.map_or_else(refusal, respond))
         }
         Route::new(Method::POST, concat!("/sqs/", $name), $scopes, handle)
     }};
@@ -121,8 +121,8 @@ async fn open(arrival: AdmittedRequest) -> Result<(SqsCall, Fields), Failure> {
     Ok((sqs, Fields::of_body(&body)?))
 }
 
-fn respond(answer: Reply) -> Response {
-    let mut response = Response::from(answer);
+fn respond(reply: Reply) -> Response {
+    let mut response = Response::from(reply);
     response.headers_mut().insert(CONTENT_TYPE, JSON);
     response
 }

@@ -13,7 +13,7 @@ use super::{
     attributes::{self, Attributes, SYSTEM},
     call::{SqsCall, hash, uuid},
     errors::{error, invalid, missing},
-    fields::{Fields, batch_answer},
+    fields::{Fields, batch_response},
     settings::{DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, QueueAttributes as _, SINCE},
 };
 use crate::{
@@ -96,7 +96,7 @@ pub(super) async fn send_batch(sqs: &SqsCall, request: Fields) -> Result<Reply, 
         check_duplicate(sqs, &queue, outcome).await?;
     }
     let done = done.into_iter();
-    Ok(batch_answer(
+    Ok(batch_response(
         &ids,
         done.map(|done| done.and_then(|(outcome, sent)| sent.after(outcome, &queue))).collect(),
     ))

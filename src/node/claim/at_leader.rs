@@ -81,7 +81,7 @@ impl ClaimsAtLeader {
             return Ok(outcome);
         }
         if !claimant.has_wait_left() {
-            return self.answer_nothing(claimant).await;
+            return self.respond_empty(claimant).await;
         }
         let mut place = self.waiting.join(&claimant.asked)?;
         claimant.has_waited = true;
@@ -115,7 +115,7 @@ impl ClaimsAtLeader {
             }
         }
         drop(place);
-        self.answer_nothing(claimant).await
+        self.respond_empty(claimant).await
     }
 
     /// Whether this node leads.
@@ -169,7 +169,7 @@ impl ClaimsAtLeader {
     }
 
     /// The empty response, from a linearizable read, which writes nothing to the log.
-    async fn answer_nothing<E>(&self, claimant: &PendingClaim<E>) -> Result<Outcome, AttemptError> {
+    async fn respond_empty<E>(&self, claimant: &PendingClaim<E>) -> Result<Outcome, AttemptError> {
         let barrier =
             timeout_at(claimant.deadline, self.requests.reads().reach_barrier_here()).await;
         if barrier != Ok(true) {
@@ -194,7 +194,7 @@ impl ClaimsAtLeader {
             return Err(AttemptError::NotProposed);
         }
         let outcomes = self.requests.propose(claimant.work.clone(), claimant.deadline).await?;
-        Ok(self.grants.answer_of(outcomes))
+        Ok(self.grants.response_of(outcomes))
     }
 }
 

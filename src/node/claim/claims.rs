@@ -115,7 +115,7 @@ impl ClaimRouter {
         let _permit = permit.map_err(Unavailable::NotApplied)?;
         let asked = Arc::new(asked);
         let _waiting = self.workers.enter(&asked);
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let claimant = PendingClaim {
             caller: Caller::Client,
             work,
@@ -131,7 +131,7 @@ impl ClaimRouter {
         };
         self.lifecycle.spawn(Arc::clone(self).run(claimant));
         // The task always responds, unless its runtime has ended.
-        Ok(answer.await.map_err(|_| Unavailable::OutcomeUnknown)??.take())
+        Ok(response.await.map_err(|_| Unavailable::OutcomeUnknown)??.take())
     }
 
     /// Ends jobs of a worker and claims its next jobs in the same entry, without waiting for a job. Returns the outcome
@@ -143,7 +143,7 @@ impl ClaimRouter {
         deadline: Instant,
         may_come_again: bool,
     ) -> Result<(Vec<Outcome>, Vec<ClaimedJob>, Rev), Unavailable> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let claims = Arc::clone(self);
         // The task releases the jobs if the caller goes away.
         self.lifecycle.spawn(async move {
@@ -155,7 +155,7 @@ impl ClaimRouter {
             // If this fails, the delivery is dropped here, which releases its jobs.
             let _ = reply.send(ended);
         });
-        let (ended, claimed) = answer.await.map_err(|_| Unavailable::OutcomeUnknown)??;
+        let (ended, claimed) = response.await.map_err(|_| Unavailable::OutcomeUnknown)??;
         let Outcome { rev, result } = claimed.take();
         let claimed = match result {
             Ok(CommandReply::Claimed(claimed)) => claimed,
@@ -232,7 +232,7 @@ impl ClaimRouter {
                         && !claimant.is_pointless(*retry) =>
                 {
                     let settled = self.requests.carry_out(claimant.work.clone(), claimant.deadline);
-                    let settled = settled.await.map(|outcomes| self.grants.answer_of(outcomes));
+                    let settled = settled.await.map(|outcomes| self.grants.response_of(outcomes));
                     return settled.map_err(|_| self.requests.give_up(*retry));
                 }
                 Ok(outcome) => return Ok(outcome),
@@ -279,7 +279,7 @@ impl ClaimRouter {
             let timeout = claimant.hold.max(ATTEMPT_TIMEOUT);
             let attempt_by = claimant.deadline.min(Instant::now() + timeout);
             let outcomes = self.requests.forward(claimant.work.clone(), attempt_by).await?;
-            let outcome = self.grants.answer_of(outcomes);
+            let outcome = self.grants.response_of(outcomes);
             if !is_nothing(&outcome) {
                 return Ok(outcome);
             }

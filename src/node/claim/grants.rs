@@ -17,7 +17,7 @@ use crate::{
         basics::Lifecycle,
         peers::AttemptError,
         request::{EncodedCommands, RequestExecutor},
-        state::{ANSWER_BYTES, answer_bytes, fitting},
+        state::{RESPONSE_BYTES, fitting, response_bytes},
     },
     queue::{ClaimedJob, Command, CommandReply, Grant, LeaseRef, Outcome, Release},
 };
@@ -43,7 +43,7 @@ impl GrantDispatcher {
     }
 
     /// The outcome of a claim's entry. Releases the jobs that don't fit into one response.
-    pub(super) fn answer_of(&self, outcomes: Vec<Outcome>) -> Outcome {
+    pub(super) fn response_of(&self, outcomes: Vec<Outcome>) -> Outcome {
         let mut outcome =
             outcomes.into_iter().next().expect("an entry answers each of its commands");
         self.cut(&mut outcome);
@@ -217,8 +217,8 @@ impl ResponseBudget {
             Ok(CommandReply::Claimed(jobs)) => Some(jobs),
             _ => None,
         });
-        let bytes: usize = claimed.flat_map(|jobs| granted(jobs)).map(answer_bytes).sum();
-        let has_room = self.taken == 0 || bytes == 0 || self.taken + bytes <= ANSWER_BYTES;
+        let bytes: usize = claimed.flat_map(|jobs| granted(jobs)).map(response_bytes).sum();
+        let has_room = self.taken == 0 || bytes == 0 || self.taken + bytes <= RESPONSE_BYTES;
         self.taken += if has_room { bytes } else { 0 };
         has_room
     }
@@ -276,13 +276,13 @@ mod tests {
             [Outcome { rev: queue::Rev(1), result }]
         };
         let mut budget = ResponseBudget::default();
-        assert!(budget.take(&claimed(ANSWER_BYTES + 1)), "the first has it, however large");
+        assert!(budget.take(&claimed(RESPONSE_BYTES + 1)), "the first has it, however large");
         assert!(!budget.take(&claimed(1)));
         assert!(budget.take(&claimed(0)), "what has no payload takes none");
         let mut budget = ResponseBudget::default();
-        assert!(budget.take(&claimed(ANSWER_BYTES / 2)));
-        assert!(!budget.take(&claimed(ANSWER_BYTES)));
-        assert!(budget.take(&claimed(ANSWER_BYTES / 2)));
+        assert!(budget.take(&claimed(RESPONSE_BYTES / 2)));
+        assert!(!budget.take(&claimed(RESPONSE_BYTES)));
+        assert!(budget.take(&claimed(RESPONSE_BYTES / 2)));
     }
 
     #[test]
@@ -291,7 +291,7 @@ mod tests {
         for job in &mut jobs {
             let ClaimedJob::Granted(grant) = job else { panic!("{job:?}") };
             grant.tags =
-                queue::Tags::packed(&[("k".to_owned(), "v".repeat(ANSWER_BYTES / 2))].into());
+                queue::Tags::packed(&[("k".to_owned(), "v".repeat(RESPONSE_BYTES / 2))].into());
         }
         assert_eq!(split_excess(&mut jobs).len(), 1);
     }

@@ -37,12 +37,12 @@ impl Handle {
         let peers = &self.shared().peers;
         let mut asked =
             peers.ask_each(peers.all(), &Request::CallersSince.encode(), RESPONSE_TIMEOUT);
-        while let Some(Ok((peer, mut answer))) = asked.join_next().await {
-            if matches!(answer, Ok(Response::Declined)) {
-                answer = peers.ask(&peer, Request::Callers.encode(), RESPONSE_TIMEOUT).await;
+        while let Some(Ok((peer, mut response))) = asked.join_next().await {
+            if matches!(response, Ok(Response::Declined)) {
+                response = peers.ask(&peer, Request::Callers.encode(), RESPONSE_TIMEOUT).await;
             }
             let label = peer.label.clone();
-            let open_to = match answer {
+            let open_to = match response {
                 Ok(Response::CallersSince { open_to, known_for_ms }) => {
                     lockout.restarted.extend(known_for_ms.map(|ms| (label, Some(ms))));
                     Ok(open_to)
@@ -61,8 +61,8 @@ impl Handle {
 }
 
 impl LockoutReport {
-    fn add(&mut self, node: String, answer: Result<InsecureAccess, &'static str>) {
-        let reason = match answer {
+    fn add(&mut self, node: String, response: Result<InsecureAccess, &'static str>) {
+        let reason = match response {
             Ok(open_to) => {
                 for caller in open_to.callers {
                     let known = self.callers.entry(caller.address).or_insert(caller);

@@ -70,9 +70,9 @@ impl GossipMonitor {
             members.iter().any(|it| it.name == label && it.state != MemberState::Down)
         };
         let voters = self.health.peers.voters().into_iter();
-        let answers = voters
+        let responses = voters
             .filter(|peer| self.health.of(peer.id).is_some_and(|it| it.recent_report().is_some()));
-        answers.map(|peer| peer.label).filter(|label| !is_heard(label)).collect()
+        responses.map(|peer| peer.label).filter(|label| !is_heard(label)).collect()
     }
 }
 

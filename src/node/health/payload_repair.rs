@@ -144,7 +144,7 @@ impl PayloadRepair {
         let mut asked = self.peers.ask_each(self.peers.voters(), &request, COPY_WITHIN);
         let mut reason = FetchError::Lost;
         while let Some(answered) = asked.join_next().await {
-            match answered.map(|(_, answer)| answer) {
+            match answered.map(|(_, response)| response) {
                 Ok(Ok(Response::Payload(PayloadCopy::Here(bytes)))) if payload.is_of(&bytes) => {
                     return Ok(bytes);
                 }

@@ -117,8 +117,8 @@ impl UpgradeTracker {
         others.retain(|peer| self.builds.is_report_due(peer.id));
         let request = Request::Readiness(self.builds.readiness()).encode();
         let mut told = self.peers.ask_each(others, &request, RESPONSE_TIMEOUT);
-        while let Some(Ok((peer, answer))) = told.join_next().await {
-            match answer {
+        while let Some(Ok((peer, response))) = told.join_next().await {
+            match response {
                 Ok(Response::Readiness(readiness)) => self.builds.hear(peer.id, Some(readiness)),
                 Ok(_) | Err(NoResponse::Unreadable(_)) => self.builds.hear(peer.id, None),
                 // The peer is down.

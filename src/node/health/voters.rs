@@ -102,9 +102,9 @@ impl VoterRecord {
     }
 
     /// Notes a response. An older build says only how much is free, so its own files are taken to be those of `state`.
-    fn hear(&mut self, answer: Option<&Response>, state: DiskFootprint, now: Instant) {
+    fn hear(&mut self, response: Option<&Response>, state: DiskFootprint, now: Instant) {
         self.last_contact_at = now;
-        (self.said, self.room) = match answer {
+        (self.said, self.room) = match response {
             Some(Response::Room(health, room)) => (Some(*health), *room),
             Some(Response::Health(health)) => {
                 let disk = health.free_bytes.map(|free_bytes| VoterDiskSpace {
@@ -347,11 +347,11 @@ impl HealthMonitor {
                 });
             }
         }
-        while let Some(Ok((id, answer))) = asked.join_next().await {
-            if !matches!(answer, Err(NoResponse::Unreachable | NoResponse::Lost))
+        while let Some(Ok((id, response))) = asked.join_next().await {
+            if !matches!(response, Err(NoResponse::Unreachable | NoResponse::Lost))
                 && let Some(known) = self.lock().get_mut(&id)
             {
-                known.hear(answer.ok().as_ref(), self.footprint(), Instant::now());
+                known.hear(response.ok().as_ref(), self.footprint(), Instant::now());
             }
         }
         self.update_budget();

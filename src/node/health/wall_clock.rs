@@ -167,9 +167,9 @@ impl ClockSkewMonitor {
 
     async fn ahead_of_mine(&self, voter: &Peer) -> Option<i64> {
         let (asked_ms, asked_at) = (self.clock.wall_ms(), Instant::now());
-        let answer = self.peers.ask(voter, Request::WallClock.encode(), RESPONSE_TIMEOUT).await;
+        let response = self.peers.ask(voter, Request::WallClock.encode(), RESPONSE_TIMEOUT).await;
         let round_trip = asked_at.elapsed();
-        let Ok(Response::WallClock { wall_ms }) = answer else { return None };
+        let Ok(Response::WallClock { wall_ms }) = response else { return None };
         let mine_ms = asked_ms.saturating_add(whole_ms(round_trip / 2));
         Some(i64::try_from(i128::from(wall_ms) - i128::from(mine_ms)).unwrap_or(i64::MAX))
     }

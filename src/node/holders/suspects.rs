@@ -166,7 +166,7 @@ impl SuspectWorkers {
         let mut awaited = self.awaited();
         for worker in workers.iter().take(SUSPECTS_MAX) {
             awaited.insert(worker.clone(), (false, now));
-            self.shared.observers.losses().answer(worker);
+            self.shared.observers.losses().respond(worker);
         }
         self.count.store(awaited.len(), Ordering::Relaxed);
         drop(awaited);
@@ -285,8 +285,8 @@ impl SuspectWorkers {
         let (mut answered, mut all) = (usize::from(votes(status.me.id)), self.liveness_of(workers));
         let request = Request::HearingOf { workers: workers.to_vec() }.encode();
         let mut asked = peers.ask_each(peers.all(), &request, ASK_TIMEOUT);
-        while let Some(Ok((peer, answer))) = asked.join_next().await {
-            if let Ok(Response::Hearing(liveness)) = answer {
+        while let Some(Ok((peer, response))) = asked.join_next().await {
+            if let Ok(Response::Hearing(liveness)) = response {
                 answered += usize::from(votes(peer.id));
                 all.add(&liveness);
             }

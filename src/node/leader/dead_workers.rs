@@ -124,8 +124,8 @@ impl DeadWorkerReaper {
         let request = Request::WorkerDown { worker: worker.clone(), session }.encode();
         let mut asked = self.peers.ask_each(self.peers.voters(), &request, ASK_TIMEOUT);
         let mut verdicts = vec![self.sessions.verdict_on(worker, session)];
-        while let Some(Ok((_, answer))) = asked.join_next().await {
-            if let Ok(Response::WorkerDown(verdict)) = answer {
+        while let Some(Ok((_, response))) = asked.join_next().await {
+            if let Ok(Response::WorkerDown(verdict)) = response {
                 verdicts.push(verdict);
             }
         }

@@ -115,8 +115,8 @@ impl LeaderTransfer {
         let request = Request::Resigning { term }.encode();
         let mut told = self.peers.ask_each(self.peers.all(), &request, NOTICE_TIMEOUT);
         let mut answered = Vec::new();
-        while let Some(Ok((peer, answer))) = told.join_next().await {
-            let is_there = !matches!(answer, Err(NoResponse::Unreachable | NoResponse::Lost));
+        while let Some(Ok((peer, response))) = told.join_next().await {
+            let is_there = !matches!(response, Err(NoResponse::Unreachable | NoResponse::Lost));
             if is_there && voters.contains(&peer) {
                 answered.push(peer.label);
             }

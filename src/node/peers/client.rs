@@ -46,7 +46,7 @@ impl PeerClient {
         timeout: Duration,
     ) -> Result<Response, NoResponse> {
         match self.replica.call(peer, request, timeout).await {
-            Ok(answer) => Response::decode(&answer).map_err(NoResponse::Unreadable),
+            Ok(response) => Response::decode(&response).map_err(NoResponse::Unreadable),
             Err(CallError::Unreachable) => Err(NoResponse::Unreachable),
             Err(CallError::Lost) => Err(NoResponse::Lost),
         }
@@ -64,8 +64,8 @@ impl PeerClient {
         for peer in peers {
             let (this, request) = (self.clone(), request.clone());
             let answered = async move {
-                let answer = this.ask(&peer, request, timeout).await;
-                (peer, answer)
+                let response = this.ask(&peer, request, timeout).await;
+                (peer, response)
             };
             asked.spawn_on(answered, self.lifecycle.runtime());
         }

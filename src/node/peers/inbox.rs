@@ -15,7 +15,7 @@ use super::calls::{Request, Response};
 pub(crate) trait RequestHandler: fmt::Debug + Send + Sync {
     /// The response to a request of the node `from`. The future is dropped after `remaining`, when that node no longer
     /// waits.
-    fn answer(
+    fn respond(
         self: Arc<Self>,
         from: PeerId,
         request: Request,
@@ -49,7 +49,7 @@ impl CallHandler for Inbox {
         };
         Box::pin(async move {
             let response = match Request::decode(&request) {
-                Ok(request) => node.answer(from, request, remaining).await,
+                Ok(request) => node.respond(from, request, remaining).await,
                 Err(reason) => {
                     // Usual during an upgrade: a newer peer asks something that this version doesn't know.
                     tracing::info!(from, %reason, "declined a request that this version can't read");

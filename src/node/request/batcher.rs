@@ -40,15 +40,15 @@ pub(super) struct Submission {
 
 impl Submission {
     /// Sends the response to the caller, which may be gone.
-    pub(crate) fn answer(self, attempt: AttemptResult) {
+    pub(crate) fn respond(self, attempt: AttemptResult) {
         let _ = self.reply.send(attempt);
     }
 }
 
 /// Gives every submission of a batch the same response.
-pub(super) fn answer_all(batch: Vec<Submission>, attempt_error: AttemptError) {
+pub(super) fn respond_to_all(batch: Vec<Submission>, attempt_error: AttemptError) {
     for submission in batch {
-        submission.answer(Err(attempt_error));
+        submission.respond(Err(attempt_error));
     }
 }
 
@@ -80,9 +80,9 @@ impl SubmissionQueue {
     fn push(&mut self, submission: Submission) {
         let work = &submission.work;
         if self.is_closed {
-            submission.answer(Err(AttemptError::NotProposed));
+            submission.respond(Err(AttemptError::NotProposed));
         } else if backlog_of(work, &mut self.backlog).is_some_and(|backlog| !backlog.admit(work)) {
-            submission.answer(Err(AttemptError::Overloaded { retry_after_ms: RETRY_AFTER_MS }));
+            submission.respond(Err(AttemptError::Overloaded { retry_after_ms: RETRY_AFTER_MS }));
         } else {
             self.lanes[work.lane as usize].push_back(submission);
         }
@@ -118,7 +118,7 @@ impl SubmissionQueue {
                     backlog.remove(&next.work);
                 }
                 if is_dead {
-                    next.answer(Err(AttemptError::NotProposed));
+                    next.respond(Err(AttemptError::NotProposed));
                     continue;
                 }
                 load.steps += next.work.steps;
@@ -208,7 +208,7 @@ impl Batcher {
         let mut waiting = self.lock();
         waiting.is_closed = true;
         for submission in waiting.lanes.iter_mut().flat_map(|lane| lane.drain(..)) {
-            submission.answer(Err(AttemptError::NotProposed));
+            submission.respond(Err(AttemptError::NotProposed));
         }
     }
 

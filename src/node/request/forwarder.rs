@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use super::batcher::{Batcher, Submission, answer_all};
+use super::batcher::{Batcher, Submission, respond_to_all};
 use crate::node::{
     basics::whole_ms,
     peers::{AttemptError, CommandBatch, Request, Response},
@@ -38,13 +38,13 @@ async fn forward(routing: Arc<Routing>, batch: Vec<Submission>) {
     match routing.ask(&route, &Request::Submit(submitted), timeout).await {
         Ok(Response::Submitted(attempts)) if attempts.len() == batch.len() => {
             for (submission, attempt) in batch.into_iter().zip(attempts) {
-                submission.answer(attempt);
+                submission.respond(attempt);
             }
         }
-        Ok(Response::Declined) => answer_all(batch, AttemptError::NotProposed),
+        Ok(Response::Declined) => respond_to_all(batch, AttemptError::NotProposed),
         // A response of the wrong kind is a bug of the leader, so it is unknown whether the leader
         // applied the batch.
-        Ok(_) => answer_all(batch, AttemptError::Unknown),
-        Err(attempt_error) => answer_all(batch, attempt_error),
+        Ok(_) => respond_to_all(batch, AttemptError::Unknown),
+        Err(attempt_error) => respond_to_all(batch, attempt_error),
     }
 }

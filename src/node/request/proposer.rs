@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     ClusterClock, PriorityLane,
-    batcher::{Batcher, Submission, answer_all},
+    batcher::{Batcher, Submission, respond_to_all},
     responder::Responder,
 };
 use crate::node::{
@@ -67,7 +67,7 @@ impl Proposer {
             Route::Nowhere | Route::There { .. } => None,
         };
         let Some(stamp) = stamp else {
-            answer_all(batch, AttemptError::NotProposed);
+            respond_to_all(batch, AttemptError::NotProposed);
             return;
         };
         let commands: Vec<_> =
@@ -87,14 +87,14 @@ impl Proposer {
                 {
                     self.adds.note(now - add.arrived);
                 }
-                self.answering.answer(batch, outcomes);
+                self.answering.respond(batch, outcomes);
             }
             Err(
                 ProposeError::NotLeader { .. }
                 | ProposeError::Stopped
                 | ProposeError::TooLarge { .. },
-            ) => answer_all(batch, AttemptError::NotProposed),
-            Err(ProposeError::Unknown) => answer_all(batch, AttemptError::Unknown),
+            ) => respond_to_all(batch, AttemptError::NotProposed),
+            Err(ProposeError::Unknown) => respond_to_all(batch, AttemptError::Unknown),
         }
     }
 

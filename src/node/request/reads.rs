@@ -82,10 +82,10 @@ impl LinearizableReads {
 
     /// The index of a round that starts after this call; `None` if the round failed.
     async fn index(&self, deadline: Instant) -> Option<LogIndex> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.lock().push(reply);
         self.arrived.notify_one();
-        timeout_at(deadline, answer).await.ok()?.ok()
+        timeout_at(deadline, response).await.ok()?.ok()
     }
 
     async fn find_index(&self) -> Option<LogIndex> {
@@ -101,8 +101,8 @@ impl LinearizableReads {
                 }
             }
             Route::There { .. } => {
-                let answer = self.routing.ask(&route, &Request::ReadIndex, ROUND_TIMEOUT).await;
-                match answer {
+                let response = self.routing.ask(&route, &Request::ReadIndex, ROUND_TIMEOUT).await;
+                match response {
                     Ok(Response::ReadIndex(Ok(index))) => Some(index),
                     _ => None,
                 }

@@ -37,7 +37,7 @@ pub(super) struct Responder {
 
 impl Responder {
     /// Gives each submission its own outcomes. Neither other callers nor the next entries wait for the disk.
-    pub(super) fn answer(&self, batch: Vec<Submission>, outcomes: Vec<Outcome>) {
+    pub(super) fn respond(&self, batch: Vec<Submission>, outcomes: Vec<Outcome>) {
         let mut store = None;
         for (submission, mut outcomes) in with_outcomes(batch, outcomes) {
             let is_stored = |payload: &mut PayloadBytes| payload.stored().is_some();
@@ -46,13 +46,13 @@ impl Responder {
                     .get_or_insert_with(|| self.payloads.store())
                     .fill_recent(outcomes.iter_mut().flat_map(granted))
             {
-                submission.answer(Ok(outcomes));
+                submission.respond(Ok(outcomes));
                 continue;
             }
             let answering = self.clone();
             tokio::spawn(async move {
                 let filled = answering.fill(&mut outcomes).await;
-                submission.answer(filled.map(|()| outcomes));
+                submission.respond(filled.map(|()| outcomes));
             });
         }
     }

@@ -160,8 +160,8 @@ impl LeaderChanges {
             return false;
         }
         let asked_at = Instant::now();
-        let answer = self.peers.ask(peer, Request::Ping.encode(), PING_TIMEOUT).await;
-        answer == Err(NoResponse::Unreachable) && asked_at.elapsed() < REFUSED_WITHIN
+        let response = self.peers.ask(peer, Request::Ping.encode(), PING_TIMEOUT).await;
+        response == Err(NoResponse::Unreachable) && asked_at.elapsed() < REFUSED_WITHIN
     }
 
     fn lock(&self) -> MutexGuard<'_, LeaderHistory> {

@@ -170,12 +170,12 @@ impl Routing {
         timeout: Duration,
     ) -> Result<Response, AttemptError> {
         let Route::There { leader, .. } = route else { return Err(AttemptError::NotProposed) };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = self.peers.ask(leader, request.encode(), timeout) => answer,
+            response = self.peers.ask(leader, request.encode(), timeout) => response,
             () = self.rerouted(route) => Err(NoResponse::Lost),
         };
-        answer.map_err(|missing| match missing {
+        response.map_err(|missing| match missing {
             NoResponse::Unreachable => AttemptError::NotProposed,
             NoResponse::Lost => AttemptError::Unknown,
             NoResponse::Unreadable(reason) => {

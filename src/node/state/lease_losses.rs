@@ -112,12 +112,12 @@ impl LeaseLossNotifier {
     }
 
     /// Ends every waiting call, because this replica took over a snapshot and doesn't know what led to it.
-    pub(crate) fn answer_all(&self) {
+    pub(crate) fn respond_to_all(&self) {
         self.lock().waiting.values().for_each(|waiting| waiting.is_due.notify_one());
     }
 
     /// Ends the waiting calls of this worker.
-    pub(crate) fn answer(&self, worker: &WorkerId) {
+    pub(crate) fn respond(&self, worker: &WorkerId) {
         self.lock().of(worker).for_each(|waiting| waiting.is_due.notify_one());
     }
 

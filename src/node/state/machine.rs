@@ -243,7 +243,7 @@ impl StateMachine for Machine {
         self.publish_deadlines();
         self.observers.publish_access(self.state.access());
         self.observers.job_ends().wake_all();
-        self.observers.losses().answer_all();
+        self.observers.losses().respond_to_all();
         self.observers.job_counters().on_snapshot();
     }
 }

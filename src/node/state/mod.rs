@@ -28,7 +28,7 @@ pub(crate) use lease_losses::{LeaseLossNotifier, LeaseLossWatch, WORKER_GONE};
 pub(crate) use machine::Machine;
 pub(crate) use observers::{ClaimWaiters, DiskFootprint, EventListeners, Observers};
 pub(crate) use payloads::{
-    ANSWER_BYTES, PayloadFolder, PayloadStore, answer_bytes, fitting, granted,
+    PayloadFolder, PayloadStore, RESPONSE_BYTES, fitting, granted, response_bytes,
 };
 pub(crate) use queue_monitor::{QueueActivity, QueueMonitor};
 pub use restore::{RestoreError, RestoreSummary, restore};

@@ -33,7 +33,7 @@ pub(crate) use self::{
     compaction::CompactedFiles,
     file::ListedFile,
     folder::PayloadFolder,
-    granted::{ANSWER_BYTES, answer_bytes, fitting, granted},
+    granted::{RESPONSE_BYTES, fitting, granted, response_bytes},
 };
 use self::{damage::DamageRecord, file::PayloadFile, recent::RecentPayloads};
 use crate::queue::{PayloadsToStore, Rev};

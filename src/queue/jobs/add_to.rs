@@ -20,8 +20,8 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         self.check_reach(0, &add.job)?;
-        if let Some(answer) = self.added_with_key(&add) {
-            return Ok(answer);
+        if let Some(reply) = self.added_with_key(&add) {
+            return Ok(reply);
         }
         self.existing(&add.job.queue)?;
         let key = add.remembered_as();
@@ -29,8 +29,8 @@ impl State {
         let checked = self.check(vec![add.job], conditions, &[])?.local();
         let mut added = self.add_checked(checked, &[], &BTreeSet::new(), changes)?;
         let added = added.pop().expect("one answer a job");
-        let answer = self.added_to(&added.id, added.once);
-        if let (Some(key), CommandReply::AddedTo { number: Some(number), .. }) = (key, &answer) {
+        let reply = self.added_to(&added.id, added.once);
+        if let (Some(key), CommandReply::AddedTo { number: Some(number), .. }) = (key, &reply) {
             let merged = MergedAdd {
                 content_hash: 0,
                 answer: AddedJob { once: CallEffect::Duplicate, ..added },
@@ -39,7 +39,7 @@ impl State {
             };
             self.remember_merged(key, merged);
         }
-        Ok(answer)
+        Ok(reply)
     }
 
     /// The reply to an add whose key the state remembers, whatever its job is.

@@ -250,7 +250,7 @@ impl State {
         let mut conditions = checked.conditions.into_iter();
         for (new, content_hash) in checked.jobs.into_iter().zip(checked.new) {
             let job_conditions = if has_conditions { conditions.next() } else { None };
-            let answer = match content_hash {
+            let reply = match content_hash {
                 Some(content_hash) => {
                     if let Some(mode) = mode_at(added.len()) {
                         if let Some(into) = self.job_with_key(&new, mode) {
@@ -267,7 +267,7 @@ impl State {
                 }
                 None => self.duplicate_of(&new),
             };
-            added.push(answer);
+            added.push(reply);
         }
         added
     }

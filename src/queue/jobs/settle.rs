@@ -24,7 +24,7 @@ impl State {
     ) -> Result<CommandReply, Rejection> {
         let number = match self.judge(holding, HolderCall::Start)? {
             CallDisposition::Due(number) => number,
-            CallDisposition::Repeated(answer) => return Ok(answer),
+            CallDisposition::Repeated(reply) => return Ok(reply),
         };
         let job = self.job_numbered(number);
         let (state, has_started) =
@@ -96,7 +96,7 @@ impl State {
     ) -> Result<CommandReply, Rejection> {
         let number = match self.judge(&set.holding, HolderCall::Other)? {
             CallDisposition::Due(number) => number,
-            CallDisposition::Repeated(answer) => return Ok(answer),
+            CallDisposition::Repeated(reply) => return Ok(reply),
         };
         if set.lease_ms == 0 {
             self.lose_lease(number, AttemptEnd::Expired, changes);
@@ -122,7 +122,7 @@ impl State {
         let verb = HolderCall::Complete(complete.then.len());
         let number = match self.judge(&complete.holding, verb)? {
             CallDisposition::Due(number) => number,
-            CallDisposition::Repeated(answer) => return Ok(answer),
+            CallDisposition::Repeated(reply) => return Ok(reply),
         };
         let checked = self.check(complete.then, conditions, modes)?;
         let ended = AttemptOutcome::plainly(AttemptEnd::Completed, self.wall);
@@ -150,7 +150,7 @@ impl State {
     ) -> Result<CommandReply, Rejection> {
         let number = match self.judge(&fail.holding, HolderCall::Fail)? {
             CallDisposition::Due(number) => number,
-            CallDisposition::Repeated(answer) => return Ok(answer),
+            CallDisposition::Repeated(reply) => return Ok(reply),
         };
         let job = self.job_numbered(number);
         let fate = self.retry_decision(job, fail.retry != Retry::Never);
@@ -210,7 +210,7 @@ impl State {
     ) -> Result<CommandReply, Rejection> {
         let number = match self.judge(&release.holding, HolderCall::Release)? {
             CallDisposition::Due(number) => number,
-            CallDisposition::Repeated(answer) => return Ok(answer),
+            CallDisposition::Repeated(reply) => return Ok(reply),
         };
         let ended = AttemptOutcome::plainly(AttemptEnd::Released, self.wall);
         let phase = self.phase_after(Delay::For(release.delay_ms));

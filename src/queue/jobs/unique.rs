@@ -206,11 +206,11 @@ impl State {
                 changes,
             );
         }
-        let answer = self.job_numbered(into).as_added(CallEffect::Duplicate);
+        let reply = self.job_numbered(into).as_added(CallEffect::Duplicate);
         let until = self.clock.after(self.limits.memory_ms);
-        let merged = MergedAdd { content_hash, answer: answer.clone(), number: into, until };
+        let merged = MergedAdd { content_hash, answer: reply.clone(), number: into, until };
         self.remember_merged(MergedId::Job(new.id), merged);
-        answer
+        reply
     }
 
     /// The merged add with this id, as long as the state remembers it.

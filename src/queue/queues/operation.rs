@@ -90,15 +90,15 @@ impl State {
             };
         }
         self.check_memory(&operation.action)?;
-        let answer = self.act(&operation.action, changes)?;
+        let reply = self.act(&operation.action, changes)?;
         let remembered = OperationRecord {
             request_id: operation.request_id.clone(),
             action,
-            answer: answer.clone(),
+            answer: reply.clone(),
             until: self.clock.after(self.limits.memory_ms),
         };
         self.remember_operation(remembered);
-        Ok(answer)
+        Ok(reply)
     }
 
     /// Returns the hash of what the caller asked for. A repeat may come with other jobs or times that the node has found.

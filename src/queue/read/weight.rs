@@ -333,12 +333,12 @@ impl EstimateSize for WorkerRecord {
 
 impl EstimateSize for OperationRecord {
     fn weigh(&self) -> Size {
-        let answer = match &self.answer {
+        let reply = match &self.answer {
             CommandReply::Retried { jobs, .. } | CommandReply::OnSchedule { jobs, .. } => ids(jobs),
             CommandReply::OnJobs { stopped, .. } => texts(stopped.as_deref()),
             _ => Size::default(),
         };
-        OPERATION + texts([self.request_id.as_str()]) + answer
+        OPERATION + texts([self.request_id.as_str()]) + reply
     }
 }
 

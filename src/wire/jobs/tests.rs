@@ -135,7 +135,7 @@ fn a_batch_has_at_most_a_thousand_items() {
 
 #[test]
 fn answers_have_the_contracts_shape() {
-    let answer = AddResponse {
+    let response = AddResponse {
         status: Done::Added,
         work_id: JobId::parse("j1").unwrap(),
         queue: QueueName::parse("default").unwrap(),
@@ -147,8 +147,8 @@ fn answers_have_the_contracts_shape() {
         rev: Rev(4711),
     };
     let golden = r#"{"status":"added","work_id":"j1","queue":"default","work_type":"selfplay","priority":50,"state":"pending","duplicate":false,"rev":4711}"#;
-    assert_eq!(serde_json::to_string(&answer).unwrap(), golden);
-    assert_eq!(serde_json::from_str::<AddResponse>(golden).unwrap(), answer);
+    assert_eq!(serde_json::to_string(&response).unwrap(), golden);
+    assert_eq!(serde_json::from_str::<AddResponse>(golden).unwrap(), response);
     let batch = AddBatchResponse {
         status: Done::Added,
         count: 1,

@@ -63,19 +63,19 @@ impl World {
         let is_run = call.path.starts_with("/schedules");
         let connection = if is_run { &mut self.operator } else { &mut self.connections[side] };
         let method = if body.is_null() { "GET" } else { "POST" };
-        let answer = connection.send(method, &call.path.replace('@', &self.mark), &body);
-        let answer = replaced(&answer, &self.mark, "@");
+        let response = connection.send(method, &call.path.replace('@', &self.mark), &body);
+        let response = replaced(&response, &self.mark, "@");
         let id_of = |job: &Value| job["work_id"].as_str().map(str::to_owned);
-        if answer["status"] == "claimed" {
-            let jobs = answer["items"].as_array().unwrap().iter();
+        if response["status"] == "claimed" {
+            let jobs = response["items"].as_array().unwrap().iter();
             self.grants[side].extend(jobs.map(|job| (id_of(job).unwrap(), job["token"].clone())));
         }
-        let added = if answer["status"] == "added" { &answer } else { &answer["then"][0] };
+        let added = if response["status"] == "added" { &response } else { &response["then"][0] };
         // A merged add takes its own id, too. A repeated completion adds nothing.
-        let is_repeat = answer["status"] == "completed" && answer["duplicate"] == true;
+        let is_repeat = response["status"] == "completed" && response["duplicate"] == true;
         let own = call.new_id().filter(|_| added.is_object() && !is_repeat).map(str::to_owned);
         self.owners.extend(id_of(added).into_iter().chain(own).map(|id| (id, call.side)));
-        comparable(answer)
+        comparable(response)
     }
 }
 

@@ -266,16 +266,16 @@ async fn play(side: &mut Tenant, own: &str, handles: &[(String, Value)], seed: u
             return Value::Null;
         }
     };
-    let mut answer = side.program.call(action, queue, fields).await.json();
-    if let Some(message) = answer.pointer_mut("/Messages/0") {
+    let mut response = side.program.call(action, queue, fields).await.json();
+    if let Some(message) = response.pointer_mut("/Messages/0") {
         side.received.push((queue.to_owned(), message.clone()));
         *message = json!([message["Body"], message["Attributes"]]);
     }
-    answer
+    response
         .as_object_mut()
         .unwrap()
         .retain(|name, _| !["MessageId", "SequenceNumber"].contains(&name.as_str()));
-    answer
+    response
 }
 
 // Both sides use the same groups and ids, name each other's queues, and know each other's handles (S26).
@@ -293,10 +293,10 @@ async fn each_side_gets_the_answers_that_it_gets_alone() {
     for seed in 0..1_200 {
         let (own, other) = (usize::from(seed % 2 == 1), usize::from(seed % 2 == 0));
         let (name, handles) = (["a", "b"][own], both[other].received.clone());
-        let answer = play(&mut both[own], name, &handles, seed).await;
-        assert_eq!(answer, play(&mut alone[own], name, &[], seed).await, "seed {seed}");
+        let response = play(&mut both[own], name, &handles, seed).await;
+        assert_eq!(response, play(&mut alone[own], name, &[], seed).await, "seed {seed}");
         errors.extend(
-            answer["__type"].as_str().map(|it| it["com.amazonaws.sqs#".len()..].to_owned()),
+            response["__type"].as_str().map(|it| it["com.amazonaws.sqs#".len()..].to_owned()),
         );
     }
     assert!(both.iter().all(|side| side.received.len() > 20));

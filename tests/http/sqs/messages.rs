@@ -163,9 +163,9 @@ async fn the_longest_message_passes_and_bad_ones_get_the_codes_of_aws() {
     assert!(door.bodies("q").await.is_empty());
 
     let entries = json!({"Entries": [{"Id": "bad", "MessageBody": "\u{0}"}, entry("good")]});
-    let answer = door.ok("SendMessageBatch", "q", entries).await;
+    let response = door.ok("SendMessageBatch", "q", entries).await;
     assert_eq!(
-        (&answer["Failed"][0]["Id"], &answer["Successful"][0]["Id"]),
+        (&response["Failed"][0]["Id"], &response["Successful"][0]["Id"]),
         (&json!("bad"), &json!("good"))
     );
     assert_eq!(door.bodies("q").await, ["a"]);
@@ -259,8 +259,8 @@ async fn a_long_poll_answers_with_the_first_message() {
     door.send("q", "first", json!({})).await;
     until_waiting(&door, 0).await;
     door.send("q", "second", json!({})).await;
-    let answer = succeeded(&read_reply(&mut waiting).await.unwrap());
-    assert_eq!(answer["Messages"].as_array().unwrap().len(), 1, "{answer}");
+    let response = succeeded(&read_reply(&mut waiting).await.unwrap());
+    assert_eq!(response["Messages"].as_array().unwrap().len(), 1, "{response}");
     assert_eq!(door.bodies("q").await, ["second"]);
 }
 

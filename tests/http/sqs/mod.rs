@@ -66,8 +66,8 @@ impl SqsServer {
     /// Receives up to ten messages, with all attributes.
     async fn receive(&self, queue: &str, more: Value) -> Vec<Value> {
         let all = json!({"MaxNumberOfMessages": 10, "AttributeNames": ["All"], "MessageAttributeNames": ["All"]});
-        let mut answer = self.ok("ReceiveMessage", queue, with(all, more)).await;
-        serde_json::from_value(answer["Messages"].take()).unwrap_or_default()
+        let mut response = self.ok("ReceiveMessage", queue, with(all, more)).await;
+        serde_json::from_value(response["Messages"].take()).unwrap_or_default()
     }
 
     async fn bodies(&self, queue: &str) -> Vec<String> {

@@ -161,8 +161,8 @@ async fn native_jobs_give_up_by_age_and_move_as_dead_letters() {
     assert_eq!(site.put("/queues/q", &settings.to_string()).await.status, 201);
     site.add(json!({"queue": "q", "work_id": "fails"})).await;
     for _ in 0..5 {
-        let answer = site.settle("fail", &site.claim().await, json!({"retry_in_ms": 0})).await;
-        assert_eq!(answer["status"], "retrying", "{answer}");
+        let response = site.settle("fail", &site.claim().await, json!({"retry_in_ms": 0})).await;
+        assert_eq!(response["status"], "retrying", "{response}");
     }
     let moved = site.job("fails").await;
     assert_eq!((&moved["queue"], &moved["state"]), (&json!("dead"), &json!("pending")));

@@ -76,8 +76,8 @@ impl Model {
         for (index, job) in jobs.iter().enumerate() {
             let held_to = conditions.get(index).cloned().unwrap_or_default();
             let mode = mode_at(modes, index);
-            if let Some(answer) = self.merge(job, &held_to, mode) {
-                added.push(answer);
+            if let Some(reply) = self.merge(job, &held_to, mode) {
+                added.push(reply);
                 continue;
             }
             if mode.is_some() {

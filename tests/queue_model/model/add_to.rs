@@ -23,13 +23,13 @@ impl Model {
                 || self.ignores(Rule::KeysApart) && Some(known.of.1) == add.key
         };
         if let Some(Key { job, number, .. }) = self.keys.iter().find(is_same) {
-            let answer = CommandReply::AddedTo {
+            let reply = CommandReply::AddedTo {
                 job: job.clone(),
                 number: Some(*number),
                 once: CallEffect::Duplicate,
             };
             self.encounter_if(*job != add.job.id, "other job under a known key");
-            return Ok(answer);
+            return Ok(reply);
         }
         if !self.ignores(Rule::DeletedQueuesStayAway) {
             self.existing(&add.job.queue)?;

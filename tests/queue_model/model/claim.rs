@@ -83,7 +83,7 @@ impl Model {
             }
         }
         repeated.sort_by_key(|(token, _)| *token);
-        let answers = repeated.into_iter().map(|(token, job)| {
+        let replies = repeated.into_iter().map(|(token, job)| {
             if job.is_leased() && job.attempts.last().unwrap().token == token {
                 ClaimedJob::Granted(self.grant(job))
             } else {
@@ -91,7 +91,7 @@ impl Model {
                 ClaimedJob::Lost { job, token: Token(token), state }
             }
         });
-        Ok(answers.collect())
+        Ok(replies.collect())
     }
 
     pub(crate) fn would_grant(&self, claim: &Claim, capacity: &Capacity) -> bool {

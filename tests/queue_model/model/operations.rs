@@ -29,7 +29,7 @@ impl Model {
                 retry_after_ms: oldest.map_or(1, |until| until.saturating_sub(self.clock).max(1)),
             });
         }
-        let answer = match action {
+        let reply = match action {
             Action::RetryJob(job) => self.retry_job(job),
             Action::RetryJobs(retry) => self.retry_jobs(retry),
             Action::SetQueue(set) => self.set_queue(&set.clone().into()),
@@ -66,10 +66,10 @@ impl Model {
         self.memories.push(Memory {
             request_id: request_id.clone(),
             action: action.clone(),
-            answer: answer.clone(),
+            answer: reply.clone(),
             until: self.clock + self.limits.memory_ms,
         });
-        Ok(answer)
+        Ok(reply)
     }
 
     pub(super) fn one_memory_gone(&mut self) -> bool {
@@ -97,16 +97,16 @@ fn is_same(one: &Action, other: &Action, version: u32) -> bool {
     }
 }
 
-fn weight(answer: &CommandReply) -> u64 {
-    match answer {
+fn weight(reply: &CommandReply) -> u64 {
+    match reply {
         CommandReply::Retried { jobs, .. } => 1 + jobs.len() as u64,
         _ => 1,
     }
 }
 
-fn again(answer: CommandReply) -> CommandReply {
+fn again(reply: CommandReply) -> CommandReply {
     let once = CallEffect::Duplicate;
-    match answer {
+    match reply {
         CommandReply::Retried { jobs, .. } => CommandReply::Retried { once, jobs },
         CommandReply::QueueSet { is_new, .. } => CommandReply::QueueSet { once, is_new },
         CommandReply::Purged { count, .. } => CommandReply::Purged { once, count },

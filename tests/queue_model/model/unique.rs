@@ -123,13 +123,13 @@ impl Model {
         held_to: &Conditions,
         mode: Option<OnDuplicate>,
     ) -> Option<AddedJob> {
-        if let Some(answer) = self.merged_add(&new.id).map(|merged| merged.answer.clone()) {
-            let job = self.place_of(&answer.id).map(|at| &self.jobs[at]);
+        if let Some(reply) = self.merged_add(&new.id).map(|merged| merged.answer.clone()) {
+            let job = self.place_of(&reply.id).map(|at| &self.jobs[at]);
             let is_older = job.is_some_and(|job| job.used == 0 && job.new.payload != new.payload);
             let replaces = mode == Some(OnDuplicate::Replace);
             self.encounter_if(is_older && replaces, "old payload repeated after a newer one");
             self.encounter("merged add repeated");
-            return Some(answer);
+            return Some(reply);
         }
         if self.taken(&new.id).is_some() {
             return None;
@@ -149,7 +149,7 @@ impl Model {
             self.make_change(at, &JobChange { payload, delay, ..JobChange::default() }, None);
         }
         let job = &self.jobs[at];
-        let answer = AddedJob {
+        let reply = AddedJob {
             id: job.new.id.clone(),
             queue: job.new.queue.clone(),
             work_type: job.new.work_type.clone(),
@@ -160,10 +160,10 @@ impl Model {
         self.merged.push(Merged {
             new: new.clone(),
             held_to: held_to.clone(),
-            answer: answer.clone(),
+            answer: reply.clone(),
             until: self.clock + self.limits.memory_ms,
         });
-        Some(answer)
+        Some(reply)
     }
 
     pub(super) fn one_merged_add_gone(&mut self) -> bool {
@@ -248,5 +248,5 @@ impl Model {
 /// Whether a job of a list was merged into an earlier job of that list.
 pub(super) fn has_key_twice(jobs: &[NewJob], added: &[AddedJob]) -> bool {
     let is_new = |id: &JobId| added.iter().any(|it| it.id == *id && it.once == CallEffect::First);
-    jobs.iter().zip(added).any(|(job, answer)| job.id != answer.id && is_new(&answer.id))
+    jobs.iter().zip(added).any(|(job, reply)| job.id != reply.id && is_new(&reply.id))
 }

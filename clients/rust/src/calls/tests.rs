@@ -48,9 +48,9 @@ fn a_claim(wait_ms: u64) -> ClaimRequest {
 async fn a_call_goes_to_the_next_address_and_stays_there() {
     let alive = Server::start(vec![added()]).await;
     let client = client_of(&[&NOBODY.parse().unwrap(), &alive.address], 5000);
-    let answer = client.add(AddRequest::default()).await.unwrap();
-    assert_eq!((answer.value.work_id.as_str(), answer.value.rev.0), ("a", 7));
-    assert!(String::from_utf8_lossy(&answer.body).contains("of a newer server"));
+    let response = client.add(AddRequest::default()).await.unwrap();
+    assert_eq!((response.value.work_id.as_str(), response.value.rev.0), ("a", 7));
+    assert!(String::from_utf8_lossy(&response.body).contains("of a newer server"));
     client.add(AddRequest::default()).await.unwrap();
     assert_eq!(alive.calls().len(), 2);
 }
@@ -82,9 +82,9 @@ async fn a_repeated_claim_keeps_its_request_id_and_waits_only_what_is_left() {
     let server = Server::start(vec![refuse(Code::NoLeader), granted()]).await;
     let client = client_of(&[&server.address], 5000);
     let before = Instant::now();
-    let answer = client.claim(a_claim(30_000)).await.unwrap();
+    let response = client.claim(a_claim(30_000)).await.unwrap();
     let least = 30_000 - milliseconds(before.elapsed());
-    assert!(answer.value.work.is_some());
+    assert!(response.value.work.is_some());
     let asked = server.asked();
     let [first, second] = [0, 1].map(|place: usize| asked[place].1["wait_ms"].as_u64().unwrap());
     assert!(least <= second && second < first && first <= 30_000, "{asked:?}");
@@ -93,8 +93,8 @@ async fn a_repeated_claim_keeps_its_request_id_and_waits_only_what_is_left() {
 
 #[tokio::test]
 async fn items_of_a_batch_get_ids_of_their_own() {
-    let answer = json!({"status": "added", "count": 0, "work_ids": [], "items": [], "rev": 1});
-    let server = Server::start(vec![Reply::Json(answer)]).await;
+    let response = json!({"status": "added", "count": 0, "work_ids": [], "items": [], "rev": 1});
+    let server = Server::start(vec![Reply::Json(response)]).await;
     let named =
         AddRequest { work_id: Some(JobId::parse("mine").unwrap()), ..AddRequest::default() };
     let items = vec![AddRequest::default(), named, AddRequest::default()];
@@ -114,8 +114,8 @@ async fn items_of_a_batch_get_ids_of_their_own() {
 // Claim: all three requests are equal, and leave the ids to the server.
 #[tokio::test]
 async fn a_batch_repeated_under_its_request_id_is_the_same_request() {
-    let answer = json!({"status": "added", "count": 0, "work_ids": [], "items": [], "rev": 1});
-    let server = Server::start(vec![Reply::Drop, Reply::Json(answer)]).await;
+    let response = json!({"status": "added", "count": 0, "work_ids": [], "items": [], "rev": 1});
+    let server = Server::start(vec![Reply::Drop, Reply::Json(response)]).await;
     let client = client_of(&[&server.address], 5000);
     let request_id = RequestId::parse("mine").ok();
     let batch = AddBatchRequest { items: vec![AddRequest::default()], atomic: true, request_id };
@@ -195,8 +195,8 @@ async fn hung() -> (TcpListener, Uri) {
 async fn a_poll_that_is_answered_early_goes_on() {
     let none = json!({"status": "no_work_available", "work": null, "rev": 1});
     let server = Server::start(vec![Reply::Json(none), granted()]).await;
-    let answer = client_of(&[&server.address], 5000).claim(a_claim(60_000)).await.unwrap();
-    assert!(answer.value.work.is_some());
+    let response = client_of(&[&server.address], 5000).claim(a_claim(60_000)).await.unwrap();
+    assert!(response.value.work.is_some());
     let asked = server.asked();
     assert_eq!((asked.len(), &asked[0].1["request_id"]), (2, &asked[1].1["request_id"]));
     assert!(asked[1].1["wait_ms"].as_u64().unwrap() < 60_000, "{asked:?}");
@@ -216,8 +216,8 @@ async fn a_poll_outlives_the_restart_of_its_only_server() {
     drop(listener);
     let none = json!({"status": "no_work_available", "work": null, "rev": 1}).to_string();
     let head = format!("content-length: {}\r\nconnection: close", none.len());
-    let answer = format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n{none}");
-    stream.write_all(answer.as_bytes()).await.unwrap();
+    let response = format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n{none}");
+    stream.write_all(response.as_bytes()).await.unwrap();
     drop(stream);
     // A separate call fails, because nothing listens. After 20 such calls the poll has been refused, too.
     for _ in 0..20 {
@@ -261,8 +261,8 @@ async fn a_large_request_arrives_over_a_slow_link() {
     assert!(began.elapsed() > Duration::from_millis(2 * TIMEOUT_MS), "{:?}", began.elapsed());
     let Reply::Json(added) = added() else { unreachable!("it is JSON") };
     let added = added.to_string();
-    let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{added}", added.len());
-    stream.write_all(answer.as_bytes()).await.unwrap();
+    let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{added}", added.len());
+    stream.write_all(response.as_bytes()).await.unwrap();
     adding.await.unwrap().unwrap();
 }
 
@@ -281,8 +281,8 @@ async fn connections(listener: &TcpListener) -> usize {
 async fn a_server_that_hangs_is_left_for_another_and_not_asked_again() {
     for is_poll in [true, false] {
         let (listener, hung) = hung().await;
-        let answer = if is_poll { granted() } else { added() };
-        let alive = Server::start(vec![answer]).await;
+        let response = if is_poll { granted() } else { added() };
+        let alive = Server::start(vec![response]).await;
         let client = client_of(&[&hung, &alive.address], 600_000);
         let call = async || {
             if is_poll {
@@ -317,17 +317,17 @@ async fn a_server_with_a_long_poll_is_asked_whether_it_is_there_and_kept() {
 
 /// A server that responds to a request only when it is notified. Until then it says that it isn't ready, or says
 /// nothing.
-async fn late(is_silent: bool, answer: Value, told: Arc<Notify>) -> Uri {
+async fn late(is_silent: bool, response: Value, told: Arc<Notify>) -> Uri {
     let (listener, address) = hung().await;
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let (told, answer) = (Arc::clone(&told), answer.to_string());
+            let (told, response) = (Arc::clone(&told), response.to_string());
             tokio::spawn(async move {
                 let mut request = [0; 4096];
                 let length = stream.read(&mut request).await.unwrap();
                 let (status, body) = if !request[..length].starts_with(b"GET /ready") {
                     told.notified().await;
-                    ("200 OK", answer)
+                    ("200 OK", response)
                 } else if is_silent {
                     std::future::pending().await
                 } else {
@@ -349,10 +349,10 @@ async fn late(is_silent: bool, answer: Value, told: Arc<Notify>) -> Uri {
 async fn the_next_server_is_asked_besides_one_that_is_not_well() {
     for (is_silent, is_claim) in [(true, true), (true, false), (false, true), (false, false)] {
         let told = Arc::new(Notify::new());
-        let Reply::Json(answer) = (if is_claim { granted() } else { added() }) else {
+        let Reply::Json(response) = (if is_claim { granted() } else { added() }) else {
             unreachable!("it is JSON")
         };
-        let first = late(is_silent, answer, Arc::clone(&told)).await;
+        let first = late(is_silent, response, Arc::clone(&told)).await;
         let (second, second_address) = hung().await;
         let client = client_of(&[&first, &second_address], 600_000);
         let calling = tokio::spawn(async move {
@@ -374,8 +374,8 @@ async fn the_next_server_is_asked_besides_one_that_is_not_well() {
 #[tokio::test]
 async fn a_denial_does_not_speak_for_a_server_that_is_still_at_it() {
     let told = Arc::new(Notify::new());
-    let Reply::Json(answer) = settled() else { unreachable!("it is JSON") };
-    let first = late(false, answer, Arc::clone(&told)).await;
+    let Reply::Json(response) = settled() else { unreachable!("it is JSON") };
+    let first = late(false, response, Arc::clone(&told)).await;
     let denies = Server::start(vec![refuse(Code::Forbidden)]).await;
     let client = client_of(&[&first, &denies.address], 600_000);
     let calling = tokio::spawn(async move { client.cancel(JobId::parse("a").unwrap()).await });
@@ -467,8 +467,8 @@ async fn a_repeated_operation_keeps_its_request_id() {
     let (queue, worker) = (QueueName::parse("q").unwrap(), WorkerId::parse("w").unwrap());
     let mut ids = vec![];
     for operation in ["pause", "resume", "purge", "delete", "drain", "undrain"] {
-        let answer = Reply::Json(done("resumed"));
-        let server = Server::start(vec![Reply::Drop, refuse(Code::NoLeader), answer]).await;
+        let response = Reply::Json(done("resumed"));
+        let server = Server::start(vec![Reply::Drop, refuse(Code::NoLeader), response]).await;
         let client = client_of(&[&server.address], 5000);
         let ended = match operation {
             "pause" => client.pause_queue(&queue).await.map(drop),

@@ -189,8 +189,8 @@ async fn completions_at_the_same_time_share_a_claim() {
     let done = json!({"status": "completed", "work_id": "?", "rev": 7});
     let refused = ApiError::new(Code::StaleToken, "No.").at("items", 1);
     let Reply::Json(granted) = granted(&["x", "y"]) else { panic!("it is JSON") };
-    let answer = json!({"items": [done, refused, done], "next": granted["items"], "rev": 7});
-    let (server, client) = scripted(vec![Reply::Json(answer)]).await;
+    let response = json!({"items": [done, refused, done], "next": granted["items"], "rev": 7});
+    let (server, client) = scripted(vec![Reply::Json(response)]).await;
     let end = |id: &str, queues: Vec<_>| {
         let work_id = JobId::parse(id).unwrap();
         let token = queue::Token(1);

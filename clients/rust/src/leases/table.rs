@@ -168,9 +168,9 @@ impl LeaseTable {
     }
 
     /// Updates the leases after a response to a request that was sent at `asked`.
-    pub(super) fn note(&mut self, answer: &HeartbeatResponse, asked: Duration) {
-        self.is_drained = answer.drain;
-        for beaten in answer.items.iter().chain(answer.lost.iter().flatten()) {
+    pub(super) fn note(&mut self, response: &HeartbeatResponse, asked: Duration) {
+        self.is_drained = response.drain;
+        for beaten in response.items.iter().chain(response.lost.iter().flatten()) {
             self.note_one(beaten, asked);
         }
     }

@@ -49,14 +49,14 @@ impl UniqueKeyProducer {
         let (key, mode, add) = &mut self.sent[place];
         let body = json!({"work_id": add.id, "queue": KEYS, "work_type": KEYS, "payload": add.id,
             "max_attempts": 1000, "unique": key, "on_duplicate": mode});
-        let (is_taken, answer) = self.api.ask("/work/add", &body).unwrap_or_default();
+        let (is_taken, response) = self.api.ask("/work/add", &body).unwrap_or_default();
         // Other errors say nothing about an earlier try at another node.
-        let conflict = answer["code"].as_str().filter(|code| *code == "id_conflict");
-        let Some(answer) = answer["work_id"].as_str().filter(|_| is_taken).or(conflict) else {
+        let conflict = response["code"].as_str().filter(|code| *code == "id_conflict");
+        let Some(response) = response["work_id"].as_str().filter(|_| is_taken).or(conflict) else {
             return false;
         };
         add.answered_ms.get_or_insert_with(now_ms);
-        add.answers.push(answer.to_owned());
+        add.answers.push(response.to_owned());
         true
     }
 }

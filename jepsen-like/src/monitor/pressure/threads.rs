@@ -231,9 +231,10 @@ fn set_queue(cluster: &Cluster, queue: &str, settings: &Value) -> Result<bool, R
     let is_refusal = |status| status == 400 || status == 409 && begun.elapsed() > SWITCH;
     cluster.eventually("a queue is set", || {
         let (path, body) = (format!("/queues/{queue}"), settings.to_string().into());
-        let answer = cluster.control.call(cluster.nodes[0].http, Method::PUT, &path, body, LIMIT);
-        let answer = answer.ok().filter(|answer| answer.is_ok() || is_refusal(answer.status))?;
-        Some(answer.is_ok())
+        let response = cluster.control.call(cluster.nodes[0].http, Method::PUT, &path, body, LIMIT);
+        let response =
+            response.ok().filter(|response| response.is_ok() || is_refusal(response.status))?;
+        Some(response.is_ok())
     })
 }
 
@@ -250,8 +251,8 @@ fn list(cluster: &Cluster, queue: &str) -> Result<Vec<Value>, RunError> {
 
 fn get(cluster: &Cluster, path: &str) -> Result<Value, RunError> {
     cluster.eventually(&format!("GET {path} is answered"), || {
-        let answer =
+        let response =
             cluster.control.call(cluster.nodes[0].http, Method::GET, path, "".into(), LIMIT);
-        answer.ok().filter(HttpResponse::is_ok).map(|answer| answer.json())
+        response.ok().filter(HttpResponse::is_ok).map(|response| response.json())
     })
 }

@@ -48,9 +48,9 @@ impl Worker {
         let claim = json!({"node_id": self.name, "queues": [queue], "max": max, "lease_ms": LEASE_MS,
             "request_id": format!("{}-{}", self.name, self.claims)});
         let asked_ms = now_ms();
-        let (_, answer) = self.api.ask("/work/claim_batch", &claim).unwrap_or_default();
+        let (_, response) = self.api.ask("/work/claim_batch", &claim).unwrap_or_default();
         std::thread::sleep(Duration::from_millis(*self.random.one_of(&HOLD_MS)));
-        let jobs = answer["items"].as_array().map_or(&[][..], Vec::as_slice);
+        let jobs = response["items"].as_array().map_or(&[][..], Vec::as_slice);
         let (mut completed, mut pausing) = (vec![], vec![]);
         for job in jobs {
             let Some(token) = job["token"].as_u64() else { continue };

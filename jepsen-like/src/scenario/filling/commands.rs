@@ -216,8 +216,8 @@ impl Filler<'_> {
             claim["max"] = count.into();
             self.post("claim_batch", "/work/claim_batch", &claim)?
         };
-        let Reply::Done(answer) = reply else { return Ok(vec![]) };
-        let jobs = answer["items"].as_array().into_iter().flatten().chain([&answer["work"]]);
+        let Reply::Done(response) = reply else { return Ok(vec![]) };
+        let jobs = response["items"].as_array().into_iter().flatten().chain([&response["work"]]);
         let granted =
             jobs.filter_map(|job| Some((job, job["work_id"].as_str()?, job["token"].as_u64()?)));
         let held = granted.map(|(job, id, token)| {
@@ -295,10 +295,10 @@ impl Filler<'_> {
         let items: Vec<Value> = held.iter().map(|job| self.completion(job, len)).collect();
         let reply =
             self.post("complete_batch", "/work/complete_batch", &json!({"items": items}))?;
-        let answer = if let Reply::Done(answer) = reply { answer } else { Value::Null };
+        let response = if let Reply::Done(response) = reply { response } else { Value::Null };
         let mut are_accepted = true;
         for (place, job) in held.iter().enumerate() {
-            if answer["items"][place]["status"] == "completed" {
+            if response["items"][place]["status"] == "completed" {
                 self.set_expected(&job.id, ExpectedState::Ended);
             } else {
                 are_accepted &= self.complete(job, len, &[])?;
@@ -357,17 +357,18 @@ impl Filler<'_> {
         let mut count = 0;
         loop {
             body["request_id"] = self.fresh().into();
-            let Reply::Done(mut answer) = self.post(kind, "/work/bulk", &body)? else {
+            let Reply::Done(mut response) = self.post(kind, "/work/bulk", &body)? else {
                 return Ok(None);
             };
-            count += answer["count"].as_u64().and_then(|count| count.try_into().ok()).unwrap_or(0);
-            if answer["next"].is_null() {
+            count +=
+                response["count"].as_u64().and_then(|count| count.try_into().ok()).unwrap_or(0);
+            if response["next"].is_null() {
                 return Ok(Some(count));
             }
-            if !answer["stopped"].is_null() || answer["next"] == body["after"] {
+            if !response["stopped"].is_null() || response["next"] == body["after"] {
                 return Ok(None);
             }
-            body["after"] = answer["next"].take();
+            body["after"] = response["next"].take();
         }
     }
 

@@ -118,21 +118,21 @@ impl<'a> Filler<'a> {
             let nodes = cluster.nodes.iter().filter(|node| !avoided.contains(&node.label));
             *at += 1;
             let node = nodes.cycle().nth(*at % cluster.nodes.len())?;
-            let answer = control.call(node.http, method.clone(), path, body.clone(), CALL_LIMIT);
-            let answer = answer.inspect_err(|why| last = format!("{why:?}")).ok()?;
-            let json = answer.json();
+            let response = control.call(node.http, method.clone(), path, body.clone(), CALL_LIMIT);
+            let response = response.inspect_err(|why| last = format!("{why:?}")).ok()?;
+            let json = response.json();
             // A bulk call that is refused after its first steps has an unknown outcome, and names the cause.
             let reply = match json["details"]["cause"].as_str().or(json["code"].as_str()) {
-                _ if answer.is_ok() => Reply::Done(json),
+                _ if response.is_ok() => Reply::Done(json),
                 Some("disk_full") => Reply::Full(CoverageCondition::DiskFull),
                 Some("memory_full") => Reply::Full(CoverageCondition::MemoryFull),
-                _ if UNCLEAR.contains(&answer.status) => {
+                _ if UNCLEAR.contains(&response.status) => {
                     last = json.to_string();
                     return None;
                 }
                 _ => Reply::Refused(json),
             };
-            Some((answer.status, reply))
+            Some((response.status, reply))
         });
         let (status, reply) = answered.map_err(|failure| failure.after(&last))?;
         match &reply {
@@ -143,8 +143,8 @@ impl<'a> Filler<'a> {
             Reply::Full(condition) => self.conditions.met(*condition, 1),
             // Only the state of a job can stand in the way of a valid call.
             Reply::Refused(_) if status == 404 || status == 409 => {}
-            Reply::Refused(answer) => {
-                return Err(RunError::Cluster(format!("a valid `{kind}` got {status} {answer}")));
+            Reply::Refused(response) => {
+                return Err(RunError::Cluster(format!("a valid `{kind}` got {status} {response}")));
             }
         }
         Ok(reply)
@@ -178,14 +178,14 @@ impl<'a> Filler<'a> {
                     let path = format!("/work/list?limit=1000&queue={queue}{parameters}{from}");
                     let what = format!("{} lists the jobs of {queue}", node.label);
                     let page = self.cluster.eventually(&what, || {
-                        let answer = self.worker.call(
+                        let response = self.worker.call(
                             node.http,
                             Method::GET,
                             &path,
                             Bytes::new(),
                             CALL_LIMIT,
                         );
-                        answer.ok().filter(HttpResponse::is_ok).map(|answer| answer.json())
+                        response.ok().filter(HttpResponse::is_ok).map(|response| response.json())
                     })?;
                     for job in page["items"].as_array().into_iter().flatten() {
                         self.ledger.check(job).map_err(wrong)?;

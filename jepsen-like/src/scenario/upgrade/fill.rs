@@ -69,8 +69,8 @@ pub(super) fn fill(cluster: &Cluster, jobs: u32) -> Result<StepResult, RunError>
 
 /// Sets what a queue is held to.
 pub(super) fn set_queue(cluster: &Cluster, queue: &str, settings: &Value) -> Result<(), RunError> {
-    let answer = ask(cluster, 0, &Method::PUT, &format!("/queues/{queue}"), settings)?;
-    succeeded(&answer, queue).map(drop)
+    let response = ask(cluster, 0, &Method::PUT, &format!("/queues/{queue}"), settings)?;
+    succeeded(&response, queue).map(drop)
 }
 
 /// Adds jobs.
@@ -103,13 +103,13 @@ fn claim(
     let mut held: Vec<Value> = vec![];
     while held.len() < most {
         let max = (most - held.len()).min(BATCH);
-        let answer = done(
+        let response = done(
             cluster,
             "/work/claim_batch",
             &json!({"node_id": worker, "queues": [queue], "max": max, "lease_ms": lease_ms,
                     "request_id": format!("{queue}-{}", held.len())}),
         )?;
-        let Some(items) = answer["items"].as_array().filter(|items| !items.is_empty()) else {
+        let Some(items) = response["items"].as_array().filter(|items| !items.is_empty()) else {
             break;
         };
         let lease = |item: &Value| json!({"work_id": item["work_id"], "token": item["token"]});
@@ -140,12 +140,12 @@ pub(super) fn done(cluster: &Cluster, path: &str, body: &Value) -> Result<Value,
     succeeded(&ask(cluster, 0, &Method::POST, path, body)?, path)
 }
 
-fn succeeded(answer: &HttpResponse, what: &str) -> Result<Value, RunError> {
-    let said = answer.json();
-    if answer.is_ok() {
+fn succeeded(response: &HttpResponse, what: &str) -> Result<Value, RunError> {
+    let said = response.json();
+    if response.is_ok() {
         return Ok(said);
     }
-    Err(RunError::Cluster(format!("{what}: {} {said}", answer.status)))
+    Err(RunError::Cluster(format!("{what}: {} {said}", response.status)))
 }
 
 /// Repeats a call until the response is final.
@@ -159,9 +159,9 @@ pub(super) fn ask(
     let address = cluster.nodes[node].http;
     cluster.eventually(&format!("{method} {path}"), || {
         let sent = if body.is_null() { Bytes::new() } else { body.to_string().into() };
-        let answer = cluster.control.call(address, method.clone(), path, sent, LIMIT).ok()?;
-        let is_later = answer.status >= 500 || answer.json()["code"] == "rate_limited";
-        (!is_later).then_some(answer)
+        let response = cluster.control.call(address, method.clone(), path, sent, LIMIT).ok()?;
+        let is_later = response.status >= 500 || response.json()["code"] == "rate_limited";
+        (!is_later).then_some(response)
     })
 }
 

@@ -92,18 +92,18 @@ impl Client {
         } else {
             Command::Complete(complete)
         };
-        let mut answer = self.answer(command).await;
-        if answer == Err(CommandError::Full) {
+        let mut response = self.answer(command).await;
+        if response == Err(CommandError::Full) {
             let result = Some(text("result", SHORT_RESULT_BYTES));
             let short = Complete { holding, result, then: Vec::new() };
-            answer = self.answer(Command::Complete(short)).await;
-            if answer.is_ok() {
+            response = self.answer(Command::Complete(short)).await;
+            if response.is_ok() {
                 self.recorder.count(RESULTS_SHORTENED);
             }
-        } else if answer.is_ok() && len == RESULT_BYTES_MAX {
+        } else if response.is_ok() && len == RESULT_BYTES_MAX {
             self.recorder.count(LONGEST_RESULTS);
         }
-        if answer.is_ok() && self.rounds.is_full() {
+        if response.is_ok() && self.rounds.is_full() {
             self.recorder.count(RESULTS_WHILE_FULL);
         }
     }

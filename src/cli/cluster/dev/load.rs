@@ -165,10 +165,10 @@ impl LoadTask {
     ) -> Option<T> {
         loop {
             let number = lock(&self.counters).begin();
-            let answer = call().await;
-            lock(&self.counters).end(number, answer.is_ok());
-            match answer {
-                Ok(answer) => return Some(answer.value),
+            let response = call().await;
+            lock(&self.counters).end(number, response.is_ok());
+            match response {
+                Ok(response) => return Some(response.value),
                 Err(error) if !error.may_be_answered_yet() => return None,
                 Err(_) if self.stop.is_cancelled() => return None,
                 Err(_) => {}

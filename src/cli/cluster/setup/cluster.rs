@@ -137,7 +137,7 @@ impl Cluster {
             Err(error) => return Err(wrong(&error)),
         };
         // Where a server runs already, there is a key.
-        let running = others.iter().find(|(_, answer)| *answer == ProbeResult::Yes);
+        let running = others.iter().find(|(_, response)| *response == ProbeResult::Yes);
         let is_needed = here.is_none() && (running.is_some() || self.own != 0);
         let source = running.map_or(&self.servers[0], |(server, _)| server);
         let show = format!("sudo cat {FOLDER}/cluster.key");
@@ -232,18 +232,18 @@ pub(super) enum ProbeResult {
 impl ProbeResult {
     fn of(server: &str) -> Self {
         let found = addresses(server).unwrap_or_default();
-        let mut answer = Self::Refused;
+        let mut response = Self::Refused;
         for address in found {
             match TcpStream::connect_timeout(&SocketAddr::new(address, PEER_PORT), DIAL_TIMEOUT) {
                 Ok(_) => return Self::Yes,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => {
-                    answer = Self::No("no answer".into());
+                    response = Self::No("no answer".into());
                 }
-                Err(error) => answer = Self::No(error.to_string()),
+                Err(error) => response = Self::No(error.to_string()),
             }
         }
-        answer
+        response
     }
 
     pub(super) fn describe(&self) -> String {

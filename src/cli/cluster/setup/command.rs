@@ -134,8 +134,8 @@ fn ask_for_servers() -> Result<Vec<String>, Failure> {
     }
     let question = "Addresses of all servers, this one included, separated by spaces.\n\
                     For a single server that only this machine uses, press Enter: ";
-    let answer = ask(question)?;
-    Ok(answer.split([' ', ',']).filter(|word| !word.is_empty()).map(str::to_owned).collect())
+    let response = ask(question)?;
+    Ok(response.split([' ', ',']).filter(|word| !word.is_empty()).map(str::to_owned).collect())
 }
 
 fn ask(question: &str) -> Result<String, Failure> {
@@ -176,7 +176,9 @@ impl SetupSummary<'_> {
             let new = if is_new { " (new)" } else { "" };
             rows.push(("key".into(), format!("{}{new}", self.settings.key().display())));
         }
-        rows.extend(self.others.iter().map(|(server, answer)| (server.clone(), answer.describe())));
+        rows.extend(
+            self.others.iter().map(|(server, response)| (server.clone(), response.describe())),
+        );
         match &self.service {
             Some(service) => {
                 let state = if service.is_ready { "ready" } else { "started" };
@@ -204,7 +206,7 @@ impl SetupSummary<'_> {
         let others: Vec<_> = self
             .others
             .iter()
-            .map(|(server, answer)| json!({"server": server, "runs": *answer == ProbeResult::Yes, "detail": answer.describe()}))
+            .map(|(server, response)| json!({"server": server, "runs": *response == ProbeResult::Yes, "detail": response.describe()}))
             .collect();
         let service = self.service.as_ref();
         let json = json!({

@@ -74,8 +74,8 @@ impl ServiceStatus {
         others: &[(String, ProbeResult)],
         token: Option<AccessToken>,
     ) -> Result<Self, Failure> {
-        let running = others.iter().filter(|(_, answer)| *answer == ProbeResult::Yes).count();
-        let is_cut_off = others.iter().any(|(_, answer)| matches!(answer, ProbeResult::No(_)));
+        let running = others.iter().filter(|(_, response)| *response == ProbeResult::Yes).count();
+        let is_cut_off = others.iter().any(|(_, response)| matches!(response, ProbeResult::No(_)));
         let can_found = cluster.is_none() || running == others.len();
         let until = Instant::now() + if can_found { FOUNDED } else { STARTED };
         let credentials = Credentials { access_token: token, ..Credentials::default() };
@@ -113,7 +113,7 @@ fn first_failed(error: &ApiError) -> String {
 
 /// How many other servers this one sees by gossip.
 async fn reachable_peers(client: &Client) -> usize {
-    let members = client.peers().await.map(|answer| answer.value.peers).unwrap_or_default();
+    let members = client.peers().await.map(|response| response.value.peers).unwrap_or_default();
     let is_reachable = |member: &&PeerMember| {
         member.peer_addr.is_some() && !member.is_self && member.state == MemberState::Alive
     };

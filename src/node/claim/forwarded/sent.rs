@@ -115,8 +115,8 @@ impl SentClaims {
             if self.tickets.lock().is_empty() || !matches!(route, Route::There { .. }) {
                 continue;
             }
-            let answer = self.routing.ask(&route, &Request::Ping, PING_TIMEOUT).await;
-            if answer != Ok(Response::Pong) {
+            let response = self.routing.ask(&route, &Request::Ping, PING_TIMEOUT).await;
+            if response != Ok(Response::Pong) {
                 self.tickets.lose_all();
             }
         }

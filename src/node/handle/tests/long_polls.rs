@@ -89,8 +89,8 @@ async fn a_job_passes_by_a_dead_nodes_claims() {
     // Data sent on a connection that is about to break may have arrived, and then the job isn't released.
     eventually("the leader knows that nobody is there", async || {
         let ping = Request::Ping.encode();
-        let answer = cluster.node(leader).shared().replica.call(&peer, ping, TIMEOUT).await;
-        answer == Err(raft::CallError::Unreachable)
+        let response = cluster.node(leader).shared().replica.call(&peer, ping, TIMEOUT).await;
+        response == Err(raft::CallError::Unreachable)
     })
     .await;
     submit(cluster.node(leader), add("a")).await;

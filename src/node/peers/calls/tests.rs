@@ -67,7 +67,7 @@ fn outcomes() -> Vec<Outcome> {
         HeartbeatItemStatus::CancelRequested,
     ];
     let beaten = beats.map(|status| HeartbeatResult { job: id("j"), token: Token(4), status });
-    let answers = [
+    let responses = [
         CommandReply::Added(vec![added.clone()]),
         CommandReply::Claimed(vec![ClaimedJob::Granted(grant()), lost]),
         CommandReply::Started(CallEffect::First),
@@ -97,13 +97,13 @@ fn outcomes() -> Vec<Outcome> {
         Rejection::DependencyCycle { index: 1, job: id("j") },
         Rejection::StaleSession { current: 8, is_down: true },
     ];
-    let results = answers.into_iter().map(Ok).chain(rejections.into_iter().map(Err));
+    let results = responses.into_iter().map(Ok).chain(rejections.into_iter().map(Err));
     results.map(outcome).collect()
 }
 
 /// The responses and rejections that only operations return.
 fn outcomes_of_operations() -> Vec<Outcome> {
-    let answers = [
+    let responses = [
         CommandReply::Retried { once: CallEffect::First, jobs: vec![id("j")] },
         CommandReply::QueueSet { once: CallEffect::First, is_new: true },
         CommandReply::Purged { once: CallEffect::First, count: 3 },
@@ -114,25 +114,25 @@ fn outcomes_of_operations() -> Vec<Outcome> {
         Rejection::QueueNotFound { queue: queue("q") },
         Rejection::QueueNotEmpty { queue: queue("q"), unfinished: 3 },
     ];
-    let results = answers.into_iter().map(Ok).chain(rejections.into_iter().map(Err));
+    let results = responses.into_iter().map(Ok).chain(rejections.into_iter().map(Err));
     results.map(outcome).collect()
 }
 
 /// The responses that version 2 of the log added.
 fn outcomes_since_2() -> Vec<Outcome> {
-    let answers = [
+    let responses = [
         CommandReply::Switched(CallEffect::First),
         CommandReply::TakenOver(CallEffect::Duplicate),
         CommandReply::Discarded { once: CallEffect::First, count: 3 },
         CommandReply::DeadLettersBound(CallEffect::First),
     ];
-    answers.into_iter().map(Ok).map(outcome).collect()
+    responses.into_iter().map(Ok).map(outcome).collect()
 }
 
 /// The responses and rejections that versions 4 and 5 of the log added.
 fn outcomes_since_4() -> Vec<Outcome> {
     let (once, schedule) = (CallEffect::First, ScheduleName::parse("nightly").unwrap());
-    let answers = [
+    let responses = [
         CommandReply::OnJobs {
             once,
             count: 3,
@@ -151,7 +151,7 @@ fn outcomes_since_4() -> Vec<Outcome> {
         Rejection::TokenNotFound { token: token.clone() },
         Rejection::TokenExists { token },
     ];
-    let results = answers.into_iter().map(Ok).chain(rejections.into_iter().map(Err));
+    let results = responses.into_iter().map(Ok).chain(rejections.into_iter().map(Err));
     results.map(outcome).collect()
 }
 

@@ -88,9 +88,9 @@ async fn dial(dials: &dyn Net, listens: &dyn Net) -> io::Result<Box<dyn Connecti
         let mut connection = dials.connect("peer:1").await?;
         connection.write_all(&hello(dials.hello_id())).await?;
         connection.flush().await?;
-        let mut answer = [0; ANSWER.len()];
-        connection.read_exact(&mut answer).await?;
-        assert_eq!(answer, ANSWER);
+        let mut response = [0; ANSWER.len()];
+        connection.read_exact(&mut response).await?;
+        assert_eq!(response, ANSWER);
         Ok(connection)
     };
     tokio::select! {

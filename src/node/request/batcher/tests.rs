@@ -19,9 +19,9 @@ fn submission(
     work: EncodedCommands,
     deadline: Instant,
 ) -> (Submission, oneshot::Receiver<AttemptResult>) {
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     let arrived = Instant::now();
-    (Submission { work, arrived, deadline, was_taken: Arc::default(), reply }, answer)
+    (Submission { work, arrived, deadline, was_taken: Arc::default(), reply }, response)
 }
 
 fn work_of(lane: PriorityLane, steps: usize, bytes: usize) -> EncodedCommands {
@@ -32,11 +32,11 @@ fn work_of(lane: PriorityLane, steps: usize, bytes: usize) -> EncodedCommands {
 fn batches(works: &[EncodedCommands]) -> Vec<Vec<(usize, usize)>> {
     let now = Instant::now();
     let mut waiting = SubmissionQueue::default();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for work in works {
-        let (submission, answer) = submission(work.clone(), now + SOON);
+        let (submission, response) = submission(work.clone(), now + SOON);
         waiting.push(submission);
-        answers.push(answer);
+        responses.push(response);
     }
     let mut batches = Vec::new();
     loop {
@@ -84,13 +84,13 @@ async fn holders_go_before_claims_and_claims_before_adds() {
 async fn what_is_past_its_deadline_or_abandoned_is_never_taken() {
     let now = Instant::now();
     let mut waiting = SubmissionQueue::default();
-    let (late, mut answer) = submission(work_of(PriorityLane::Add, 1, 0), now);
+    let (late, mut response) = submission(work_of(PriorityLane::Add, 1, 0), now);
     let (abandoned, gone) = submission(work_of(PriorityLane::Add, 1, 0), now + SOON);
     drop(gone);
     waiting.push(late);
     waiting.push(abandoned);
     assert!(waiting.take(now).is_empty());
-    assert_eq!(answer.try_recv(), Ok(Err(AttemptError::NotProposed)));
+    assert_eq!(response.try_recv(), Ok(Err(AttemptError::NotProposed)));
 }
 
 #[tokio::test]
@@ -235,5 +235,5 @@ async fn abandoned_work_is_counted_until_it_has_left_the_queue() {
 }
 
 fn hand_back(batch: Vec<Submission>, outcomes: Vec<Outcome>) {
-    with_outcomes(batch, outcomes).for_each(|(submission, own)| submission.answer(Ok(own)));
+    with_outcomes(batch, outcomes).for_each(|(submission, own)| submission.respond(Ok(own)));
 }

@@ -55,8 +55,8 @@ async fn a_hanging_disk_takes_no_more_than_four_threads() {
     }
     tokio::task::yield_now().await;
     tokio::time::advance(2 * READ_TIMEOUT).await;
-    for answer in callers.join_all().await {
-        assert_eq!(answer.unwrap_err().0, "the archive did not answer in time");
+    for response in callers.join_all().await {
+        assert_eq!(response.unwrap_err().0, "the archive did not answer in time");
     }
     assert_eq!(reads.permits.available_permits(), 0);
     tokio::time::resume();

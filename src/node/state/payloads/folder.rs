@@ -10,7 +10,7 @@ use raft::Disk;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use super::{
-    ANSWER_BYTES, UNPOISONED,
+    RESPONSE_BYTES, UNPOISONED,
     file::{self, PayloadFile},
 };
 
@@ -73,7 +73,7 @@ impl PayloadFolder {
             file_bytes,
             recent_bytes: in_flight_bytes.min(RECENT_BATCHES * batch_bytes(file_bytes)),
             in_flight_bytes,
-            reads: Arc::new(Semaphore::new(in_flight_bytes.max(3 * ANSWER_BYTES))),
+            reads: Arc::new(Semaphore::new(in_flight_bytes.max(3 * RESPONSE_BYTES))),
             next: Mutex::default(),
             damaged: Notify::new(),
             failure: watch::Sender::new(None),

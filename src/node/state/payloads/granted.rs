@@ -3,10 +3,10 @@
 use crate::queue::{ClaimedJob, CommandReply, Grant, Outcome, PayloadBytes};
 
 /// The most bytes of payloads and tags in one response; a single job may have more.
-pub(crate) const ANSWER_BYTES: usize = 8 << 20;
+pub(crate) const RESPONSE_BYTES: usize = 8 << 20;
 
 /// The approximate size of a granted job in a response, bytes.
-pub(crate) fn answer_bytes(grant: &Grant) -> usize {
+pub(crate) fn response_bytes(grant: &Grant) -> usize {
     grant.payload.bytes.len() + grant.tags.bytes()
 }
 
@@ -15,9 +15,9 @@ pub(crate) fn fitting(jobs: &[ClaimedJob]) -> usize {
     let mut bytes = 0;
     let fits = |job: &&ClaimedJob| {
         if let ClaimedJob::Granted(grant) = job {
-            bytes += answer_bytes(grant);
+            bytes += response_bytes(grant);
         }
-        bytes <= ANSWER_BYTES
+        bytes <= RESPONSE_BYTES
     };
     jobs.iter().take_while(fits).count().max(1).min(jobs.len())
 }

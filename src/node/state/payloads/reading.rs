@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 use bytes::Bytes;
 use tokio::{sync::OwnedSemaphorePermit, task::spawn_blocking, time::timeout};
 
-use super::{ANSWER_BYTES, Files, PayloadStore};
+use super::{Files, PayloadStore, RESPONSE_BYTES};
 use crate::queue::{Filter, PayloadBytes, Rev, StoredPayload};
 
 /// How long a read waits while earlier responses take all memory for payloads.
@@ -94,7 +94,7 @@ impl PayloadStore {
             return Ok(missing);
         }
         let bytes: usize = stored.iter().map(|payload| payload.len as usize).sum();
-        let bytes = u32::try_from(bytes.min(ANSWER_BYTES)).unwrap_or(u32::MAX);
+        let bytes = u32::try_from(bytes.min(RESPONSE_BYTES)).unwrap_or(u32::MAX);
         let permit = Arc::clone(&self.folder.reads).acquire_many_owned(bytes);
         let permit = Arc::new(timeout(MEMORY_TIMEOUT, permit).await?.map_err(io::Error::other)?);
         let read = self.on_thread(move |store| Ok(store.read_each(&stored))).await?;

@@ -25,8 +25,8 @@ fn retry_all(bench: &mut Fixture, state: JobState, limit: u32) -> Result<Vec<Job
     retried(bench.act(Action::RetryJobs(RetryJobs { queue, state, limit })))
 }
 
-fn retried(answer: Result<CommandReply, Rejection>) -> Result<Vec<JobId>, Rejection> {
-    match answer? {
+fn retried(reply: Result<CommandReply, Rejection>) -> Result<Vec<JobId>, Rejection> {
+    match reply? {
         CommandReply::Retried { once: CallEffect::First, jobs } => Ok(jobs),
         other => panic!("unexpected answer to a retry: {other:?}"),
     }
@@ -225,8 +225,8 @@ fn repeated_complete_lists_the_follow_ups_of_its_own_token() {
     // Job "a" existed before this `complete`. The first reply said so, and the repeat must say the same.
     let of_third = repeated(complete_then(&mut bench, &third, &["a", "b"]));
 
-    for (grant, answer) in [(&first, of_first), (&second, of_second), (&third, of_third)] {
-        assert_eq!(complete_then(&mut bench, grant, &["c", "d"]), Ok(answer));
+    for (grant, reply) in [(&first, of_first), (&second, of_second), (&third, of_third)] {
+        assert_eq!(complete_then(&mut bench, grant, &["c", "d"]), Ok(reply));
     }
 }
 

@@ -106,9 +106,9 @@ fn a_repeat_of_a_merged_add_is_answered_without_an_entry_until_it_is_forgotten()
     bench.add(keyed("first", "1")).unwrap();
     let command = unique(vec![keyed("a", "2")], OnDuplicate::Replace);
     assert_eq!(bench.state.repeated_add(&command), None);
-    let answer = bench.run(command.clone()).ok();
+    let reply = bench.run(command.clone()).ok();
     bench.pass(Limits::default().memory_ms - 1);
-    assert_eq!(bench.state.repeated_add(&command), answer);
+    assert_eq!(bench.state.repeated_add(&command), reply);
     bench.pass(1);
     assert_eq!(bench.state.repeated_add(&command), None);
 }

@@ -60,9 +60,9 @@ fn would_grant(bench: &mut Fixture) -> bool {
     let claim = bench.fresh_claim();
     let listed = Claim { queues: vec![queue("default")], ..claim.clone() };
     let typed = Claim { work_types: vec![WorkType::parse("default").unwrap()], ..claim.clone() };
-    let answers = [claim, listed, typed].map(|claim| bench.state.would_grant(&claim));
-    assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:?}");
-    answers[0]
+    let replies = [claim, listed, typed].map(|claim| bench.state.would_grant(&claim));
+    assert!(replies.iter().all(|reply| *reply == replies[0]), "{replies:?}");
+    replies[0]
 }
 
 /// Checks that a state that is restored from its records is equal, and keeps all invariants.

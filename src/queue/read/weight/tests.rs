@@ -93,7 +93,7 @@ impl Replica {
             edit(n, &mut with);
             Command::ClaimWith(Box::new(with))
         });
-        let claimed = self.run(claims).into_iter().flat_map(|answer| match answer {
+        let claimed = self.run(claims).into_iter().flat_map(|reply| match reply {
             CommandReply::Claimed(claimed) => claimed,
             other => panic!("{other:?}"),
         });
