@@ -334,7 +334,7 @@ impl Model {
             }
             Command::TakeOver(taken) => Ok(self.take_over(taken.term, taken.lost_ms)),
             Command::Fire(fire) => self.fire(fire),
-            Command::MakeRoom(room) => Ok(self.make_room(*room)),
+            Command::MakeRoom(room) => Ok(self.evict_finished(*room)),
             Command::Within(within) => self.within(within),
         }
     }
@@ -351,7 +351,7 @@ impl Model {
         self.graves.iter().find(|grave| grave.new.id == *id)
     }
 
-    fn place_of(&self, id: &JobId) -> Option<usize> {
+    fn position_of(&self, id: &JobId) -> Option<usize> {
         self.jobs.iter().position(|job| job.new.id == *id)
     }
 

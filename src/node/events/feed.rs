@@ -30,7 +30,7 @@ pub const KEPT_FOR: Duration = Duration::from_mins(5);
 const RETRY_AFTER_MS: u64 = 5_000;
 /// The most events to hand out, and to check, while holding the lock once.
 const TAKEN_MAX: usize = 64;
-const LOOKED_AT_MAX: usize = 512;
+const SCANNED_MAX: usize = 512;
 
 /// This node's events.
 #[derive(Debug)]
@@ -276,7 +276,7 @@ impl Cursor {
             taken.gap = Some(taken.gap.map_or(slow, |untold| untold.and(slow)));
             self.next = first;
         }
-        for _ in 0..LOOKED_AT_MAX {
+        for _ in 0..SCANNED_MAX {
             let Some(kept) = inner.ring.get(self.next).filter(|_| taken.events.len() < TAKEN_MAX)
             else {
                 break;

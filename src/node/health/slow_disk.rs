@@ -11,7 +11,7 @@ use crate::node::{peers::Request, state::Machine};
 
 /// How often to check the fsync times, and how many checks to compare.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-const LOOKS: usize = 7;
+const SAMPLES: usize = 7;
 /// An fsync that takes longer than this is slow, ms. It is one of the bounds of the log's histogram.
 const SLOW_MS: u64 = 100;
 /// With fewer fsyncs in a minute, nothing is reported.
@@ -35,7 +35,7 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
         let now = replica.log_metrics().syncs;
         let slow = looks.front().and_then(|before| slow_ms(&now.since(before)));
         looks.push_back(now);
-        if looks.len() >= LOOKS {
+        if looks.len() >= SAMPLES {
             looks.pop_front();
         }
         match slow {

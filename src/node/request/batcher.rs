@@ -108,8 +108,8 @@ impl SubmissionQueue {
             while let Some(next) = lane.front() {
                 let is_dead = next.deadline <= now || next.reply.is_closed();
                 let bytes = next.work.bytes + next.work.copied_bytes;
-                let has_room = load.has_room(next.work.steps, bytes) && adds < adds_max;
-                if !is_dead && !batch.is_empty() && !has_room {
+                let has_capacity = load.has_capacity(next.work.steps, bytes) && adds < adds_max;
+                if !is_dead && !batch.is_empty() && !has_capacity {
                     return batch;
                 }
                 let Some(next) = lane.pop_front() else { break };
@@ -198,8 +198,8 @@ impl Batcher {
                 in_flight.push(Box::pin(carry(batch)));
                 poll_each(&mut in_flight).await;
             }
-            let has_room = in_flight.len() < in_flight_max;
-            next_event(&mut in_flight, has_room.then_some(arrived)).await;
+            let has_capacity = in_flight.len() < in_flight_max;
+            next_event(&mut in_flight, has_capacity.then_some(arrived)).await;
         }
     }
 

@@ -25,7 +25,7 @@ pub(super) const BATCH_BYTES: usize = 4 << 20;
 /// The limit of steps on jobs in a batch. Only a batch of a single request may exceed it (guarantees, rule 9).
 pub(super) const BATCH_STEPS: usize = 2_000;
 /// This many look-ups of a work type in a queue cost a claim about as much as one job.
-const LOOKS_A_STEP: usize = 50;
+const READS_PER_STEP: usize = 50;
 
 /// Commands that travel together. They are encoded only once, so cloning is cheap.
 #[derive(Debug, Clone)]
@@ -82,10 +82,10 @@ impl EncodedCommands {
         let mut pieces: Vec<Self> = Vec::new();
         for command in commands {
             let encoded = codec::encode_command(command);
-            let has_room = |piece: &Self| {
-                piece.has_room(steps(command), encoded.len() + demand::copied_bytes(command))
+            let has_capacity = |piece: &Self| {
+                piece.has_capacity(steps(command), encoded.len() + demand::copied_bytes(command))
             };
-            if !pieces.last().is_some_and(has_room) {
+            if !pieces.last().is_some_and(has_capacity) {
                 pieces.push(Self::tick());
             }
             if let Some(piece) = pieces.last_mut() {
@@ -143,7 +143,7 @@ impl EncodedCommands {
     }
 
     /// Whether a batch with this work has space for this many more steps and bytes.
-    pub(super) fn has_room(&self, steps: usize, bytes: usize) -> bool {
+    pub(super) fn has_capacity(&self, steps: usize, bytes: usize) -> bool {
         self.steps + steps <= BATCH_STEPS && self.bytes + self.copied_bytes + bytes <= BATCH_BYTES
     }
 }
@@ -193,7 +193,7 @@ fn steps_to_add(jobs: &[NewJob]) -> usize {
 /// A claim looks for each of its work types in each of its queues.
 fn steps_to_claim(claim: &Claim) -> usize {
     let looks = claim.queues.len().max(1) * claim.work_types.len().max(1);
-    usize::try_from(claim.max).unwrap_or(usize::MAX).saturating_add(looks / LOOKS_A_STEP)
+    usize::try_from(claim.max).unwrap_or(usize::MAX).saturating_add(looks / READS_PER_STEP)
 }
 
 #[cfg(test)]

@@ -32,8 +32,8 @@ impl Word {
         Self { place, bits }
     }
 
-    fn is_at(self, place: u64) -> bool {
-        self.place == place && self.bits != 0
+    fn is_at(self, position: u64) -> bool {
+        self.place == position && self.bits != 0
     }
 }
 
@@ -51,15 +51,15 @@ impl SparseBitSet {
     }
 
     pub(crate) fn contains(&self, number: u64) -> bool {
-        let place = number / WORD;
-        let end = [&self.low, &self.high].into_iter().find(|word| word.is_at(place));
-        let bits = end.map(|word| &word.bits).or_else(|| self.between.get(&place));
+        let position = number / WORD;
+        let end = [&self.low, &self.high].into_iter().find(|word| word.is_at(position));
+        let bits = end.map(|word| &word.bits).or_else(|| self.between.get(&position));
         bits.is_some_and(|bits| bits & bit(number) != 0)
     }
 
     /// Adds a number. Returns `false` if the set already contains it.
     pub(crate) fn insert(&mut self, number: u64) -> bool {
-        let bits = self.room_at(number / WORD);
+        let bits = self.word_at(number / WORD);
         let is_new = *bits & bit(number) == 0;
         *bits |= bit(number);
         self.len += usize::from(is_new);
@@ -67,7 +67,7 @@ impl SparseBitSet {
     }
 
     /// The bits of the word at this index, which is added if it is missing. The caller must set one.
-    fn room_at(&mut self, place: u64) -> &mut u64 {
+    fn word_at(&mut self, place: u64) -> &mut u64 {
         let new = Word { place, bits: 0 };
         if self.low.bits == 0 || self.low.place == place {
             self.low.place = place;
@@ -95,26 +95,26 @@ impl SparseBitSet {
 
     /// Removes a number. Returns `false` if the set doesn't contain it.
     pub(crate) fn remove(&mut self, number: u64) -> bool {
-        let place = number / WORD;
-        let end = [&mut self.low, &mut self.high].into_iter().find(|word| word.is_at(place));
-        let bits = end.map(|word| &mut word.bits).or_else(|| self.between.get_mut(&place));
+        let position = number / WORD;
+        let end = [&mut self.low, &mut self.high].into_iter().find(|word| word.is_at(position));
+        let bits = end.map(|word| &mut word.bits).or_else(|| self.between.get_mut(&position));
         let Some(bits) = bits.filter(|bits| **bits & bit(number) != 0) else { return false };
         *bits &= !bit(number);
         if *bits == 0 {
-            self.remove_word(place);
+            self.remove_word(position);
         }
         self.len -= 1;
         true
     }
 
-    fn remove_word(&mut self, place: u64) {
-        if place == self.low.place {
+    fn remove_word(&mut self, position: u64) {
+        if position == self.low.place {
             let next = self.between.pop_first().map(Word::of);
             self.low = next.unwrap_or_else(|| std::mem::take(&mut self.high));
-        } else if place == self.high.place {
+        } else if position == self.high.place {
             self.high = self.between.pop_last().map(Word::of).unwrap_or_default();
         } else {
-            self.between.remove(&place);
+            self.between.remove(&position);
         }
     }
 
@@ -128,7 +128,7 @@ impl SparseBitSet {
 
     /// The words in ascending order. Those at the ends may be empty.
     fn words(&self) -> impl DoubleEndedIterator<Item = Word> {
-        let between = self.between.iter().map(|(place, bits)| Word::of((*place, *bits)));
+        let between = self.between.iter().map(|(position, bits)| Word::of((*position, *bits)));
         [self.low].into_iter().chain(between).chain([self.high])
     }
 
@@ -156,8 +156,8 @@ fn bit(number: u64) -> u64 {
     1 << (number % WORD)
 }
 
-fn lowest(place: u64, word: u64) -> u64 {
-    place * WORD + u64::from(word.trailing_zeros())
+fn lowest(position: u64, word: u64) -> u64 {
+    position * WORD + u64::from(word.trailing_zeros())
 }
 
 #[cfg(test)]

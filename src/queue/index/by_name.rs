@@ -47,14 +47,14 @@ impl<N: Name, Value> NameMap<N, Value> {
 
     pub(crate) fn get(&self, name: &N) -> Option<&Value> {
         if self.many.is_empty() {
-            return self.place_of(name).map(|place| &self.few[place].1);
+            return self.position_of(name).map(|position| &self.few[position].1);
         }
         self.many.get(&key(name))
     }
 
     pub(crate) fn get_mut(&mut self, name: &N) -> Option<&mut Value> {
         if self.many.is_empty() {
-            return self.place_of(name).map(|place| &mut self.few[place].1);
+            return self.position_of(name).map(|position| &mut self.few[position].1);
         }
         self.many.get_mut(&key(name))
     }
@@ -69,14 +69,14 @@ impl<N: Name, Value> NameMap<N, Value> {
         Value: Default,
     {
         if self.many.is_empty() {
-            if let Some(place) = self.place_of(name) {
-                return &mut self.few[place].1;
+            if let Some(position) = self.position_of(name) {
+                return &mut self.few[position].1;
             }
             if self.few.len() < FEW_MAX {
-                let place = self.few.partition_point(|other| other.0 < *name);
+                let position = self.few.partition_point(|other| other.0 < *name);
                 self.few.reserve_exact(1);
-                self.few.insert(place, (name.clone(), Value::default()));
-                return &mut self.few[place].1;
+                self.few.insert(position, (name.clone(), Value::default()));
+                return &mut self.few[position].1;
             }
             let few = std::mem::take(&mut self.few).into_iter();
             self.many.extend(few.map(|(name, value)| (key(&name), value)));
@@ -86,7 +86,7 @@ impl<N: Name, Value> NameMap<N, Value> {
 
     pub(crate) fn remove(&mut self, name: &N) -> Option<Value> {
         if self.many.is_empty() {
-            return self.place_of(name).map(|place| self.few.remove(place).1);
+            return self.position_of(name).map(|position| self.few.remove(position).1);
         }
         self.many.remove(&key(name))
     }
@@ -108,7 +108,7 @@ impl<N: Name, Value> NameMap<N, Value> {
         few.chain(self.many.iter().map(|(key, value)| (&key.1, value)))
     }
 
-    fn place_of(&self, name: &N) -> Option<usize> {
+    fn position_of(&self, name: &N) -> Option<usize> {
         let is_it = |other: &N| std::ptr::eq(other.text(), name.text()) || other == name;
         self.few.iter().position(|other| is_it(&other.0))
     }

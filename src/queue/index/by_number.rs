@@ -214,27 +214,28 @@ impl<T> Slots<T> {
         self.used >> digit & 1 == 1
     }
 
-    fn place_of(&self, digit: u32) -> usize {
+    fn position_of(&self, digit: u32) -> usize {
         (self.used & ((1 << digit) - 1)).count_ones() as usize
     }
 
     fn get(&self, digit: u32) -> Option<&T> {
-        self.has(digit).then(|| &self.items[self.place_of(digit)])
+        self.has(digit).then(|| &self.items[self.position_of(digit)])
     }
 
     fn get_mut(&mut self, digit: u32) -> Option<&mut T> {
-        let place = self.has(digit).then(|| self.place_of(digit))?;
-        self.items.get_mut(place)
+        let position = self.has(digit).then(|| self.position_of(digit))?;
+        self.items.get_mut(position)
     }
 
     /// Requires that the slot is free.
     fn insert(&mut self, digit: u32, item: T) {
-        self.items.insert(self.place_of(digit), item);
+        self.items.insert(self.position_of(digit), item);
         self.used |= 1 << digit;
     }
 
     fn remove(&mut self, digit: u32) -> Option<T> {
-        let item = self.has(digit).then(|| self.place_of(digit)).map(|at| self.items.remove(at))?;
+        let item =
+            self.has(digit).then(|| self.position_of(digit)).map(|at| self.items.remove(at))?;
         self.used &= !(1 << digit);
         // A job that stays long after its neighbours must not keep their memory.
         if self.items.len() * 8 <= self.items.capacity() {

@@ -114,10 +114,10 @@ impl Counts {
         self.by_state.raise(state);
         let queue = self.queues.get_or_default(&job.attributes.queue);
         queue.by_state.raise(state);
-        if let Some(place) = purge {
-            let purges = queue.purged.len().max(place + 1);
+        if let Some(position) = purge {
+            let purges = queue.purged.len().max(position + 1);
             queue.purged.resize_with(purges, UnfinishedJobs::default);
-            queue.purged[place].insert(job);
+            queue.purged[position].insert(job);
         } else {
             queue.jobs_in(state).insert(job.number.0);
             queue.bytes += unfinished_bytes(state, job);
@@ -162,11 +162,11 @@ impl Counts {
     }
 
     /// Removes a job from the purge at this position before the job is cleared. Removes the purge after its last job.
-    pub(crate) fn clear(&mut self, job: &Job, place: usize) {
+    pub(crate) fn clear(&mut self, job: &Job, position: usize) {
         let purged = &mut self.queue_of(job).purged;
-        purged[place].remove(job);
-        if purged[place].len() == 0 {
-            purged.remove(place);
+        purged[position].remove(job);
+        if purged[position].len() == 0 {
+            purged.remove(position);
         }
     }
 
@@ -210,7 +210,8 @@ impl Counts {
 impl QueueCounts {
     /// Returns the jobs in a terminal state, in add order, including purged jobs that aren't cleared yet.
     pub(crate) fn in_terminal_state(&self, state: JobState) -> impl Iterator<Item = JobNumber> {
-        let ended = (state as usize).checked_sub(FIRST_TERMINAL).map(|place| &self.ended[place]);
+        let ended =
+            (state as usize).checked_sub(FIRST_TERMINAL).map(|position| &self.ended[position]);
         let purged = if state == JobState::Cancelled { &self.purged[..] } else { &[] };
         let parts = purged.iter().flat_map(|purged| [&purged.pending, &purged.others]);
         in_order(ended.into_iter().chain(parts))
@@ -245,7 +246,7 @@ impl QueueCounts {
     /// Returns the set for jobs in this state that no purge covers.
     fn jobs_in(&mut self, state: JobState) -> &mut SparseBitSet {
         match (state as usize).checked_sub(FIRST_TERMINAL) {
-            Some(place) => &mut self.ended[place],
+            Some(position) => &mut self.ended[position],
             None => self.unfinished.part_of(state),
         }
     }
@@ -268,11 +269,11 @@ fn in_order<'parts>(
 ) -> impl Iterator<Item = JobNumber> {
     let mut parts: Vec<_> = parts.map(SparseBitSet::iter).collect();
     let firsts = parts.iter_mut().enumerate();
-    let firsts = firsts.filter_map(|(place, part)| Some(Reverse((part.next()?, place))));
+    let firsts = firsts.filter_map(|(position, part)| Some(Reverse((part.next()?, position))));
     let mut firsts: BinaryHeap<_> = firsts.collect();
     std::iter::from_fn(move || {
-        let Reverse((least, place)) = firsts.pop()?;
-        firsts.extend(parts[place].next().map(|next| Reverse((next, place))));
+        let Reverse((least, position)) = firsts.pop()?;
+        firsts.extend(parts[position].next().map(|next| Reverse((next, position))));
         Some(JobNumber(least))
     })
 }
@@ -315,8 +316,8 @@ mod tests {
 
     #[test]
     fn positions_match_the_states() {
-        for (place, state) in STATES.into_iter().enumerate() {
-            assert_eq!(state as usize, place);
+        for (position, state) in STATES.into_iter().enumerate() {
+            assert_eq!(state as usize, position);
         }
     }
 }

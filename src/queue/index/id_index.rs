@@ -53,21 +53,21 @@ impl IdIndex {
         others.take_while(move |other| other.0 == key).map(|other| other.1)
     }
 
-    pub(crate) fn insert(&mut self, id: &JobId, place: IdLocation) {
-        let (key, place) = (key(id), PackedLocation::of(place));
+    pub(crate) fn insert(&mut self, id: &JobId, position: IdLocation) {
+        let (key, position) = (key(id), PackedLocation::of(position));
         match self.first.entry(key) {
-            Entry::Vacant(entry) => _ = entry.insert(place),
+            Entry::Vacant(entry) => _ = entry.insert(position),
             Entry::Occupied(mut entry) => {
                 let first = *entry.get();
-                entry.insert(first.min(place));
-                self.others.insert((key, first.max(place)));
+                entry.insert(first.min(position));
+                self.others.insert((key, first.max(position)));
             }
         }
     }
 
-    pub(crate) fn remove(&mut self, id: &JobId, place: IdLocation) {
-        let (key, place) = (key(id), PackedLocation::of(place));
-        if self.others.remove(&(key, place)) {
+    pub(crate) fn remove(&mut self, id: &JobId, position: IdLocation) {
+        let (key, position) = (key(id), PackedLocation::of(position));
+        if self.others.remove(&(key, position)) {
             return;
         }
         let next = self.others_of(key).next();
@@ -90,8 +90,8 @@ impl IdIndex {
 }
 
 impl PackedLocation {
-    fn of(place: IdLocation) -> Self {
-        match place {
+    fn of(position: IdLocation) -> Self {
+        match position {
             IdLocation::Job(number) => Self(number.0 << 1),
             IdLocation::Tombstone(number) => Self(number.0 << 1 | 1),
         }
@@ -124,11 +124,11 @@ mod tests {
             IdLocation::Tombstone(TombstoneNumber(7)),
             IdLocation::Job(JobNumber(0)),
         ];
-        for (id, place) in ids.iter().zip(at) {
-            places.insert(id, place);
+        for (id, position) in ids.iter().zip(at) {
+            places.insert(id, position);
         }
-        for (id, place) in ids.iter().zip(at) {
-            assert_eq!(places.of(id).collect::<Vec<_>>(), [place]);
+        for (id, position) in ids.iter().zip(at) {
+            assert_eq!(places.of(id).collect::<Vec<_>>(), [position]);
         }
         places.remove(&ids[1], at[1]);
         assert_eq!((places.of(&ids[1]).count(), places.len()), (0, 2));

@@ -157,7 +157,7 @@ impl Indexes {
     /// job from the ready jobs. Requires that all jobs are indexed.
     pub(crate) fn link(&mut self, jobs: &JobMap) {
         let job_of = |id: &JobId| {
-            self.places.find(id, |place| match place {
+            self.places.find(id, |position| match position {
                 IdLocation::Job(number) => jobs.get(number).filter(|job| job.id == *id),
                 IdLocation::Tombstone(_) => None,
             })

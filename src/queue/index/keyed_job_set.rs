@@ -13,12 +13,12 @@ pub(crate) struct KeyedJobSet<Key>(BTreeMap<(Key, u64), u64>);
 
 impl<Key: Ord + Copy> KeyedJobSet<Key> {
     pub(crate) fn insert(&mut self, key: Key, job: JobNumber) {
-        let place = (key, job.0 / WORD);
+        let position = (key, job.0 / WORD);
         // Most keys rise, so the last word is the likely one, and it is found without comparing keys.
-        let last = self.0.last_entry().filter(|last| *last.key() == place);
+        let last = self.0.last_entry().filter(|last| *last.key() == position);
         match last {
             Some(last) => *last.into_mut() |= bit(job),
-            None => *self.0.entry(place).or_default() |= bit(job),
+            None => *self.0.entry(position).or_default() |= bit(job),
         }
     }
 
@@ -32,8 +32,8 @@ impl<Key: Ord + Copy> KeyedJobSet<Key> {
     }
 
     pub(crate) fn first(&self) -> Option<(Key, JobNumber)> {
-        let (&(key, place), word) = self.0.first_key_value()?;
-        Some((key, JobNumber(place * WORD + u64::from(word.trailing_zeros()))))
+        let (&(key, position), word) = self.0.first_key_value()?;
+        Some((key, JobNumber(position * WORD + u64::from(word.trailing_zeros()))))
     }
 
     /// The pairs, the last one first.
@@ -55,11 +55,11 @@ impl<Key> Default for KeyedJobSet<Key> {
 
 /// The pairs of a word, the last one first.
 fn pairs<Key: Copy>(
-    (&(key, place), &word): (&(Key, u64), &u64),
+    (&(key, position), &word): (&(Key, u64), &u64),
 ) -> impl Iterator<Item = (Key, JobNumber)> + use<Key> {
     let mut left = word;
     std::iter::from_fn(move || {
-        let job = JobNumber(place * WORD + u64::from(left.checked_ilog2()?));
+        let job = JobNumber(position * WORD + u64::from(left.checked_ilog2()?));
         left &= !bit(job);
         Some((key, job))
     })

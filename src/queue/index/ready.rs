@@ -137,16 +137,16 @@ impl ReadyJobs {
         if lanes.shares.is_empty() {
             return common;
         }
-        let shared = first(&lanes.line).and_then(|place| {
-            let first = first(lanes.shares.get(&place)?)?;
-            Some((place, first))
+        let shared = first(&lanes.line).and_then(|position| {
+            let first = first(lanes.shares.get(&position)?)?;
+            Some((position, first))
         });
         let (Some(common), Some(shared)) = (common, shared) else {
             return common.or(shared.map(|(_, first)| first));
         };
         let turn = self.turns.get(&(queue.clone(), common.inverse_priority(), None));
-        let place = Rank::of_turn(common.inverse_priority(), turn.unwrap_or_default());
-        Some((place, common).min(shared).1)
+        let position = Rank::of_turn(common.inverse_priority(), turn.unwrap_or_default());
+        Some((position, common).min(shared).1)
     }
 
     /// Adds a ready job. Returns `false` if it was already there.
@@ -173,11 +173,11 @@ impl ReadyJobs {
         let turn = self.turns.get(&key).unwrap_or_else(|| self.turns.give(key));
         let is_in_line = self.has_open_share(job);
         let lanes = self.queues.get_or_default(queue);
-        let place = Rank::of_turn(inverse_priority, turn);
-        let (is_new, new_head) = lanes.shares.entry(place).or_default().insert(job);
+        let position = Rank::of_turn(inverse_priority, turn);
+        let (is_new, new_head) = lanes.shares.entry(position).or_default().insert(job);
         if let Some((None, Some(_))) = new_head {
             if is_in_line {
-                lanes.line.replace(job.needs(), &job.attributes.work_type, (None, Some(place)));
+                lanes.line.replace(job.needs(), &job.attributes.work_type, (None, Some(position)));
             }
             lanes.bytes += job.lane_bytes();
             self.lanes_bytes += job.lane_bytes();
@@ -222,11 +222,11 @@ impl ReadyJobs {
         let Some(turn) = self.turns.get(&key) else { return };
         let is_in_line = self.has_open_share(job);
         let Some(lanes) = self.queues.get_mut(queue) else { return };
-        let place = Rank::of_turn(inverse_priority, turn);
-        let Some(lane) = lanes.shares.get_mut(&place) else { return };
+        let position = Rank::of_turn(inverse_priority, turn);
+        let Some(lane) = lanes.shares.get_mut(&position) else { return };
         if let Some((Some(_), None)) = lane.remove(job) {
             if is_in_line {
-                lanes.line.leave(job.needs(), &job.attributes.work_type, place, lane);
+                lanes.line.leave(job.needs(), &job.attributes.work_type, position, lane);
             }
             lanes.bytes -= job.lane_bytes();
             self.lanes_bytes -= job.lane_bytes();
@@ -234,7 +234,7 @@ impl ReadyJobs {
         if !lane.is_empty() {
             return;
         }
-        lanes.shares.remove(&place);
+        lanes.shares.remove(&position);
         self.turns.remove(&key);
         if lanes.shares.is_empty() {
             let was_shown = self.is_shown(queue);
@@ -295,8 +295,9 @@ impl ReadyJobs {
         let has_changed = if is_open { closed.remove(share) } else { closed.insert(share.clone()) };
         if has_changed && let Some(QueueLanes { shares, line, .. }) = self.queues.get_mut(&share.0)
         {
-            for (place, lane_set) in places_of(share, shares, &self.turns) {
-                let new_head = if is_open { (None, Some(place)) } else { (Some(place), None) };
+            for (position, lane_set) in positions_of(share, shares, &self.turns) {
+                let new_head =
+                    if is_open { (None, Some(position)) } else { (Some(position), None) };
                 for (needs, work_type, _) in lane_set.heads() {
                     line.replace(needs, work_type, new_head);
                 }
@@ -311,7 +312,7 @@ impl ReadyJobs {
         share: &'ready Share,
     ) -> impl Iterator<Item = Rank> {
         let lanes = self.queues.get(&share.0).into_iter();
-        let places = lanes.flat_map(move |lanes| places_of(share, &lanes.shares, &self.turns));
+        let places = lanes.flat_map(move |lanes| positions_of(share, &lanes.shares, &self.turns));
         places.flat_map(|(_, lane_set)| lane_set.heads()).filter_map(|(_, _, head)| head)
     }
 
@@ -417,7 +418,7 @@ impl ReadyJobs {
 }
 
 /// The positions of a share among the `shares` of its queue, with their lanes. Costs one lookup for each priority in use.
-fn places_of<'ready>(
+fn positions_of<'ready>(
     (queue, share): &'ready Share,
     shares: &'ready BTreeMap<Rank, Box<LaneSet>>,
     turns: &'ready ShareTurns,
@@ -428,8 +429,8 @@ fn places_of<'ready>(
     iter::successors(from(0), move |inverse_priority| from(inverse_priority + 1)).filter_map(
         move |inverse_priority| {
             let turn = turns.get(&(queue.clone(), inverse_priority, Some(share.clone())))?;
-            let place = Rank::of_turn(inverse_priority, turn);
-            Some((place, &**shares.get(&place)?))
+            let position = Rank::of_turn(inverse_priority, turn);
+            Some((position, &**shares.get(&position)?))
         },
     )
 }

@@ -129,9 +129,9 @@ impl Tombstones {
         let block = self.blocks.get(&(number.0 / BLOCK_LEN))?;
         // The last tombstone of a full block is at the block's end, even if the block lacks its first tombstones.
         let end = self.next.0.min((number.0 / BLOCK_LEN + 1) * BLOCK_LEN);
-        let place = block.starts.len() - usize::try_from(end - number.0).ok()?;
-        let start = usize::from(*block.starts.get(place)?);
-        let end = block.starts.get(place + 1).map_or(block.bytes.len(), |end| usize::from(*end));
+        let position = block.starts.len() - usize::try_from(end - number.0).ok()?;
+        let start = usize::from(*block.starts.get(position)?);
+        let end = block.starts.get(position + 1).map_or(block.bytes.len(), |end| usize::from(*end));
         Some((block.bytes.get(start..end)?, block))
     }
 }
@@ -157,12 +157,12 @@ impl Block {
         self.bytes.extend(tombstone.until.0.to_le_bytes());
         self.bytes.extend(tombstone.content_hash.to_le_bytes());
         self.bytes.push(flags | tombstone.how as u8);
-        let place = self.queues.iter().rposition(|queue| *queue == tombstone.queue);
-        let place = place.unwrap_or_else(|| {
+        let position = self.queues.iter().rposition(|queue| *queue == tombstone.queue);
+        let position = position.unwrap_or_else(|| {
             self.queues.push(tombstone.queue.clone());
             self.queues.len() - 1
         });
-        self.bytes.push(u8::try_from(place).expect("a block has at most 64 tombstones"));
+        self.bytes.push(u8::try_from(position).expect("a block has at most 64 tombstones"));
         self.bytes.extend(last.iter().flat_map(|last| last.token.0.to_le_bytes()));
         let run_at = last.and_then(|last| last.run_at);
         self.bytes.extend(run_at.iter().flat_map(|run_at| run_at.0.to_le_bytes()));
@@ -262,11 +262,11 @@ mod tests {
 
     #[test]
     fn every_end_has_distinct_bits() {
-        for (place, end) in ATTEMPT_ENDS.into_iter().enumerate() {
-            assert_eq!(end as usize, place);
+        for (position, end) in ATTEMPT_ENDS.into_iter().enumerate() {
+            assert_eq!(end as usize, position);
         }
-        for (place, end) in END_STATES.into_iter().enumerate() {
-            assert_eq!(end as usize, place);
+        for (position, end) in END_STATES.into_iter().enumerate() {
+            assert_eq!(end as usize, position);
         }
     }
 }

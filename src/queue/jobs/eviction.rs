@@ -35,7 +35,7 @@ impl State {
     /// Removes up to `jobs` finished jobs before the end of their retention, because memory is short. The jobs that ended first
     /// are removed first. When no job is left, their results are removed in the same order. Failed jobs stay, and so do jobs
     /// that others depend on. Replies with the number of steps; 0 if nothing is left to remove.
-    pub(crate) fn make_room(&mut self, room: EvictFinishedJobs) -> CommandReply {
+    pub(crate) fn evict_finished(&mut self, room: EvictFinishedJobs) -> CommandReply {
         let mut steps = 0;
         while steps < room.most.min(self.limits.steps_max) && self.remove_early(room.with_results) {
             steps += 1;

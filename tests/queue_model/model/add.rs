@@ -47,7 +47,7 @@ impl Model {
         if let Some(merged) = self.merged_add(id) {
             return Some(&merged.new);
         }
-        let is_outdated = self.place_of(id).is_some_and(|at| self.is_outdated(&self.jobs[at]));
+        let is_outdated = self.position_of(id).is_some_and(|at| self.is_outdated(&self.jobs[at]));
         self.known(id).filter(|_| !is_outdated).map(|known| known.0)
     }
 
@@ -89,7 +89,7 @@ impl Model {
     }
 
     fn remove_outdated(&mut self, id: &JobId) {
-        if let Some(at) = self.place_of(id).filter(|at| self.is_outdated(&self.jobs[*at])) {
+        if let Some(at) = self.position_of(id).filter(|at| self.is_outdated(&self.jobs[*at])) {
             self.encounter("dead letter replaced");
             self.jobs.remove(at);
             self.drop_deleted_queues_without_jobs();

@@ -16,7 +16,7 @@ impl Model {
         change: &JobChange,
         by: Option<&Arc<str>>,
     ) -> Result<CommandReply, Rejection> {
-        let Some(at) = self.place_of(id) else {
+        let Some(at) = self.position_of(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
         let job = &self.jobs[at];

@@ -33,7 +33,7 @@ impl Model {
     /// Jobs that were purged and are not cleared, met by a call.
     pub(super) fn note_purged_jobs_met_by(&mut self, command: &Command) {
         let is_purged =
-            |id: &JobId| self.place_of(id).is_some_and(|at| self.jobs[at].purge.is_some());
+            |id: &JobId| self.position_of(id).is_some_and(|at| self.jobs[at].purge.is_some());
         let (is_met, what) = match command {
             Command::Add(queue::Add { jobs })
             | Command::AddWith(queue::AddWithConditions { jobs, .. }) => {
@@ -92,7 +92,7 @@ impl Model {
         };
         match &operation.action {
             Action::RetryJob(id) => {
-                let at = self.place_of(id);
+                let at = self.position_of(id);
                 let is_purged = at.is_some_and(|at| self.jobs[at].purge.is_some());
                 (is_purged, "purged met by retry of one")
             }

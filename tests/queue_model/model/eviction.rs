@@ -22,7 +22,7 @@ impl Model {
         true
     }
 
-    pub(super) fn make_room(&mut self, room: EvictFinishedJobs) -> CommandReply {
+    pub(super) fn evict_finished(&mut self, room: EvictFinishedJobs) -> CommandReply {
         let most = room.most.min(self.limits.steps_max);
         let steps = (0..most).take_while(|_| self.one_job_leaves_early(room.with_results)).count();
         CommandReply::RoomMade(u32::try_from(steps).unwrap())

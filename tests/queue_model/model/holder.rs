@@ -33,7 +33,7 @@ impl Model {
         let Some((_, state)) = self.known(id) else {
             return Err(Err(Rejection::JobNotFound { job: id.clone() }));
         };
-        let at = self.place_of(id);
+        let at = self.position_of(id);
         let job = at.map(|at| &self.jobs[at]);
         let current = job.filter(|job| job.is_leased()).map(|job| job.attempts.last().unwrap());
         if current.is_some_and(|attempt| attempt.token == token.0) {
@@ -156,7 +156,7 @@ impl Model {
         self.jobs[at].result.clone_from(&complete.result);
         let then = self.add_all(&complete.then, conditions, modes, &BTreeSet::new());
         // A dead letter that made way for one of them may have stood before it.
-        let at = self.place_of(&complete.holding.job).unwrap();
+        let at = self.position_of(&complete.holding.job).unwrap();
         let end = self.jobs[at].attempts.last_mut().unwrap().end.as_mut().unwrap();
         end.then.clone_from(&then);
         self.encounter_if(has_key_twice(&complete.then, &then), "key twice in then");
@@ -231,7 +231,7 @@ impl Model {
         cancel: &CancelByToken,
     ) -> Result<CommandReply, Rejection> {
         let LeaseRef { job: id, token } = &cancel.holding;
-        let job = self.place_of(id).filter(|_| !self.is_hidden(id)).map(|at| &self.jobs[at]);
+        let job = self.position_of(id).filter(|_| !self.is_hidden(id)).map(|at| &self.jobs[at]);
         let had_token = job.is_some_and(|job| job.attempts.iter().any(|it| it.token == token.0));
         let is_there = job.is_some_and(|job| job.new.queue == cancel.queue);
         let is_awaited = job.is_some_and(Job::is_unfinished)
@@ -258,7 +258,7 @@ impl Model {
         if state.is_terminal() {
             return Err(Rejection::WrongState { job: id.clone(), state });
         }
-        let at = self.place_of(id).unwrap();
+        let at = self.position_of(id).unwrap();
         if self.jobs[at].is_leased() {
             self.end_attempt(at, AttemptEnd::Cancelled, None);
         }

@@ -93,7 +93,7 @@ impl Model {
         if state != JobState::Failed {
             return Err(Rejection::WrongState { job: id.clone(), state });
         }
-        match self.place_of(id) {
+        match self.position_of(id) {
             None => Ok(CommandReply::Discarded { once: CallEffect::Duplicate, count: 0 }),
             Some(_) => self.discard_all(vec![id.clone()]),
         }
@@ -122,7 +122,7 @@ impl Model {
         }
         self.rev += u64::from(count > 0);
         for id in ids {
-            self.lay_to_rest(self.place_of(&id).unwrap());
+            self.lay_to_rest(self.position_of(&id).unwrap());
         }
         Ok(CommandReply::Discarded { once: CallEffect::First, count })
     }

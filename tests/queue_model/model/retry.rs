@@ -6,7 +6,7 @@ use super::{Job, Model, Rule, invalid, leased};
 
 impl Model {
     pub(super) fn retry_job(&mut self, id: &JobId) -> Result<CommandReply, Rejection> {
-        let Some(at) = self.place_of(id) else {
+        let Some(at) = self.position_of(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
         let job = &self.jobs[at];
@@ -30,7 +30,7 @@ impl Model {
         }
         let jobs = self.retriable(retry);
         for id in &jobs {
-            self.put_back(self.place_of(id).unwrap());
+            self.put_back(self.position_of(id).unwrap());
         }
         Ok(CommandReply::Retried { once: CallEffect::First, jobs })
     }
@@ -72,7 +72,7 @@ impl Model {
         let dependencies = self.own_dependencies(&self.jobs[at]);
         for id in &dependencies {
             let mut holds = self.known(id).is_some_and(|(_, state)| !state.is_terminal());
-            if is_patient && let Some(other) = self.place_of(id).map(|other| &self.jobs[other]) {
+            if is_patient && let Some(other) = self.position_of(id).map(|other| &self.jobs[other]) {
                 let job = &self.jobs[at];
                 let is_its = other.number < job.number || other.added_at == job.added_at;
                 holds = is_its && (holds || other.phase == JobState::Failed);

@@ -155,7 +155,7 @@ impl Model {
         let mut jobs = Vec::new();
         for (at, id) in &fire.times {
             let schedule = &self.schedules[place];
-            let last = schedule.last.as_ref().and_then(|last| self.place_of(last));
+            let last = schedule.last.as_ref().and_then(|last| self.position_of(last));
             let last_is = last.is_some_and(|last| self.jobs[last].is_unfinished());
             let is_its = |job: &&super::Job| {
                 job.new.tags.get("schedule").is_some_and(|tag| *tag == *schedule.name.as_str())

@@ -147,7 +147,7 @@ impl Model {
     ) -> Result<CommandReply, Rejection> {
         in_range("pause_share_ms", Patch::Set(pause.ms), 1, DAY_MS)?;
         let held = self.held_now(&pause.holding);
-        let share = self.place_of(&pause.holding.job).and_then(|at| self.jobs[at].share());
+        let share = self.position_of(&pause.holding.job).and_then(|at| self.jobs[at].share());
         match share {
             Some(share) if held.is_ok() || self.ignores(Rule::PauseNeedsToken) => {
                 self.encounter("share paused by a worker");

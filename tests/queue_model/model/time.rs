@@ -167,7 +167,7 @@ impl Model {
         let mut pairs = Vec::new();
         for (at, job) in self.jobs.iter().enumerate() {
             for id in job.unmet.iter().filter(|_| job.phase == JobState::Blocked) {
-                let other = self.place_of(id).map(|other| self.jobs[other].phase);
+                let other = self.position_of(id).map(|other| self.jobs[other].phase);
                 let holds = job.is_patient && other == Some(JobState::Failed);
                 if self.has_ended_and_is_cleared(id) && !holds {
                     pairs.push((job.is_patient, id.clone(), at));
@@ -178,7 +178,7 @@ impl Model {
     }
 
     fn has_ended_and_is_cleared(&self, id: &JobId) -> bool {
-        let is_uncleared = self.place_of(id).is_some_and(|at| self.jobs[at].purge.is_some());
+        let is_uncleared = self.position_of(id).is_some_and(|at| self.jobs[at].purge.is_some());
         !is_uncleared && self.known(id).is_some_and(|(_, state)| state.is_terminal())
     }
 

@@ -124,7 +124,7 @@ impl Model {
         mode: Option<OnDuplicate>,
     ) -> Option<AddedJob> {
         if let Some(reply) = self.merged_add(&new.id).map(|merged| merged.answer.clone()) {
-            let job = self.place_of(&reply.id).map(|at| &self.jobs[at]);
+            let job = self.position_of(&reply.id).map(|at| &self.jobs[at]);
             let is_older = job.is_some_and(|job| job.used == 0 && job.new.payload != new.payload);
             let replaces = mode == Some(OnDuplicate::Replace);
             self.encounter_if(is_older && replaces, "old payload repeated after a newer one");
@@ -239,7 +239,7 @@ impl Model {
         let has_its_key = |index: usize| {
             mode_at(modes, index) == Some(OnDuplicate::Skip)
                 && has_key_of(&self.jobs[at].new, &then[index])
-                && self.place_of(&then[index].id).is_some()
+                && self.position_of(&then[index].id).is_some()
         };
         self.encounter_if((0..then.len()).any(has_its_key), "then with the completing job's key");
     }

@@ -28,7 +28,7 @@ impl Model {
     /// The dependencies that are still known, in the job's order.
     pub(crate) fn dependencies(&self, job: &Job) -> Vec<DependencyView> {
         let view = |id: &JobId| {
-            let of_job = self.place_of(id).map(|at| &self.jobs[at].result);
+            let of_job = self.position_of(id).map(|at| &self.jobs[at].result);
             Some(DependencyView {
                 id: id.clone(),
                 state: self.known(id)?.1,

@@ -31,7 +31,7 @@ impl Model {
 
     /// The queue in which a job is now, or from which it left.
     pub(super) fn queue_of(&self, id: &JobId) -> Option<&QueueName> {
-        let of_job = self.place_of(id).map(|at| &self.jobs[at].new.queue);
+        let of_job = self.position_of(id).map(|at| &self.jobs[at].new.queue);
         of_job.or_else(|| self.grave_of(id)?.queue.as_ref())
     }
 
@@ -58,7 +58,7 @@ impl Model {
         if !self.is_foreign(&job.id) || self.ignores(Rule::ForeignIdsConflict) {
             return Ok(());
         }
-        let what = match self.place_of(&job.id).map(|at| &self.jobs[at]) {
+        let what = match self.position_of(&job.id).map(|at| &self.jobs[at]) {
             Some(other) if self.is_outdated(other) => "id of a foreign dead letter",
             Some(other) if other.asked == *job => "id of the same job, moved to a foreign queue",
             Some(_) => "id of a foreign job",

@@ -149,7 +149,7 @@ impl<R: Row> Series<R> {
             Some(latest) if *latest.key() == from => latest.into_mut(),
             _ => {
                 if !self.buckets.contains_key(&from) {
-                    self.make_room(from);
+                    self.prepare_bucket(from);
                 }
                 self.buckets.entry(from).or_default()
             }
@@ -164,7 +164,7 @@ impl<R: Row> Series<R> {
 
     /// Prepares for a bucket that begins at `from`. Buckets are dropped by number and not by age, so that a single entry from a
     /// clock that is years off costs one bucket and not all.
-    fn make_room(&mut self, from: WallMs) {
+    fn prepare_bucket(&mut self, from: WallMs) {
         let previous = self.buckets.range_mut(..from).next_back();
         if let Some((_, over)) = previous.filter(|(_, over)| over.rows.len() > ROWS_KEPT) {
             Arc::make_mut(over).keep_largest(ROWS_KEPT);

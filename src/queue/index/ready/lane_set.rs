@@ -102,7 +102,7 @@ impl LaneSet {
         &mut self,
         needs: Option<&Arc<Needs>>,
         work_type: &WorkType,
-        place: Rank,
+        position: Rank,
         left: &Self,
     ) {
         let has_others = match needs {
@@ -110,9 +110,9 @@ impl LaneSet {
             Some(needs) => left.by_needs.contains_key(needs),
         };
         let row = self.row_for(needs);
-        row.replace(work_type, Some(place), None);
+        row.replace(work_type, Some(position), None);
         if has_others {
-            row.heads.insert(place.0);
+            row.heads.insert(position.0);
         } else if let Some(needs) = needs.filter(|_| row.heads.is_empty()) {
             self.by_needs.remove(needs);
         }

@@ -123,7 +123,7 @@ impl Replica {
         self.settle(1, |_, holding| Command::Fail(Fail { holding, error: error.clone(), retry }))
     }
 
-    fn make_room(&mut self) {
+    fn evict_finished(&mut self) {
         self.pass(2_000);
         let room = EvictFinishedJobs { most: 600, with_results: false };
         while self.run([Command::MakeRoom(room)]) != [CommandReply::RoomMade(0)] {}
@@ -345,12 +345,12 @@ const WORKED_ON: &[Workload] = &[
     }),
     ("errors", |fed| _ = (0..3).fold(fed.plain(), |fed, _| fed.fail(1000, Retry::After(0)))),
     ("dead letters", |fed| fed.plain().fail(20, Retry::Never).pass(3_600_000)),
-    ("tombstones", |fed| fed.plain().complete(0, 0).make_room()),
+    ("tombstones", |fed| fed.plain().complete(0, 0).evict_finished()),
     ("long tombstones", |fed| {
-        fed.add(|n, job, _| job.id = named(n, 128)).complete(0, 0).make_room();
+        fed.add(|n, job, _| job.id = named(n, 128)).complete(0, 0).evict_finished();
     }),
-    ("short results that stay", |fed| fed.plain().complete(10, 0).make_room()),
-    ("long results that stay", |fed| fed.plain().complete(4000, 1).make_room()),
+    ("short results that stay", |fed| fed.plain().complete(10, 0).evict_finished()),
+    ("long results that stay", |fed| fed.plain().complete(4000, 1).evict_finished()),
     ("remembered retries", |fed| {
         fed.plain();
         for _ in 0..10 {
