@@ -73,12 +73,12 @@ impl TlsClient {
         }
     }
 
-    /// Counts a call that was answered.
+    /// Counts a call that got a response.
     pub(crate) fn on_response(&self) {
         self.calls.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many calls were answered.
+    /// How many calls got a response.
     pub(crate) fn calls(&self) -> u64 {
         self.calls.load(Ordering::Relaxed)
     }

@@ -149,7 +149,7 @@ impl Event {
         self.res.get("duplicate").and_then(Value::as_bool).unwrap_or(false)
     }
 
-    /// Whether a repeated claim was told that its job is no longer held (`"lost": true`).
+    /// Whether a repeated claim's response said that its job is no longer held (`"lost": true`).
     pub fn is_lost(&self) -> bool {
         self.res.get("lost").and_then(Value::as_bool).unwrap_or(false)
     }

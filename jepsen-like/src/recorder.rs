@@ -66,7 +66,7 @@ impl Recorder {
         inner.next_process
     }
 
-    /// Adds an event with its place and time. Returns the time, ns.
+    /// Adds an event with its index and time. Returns the time, ns.
     pub(crate) fn record(&self, mut event: Event) -> u64 {
         let mut inner = self.inner();
         inner.next_event += 1;

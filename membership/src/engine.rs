@@ -90,7 +90,7 @@ pub(crate) struct Engine {
     is_deaf: bool,
     /// When a datagram last came that none of this member's keys opens, µs.
     unopened_us: Option<u64>,
-    /// A bit for each of the last probes that found a member alive, set if only other members heard it.
+    /// A bit for each of the last probes that found a member alive, set if only other members reached it.
     unanswered: u8,
     /// Set once this member has begun to leave. From then on it only listens for acknowledgements of its leave.
     goodbye: Option<GracefulLeave>,

@@ -34,7 +34,7 @@ pub(crate) const COPY: u8 = 128;
 const NONCE_BYTES: usize = 24;
 const SENT_BYTES: usize = 8;
 const TAG_BYTES: usize = 16;
-/// The bits of a number that count datagrams: enough for 1000 a second in 34 years.
+/// The bits of a number that count datagrams: enough for 1000 per second for 34 years.
 const COUNT_BITS: u32 = u64::BITS - MARK_BITS;
 
 /// Seals one member's outgoing datagrams and opens incoming ones.

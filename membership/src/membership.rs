@@ -112,7 +112,7 @@ impl Membership {
     }
 
     /// Makes this member ignore the members of all other clusters with the same name and keys, and makes them ignore it.
-    /// Members that never call this are heard by all clusters. Only the first call has an effect.
+    /// Members that never call this are accepted by all clusters. Only the first call has an effect.
     pub fn belong_to(&self, cluster_id: NonZeroU64) {
         self.shared.update(|updates| _ = updates.cluster_id.get_or_insert(cluster_id));
     }

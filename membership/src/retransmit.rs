@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::profile::Timers;
 
 /// The number of times that each datagram is sent: on a clean network, and at most. A member that
-/// gossips sends about 20 datagrams a second, so even the maximum is little traffic.
+/// gossips sends about 20 datagrams per second, so even the maximum is little traffic.
 const TIMES_MIN: u32 = 2;
 const TIMES_MAX: u32 = 5;
 

@@ -309,7 +309,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Reports that another detector of this node suspects the voter with this label. If that voter leads and also
     /// leaves this replica's pings unanswered from now on, it is suspected a little earlier than without the report. It
-    /// is still given up only if a quorum of voters doesn't hear it. Without a lifeline, this has no effect.
+    /// is still given up only if a quorum of voters can't reach it. Without a lifeline, this has no effect.
     pub fn witness(&self, label: &str) {
         if let Some(lifelines) = &self.inner.lifelines {
             lifelines.witness(label);
@@ -383,7 +383,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns when the last append or heartbeat from this peer arrived, if it is one of the last two leaders
-    /// that were heard.
+    /// that this replica heard from.
     pub fn last_heard_of(&self, peer: PeerId) -> Option<Instant> {
         self.inner.heard.last_of(peer)
     }

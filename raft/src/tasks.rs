@@ -86,7 +86,7 @@ impl LeaderLiveness {
         Self { last_heard, limit, quorum_limit, distance, leads: None }
     }
 
-    /// Whether the leader was heard recently or, if this replica leads, whether a quorum was.
+    /// Whether this replica has recently heard from the leader or, if it leads, from a quorum.
     fn is_leader_heard(&mut self, metrics: &RaftMetrics<TypeConfig>, now: Instant) -> bool {
         let stretch = self.distance.stretch();
         if metrics.state == ServerState::Leader {

@@ -28,7 +28,7 @@ const COUNTED: [(&str, &str); 4] = [
 /// Gets the log lines of all hosts.
 pub struct LogSubscriber {
     recorder: Recorder,
-    /// The span of the host that runs now: its place, from 1. turmoil opens one for each step of a host.
+    /// The span of the host that runs now: its index, from 1. turmoil opens one for each step of a host.
     running: AtomicU64,
 }
 

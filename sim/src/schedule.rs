@@ -45,7 +45,7 @@ fn has_lifelines(seed: u64) -> bool {
     seed % 5 != 2
 }
 
-/// The timers of a seed's hosts: of a third of the seeds those for voters in several places.
+/// The timers of a seed's hosts: of a third of the seeds those for voters in several regions.
 pub fn timers(seed: u64) -> (Timing, Option<Lifeline>) {
     let is_wide = seed % 4 == 3 || seed.is_multiple_of(12);
     let near = Timing { heartbeat_ms: 30, election_min_ms: 150, election_max_ms: 300 };
@@ -131,7 +131,7 @@ pub enum Fault {
     Slow,
     /// Whoever has no vote gets one; when all have one, this host loses its own.
     Change(FaultTarget),
-    /// The host that is so many places after the leader crashes and loses its disk, and a fresh directory
+    /// The host that is this many positions after the leader crashes and loses its disk, and a fresh directory
     /// takes its place.
     Replace(HostIndex),
     /// Many gossip datagrams are lost, duplicated or reordered.

@@ -4,8 +4,8 @@
 //! ```text
 //!   Plan ─▶ run ─▶ producers: add ──────────▶ keep-alive HTTP, one connection per caller, spread over all servers
 //!            │     consumers: claim, complete ─▶            │
-//!            │                                              └─▶ Tally: rates, latencies from when a call was due
-//!            └── each server's `GET /metrics`, before and after ─▶ Spent: CPU, fsyncs, bytes, entries
+//!            │                                              └─▶ Measurements: rates, latencies from when a call was due
+//!            └── each server's `GET /metrics`, before and after ─▶ ResourceUsage: CPU, fsyncs, bytes, entries
 //! ```
 //! The callers don't use the project's client, because its retries, waits and changes of server would hide what is
 //! measured. Only if the plan says so, they are tasks that share one such client, which gathers their requests into

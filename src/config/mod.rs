@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   flags ──▶┐
-//!   environment (QUEUE_*, then the older P2P_*) ──▶├─▶ Raw: one value per key, with its origin ──▶ Config
+//!   environment (QUEUE_*, then the older P2P_*) ──▶├─▶ RawConfig: each key's value and origin ───▶ Config
 //!   file (cluster.yaml or .toml) ──▶┘                                             (or all errors)
 //! ```
 //! A flag overrides an environment variable, which overrides the file, which overrides the default. Setting a

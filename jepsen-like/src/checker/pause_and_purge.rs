@@ -98,7 +98,7 @@ impl PauseAndPurgeTracker {
                 grant.completion.tok.zip(response.rev).is_some_and(|(tok, rev)| tok > rev);
             response.i < grant.invoke.i || is_greater
         };
-        // A claim that is answered again was granted before.
+        // A repeated claim returns an earlier grant.
         let is_repeat = grant.completion.tok < grant.completion.rev;
         let paused = queue.paused.as_ref().filter(is_before).filter(|_| !is_repeat);
         let purged = queue.purged.as_ref().filter(is_before);

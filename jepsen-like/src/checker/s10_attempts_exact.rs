@@ -1,10 +1,10 @@
 //! S10: attempts are counted exactly; never above `max_attempts`; never before the backoff.
 //!
 //! In the attempt log of each job the numbers grow by one, and stay the same after a release, which doesn't count. An
-//! answered grant is in the log with its token and number. A grant in the log either was answered, or belongs to an
+//! returned grant is in the log with its token and number. A grant in the log either was returned, or belongs to an
 //! indeterminate claim of its worker: no worker has more such grants than such claims. If the worker was declared down
 //! meanwhile, its repeated claim is refused as stale. This explains a grant that ended that way, too. No number exceeds
-//! the job's `max_attempts`. After a `fail` with `retry_in_ms`, no grant is answered sooner than that after its
+//! the job's `max_attempts`. After a `fail` with `retry_in_ms`, no grant is returned sooner than that after its
 //! invocation, less 200 ppm and 100 ms.
 //!
 //! A `retry` restarts the count, so a retried job is skipped. So are attempts that a full attempt log has dropped.
@@ -167,7 +167,7 @@ impl AttemptCountChecker {
         self.judge_grants(node, job);
     }
 
-    /// Each grant that was answered is in the log.
+    /// Each grant that was returned is in the log.
     fn judge_grants(&mut self, node: &str, job: &JobView) {
         let id = &job.work_id;
         for (token, grant) in self.grants.get(id).into_iter().flatten() {

@@ -4,7 +4,7 @@
 //! requeued it meanwhile, or an add five minutes later may have recreated it. [`PauseAndPurgeTracker`] checks pauses and purges
 //! of the job's queue.
 //!
-//! An indeterminate cancel forbids nothing, and neither does one during which a retry was answered: that may have come
+//! An indeterminate cancel forbids nothing, and neither does one during which a retry returned: that may have come
 //! after it. An indeterminate retry allows everything from then on.
 
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! S19: a downstream store that checks the token sees no stale write.
 //!
 //! Real time decides which of two holders is newer, not their tokens: the newer one's claim was invoked after the
-//! other's had been answered. The store that checks tokens must never take a write of a holder after one of a newer
+//! other's had been returned. The store that checks tokens must never take a write of a holder after one of a newer
 //! holder, nor refuse the newer one because of the older. So its last write is the newest holder's. This store belongs
 //! to the harness, and the checker also verifies that it works.
 //!
@@ -96,7 +96,7 @@ impl FencingChecker {
         }
     }
 
-    /// Whether the holder that wrote `one` claimed the job after the grant of `other` had been answered.
+    /// Whether the holder that wrote `one` claimed the job after the grant of `other` had been returned.
     fn is_newer(&self, one: &StoreWrite, other: &StoreWrite) -> bool {
         let asked = self.claim(one).map(|(invoke, _)| invoke.i);
         let granted = self.claim(other).and_then(|(_, response)| Some(response.as_ref()?.i));

@@ -2,7 +2,7 @@
 //!
 //! Every job seen by a claim, a get or the final read must come from an add that had been *invoked* before (also of
 //! `then` in a `complete`) and wasn't refused, with the same payload. Every stored result must come from a `complete`
-//! of that job that wasn't refused. If a job appears although its add was answered as "certainly not applied", that
+//! of that job that wasn't refused. If a job appears although its add was reported as "certainly not applied", that
 //! response was wrong.
 //!
 //! Indeterminate adds and completes are legal origins.

@@ -1,6 +1,6 @@
 //! S4: a job is recorded as completed at most once.
 //!
-//! For each job: at most one token has a `complete` answered `ok`; the attempt logs show at most one completed attempt,
+//! For each job: at most one token has a `complete` with result `ok`; the attempt logs show at most one completed attempt,
 //! under that token; and the stored result is that of the successful completion. An explicit `retry` opens the job
 //! again, so such a job is left out and counted.
 //!

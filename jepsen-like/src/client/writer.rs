@@ -40,7 +40,7 @@ pub(crate) struct ProbeWriter {
 pub(crate) struct ProbeWrite {
     pub(crate) due: u64,
     pub(crate) sent: u64,
-    /// When it was answered, or it was known that it will not be.
+    /// When its response arrived, or it was known that none would.
     pub(crate) ended: u64,
     /// The name of its failure, if it wasn't acknowledged.
     pub(crate) failure: Option<String>,

@@ -261,7 +261,7 @@ mod tests {
         ]
     }
 
-    /// Calls whose places differ, as those of a history do.
+    /// Calls whose positions differ, as those of a history do.
     fn any_calls() -> impl Strategy<Value = Vec<Call>> {
         prop::collection::vec((any_effect(), 0_u64..12, 1_u64..8, prop::bool::weighted(0.2)), 1..7)
             .prop_map(|drawn| {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   GET /status of every node ─▶ sampler ─┬─▶ the history (S16, S17)
-//!   GET /peers, where it matters ─────────┴─▶ elections, members, and whether the nodes responded (presence)
+//!   GET /peers, where it matters ─────────┴─▶ elections, members, and whether the nodes responded (coverage)
 //!   a schedule beside the clients ─▶ the history (S21)
 //!   a worker that is never empty ─▶ the history (S22)
 //!   access tokens that are revoked ─▶ the history (S23)

@@ -17,8 +17,8 @@ use crate::{
     texts::{STAMP_BYTES, find_stamp},
 };
 
-/// How many places of a node's files are tried.
-const TRIES: usize = 200;
+/// How many positions in a node's files are tried.
+const ATTEMPTS: usize = 200;
 
 /// Damages one payload on each node, if it finds one. Returns how many it damaged.
 pub(crate) fn damage_payloads(cluster: &Cluster, random: &mut SeededRng) -> u64 {
@@ -38,10 +38,10 @@ fn damage_one(folder: &Path, is_own: impl Fn(u64) -> bool, random: &mut SeededRn
     // A running node may have deleted a file meanwhile.
     let mut has_flipped =
         |_| flip(random.one_of::<PathBuf>(&files), &is_own, random).unwrap_or(false);
-    !files.is_empty() && (0..TRIES).any(&mut has_flipped)
+    !files.is_empty() && (0..ATTEMPTS).any(&mut has_flipped)
 }
 
-/// Flips a bit at a random place of the file, if the payload there has one of the node's own stamps.
+/// Flips a bit at a random position in the file, if the payload there has one of the node's own stamps.
 fn flip(path: &Path, is_own: impl Fn(u64) -> bool, random: &mut SeededRng) -> io::Result<bool> {
     let file = File::options().read(true).write(true).open(path)?;
     let from = random.below(file.metadata()?.len().max(1));

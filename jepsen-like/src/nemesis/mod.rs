@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   seed ─▶ schedule: a fault, its victim, how long, then a rest
-//!             └─▶ Class ─▶ begin(Drawn) ─▶ Begun { the nodes it hits, a Fault in force } ─▶ end: evidence, and healed
+//!             └─▶ FaultClass ─▶ begin(FaultParams) ─▶ StartedFault { its nodes, an ActiveFault } ─▶ end: evidence, and healed
 //! ```
 //! A new class is a variant of [`FaultClass`], an arm in its `begin`, and a file here that makes the fault, looks whether it
 //! is in force, and undoes it. [`MemberFault`] is what can happen to one node or command worker of choice.

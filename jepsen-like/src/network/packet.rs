@@ -12,7 +12,7 @@ use super::rules::Protocol;
 const MTU: usize = 1500;
 /// An IPv4 header without options.
 const IP_BYTES: usize = 20;
-/// The place of the checksum in a TCP header, and in a UDP header.
+/// The offset of the checksum in a TCP header, and in a UDP header.
 const CHECKSUM_AT: [usize; 2] = [16, 6];
 /// Flags of TCP that only the last piece of a packet keeps: FIN and PSH.
 const LAST_FLAGS: u8 = 0x01 | 0x08;

@@ -31,13 +31,13 @@ pub(crate) struct Replay {
     early: Vec<(String, OperationKind)>,
     /// By the number of the queue's name.
     pub(super) queues: BTreeMap<u32, QueueCalls>,
-    /// The greatest revision that was answered.
+    /// The greatest revision that a call returned.
     latest: u64,
     pub(super) claims: Vec<Claim>,
     pub(super) uses: Vec<LeaseUse>,
     /// The responses with the counts, and their revisions.
     pub(super) counts: Vec<(u64, Operation)>,
-    /// How many changes the calls could have made when the first revision was answered.
+    /// How many changes the calls could have made when the first revision was returned.
     asked: u64,
     /// Whether the cluster had revisions before this history.
     pub(super) has_past: bool,
@@ -45,7 +45,7 @@ pub(crate) struct Replay {
     pub(super) counts_others: bool,
 }
 
-/// An answered claim, by its first response.
+/// A claim that got a response, by the first one.
 #[derive(Debug)]
 pub(super) struct Claim {
     /// The revision of the grant, or of the response without a job.

@@ -45,7 +45,7 @@ pub(super) struct JobFacts {
     is_settled: bool,
     /// Whether adds had different contents.
     is_mixed: bool,
-    /// The greatest revision that had been answered when it was first asked for, and when that was, ns.
+    /// The greatest revision that had been returned when it was first requested, and when that was, ns.
     asked_after: u64,
     asked_t: u64,
     /// Whether the id may have been forgotten and the job created again.
@@ -146,7 +146,7 @@ impl JobFacts {
         }
     }
 
-    /// A call about this job was answered: `Ok` or `Fail`.
+    /// A call about this job returned: `Ok` or `Fail`.
     pub(super) fn on_response(&mut self, operation: &Operation) {
         let (invoke, completion) = (&operation.invoke, &operation.completion);
         let is_refused = completion.kind == EventKind::Fail;

@@ -2,7 +2,7 @@
 //! response's revision.
 //!
 //! ```text
-//!   operations ──▶ notes ──▶ a life of each job ──▶ replay, revision by revision ──▶ S11, S14
+//!   operations ──▶ input ──▶ a job's timeline ────▶ replay, revision by revision ──▶ S11, S14
 //!   attempt logs ──┘         (marks, spans)         └── queue: who is ready, how many there are
 //! ```
 //!

@@ -1,7 +1,7 @@
 //! Tells for each revision whether a queue is paused.
 //!
-//! A pause or resume that was answered as new decides the state at its revision. An indeterminate one may take effect
-//! at any time, and one that was answered as a repeat took effect earlier. From their invocation on nothing is certain,
+//! A pause or resume that was reported as new decides the state at its revision. An indeterminate one may take effect
+//! at any time, and one that was reported as a repeat took effect earlier. From their invocation on nothing is certain,
 //! until the next response after them.
 
 use serde_json::Value;
@@ -26,11 +26,11 @@ pub(super) struct QueueCalls(Vec<QueueCall>);
 struct QueueCall {
     f: OperationKind,
     request: Option<String>,
-    /// The greatest revision that had been answered when it was first asked.
+    /// The greatest revision that had been returned when it was first requested.
     asked_after: u64,
     /// Its tries without a definite response.
     open: u64,
-    /// The revision at which it took effect, if that was answered.
+    /// The revision at which it took effect, if a response contained it.
     at: Option<u64>,
     /// The revision by which it had taken effect.
     by: Option<u64>,

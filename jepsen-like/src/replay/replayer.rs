@@ -33,7 +33,7 @@ enum Change {
 struct Grant {
     job: u32,
     token: u64,
-    /// Its claim, if that was answered.
+    /// Its claim, if that got a response.
     claim: Option<usize>,
     worker: Option<u32>,
 }
@@ -325,7 +325,7 @@ impl Replayer {
     }
 }
 
-/// The events of a claim, if it was answered.
+/// The events of a claim, if it got a response.
 fn events(claims: &[Claim], claim: Option<usize>) -> Vec<&Arc<Event>> {
     let operation = claim.map(|claim| &claims[claim].operation);
     operation.map_or_else(Vec::new, |Operation { invoke, completion }| vec![invoke, completion])

@@ -77,7 +77,7 @@ impl TimeAxis {
         LEFT + ms / self.total * (WIDTH - LEFT)
     }
 
-    /// The place and width of a period.
+    /// The position and width of a period.
     fn span(self, from_ms: u64, until_ms: u64) -> (f64, f64) {
         let x = self.x(as_number(from_ms));
         (x, (self.x(as_number(until_ms)) - x).max(1.0))

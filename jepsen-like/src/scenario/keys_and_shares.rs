@@ -59,7 +59,7 @@ pub(crate) struct KeysAndSharesArgs {
     /// Jobs of one share that may run at once
     #[arg(long, default_value_t = 2, value_parser = value_parser!(u16).range(1..=100))]
     share_max_leased: u16,
-    /// Jobs of one share that may start in a second
+    /// Jobs of one share that may start per second
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(1..=100))]
     share_rate: u16,
 }

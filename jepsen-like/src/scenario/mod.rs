@@ -8,7 +8,7 @@
 //!   steady     one condition for minutes: soak, loss, refuse-pair, garbage
 //!   keys_and_shares   unique keys and the limits of shares, while leaders are killed
 //!
-//!   play: a cluster, a recorder ─▶ client, nemesis, monitor ─▶ history ─▶ report: results.json, report.html
+//!   runner: a cluster, a recorder ─▶ client, nemesis, monitor ─▶ history ─▶ report: results.json, report.html
 //! ```
 //! A run is unknown when a class of faults was never in force, a promise wasn't tested, or too many writes have an
 //! unknown outcome.

@@ -7,7 +7,7 @@
 //!           ◀────── gap (when it overlaps the fault) ──▶
 //!                                        ◀──▶ recovery
 //! ```
-//! A time counts only where a majority of the voters ran, unpaused, and heard each other: it is cut off
+//! A time counts only where a majority of the voters ran, unpaused, and could reach each other: it is cut off
 //! where a fault that leaves none begins, and begins again where that is healed.
 
 use serde::{Deserialize, Serialize};

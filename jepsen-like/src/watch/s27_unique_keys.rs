@@ -51,7 +51,7 @@ pub struct KeyAdd {
     pub id: String,
     /// When it was first sent.
     pub sent_ms: u64,
-    /// When it was first answered; `None` if its outcome is unknown.
+    /// When its first response arrived; `None` if its outcome is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answered_ms: Option<u64>,
     /// The `work_id` of each response, or the code of a conflict.

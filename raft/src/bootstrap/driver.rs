@@ -70,7 +70,7 @@ pub(crate) struct Bootstrapper {
     /// Whether this run has asked all its initial addresses. Before that, it makes no new promise,
     /// because one of the addresses may belong to a cluster.
     has_greeted: AtomicBool,
-    /// The last other node that used this node's label, and when it was last heard.
+    /// The last other node that used this node's label, and when it was last seen.
     namesake: std::sync::Mutex<Option<(Peer, Instant)>>,
     /// The last node whose set doesn't suit this node's options, or the other way round, and when that was noticed.
     disagrees: std::sync::Mutex<Option<(Peer, Instant)>>,

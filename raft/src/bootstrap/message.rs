@@ -37,7 +37,7 @@ pub(crate) enum Message {
 pub(crate) struct Greeting {
     pub(crate) me: Peer,
     pub(crate) availability: Availability,
-    /// Other nodes that were heard of recently. They help nodes that have other seeds.
+    /// Other nodes that were reported recently. They help nodes that have other seeds.
     pub(crate) known: Vec<Peer>,
     /// The version of the node's machine. Nodes with different versions aren't candidates for each
     /// other.

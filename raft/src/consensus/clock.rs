@@ -7,9 +7,9 @@
 //! have helped to elect another leader since its response, and acknowledged that leader's writes.
 //!
 //! ```text
-//! leader A   append 7 ──┐        a read asks:      tells of     the answer to append 7
+//! leader A   append 7 ──┐        a read asks:      reports      the reply to append 7
 //!                       │        who leads?        a commit ─✗  confirms the commit's time
-//! follower C            └─▶ answers · · · · votes for B · · · · · · ▲
+//! follower C            └─▶ replies · · · · votes for B · · · · · · ▲
 //! ```
 //!
 //! Therefore, an append that is handed out while such a response is pending counts as sent when the earlier append was

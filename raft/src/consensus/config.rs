@@ -24,7 +24,7 @@ pub(crate) fn config(options: &Options) -> Result<Arc<Config>, OpenError> {
         // The machine is only in memory, so a restarted leader must be elected again before it
         // leads.
         enable_leader_restore: Some(false),
-        // A leader that can't reach a quorum stops sending, so that nodes that still hear it can elect another. After
+        // A leader that can't reach a quorum stops sending, so that nodes that still hear from it can elect another. After
         // this time it sends again, in case all nodes are waiting for each other.
         quorum_loss_probe_interval: Some(timing.quorum_loss_ms()),
         max_payload_entries: 1024,

@@ -200,7 +200,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // The vote is readable before it is durable, because readers that belong to a former leader must stop at
         // once.
         self.marks().vote = Some(*vote);
-        // Raft §5.1: a vote is on disk before its answer is sent.
+        // Raft §5.1: a vote is on disk before its response is sent.
         let vote = codec::encode(&layout::Vote::from(*vote));
         self.write_durably(vec![Record::Vote(vote.into())]).await
     }

@@ -1,7 +1,7 @@
 //! Backs off after repeated suspicions, so that voters with false suspicions don't cause endless elections.
 //!
 //! Every election that a suspicion caused doubles the voter's next wait. This is undone if the
-//! suspicion was right, that is, if the leader still isn't heard when the timers would have given it
+//! suspicion was right, that is, if the leader is still silent when the timers would have given it
 //! up as well.
 
 use std::time::Duration;

@@ -58,7 +58,7 @@ struct PeerLiveness {
 }
 
 impl FailureDetector {
-    /// Creates the detector of a voter that hasn't heard any peer yet.
+    /// Creates the detector of a voter that hasn't heard from any peer yet.
     pub(crate) fn new(lifeline: Lifeline, last_heard: watch::Receiver<LastContact>) -> Self {
         let limit = u32::try_from(lifeline.silence_ms.div_ceil(lifeline.ping_ms));
         let limit = limit.expect("both are checked when the replica opens");
@@ -216,12 +216,12 @@ mod tests {
     const SILENT: Option<SuspicionReason> =
         Some(SuspicionReason::Silent { takes_connections: false });
 
-    /// Returns a detector that has heard the leader of term 5, whose current run began in term 3.
+    /// Returns a detector that has heard from the leader of term 5, whose current run began in term 3.
     fn detector() -> FailureDetector {
         with_appends().1
     }
 
-    /// Returns a detector that has heard the leader of term 5, and the sender that simulates its
+    /// Returns a detector that has heard from the leader of term 5, and the sender that simulates its
     /// appends.
     fn with_appends() -> (watch::Sender<LastContact>, FailureDetector) {
         let (appends, last_heard) = watch::channel(None);

@@ -20,7 +20,7 @@ pub(super) enum Executor {
     Inline,
 }
 
-/// Ends the thread of a [`Executor`] when dropped.
+/// Ends the thread of an [`Executor`] when dropped.
 #[derive(Debug)]
 pub(super) struct ShutdownHandle {
     /// Dropping it ends the thread.

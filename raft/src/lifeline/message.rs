@@ -27,7 +27,7 @@ pub(crate) struct LeaderQuery {
 /// A voter's response about a leader, with its own state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaderQueryReply {
-    /// Whether the voter hears the leader, based only on its own evidence.
+    /// Whether the voter hears from the leader, based only on its own evidence.
     pub(crate) hears: bool,
     /// The voter's own vote.
     pub(crate) vote: Vote,

@@ -39,7 +39,7 @@ const RANK_DELAY: Duration = Duration::from_millis(25);
 /// value doesn't depend on the election timers, because with a lifeline they are slow, and the wait would be as long if
 /// the better candidate failed.
 const CANDIDACY_DELAY: Duration = QUERY_TIMEOUT;
-/// The pause between two exchanges about a leader that others still hear. It doubles from [`BACKOFF_MIN`] to
+/// The pause between two exchanges about a leader that others can reach. It doubles from [`BACKOFF_MIN`] to
 /// [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
@@ -80,7 +80,7 @@ struct ActiveSuspicion {
     query_backoff: Duration,
     next_exchange: Instant,
     /// Requests from other voters to act are ignored before this time. Otherwise, two voters that are cut
-    /// off from a leader that a quorum hears would alert each other endlessly.
+    /// off from a leader that a quorum can reach would alert each other endlessly.
     accepts_alerts_at: Instant,
     alert_backoff: Duration,
 }
@@ -90,7 +90,7 @@ struct ActiveSuspicion {
 struct UnconfirmedSuspicion {
     leader: PeerId,
     term: u64,
-    /// The suspicion was right if the leader isn't heard before this time.
+    /// The suspicion was right if the leader stays silent until this time.
     until: Instant,
 }
 
@@ -219,7 +219,7 @@ impl LeaderMonitor {
         }
     }
 
-    /// Returns the leader if this voter doesn't hear it. Returns `None` for replicas that aren't voters.
+    /// Returns the leader if this voter doesn't hear from it. Returns `None` for replicas that aren't voters.
     fn suspect(&self) -> Option<SuspectedLeader> {
         let (vote, membership) = {
             let metrics = self.lifelines.raft.metrics();
@@ -236,7 +236,7 @@ impl LeaderMonitor {
         is_voter.then(|| SuspectedLeader { vote, suspicion, configs: configs.clone() })
     }
 
-    /// Asks the other voters. If a quorum doesn't hear the leader either, makes sure that one of them starts an
+    /// Asks the other voters. If a quorum can't reach the leader either, makes sure that one of them starts an
     /// election.
     async fn try_failover(&self, suspect: &SuspectedLeader) -> FailoverOutcome {
         let round_trip = self.lifelines.dialer.distance.farthest();
@@ -294,8 +294,8 @@ impl LeaderMonitor {
         let _ = timeout_at(deadline, changed).await;
     }
 
-    /// Asks all connected voters whether they hear the leader and where their logs end, then reads this voter's own
-    /// state. Returns `None` if its Raft doesn't respond, or if it hears the leader after all.
+    /// Asks all connected voters whether they hear from the leader and where their logs end, then reads this voter's own
+    /// state. Returns `None` if its Raft doesn't respond, or if it hears from the leader after all.
     async fn exchange(&self, suspect: &SuspectedLeader) -> Option<QueryResult> {
         let me = self.lifelines.me;
         let before = self.lifelines.election_state(QUERY_TIMEOUT).await?;

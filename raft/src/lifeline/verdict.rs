@@ -16,9 +16,9 @@ pub(crate) enum LeaderVerdict {
     Kept,
     /// Another voter leads a later term.
     Succeeded,
-    /// A quorum that includes this voter doesn't hear the leader.
+    /// A quorum that includes this voter doesn't hear from the leader.
     GivenUp {
-        /// The number of better candidates among the voters that don't hear the leader. A longer log
+        /// The number of better candidates among the voters that don't hear from the leader. A longer log
         /// is better, then a greater id.
         rank: usize,
         /// Whether a better candidate has already started an election.
@@ -33,7 +33,7 @@ pub(crate) struct LocalVoter {
     pub(crate) last_log_id: Option<LogId>,
 }
 
-/// Judges the leader of `term`, which this voter doesn't hear. `configs` are the sets of voters,
+/// Judges the leader of `term`, which this voter doesn't hear from. `configs` are the sets of voters,
 /// each of which must have a quorum. There is one set, or two during a change.
 pub(crate) fn judge(
     me: LocalVoter,

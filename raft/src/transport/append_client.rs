@@ -210,7 +210,7 @@ impl AppendClient {
             if is_done && !owes_this_stream {
                 return Ok(None);
             }
-            // An answer may be counted for several requests, so it confirms only the time at which the first
+            // A response may be counted for several requests, so it confirms only the time at which the first
             // of them was sent.
             let counts_from = owes_this_stream.then_some(self.same_end_since);
             let next_request = poll_fn(|context| {

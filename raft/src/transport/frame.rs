@@ -64,7 +64,7 @@ pub(crate) enum FrameKind {
     Ping = 16,
     /// The sign of life that answers a ping.
     Pong = 17,
-    /// Asks whether the receiver hears the leader. The reply is a reply.
+    /// Asks whether the receiver hears from the leader. The response is a `Reply` frame.
     AskLeader = 18,
 }
 

@@ -5,7 +5,7 @@
 //!    │ Hello: magic, version, cluster,       │
 //!    │   group, cluster id, from, to, channel│
 //!    ├──────────────────────────────────────▶│ is it meant for this node? does the peer belong here?
-//!    │       HelloReply: Welcome | Refusal   │
+//!    │       HelloReply: Welcome | Refused   │
 //!    │◀──────────────────────────────────────┤
 //!
 //!  body of Hello: ┌──────────┬─────────────┬─────────────┬─────────────────┐

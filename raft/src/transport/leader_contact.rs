@@ -35,7 +35,7 @@ impl LeaderContacts {
         }
     }
 
-    /// Returns when this peer was last heard, if it is one of the last two leaders.
+    /// Returns when this peer was last heard from, if it is one of the last two leaders.
     pub(crate) fn last_of(&self, peer: PeerId) -> Option<Instant> {
         let before = *self.before.lock().expect("nothing panics while it is locked");
         let signs = [*self.latest.borrow(), before];

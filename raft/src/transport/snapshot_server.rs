@@ -148,7 +148,7 @@ impl SnapshotServer {
     ) -> Result<(), FrameError> {
         let SnapshotBegin { vote, meta, .. } = begin;
         let meta = meta.try_into()?;
-        // A snapshot that arrived damaged is requested again. openraft isn't told, because it would
+        // A snapshot that arrived damaged is requested again. openraft isn't notified, because it would
         // treat that as a failed disk. The snapshot becomes the newest only when openraft installs
         // it, because an old leader's snapshot must not replace a newer one.
         let snapshot = self.blocking.run(move || incoming.finish()).await?;

@@ -91,7 +91,7 @@ struct Setting<T>(Option<T>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ShareRate {
     starts: u32,
-    /// `None` is the default, a second.
+    /// `None` is the default, one second.
     period_ms: Option<u64>,
 }
 

@@ -1,7 +1,7 @@
 //! Confines the calls of a queue-scoped token to the token's queues.
 //!
-//! The state machine enforces this ([`crate::queue::Within`]). Until the cluster has switched to version 6 of the log, a job's
-//! queue is looked up before the command is proposed, and workers, groups and schedules aren't kept apart.
+//! The state machine enforces this ([`crate::queue::Command::Within`]). Until the cluster has switched to version 6 of the log,
+//! a job's queue is looked up before the command is proposed, and workers, groups and schedules aren't kept apart.
 
 use std::{collections::BTreeMap, sync::Arc};
 

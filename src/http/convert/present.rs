@@ -27,7 +27,7 @@ fn is_duplicate(once: CallEffect) -> bool {
     once == CallEffect::Duplicate
 }
 
-// The functions that take an [`CommandReply`] return `None` for results of other commands.
+// The functions that take a [`CommandReply`] return `None` for results of other commands.
 
 /// The jobs of an `add`.
 pub(crate) fn added(response: CommandReply) -> Option<Vec<AddedJob>> {

@@ -1,7 +1,7 @@
 //! The rate limits of access tokens at one server: requests and bytes per second.
 //!
 //! Both are counted as time: a request for a token with 100 requests per second uses up 10 ms. A token whose used time is more
-//! than [`BURST`] ahead of the clock has to wait. So an idle token can send what it may send in a second at once.
+//! than [`BURST`] ahead of the clock has to wait. So an idle token can send one second's allowance at once.
 //!
 //! Heartbeats and the ends of jobs pass even then, but bring no new work: `next` gets no job, and `then` waits for its turn.
 

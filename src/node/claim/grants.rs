@@ -144,7 +144,7 @@ impl Delivery {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        // If the claim was sent again, its sender gets the same jobs, and may have told its client already.
+        // If the claim was sent again, its sender gets the same jobs, and may have responded to its client already.
         if self.is_superseded.load(Ordering::Acquire) {
             return;
         }

@@ -248,7 +248,7 @@ impl MemoryMonitor {
 }
 
 /// The shortage at this use of memory. A shortage ends when there is a little more headroom than it began with, so that it
-/// doesn't come and go ten times a second.
+/// doesn't come and go ten times per second.
 fn lack(
     used_bytes: u64,
     max_bytes: u64,

@@ -25,7 +25,7 @@ const STEP_JOBS: usize = 1_000;
 const STEP_BYTES: u64 = 1 << 20;
 /// The least pause before payloads without a good copy are tried again.
 const TRY_AGAIN: Duration = Duration::from_secs(2);
-/// How many bytes the check of all payloads reads in a second.
+/// How many bytes the check of all payloads reads per second.
 const CHECKED_BYTES_PER_SECOND: u64 = 8 << 20;
 /// The time before the first check of all payloads, and the least pause between two. A pause lasts a hundred times as long as the
 /// check before it, but at most a day.

@@ -1,7 +1,7 @@
 //! Finds out when the cluster can switch to a later version of the log: once every voter and learner knows it.
 //!
 //! ```text
-//!   each node ── the newest version of its build, and `hold_upgrade` ──▶ every other node, once a second
+//!   each node ── the newest version of its build, and `hold_upgrade` ──▶ every other node, once per second
 //!   the leader: all nodes know a later version, none holds it back ──▶ Command::Switch, one entry
 //! ```
 //! Builds from before this request decline it, which means that they only know version 1. For a node that is down,

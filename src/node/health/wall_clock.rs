@@ -113,7 +113,7 @@ impl ClockSkewMonitor {
         Arc::new(Self { clock, replica, peers, health })
     }
 
-    /// Compares the clocks once a second and whenever a caller waits for it. Keeps this node from leading while its
+    /// Compares the clocks once per second and whenever a caller waits for it. Keeps this node from leading while its
     /// own clock is far off.
     pub(super) async fn watch(self: Arc<Self>) {
         let mut reminded_at: Option<Instant> = None;

@@ -4,7 +4,7 @@
 //!   a heartbeat that waits loses ─┐                      every node ends the worker's waiting calls,
 //!   its connection                ├─▶ it holds jobs ───▶ and listens for it for half a second
 //!   gossip: its machine is down ──┘                              │
-//!                  a majority says how it went, nobody heard it, ▼ and few are missed at once ─▶ the log
+//!                  a majority reports, none has heard from it,   ▼ and few are missed at once ─▶ the log
 //! ```
 //! A living worker calls again within milliseconds, at any node. After a false alarm the job runs a second time, but
 //! its token keeps it from being completed twice.
@@ -256,7 +256,7 @@ impl SuspectWorkers {
         }
     }
 
-    /// Lets every node listen for these workers for a while. Returns what all nodes heard, and the revision up to which
+    /// Lets every node listen for these workers for a while. Returns the reports of all nodes, and the revision up to which
     /// that is valid. `None` if no majority responded.
     async fn ask_about(
         self: &Arc<Self>,
@@ -278,7 +278,7 @@ impl SuspectWorkers {
         Some((liveness?, rev))
     }
 
-    /// What all nodes have heard of these workers; `None` if no majority responded.
+    /// The reports of all nodes about these workers; `None` if no majority responded.
     async fn liveness_of_all(&self, workers: &[WorkerId]) -> Option<LivenessReport> {
         let (peers, status) = (&self.shared.peers, self.shared.replica.status().borrow().clone());
         let votes = |id| status.voters.iter().any(|voter| voter.id == id);
@@ -328,7 +328,7 @@ impl SuspectWorkers {
 }
 
 impl LivenessReport {
-    /// Adds what another node heard.
+    /// Adds another node's report.
     fn add(&mut self, other: &Self) {
         for (heard, also) in self.heard.iter_mut().zip(&other.heard) {
             *heard = (*heard).max(*also);

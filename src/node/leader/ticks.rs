@@ -164,7 +164,7 @@ mod tests {
         )
     }
 
-    /// An idle cluster writes one tick a second while a deadline is outstanding, and one when it
+    /// An idle cluster writes one tick per second while a deadline is outstanding, and one when it
     /// falls due. No more ticks follow, because the entry that reaches a deadline also does the work
     /// that is due.
     #[test]

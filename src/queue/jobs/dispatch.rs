@@ -16,7 +16,7 @@ use crate::{
 pub(crate) const KINDS_REPORTED_MAX: usize = 100;
 
 /// A claim gets no further job once the tags of its jobs have this many bytes, because every replica hashes them. A read
-/// ends there, too. Only [`crate::AddTo`] brings jobs whose tags are long enough for that.
+/// ends there, too. Only [`crate::Command::AddTo`] brings jobs whose tags are long enough for that.
 pub(crate) const TAG_BYTES_MAX: usize = 8 << 20;
 
 impl State {

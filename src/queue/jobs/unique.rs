@@ -34,7 +34,7 @@ pub enum OnDuplicate {
 pub enum MergedId {
     /// The add's own id.
     Job(JobId),
-    /// The queue and [`crate::AddTo::key`].
+    /// The queue and [`crate::AddToExistingQueue::key`].
     Key(QueueName, u128),
 }
 

@@ -28,7 +28,7 @@ pub(super) struct UniqueKeyProducer {
 
 impl UniqueKeyProducer {
     /// Sends the add with this number. The modes take turns, and each has `keys` keys of its own. Returns whether the
-    /// add was answered.
+    /// add returned.
     pub(super) fn add(&mut self, number: usize, keys: u64) -> bool {
         let place = number % DuplicateMode::ALL.len();
         let key = format!("{place}/{}", self.random.below(keys));

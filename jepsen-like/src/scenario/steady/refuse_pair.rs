@@ -1,5 +1,5 @@
 //! `refuse-pair`: two voters refuse each other's TCP, and all others reach both. If the leader is one of them, one
-//! election may follow. A second would depose a leader that a quorum hears.
+//! election may follow. A second election would depose a leader that a quorum can reach.
 
 use std::time::Duration;
 

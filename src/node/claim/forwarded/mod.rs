@@ -6,7 +6,7 @@
 //!      │  Claim { ticket }                          │
 //!      │───────────────────────────────────────────▶│ adds the claim to the wait list
 //!      │◀────────────────────────────────── Waiting │
-//!      │  Ping, four times a second                 │
+//!      │  Ping, four times per second               │
 //!      │───────────────────────────────────────────▶│
 //!      │◀───────────────────────────────────── Pong │ … a job becomes ready …
 //!      │◀────────────────────────── Settle { ticket, outcome }
