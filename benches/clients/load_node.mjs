@@ -10,7 +10,7 @@ const WARM_UP_MS = 3000;
 const CALLERS = 64;
 /** How many jobs wait for the workers: more than they do in the time. */
 const JOBS = 30_000;
-/** A worker's places, and how long a job takes, ms. Of the last, the wait between two jobs counts. */
+/** A worker's slots, and how long a job takes, ms. Of the last, the wait between two jobs counts. */
 const WORK = { "1 place": [1, 0], "64 places": [64, 0], wait: [1, 10] };
 
 const say = (what, figure) => { console.log(JSON.stringify([what, figure])); };

@@ -11,9 +11,9 @@ PAYLOAD = "x" * 128
 SECONDS = 1.0
 #: How long a client adds jobs before it is measured, s. Node compiles its code meanwhile.
 WARM_UP = 3.0
-#: The calls that are made at a time, and the places of a worker.
+#: The calls that are made at a time, and the slots of a worker.
 CALLERS = PLACES = 64
-#: What a worker is measured with: its places, and how long a job takes, s. Of the last, the wait between two jobs counts.
+#: What a worker is measured with: its slots, and how long a job takes, s. Of the last, the wait between two jobs counts.
 WORK = {"1 place": (1, 0.0), f"{PLACES} places": (PLACES, 0.0), "wait": (1, 0.01)}
 
 
