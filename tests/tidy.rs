@@ -1,5 +1,5 @@
-//! Holds the house to its picture: who may import whom (`ARCHITECTURE.md`), no leftovers, and
-//! documents that say what the code says.
+//! Checks the structure of the source: the imports that `ARCHITECTURE.md` and the `DESIGN.md` files allow, no leftovers, and
+//! no retired names.
 
 use std::{
     collections::BTreeSet,
@@ -7,57 +7,57 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A room, the other rooms it may use, and the crates it may not. `queue` and `tls` are crates of their own, and
+/// A module, the other modules it may use, and the crates it may not. `queue` and `tls` are crates of their own, and
 /// may use what their manifests name.
-struct Room {
+struct Module {
     /// Its folder in `src/`, but for the client's.
     name: &'static str,
     may_use: &'static [&'static str],
     never: &'static [&'static str],
 }
 
-const ROOMS: &[Room] = &[
-    Room {
+const MODULES: &[Module] = &[
+    Module {
         name: "wire",
         may_use: &["wire", "queue"],
         never: &["tokio", "raft", "membership", "hyper"],
     },
-    Room {
+    Module {
         name: "node",
         may_use: &["node", "queue"],
         never: &["openraft", "hyper", "clap", "sled"],
     },
-    Room {
+    Module {
         name: "archive",
         may_use: &["archive", "node", "queue"],
         never: &["tokio", "raft", "membership", "foca", "openraft", "hyper", "clap"],
     },
-    Room {
+    Module {
         name: "http",
         may_use: &["http", "node", "queue", "wire"],
         never: &["openraft", "membership", "raft", "bincode", "clap"],
     },
-    Room {
+    Module {
         name: "client",
         may_use: &["client", "queue", "wire"],
         never: &["openraft", "membership", "raft", "bincode", "clap"],
     },
-    Room {
+    Module {
         name: "config",
         may_use: &["client", "config", "wire"],
         never: &["openraft", "raft", "membership", "hyper", "tokio"],
     },
-    Room {
+    Module {
         name: "bench",
         may_use: &["bench", "client", "queue", "wire"],
         never: &["openraft", "raft", "membership", "bincode", "clap"],
     },
-    Room {
+    Module {
         name: "worker",
         may_use: &["client", "queue", "wire", "worker"],
         never: &["openraft", "raft", "membership", "bincode", "clap"],
     },
-    Room {
+    Module {
         name: "cli",
         may_use: &[
             "archive", "bench", "cli", "client", "config", "http", "node", "queue", "wire",
@@ -67,7 +67,7 @@ const ROOMS: &[Room] = &[
     },
 ];
 
-impl Room {
+impl Module {
     fn folder(&self) -> PathBuf {
         match self.name {
             "client" => root().join("clients/rust/src"),
@@ -76,21 +76,21 @@ impl Room {
     }
 }
 
-/// The rooms that have floors: a table of parts in their `DESIGN.md`.
-const ROOMS_WITH_FLOORS: &[&str] = &["node", "http", "cli"];
+/// The modules that have layers: a table of parts in their `DESIGN.md`.
+const LAYERED_MODULES: &[&str] = &["node", "http", "cli"];
 
-/// What a room's `DESIGN.md` says about its files and folders.
-struct Floors {
-    /// The parts from the ground up, and the parts that each may use.
+/// What a module's `DESIGN.md` says about its files and folders.
+struct Layers {
+    /// The parts from the lowest layer up, and the parts that each may use.
     parts: Vec<(String, Vec<String>)>,
     /// The files and folders that may use every part.
-    doors: Vec<String>,
+    entry_points: Vec<String>,
 }
 
-impl Floors {
-    fn of(room: &str) -> Self {
-        let design = root().join("src").join(room).join("DESIGN.md");
-        let design = fs::read_to_string(design).expect("the room's DESIGN.md");
+impl Layers {
+    fn of(module: &str) -> Self {
+        let design = root().join("src").join(module).join("DESIGN.md");
+        let design = fs::read_to_string(design).expect("the module's DESIGN.md");
         let table = design.lines().skip_while(|line| !line.starts_with("| `"));
         let parts = table.take_while(|line| line.starts_with("| `")).map(|row| {
             let cells: Vec<&str> =
@@ -98,9 +98,11 @@ impl Floors {
             let may_use = cells[3].split(", ").filter(|part| *part != "nothing");
             (cells[1].to_owned(), may_use.map(str::to_owned).collect())
         });
-        let doors = design.split("These files may use every part:").nth(1).unwrap_or_default();
-        let doors = doors.split('.').next().unwrap_or_default().split('`').skip(1).step_by(2);
-        Self { parts: parts.collect(), doors: doors.map(str::to_owned).collect() }
+        let entry_points =
+            design.split("These files may use every part:").nth(1).unwrap_or_default();
+        let entry_points =
+            entry_points.split('.').next().unwrap_or_default().split('`').skip(1).step_by(2);
+        Self { parts: parts.collect(), entry_points: entry_points.map(str::to_owned).collect() }
     }
 }
 
@@ -111,60 +113,86 @@ const FOREIGN_WORDS: &[(&str, &[&str])] = &[
     ("jepsen-like/src", &["quorate::", "raft::", "membership::"]),
 ];
 
+const SOURCE_FOLDERS: [&str; 6] =
+    ["src", "clients/rust/src", "raft/src", "membership/src", "jepsen-like/src", "sim/src"];
+
+/// Words that the name of an item must not contain, and the usual terms to write instead.
+const RETIRED_WORDS: &[(&str, &str)] = &[
+    ("agent", "command worker"),
+    ("card", "metadata"),
+    ("door", "SQS API"),
+    ("ear", "liveness"),
+    ("figures", "metrics"),
+    ("happening", "event"),
+    ("hindrance", "local failure"),
+    ("keeper", "scheduler or manager"),
+    ("mend", "repair"),
+    ("office", "term"),
+    ("pace", "backoff or throttle"),
+    ("patience", "timeout"),
+    ("relief", "step-down"),
+    ("setback", "attempt error"),
+    ("story", "history"),
+    ("tries", "attempts"),
+];
+
+/// Released names with a retired word.
+const RELEASED_NAMES: &[&str] = &["DEFAULT_PATIENCE"];
+
 #[test]
-fn every_room_imports_only_what_the_picture_allows() {
-    let mut faults = Vec::new();
-    for room in ROOMS {
-        for file in rust_files(&room.folder()) {
+fn every_module_imports_only_what_the_architecture_allows() {
+    let mut problems = Vec::new();
+    for module in MODULES {
+        for file in rust_files(&module.folder()) {
             for (number, path) in paths(&file) {
                 let used = path.strip_prefix("crate::").and_then(|path| path.split("::").next());
                 // The client is a crate of its own, so these are its own modules.
-                let is_room =
-                    |used: &&str| used.starts_with(char::is_lowercase) && room.name != "client";
-                if let Some(used) = used.filter(is_room)
-                    && !room.may_use.contains(&used)
+                let is_module =
+                    |used: &&str| used.starts_with(char::is_lowercase) && module.name != "client";
+                if let Some(used) = used.filter(is_module)
+                    && !module.may_use.contains(&used)
                 {
-                    faults.push(format!(
+                    problems.push(format!(
                         "{}:{number}: `{}` may not use {path}",
                         file.display(),
-                        room.name
+                        module.name
                     ));
                 }
             }
             for (number, line) in code_lines(&file) {
                 // The rules can be named without `crate::`, too.
-                let rules = ["queue"].iter().filter(|rules| !room.may_use.contains(rules));
-                for never in room.never.iter().chain(rules) {
+                let rules = ["queue"].iter().filter(|rules| !module.may_use.contains(rules));
+                for never in module.never.iter().chain(rules) {
                     if uses_crate(&line, never) {
-                        faults.push(format!(
+                        problems.push(format!(
                             "{}:{number}: `{}` may not use {never}",
                             file.display(),
-                            room.name
+                            module.name
                         ));
                     }
                 }
             }
         }
     }
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 #[test]
-fn every_part_of_a_room_uses_only_parts_below_it() {
-    let mut faults = Vec::new();
-    for room in ROOMS_WITH_FLOORS {
-        let (folder, parts) = (root().join("src").join(room), Floors::of(room).parts);
-        for (place, (part, may_use)) in parts.iter().enumerate() {
-            let is_below = |used: &String| parts[..place].iter().any(|(name, _)| name == used);
+fn every_part_of_a_module_uses_only_lower_layers() {
+    let mut problems = Vec::new();
+    for module in LAYERED_MODULES {
+        let (folder, parts) = (root().join("src").join(module), Layers::of(module).parts);
+        for (position, (part, may_use)) in parts.iter().enumerate() {
+            let is_below = |used: &String| parts[..position].iter().any(|(name, _)| name == used);
             assert!(may_use.iter().all(is_below), "{part} may only use parts that come before it");
             let mut files = rust_files(&folder.join(part));
             files.extend(Some(folder.join(format!("{part}.rs"))).filter(|file| file.is_file()));
             let mut imported = BTreeSet::new();
             for file in files {
                 for (number, path) in paths(&file) {
-                    let Some(used) = part_named(room, &file, &path) else { continue };
+                    let Some(used) = part_named(module, &file, &path) else { continue };
                     if used != *part && !may_use.contains(&used) {
-                        faults.push(format!(
+                        problems.push(format!(
                             "{}:{number}: `{part}` may not use {path}",
                             file.display()
                         ));
@@ -173,26 +201,27 @@ fn every_part_of_a_room_uses_only_parts_below_it() {
                 }
             }
             let unused = may_use.iter().filter(|may| !imported.contains(*may));
-            faults.extend(unused.map(|unused| format!("{room}: `{part}` does not use `{unused}`")));
+            problems
+                .extend(unused.map(|unused| format!("{module}: `{part}` does not use `{unused}`")));
         }
     }
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 #[test]
-fn every_part_of_a_room_is_in_its_table() {
-    for room in ROOMS_WITH_FLOORS {
-        let entries = fs::read_dir(root().join("src").join(room)).expect("the room");
+fn every_part_of_a_module_is_in_its_table() {
+    for module in LAYERED_MODULES {
+        let entries = fs::read_dir(root().join("src").join(module)).expect("the module");
         let found: BTreeSet<String> = entries
             .filter_map(|entry| Some(entry.ok()?.path()))
             .filter(|path| path.is_dir() || path.extension().is_some_and(|it| it == "rs"))
             .map(|path| path.file_stem().unwrap_or_default().to_string_lossy().into_owned())
             .filter(|name| name != "samples" && name != "mod")
             .collect();
-        let Floors { parts, doors } = Floors::of(room);
+        let Layers { parts, entry_points } = Layers::of(module);
         let known: BTreeSet<String> =
-            parts.into_iter().map(|(name, _)| name).chain(doors).collect();
-        assert_eq!(found, known, "src/{room}/DESIGN.md names every part of the room");
+            parts.into_iter().map(|(name, _)| name).chain(entry_points).collect();
+        assert_eq!(found, known, "src/{module}/DESIGN.md names every part of the module");
     }
 }
 
@@ -212,7 +241,7 @@ fn a_path_names_the_same_part_in_each_spelling() {
 }
 
 #[test]
-fn the_rules_have_nothing_to_touch_the_world_with() {
+fn the_state_machine_has_no_dependency_that_does_io() {
     let manifest = fs::read_to_string(root().join("src/queue/Cargo.toml")).unwrap();
     let of_dependencies = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
     let used = of_dependencies.take_while(|line| !line.starts_with('['));
@@ -225,19 +254,19 @@ fn the_rules_have_nothing_to_touch_the_world_with() {
 }
 
 #[test]
-fn every_room_of_src_is_in_the_picture() {
-    let mut rooms: Vec<String> = fs::read_dir(root().join("src"))
+fn every_module_of_src_is_in_the_architecture() {
+    let mut modules: Vec<String> = fs::read_dir(root().join("src"))
         .expect("src")
         .filter_map(Result::ok)
         .filter(|entry| entry.path().is_dir())
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
         .collect();
-    rooms.sort();
-    let of_src = ROOMS.iter().filter(|room| room.folder().starts_with(root().join("src")));
-    let known = of_src.map(|room| room.name.to_owned());
+    modules.sort();
+    let of_src = MODULES.iter().filter(|module| module.folder().starts_with(root().join("src")));
+    let known = of_src.map(|module| module.name.to_owned());
     let mut known: Vec<String> = known.chain(["queue", "tls"].map(str::to_owned)).collect();
     known.sort();
-    assert_eq!(rooms, known, "tests/tidy.rs and ARCHITECTURE.md name every room of src/");
+    assert_eq!(modules, known, "tests/tidy.rs and ARCHITECTURE.md name every module of src/");
 }
 
 #[test]
@@ -282,10 +311,33 @@ fn nothing_is_left_for_later_in_the_code() {
 }
 
 #[test]
+fn no_name_uses_a_retired_word() {
+    let mut problems = Vec::new();
+    for folder in SOURCE_FOLDERS {
+        for file in rust_files(&root().join(folder)) {
+            for (number, line) in code_lines(&file) {
+                let retired = retired_words(&line).into_iter();
+                problems
+                    .extend(retired.map(|advice| format!("{}:{number}: {advice}", file.display())));
+            }
+        }
+    }
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+#[test]
+fn a_retired_word_is_found_in_each_spelling() {
+    for line in ["const CALL_PATIENCE: u8 = 1;", "pub struct KeyKeeper {", "fn last_setback() {"] {
+        assert_eq!(retired_words(line).len(), 1, "{line}");
+    }
+    for line in ["struct CallHistory;", "fn discard() {", "pub const DEFAULT_PATIENCE: u8 = 1;"] {
+        assert_eq!(retired_words(line), [""; 0], "{line}");
+    }
+}
+
+#[test]
 fn no_file_is_left_out_of_its_module() {
-    for folder in
-        ["src", "clients/rust/src", "raft/src", "membership/src", "jepsen-like/src", "sim/src"]
-    {
+    for folder in SOURCE_FOLDERS {
         for file in rust_files(&root().join(folder)) {
             let stem =
                 file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_owned();
@@ -335,10 +387,10 @@ fn the_pinned_crates_are_pinned() {
     assert!(manifest.contains(r#"sled = { version = "=0.34.7""#));
 }
 
-/// The part of a room that a path in one of the room's files names. `None` if the path leads out of the room.
-fn part_named(room: &str, file: &Path, path: &str) -> Option<String> {
-    let module = file.strip_prefix(root().join("src")).ok()?.with_extension("");
-    let mut whole: Vec<&str> = module.iter().filter_map(|name| name.to_str()).collect();
+/// The part of a module that a path in one of the module's files names. `None` if the path leads out of the module.
+fn part_named(module: &str, file: &Path, path: &str) -> Option<String> {
+    let relative = file.strip_prefix(root().join("src")).ok()?.with_extension("");
+    let mut whole: Vec<&str> = relative.iter().filter_map(|name| name.to_str()).collect();
     whole.pop_if(|name| *name == "mod");
     for name in path.split("::") {
         match name {
@@ -347,7 +399,31 @@ fn part_named(room: &str, file: &Path, path: &str) -> Option<String> {
             _ => whole.push(name),
         }
     }
-    whole.get(1).filter(|_| whole[0] == room).map(|part| (*part).to_owned())
+    whole.get(1).filter(|_| whole[0] == module).map(|part| (*part).to_owned())
+}
+
+/// Advice for each retired word in the name of the item that a line declares.
+fn retired_words(line: &str) -> Vec<String> {
+    let keywords = ["struct", "enum", "trait", "type", "const", "static", "fn", "mod"];
+    let tokens: Vec<&str> = line.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+    let names = tokens.windows(2).filter(|pair| keywords.contains(&pair[0])).map(|pair| pair[1]);
+    let mut advice = Vec::new();
+    for name in names.filter(|name| !RELEASED_NAMES.contains(name)) {
+        let (mut snake_case, mut is_after_lowercase) = (String::new(), false);
+        for letter in name.chars() {
+            if is_after_lowercase && letter.is_uppercase() {
+                snake_case.push('_');
+            }
+            snake_case.push(letter.to_ascii_lowercase());
+            is_after_lowercase = letter.is_lowercase();
+        }
+        for (word, term) in RETIRED_WORDS {
+            if snake_case.split('_').any(|part| part == *word) {
+                advice.push(format!("in `{name}`, write \"{term}\" instead of \"{word}\""));
+            }
+        }
+    }
+    advice
 }
 
 /// The files that may name the modules of a folder.
