@@ -107,7 +107,7 @@ fn a_worker_goes_on_with_the_new_token_in_its_file() {
     let (user, closed) = ClosedServer::start();
     let file = user.write("token", &closed.token);
     let script = "until [ -e go ]; do sleep 0.05; done; \"$0\" get \"$QUEUE_WORK_ID\" && cat token";
-    let agent =
+    let process =
         worker(&user, &["--access-token-file", &file, "--lease", "1h", "--no-gossip"], script);
     user.queue(&["add", "--id", "a"]).with_code(0);
     closed.job_when("a", &["running"]);
@@ -120,7 +120,7 @@ fn a_worker_goes_on_with_the_new_token_in_its_file() {
     assert!(job["progress"]["output"].as_str().unwrap().ends_with("_***"), "{job}");
     closed.operator.queue(&["add", "--id", "b"]).with_code(0);
     closed.job_when("b", &["completed"]);
-    assert!(!agent.terminate().with_code(0).contains(secret_of(&new)));
+    assert!(!process.terminate().with_code(0).contains(secret_of(&new)));
 }
 
 // Situation: a worker's token may only claim, and is revoked while its only place is taken. Claim: it completes a job that prints
@@ -133,7 +133,7 @@ fn a_worker_whose_only_token_is_revoked_ends() {
         user.queue(&["add", "--id", id]).with_code(0);
     }
     user.set("QUEUE_ACCESS_TOKEN", &format!("{}\n", closed.create("claims", "claim")));
-    let mut agent = worker(
+    let mut process = worker(
         &user,
         &["--lease", "1h", "--no-gossip"],
         "echo text; [ $QUEUE_WORK_ID = short ] || sleep 600",
@@ -141,7 +141,7 @@ fn a_worker_whose_only_token_is_revoked_ends() {
     closed.job_when("short", &["completed"]);
     closed.job_when("long", &["running"]);
     closed.revoke("claims");
-    let said = finish(agent.child.take().unwrap());
+    let said = finish(process.child.take().unwrap());
     let last = said.stderr.lines().last().unwrap();
     assert!(
         said.code == Some(6) && last.contains("revoked") && last.contains("This worker ends"),
@@ -155,14 +155,14 @@ fn no_command_shows_a_token_or_key() {
     let (mut user, closed) = ClosedServer::start();
     let (token, secret) = (&*closed.token, secret_of(&closed.token));
     let script = "if [ $QUEUE_WORK_ID = result ]; then echo \"\\\"$QUEUE_ACCESS_TOKEN\\\"\"; else env >&2; exit 1; fi";
-    let agent = worker(&user, &["--no-gossip"], script);
+    let process = worker(&user, &["--no-gossip"], script);
     for id in ["error", "result"] {
         user.queue(&["add", "--id", id, "--max-attempts", "1"]).with_code(0);
     }
     let failed = closed.job_when("error", &["failed"]).to_string();
     assert!(failed.contains("_***") && !failed.contains(secret), "{failed}");
     assert_eq!(closed.job_when("result", &["completed"])["result"], token);
-    let said = agent.terminate();
+    let said = process.terminate();
     assert!(!said.stdout.contains(secret) && !said.stderr.contains(secret), "{said:?}");
 
     let key_file = closed.operator.path("cluster.key").display().to_string();

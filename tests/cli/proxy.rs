@@ -97,7 +97,7 @@ fn workers_behind_nginx_keep_long_jobs_through_a_restart() {
     user.set("QUEUE_CA_FILE", &ca);
 
     let lease = format!("{LEASE_SECONDS}s");
-    let agent = worker(
+    let process = worker(
         &user,
         &["command", "--lease", &lease, "--no-gossip"],
         &format!("sleep {JOB_SECONDS}"),
@@ -134,5 +134,5 @@ fn workers_behind_nginx_keep_long_jobs_through_a_restart() {
         assert!(job["state"] == "completed" && job["attempt"] == 1, "{job}");
     }
     assert!(!running.is_finished());
-    agent.terminate().with_code(0);
+    process.terminate().with_code(0);
 }

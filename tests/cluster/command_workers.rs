@@ -1,4 +1,4 @@
-//! `queue worker` with a cluster of three voters: the jobs of a dead agent go to other agents.
+//! `queue worker` with a cluster of three voters: the jobs of a dead worker go to other workers.
 
 use std::{
     fs,
@@ -19,19 +19,19 @@ const LEASE_MS: u64 = 3_600_000;
 /// Agents don't count as lost together if they die more than this apart.
 const APART: Duration = Duration::from_secs(6);
 
-/// The process of an agent. Dropping it kills the agent and its command.
+/// The process of a worker. Dropping it kills the worker and its command.
 pub(crate) struct WorkerProcess {
     child: Child,
     mark: PathBuf,
 }
 
 impl WorkerProcess {
-    /// Starts an agent whose command writes its process id to a file, and runs for ten minutes.
+    /// Starts a worker whose command writes its process id to a file, and runs for ten minutes.
     fn holding(cluster: &Cluster, name: &str) -> Self {
         Self::holding_again(cluster, name, 1)
     }
 
-    /// The same as `holding`, for a later agent of the same name.
+    /// The same as `holding`, for a later worker of the same name.
     fn holding_again(cluster: &Cluster, name: &str, run: u32) -> Self {
         let mark = cluster.directory.path().join(format!("{name}-{run}.pid"));
         let path = mark.display();
@@ -39,16 +39,16 @@ impl WorkerProcess {
         Self::start(cluster, name, &script, mark)
     }
 
-    /// Starts an agent whose command ends at once.
+    /// Starts a worker whose command ends at once.
     fn quick(cluster: &Cluster, name: &str) -> Self {
         let mark = cluster.directory.path().join(format!("{name}.pid"));
         Self::start(cluster, name, "echo $QUEUE_WORKER | jq -R .", mark)
     }
 
     fn start(cluster: &Cluster, name: &str, script: &str, mark: PathBuf) -> Self {
-        let mut agent = Self::with(cluster, name, &[], script);
-        agent.mark = mark;
-        agent
+        let mut worker = Self::with(cluster, name, &[], script);
+        worker.mark = mark;
+        worker
     }
 
     pub(crate) fn with(cluster: &Cluster, name: &str, flags: &[&str], script: &str) -> Self {
@@ -63,7 +63,7 @@ impl WorkerProcess {
             .stdout(Stdio::null())
             .stderr(fs::File::create(log).expect("a log file"))
             .spawn()
-            .expect("the agent starts");
+            .expect("the worker starts");
         Self { child, mark }
     }
 
@@ -109,7 +109,7 @@ fn until(cluster: &Cluster, id: &str, state: &str) -> Value {
     })
 }
 
-/// Waits until every voter's gossip has an agent in this state.
+/// Waits until every voter's gossip has a worker in this state.
 pub(crate) fn is_seen(cluster: &Cluster, name: &str, state: &str) {
     for address in cluster.addresses() {
         cluster.eventually(&format!("{name} is seen {state}"), || {
@@ -126,7 +126,7 @@ pub(crate) fn is_seen(cluster: &Cluster, name: &str, state: &str) {
 
 /// api 4.worker.gossip, 2.add.max-attempts.worker-down, 2.get.attempts.worker-down
 #[test]
-fn a_killed_agents_job_goes_to_the_next_worker_without_waiting_for_its_lease() {
+fn a_killed_workers_job_goes_to_the_next_worker_without_waiting_for_its_lease() {
     let cluster = Cluster::steady();
     add(&cluster, "a");
     let mut holder = WorkerProcess::holding(&cluster, "holder");
@@ -145,10 +145,10 @@ fn a_killed_agents_job_goes_to_the_next_worker_without_waiting_for_its_lease() {
     assert_eq!(job["result"], "next");
 }
 
-// Situation: an agent is suspended until it is declared dead, and then continues. Claim: its job went to another agent
-// once. The first agent stops its command, and claims again under a new session.
+// Situation: a worker is suspended until it is declared dead, and then continues. Claim: its job went to another worker
+// once. The first worker stops its command, and claims again under a new session.
 #[test]
-fn an_agent_that_was_taken_for_dead_loses_its_job_ends_its_command_and_goes_on() {
+fn a_worker_that_was_taken_for_dead_loses_its_job_ends_its_command_and_goes_on() {
     let cluster = Cluster::steady();
     add(&cluster, "a");
     let holder = WorkerProcess::holding(&cluster, "holder");
@@ -172,29 +172,29 @@ fn an_agent_that_was_taken_for_dead_loses_its_job_ends_its_command_and_goes_on()
     is_seen(&cluster, "holder", "alive");
 }
 
-// Situation: five of six agents are suspended at once, and the sixth agent later. Claim: the five count as a network
-// failure, so they keep their jobs until their leases end. The job of the sixth agent is handed on at once.
+// Situation: five of six workers are suspended at once, and the sixth worker later. Claim: the five count as a network
+// failure, so they keep their jobs until their leases end. The job of the sixth worker is handed on at once.
 #[test]
-fn agents_that_fall_together_keep_their_leases() {
+fn command_workers_that_fall_together_keep_their_leases() {
     const TOGETHER: [&str; 5] = ["h1", "h2", "h3", "h4", "h5"];
     let cluster = Cluster::steady();
-    let mut agents = Vec::new();
+    let mut workers = Vec::new();
     for name in TOGETHER.into_iter().chain(["later"]) {
         add(&cluster, name);
-        agents.push(WorkerProcess::holding(&cluster, name));
+        workers.push(WorkerProcess::holding(&cluster, name));
         until(&cluster, name, "running");
         is_seen(&cluster, name, "alive");
     }
-    for agent in &agents[..5] {
-        agent.signal(Signal::STOP);
+    for worker in &workers[..5] {
+        worker.signal(Signal::STOP);
     }
     for name in TOGETHER {
         is_seen(&cluster, name, "down");
     }
     let since = Instant::now();
     cluster.eventually("what falls now falls alone", || (since.elapsed() > APART).then_some(()));
-    agents[5].signal(Signal::STOP);
-    // The check that ends this lease looks at the other five agents, too.
+    workers[5].signal(Signal::STOP);
+    // The check that ends this lease looks at the other five workers, too.
     let handed_on = until(&cluster, "later", "pending");
     assert_eq!(handed_on["attempts"][0]["end"], "worker_down", "{handed_on}");
     let held = TOGETHER.iter().filter(|id| job(&cluster, id)["state"] == "running").count();
@@ -202,8 +202,8 @@ fn agents_that_fall_together_keep_their_leases() {
     assert!(held >= TOGETHER.len() - 2, "{held} are held");
 }
 
-// Situation: an agent is killed and restarted at once, then a third agent starts under the same name. Claim: the job
-// always goes to the newest session. The lease of an agent with another name doesn't change.
+// Situation: a worker is killed and restarted at once, then a third worker starts under the same name. Claim: the job
+// always goes to the newest session. The lease of a worker with another name doesn't change.
 #[test]
 fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
     let cluster = Cluster::of_three_with(Timers::Steady, PATIENT_GOSSIP);
@@ -235,10 +235,10 @@ fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
     drop((steady, third));
 }
 
-// Situation: an agent that gossips runs a job with the default lease, and all voters are killed. Claim: it has asked for
+// Situation: a worker that gossips runs a job with the default lease, and all voters are killed. Claim: it has asked for
 // a long lease, so it keeps the job during the outage. It gossips at the port that was given.
 #[test]
-fn an_agent_that_gossips_holds_its_job_through_an_outage() {
+fn a_worker_that_gossips_holds_its_job_through_an_outage() {
     let mut cluster = Cluster::of_three_with(Timers::Steady, PATIENT_GOSSIP);
     Caller::to(&cluster.addresses()).add_new(&json!({"work_id": "a", "payload": 1}));
     let port = free_port();
@@ -252,8 +252,8 @@ fn an_agent_that_gossips_holds_its_job_through_an_outage() {
     is_seen(&cluster, "w", "alive");
     let peers = Caller::to(&cluster.addresses()).insist("GET", "/peers", None).1;
     let peers = peers["peers"].as_array().expect("members");
-    let agent = peers.iter().find(|peer| peer["node_id"] == "w").expect("it is a member");
-    assert_eq!(agent["gossip_addr"], format!("127.0.0.1:{port}"));
+    let worker = peers.iter().find(|peer| peer["node_id"] == "w").expect("it is a member");
+    assert_eq!(worker["gossip_addr"], format!("127.0.0.1:{port}"));
     cluster.kill_all();
     cluster.start_all();
     fs::write(go, "").expect("a mark");

@@ -18,7 +18,7 @@ use test_support::{free_port, poll, wait_for};
 const HOLD_MS: &str = "25000";
 /// How long a call may take: longer than its wait for a job and its hold together.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(45);
-/// Settings with which gossip doesn't take an agent for dead that a busy machine holds up.
+/// Settings with which gossip doesn't take a worker for dead that a busy machine holds up.
 pub(crate) const PATIENT_GOSSIP: &[(&str, &str)] = &[("QUEUE_GOSSIP_PROFILE", "wan")];
 
 /// How soon voters give up their leader.

@@ -102,7 +102,7 @@ mod tests {
     // Situation: attempts fail, the leader changes, and further attempts fail. Claim: the pauses double up to
     // the longest, and start again with the shortest after the change.
     #[tokio::test(start_paused = true)]
-    async fn patience_starts_over_with_a_new_leader() {
+    async fn the_backoff_starts_over_with_a_new_leader() {
         let mut backoff = Backoff::default();
         for expected in [2, 4, 8, 16, 32, 50, 50] {
             assert_eq!(pause_ms(&mut backoff, pending()).await, expected);

@@ -1,4 +1,4 @@
-//! The SQS door, call by call. The clients' suites drive it with the real SDKs.
+//! The SQS sqs, call by call. The clients' suites drive it with the real SDKs.
 //!
 //! A comment such as `elasticmq#354` names a public report about another server. Its test holds the right answer.
 
@@ -29,9 +29,9 @@ impl SqsServer {
 
     /// A server with one queue.
     async fn with(queue: &str, attributes: Value) -> Self {
-        let door = Self::start().await;
-        door.create(queue, attributes).await;
-        door
+        let sqs = Self::start().await;
+        sqs.create(queue, attributes).await;
+        sqs
     }
 
     async fn create(&self, queue: &str, attributes: Value) {

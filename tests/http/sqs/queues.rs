@@ -1,4 +1,4 @@
-//! Queues, their attributes and their addresses, and what the door refuses.
+//! Queues, their attributes and their addresses, and what the SQS API refuses.
 
 use quorate::http::Limits;
 use raft::Bootstrap;
@@ -10,38 +10,38 @@ use crate::support::Setup;
 // elasticmq#18, localstack#708, kumo#393
 #[tokio::test(flavor = "multi_thread")]
 async fn urls_have_the_host_that_the_client_called() {
-    let door = SqsServer::with("q", json!({})).await;
+    let sqs = SqsServer::with("q", json!({})).await;
     let url = async |headers| {
-        let reply = door.call_with("GetQueueUrl", "", json!({"QueueName": "q"}), headers).await;
+        let reply = sqs.call_with("GetQueueUrl", "", json!({"QueueName": "q"}), headers).await;
         succeeded(&reply)["QueueUrl"].take()
     };
     assert_eq!(url(&[("Host", "127.0.0.1:9324")]).await, "http://127.0.0.1:9324/123456789012/q");
     assert_eq!(url(&[("X-Forwarded-Proto", "https")]).await, "https://localhost/123456789012/q");
-    let foreign = door.call_with("ListQueues", "", json!({}), &[("Host", "other.invalid")]).await;
+    let foreign = sqs.call_with("ListQueues", "", json!({}), &[("Host", "other.invalid")]).await;
     assert_eq!(code(&foreign, 403), "AccessDenied");
     let long = format!("localhost:{}1", "0".repeat(260));
-    let long = door.call_with("ListQueues", "", json!({}), &[("Host", &long)]).await;
+    let long = sqs.call_with("ListQueues", "", json!({}), &[("Host", &long)]).await;
     assert_eq!(code(&long, 400), "InvalidParameterValue");
 }
 
 // localstack#5197, moto#7274
 #[tokio::test(flavor = "multi_thread")]
 async fn attributes_come_back_as_they_were_set_and_an_empty_text_removes_one() {
-    let door = SqsServer::with("dead", json!({})).await;
+    let sqs = SqsServer::with("dead", json!({})).await;
     let set = json!({
         "VisibilityTimeout": "0", "MessageRetentionPeriod": "1209600", "DelaySeconds": "900", "MaximumMessageSize": "1024",
         "ReceiveMessageWaitTimeSeconds": "20", "RedrivePolicy": redrive("dead", 5), "Policy": "{\"Version\": \"2012-10-17\"}",
         "KmsMasterKeyId": "alias/key", "KmsDataKeyReusePeriodSeconds": "300", "SqsManagedSseEnabled": "true",
     });
-    door.create("q", set.clone()).await;
-    door.create("q", set.clone()).await;
-    let shown = door.attributes("q").await;
+    sqs.create("q", set.clone()).await;
+    sqs.create("q", set.clone()).await;
+    let shown = sqs.attributes("q").await;
     for (name, value) in set.as_object().unwrap() {
         assert_eq!(&shown[name], value, "{name}");
     }
     let other = json!({"QueueName": "q", "Attributes": {"DelaySeconds": "1"}});
-    assert_eq!(door.refused("CreateQueue", "", other).await, "QueueAlreadyExists");
-    let native = door.site.get("/queues/q").await.json();
+    assert_eq!(sqs.refused("CreateQueue", "", other).await, "QueueAlreadyExists");
+    let native = sqs.site.get("/queues/q").await.json();
     assert_eq!(
         json!([
             native["private"],
@@ -52,16 +52,12 @@ async fn attributes_come_back_as_they_were_set_and_an_empty_text_removes_one() {
         json!([true, 1_209_600_000, "dead", 5])
     );
 
-    door.ok("SetQueueAttributes", "q", json!({"Attributes": {"Policy": "", "RedrivePolicy": ""}}))
+    sqs.ok("SetQueueAttributes", "q", json!({"Attributes": {"Policy": "", "RedrivePolicy": ""}}))
         .await;
-    let shown = door.attributes("q").await;
+    let shown = sqs.attributes("q").await;
     assert!(shown.get("Policy").is_none() && shown.get("RedrivePolicy").is_none(), "{shown}");
-    door.ok(
-        "SetQueueAttributes",
-        "dead",
-        json!({"Attributes": {"RedrivePolicy": redrive("q", 1)}}),
-    )
-    .await;
+    sqs.ok("SetQueueAttributes", "dead", json!({"Attributes": {"RedrivePolicy": redrive("q", 1)}}))
+        .await;
     for (attributes, expected) in [
         (json!({"Visibility": "1"}), "InvalidAttributeName"),
         (json!({"VisibilityTimeout": "43201"}), "InvalidAttributeValue"),
@@ -70,7 +66,7 @@ async fn attributes_come_back_as_they_were_set_and_an_empty_text_removes_one() {
         (json!({"Policy": "x".repeat(33 << 10)}), "InvalidParameterValue"),
     ] {
         assert_eq!(
-            door.refused("SetQueueAttributes", "q", json!({"Attributes": attributes})).await,
+            sqs.refused("SetQueueAttributes", "q", json!({"Attributes": attributes})).await,
             expected
         );
     }
@@ -78,58 +74,58 @@ async fn attributes_come_back_as_they_were_set_and_an_empty_text_removes_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queues_are_tagged_listed_and_deleted_for_good() {
-    let door = SqsServer::start().await;
+    let sqs = SqsServer::start().await;
     for name in ["a1", "a2", "a3", "b"] {
-        door.ok("CreateQueue", "", json!({"QueueName": name, "tags": {"team": name, "old": ""}}))
+        sqs.ok("CreateQueue", "", json!({"QueueName": name, "tags": {"team": name, "old": ""}}))
             .await;
     }
     for name in ["", "a.b", &"a".repeat(81)] {
         assert_eq!(
-            door.refused("CreateQueue", "", json!({"QueueName": name})).await,
+            sqs.refused("CreateQueue", "", json!({"QueueName": name})).await,
             "InvalidParameterValue"
         );
     }
-    door.ok("TagQueue", "b", json!({"Tags": {"new": "é"}})).await;
-    door.ok("UntagQueue", "b", json!({"TagKeys": ["old"]})).await;
+    sqs.ok("TagQueue", "b", json!({"Tags": {"new": "é"}})).await;
+    sqs.ok("UntagQueue", "b", json!({"TagKeys": ["old"]})).await;
     assert_eq!(
-        door.ok("ListQueueTags", "b", json!({})).await,
+        sqs.ok("ListQueueTags", "b", json!({})).await,
         json!({"Tags": {"team": "b", "new": "é"}})
     );
-    let first = door.ok("ListQueues", "", json!({"QueueNamePrefix": "a", "MaxResults": 2})).await;
+    let first = sqs.ok("ListQueues", "", json!({"QueueNamePrefix": "a", "MaxResults": 2})).await;
     assert_eq!(first["QueueUrls"].as_array().unwrap().len(), 2);
     let rest = json!({"QueueNamePrefix": "a", "MaxResults": 2, "NextToken": first["NextToken"]});
     assert_eq!(
-        door.ok("ListQueues", "", rest).await,
+        sqs.ok("ListQueues", "", rest).await,
         json!({"QueueUrls": ["http://localhost/123456789012/a3"]})
     );
 
-    door.send("b", "a", json!({})).await;
-    door.ok("DeleteQueue", "b", json!({})).await;
+    sqs.send("b", "a", json!({})).await;
+    sqs.ok("DeleteQueue", "b", json!({})).await;
     for action in ["SendMessage", "ReceiveMessage", "TagQueue", "PurgeQueue", "DeleteQueue"] {
         let fields = json!({"MessageBody": "a", "Tags": {"a": "b"}});
-        assert_eq!(door.refused(action, "b", fields).await, "NonExistentQueue", "{action}");
+        assert_eq!(sqs.refused(action, "b", fields).await, "NonExistentQueue", "{action}");
     }
-    door.create("b", json!({})).await;
-    assert!(door.bodies("b").await.is_empty());
-    assert_eq!(door.ok("ListQueueTags", "b", json!({})).await, json!({}));
+    sqs.create("b", json!({})).await;
+    assert!(sqs.bodies("b").await.is_empty());
+    assert_eq!(sqs.ok("ListQueueTags", "b", json!({})).await, json!({}));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_door_does_not_do_is_refused_with_the_way_out() {
-    let door = SqsServer::with("q", json!({})).await;
+async fn what_the_sqs_api_does_not_do_is_refused_with_the_way_out() {
+    let sqs = SqsServer::with("q", json!({})).await;
     for (action, way_out) in [
         ("AddPermission", "queue token create"),
         ("StartMessageMoveTask", "queue move"),
         ("Nap", "Nap"),
     ] {
-        let reply = door.call_with(action, "q", json!({}), &[]).await;
+        let reply = sqs.call_with(action, "q", json!({}), &[]).await;
         assert_eq!(code(&reply, 400), "UnsupportedOperation");
         assert!(reply.json()["message"].as_str().unwrap().contains(way_out), "{action}");
     }
     let signed = "AWS4-HMAC-SHA256 Credential=a/20261120/us-east-1/sqs/aws4_request, SignedHeaders=host, Signature=00";
     // The body isn't decompressed, or it would be refused as broken.
     let headers = [("Authorization", signed), ("Content-Encoding", "gzip")];
-    let xml = door.site.send("POST", "/", &headers, b"Action=ListQueues").await;
+    let xml = sqs.site.send("POST", "/", &headers, b"Action=ListQueues").await;
     let text = String::from_utf8(xml.body).unwrap();
     assert!(
         xml.status == 400 && text.contains("<Code>InvalidAction</Code>") && text.contains("SDK"),
@@ -195,25 +191,23 @@ async fn a_dead_letter_frees_its_schedule_and_comes_back_with_a_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_and_a_list_end_before_their_tags_get_too_long() {
-    let door = SqsServer::with("q", json!({})).await;
+    let sqs = SqsServer::with("q", json!({})).await;
     let long = json!({"long": {"DataType": "String", "StringValue": "x".repeat(65_000)}});
     let mut ids = Vec::new();
     for _ in 0..131 {
-        ids.push(door.send("q", "a", json!({"MessageAttributes": long})).await["MessageId"].take());
+        ids.push(sqs.send("q", "a", json!({"MessageAttributes": long})).await["MessageId"].take());
     }
     let (mut listed, mut path) = (Vec::new(), "/work/list?limit=1000".to_owned());
     for _ in 0..2 {
-        let page = door.site.get(&path).await.json();
+        let page = sqs.site.get(&path).await.json();
         listed.extend(page["items"].as_array().unwrap().iter().map(|job| job["work_id"].clone()));
         path = format!("/work/list?limit=1000&after={}", page["next"].as_str().unwrap_or_default());
     }
     assert!(listed == ids, "two pages have all messages, not {}", listed.len());
-    door.site
-        .call("/work/claim_batch", json!({"node_id": "w", "queues": ["q"], "max": 1000}))
-        .await;
+    sqs.site.call("/work/claim_batch", json!({"node_id": "w", "queues": ["q"], "max": 1000})).await;
     // The tags of 130 jobs are the first to exceed 8 MiB.
     for (place, attempts) in [(129, 1), (130, 0)] {
-        let job = door.site.job(ids[place].as_str().unwrap()).await;
+        let job = sqs.site.job(ids[place].as_str().unwrap()).await;
         assert_eq!(job["attempts"].as_array().unwrap().len(), attempts, "{place}");
     }
 }
@@ -230,17 +224,17 @@ async fn dead_letters_pass_at_most_ten_queues() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_that_is_moved_back_has_its_whole_retention() {
-    let door = SqsServer::with("dead", json!({"MessageRetentionPeriod": "1000"})).await;
+    let sqs = SqsServer::with("dead", json!({"MessageRetentionPeriod": "1000"})).await;
     let attributes = json!({"MessageRetentionPeriod": "1000", "RedrivePolicy": redrive("dead", 1)});
-    door.create("q", attributes).await;
-    let id = door.send("q", "a", json!({})).await["MessageId"].take();
-    door.receive("q", json!({"VisibilityTimeout": 0})).await;
-    door.skip(800).await;
-    door.site.call("/work/change", json!({"work_id": id, "queue": "q"})).await;
-    door.skip(800).await;
-    assert_eq!(door.site.state_of(id.as_str().unwrap()).await, "pending");
-    door.skip(201).await;
-    assert_eq!(door.site.ended(id.as_str().unwrap()).await["state"], "expired");
+    sqs.create("q", attributes).await;
+    let id = sqs.send("q", "a", json!({})).await["MessageId"].take();
+    sqs.receive("q", json!({"VisibilityTimeout": 0})).await;
+    sqs.skip(800).await;
+    sqs.site.call("/work/change", json!({"work_id": id, "queue": "q"})).await;
+    sqs.skip(800).await;
+    assert_eq!(sqs.site.state_of(id.as_str().unwrap()).await, "pending");
+    sqs.skip(201).await;
+    assert_eq!(sqs.site.ended(id.as_str().unwrap()).await["state"], "expired");
 }
 
 #[tokio::test(flavor = "multi_thread")]
