@@ -67,7 +67,7 @@ impl Server {
     /// [`Limits::drain_timeout`].
     pub async fn stopped(self) {
         if let Err(error) = self.accepting.await {
-            tracing::error!(%error, "the accept loop failed");
+            tracing::error!(fault = %error, "the accept loop failed");
         }
     }
 }
@@ -239,7 +239,7 @@ impl ConnectionContext {
         let socket = match socket {
             Ok(socket) => socket,
             Err(error) => {
-                tracing::debug!(%error, %from, "could not set up a connection");
+                tracing::debug!(fault = %error, %from, "could not set up a connection");
                 return;
             }
         };
@@ -269,7 +269,7 @@ impl ConnectionContext {
         tokio::select! {
             ended = served => {
                 if let Err(error) = ended {
-                    tracing::debug!(%error, "a connection ended early");
+                    tracing::debug!(fault = %error, "a connection ended early");
                 }
             }
             () = activity.in_use.refused(handle.access_changes(), || WallMs(handle.agreed_wall_ms())) => {
@@ -369,7 +369,7 @@ async fn accept(
             // No file descriptors are left, or the client disconnected before it was accepted. Other connections go
             // on.
             Err(error) => {
-                tracing::warn!(%error, "could not accept a connection");
+                tracing::warn!(fault = %error, "could not accept a connection");
                 sleep(Duration::from_millis(50)).await;
             }
         }
