@@ -1,6 +1,6 @@
 //! Decides when a member that has just joined asks for more members. Each response lists about twenty.
 
-use crate::profile::Timers;
+use crate::profile::ProbeTiming;
 
 /// A newcomer stops after this many responses in a row without a new member. Then it knows all or nearly all, and
 /// foca's periodic announcements find the rest.
@@ -8,7 +8,7 @@ const VAIN_MAX: u32 = 8;
 
 /// The schedule on which a new member asks for other members.
 #[derive(Debug)]
-pub(crate) struct DiscoverySchedule {
+pub(crate) struct MemberDiscoverySchedule {
     /// When to ask next, µs.
     pub(crate) due_us: u64,
     pause_us: u64,
@@ -18,8 +18,8 @@ pub(crate) struct DiscoverySchedule {
     vain: u32,
 }
 
-impl DiscoverySchedule {
-    pub(crate) fn new(timers: Timers) -> Self {
+impl MemberDiscoverySchedule {
+    pub(crate) fn new(timers: ProbeTiming) -> Self {
         let pause_us = 2_000 * timers.gossip_ms;
         Self { due_us: u64::MAX, pause_us, known: 0, vain: 0 }
     }
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn it_asks_on_while_it_learns_and_for_a_while_after() {
-        let mut discovery = DiscoverySchedule::new(TimingProfile::Lan.timers());
+        let mut discovery = MemberDiscoverySchedule::new(TimingProfile::Lan.timers());
         assert_eq!(discovery.due_us, u64::MAX);
         discovery.on_joined(0);
         let mut asked = 0;

@@ -7,12 +7,12 @@ const EVERY_US: u64 = 60_000_000;
 
 /// The counters at the last warning, and the earliest time of the next.
 #[derive(Debug, Default)]
-pub(crate) struct DropWarnings {
+pub(crate) struct DropWarningThrottle {
     reported: Metrics,
     due_us: u64,
 }
 
-impl DropWarnings {
+impl DropWarningThrottle {
     /// Warns if more datagrams were dropped since the last warning, at most once per [`EVERY_US`].
     pub(crate) fn warn_if_due(&mut self, metrics: Metrics, now_us: u64) {
         let unopened = metrics.dropped_unopened - self.reported.dropped_unopened;

@@ -14,9 +14,9 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use crate::{
     Event, Identity, Keyring, Metrics, TimingProfile,
     codec::Codec,
-    discovery::DiscoverySchedule,
+    discovery::MemberDiscoverySchedule,
     effects::{Datagram, Effects, FocaEvent},
-    envelope::{self, DropReason, Envelope},
+    envelope::{self, DatagramSealer, DropReason},
     leave::GracefulLeave,
     metadata::{self, MetadataRecord, MetadataStore, MetadataVersion},
     profile::PACKET_BYTES_MAX,
@@ -60,21 +60,21 @@ type Swim = Foca<Identity, Codec, StdRng, MetadataStore>;
 pub(crate) struct Engine {
     foca: Swim,
     effects: Effects,
-    envelope: Envelope,
+    envelope: DatagramSealer,
     roster: Arc<RwLock<Roster>>,
     metadata_store: MetadataStore,
     profile: TimingProfile,
     /// The number of members for which the timers are configured.
     size: usize,
     seeds: AnnounceSchedule,
-    discovery: DiscoverySchedule,
+    discovery: MemberDiscoverySchedule,
     requests: MetadataRequestSchedule,
     rng: StdRng,
     /// Sealed datagrams that the caller has not taken yet.
     datagrams: Vec<(SocketAddr, Bytes)>,
     copies: RetransmitQueue,
     /// The last probe that this member sent.
-    probe: Option<Probe>,
+    probe: Option<SentProbe>,
     /// The members that this member's own probes suspect, and when to warn them next, µs.
     suspects: Vec<Identity>,
     warning_due_us: u64,
@@ -98,7 +98,7 @@ pub(crate) struct Engine {
 }
 
 #[derive(Debug)]
-struct Probe {
+struct SentProbe {
     of: Identity,
     number: u8,
     sent_us: u64,
@@ -108,7 +108,7 @@ struct Probe {
 impl Engine {
     pub(crate) fn new(setup: EngineConfig, roster: Arc<RwLock<Roster>>, now: ClockReading) -> Self {
         let EngineConfig { identity, cluster, keyring, profile, seed } = setup;
-        let envelope = Envelope::new(&cluster, keyring.as_ref(), &identity, seed);
+        let envelope = DatagramSealer::new(&cluster, keyring.as_ref(), &identity, seed);
         let metadata_store = MetadataStore::default();
         write(&roster).on_up(&identity, None, now.wall_ms);
         Self {
@@ -120,7 +120,7 @@ impl Engine {
             profile,
             size: 1,
             seeds: AnnounceSchedule::new(profile.timers(), now.us),
-            discovery: DiscoverySchedule::new(profile.timers()),
+            discovery: MemberDiscoverySchedule::new(profile.timers()),
             requests: MetadataRequestSchedule::new(profile.timers()),
             rng: StdRng::seed_from_u64(seed.wrapping_add(1)),
             datagrams: Vec::new(),
@@ -488,7 +488,7 @@ impl Engine {
                 }
             }
             FocaEvent::Probed(of, number) => {
-                let probe = Probe { of, number, sent_us: now.us, is_answered: false };
+                let probe = SentProbe { of, number, sent_us: now.us, is_answered: false };
                 if let Some(ended) = self.probe.replace(probe) {
                     self.copies.on_probe_ended(ended.is_answered);
                     if self.state_of(&ended.of) == Some(State::Alive) {

@@ -21,7 +21,7 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use crate::{
     Identity, Keyring,
     cluster_filter::{ClusterFilter, MARK_BITS},
-    replay::{ReplayWindow, SKEW_MS_MAX, StreamId},
+    replay::{ReplayWindow, SKEW_MS_MAX, SenderSessionId},
 };
 
 /// The number of bytes that a seal adds to a datagram.
@@ -38,23 +38,23 @@ const TAG_BYTES: usize = 16;
 const COUNT_BITS: u32 = u64::BITS - MARK_BITS;
 
 /// Seals one member's outgoing datagrams and opens incoming ones.
-pub(crate) struct Envelope {
-    kind: Protection,
-    stream: StreamId,
+pub(crate) struct DatagramSealer {
+    kind: ProtectionMode,
+    stream: SenderSessionId,
     /// The number of the last outgoing datagram.
     number: u64,
     window: ReplayWindow,
     cluster_filter: ClusterFilter,
 }
 
-enum Protection {
+enum ProtectionMode {
     /// Sealed with the first key; opened with any of them.
     Sealed(Vec<SealingKey>),
     /// The checksum of the cluster's name.
     Plain(u64),
 }
 
-impl Protection {
+impl ProtectionMode {
     fn of(cluster: &str, keyring: Option<&Keyring>) -> Self {
         match keyring {
             Some(keyring) => {
@@ -96,7 +96,7 @@ pub(crate) fn copy(datagram: &[u8]) -> Vec<u8> {
     copy
 }
 
-impl Envelope {
+impl DatagramSealer {
     /// Creates the envelope for one incarnation. `seed` and the identity determine the stream: members that differ in
     /// any of these use different nonces.
     pub(crate) fn new(
@@ -105,7 +105,7 @@ impl Envelope {
         identity: &Identity,
         seed: u64,
     ) -> Self {
-        let kind = Protection::of(cluster, keyring);
+        let kind = ProtectionMode::of(cluster, keyring);
         let (window, cluster_filter) = (ReplayWindow::default(), ClusterFilter::default());
         Self { kind, stream: stream(identity, seed), number: 0, window, cluster_filter }
     }
@@ -129,14 +129,14 @@ impl Envelope {
 
     /// Uses other keys from now on. The nonces go on, so none is ever used twice.
     pub(crate) fn rekey(&mut self, cluster: &str, keyring: &Keyring) {
-        self.kind = Protection::of(cluster, Some(keyring));
+        self.kind = ProtectionMode::of(cluster, Some(keyring));
     }
 
     /// Returns the id of the key that seals. It doesn't reveal the key.
     pub(crate) fn key_id(&self) -> Option<u8> {
         match &self.kind {
-            Protection::Sealed(keys) => keys.first().map(|key| key.id),
-            Protection::Plain(_) => None,
+            ProtectionMode::Sealed(keys) => keys.first().map(|key| key.id),
+            ProtectionMode::Plain(_) => None,
         }
     }
 
@@ -148,7 +148,7 @@ impl Envelope {
         nonce[16..].copy_from_slice(&self.number.to_be_bytes());
         let mut datagram = Vec::with_capacity(SEAL_BYTES + gossip.len());
         match &self.kind {
-            Protection::Sealed(keys) => {
+            ProtectionMode::Sealed(keys) => {
                 let key = &keys[0];
                 datagram.extend_from_slice(&[SEALED, key.id]);
                 datagram.extend_from_slice(&nonce);
@@ -157,7 +157,7 @@ impl Envelope {
                 let tag = key.seal(&nonce, &mut datagram[2 + NONCE_BYTES..]);
                 datagram.extend_from_slice(&tag);
             }
-            Protection::Plain(cluster) => {
+            ProtectionMode::Plain(cluster) => {
                 datagram.push(PLAIN);
                 datagram.extend_from_slice(&cluster.to_be_bytes());
                 datagram.extend_from_slice(&nonce);
@@ -177,7 +177,7 @@ impl Envelope {
         let (first, rest) = datagram.split_first_mut().ok_or(DropReason::Malformed)?;
         let seen = if *first & COPY == 0 { DropReason::Replayed } else { DropReason::Copy };
         match (kind, *first & !COPY) {
-            (Protection::Sealed(keys), SEALED) => {
+            (ProtectionMode::Sealed(keys), SEALED) => {
                 let sealed = SealedDatagram::split(rest).ok_or(DropReason::Malformed)?;
                 let (stream, number) = stream_and_number(&sealed.nonce);
                 if !window.is_new(&stream, number) {
@@ -193,7 +193,7 @@ impl Envelope {
                 let is_taken = window.remember(&stream, number, sent_ms, wall_ms);
                 is_taken.then_some(gossip).ok_or(seen)
             }
-            (Protection::Plain(cluster), PLAIN) => {
+            (ProtectionMode::Plain(cluster), PLAIN) => {
                 let plain = PlainDatagram::split(rest).ok_or(DropReason::Malformed)?;
                 if plain.cluster != *cluster {
                     return Err(DropReason::Unopened);
@@ -287,7 +287,7 @@ fn key_id(cipher: &XChaCha20Poly1305) -> u8 {
 
 /// Derives the stream from the seed, the incarnation and the address. A stream repeats only if all three
 /// do.
-fn stream(identity: &Identity, seed: u64) -> StreamId {
+fn stream(identity: &Identity, seed: u64) -> SenderSessionId {
     let mut whole = [0; 32];
     whole[..8].copy_from_slice(&seed.to_be_bytes());
     whole[8..16].copy_from_slice(&identity.incarnation().to_be_bytes());
@@ -299,12 +299,12 @@ fn stream(identity: &Identity, seed: u64) -> StreamId {
     for (byte, port) in whole[16..].iter_mut().zip(identity.address().port().to_be_bytes()) {
         *byte ^= port;
     }
-    let mut stream = StreamId::default();
+    let mut stream = SenderSessionId::default();
     StdRng::from_seed(whole).fill_bytes(&mut stream);
     stream
 }
 
-fn stream_and_number(nonce: &[u8; NONCE_BYTES]) -> (StreamId, u64) {
+fn stream_and_number(nonce: &[u8; NONCE_BYTES]) -> (SenderSessionId, u64) {
     let (stream, number) = nonce.split_first_chunk::<16>().expect("a nonce has 24 bytes");
     (*stream, u64::from_be_bytes(number.try_into().expect("8 are left")))
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::{
     Identity, Keyring, TimingProfile,
     engine::{ClockReading, Engine, EngineConfig},
-    envelope::{COPY, Envelope, SEAL_BYTES},
+    envelope::{COPY, DatagramSealer, SEAL_BYTES},
     profile::PACKET_BYTES_MAX,
     roster::Roster,
 };
@@ -34,8 +34,8 @@ pub fn datagrams(bytes: &[u8]) {
     };
     let peer = identity("n1", "10.0.0.1:8771", 0x0102);
     let keyring = Keyring::new(vec![[1; 32]]);
-    let mut of_peer = Envelope::new("c", None, &peer, 1);
-    let mut sealed = Envelope::new("c", Some(&keyring), &peer, 1);
+    let mut of_peer = DatagramSealer::new("c", None, &peer, 1);
+    let mut sealed = DatagramSealer::new("c", Some(&keyring), &peer, 1);
     let setup = EngineConfig {
         identity: identity("n2", "[fd00::2]:8771", 0x0304),
         cluster: "c".to_owned(),

@@ -2,7 +2,7 @@
 
 use foca::{Codec as _, Message};
 
-use crate::{Identity, codec::Codec, profile::Timers};
+use crate::{Identity, codec::Codec, profile::ProbeTiming};
 
 /// The number of members that are notified directly. They notify the others.
 const NOTIFIED_MAX: usize = 16;
@@ -21,7 +21,7 @@ impl GracefulLeave {
     /// Prepares to notify the first [`NOTIFIED_MAX`] of `members`, starting now.
     pub(crate) fn new(
         members: impl Iterator<Item = Identity>,
-        timers: Timers,
+        timers: ProbeTiming,
         now_us: u64,
     ) -> Self {
         let pause_us = 1_000 * timers.gossip_ms / 2;

@@ -55,7 +55,7 @@ pub(crate) struct MetadataVersion {
 
 /// The reason why an item wasn't understood. Nothing changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ItemError {
+pub(crate) enum BroadcastItemError {
     #[error("metadata version {0} isn't supported")]
     Version(u8),
     #[error("an empty item")]
@@ -70,7 +70,7 @@ pub(crate) enum ItemError {
 
 /// The tags count from 0 in this order and are part of the format.
 #[derive(Debug, Serialize, Deserialize)]
-enum ItemV1<'a> {
+enum BroadcastItemV1<'a> {
     Record {
         name: &'a str,
         incarnation: u64,
@@ -92,26 +92,31 @@ impl MetadataRecord {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let MetadataVersion { incarnation, version } = self.edition;
-        encode(&ItemV1::Record { name: &self.name, incarnation, version, bytes: &self.bytes })
+        encode(&BroadcastItemV1::Record {
+            name: &self.name,
+            incarnation,
+            version,
+            bytes: &self.bytes,
+        })
     }
 }
 
 /// Encodes a request to a member for metadata later than `known`.
 pub(crate) fn encode_request(known: MetadataVersion) -> Vec<u8> {
-    encode(&ItemV1::Request { incarnation: known.incarnation, version: known.version })
+    encode(&BroadcastItemV1::Request { incarnation: known.incarnation, version: known.version })
 }
 
-fn encode(item: &ItemV1<'_>) -> Vec<u8> {
+fn encode(item: &BroadcastItemV1<'_>) -> Vec<u8> {
     let mut bytes = vec![VERSION];
     options().serialize_into(&mut bytes, item).expect("an item is plain and within its limits");
     bytes
 }
 
-fn decode(item: &[u8]) -> Result<ItemV1<'_>, ItemError> {
+fn decode(item: &[u8]) -> Result<BroadcastItemV1<'_>, BroadcastItemError> {
     match item.split_first() {
         Some((&VERSION, rest)) => Ok(options().deserialize(rest)?),
-        Some((&version, _)) => Err(ItemError::Version(version)),
-        None => Err(ItemError::Empty),
+        Some((&version, _)) => Err(BroadcastItemError::Version(version)),
+        None => Err(BroadcastItemError::Empty),
     }
 }
 
@@ -197,7 +202,7 @@ impl Invalidates for BroadcastKey {
 
 impl BroadcastHandler<Identity> for MetadataStore {
     type Key = BroadcastKey;
-    type Error = ItemError;
+    type Error = BroadcastItemError;
 
     /// Handles an item. Without a sender it is this member's own, which is spread again even though it
     /// is known.
@@ -205,11 +210,11 @@ impl BroadcastHandler<Identity> for MetadataStore {
         &mut self,
         item: &[u8],
         sender: Option<&Identity>,
-    ) -> Result<Option<BroadcastKey>, ItemError> {
+    ) -> Result<Option<BroadcastKey>, BroadcastItemError> {
         match (decode(item)?, sender) {
-            (ItemV1::Record { name, incarnation, version, bytes }, _) => {
+            (BroadcastItemV1::Record { name, incarnation, version, bytes }, _) => {
                 if bytes.len() > METADATA_BYTES_MAX {
-                    return Err(ItemError::TooLong(bytes.len()));
+                    return Err(BroadcastItemError::TooLong(bytes.len()));
                 }
                 Identity::check_name(name)?;
                 let edition = MetadataVersion { incarnation, version };
@@ -222,14 +227,14 @@ impl BroadcastHandler<Identity> for MetadataStore {
                 });
                 Ok((is_new || sender.is_none()).then_some(key))
             }
-            (ItemV1::Request { incarnation, version }, Some(sender)) => {
+            (BroadcastItemV1::Request { incarnation, version }, Some(sender)) => {
                 let mut state = self.state();
                 if state.asked.len() < ASKED_MAX {
                     state.asked.push((sender.clone(), MetadataVersion { incarnation, version }));
                 }
                 Ok(None)
             }
-            (ItemV1::Request { .. }, None) => Ok(None),
+            (BroadcastItemV1::Request { .. }, None) => Ok(None),
         }
     }
 }
@@ -317,7 +322,7 @@ mod tests {
         let long = MetadataRecord { name: "n".into(), edition: MetadataVersion::default(), bytes };
         assert!(matches!(
             metadata_store.receive_item(&long.encode(), Some(&n1())),
-            Err(ItemError::TooLong(769))
+            Err(BroadcastItemError::TooLong(769))
         ));
         assert!(metadata_store.take_fresh().is_empty());
         for _ in 0..=ASKED_MAX {

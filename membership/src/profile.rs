@@ -25,7 +25,7 @@ pub enum TimingProfile {
 /// The timers of a profile.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_field_names, reason = "a bare number says its unit")]
-pub(crate) struct Timers {
+pub(crate) struct ProbeTiming {
     /// The time between two probes by a member, ms. A probe fails if it isn't answered before the next.
     pub(crate) period_ms: u64,
     /// The time to wait for a response before other members are asked to probe too, ms.
@@ -52,13 +52,13 @@ impl TimingProfile {
         [Self::Local, Self::Lan, Self::Wan].into_iter().find(|profile| profile.as_str() == name)
     }
 
-    pub(crate) fn timers(self) -> Timers {
+    pub(crate) fn timers(self) -> ProbeTiming {
         let (period_ms, rtt_ms, suspicion_ms, gossip_ms) = match self {
             Self::Local => (50, 20, 200, 25),
             Self::Lan => (100, 40, 300, 50),
             Self::Wan => (1000, 300, 4000, 200),
         };
-        Timers { period_ms, rtt_ms, suspicion_ms, gossip_ms }
+        ProbeTiming { period_ms, rtt_ms, suspicion_ms, gossip_ms }
     }
 
     /// Returns foca's configuration for a cluster of `members` members. The values that depend on their
@@ -93,7 +93,7 @@ impl TimingProfile {
 /// Returns how long a suspicion lasts. The rumour has to reach the suspected member, and its refutation
 /// all others. Each takes a number of rounds that grows with the logarithm of the number of members
 /// (SWIM §4.2).
-fn suspicion(timers: Timers, members: usize) -> Duration {
+fn suspicion(timers: ProbeTiming, members: usize) -> Duration {
     let rounds = |members: usize| u64::from(members.max(2).next_power_of_two().ilog2());
     let usual = rounds(50);
     Duration::from_millis(timers.suspicion_ms * rounds(members).max(usual) / usual)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The random id of one incarnation of a sender, chosen when that incarnation starts.
-pub(crate) type StreamId = [u8; 16];
+pub(crate) type SenderSessionId = [u8; 16];
 
 /// The largest allowed difference between the sender's clock and this member's, in either direction,
 /// ms.
@@ -21,7 +21,7 @@ const WORDS: usize = 16;
 /// the size of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct ReplayWindow {
-    streams: BTreeMap<StreamId, SenderWindow>,
+    streams: BTreeMap<SenderSessionId, SenderWindow>,
 }
 
 /// A sliding window over the numbers of one sender (RFC 4303 §3.4.3).
@@ -37,7 +37,7 @@ struct SenderWindow {
 
 impl ReplayWindow {
     /// Returns whether this datagram wasn't seen before and isn't too old to tell.
-    pub(crate) fn is_new(&self, stream: &StreamId, number: u64) -> bool {
+    pub(crate) fn is_new(&self, stream: &SenderSessionId, number: u64) -> bool {
         self.streams.get(stream).is_none_or(|seen| seen.is_new(number))
     }
 
@@ -45,7 +45,7 @@ impl ReplayWindow {
     /// because too many senders are remembered already.
     pub(crate) fn remember(
         &mut self,
-        stream: &StreamId,
+        stream: &SenderSessionId,
         number: u64,
         sent_ms: u64,
         now_ms: u64,
@@ -105,7 +105,7 @@ fn place(number: u64) -> (usize, u64) {
 mod tests {
     use super::*;
 
-    const SENDER: StreamId = [7; 16];
+    const SENDER: SenderSessionId = [7; 16];
 
     /// Handles an authenticated datagram as a receiver does, and returns whether it was accepted.
     fn takes(window: &mut ReplayWindow, number: u64) -> bool {
@@ -154,7 +154,7 @@ mod tests {
     fn senders_are_forgotten_when_their_datagrams_are_stale_and_bounded_before() {
         let mut window = ReplayWindow::default();
         for sender in 0..STREAMS_MAX {
-            let mut stream = StreamId::default();
+            let mut stream = SenderSessionId::default();
             stream[..8].copy_from_slice(&sender.to_be_bytes());
             assert!(window.remember(&stream, 1, 1000, 1000));
         }

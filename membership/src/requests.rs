@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Identity, profile::Timers};
+use crate::{Identity, profile::ProbeTiming};
 
 /// The most members that are asked per round.
 const ASKED_MAX: usize = 4;
@@ -25,7 +25,7 @@ pub(crate) struct MetadataRequestSchedule {
 }
 
 impl MetadataRequestSchedule {
-    pub(crate) fn new(timers: Timers) -> Self {
+    pub(crate) fn new(timers: ProbeTiming) -> Self {
         let first_us = 2_000 * timers.gossip_ms;
         Self { due_us: u64::MAX, pause_us: first_us, first_us, last: None, lacking: 0 }
     }

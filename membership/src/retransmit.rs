@@ -8,7 +8,7 @@ use std::{collections::VecDeque, net::SocketAddr};
 
 use bytes::Bytes;
 
-use crate::profile::Timers;
+use crate::profile::ProbeTiming;
 
 /// The number of times that each datagram is sent: on a clean network, and at most. A member that
 /// gossips sends about 20 datagrams per second, so even the maximum is little traffic.
@@ -37,7 +37,7 @@ pub(crate) struct RetransmitQueue {
 
 impl RetransmitQueue {
     /// Spaces the copies so that all of them fit into the time that a response may take.
-    pub(crate) fn new(timers: Timers) -> Self {
+    pub(crate) fn new(timers: ProbeTiming) -> Self {
         let pause_us = 1_000 * timers.rtt_ms / u64::from(TIMES_MAX);
         Self { due: VecDeque::new(), pause_us, times: TIMES_MIN, probes: 0, unanswered: 0 }
     }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::profile::Timers;
+use crate::profile::ProbeTiming;
 
 /// The interval at which a member that sees others looks for a seed that it doesn't see, µs. This
 /// reunites a partition that outlasted foca's memory of the dead.
@@ -25,7 +25,7 @@ pub(crate) struct AnnounceSchedule {
 }
 
 impl AnnounceSchedule {
-    pub(crate) fn new(timers: Timers, now_us: u64) -> Self {
+    pub(crate) fn new(timers: ProbeTiming, now_us: u64) -> Self {
         let first_us = 2_000 * timers.gossip_ms;
         let last_us = (2_000 * timers.period_ms).max(1_000_000);
         Self {

@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{
     Clock, DatagramSocket, Environment, Event, Identity, Keyring, Metrics, Options,
-    drop_warnings::DropWarnings,
+    drop_warnings::DropWarningThrottle,
     engine::{ClockReading, Engine, EngineConfig},
     lookup::{SEEDS_MAX, SeedResolver},
     roster::Roster,
@@ -39,13 +39,13 @@ pub(crate) struct Shared {
     pub(crate) roster: Arc<RwLock<Roster>>,
     pub(crate) events: broadcast::Sender<Event>,
     metrics: Mutex<Metrics>,
-    updates: Mutex<PendingUpdates>,
+    updates: Mutex<PendingSettings>,
     updated: Notify,
 }
 
 /// The pending updates from the handles. A later value replaces an earlier one.
 #[derive(Default)]
-pub(crate) struct PendingUpdates {
+pub(crate) struct PendingSettings {
     pub(crate) metadata: Option<Bytes>,
     pub(crate) own_name: Option<String>,
     pub(crate) keyring: Option<Keyring>,
@@ -53,7 +53,7 @@ pub(crate) struct PendingUpdates {
     seeds: Vec<String>,
 }
 
-impl PendingUpdates {
+impl PendingSettings {
     pub(crate) fn add_seeds(&mut self, seeds: Vec<String>) {
         self.seeds.extend(seeds);
         self.seeds.truncate(SEEDS_MAX);
@@ -61,7 +61,7 @@ impl PendingUpdates {
 }
 
 impl Shared {
-    pub(crate) fn update(&self, change: impl FnOnce(&mut PendingUpdates)) {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut PendingSettings)) {
         change(&mut lock(&self.updates));
         self.updated.notify_one();
     }
@@ -115,7 +115,7 @@ pub(crate) fn start(
         shared: shared.clone(),
         lookup: SeedResolver::new(environment.net.clone(), seeds),
         own_name: None,
-        drop_warnings: DropWarnings::default(),
+        drop_warnings: DropWarningThrottle::default(),
     };
     let (commands, inbox) = mpsc::channel(1);
     tokio::spawn(task.run(inbox));
@@ -133,7 +133,7 @@ struct GossipTask {
     lookup: SeedResolver,
     /// The name that resolves to this member, if it has one.
     own_name: Option<String>,
-    drop_warnings: DropWarnings,
+    drop_warnings: DropWarningThrottle,
 }
 
 /// The reason why the task wakes up.
@@ -224,7 +224,7 @@ impl GossipTask {
     }
 
     fn apply_updates(&mut self) {
-        let PendingUpdates { metadata, own_name, keyring, cluster_id, seeds } =
+        let PendingSettings { metadata, own_name, keyring, cluster_id, seeds } =
             std::mem::take(&mut *lock(&self.shared.updates));
         if let Some(cluster_id) = cluster_id {
             self.engine.belong_to(cluster_id, self.now());

@@ -11,15 +11,19 @@ fn keyring(bytes: &[u8]) -> Keyring {
     Keyring::parse(&lines.join("\n")).unwrap()
 }
 
-fn sealed(keys: &[u8], seed: u64) -> Envelope {
-    Envelope::new("main", Some(&keyring(keys)), &identity("n1", 1), seed)
+fn sealed(keys: &[u8], seed: u64) -> DatagramSealer {
+    DatagramSealer::new("main", Some(&keyring(keys)), &identity("n1", 1), seed)
 }
 
-fn plain(cluster: &str, seed: u64) -> Envelope {
-    Envelope::new(cluster, None, &identity("n1", 1), seed)
+fn plain(cluster: &str, seed: u64) -> DatagramSealer {
+    DatagramSealer::new(cluster, None, &identity("n1", 1), seed)
 }
 
-fn opened(envelope: &mut Envelope, datagram: &[u8], wall_ms: u64) -> Result<Vec<u8>, DropReason> {
+fn opened(
+    envelope: &mut DatagramSealer,
+    datagram: &[u8],
+    wall_ms: u64,
+) -> Result<Vec<u8>, DropReason> {
     envelope.open(&mut datagram.to_vec(), wall_ms).map(<[u8]>::to_vec)
 }
 
@@ -107,7 +111,7 @@ fn no_bit_can_be_changed_and_no_byte_cut() {
 #[test]
 fn clusters_with_one_key_do_not_hear_each_other() {
     let datagram = sealed(&[1], 1).close(b"gossip", NOW_MS);
-    let mut other = Envelope::new("other", Some(&keyring(&[1])), &identity("n2", 1), 2);
+    let mut other = DatagramSealer::new("other", Some(&keyring(&[1])), &identity("n2", 1), 2);
     assert_eq!(opened(&mut other, &datagram, NOW_MS), Err(DropReason::Unopened));
     let datagram = plain("main", 1).close(b"gossip", NOW_MS);
     assert_eq!(opened(&mut plain("other", 2), &datagram, NOW_MS), Err(DropReason::Unopened));

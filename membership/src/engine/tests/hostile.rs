@@ -7,7 +7,7 @@ use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng};
 use super::world::SimulatedCluster;
 use crate::{
     Event, Identity, Keyring, MemberState, Metrics, TimingProfile,
-    envelope::{Envelope, SEAL_BYTES},
+    envelope::{DatagramSealer, SEAL_BYTES},
 };
 
 fn keyring(byte: u8) -> Keyring {
@@ -34,7 +34,7 @@ fn ten_thousand_hostile_datagrams_a_second_change_nothing_and_leave_nothing() {
     let mut rng = StdRng::seed_from_u64(7);
     let recorded = recorded(&mut world);
     let stranger = Identity::new("n9", "10.0.0.9:8771".parse().unwrap(), 1).unwrap();
-    let mut other_key = Envelope::new("main", Some(&keyring(2)), &stranger, 9);
+    let mut other_key = DatagramSealer::new("main", Some(&keyring(2)), &stranger, 9);
     let before = world.engine(0).metrics();
     let mut sent = BTreeMap::from([("garbage", 0), ("wrong key", 0), ("changed", 0), ("old", 0)]);
     for _ in 0..2_000 {
@@ -178,7 +178,7 @@ fn sealed_nonsense_is_refused() {
     let mut world = sealed_world();
     let mut rng = StdRng::seed_from_u64(7);
     let insider = Identity::new("n1", "10.0.0.2:8771".parse().unwrap(), 1).unwrap();
-    let mut envelope = Envelope::new("main", Some(&keyring(1)), &insider, 9);
+    let mut envelope = DatagramSealer::new("main", Some(&keyring(1)), &insider, 9);
     for _ in 0..5_000 {
         let mut bytes = vec![0; rng.random_range(0..=1_350)];
         rng.fill_bytes(&mut bytes);
