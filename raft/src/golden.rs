@@ -18,8 +18,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     Peer,
     bootstrap::{
-        message::{Availability, Greeting, Message, Reply},
-        promise::{BootstrapRecord, BootstrapState, DeclineReason, ProposalStatus, VoterSet},
+        message::{Greeting, JoinAvailability, Message, Reply},
+        promise::{
+            BootstrapRecord, BootstrapState, ClusterProposal, DeclineReason, ProposalStatus,
+        },
     },
     codec,
     consensus::{
@@ -45,7 +47,7 @@ fn hex(bytes: &[u8]) -> String {
 // These types are only ever encoded as part of others.
 impl Layout for u8 {}
 impl Layout for Channel {}
-impl Layout for Availability {}
+impl Layout for JoinAvailability {}
 impl<T: Layout, const N: usize> Layout for [T; N] where [T; N]: Serialize {}
 
 /// Checks that the value encodes to the expected bytes, and that they decode and encode to the same
@@ -119,8 +121,8 @@ fn joint() -> Entry {
     Entry { log_id: id(8), payload: EntryPayload::Membership(membership) }
 }
 
-fn set() -> VoterSet {
-    VoterSet { proposer: 2, attempt: 1, cluster_id: 9, voters: vec![peer()] }
+fn set() -> ClusterProposal {
+    ClusterProposal { proposer: 2, attempt: 1, cluster_id: 9, voters: vec![peer()] }
 }
 
 fn meta() -> SnapshotMeta {
@@ -320,14 +322,14 @@ fn the_bootstraps_messages_keep_their_bytes() {
     golden(
         &Message::Greet(Greeting {
             me: peer(),
-            availability: Availability::Free,
+            availability: JoinAvailability::Free,
             known: vec![peer()],
             machine: 1,
         }),
         "0000000002000000000000000100000000000000620300000000000000683a3100000000010000000000000002000000000000000100000000000000620300000000000000683a3101000000",
     );
     golden(
-        &[Availability::Free, Availability::Bound, Availability::InCluster],
+        &[JoinAvailability::Free, JoinAvailability::Bound, JoinAvailability::InCluster],
         "00000000 01000000 02000000",
     );
     golden(
@@ -338,7 +340,7 @@ fn the_bootstraps_messages_keep_their_bytes() {
     golden(
         &Reply::Greeting(Greeting {
             me: peer(),
-            availability: Availability::InCluster,
+            availability: JoinAvailability::InCluster,
             known: vec![],
             machine: 1,
         }),

@@ -22,9 +22,11 @@ use tokio::{
 use crate::{
     Bootstrap, OpenError, Peer, PeerId,
     bootstrap::{
-        message::{Availability, Greeting, Message, Reply},
+        message::{Greeting, JoinAvailability, Message, Reply},
         obstacle::Obstacle,
-        promise::{BootstrapRecord, BootstrapState, DeclineReason, ProposalStatus, VoterSet},
+        promise::{
+            BootstrapRecord, BootstrapState, ClusterProposal, DeclineReason, ProposalStatus,
+        },
         stuck_warning::StuckPromiseWarning,
     },
     codec,
@@ -96,7 +98,7 @@ struct TrackedObstacle {
 /// A node that has sent a message to this one, or that others have mentioned.
 struct KnownPeer {
     peer: Peer,
-    availability: Availability,
+    availability: JoinAvailability,
     at: Instant,
 }
 
@@ -104,7 +106,7 @@ struct KnownPeer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BootstrapOutcome {
     /// This node is in a cluster and has to initialise it with these voters.
-    Founder(VoterSet),
+    Founder(ClusterProposal),
     /// This node is in a cluster that another node has initialised.
     Follower,
 }
@@ -198,7 +200,8 @@ impl Bootstrapper {
         let heard = self.heard();
         match (state, &self.how) {
             (BootstrapState::Barred, _) => {
-                let in_cluster = |heard: &&KnownPeer| heard.availability == Availability::InCluster;
+                let in_cluster =
+                    |heard: &&KnownPeer| heard.availability == JoinAvailability::InCluster;
                 let member = heard.values().find(in_cluster).map(|heard| heard.peer.clone());
                 member.map_or(Obstacle::ClusterGone, Obstacle::ClusterExists)
             }
@@ -211,14 +214,14 @@ impl Bootstrapper {
                 if let Some((peer, _)) = lately {
                     return Obstacle::Disagrees(peer);
                 }
-                let labels = |wanted: fn(Availability) -> bool| {
+                let labels = |wanted: fn(JoinAvailability) -> bool| {
                     let others = heard.values().filter(|heard| heard.at.elapsed() < CANDIDATE_TTL);
                     let others = others.filter(|heard| wanted(heard.availability));
                     others.map(|heard| heard.peer.label.clone()).collect::<BTreeSet<_>>()
                 };
                 let mut known = labels(|_| true);
                 known.insert(self.identity.me.label.clone());
-                let mut bound = labels(|availability| availability != Availability::Free);
+                let mut bound = labels(|availability| availability != JoinAvailability::Free);
                 bound.remove(&self.identity.me.label);
                 drop(heard); // `candidates` locks it, too.
                 if known.len() >= *voters && !bound.is_empty() {
@@ -382,7 +385,7 @@ impl Bootstrapper {
 
     /// Returns whether this node's own options allow a set. The set must include this node and match
     /// its settings for size and labels.
-    fn is_wanted(&self, set: &VoterSet) -> bool {
+    fn is_wanted(&self, set: &ClusterProposal) -> bool {
         match &self.how {
             Bootstrap::Alone | Bootstrap::Join { .. } => false,
             Bootstrap::Expect { voters, only, .. } => {
@@ -423,12 +426,12 @@ impl Bootstrapper {
     async fn greeting(&self) -> Greeting {
         let is_candidate = matches!(self.how, Bootstrap::Expect { .. });
         let availability = match self.record.lock().await.state {
-            BootstrapState::Free if is_candidate => Availability::Free,
+            BootstrapState::Free if is_candidate => JoinAvailability::Free,
             BootstrapState::Free
             | BootstrapState::Proposing(_)
             | BootstrapState::Promised(_)
-            | BootstrapState::Barred => Availability::Bound,
-            BootstrapState::Member { .. } => Availability::InCluster,
+            | BootstrapState::Barred => JoinAvailability::Bound,
+            BootstrapState::Member { .. } => JoinAvailability::InCluster,
         };
         let known = self.heard().values().map(|heard| heard.peer.clone()).collect();
         let machine = self.identity.log_version.announced();
@@ -441,9 +444,9 @@ impl Bootstrapper {
 
     async fn hear(&self, greeting: Greeting) -> io::Result<()> {
         let Greeting { me: peer, availability, known, machine } = greeting;
-        let is_other =
-            machine != self.identity.log_version.announced() && availability == Availability::Free;
-        let availability = if is_other { Availability::Bound } else { availability };
+        let is_other = machine != self.identity.log_version.announced()
+            && availability == JoinAvailability::Free;
+        let availability = if is_other { JoinAvailability::Bound } else { availability };
         if peer.id == self.identity.me.id {
             return Ok(());
         }
@@ -455,8 +458,11 @@ impl Bootstrapper {
             // Nodes that were only mentioned by others are greeted, but aren't candidates yet.
             for other in known {
                 if other.id != self.identity.me.id && heard.len() < KNOWN_MAX {
-                    let hearsay =
-                        KnownPeer { peer: other.clone(), availability: Availability::Bound, at };
+                    let hearsay = KnownPeer {
+                        peer: other.clone(),
+                        availability: JoinAvailability::Bound,
+                        at,
+                    };
                     heard.entry(other.id).or_insert(hearsay);
                 }
             }
@@ -464,7 +470,7 @@ impl Bootstrapper {
                 heard.insert(peer.id, KnownPeer { peer, availability, at });
             }
         }
-        if availability == Availability::InCluster {
+        if availability == JoinAvailability::InCluster {
             let mut record = self.record.lock().await;
             if let Some(barred) = record.bar() {
                 self.save(&mut record, barred).await?;
@@ -525,7 +531,7 @@ impl Bootstrapper {
         let mut candidates = BTreeMap::from([(me.id, me)]);
         for heard in self.heard().values() {
             let is_allowed = only.as_ref().is_none_or(|only| only.contains(&heard.peer.label));
-            if heard.availability == Availability::Free
+            if heard.availability == JoinAvailability::Free
                 && heard.at + CANDIDATE_TTL > now
                 && is_allowed
             {
@@ -546,7 +552,7 @@ impl Bootstrapper {
     async fn collect(
         &self,
         rpc_client: &RpcClient,
-        set: &VoterSet,
+        set: &ClusterProposal,
         since: Instant,
     ) -> io::Result<()> {
         let others: Vec<_> = set.voters.iter().filter(|voter| voter.id != set.proposer).collect();
@@ -583,7 +589,11 @@ impl Bootstrapper {
 
     /// Asks the proposer of the set that this node is promised to whether the set was founded or
     /// abandoned.
-    async fn ask_proposal_status(&self, rpc_client: &RpcClient, set: &VoterSet) -> io::Result<()> {
+    async fn ask_proposal_status(
+        &self,
+        rpc_client: &RpcClient,
+        set: &ClusterProposal,
+    ) -> io::Result<()> {
         let Some(proposer) = set.voters.iter().find(|voter| voter.id == set.proposer) else {
             return Ok(());
         };

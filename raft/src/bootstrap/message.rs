@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Peer,
-    bootstrap::promise::{DeclineReason, ProposalStatus, VoterSet},
+    bootstrap::promise::{ClusterProposal, DeclineReason, ProposalStatus},
 };
 
 /// Whether a node is available for a new cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Availability {
+pub(crate) enum JoinAvailability {
     /// Fresh and not bound to a set: a candidate.
     Free,
     /// Fresh, but bound to a set or barred from founding one.
@@ -24,7 +24,7 @@ pub(crate) enum Message {
     /// "This is me, and these are the nodes I know." The reply is [`Reply::Greeting`].
     Greet(Greeting),
     /// "Promise yourself to this set." The reply is [`Reply::Promised`] or [`Reply::Declined`].
-    Propose(VoterSet),
+    Propose(ClusterProposal),
     /// "Was your set founded or abandoned?" The reply is [`Reply::Status`].
     AskStatus {
         /// The set's attempt number.
@@ -36,7 +36,7 @@ pub(crate) enum Message {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Greeting {
     pub(crate) me: Peer,
-    pub(crate) availability: Availability,
+    pub(crate) availability: JoinAvailability,
     /// Other nodes that were reported recently. They help nodes that have other seeds.
     pub(crate) known: Vec<Peer>,
     /// The version of the node's machine. Nodes with different versions aren't candidates for each

@@ -7,7 +7,7 @@ use crate::{Peer, PeerId};
 
 /// A set of voters that one node proposes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VoterSet {
+pub(crate) struct ClusterProposal {
     /// The node that proposes the set, and initialises it if it is founded.
     pub(crate) proposer: PeerId,
     /// The set's number among this proposer's sets. A later number means that all earlier sets were
@@ -19,7 +19,7 @@ pub(crate) struct VoterSet {
     pub(crate) voters: Vec<Peer>,
 }
 
-impl VoterSet {
+impl ClusterProposal {
     pub(crate) fn has(&self, id: PeerId) -> bool {
         self.voters.iter().any(|voter| voter.id == id)
     }
@@ -31,15 +31,15 @@ pub(crate) enum BootstrapState {
     /// Not bound to any set.
     Free,
     /// Bound to the set that it proposes itself.
-    Proposing(VoterSet),
+    Proposing(ClusterProposal),
     /// Bound to another node's set, until that node says that it abandoned the set.
-    Promised(VoterSet),
+    Promised(ClusterProposal),
     /// The node has met a cluster with its name that it isn't a member of. It never founds another
     /// cluster, but can still be added to the existing one.
     Barred,
     /// In a cluster. `founded` is set if this node proposed the founding set, and so has to initialise the cluster.
     /// Initialising twice does no harm. The field is kept forever, so that [`BootstrapRecord::proposal_status`] can always report it.
-    Member { cluster_id: u64, founded: Option<VoterSet> },
+    Member { cluster_id: u64, founded: Option<ClusterProposal> },
 }
 
 /// The persistent part of a node's bootstrap state.
@@ -97,7 +97,7 @@ impl BootstrapRecord {
             return None;
         }
         let attempt = self.next_attempt;
-        let set = VoterSet { proposer: me, attempt, cluster_id, voters };
+        let set = ClusterProposal { proposer: me, attempt, cluster_id, voters };
         Some(Self { next_attempt: attempt + 1, state: BootstrapState::Proposing(set) })
     }
 
@@ -118,7 +118,7 @@ impl BootstrapRecord {
     ///
     /// # Errors
     /// If the node's state doesn't allow it. The record is unchanged then.
-    pub(crate) fn promise(&self, set: &VoterSet) -> Result<Self, DeclineReason> {
+    pub(crate) fn promise(&self, set: &ClusterProposal) -> Result<Self, DeclineReason> {
         match &self.state {
             BootstrapState::Free => Ok(self.with(BootstrapState::Promised(set.clone()))),
             BootstrapState::Promised(promised) if promised == set => Ok(self.clone()),
@@ -218,7 +218,7 @@ mod tests {
         Peer { id, label: format!("node-{id}"), address: format!("10.0.0.{id}:7000") }
     }
 
-    fn proposing(id: PeerId, members: &[PeerId]) -> (BootstrapRecord, VoterSet) {
+    fn proposing(id: PeerId, members: &[PeerId]) -> (BootstrapRecord, ClusterProposal) {
         let voters = members.iter().map(|id| peer(*id)).collect();
         let record = BootstrapRecord::default().propose(id, id * 100, voters).unwrap();
         let BootstrapState::Proposing(set) = &record.state else { unreachable!() };
@@ -301,8 +301,8 @@ mod tests {
     /// A message that may be delivered any number of times, at any time, or never.
     #[derive(Clone)]
     enum ModelMessage {
-        Propose { to: PeerId, set: VoterSet },
-        Promised { from: PeerId, set: VoterSet },
+        Propose { to: PeerId, set: ClusterProposal },
+        Promised { from: PeerId, set: ClusterProposal },
         Fate { to: PeerId, of: PeerId, attempt: u64, proposal_status: ProposalStatus },
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::{PeerId, bootstrap::promise::VoterSet};
+use crate::{PeerId, bootstrap::promise::ClusterProposal};
 
 /// The time between two warnings. A healthy proposer founds or abandons its set within seconds.
 const INTERVAL: Duration = Duration::from_mins(1);
@@ -18,7 +18,7 @@ pub(crate) struct StuckPromiseWarning {
 
 impl StuckPromiseWarning {
     /// Warns once a minute while the node is promised to the same set.
-    pub(crate) fn waits_for(&mut self, set: &VoterSet) {
+    pub(crate) fn waits_for(&mut self, set: &ClusterProposal) {
         if !self.is_due(set, Instant::now()) {
             return;
         }
@@ -33,7 +33,7 @@ impl StuckPromiseWarning {
         );
     }
 
-    fn is_due(&mut self, set: &VoterSet, now: Instant) -> bool {
+    fn is_due(&mut self, set: &ClusterProposal, now: Instant) -> bool {
         let known = self
             .since
             .filter(|(proposer, attempt, _)| (*proposer, *attempt) == (set.proposer, set.attempt));
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn a_stuck_promise_is_logged_once_a_minute_and_a_new_one_resets_the_timer() {
-        let set = |attempt| VoterSet { proposer: 7, attempt, cluster_id: 1, voters: vec![] };
+        let set = |attempt| ClusterProposal { proposer: 7, attempt, cluster_id: 1, voters: vec![] };
         let mut reminder = StuckPromiseWarning::default();
         let start = Instant::now();
         let mut is_due =
