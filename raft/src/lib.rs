@@ -52,7 +52,9 @@ mod transport;
 
 pub use bootstrap::{Obstacle, begin_with_copy, leave_unused_cluster};
 pub use call::CallHandler;
-pub use change::{Change, ChangeError, ChangeOutcome, ChangePhase, ChangeProgress, ChangeState};
+pub use change::{
+    ChangeError, ChangeOutcome, ChangePhase, ChangeProgress, ChangeState, VoterChange,
+};
 pub use consensus::NOISY_LOG_TARGET;
 pub use directory::is_in_cluster;
 pub use disk::{Disk, DiskSpace, File, read_exact_at};

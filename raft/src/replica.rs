@@ -28,9 +28,9 @@ use tokio::{
 };
 
 use crate::{
-    CallError, CallHandler, Change, ChangeError, ChangeState, Environment, LogIndex, Obstacle,
-    OpenError, Options, Peer, PeerId, ProposeError, ReadError, ReplicationStatus, Role,
-    StateMachine, Status, VoterLag,
+    CallError, CallHandler, ChangeError, ChangeState, Environment, LogIndex, Obstacle, OpenError,
+    Options, Peer, PeerId, ProposeError, ReadError, ReplicationStatus, Role, StateMachine, Status,
+    VoterChange, VoterLag,
     bootstrap::Bootstrapper,
     change::{ChangePermit, ChangeRunner, ChangeTracker},
     codec,
@@ -366,7 +366,7 @@ impl<S: StateMachine> Replica<S> {
     /// [`ChangeError::InProgress`]. All other errors arrive as [`ChangeState::Ended`].
     pub fn change_voters(
         &self,
-        change: Change,
+        change: VoterChange,
     ) -> Result<watch::Receiver<ChangeState>, ChangeError> {
         let (permit, state) = self.inner.changes.begin(&change)?;
         if let Some(permit) = permit {
@@ -498,7 +498,7 @@ impl Inner {
         self.in_scope(self.space_manager.snapshot(&self.raft)).boxed()
     }
 
-    fn begin_change(&self, change: Change, permit: ChangePermit) {
+    fn begin_change(&self, change: VoterChange, permit: ChangePermit) {
         let (raft, me) = (self.raft.clone(), self.me.clone());
         let (rpc_client, dialer) = (self.rpc_client.clone(), self.dialer.clone());
         let changer = ChangeRunner { raft, me, rpc_client, dialer, taken: self.taken.clone() };

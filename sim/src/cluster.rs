@@ -9,7 +9,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use quorate::node::{Change, Handle};
+use quorate::node::{Handle, VoterChange};
 use raft::{
     LogIndex, Peer, PeerId, Role, Status,
     disk::{Disk as _, MemoryDisk, PowerLossMode},
@@ -516,7 +516,7 @@ impl Cluster<'_> {
             Fault::Flip(place) => self.flip(place, lasts),
             Fault::Change(victim) => {
                 let change = self.owed().or_else(|| {
-                    leader.map(|_| Change::Remove { label: HOSTS[hit(victim)].to_owned() })
+                    leader.map(|_| VoterChange::Remove { label: HOSTS[hit(victim)].to_owned() })
                 });
                 self.order(change);
             }
@@ -663,21 +663,21 @@ impl Cluster<'_> {
     }
 
     /// The next step to a vote for every host.
-    fn owed(&self) -> Option<Change> {
+    fn owed(&self) -> Option<VoterChange> {
         let leader = self.leader()?;
         let voters = self.inspect(leader, |raft, _| raft.voters.clone())?;
         if let Some((place, id)) = self.lost
             && voters.iter().any(|voter| voter.id == id)
         {
-            return Some(Change::Replace { label: HOSTS[place].to_owned(), address: None });
+            return Some(VoterChange::Replace { label: HOSTS[place].to_owned(), address: None });
         }
         let has_none = |host: &&&str| voters.iter().all(|voter| voter.label != **host);
         let label = HOSTS[..self.size()].iter().find(has_none)?;
-        Some(Change::Add { label: (*label).to_owned(), address: peer(label) })
+        Some(VoterChange::Add { label: (*label).to_owned(), address: peer(label) })
     }
 
     /// Has the leader's host ask for a change.
-    fn order(&mut self, change: Option<Change>) {
+    fn order(&mut self, change: Option<VoterChange>) {
         let Some((by, change)) = self.leader().zip(change) else { return };
         let order = Some(VoterChangeRequest { by, change });
         if *self.orders.borrow() != order {

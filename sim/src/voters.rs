@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::node::{Change, ChangeState, Handle};
+use quorate::node::{ChangeState, Handle, VoterChange};
 use tokio::{sync::watch, time};
 
 use crate::{recorder::Recorder, schedule::HostIndex};
@@ -21,7 +21,7 @@ pub struct VoterChangeRequest {
     /// The host through whose node it is asked for.
     pub by: HostIndex,
     /// What it is.
-    pub change: Change,
+    pub change: VoterChange,
 }
 
 /// Submits the change that is requested of this host, until it is made or another one is requested.
@@ -55,11 +55,11 @@ pub async fn submit_changes(
     }
 }
 
-fn counted_as(change: &Change) -> &'static str {
+fn counted_as(change: &VoterChange) -> &'static str {
     let [added, removed, replaced] = CHANGES;
     match change {
-        Change::Add { .. } => added,
-        Change::Remove { .. } => removed,
-        Change::Replace { .. } => replaced,
+        VoterChange::Add { .. } => added,
+        VoterChange::Remove { .. } => removed,
+        VoterChange::Replace { .. } => replaced,
     }
 }

@@ -61,7 +61,9 @@ pub use peers::{
     InsecureCaller, LeaderChangeCause, PeerProgress, PollingWorker, QuorumContact,
     SHORTAGE_RETRY_AFTER_MS, TlsNet,
 };
-pub use raft::{Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, HistogramSnapshot};
+pub use raft::{
+    ChangeError, ChangeOutcome, ChangePhase, ChangeState, HistogramSnapshot, VoterChange,
+};
 pub use report::{
     DiskShortage, JobAndWorkerAges, MemoryShortage, Metrics, Overview, Problem, ProblemCode,
     ReadinessCheck, Severity, Status, TokenExpiry,

@@ -315,7 +315,7 @@ async fn a_removed_voter_refuses_requests_at_once() {
     let sites = cluster(Setup::three()).await;
     let leader = leader_of(&sites).await;
     let removed = &sites[(leader + 1) % sites.len()];
-    let change = node::Change::Remove { label: removed.handle.status().raft.me.label };
+    let change = node::VoterChange::Remove { label: removed.handle.status().raft.me.label };
     let ended = sites[leader].handle.change_voters(change, TIMEOUT, TIMEOUT).await.unwrap();
     assert!(matches!(ended, node::ChangeState::Ended(Ok(_))), "{ended:?}");
     eventually("it notices", async || {

@@ -26,6 +26,6 @@ mod progress;
 mod step;
 
 pub use error::ChangeError;
-pub use progress::{Change, ChangeOutcome, ChangePhase, ChangeProgress, ChangeState};
+pub use progress::{ChangeOutcome, ChangePhase, ChangeProgress, ChangeState, VoterChange};
 pub(crate) use progress::{ChangePermit, ChangeTracker};
 pub(crate) use step::{ChangeRunner, finish_interrupted};

@@ -14,7 +14,7 @@ use crate::LogIndex;
 /// A change of the voters. Nodes send it to each other, so new variants go at the end and the order
 /// stays.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
+pub enum VoterChange {
     /// Adds a voter: the node with this label at this address. Its directory must be fresh or already
     /// belong to this cluster.
     Add {
@@ -37,7 +37,7 @@ pub enum Change {
     },
 }
 
-impl fmt::Display for Change {
+impl fmt::Display for VoterChange {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Add { label, address } => write!(formatter, "add {label} at {address}"),
@@ -93,7 +93,7 @@ pub(crate) struct ChangeTracker(Arc<Mutex<Option<RunningChange>>>);
 
 #[derive(Debug)]
 struct RunningChange {
-    change: Change,
+    change: VoterChange,
     state: watch::Receiver<ChangeState>,
 }
 
@@ -112,7 +112,7 @@ impl ChangeTracker {
     /// [`ChangeError::InProgress`] if another change is in progress.
     pub(crate) fn begin(
         &self,
-        change: &Change,
+        change: &VoterChange,
     ) -> Result<(Option<ChangePermit>, watch::Receiver<ChangeState>), ChangeError> {
         let mut running = self.running();
         match &*running {
@@ -166,8 +166,8 @@ mod tests {
     #[test]
     fn one_change_holds_the_permit_and_an_equal_change_follows_it() {
         let changes = ChangeTracker::default();
-        let add = Change::Add { label: "n4".into(), address: "h:1".into() };
-        let remove = Change::Remove { label: "n1".into() };
+        let add = VoterChange::Add { label: "n4".into(), address: "h:1".into() };
+        let remove = VoterChange::Remove { label: "n1".into() };
         let (permit, _state) = changes.begin(&add).unwrap();
         assert!(changes.begin(&add).unwrap().0.is_none());
         let refused = changes.begin(&remove).unwrap_err();
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn a_change_whose_task_ends_early_is_unknown_and_releases_its_permit() {
         let changes = ChangeTracker::default();
-        let (permit, state) = changes.begin(&Change::Remove { label: "n1".into() }).unwrap();
+        let (permit, state) = changes.begin(&VoterChange::Remove { label: "n1".into() }).unwrap();
         drop(permit);
         assert_eq!(*state.borrow(), ChangeState::Ended(Err(ChangeError::Unknown)));
         assert!(!changes.is_busy());

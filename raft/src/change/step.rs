@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    Change, ChangeError, ChangeOutcome, ChangePhase, ChangeProgress,
+    ChangeError, ChangeOutcome, ChangePhase, ChangeProgress, VoterChange,
     progress::{ChangePermit, ChangeTracker},
 };
 use crate::{
@@ -64,7 +64,7 @@ const _: () = assert!(
     2 * HEARD_TIMEOUT.as_secs() + 2 * COMMIT_TIMEOUT.as_secs() + REMOVAL_GRACE.as_secs() < 30
 );
 
-type MembershipChange = ChangeMembers<PeerId, Peer>;
+type MembershipStep = ChangeMembers<PeerId, Peer>;
 
 /// Runs the voter changes of one replica.
 pub(crate) struct ChangeRunner {
@@ -77,11 +77,11 @@ pub(crate) struct ChangeRunner {
 
 impl ChangeRunner {
     /// Makes a change and reports its result.
-    pub(crate) async fn run(self, change: Change, permit: ChangePermit) {
+    pub(crate) async fn run(self, change: VoterChange, permit: ChangePermit) {
         let made = match &change {
-            Change::Add { label, address } => self.add(label, address, &permit).await,
-            Change::Remove { label } => self.remove(label, &permit).await,
-            Change::Replace { label, address } => {
+            VoterChange::Add { label, address } => self.add(label, address, &permit).await,
+            VoterChange::Remove { label } => self.remove(label, &permit).await,
+            VoterChange::Replace { label, address } => {
                 self.replace(label, address.as_deref(), &permit).await
             }
         };
@@ -132,7 +132,7 @@ impl ChangeRunner {
         let promoted = async {
             self.must_have_quorum(|ids| ids.insert(newcomer.id)).await?;
             permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
-            self.commit(MembershipChange::AddVoterIds(BTreeSet::from([newcomer.id]))).await
+            self.commit(MembershipStep::AddVoterIds(BTreeSet::from([newcomer.id]))).await
         };
         self.or_remove_learner(newcomer, promoted.await).await
     }
@@ -160,9 +160,9 @@ impl ChangeRunner {
         self.must_have_quorum(|ids| ids.remove(&known.id)).await?;
         permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
         let ids = BTreeSet::from([known.id]);
-        self.commit(MembershipChange::RemoveVoters(ids.clone())).await?;
+        self.commit(MembershipStep::RemoveVoters(ids.clone())).await?;
         // Removing the peer makes openraft forget its log position and its connection.
-        self.commit(MembershipChange::RemoveNodes(ids)).await?;
+        self.commit(MembershipStep::RemoveNodes(ids)).await?;
         let without_vote = |error| match error {
             ChangeError::Behind { label, reason } => {
                 let reason = format!("{reason}; it isn't a voter until you add it again");
@@ -211,7 +211,7 @@ impl ChangeRunner {
 
     /// Records this leader's address in the configuration.
     async fn record_address(&self, me: &Peer) -> Result<(), ChangeError> {
-        self.commit(MembershipChange::SetNodes(BTreeMap::from([(me.id, me.clone())]))).await
+        self.commit(MembershipStep::SetNodes(BTreeMap::from([(me.id, me.clone())]))).await
     }
 
     async fn replace(
@@ -243,14 +243,14 @@ impl ChangeRunner {
             })
             .await?;
             permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
-            self.commit(MembershipChange::Batch(vec![
-                MembershipChange::AddVoterIds(BTreeSet::from([newcomer.id])),
-                MembershipChange::RemoveVoters(BTreeSet::from([old.id])),
+            self.commit(MembershipStep::Batch(vec![
+                MembershipStep::AddVoterIds(BTreeSet::from([newcomer.id])),
+                MembershipStep::RemoveVoters(BTreeSet::from([old.id])),
             ]))
             .await
         };
         let changed = self.or_remove_learner(&newcomer, replaced.await).await?;
-        self.commit(MembershipChange::RemoveNodes(BTreeSet::from([old.id]))).await?;
+        self.commit(MembershipStep::RemoveNodes(BTreeSet::from([old.id]))).await?;
         Ok(changed)
     }
 
@@ -284,11 +284,11 @@ impl ChangeRunner {
                 return Err(self.hand_over().await);
             }
             permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
-            self.commit(MembershipChange::RemoveVoters(voters.clone())).await?;
+            self.commit(MembershipStep::RemoveVoters(voters.clone())).await?;
             self.notify_removed(&voters).await;
             gone.extend(voters);
         }
-        self.commit(MembershipChange::RemoveNodes(gone)).await?;
+        self.commit(MembershipStep::RemoveNodes(gone)).await?;
         Ok(ChangeOutcome { is_duplicate: false })
     }
 
@@ -341,7 +341,7 @@ impl ChangeRunner {
     async fn add_learner(&self, newcomer: &Peer, permit: &ChangePermit) -> Result<(), ChangeError> {
         self.remove_same_label_learners(newcomer).await?;
         let node = BTreeMap::from([(newcomer.id, newcomer.clone())]);
-        self.commit(MembershipChange::AddNodes(node)).await?;
+        self.commit(MembershipStep::AddNodes(node)).await?;
         let caught_up = self.wait_until_caught_up(newcomer, permit).await;
         self.or_remove_learner(newcomer, caught_up).await.map(drop)
     }
@@ -358,7 +358,7 @@ impl ChangeRunner {
         if stale.is_empty() {
             return Ok(false);
         }
-        self.commit(MembershipChange::RemoveNodes(stale)).await?;
+        self.commit(MembershipStep::RemoveNodes(stale)).await?;
         Ok(true)
     }
 
@@ -432,7 +432,7 @@ impl ChangeRunner {
             | ChangeError::StillHeard { .. },
         ) = &went
         {
-            let gone = MembershipChange::RemoveNodes(BTreeSet::from([newcomer.id]));
+            let gone = MembershipStep::RemoveNodes(BTreeSet::from([newcomer.id]));
             if let Err(error) = self.commit(gone).await {
                 tracing::warn!(label = newcomer.label, %error, "cannot remove a node that didn't become a voter");
             }
@@ -541,14 +541,14 @@ impl ChangeRunner {
     async fn settle(&self) -> Result<(), ChangeError> {
         let is_joint = is_joint(&self.raft);
         if is_joint {
-            self.commit(MembershipChange::AddVoterIds(BTreeSet::new())).await
+            self.commit(MembershipStep::AddVoterIds(BTreeSet::new())).await
         } else {
             Ok(())
         }
     }
 
     /// Commits a change of the configuration, in two steps if it needs a joint configuration.
-    async fn commit(&self, members: MembershipChange) -> Result<(), ChangeError> {
+    async fn commit(&self, members: MembershipStep) -> Result<(), ChangeError> {
         let deadline = Instant::now() + COMMIT_TIMEOUT;
         loop {
             let changing = async {

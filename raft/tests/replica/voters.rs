@@ -3,8 +3,8 @@
 use std::{path::Path, time::Duration};
 
 use raft::{
-    Bootstrap, Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, LagReason, Role,
-    Timing,
+    Bootstrap, ChangeError, ChangeOutcome, ChangePhase, ChangeState, LagReason, Role, Timing,
+    VoterChange,
 };
 use test_support::free_port;
 use tokio::time::{Instant, timeout};
@@ -26,21 +26,21 @@ async fn waiting(label: &str) -> Node {
     node
 }
 
-pub(crate) fn add(node: &Node) -> Change {
+pub(crate) fn add(node: &Node) -> VoterChange {
     let Node { options, .. } = node;
-    Change::Add { label: options.label.clone(), address: options.advertise.clone() }
+    VoterChange::Add { label: options.label.clone(), address: options.advertise.clone() }
 }
 
-fn remove(label: &str) -> Change {
-    Change::Remove { label: label.to_owned() }
+fn remove(label: &str) -> VoterChange {
+    VoterChange::Remove { label: label.to_owned() }
 }
 
-fn replace(label: &str, with: &Node) -> Change {
-    Change::Replace { label: label.to_owned(), address: Some(with.options.advertise.clone()) }
+fn replace(label: &str, with: &Node) -> VoterChange {
+    VoterChange::Replace { label: label.to_owned(), address: Some(with.options.advertise.clone()) }
 }
 
 /// Requests a change from one node and waits for its result.
-async fn change_at(node: &Node, change: &Change) -> Result<ChangeOutcome, ChangeError> {
+async fn change_at(node: &Node, change: &VoterChange) -> Result<ChangeOutcome, ChangeError> {
     let mut state = node.replica().change_voters(change.clone())?;
     let is_over = |state: &ChangeState| matches!(state, ChangeState::Ended(_));
     let ended = timeout(TIMEOUT * 2, state.wait_for(is_over)).await.expect("not in time: a change");
@@ -51,7 +51,10 @@ async fn change_at(node: &Node, change: &Change) -> Result<ChangeOutcome, Change
 }
 
 /// Requests a change from the current leader, and again from the next one if the leader changes.
-pub(crate) async fn change(nodes: &[Node], change: &Change) -> Result<ChangeOutcome, ChangeError> {
+pub(crate) async fn change(
+    nodes: &[Node],
+    change: &VoterChange,
+) -> Result<ChangeOutcome, ChangeError> {
     loop {
         let at = leader(nodes).await;
         match change_at(&nodes[at], change).await {
@@ -232,11 +235,12 @@ async fn the_last_voter_stays() {
 async fn a_newcomer_that_nobody_finds_changes_nothing() {
     let nodes = three().await;
     let nowhere = format!("127.0.0.1:{}", free_port());
-    let missing = Change::Add { label: "n9".to_owned(), address: nowhere };
+    let missing = VoterChange::Add { label: "n9".to_owned(), address: nowhere };
     let refused = change(&nodes, &missing).await;
     assert!(matches!(refused, Err(ChangeError::Unreachable { .. })), "{refused:?}");
     let other = waiting("other").await;
-    let misnamed = Change::Add { label: "n9".to_owned(), address: other.options.advertise.clone() };
+    let misnamed =
+        VoterChange::Add { label: "n9".to_owned(), address: other.options.advertise.clone() };
     let refused = change(&nodes, &misnamed).await;
     assert!(matches!(refused, Err(ChangeError::Unreachable { .. })), "{refused:?}");
     let mut stranger = Node::new("stranger");

@@ -10,8 +10,8 @@ use crate::{
         call::LocalCall,
     },
     node::{
-        Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, Handle, LaggingVoter,
-        ProblemCode,
+        ChangeError, ChangeOutcome, ChangePhase, ChangeState, Handle, LaggingVoter, ProblemCode,
+        VoterChange,
     },
     wire::{
         ApiError, Code, Freshness, TakesAddress, TransferRequest, TransferResponse, VoterRequest,
@@ -22,26 +22,26 @@ use crate::{
 pub(super) async fn add(mut call: LocalCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::Required)?;
     let address = request.peer_addr.clone().unwrap_or_default();
-    let change = Change::Add { label: request.node_id.clone(), address };
+    let change = VoterChange::Add { label: request.node_id.clone(), address };
     respond(&call, &request, change, "added").await
 }
 
 pub(super) async fn remove(mut call: LocalCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::No)?;
-    let change = Change::Remove { label: request.node_id.clone() };
+    let change = VoterChange::Remove { label: request.node_id.clone() };
     respond(&call, &request, change, "removed").await
 }
 
 pub(super) async fn replace(mut call: LocalCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::Optional)?;
     let (label, address) = (request.node_id.clone(), request.peer_addr.clone());
-    respond(&call, &request, Change::Replace { label, address }, "replaced").await
+    respond(&call, &request, VoterChange::Replace { label, address }, "replaced").await
 }
 
 async fn respond(
     call: &LocalCall,
     request: &VoterRequest,
-    change: Change,
+    change: VoterChange,
     done: &str,
 ) -> Result<Reply, Failure> {
     let wait = Duration::from_millis(request.wait_ms());
@@ -53,7 +53,7 @@ async fn respond(
         target_index: None,
         hint: None,
     };
-    let is_removal = matches!(change, Change::Remove { .. });
+    let is_removal = matches!(change, VoterChange::Remove { .. });
     match call.0.server.handle.change_voters(change, wait, call.0.hold).await? {
         ChangeState::Ended(Ok(ChangeOutcome { is_duplicate })) => {
             let node = &call.0.server.handle;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use raft::{Change, ChangeError, ChangeState};
+use raft::{ChangeError, ChangeState, VoterChange};
 use tokio::time::Instant;
 
 use super::Handle;
@@ -29,7 +29,7 @@ impl Handle {
     /// refuses the change, the result is a [`ChangeState::Ended`] with the reason.
     pub async fn change_voters(
         &self,
-        change: Change,
+        change: VoterChange,
         wait: Duration,
         hold: Duration,
     ) -> Result<ChangeState, Unavailable> {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use raft::{Change, ChangeError, ChangeState, Replica};
+use raft::{ChangeError, ChangeState, Replica, VoterChange};
 use tokio::time::timeout;
 
 use super::{LeaderTransfer, TRANSFER_TIMEOUT};
@@ -23,7 +23,7 @@ impl VoterChanges {
     }
 
     /// Changes the voters, as the leader. Returns the progress after `wait`, or earlier if the change ends.
-    pub(crate) async fn make(&self, change: Change, wait: Duration) -> ChangeState {
+    pub(crate) async fn make(&self, change: VoterChange, wait: Duration) -> ChangeState {
         let not_leader = || ChangeState::Ended(Err(ChangeError::NotLeader { leader: None }));
         if !self.routing.leads() {
             return not_leader();
@@ -43,10 +43,10 @@ impl VoterChanges {
         ChangeState::clone(&state.borrow())
     }
 
-    fn is_own_removal(&self, change: &Change) -> bool {
+    fn is_own_removal(&self, change: &VoterChange) -> bool {
         let status = self.replica.status();
         let status = status.borrow();
-        let is_own = matches!(change, Change::Remove { label } if *label == status.me.label);
+        let is_own = matches!(change, VoterChange::Remove { label } if *label == status.me.label);
         is_own && status.voters.len() > 1
     }
 }

@@ -63,7 +63,7 @@ pub(crate) enum Request {
     /// Starts a change of the voters, or continues to wait for the same change.
     ChangeVoters {
         /// The change.
-        change: raft::Change,
+        change: raft::VoterChange,
         /// After this time, ms, the response reports the progress so far.
         wait_ms: u64,
     },

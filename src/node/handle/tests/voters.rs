@@ -1,6 +1,6 @@
 use std::net::Ipv4Addr;
 
-use raft::{Change, Peer};
+use raft::{Peer, VoterChange};
 use tokio::{net::TcpListener, time::timeout};
 
 use super::{super::*, cluster::*};
@@ -17,7 +17,7 @@ async fn a_change_whose_leader_dies_has_an_unknown_outcome() {
     let other = cluster.node(1 - leader).clone();
     let newcomer = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = newcomer.local_addr().unwrap().to_string();
-    let change = Change::Add { label: "n2".to_owned(), address };
+    let change = VoterChange::Add { label: "n2".to_owned(), address };
     let asked = tokio::spawn(async move { other.change_voters(change, WAIT, NO_WAIT).await });
     let met = timeout(TIMEOUT, newcomer.accept()).await;
     drop(met.expect("not in time: the leader dials the newcomer").unwrap());

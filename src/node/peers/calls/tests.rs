@@ -253,8 +253,8 @@ fn change_errors() -> Vec<raft::ChangeError> {
     errors
 }
 
-fn replace() -> raft::Change {
-    raft::Change::Replace { label: "n1".into(), address: Some("h:1".into()) }
+fn replace() -> raft::VoterChange {
+    raft::VoterChange::Replace { label: "n1".into(), address: Some("h:1".into()) }
 }
 
 /// api 1.hold.deadline.carried
@@ -273,8 +273,8 @@ fn requests_keep_the_bytes_of_their_format() {
         capacity: [("cores".into(), Resource::Amount(8))].into(),
         rank: 70,
     };
-    let add = raft::Change::Add { label: "n4".into(), address: "h:1".into() };
-    let remove = raft::Change::Remove { label: "n4".into() };
+    let add = raft::VoterChange::Add { label: "n4".into(), address: "h:1".into() };
+    let remove = raft::VoterChange::Remove { label: "n4".into() };
     let lack = LowMemory {
         used_bytes: 3,
         max_bytes: 2,
