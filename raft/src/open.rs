@@ -20,7 +20,7 @@ use crate::{
     change::{self, ChangeRunner, ChangeTracker},
     consensus::{
         Raft, blocking::BlockingExecutor, config, log_hints::VoterLogHints, log_store::LogStore,
-        machine_store::MachineStore, network::Network, seeded, spawn, timer_scale,
+        machine_store::MachineStore, network::PeerClientFactory, seeded, spawn, timer_scale,
     },
     directory::{self, DataDirectory},
     disk_space::SpaceManager,
@@ -350,7 +350,7 @@ fn network(
     identity: Arc<LocalIdentity>,
     machine: MachineStore,
     blocking: BlockingExecutor,
-) -> Network {
+) -> PeerClientFactory {
     let election = Duration::from_millis(options.timing.election_max_ms);
     // The limit is twice the time after which a peer counts as silent. After a partition has healed, an old
     // connection or connection attempt would recover slowly, because TCP retransmits at ever longer intervals.
@@ -363,7 +363,7 @@ fn network(
     let (stall, vote_tally, taken) = (stall(options), Arc::default(), Arc::default());
     let fresh_for = Duration::from_millis(options.timing.election_max_ms / 4);
     let log_hints = Arc::new(VoterLogHints::new(fresh_for));
-    Network { dialer, rpc_client, stall, taken, machine, blocking, vote_tally, log_hints }
+    PeerClientFactory { dialer, rpc_client, stall, taken, machine, blocking, vote_tally, log_hints }
 }
 
 /// Returns how long a peer may leave an append unanswered, without accepting more of its bytes, before the

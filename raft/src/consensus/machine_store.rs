@@ -55,12 +55,12 @@ struct AppliedState {
 }
 
 /// Exists while the machine is called, and reports a panic in that call.
-struct PanicGuard<'a> {
+struct MachinePanicReporter<'a> {
     failure: &'a watch::Sender<Option<String>>,
     doing: &'static str,
 }
 
-impl Drop for PanicGuard<'_> {
+impl Drop for MachinePanicReporter<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let reason = format!("the state machine panicked while it should {}", self.doing);
@@ -188,7 +188,8 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
             let (id, change, responder) = next?;
             self.wait_for_files().await?;
             let response = {
-                let _watch = PanicGuard { failure: &self.failure, doing: "apply an entry" };
+                let _watch =
+                    MachinePanicReporter { failure: &self.failure, doing: "apply an entry" };
                 let mut applied = self.write();
                 applied.last = Some(id);
                 match change {

@@ -60,7 +60,7 @@ const EXPORT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Creates the clients of one replica.
 #[derive(Debug, Clone)]
-pub(crate) struct Network {
+pub(crate) struct PeerClientFactory {
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) rpc_client: Arc<RpcClient>,
     /// The longest time that a stream of appends may go without a response or progress.
@@ -78,7 +78,7 @@ pub(crate) struct Network {
 /// because each has its own client. Votes share the connection of [`RpcClient`].
 #[derive(Debug)]
 pub(crate) struct Client {
-    network: Network,
+    network: PeerClientFactory,
     target: Peer,
     channel: Channel,
     /// The append connection. It is only used through `&mut`; the lock exists because openraft
@@ -92,7 +92,7 @@ pub(crate) struct Client {
     has_failed_export: bool,
 }
 
-impl Network {
+impl PeerClientFactory {
     fn client(&self, target: PeerId, node: &Peer, channel: Channel) -> Client {
         let target = Peer { id: target, ..node.clone() };
         let lane = AppendClient::new(self.dialer.clone(), target.clone(), channel, self.stall);
@@ -108,7 +108,7 @@ impl Network {
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
+impl RaftNetworkFactory<TypeConfig> for PeerClientFactory {
     type Network = Client;
 
     async fn new_client(&mut self, target: PeerId, node: &Peer) -> Client {
@@ -234,7 +234,7 @@ impl NetStreamAppend<TypeConfig> for Client {
             // openraft waits for its backoff inside `input`. Polling it before dialling limits the
             // dials of an unreachable peer to the backoff's pace.
             let mut input = PiggybackedCommits::new(input);
-            let Network { log_hints, dialer, .. } = &self.network;
+            let PeerClientFactory { log_hints, dialer, .. } = &self.network;
             let is_append = self.channel == Channel::Append;
             // A response that comes from the vote confirms the leader only for the time of the vote.
             let since =
@@ -273,7 +273,7 @@ impl NetSnapshot<TypeConfig> for Client {
         _option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
         self.network.log_hints.forget(self.target.id);
-        let Network { dialer, taken, machine, blocking, .. } = &self.network;
+        let PeerClientFactory { dialer, taken, machine, blocking, .. } = &self.network;
         let Self { target, exported, has_failed_export, .. } = self;
         let Snapshot { meta, snapshot: file } = snapshot;
         let sending = async {

@@ -83,9 +83,9 @@ impl StateMachine for CountingMachine {
 type Stores = (Arc<dyn Disk>, LogStore, MachineStore);
 type StorageError = openraft::StorageError<TypeConfig>;
 
-struct Builder;
+struct TestStoreBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, MachineStore, Arc<dyn Disk>> for Builder {
+impl StoreBuilder<TypeConfig, LogStore, MachineStore, Arc<dyn Disk>> for TestStoreBuilder {
     async fn build(&self) -> Result<Stores, StorageError> {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         let blocking = BlockingExecutor::on(&*disk);
@@ -103,7 +103,9 @@ impl StoreBuilder<TypeConfig, LogStore, MachineStore, Arc<dyn Disk>> for Builder
 #[test]
 fn openrafts_own_storage_suite_passes_over_the_real_log() {
     let suite =
-        Suite::<TypeConfig, LogStore, MachineStore, Builder, Arc<dyn Disk>>::test_all(Builder);
+        Suite::<TypeConfig, LogStore, MachineStore, TestStoreBuilder, Arc<dyn Disk>>::test_all(
+            TestStoreBuilder,
+        );
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(crate::consensus::seeded(1, suite)).unwrap();
 }

@@ -15,7 +15,7 @@ const RECENT_WINDOW: Duration = Duration::from_secs(3);
 
 /// The state of space management: earlier snapshots, exports and requests for space.
 #[derive(Debug, Default)]
-pub(super) struct SpaceState {
+pub(super) struct SpaceReclaimState {
     /// The last index in the newest snapshot, and its length in bytes.
     pub(super) taken: (LogIndex, u64),
     /// The outdated bytes of the machine's files that the last snapshot couldn't free.

@@ -14,7 +14,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{AppliedState, MachineStore, PanicGuard, disk_usage::SpaceState};
+use super::{AppliedState, MachinePanicReporter, MachineStore, disk_usage::SpaceReclaimState};
 use crate::{
     codec,
     consensus::{
@@ -40,14 +40,14 @@ pub(super) struct SnapshotManager {
     pub(super) store: SnapshotStore,
     /// Held while a snapshot is written or installed.
     turn: Arc<AsyncMutex<()>>,
-    notes: Mutex<SpaceState>,
+    notes: Mutex<SpaceReclaimState>,
 }
 
 /// A snapshot that is being sent to a peer.
 #[derive(Debug)]
 pub(crate) struct SnapshotExport {
     pub(crate) file: OutgoingSnapshot,
-    /// Counts it in [`SpaceState::exports`].
+    /// Counts it in [`SpaceReclaimState::exports`].
     _counted: Arc<()>,
 }
 
@@ -61,7 +61,7 @@ impl SnapshotManager {
         self.store.latest()
     }
 
-    pub(super) fn notes(&self) -> MutexGuard<'_, SpaceState> {
+    pub(super) fn notes(&self) -> MutexGuard<'_, SpaceReclaimState> {
         self.notes.lock().expect("no holder of this lock panics")
     }
 
@@ -103,7 +103,7 @@ impl MachineStore {
             return Err(io::Error::other("the replica has stopped"));
         }
         let (image, meta, files) = {
-            let _watch = PanicGuard { failure: &self.failure, doing: "freeze" };
+            let _watch = MachinePanicReporter { failure: &self.failure, doing: "freeze" };
             let applied = self.read();
             let (last_log_id, last_membership) = (applied.last, applied.membership.clone());
             let meta = SnapshotMeta { last_log_id, last_membership };
@@ -158,7 +158,7 @@ impl MachineStore {
     }
 
     fn replace_machine(&self, meta: SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
-        let _watch = PanicGuard { failure: &self.failure, doing: "read a snapshot" };
+        let _watch = MachinePanicReporter { failure: &self.failure, doing: "read a snapshot" };
         let (index, bytes) = (meta.last_log_id.map_or(0, |id| id.index), file.len);
         let is_newest = self.snapshots.newest().is_some_and(|it| it.path() == file.path());
         self.drop_state();
