@@ -4,7 +4,7 @@
 use std::{process::ExitCode, sync::Arc};
 
 use quorate::cli::Platform;
-use raft::disk::{OsDisk, PowerLossMode, StagedDisk};
+use raft::disk::{OsDisk, PowerLossDisk, PowerLossMode};
 
 fn main() -> ExitCode {
     let seed = std::env::var("QUORATE_FAULTY_DISK").ok().and_then(|text| text.parse().ok());
@@ -13,6 +13,6 @@ fn main() -> ExitCode {
     let seed = seed.wrapping_add(u64::from(std::process::id()));
     let loss = [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear]
         [usize::try_from(seed % 3).unwrap_or_default()];
-    let disk = Arc::new(StagedDisk::new(Arc::new(OsDisk), loss, seed));
+    let disk = Arc::new(PowerLossDisk::new(Arc::new(OsDisk), loss, seed));
     quorate::cli::main_over(Platform { disk, ..Platform::of_machine() })
 }

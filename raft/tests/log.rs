@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use raft::{
     Disk, OpenError,
-    disk::{MemoryDisk, OsDisk, PowerLossMode, StagedDisk},
+    disk::{MemoryDisk, OsDisk, PowerLossDisk, PowerLossMode},
     log::{Log, LogOptions, Record, RecoveredState, StoredEntry},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -259,7 +259,7 @@ fn group_commits_on_a_thread_survive_power_cuts() {
         let options = if seed.is_multiple_of(2) { OPTIONS } else { LARGE };
         let mut issued = WriteHistory::default();
         for _ in 0..4 {
-            let staged = Arc::new(StagedDisk::new(Arc::new(OsDisk), loss, rng.random()));
+            let staged = Arc::new(PowerLossDisk::new(Arc::new(OsDisk), loss, rng.random()));
             let disk = Arc::clone(&staged) as Arc<dyn Disk>;
             let (log, recovered) = Log::open(disk, temp.path(), options).unwrap();
             let mut shown = LogContents::of(&log, &recovered);

@@ -11,14 +11,14 @@ mod space;
 use std::{process::ExitCode, sync::Arc};
 
 use quorate::cli::Platform;
-use raft::disk::{HangingDisk, PowerLossMode, StagedDisk};
+use raft::disk::{HangingDisk, PowerLossDisk, PowerLossMode};
 
 fn main() -> ExitCode {
     let seed = u64::from(std::process::id());
     let loss = [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear]
         [usize::try_from(seed % 3).unwrap_or_default()];
     let drive = HangingDisk::default();
-    let disk = Arc::new(StagedDisk::new(Arc::new(drive.clone()), loss, seed));
+    let disk = Arc::new(PowerLossDisk::new(Arc::new(drive.clone()), loss, seed));
     let settings = Arc::new(settings::FaultSettings::default());
     if let Some(folder) = std::env::var_os("QUORATE_FAULTS") {
         settings::follow(folder.into(), Arc::clone(&settings), drive, Arc::clone(&disk));

@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use raft::disk::{HangingDisk, StagedDisk};
+use raft::disk::{HangingDisk, PowerLossDisk};
 
 /// The interval for polling the files.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -75,7 +75,7 @@ pub fn follow(
     folder: PathBuf,
     settings: Arc<FaultSettings>,
     drive: HangingDisk,
-    disk: Arc<StagedDisk>,
+    disk: Arc<PowerLossDisk>,
 ) {
     std::thread::spawn(move || {
         let (mut said, mut failed) = (String::new(), 0);

@@ -1,4 +1,4 @@
-//! An in-memory disk whose power a test can cut: a [`StagedDisk`] over a plain map of files, which is the durable
+//! An in-memory disk whose power a test can cut: a [`PowerLossDisk`] over a plain map of files, which is the durable
 //! storage. Faults of the storage itself, such as a full disk or a flipped bit, are simulated here.
 //!
 //! As on a real file system, a write takes its space at once, not at its fsync, and a removed file keeps its space
@@ -15,13 +15,13 @@ use std::{
     time::Duration,
 };
 
-use super::{Disk, File, PowerLossMode, StagedDisk, staged::is_hidden};
+use super::{Disk, File, PowerLossDisk, PowerLossMode, staged::is_hidden};
 
 /// An in-memory disk. The log runs on it without a separate thread, so that simulations are
 /// repeatable.
 pub struct MemoryDisk {
-    storage: DurableStorage,
-    staged: Mutex<Arc<StagedDisk>>,
+    storage: SyncedFiles,
+    staged: Mutex<Arc<PowerLossDisk>>,
     quota: Arc<DiskQuota>,
     loss: PowerLossMode,
     /// The number of calls before the last power cut.
@@ -33,8 +33,8 @@ impl MemoryDisk {
     /// Creates an empty disk. `seed` determines which unsynced changes survive a power cut, within
     /// the limits of `loss`.
     pub fn new(loss: PowerLossMode, seed: u64) -> Self {
-        let storage = DurableStorage::default();
-        let staged = StagedDisk::new(Arc::new(storage.clone()), loss, seed);
+        let storage = SyncedFiles::default();
+        let staged = PowerLossDisk::new(Arc::new(storage.clone()), loss, seed);
         let staged = Mutex::new(Arc::new(staged));
         let (quota, calls_before, delay_ms) = Default::default();
         Self { storage, staged, quota, loss, calls_before, delay_ms }
@@ -46,7 +46,7 @@ impl MemoryDisk {
         let mut staged = lock(&self.staged);
         staged.cut_power_after(0);
         self.calls_before.fetch_add(staged.calls(), Ordering::Relaxed);
-        *staged = Arc::new(StagedDisk::new(Arc::new(self.storage.clone()), self.loss, seed));
+        *staged = Arc::new(PowerLossDisk::new(Arc::new(self.storage.clone()), self.loss, seed));
         self.quota.count_anew(&self.storage);
     }
 
@@ -139,7 +139,7 @@ impl MemoryDisk {
         self.storage.lock().insert(path.to_owned(), Arc::new(Mutex::new(bytes)));
     }
 
-    fn staged(&self) -> Arc<StagedDisk> {
+    fn staged(&self) -> Arc<PowerLossDisk> {
         Arc::clone(&lock(&self.staged))
     }
 }
@@ -211,7 +211,7 @@ struct FileAllocation {
 
 impl DiskQuota {
     /// Forgets all handles, and counts the files that have a durable name.
-    fn count_anew(&self, storage: &DurableStorage) {
+    fn count_anew(&self, storage: &SyncedFiles) {
         let mut ledger = lock(&self.0);
         let QuotaState { capacity, refused, .. } = *ledger;
         *ledger = QuotaState { capacity, refused, ..QuotaState::default() };
@@ -222,7 +222,7 @@ impl DiskQuota {
 
     /// Checks that the files may grow by `more` bytes. If that needs the space of removed files, their removal
     /// becomes durable first, as ext4 then commits its journal.
-    fn check(&self, more: u64, staged: &StagedDisk) -> io::Result<()> {
+    fn check(&self, more: u64, staged: &PowerLossDisk) -> io::Result<()> {
         let mut ledger = lock(&self.0);
         let Some(capacity) = ledger.capacity.filter(|_| more > 0) else { return Ok(()) };
         let Some(left) = capacity.checked_sub(ledger.used() + more) else {
@@ -287,7 +287,7 @@ struct QuotaFile {
     file: Box<dyn File>,
     extent: Arc<FileAllocation>,
     quota: Arc<DiskQuota>,
-    staged: Arc<StagedDisk>,
+    staged: Arc<PowerLossDisk>,
 }
 
 impl QuotaFile {
@@ -324,12 +324,12 @@ impl File for QuotaFile {
 /// The durable files. Clones share them. Directories aren't recorded, because every directory counts
 /// as existing.
 #[derive(Clone, Default)]
-struct DurableStorage(Arc<Mutex<Files>>);
+struct SyncedFiles(Arc<Mutex<Files>>);
 
 type Files = BTreeMap<PathBuf, Content>;
 type Content = Arc<Mutex<Vec<u8>>>;
 
-impl DurableStorage {
+impl SyncedFiles {
     fn lock(&self) -> MutexGuard<'_, Files> {
         lock(&self.0)
     }
@@ -339,16 +339,16 @@ impl DurableStorage {
     }
 }
 
-impl fmt::Debug for DurableStorage {
+impl fmt::Debug for SyncedFiles {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Platter")
     }
 }
 
-impl Disk for DurableStorage {
+impl Disk for SyncedFiles {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let content = Arc::clone(self.lock().entry(path.to_owned()).or_default());
-        Ok(Box::new(DurableFile { content }))
+        Ok(Box::new(SyncedFile { content }))
     }
 
     fn create_dir_all(&self, _: &Path) -> io::Result<()> {
@@ -382,11 +382,11 @@ impl Disk for DurableStorage {
 
 /// A file in the durable storage.
 #[derive(Debug)]
-struct DurableFile {
+struct SyncedFile {
     content: Content,
 }
 
-impl File for DurableFile {
+impl File for SyncedFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let content = lock(&self.content);
         let start = position(offset)?.min(content.len());

@@ -6,8 +6,8 @@
 //! |---|---|
 //! | [`OsDisk`] | the machine's file system |
 //! | `HangingDisk` (feature `faults`) | the machine's file system, but a test can block or delay its fsyncs |
-//! | `StagedDisk` (feature `faults`) | any other disk, but `kill -9` of the process has the effect of a power cut |
-//! | `MemoryDisk` (feature `faults`) | a `StagedDisk` over plain memory, whose power a test can cut |
+//! | `PowerLossDisk` (feature `faults`) | any other disk, but `kill -9` of the process has the effect of a power cut |
+//! | `MemoryDisk` (feature `faults`) | a `PowerLossDisk` over plain memory, whose power a test can cut |
 
 mod file_system;
 #[cfg(feature = "faults")]
@@ -25,4 +25,4 @@ pub use hanging::HangingDisk;
 pub use memory::MemoryDisk;
 pub use os::OsDisk;
 #[cfg(feature = "faults")]
-pub use staged::{PowerLossMode, StagedDisk};
+pub use staged::{PowerLossDisk, PowerLossMode};

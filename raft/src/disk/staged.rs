@@ -44,21 +44,21 @@ pub enum PowerLossMode {
 }
 
 /// A disk that passes only synced changes on to an inner disk. See the module's documentation.
-pub struct StagedDisk {
+pub struct PowerLossDisk {
     inner: Arc<dyn Disk>,
-    power: Arc<FaultState>,
+    power: Arc<PowerLossState>,
     directories: Mutex<BTreeMap<PathBuf, Directory>>,
     files_created: AtomicI64,
 }
 
-impl fmt::Debug for StagedDisk {
+impl fmt::Debug for PowerLossDisk {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "StagedDisk({:?} over {:?})", self.power.loss, self.inner)
     }
 }
 
 /// The state that all files of one disk share: the loss mode, and whether the disk still has power.
-struct FaultState {
+struct PowerLossState {
     loss: PowerLossMode,
     chance: Mutex<StdRng>,
     /// The number of all calls so far, including failed ones.
@@ -76,10 +76,10 @@ struct FaultState {
 #[derive(Default)]
 struct Directory {
     names: BTreeMap<PathBuf, Arc<Inode>>,
-    changes: Vec<NameChange>,
+    changes: Vec<DirectoryChange>,
 }
 
-enum NameChange {
+enum DirectoryChange {
     Rename { from: PathBuf, to: PathBuf },
     Remove(PathBuf),
 }
@@ -87,7 +87,7 @@ enum NameChange {
 /// One file, independent of its name.
 struct Inode {
     inner: Box<dyn File>,
-    power: Arc<FaultState>,
+    power: Arc<PowerLossState>,
     staged: Mutex<UnsyncedChanges>,
 }
 
@@ -105,11 +105,11 @@ enum FileChange {
     SetLen(u64),
 }
 
-impl StagedDisk {
+impl PowerLossDisk {
     /// Creates a disk that stages all changes before they reach `inner`. `seed` determines which changes reach it
     /// without an fsync.
     pub fn new(inner: Arc<dyn Disk>, loss: PowerLossMode, seed: u64) -> Self {
-        let power = FaultState {
+        let power = PowerLossState {
             loss,
             chance: Mutex::new(StdRng::seed_from_u64(seed)),
             calls: AtomicU64::new(0),
@@ -127,7 +127,7 @@ impl StagedDisk {
         self.power.calls_left.store(calls.into(), Ordering::SeqCst);
     }
 
-    /// Undoes [`StagedDisk::cut_power_after`]: calls succeed again, and nothing was lost.
+    /// Undoes [`PowerLossDisk::cut_power_after`]: calls succeed again, and nothing was lost.
     pub fn restore_power(&self) {
         self.power.calls_left.store(-1, Ordering::SeqCst);
     }
@@ -185,7 +185,7 @@ impl StagedDisk {
 
     /// Records a change of names. Sometimes it passes all changes so far on without an fsync, always in order,
     /// because a file system's journal has no gaps.
-    fn change_names(&self, directory: &mut Directory, change: NameChange) -> io::Result<()> {
+    fn change_names(&self, directory: &mut Directory, change: DirectoryChange) -> io::Result<()> {
         directory.changes.push(change);
         if self.power.passes_early() { self.settle_names(directory) } else { Ok(()) }
     }
@@ -193,28 +193,28 @@ impl StagedDisk {
     fn settle_names(&self, directory: &mut Directory) -> io::Result<()> {
         for change in directory.changes.drain(..) {
             match change {
-                NameChange::Rename { from, to } => self.inner.rename(&from, &to)?,
-                NameChange::Remove(path) => self.inner.remove(&path)?,
+                DirectoryChange::Rename { from, to } => self.inner.rename(&from, &to)?,
+                DirectoryChange::Remove(path) => self.inner.remove(&path)?,
             }
         }
         Ok(())
     }
 }
 
-impl Disk for StagedDisk {
+impl Disk for PowerLossDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let dir = parent(path)?;
         self.with_directory(dir, |directory| {
             if let Some(inode) = directory.names.get(path) {
-                return Ok(Box::new(StagedFile(Arc::clone(inode))) as Box<dyn File>);
+                return Ok(Box::new(PowerLossFile(Arc::clone(inode))) as Box<dyn File>);
             }
             let number = self.files_created.fetch_add(1, Ordering::Relaxed);
             let hidden = dir.join(format!("{HIDDEN}{number}"));
             let inode = self.inode(&hidden)?;
             directory.names.insert(path.to_owned(), Arc::clone(&inode));
-            let change = NameChange::Rename { from: hidden, to: path.to_owned() };
+            let change = DirectoryChange::Rename { from: hidden, to: path.to_owned() };
             self.change_names(directory, change)?;
-            Ok(Box::new(StagedFile(inode)) as Box<dyn File>)
+            Ok(Box::new(PowerLossFile(inode)) as Box<dyn File>)
         })
     }
 
@@ -235,7 +235,7 @@ impl Disk for StagedDisk {
         self.with_directory(dir, |directory| {
             let inode = directory.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
             directory.names.insert(to.to_owned(), inode);
-            let change = NameChange::Rename { from: from.to_owned(), to: to.to_owned() };
+            let change = DirectoryChange::Rename { from: from.to_owned(), to: to.to_owned() };
             self.change_names(directory, change)
         })
     }
@@ -243,7 +243,7 @@ impl Disk for StagedDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.with_directory(parent(path)?, |directory| {
             directory.names.remove(path).ok_or(io::ErrorKind::NotFound)?;
-            self.change_names(directory, NameChange::Remove(path.to_owned()))
+            self.change_names(directory, DirectoryChange::Remove(path.to_owned()))
         })
     }
 
@@ -263,7 +263,7 @@ impl Disk for StagedDisk {
     }
 }
 
-impl FaultState {
+impl PowerLossState {
     /// Counts one call. Fails if the power is cut.
     fn spend(&self) -> io::Result<()> {
         self.calls.fetch_add(1, Ordering::Relaxed);
@@ -291,15 +291,15 @@ impl FaultState {
 }
 
 /// A handle on an inode.
-struct StagedFile(Arc<Inode>);
+struct PowerLossFile(Arc<Inode>);
 
-impl fmt::Debug for StagedFile {
+impl fmt::Debug for PowerLossFile {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "StagedFile(over {:?})", self.0.inner)
     }
 }
 
-impl File for StagedFile {
+impl File for PowerLossFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.0.power.spend()?;
         let staged = lock(&self.0.staged);
