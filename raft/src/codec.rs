@@ -5,7 +5,7 @@
 use bincode::Options as _;
 use serde::de::DeserializeOwned;
 
-use crate::layout::Layout;
+use crate::layout::StableEncoding;
 
 /// The maximum size of one encoded value: a frame's body, a stored entry or a durable cell.
 pub(crate) const LIMIT_BYTES: u64 = 16 << 20;
@@ -16,13 +16,13 @@ pub(crate) const LIMIT_BYTES: u64 = 16 << 20;
 pub(crate) struct DecodeError(pub(crate) String);
 
 /// Encodes a value whose layout this crate defines.
-pub(crate) fn encode<T: Layout + ?Sized>(value: &T) -> Vec<u8> {
+pub(crate) fn encode<T: StableEncoding + ?Sized>(value: &T) -> Vec<u8> {
     options().serialize(value).expect("types of this crate serialise, below the limit")
 }
 
 /// Appends the encoding of a value to `out`. Fails if it is larger than the limit; `out` may then
 /// contain a part of it.
-pub(crate) fn encode_into<T: Layout + ?Sized>(
+pub(crate) fn encode_into<T: StableEncoding + ?Sized>(
     value: &T,
     out: impl std::io::Write,
 ) -> Result<(), DecodeError> {
@@ -30,7 +30,7 @@ pub(crate) fn encode_into<T: Layout + ?Sized>(
 }
 
 /// Decodes a value that must use all of `bytes`.
-pub(crate) fn decode<T: Layout + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+pub(crate) fn decode<T: StableEncoding + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     options().deserialize(bytes).map_err(|error| DecodeError(error.to_string()))
 }
 
@@ -45,9 +45,9 @@ fn options() -> impl bincode::Options {
 mod tests {
     use super::*;
 
-    impl Layout for u32 {}
-    impl Layout for Vec<u64> {}
-    impl Layout for String {}
+    impl StableEncoding for u32 {}
+    impl StableEncoding for Vec<u64> {}
+    impl StableEncoding for String {}
 
     #[test]
     fn a_hostile_length_is_refused_before_allocation() {

@@ -10,7 +10,7 @@ use crate::{
     bootstrap::message::{Message, Reply},
     codec::{self, LIMIT_BYTES},
     consensus::types,
-    layout::{self, Layout},
+    layout::{self, StableEncoding},
     lifeline::message::{LeaderQuery, LeaderQueryReply, Pong},
     transport::{
         frame::{Frame, FrameKind, FrameReader, FrameWriter},
@@ -68,11 +68,11 @@ fn check_body(frame: &Frame) {
         }),
         FrameKind::AppendReply => exact::<layout::AppendResult>(body),
         FrameKind::Vote | FrameKind::PreVote => exact::<layout::VoteRequest>(body),
-        FrameKind::TransferLeader => exact::<layout::TransferRequest>(body),
+        FrameKind::TransferLeader => exact::<layout::LeaderTransferRequest>(body),
         FrameKind::Call => exact::<CallBody>(body),
         FrameKind::Reply => {
             exact::<layout::VoteResponse>(body);
-            exact::<layout::TransferResponse>(body);
+            exact::<layout::LeaderTransferResponse>(body);
             exact::<Reply>(body);
             exact::<LeaderQueryReply>(body);
         }
@@ -94,7 +94,7 @@ fn check_body(frame: &Frame) {
 }
 
 /// Checks that a message encodes to exactly the bytes from which it was decoded.
-fn exact<T: Layout + DeserializeOwned>(bytes: &[u8]) {
+fn exact<T: StableEncoding + DeserializeOwned>(bytes: &[u8]) {
     if let Ok(message) = codec::decode::<T>(bytes) {
         assert_eq!(codec::encode(&message), bytes);
     }
@@ -105,7 +105,7 @@ fn exact<T: Layout + DeserializeOwned>(bytes: &[u8]) {
 fn same<T, L>(bytes: &[u8], encode: impl Fn(&T) -> Vec<u8>)
 where
     T: Debug + TryFrom<L, Error: Debug>,
-    L: Layout + DeserializeOwned,
+    L: StableEncoding + DeserializeOwned,
 {
     let Ok(Ok(value)) = codec::decode::<L>(bytes).map(T::try_from) else { return };
     let again = codec::decode::<L>(&encode(&value)).expect("this program encoded it");

@@ -27,11 +27,12 @@ use crate::{
     consensus::{
         log_store,
         types::{
-            AppendRequest, AppendResult, Command, Entry, LogId, SnapshotMeta, SnapshotResponse,
-            StoredMembership, TransferRequest, TransferResponse, Vote, VoteRequest, VoteResponse,
+            AppendRequest, AppendResult, Command, Entry, LeaderTransferRequest,
+            LeaderTransferResponse, LogId, SnapshotMeta, SnapshotResponse, StoredMembership, Vote,
+            VoteRequest, VoteResponse,
         },
     },
-    layout::{self, Layout},
+    layout::{self, StableEncoding},
     lifeline::message::{LeaderQuery, LeaderQueryReply, Pong},
     transport::{
         hello::{AcceptedHello, Channel, Hello, HelloReply, RefusalReason},
@@ -45,15 +46,15 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 // These types are only ever encoded as part of others.
-impl Layout for u8 {}
-impl Layout for Channel {}
-impl Layout for JoinAvailability {}
-impl<T: Layout, const N: usize> Layout for [T; N] where [T; N]: Serialize {}
+impl StableEncoding for u8 {}
+impl StableEncoding for Channel {}
+impl StableEncoding for JoinAvailability {}
+impl<T: StableEncoding, const N: usize> StableEncoding for [T; N] where [T; N]: Serialize {}
 
 /// Checks that the value encodes to the expected bytes, and that they decode and encode to the same
 /// bytes again.
 #[track_caller]
-fn golden<T: Layout + DeserializeOwned>(value: &T, expected: &str) {
+fn golden<T: StableEncoding + DeserializeOwned>(value: &T, expected: &str) {
     let bytes = codec::encode(value);
     assert_eq!(hex(&bytes), expected.replace([' ', '\n'], ""));
     let decoded: T = codec::decode(&bytes).unwrap();
@@ -66,7 +67,7 @@ fn golden<T: Layout + DeserializeOwned>(value: &T, expected: &str) {
 fn golden_of<T, L>(value: &T, lay_out: impl Fn(T) -> L, expected: &str)
 where
     T: Clone + Debug + TryFrom<L, Error: Debug>,
-    L: Layout + DeserializeOwned,
+    L: StableEncoding + DeserializeOwned,
 {
     comes_back::<T, L>(value, &codec::encode(&lay_out(value.clone())), expected);
 }
@@ -77,7 +78,7 @@ where
 fn comes_back<T, L>(value: &T, bytes: &[u8], expected: &str)
 where
     T: Debug + TryFrom<L, Error: Debug>,
-    L: Layout + DeserializeOwned,
+    L: StableEncoding + DeserializeOwned,
 {
     assert_eq!(hex(bytes), expected.replace([' ', '\n'], ""));
     let decoded = T::try_from(codec::decode::<L>(bytes).unwrap()).unwrap();
@@ -263,38 +264,38 @@ fn votes_and_transfers_keep_their_bytes() {
         "0300000000000000 01 0200000000000000 01 00 00",
     );
     golden_of(
-        &TransferRequest::from(TransferLeaderRequest::new(vote(), 4, Some(id(4)))),
-        layout::TransferRequest::from,
+        &LeaderTransferRequest::from(TransferLeaderRequest::new(vote(), 4, Some(id(4)))),
+        layout::LeaderTransferRequest::from,
         "03000000000000000102000000000000000104000000000000000103000000000000000400000000000000",
     );
     golden_of(
-        &TransferRequest::new(vote(), 4, None),
-        layout::TransferRequest::from,
+        &LeaderTransferRequest::new(vote(), 4, None),
+        layout::LeaderTransferRequest::from,
         "0300000000000000 01 0200000000000000 01 0400000000000000 00",
     );
-    golden_of(&TransferResponse::Ok(()), layout::TransferResponse::from, "00000000");
+    golden_of(&LeaderTransferResponse::Ok(()), layout::LeaderTransferResponse::from, "00000000");
     golden_of(
-        &TransferResponse::Err(TransferLeaderError::VoteChanged {
+        &LeaderTransferResponse::Err(TransferLeaderError::VoteChanged {
             expected: vote(),
             actual: Vote::new(4, 1),
         }),
-        layout::TransferResponse::from,
+        layout::LeaderTransferResponse::from,
         "0100000000000000030000000000000001020000000000000001040000000000000001010000000000000000",
     );
     golden_of(
-        &TransferResponse::Err(TransferLeaderError::LogNotFlushed {
+        &LeaderTransferResponse::Err(TransferLeaderError::LogNotFlushed {
             expected: Some(id(4)),
             actual: None,
         }),
-        layout::TransferResponse::from,
+        layout::LeaderTransferResponse::from,
         "0100000001000000010300000000000000040000000000000000",
     );
     golden_of(
-        &TransferResponse::Err(TransferLeaderError::LogNotFlushed {
+        &LeaderTransferResponse::Err(TransferLeaderError::LogNotFlushed {
             expected: None,
             actual: Some(id(4)),
         }),
-        layout::TransferResponse::from,
+        layout::LeaderTransferResponse::from,
         "01000000 01000000 00 01 0300000000000000 0400000000000000",
     );
 }

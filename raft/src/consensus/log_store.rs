@@ -23,7 +23,7 @@ use crate::{
         blocking::BlockingExecutor,
         types::{Entry, LogId, TypeConfig, Vote},
     },
-    layout::{self, Layout},
+    layout::{self, StableEncoding},
     log::{Log, Record, RecoveredState, StoredEntry},
 };
 
@@ -271,7 +271,9 @@ fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
-fn decode_mark<T: Layout + DeserializeOwned>(bytes: Option<&Bytes>) -> io::Result<Option<T>> {
+fn decode_mark<T: StableEncoding + DeserializeOwned>(
+    bytes: Option<&Bytes>,
+) -> io::Result<Option<T>> {
     bytes.map(|bytes| codec::decode(bytes)).transpose().map_err(invalid)
 }
 

@@ -30,11 +30,11 @@ use crate::{
         log_hints::VoterLogHints,
         machine_store::{MachineStore, SnapshotExport},
         types::{
-            AppendRequest, AppendResult, LogId, RpcError, Snapshot, SnapshotResponse,
-            TransferRequest, TransferResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
+            AppendRequest, AppendResult, LeaderTransferRequest, LeaderTransferResponse, LogId,
+            RpcError, Snapshot, SnapshotResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
         },
     },
-    layout::{self, Layout},
+    layout::{self, StableEncoding},
     lifeline::vote_tally::VoteTally,
     snapshots::SnapshotFile,
     transport::{
@@ -121,7 +121,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerClientFactory {
 }
 
 impl Client {
-    async fn ask<Q: Layout, A: Layout + DeserializeOwned>(
+    async fn ask<Q: StableEncoding, A: StableEncoding + DeserializeOwned>(
         &self,
         kind: FrameKind,
         request: &Q,
@@ -190,11 +190,11 @@ impl NetVote<TypeConfig> for Client {
 impl NetTransferLeader<TypeConfig> for Client {
     async fn transfer_leader(
         &mut self,
-        request: TransferRequest,
+        request: LeaderTransferRequest,
         option: RPCOption,
-    ) -> Result<TransferResponse, RpcError> {
-        let request = layout::TransferRequest::from(request);
-        let response: layout::TransferResponse =
+    ) -> Result<LeaderTransferResponse, RpcError> {
+        let request = layout::LeaderTransferRequest::from(request);
+        let response: layout::LeaderTransferResponse =
             self.ask(FrameKind::TransferLeader, &request, &option).await?;
         Ok(response.into())
     }

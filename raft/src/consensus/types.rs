@@ -38,8 +38,8 @@ pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>
 pub(crate) type AppendResult = openraft::raft::StreamAppendResult<TypeConfig>;
 pub(crate) type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 pub(crate) type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
-pub(crate) type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;
-pub(crate) type TransferResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
+pub(crate) type LeaderTransferRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;
+pub(crate) type LeaderTransferResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
 pub(crate) type SnapshotResponse = openraft::raft::SnapshotResponse<TypeConfig>;
 pub(crate) type RpcError = openraft::errors::RPCError<TypeConfig>;
 

@@ -13,7 +13,7 @@ use super::{BorrowedEntry, Entry, LogId, Vote};
 use crate::{codec::DecodeError, consensus::types};
 
 /// An append request. After decoding it owns its entries; for encoding it borrows them
-/// ([`Entries`]).
+/// ([`BorrowedEntries`]).
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AppendRequest<E = Vec<Entry>> {
     /// The vote that made the sender leader.
@@ -28,21 +28,21 @@ pub(crate) struct AppendRequest<E = Vec<Entry>> {
 
 /// The entries of an append, encoded one by one directly from openraft's memory.
 #[derive(Debug)]
-pub(crate) struct Entries<'a>(&'a [types::Entry]);
+pub(crate) struct BorrowedEntries<'a>(&'a [types::Entry]);
 
-impl Serialize for Entries<'_> {
+impl Serialize for BorrowedEntries<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0.iter().map(BorrowedEntry::from))
     }
 }
 
-impl<'a> From<&'a types::AppendRequest> for AppendRequest<Entries<'a>> {
+impl<'a> From<&'a types::AppendRequest> for AppendRequest<BorrowedEntries<'a>> {
     fn from(request: &'a types::AppendRequest) -> Self {
         let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = request;
         Self {
             vote: (*vote).into(),
             prev_log_id: prev_log_id.map(Into::into),
-            entries: Entries(entries),
+            entries: BorrowedEntries(entries),
             leader_commit: leader_commit.map(Into::into),
         }
     }

@@ -101,13 +101,13 @@ pub(crate) struct Membership<V = Vec<BTreeSet<PeerId>>, P = BTreeMap<PeerId, Pee
 }
 
 /// A configuration that borrows both parts from openraft's.
-pub(crate) type BorrowedMembership<'a> = Membership<&'a [BTreeSet<PeerId>], Peers<'a>>;
+pub(crate) type BorrowedMembership<'a> = Membership<&'a [BTreeSet<PeerId>], BorrowedPeers<'a>>;
 
 /// The peers of openraft's configuration, encoded as a map.
 #[derive(Debug)]
-pub(crate) struct Peers<'a>(&'a types::Membership);
+pub(crate) struct BorrowedPeers<'a>(&'a types::Membership);
 
-impl Serialize for Peers<'_> {
+impl Serialize for BorrowedPeers<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.nodes())
     }
@@ -115,7 +115,7 @@ impl Serialize for Peers<'_> {
 
 impl<'a> From<&'a types::Membership> for BorrowedMembership<'a> {
     fn from(membership: &'a types::Membership) -> Self {
-        Self { voters: membership.get_joint_config(), peers: Peers(membership) }
+        Self { voters: membership.get_joint_config(), peers: BorrowedPeers(membership) }
     }
 }
 

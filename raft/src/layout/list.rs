@@ -3,8 +3,8 @@
 use serde::Serialize;
 
 use super::{
-    AppendRequest, AppendResult, BorrowedEntry, Entries, Entry, LogId, SnapshotMeta,
-    SnapshotResponse, TransferRequest, TransferResponse, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResult, BorrowedEntries, BorrowedEntry, Entry, LeaderTransferRequest,
+    LeaderTransferResponse, LogId, SnapshotMeta, SnapshotResponse, Vote, VoteRequest, VoteResponse,
 };
 use crate::{
     bootstrap::{
@@ -25,38 +25,38 @@ use crate::{
 ///
 /// A layout can't contain a type of openraft's, because openraft is built without its feature
 /// `serde`.
-pub(crate) trait Layout: Serialize {}
+pub(crate) trait StableEncoding: Serialize {}
 
 // Data on disk.
-impl Layout for Vote {}
-impl Layout for LogId {}
-impl Layout for Entry {}
-impl Layout for BorrowedEntry<'_> {}
-impl Layout for SnapshotMeta {}
-impl Layout for BootstrapRecord {}
-impl Layout for Identity {}
+impl StableEncoding for Vote {}
+impl StableEncoding for LogId {}
+impl StableEncoding for Entry {}
+impl StableEncoding for BorrowedEntry<'_> {}
+impl StableEncoding for SnapshotMeta {}
+impl StableEncoding for BootstrapRecord {}
+impl StableEncoding for Identity {}
 
 // The first frames of a connection.
-impl Layout for Hello {}
-impl Layout for HelloReply {}
+impl StableEncoding for Hello {}
+impl StableEncoding for HelloReply {}
 
 // Raft messages between peers.
-impl Layout for AppendRequest {}
-impl Layout for AppendRequest<Entries<'_>> {}
-impl Layout for AppendResult {}
-impl Layout for VoteRequest {}
-impl Layout for VoteResponse {}
-impl Layout for TransferRequest {}
-impl Layout for TransferResponse {}
-impl Layout for SnapshotBegin {}
+impl StableEncoding for AppendRequest {}
+impl StableEncoding for AppendRequest<BorrowedEntries<'_>> {}
+impl StableEncoding for AppendResult {}
+impl StableEncoding for VoteRequest {}
+impl StableEncoding for VoteResponse {}
+impl StableEncoding for LeaderTransferRequest {}
+impl StableEncoding for LeaderTransferResponse {}
+impl StableEncoding for SnapshotBegin {}
 /// The number of bytes of a snapshot that have arrived.
-impl Layout for u64 {}
-impl Layout for SnapshotResponse {}
+impl StableEncoding for u64 {}
+impl StableEncoding for SnapshotResponse {}
 
 // All other messages between peers.
-impl Layout for CallBody {}
-impl Layout for Message {}
-impl Layout for Reply {}
-impl Layout for Pong {}
-impl Layout for LeaderQuery {}
-impl Layout for LeaderQueryReply {}
+impl StableEncoding for CallBody {}
+impl StableEncoding for Message {}
+impl StableEncoding for Reply {}
+impl StableEncoding for Pong {}
+impl StableEncoding for LeaderQuery {}
+impl StableEncoding for LeaderQueryReply {}

@@ -21,8 +21,10 @@ mod list;
 mod snapshots;
 mod votes;
 
-pub(crate) use append::{AppendRequest, AppendResult, Entries};
+pub(crate) use append::{AppendRequest, AppendResult, BorrowedEntries};
 pub(crate) use entries::{BorrowedEntry, Entry, LogId};
-pub(crate) use list::Layout;
+pub(crate) use list::StableEncoding;
 pub(crate) use snapshots::{SnapshotMeta, SnapshotResponse};
-pub(crate) use votes::{TransferRequest, TransferResponse, Vote, VoteRequest, VoteResponse};
+pub(crate) use votes::{
+    LeaderTransferRequest, LeaderTransferResponse, Vote, VoteRequest, VoteResponse,
+};

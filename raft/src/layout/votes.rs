@@ -115,7 +115,7 @@ impl From<VoteResponse> for types::VoteResponse {
 
 /// A leader's request to one of its voters to take over leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TransferRequest {
+pub(crate) struct LeaderTransferRequest {
     /// The vote that made the sender leader.
     from_leader: Vote,
     /// The voter that should take over.
@@ -124,8 +124,8 @@ pub(crate) struct TransferRequest {
     last_log_id: Option<LogId>,
 }
 
-impl From<types::TransferRequest> for TransferRequest {
-    fn from(request: types::TransferRequest) -> Self {
+impl From<types::LeaderTransferRequest> for LeaderTransferRequest {
+    fn from(request: types::LeaderTransferRequest) -> Self {
         Self {
             from_leader: (*request.from_leader()).into(),
             to: *request.to_node_id(),
@@ -134,59 +134,59 @@ impl From<types::TransferRequest> for TransferRequest {
     }
 }
 
-impl From<TransferRequest> for types::TransferRequest {
-    fn from(TransferRequest { from_leader, to, last_log_id }: TransferRequest) -> Self {
+impl From<LeaderTransferRequest> for types::LeaderTransferRequest {
+    fn from(LeaderTransferRequest { from_leader, to, last_log_id }: LeaderTransferRequest) -> Self {
         Self::new(from_leader.into(), to, last_log_id.map(Into::into))
     }
 }
 
 /// A voter's response to a request to take over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum TransferResponse {
+pub(crate) enum LeaderTransferResponse {
     /// The voter starts an election.
     Accepted,
     /// The voter doesn't start an election.
-    Refused(TransferRefusal),
+    Refused(LeaderTransferRefusal),
 }
 
 /// The reason why a voter doesn't take over. The variants' numbers are part of the format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum TransferRefusal {
+pub(crate) enum LeaderTransferRefusal {
     /// The voter's current vote isn't for the leader that hands over.
     VoteChanged { expected: Vote, actual: Vote },
     /// The voter's log ends before the leader's.
     LogNotFlushed { expected: Option<LogId>, actual: Option<LogId> },
 }
 
-impl From<types::TransferResponse> for TransferResponse {
-    fn from(response: types::TransferResponse) -> Self {
+impl From<types::LeaderTransferResponse> for LeaderTransferResponse {
+    fn from(response: types::LeaderTransferResponse) -> Self {
         let refusal = match response {
             Ok(()) => return Self::Accepted,
             Err(TransferLeaderError::VoteChanged { expected, actual }) => {
                 let (expected, actual) = (expected.into(), actual.into());
-                TransferRefusal::VoteChanged { expected, actual }
+                LeaderTransferRefusal::VoteChanged { expected, actual }
             }
             Err(TransferLeaderError::LogNotFlushed { expected, actual }) => {
                 let (expected, actual) = (expected.map(Into::into), actual.map(Into::into));
-                TransferRefusal::LogNotFlushed { expected, actual }
+                LeaderTransferRefusal::LogNotFlushed { expected, actual }
             }
         };
         Self::Refused(refusal)
     }
 }
 
-impl From<TransferResponse> for types::TransferResponse {
-    fn from(response: TransferResponse) -> Self {
+impl From<LeaderTransferResponse> for types::LeaderTransferResponse {
+    fn from(response: LeaderTransferResponse) -> Self {
         let refusal = match response {
-            TransferResponse::Accepted => return Ok(()),
-            TransferResponse::Refused(refusal) => refusal,
+            LeaderTransferResponse::Accepted => return Ok(()),
+            LeaderTransferResponse::Refused(refusal) => refusal,
         };
         Err(match refusal {
-            TransferRefusal::VoteChanged { expected, actual } => {
+            LeaderTransferRefusal::VoteChanged { expected, actual } => {
                 let (expected, actual) = (expected.into(), actual.into());
                 TransferLeaderError::VoteChanged { expected, actual }
             }
-            TransferRefusal::LogNotFlushed { expected, actual } => {
+            LeaderTransferRefusal::LogNotFlushed { expected, actual } => {
                 let (expected, actual) = (expected.map(Into::into), actual.map(Into::into));
                 TransferLeaderError::LogNotFlushed { expected, actual }
             }
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn every_field_of_a_transfer_is_encoded() {
         let from = Vote { term: 3, voted_for: 2, committed: true }.into();
-        let transfer = types::TransferRequest::new(from, 4, None);
+        let transfer = types::LeaderTransferRequest::new(from, 4, None);
         let told = format!("{transfer:?}").replace(&format!("{from:?}"), "_");
         let expected = "TransferLeaderRequest { from_leader: _, to_node_id: 4, last_log_id: None }";
         assert_eq!(told, expected);

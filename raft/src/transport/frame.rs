@@ -22,7 +22,7 @@ use tokio::{
 use crate::{
     Connection, Net,
     codec::{self, LIMIT_BYTES},
-    layout::Layout,
+    layout::StableEncoding,
 };
 
 /// The type of a frame. The numbers are the wire format and must stay stable.
@@ -264,7 +264,7 @@ impl FrameWriter {
     ///
     /// # Errors
     /// If the body is over the limit. Nothing is queued then.
-    pub(crate) fn queue<T: Layout + ?Sized>(
+    pub(crate) fn queue<T: StableEncoding + ?Sized>(
         &mut self,
         kind: FrameKind,
         id: u64,

@@ -29,7 +29,7 @@ use crate::{
         types::{AppendRequest, AppendResult, command_bytes},
     },
     disk_space::{EntrySource, SpaceManager},
-    layout::{self, Layout},
+    layout::{self, StableEncoding},
     lifeline::Lifelines,
     transport::{
         append_server::{self, ConnectionSlots},
@@ -411,13 +411,13 @@ impl Server {
                 }))
             }
             (Channel::Control, FrameKind::TransferLeader) => {
-                let request: layout::TransferRequest = codec::decode(body)?;
+                let request: layout::LeaderTransferRequest = codec::decode(body)?;
                 if let Some(lifelines) = &self.lifelines {
                     lifelines.prepare_to_succeed(None);
                 }
                 Box::pin(respond_by(VOTE_DEADLINE, async move {
                     let response = raft.handle_transfer_leader(request.into()).await;
-                    response.map(layout::TransferResponse::from)
+                    response.map(layout::LeaderTransferResponse::from)
                 }))
             }
             (Channel::Calls, FrameKind::Call) => {
@@ -444,7 +444,7 @@ async fn respond_by<T, E>(
     response: impl Future<Output = Result<T, E>>,
 ) -> Option<Bytes>
 where
-    T: Layout,
+    T: StableEncoding,
 {
     let response = timeout(deadline, response).await.ok()?.ok()?;
     Some(codec::encode(&response).into())
