@@ -63,7 +63,7 @@ pub use histogram::{Histogram, HistogramSnapshot};
 pub use lagging::{LagReason, VoterLag};
 pub use machine::{ExternalFileUsage, LogIndex, MachineError, SnapshotExporter, StateMachine};
 pub use net::{Connection, Listener, Net};
-pub use options::{Bootstrap, Environment, Lifeline, Options, Timing};
+pub use options::{BootstrapMode, Environment, LifelineTiming, Options, Timing};
 pub use peer::{Peer, PeerId};
 pub use replica::{ENTRY_BYTES_MAX, Replica};
 pub use status::{EarlyElection, PeerProgress, ReplicationStatus, Role, Status, SuspicionReason};

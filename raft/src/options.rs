@@ -6,7 +6,7 @@ use crate::{Disk, Net, OpenError, log::BACKLOG_BYTES_MAX};
 
 /// The way in which a fresh data directory becomes part of a cluster (see the module `bootstrap`).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Bootstrap {
+pub enum BootstrapMode {
     /// Founds a cluster with this replica as the only voter, at once.
     Alone,
     /// Founds no cluster. The replica waits until the leader of a cluster adds it.
@@ -39,7 +39,7 @@ pub struct Timing {
 
 /// The timers of the lifeline, the failure detector between voters (see `DESIGN.md`, "The lifeline").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lifeline {
+pub struct LifelineTiming {
     /// The time between two pings to each other voter, ms.
     pub ping_ms: u64,
     /// The time without a sign of life after which a peer counts as silent, ms.
@@ -60,12 +60,12 @@ pub struct Options {
     /// The address that peers should dial: `host:port`.
     pub advertise: String,
     /// The way in which a fresh directory becomes part of a cluster. It has no effect on a directory that isn't fresh.
-    pub bootstrap: Bootstrap,
+    pub bootstrap: BootstrapMode,
     /// The timers for heartbeats and elections.
     pub timing: Timing,
     /// The lifeline, which makes a failover faster than the election timers. `None` switches it off. It only works
     /// between voters that all have it.
-    pub lifeline: Option<Lifeline>,
+    pub lifeline: Option<LifelineTiming>,
     /// The size of a log segment, bytes.
     pub segment_bytes: u64,
     /// A snapshot is written when the log since the last snapshot is larger than both this value and that snapshot.
@@ -100,7 +100,7 @@ impl Timing {
         Self { heartbeat_ms: 25, election_min_ms: 100, election_max_ms: 150 }
     }
 
-    /// Returns the timers for the same voters with a lifeline ([`Lifeline::lan`]), which usually replaces a leader much
+    /// Returns the timers for the same voters with a lifeline ([`LifelineTiming::lan`]), which usually replaces a leader much
     /// earlier. If it doesn't, the timers do so after 450 to 500 ms, so shorter pauses of a busy machine cause no
     /// election. A leader that lost its quorum notices after 4 × 250 ms, that is, within a second.
     pub const fn lan_beside_lifeline() -> Self {
@@ -109,7 +109,7 @@ impl Timing {
 
     /// Returns the timers for voters up to about 50 ms apart, or for machines that pause. A heartbeat's round trip fits
     /// into the minimum timeout four times. A failed leader is replaced after 1.5 to 2 s, or sooner with a lifeline
-    /// ([`Lifeline::wide`]).
+    /// ([`LifelineTiming::wide`]).
     pub const fn wide() -> Self {
         Self { heartbeat_ms: 100, election_min_ms: 500, election_max_ms: 1000 }
     }
@@ -122,7 +122,7 @@ impl Timing {
     }
 }
 
-impl Lifeline {
+impl LifelineTiming {
     /// Returns the lifeline's timers for [`Timing::lan_beside_lifeline`].
     pub const fn lan() -> Self {
         Self { ping_ms: 15, silence_ms: 120 }
@@ -168,13 +168,13 @@ impl Options {
                  {election_min_ms} ms < greatest election timeout {election_max_ms} ms"
             ))
         } else {
-            self.lifeline.and_then(Lifeline::problem).or_else(|| self.bootstrap.problem())
+            self.lifeline.and_then(LifelineTiming::problem).or_else(|| self.bootstrap.problem())
         };
         problem.map_or(Ok(()), |problem| Err(OpenError::Options(problem)))
     }
 }
 
-impl Bootstrap {
+impl BootstrapMode {
     fn problem(&self) -> Option<String> {
         let Self::Expect { voters, only, .. } = self else { return None };
         let only = only.as_ref().map_or(usize::MAX, BTreeSet::len);
@@ -198,8 +198,10 @@ mod tests {
     use super::*;
 
     const PRESETS: [Timing; 3] = [Timing::lan(), Timing::lan_beside_lifeline(), Timing::wide()];
-    const BESIDE_LIFELINES: [(Timing, Lifeline); 2] =
-        [(Timing::lan_beside_lifeline(), Lifeline::lan()), (Timing::wide(), Lifeline::wide())];
+    const BESIDE_LIFELINES: [(Timing, LifelineTiming); 2] = [
+        (Timing::lan_beside_lifeline(), LifelineTiming::lan()),
+        (Timing::wide(), LifelineTiming::wide()),
+    ];
 
     #[test]
     fn every_preset_beats_often_enough_to_keep_its_followers_quiet() {

@@ -21,7 +21,7 @@ use quorate::{
     queue::{self, AttemptEnd, Filter, State},
 };
 use raft::{
-    Bootstrap, Lifeline, Net, Timing,
+    BootstrapMode, LifelineTiming, Net, Timing,
     disk::{Disk as _, MemoryDisk},
 };
 use tls::{ClusterKey, ServerIdentity};
@@ -90,7 +90,7 @@ pub struct HostContext {
     /// The names of those that found the cluster.
     pub founders: &'static [&'static str],
     /// Raft's timers, and how it pings the others, if it does.
-    pub timers: (Timing, Option<Lifeline>),
+    pub timers: (Timing, Option<LifelineTiming>),
     /// Whether the cluster is to stay with the log's first version for now: the same for all.
     pub is_upgrade_held: Arc<AtomicBool>,
     /// Its name.
@@ -295,15 +295,15 @@ impl HostContext {
         Arc::new(TlsNet::new(net, configs, Arc::clone(is_closed)))
     }
 
-    fn bootstrap(&self) -> Bootstrap {
+    fn bootstrap(&self) -> BootstrapMode {
         if self.founders.contains(&self.name) {
-            Bootstrap::Expect {
+            BootstrapMode::Expect {
                 voters: self.founders.len(),
                 seeds: self.founders.iter().map(|host| peer(host)).collect(),
                 only: None,
             }
         } else {
-            Bootstrap::Join { seeds: vec![] }
+            BootstrapMode::Join { seeds: vec![] }
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use raft::{Lifeline, Timing};
+use raft::{LifelineTiming, Timing};
 use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
 
 use crate::resources::RESERVE_BYTES;
@@ -46,11 +46,14 @@ fn has_lifelines(seed: u64) -> bool {
 }
 
 /// The timers of a seed's hosts: of a third of the seeds those for voters in several regions.
-pub fn timers(seed: u64) -> (Timing, Option<Lifeline>) {
+pub fn timers(seed: u64) -> (Timing, Option<LifelineTiming>) {
     let is_wide = seed % 4 == 3 || seed.is_multiple_of(12);
     let near = Timing { heartbeat_ms: 30, election_min_ms: 150, election_max_ms: 300 };
-    let (timing, lifeline) =
-        if is_wide { (Timing::wide(), Lifeline::wide()) } else { (near, Lifeline::lan()) };
+    let (timing, lifeline) = if is_wide {
+        (Timing::wide(), LifelineTiming::wide())
+    } else {
+        (near, LifelineTiming::lan())
+    };
     (timing, has_lifelines(seed).then_some(lifeline))
 }
 

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, atomic::Ordering},
 };
 
-use raft::{Bootstrap, Replica};
+use raft::{BootstrapMode, Replica};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 
 use super::{
@@ -55,10 +55,10 @@ impl Node {
         let Environment { raft: mut stands_on, datagrams, clock, space, memory, archive } =
             environment;
         let founders = match &options.raft.bootstrap {
-            Bootstrap::Expect { voters, .. } => *voters,
-            Bootstrap::Alone | Bootstrap::Join { .. } => 1,
+            BootstrapMode::Expect { voters, .. } => *voters,
+            BootstrapMode::Alone | BootstrapMode::Join { .. } => 1,
         };
-        if options.raft.bootstrap != Bootstrap::Alone
+        if options.raft.bootstrap != BootstrapMode::Alone
             && leave_unused_cluster(&options.raft, &stands_on.disk)?
         {
             tracing::info!("this server's own cluster was never used: it is free to join others");

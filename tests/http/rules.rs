@@ -151,7 +151,7 @@ async fn a_request_id_is_echoed_or_made() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leaders_header_is_empty_while_there_is_none() {
     let seeds = vec!["127.0.0.1:1".to_owned()];
-    let bootstrap = raft::Bootstrap::Expect { voters: 3, seeds, only: None };
+    let bootstrap = raft::BootstrapMode::Expect { voters: 3, seeds, only: None };
     let site = Setup { bootstrap, ..Setup::default() }.start().await;
     let health = site.get("/health").await;
     assert_eq!((health.status, health.headers["x-queue-leader"].as_str()), (200, ""));

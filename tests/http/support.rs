@@ -18,7 +18,7 @@ use quorate::{
         MachineClock, MachineMemory, MemoryMeter, NoArchive, Node, NodeOptions, RaftRuntime,
     },
 };
-use raft::{Bootstrap, Disk, OsNet, Timing, disk::OsDisk};
+use raft::{BootstrapMode, Disk, OsNet, Timing, disk::OsDisk};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_support::{Outcome, free_address, wait_for_async};
@@ -43,7 +43,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request may take unless it says otherwise. The usual 5 s are too few for a large request on a busy machine.
 const HOLD: Duration = Duration::from_secs(25);
 /// With the usual silence of 120 ms, a busy machine has leaders replaced. One that has stopped is still missed at once.
-const LIFELINE: raft::Lifeline = raft::Lifeline { ping_ms: 100, silence_ms: 3_000 };
+const LIFELINE: raft::LifelineTiming = raft::LifelineTiming { ping_ms: 100, silence_ms: 3_000 };
 
 /// The pause between two checks of a condition. Without it, the checks take the processor from the nodes.
 pub(crate) async fn pause() {
@@ -99,7 +99,7 @@ pub(crate) struct Setup {
     pub(crate) memory: Arc<dyn MemoryMeter>,
     pub(crate) archive: Arc<dyn Archive>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) bootstrap: Bootstrap,
+    pub(crate) bootstrap: BootstrapMode,
     pub(crate) timing: Timing,
     pub(crate) label: String,
     /// The address for other nodes.
@@ -126,7 +126,7 @@ impl Default for Setup {
             memory: Arc::new(MachineMemory),
             archive: Arc::new(NoArchive),
             clock: Arc::new(MachineClock::start()),
-            bootstrap: Bootstrap::Alone,
+            bootstrap: BootstrapMode::Alone,
             timing: Timing { heartbeat_ms: 50, election_min_ms: 150, election_max_ms: 300 },
             label: "n1".to_owned(),
             peer: (Ipv4Addr::LOCALHOST, 0).into(),
@@ -142,7 +142,7 @@ impl Setup {
     pub(crate) fn three() -> Vec<Self> {
         let peers = [(); 3].map(|()| free_address());
         let seeds: Vec<_> = peers.iter().map(ToString::to_string).collect();
-        let bootstrap = Bootstrap::Expect { voters: 3, seeds, only: None };
+        let bootstrap = BootstrapMode::Expect { voters: 3, seeds, only: None };
         let setup = |(number, peer)| Self {
             timing: Timing { heartbeat_ms: 200, election_min_ms: 1000, election_max_ms: 2000 },
             bootstrap: bootstrap.clone(),

@@ -7,7 +7,7 @@ use std::{
 };
 
 use quorate::node;
-use raft::{Bootstrap, Role, disk::HangingDisk};
+use raft::{BootstrapMode, Role, disk::HangingDisk};
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
@@ -37,7 +37,7 @@ async fn add_held(site: &TestNode, work_id: &str, hold_ms: &str) -> Reply {
 async fn a_node_in_no_cluster_is_not_ready() {
     // No node listens on port 1, so the other voters are never found.
     let seeds = vec!["127.0.0.1:1".to_owned()];
-    let bootstrap = Bootstrap::Expect { voters: 3, seeds, only: None };
+    let bootstrap = BootstrapMode::Expect { voters: 3, seeds, only: None };
     let site = Setup { bootstrap, ..Setup::default() }.start().await;
     let checks = assert_refused(&site.get("/ready").await, 503, "not_ready")["checks"].clone();
     assert_eq!((&checks[0]["name"], &checks[0]["ok"]), (&json!("bootstrapped"), &json!(false)));

@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use crate::{
-    Bootstrap, OpenError, Peer, PeerId,
+    BootstrapMode, OpenError, Peer, PeerId,
     bootstrap::{
         message::{Greeting, JoinAvailability, Message, Reply},
         obstacle::Obstacle,
@@ -64,7 +64,7 @@ pub(crate) struct Bootstrapper {
     identity: Arc<LocalIdentity>,
     directory: Arc<std::sync::Mutex<Option<DataDirectory>>>,
     blocking: BlockingExecutor,
-    how: Bootstrap,
+    how: BootstrapMode,
     record: Mutex<BootstrapRecord>,
     /// Addresses to ask in addition to those in `how`, learned while running; at most [`KNOWN_MAX`].
     learned: std::sync::Mutex<BTreeSet<String>>,
@@ -120,7 +120,7 @@ impl Bootstrapper {
         identity: Arc<LocalIdentity>,
         mut directory: DataDirectory,
         blocking: BlockingExecutor,
-        how: Bootstrap,
+        how: BootstrapMode,
         failure: watch::Sender<Option<String>>,
     ) -> Result<Self, OpenError> {
         let record = match directory.read_cell(CELL)? {
@@ -209,7 +209,7 @@ impl Bootstrapper {
                 let proposer = set.voters.iter().find(|voter| voter.id == set.proposer);
                 Obstacle::Unconfirmed(proposer.cloned().unwrap_or_default())
             }
-            (_, Bootstrap::Expect { voters, .. }) => {
+            (_, BootstrapMode::Expect { voters, .. }) => {
                 let lately = disagrees.filter(|(_, at)| at.elapsed() < 2 * ROUND_TIMEOUT);
                 if let Some((peer, _)) = lately {
                     return Obstacle::Disagrees(peer);
@@ -234,7 +234,7 @@ impl Bootstrapper {
                 }
                 Obstacle::TooFew { known: known.into_iter().collect(), voters: *voters }
             }
-            (_, Bootstrap::Alone | Bootstrap::Join { .. }) => Obstacle::NotAdded,
+            (_, BootstrapMode::Alone | BootstrapMode::Join { .. }) => Obstacle::NotAdded,
         }
     }
 
@@ -387,8 +387,8 @@ impl Bootstrapper {
     /// its settings for size and labels.
     fn is_wanted(&self, set: &ClusterProposal) -> bool {
         match &self.how {
-            Bootstrap::Alone | Bootstrap::Join { .. } => false,
-            Bootstrap::Expect { voters, only, .. } => {
+            BootstrapMode::Alone | BootstrapMode::Join { .. } => false,
+            BootstrapMode::Expect { voters, only, .. } => {
                 let allowed =
                     |peer: &Peer| only.as_ref().is_none_or(|only| only.contains(&peer.label));
                 set.voters.len() == *voters
@@ -420,11 +420,11 @@ impl Bootstrapper {
     }
 
     fn only_joins(&self) -> bool {
-        matches!(self.how, Bootstrap::Join { .. })
+        matches!(self.how, BootstrapMode::Join { .. })
     }
 
     async fn greeting(&self) -> Greeting {
-        let is_candidate = matches!(self.how, Bootstrap::Expect { .. });
+        let is_candidate = matches!(self.how, BootstrapMode::Expect { .. });
         let availability = match self.record.lock().await.state {
             BootstrapState::Free if is_candidate => JoinAvailability::Free,
             BootstrapState::Free
@@ -496,8 +496,8 @@ impl Bootstrapper {
 
     fn addresses(&self) -> Vec<Peer> {
         let seeds = match &self.how {
-            Bootstrap::Alone => return vec![],
-            Bootstrap::Join { seeds } | Bootstrap::Expect { seeds, .. } => seeds,
+            BootstrapMode::Alone => return vec![],
+            BootstrapMode::Join { seeds } | BootstrapMode::Expect { seeds, .. } => seeds,
         };
         let mut addresses: BTreeSet<String> = seeds.iter().cloned().collect();
         addresses.extend(self.learned.lock().expect("no holder of this lock panics").clone());
@@ -523,9 +523,9 @@ impl Bootstrapper {
     fn candidates(&self) -> Option<Vec<Peer>> {
         let me = self.identity.me.clone();
         let (voters, only) = match &self.how {
-            Bootstrap::Alone => return Some(vec![me]),
-            Bootstrap::Join { .. } => return None,
-            Bootstrap::Expect { voters, only, .. } => (voters, only),
+            BootstrapMode::Alone => return Some(vec![me]),
+            BootstrapMode::Join { .. } => return None,
+            BootstrapMode::Expect { voters, only, .. } => (voters, only),
         };
         let now = Instant::now();
         let mut candidates = BTreeMap::from([(me.id, me)]);

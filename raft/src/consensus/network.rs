@@ -35,7 +35,7 @@ use crate::{
         },
     },
     layout::{self, StableEncoding},
-    lifeline::vote_tally::VoteTally,
+    lifeline::vote_tally::VoteRefusals,
     snapshots::SnapshotFile,
     transport::{
         append_client::{AppendClient, AppendError},
@@ -70,7 +70,7 @@ pub(crate) struct PeerClientFactory {
     pub(crate) machine: MachineStore,
     pub(crate) blocking: BlockingExecutor,
     /// Records the responses to vote requests.
-    pub(crate) vote_tally: Arc<VoteTally>,
+    pub(crate) vote_tally: Arc<VoteRefusals>,
     pub(crate) log_hints: Arc<VoterLogHints>,
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use tokio::sync::watch;
 
-use crate::{Lifeline, PeerId, SuspicionReason, transport::leader_contact::LastContact};
+use crate::{LifelineTiming, PeerId, SuspicionReason, transport::leader_contact::LastContact};
 
 /// The number of unanswered pings that suffice for a suspicion after another detector (a witness) has reported a peer.
 const WITNESSED_TICKS: u32 = 2;
@@ -59,7 +59,7 @@ struct PeerLiveness {
 
 impl FailureDetector {
     /// Creates the detector of a voter that hasn't heard from any peer yet.
-    pub(crate) fn new(lifeline: Lifeline, last_heard: watch::Receiver<LastContact>) -> Self {
+    pub(crate) fn new(lifeline: LifelineTiming, last_heard: watch::Receiver<LastContact>) -> Self {
         let limit = u32::try_from(lifeline.silence_ms.div_ceil(lifeline.ping_ms));
         let limit = limit.expect("both are checked when the replica opens");
         let ping = Duration::from_millis(lifeline.ping_ms);
@@ -226,7 +226,7 @@ mod tests {
     fn with_appends() -> (watch::Sender<LastContact>, FailureDetector) {
         let (appends, last_heard) = watch::channel(None);
         let mut detector =
-            FailureDetector::new(Lifeline { ping_ms: 15, silence_ms: 120 }, last_heard);
+            FailureDetector::new(LifelineTiming { ping_ms: 15, silence_ms: 120 }, last_heard);
         detector.listen_to(&BTreeSet::from([LEADER, 2]));
         detector.on_pong(LEADER, 3);
         (appends, detector)

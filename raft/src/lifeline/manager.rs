@@ -19,14 +19,14 @@ use tokio::{
 };
 
 use crate::{
-    EarlyElection, Lifeline, Peer, PeerId, Timing,
+    EarlyElection, LifelineTiming, Peer, PeerId, Timing,
     consensus::{Raft, blocking::BlockingExecutor, in_scope, types::StoredMembership},
     lifeline::{
         connection::{self, PendingQuery},
         detector::FailureDetector,
         executor::Executor,
-        suspicion::{ElectionState, LeaderMonitor},
-        vote_tally::VoteTally,
+        suspicion::{LeaderMonitor, LocalVoteAndLog},
+        vote_tally::VoteRefusals,
     },
     transport::{leader_contact::LastContact, link::Dialer},
 };
@@ -58,10 +58,10 @@ pub(crate) struct Lifelines {
 
 /// The dependencies of the lifelines.
 pub(crate) struct Dependencies {
-    pub(crate) options: Lifeline,
+    pub(crate) options: LifelineTiming,
     pub(crate) raft: Raft,
     pub(crate) dialer: Arc<Dialer>,
-    pub(crate) vote_tally: Arc<VoteTally>,
+    pub(crate) vote_tally: Arc<VoteRefusals>,
     /// The term of the vote with which this replica's current run began.
     pub(crate) opened_in: u64,
     pub(crate) timing: Timing,
@@ -200,8 +200,8 @@ impl Lifelines {
 
     /// Returns Raft's vote and last log id after it has processed everything that it received
     /// before. Returns `None` if that takes longer than `time_limit`.
-    pub(super) async fn election_state(&self, time_limit: Duration) -> Option<ElectionState> {
-        let state = self.raft.with_raft_state(|state| ElectionState {
+    pub(super) async fn election_state(&self, time_limit: Duration) -> Option<LocalVoteAndLog> {
+        let state = self.raft.with_raft_state(|state| LocalVoteAndLog {
             vote: *state.vote_ref(),
             last_log_id: state.log_ids.last().copied().map(Into::into),
         });

@@ -24,7 +24,7 @@ use crate::{
         connection::PendingQuery,
         message::{LeaderQuery, LeaderQueryReply},
         verdict::{LeaderVerdict, LocalVoter, judge},
-        vote_tally::VoteTally,
+        vote_tally::VoteRefusals,
     },
 };
 
@@ -48,7 +48,7 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The vote and last log id of this voter's own Raft.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ElectionState {
+pub(super) struct LocalVoteAndLog {
     pub(super) vote: Vote,
     pub(super) last_log_id: Option<LogId>,
 }
@@ -87,7 +87,7 @@ struct ActiveSuspicion {
 
 /// A suspicion that has caused an election and hasn't yet been proved right or wrong.
 #[derive(Debug, Clone, Copy)]
-struct UnconfirmedSuspicion {
+struct SuspicionAwaitingOutcome {
     leader: PeerId,
     term: u64,
     /// The suspicion was right if the leader stays silent until this time.
@@ -95,8 +95,8 @@ struct UnconfirmedSuspicion {
 }
 
 /// The result of querying the other voters once.
-struct QueryResult {
-    mine: ElectionState,
+struct LeaderPollResult {
+    mine: LocalVoteAndLog,
     verdict: LeaderVerdict,
     /// The voters that responded, and this voter.
     reached: BTreeSet<PeerId>,
@@ -123,20 +123,20 @@ enum ElectionOutcome {
 /// Monitors this voter's leader and acts on suspicions.
 pub(super) struct LeaderMonitor {
     lifelines: Arc<Lifelines>,
-    vote_tally: Arc<VoteTally>,
+    vote_tally: Arc<VoteRefusals>,
     early_election: watch::Sender<Option<EarlyElection>>,
     /// The timeout for an election.
     election_min: Duration,
     /// The time after which the election timers would also have given up the leader.
     election_max: Duration,
     delay: ElectionBackoff,
-    unconfirmed: Option<UnconfirmedSuspicion>,
+    unconfirmed: Option<SuspicionAwaitingOutcome>,
 }
 
 impl LeaderMonitor {
     pub(super) fn new(
         lifelines: Arc<Lifelines>,
-        vote_tally: Arc<VoteTally>,
+        vote_tally: Arc<VoteRefusals>,
         timing: Timing,
         early_election: watch::Sender<Option<EarlyElection>>,
     ) -> Self {
@@ -197,7 +197,7 @@ impl LeaderMonitor {
                     let until =
                         doubt.since + self.election_max * lifelines.dialer.distance.stretch();
                     let (leader, term) = (suspect.leader(), suspect.term());
-                    self.unconfirmed = Some(UnconfirmedSuspicion { leader, term, until });
+                    self.unconfirmed = Some(SuspicionAwaitingOutcome { leader, term, until });
                 }
                 doubt.next_exchange = Instant::now() + doubt.query_backoff;
                 doubt.query_backoff = (2 * doubt.query_backoff).min(BACKOFF_MAX);
@@ -208,7 +208,9 @@ impl LeaderMonitor {
 
     /// Decides whether the last suspicion that caused an election was right, once that is known.
     fn review_suspicion(&mut self) {
-        let Some(UnconfirmedSuspicion { leader, term, until }) = self.unconfirmed else { return };
+        let Some(SuspicionAwaitingOutcome { leader, term, until }) = self.unconfirmed else {
+            return;
+        };
         let is_heard = self.lifelines.detector().doubt(leader, term).is_none();
         let is_over = Instant::now() >= until;
         if is_over && !is_heard {
@@ -243,7 +245,8 @@ impl LeaderMonitor {
         let until = Instant::now() + FAILOVER_TIMEOUT + 8 * round_trip;
         let mut given_up_at = None;
         while Instant::now() < until {
-            let Some(QueryResult { mine, verdict, reached }) = self.exchange(suspect).await else {
+            let Some(LeaderPollResult { mine, verdict, reached }) = self.exchange(suspect).await
+            else {
                 break;
             };
             let (rank, is_contested) = match verdict {
@@ -296,7 +299,7 @@ impl LeaderMonitor {
 
     /// Asks all connected voters whether they hear from the leader and where their logs end, then reads this voter's own
     /// state. Returns `None` if its Raft doesn't respond, or if it hears from the leader after all.
-    async fn exchange(&self, suspect: &SuspectedLeader) -> Option<QueryResult> {
+    async fn exchange(&self, suspect: &SuspectedLeader) -> Option<LeaderPollResult> {
         let me = self.lifelines.me;
         let before = self.lifelines.election_state(QUERY_TIMEOUT).await?;
         let question = LeaderQuery {
@@ -315,7 +318,7 @@ impl LeaderMonitor {
         let candidate = LocalVoter { id: me, last_log_id: mine.last_log_id };
         let verdict = judge(candidate, suspect.term(), &responses, &suspect.configs);
         let reached = responses.into_keys().chain([me]).collect();
-        Some(QueryResult { mine, verdict, reached })
+        Some(LeaderPollResult { mine, verdict, reached })
     }
 
     async fn ask(&self, id: PeerId, question: LeaderQuery) -> Option<(PeerId, LeaderQueryReply)> {
@@ -390,7 +393,7 @@ mod tests {
     fn a_better_candidate_that_gets_nowhere_costs_less_than_the_timers() {
         let timing = Timing::lan_beside_lifeline();
         let timers = timing.election_max_ms + timing.election_min_ms;
-        let silence = crate::Lifeline::lan().silence_ms;
+        let silence = crate::LifelineTiming::lan().silence_ms;
         let waits = candidacy_delay(3, true, Duration::ZERO).as_millis();
         assert!(u128::from(silence) + waits < u128::from(timers));
     }

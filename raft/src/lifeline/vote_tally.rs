@@ -15,12 +15,12 @@ use crate::{
 
 /// The voters that refused this replica's latest vote request.
 #[derive(Debug, Default)]
-pub(crate) struct VoteTally {
+pub(crate) struct VoteRefusals {
     latest: Mutex<Option<(Vote, BTreeSet<PeerId>)>>,
     changed: Notify,
 }
 
-impl VoteTally {
+impl VoteRefusals {
     /// Records a response to a request for `vote`.
     pub(crate) fn on_response(&self, vote: &Vote, from: PeerId, response: &VoteResponse) {
         if response.is_granted_to(vote) {
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn an_election_is_lost_when_those_that_are_left_are_no_quorum() {
-        let vote_tally = VoteTally::default();
+        let vote_tally = VoteRefusals::default();
         let (mine, other) = (Vote::new(3, 1), Vote::new(3, 2));
         let configs = [BTreeSet::from([1, 2, 3, 4, 5])];
         let reached = BTreeSet::from([1, 2, 3, 4]);

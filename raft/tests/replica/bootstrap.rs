@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use raft::{Bootstrap, Disk, File, Obstacle, OpenError, Role, Timing};
+use raft::{BootstrapMode, Disk, File, Obstacle, OpenError, Role, Timing};
 use tokio::time::sleep;
 
 use crate::cluster::{Node, eventually, fresh, leader, write};
@@ -106,7 +106,9 @@ async fn of_four_candidates_three_found_one_cluster_and_the_fourth_none() {
 async fn only_the_named_labels_are_founders() {
     let mut nodes = fresh(4, 3, 4);
     for node in &mut nodes {
-        let Bootstrap::Expect { only, .. } = &mut node.options.bootstrap else { unreachable!() };
+        let BootstrapMode::Expect { only, .. } = &mut node.options.bootstrap else {
+            unreachable!()
+        };
         *only = Some(["n1", "n2", "n3"].map(str::to_owned).into());
     }
     futures_util::future::join_all(nodes.iter_mut().map(Node::start)).await;
@@ -117,7 +119,9 @@ async fn only_the_named_labels_are_founders() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_expect_different_sizes_found_nothing_together() {
     let mut nodes = fresh(2, 2, 2);
-    let Bootstrap::Expect { voters, .. } = &mut nodes[1].options.bootstrap else { unreachable!() };
+    let BootstrapMode::Expect { voters, .. } = &mut nodes[1].options.bootstrap else {
+        unreachable!()
+    };
     *voters = 3;
     nodes[0].start().await;
     nodes[1].start().await;
@@ -181,7 +185,7 @@ async fn a_node_looks_for_a_cluster_before_it_promises_anything() {
     one_cluster(&members, 3).await;
     for _ in 0..4 {
         let mut others = fresh(3, 3, 1);
-        let Bootstrap::Expect { seeds, .. } = &mut others[0].options.bootstrap else {
+        let BootstrapMode::Expect { seeds, .. } = &mut others[0].options.bootstrap else {
             unreachable!()
         };
         *seeds = vec![members[0].options.advertise.clone()];
@@ -195,7 +199,7 @@ async fn a_node_looks_for_a_cluster_before_it_promises_anything() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_only_joins_is_in_no_set_and_in_nobodys_way() {
     let mut nodes = fresh(4, 3, 4);
-    nodes[0].options.bootstrap = Bootstrap::Join { seeds: vec![] };
+    nodes[0].options.bootstrap = BootstrapMode::Join { seeds: vec![] };
     futures_util::future::join_all(nodes.iter_mut().map(Node::start)).await;
     one_cluster(&nodes, 3).await;
     assert_eq!(nodes[0].status().role, Role::Fresh);
@@ -252,7 +256,7 @@ async fn a_voter_that_is_alone_waits_for_no_timer() {
 /// Stops a node that ran alone, and tells it of the others.
 async fn told_of_others(node: &mut Node, seeds: &[String]) -> bool {
     node.stop().await;
-    node.options.bootstrap = Bootstrap::Expect { voters: 3, seeds: seeds.to_vec(), only: None };
+    node.options.bootstrap = BootstrapMode::Expect { voters: 3, seeds: seeds.to_vec(), only: None };
     leave(node, &node.disk.clone()).unwrap()
 }
 
@@ -348,7 +352,7 @@ async fn leaving_an_unused_cluster_goes_on_after_a_crash() {
             Arc::new(FailingRenameDisk { disk: node.disk.clone(), renames_left });
         let is_done = leave(&node, &tearing).is_ok();
         assert_eq!(leave(&node, &node.disk.clone()).unwrap(), !is_done, "{renames}");
-        node.options.bootstrap = Bootstrap::Join { seeds: vec![] };
+        node.options.bootstrap = BootstrapMode::Join { seeds: vec![] };
         node.start().await;
         assert_eq!((node.status().role, node.status().cluster_id), (Role::Fresh, 0), "{renames}");
         if is_done {

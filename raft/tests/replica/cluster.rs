@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use raft::{
-    Bootstrap, CallHandler, Disk, Environment, Net, OpenError, Options, OsNet, Peer, PeerId,
+    BootstrapMode, CallHandler, Disk, Environment, Net, OpenError, Options, OsNet, Peer, PeerId,
     ProposeError, Replica, Role, Status, Timing, disk::OsDisk, net::BoxFuture,
 };
 use tempfile::TempDir;
@@ -90,7 +90,7 @@ impl Node {
             data_dir: directory.path().to_owned(),
             listen: address,
             advertise: address.to_string(),
-            bootstrap: Bootstrap::Alone,
+            bootstrap: BootstrapMode::Alone,
             timing: Timing { heartbeat_ms: 30, election_min_ms: 150, election_max_ms: 300 },
             lifeline: None,
             segment_bytes: 1 << 20,
@@ -149,7 +149,7 @@ pub(crate) fn fresh(count: usize, voters: usize, seeds: usize) -> Vec<Node> {
     let seeds: Vec<String> =
         nodes.iter().take(seeds).map(|node| node.options.advertise.clone()).collect();
     for node in &mut nodes {
-        node.options.bootstrap = Bootstrap::Expect { voters, seeds: seeds.clone(), only: None };
+        node.options.bootstrap = BootstrapMode::Expect { voters, seeds: seeds.clone(), only: None };
     }
     nodes
 }

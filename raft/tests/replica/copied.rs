@@ -2,7 +2,7 @@
 
 use std::io;
 
-use raft::{Bootstrap, Environment, OpenError, StateMachine as _, begin_with_copy};
+use raft::{BootstrapMode, Environment, OpenError, StateMachine as _, begin_with_copy};
 
 use crate::{
     cluster::{Node, converged, eventually, leader, write},
@@ -28,11 +28,11 @@ fn begin(
 async fn a_cluster_that_begins_with_a_copy_has_it_everywhere_and_after_a_restart() {
     let mut first = Node::new("first");
     // The same option that the node had in the old cluster.
-    first.options.bootstrap = Bootstrap::Expect { voters: 3, seeds: vec![], only: None };
+    first.options.bootstrap = BootstrapMode::Expect { voters: 3, seeds: vec![], only: None };
     begin(&first, |out| Register::write(&mut copied(), out)).unwrap();
     first.start().await;
     let mut second = Node::new("second");
-    second.options.bootstrap = Bootstrap::Join { seeds: vec![] };
+    second.options.bootstrap = BootstrapMode::Join { seeds: vec![] };
     second.start().await;
     let mut nodes = [first, second];
     leader(&nodes[..1]).await;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use raft::{Connection, Lifeline, Listener, Net, Options, Timing, net::BoxFuture};
+use raft::{Connection, LifelineTiming, Listener, Net, Options, Timing, net::BoxFuture};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::mpsc,
@@ -77,7 +77,7 @@ async fn delay(
 
 fn lan(options: &mut Options) {
     options.timing = Timing::lan_beside_lifeline();
-    options.lifeline = Some(Lifeline::lan());
+    options.lifeline = Some(LifelineTiming::lan());
 }
 
 async fn apart(voters: usize, round_trip: Duration) -> MemoryCluster {

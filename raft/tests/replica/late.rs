@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use raft::{Connection, Lifeline, Listener, Net, Timing, net::BoxFuture};
+use raft::{Connection, LifelineTiming, Listener, Net, Timing, net::BoxFuture};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::{Instant, Sleep, sleep},
@@ -123,7 +123,7 @@ async fn voters_that_are_greeted_late_become_a_cluster_and_dial_little() {
 async fn a_peer_that_hangs_up_is_left_alone_for_a_while() {
     let lifelines = |options: &mut raft::Options| {
         options.timing = Timing::lan_beside_lifeline();
-        options.lifeline = Some(Lifeline::lan());
+        options.lifeline = Some(LifelineTiming::lan());
     };
     let faults = Arc::<NetFaults>::default();
     let wired = MemoryCluster::start_over(2, lifelines, |net| faults.over(net)).await;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use raft::{Lifeline, Options, Role, SuspicionReason, Timing};
+use raft::{LifelineTiming, Options, Role, SuspicionReason, Timing};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -23,7 +23,7 @@ const SLOW: Timing =
 fn with_lifeline(timing: Timing) -> impl Fn(&mut Options) {
     move |options| {
         options.timing = timing;
-        options.lifeline = Some(Lifeline::lan());
+        options.lifeline = Some(LifelineTiming::lan());
     }
 }
 
@@ -197,7 +197,7 @@ async fn a_false_witness_changes_nothing() {
 async fn a_witness_shortens_the_silence_of_a_leader_that_hangs() {
     let patient = |options: &mut Options| {
         options.timing = SLOW;
-        options.lifeline = Some(Lifeline { ping_ms: 15, silence_ms: 60_000 });
+        options.lifeline = Some(LifelineTiming { ping_ms: 15, silence_ms: 60_000 });
     };
     let wired = MemoryCluster::start(3, patient).await;
     let at = wired.leader().await;
@@ -298,7 +298,7 @@ async fn over_tcp_a_leader_whose_process_is_gone_is_replaced_without_its_timers(
     // A stall of the machine must not count as silence.
     let mut nodes = three_with(|options| {
         options.timing = SLOW;
-        options.lifeline = Some(Lifeline { silence_ms: 60_000, ..Lifeline::lan() });
+        options.lifeline = Some(LifelineTiming { silence_ms: 60_000, ..LifelineTiming::lan() });
     })
     .await;
     write(&nodes, "before").await;

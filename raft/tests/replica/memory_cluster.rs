@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raft::{
-    Bootstrap, Net, Options, Role, SuspicionReason,
+    BootstrapMode, Net, Options, Role, SuspicionReason,
     disk::{MemoryDisk, PowerLossMode},
 };
 use test_support::free_port;
@@ -51,7 +51,7 @@ impl MemoryCluster {
     /// `nodes`.
     pub(crate) async fn waiting(&mut self, label: &str) -> usize {
         let mut node = Node::new(label);
-        node.options.bootstrap = Bootstrap::Join { seeds: vec![] };
+        node.options.bootstrap = BootstrapMode::Join { seeds: vec![] };
         node.options.lifeline = self.nodes[0].options.lifeline;
         node.disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1 + self.nodes.len() as u64));
         node.net = self.switchboard.net(node.options.listen);

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use raft::{Bootstrap, Connection, Listener, Net, net::BoxFuture};
+use raft::{BootstrapMode, Connection, Listener, Net, net::BoxFuture};
 use test_support::free_port;
 use tokio::time::Instant;
 
@@ -61,7 +61,7 @@ async fn a_voter_is_found_at_whichever_address_its_name_leads_to() {
         let number: usize = options.label[1..].parse().unwrap();
         options.advertise = name(number);
         let seeds = (0..3).map(name).collect();
-        options.bootstrap = Bootstrap::Expect { voters: 3, seeds, only: None };
+        options.bootstrap = BootstrapMode::Expect { voters: 3, seeds, only: None };
         let addresses = vec![DEAD.to_owned(), options.listen.to_string()];
         taught.lock().unwrap().insert(name(number), addresses);
     };

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raft::{Bootstrap, Environment, LogIndex, MachineError, OpenError, Replica, StateMachine};
+use raft::{BootstrapMode, Environment, LogIndex, MachineError, OpenError, Replica, StateMachine};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -172,7 +172,7 @@ async fn a_build_that_makes_something_else_of_the_log_stays_outside() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_build_that_meets_a_cluster_of_another_founds_none() {
     let mut nodes = fresh(3, 2, 3);
-    nodes[0].options.bootstrap = Bootstrap::Alone;
+    nodes[0].options.bootstrap = BootstrapMode::Alone;
     nodes[0].start().await;
     write(&nodes[..1], "x").await;
     let others = [newer(&nodes[1]).await.unwrap(), newer(&nodes[2]).await.unwrap()];
@@ -219,6 +219,6 @@ async fn options_that_cannot_work_are_refused() {
     node.options.timing.heartbeat_ms = 500;
     assert!(matches!(node.try_start().await, Err(OpenError::Options(_))));
     node.options.timing = raft::Timing::lan();
-    node.options.bootstrap = Bootstrap::Expect { voters: 0, seeds: vec![], only: None };
+    node.options.bootstrap = BootstrapMode::Expect { voters: 0, seeds: vec![], only: None };
     assert!(matches!(node.try_start().await, Err(OpenError::Options(_))));
 }

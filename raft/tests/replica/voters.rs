@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use raft::{
-    Bootstrap, ChangeError, ChangeOutcome, ChangePhase, ChangeState, LagReason, Role, Timing,
+    BootstrapMode, ChangeError, ChangeOutcome, ChangePhase, ChangeState, LagReason, Role, Timing,
     VoterChange,
 };
 use test_support::free_port;
@@ -21,7 +21,7 @@ use crate::{
 /// Starts a node that waits to be added to a cluster.
 async fn waiting(label: &str) -> Node {
     let mut node = Node::new(label);
-    node.options.bootstrap = Bootstrap::Join { seeds: vec![] };
+    node.options.bootstrap = BootstrapMode::Join { seeds: vec![] };
     node.start().await;
     node
 }

@@ -289,8 +289,8 @@ pub(crate) fn raft_options(config: &Config) -> raft::Options {
             TimingPreset::Wide => raft::Timing::wide(),
         },
         lifeline: config.lifeline.then(|| match config.timing {
-            TimingPreset::Lan => raft::Lifeline::lan(),
-            TimingPreset::Wide => raft::Lifeline::wide(),
+            TimingPreset::Lan => raft::LifelineTiming::lan(),
+            TimingPreset::Wide => raft::LifelineTiming::wide(),
         }),
         segment_bytes: config.segment_bytes,
         snapshot_log_bytes: config.snapshot_log_bytes,
@@ -325,12 +325,12 @@ fn http_address(config: &Config) -> String {
     }
 }
 
-fn bootstrap(DerivedConfig { bootstrap, seeds, .. }: &DerivedConfig) -> raft::Bootstrap {
+fn bootstrap(DerivedConfig { bootstrap, seeds, .. }: &DerivedConfig) -> raft::BootstrapMode {
     match bootstrap.clone() {
-        Bootstrap::Alone => raft::Bootstrap::Alone,
-        Bootstrap::Join => raft::Bootstrap::Join { seeds: seeds.clone() },
+        Bootstrap::Alone => raft::BootstrapMode::Alone,
+        Bootstrap::Join => raft::BootstrapMode::Join { seeds: seeds.clone() },
         Bootstrap::Expect { voters, seeds, only } => {
-            raft::Bootstrap::Expect { voters, seeds, only }
+            raft::BootstrapMode::Expect { voters, seeds, only }
         }
     }
 }
@@ -413,7 +413,7 @@ mod tests {
     use std::path::PathBuf;
 
     use membership::Keyring;
-    use raft::{Lifeline, Timing};
+    use raft::{LifelineTiming, Timing};
     use tls::ClusterKey;
 
     use super::*;
@@ -553,9 +553,9 @@ mod tests {
             (timing, lifeline)
         };
         assert_eq!(options("lan", false), (Timing::lan(), None));
-        let beside = (Timing::lan_beside_lifeline(), Some(Lifeline::lan()));
+        let beside = (Timing::lan_beside_lifeline(), Some(LifelineTiming::lan()));
         assert_eq!(options("lan", true), beside);
         assert_eq!(options("wide", false), (Timing::wide(), None));
-        assert_eq!(options("wide", true), (Timing::wide(), Some(Lifeline::wide())));
+        assert_eq!(options("wide", true), (Timing::wide(), Some(LifelineTiming::wide())));
     }
 }

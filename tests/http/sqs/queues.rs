@@ -1,7 +1,7 @@
 //! Queues, their attributes and their addresses, and what the SQS API refuses.
 
 use quorate::http::Limits;
-use raft::Bootstrap;
+use raft::BootstrapMode;
 use serde_json::json;
 
 use super::{SqsServer, code, redrive, succeeded};
@@ -241,7 +241,7 @@ async fn a_dead_letter_that_is_moved_back_has_its_whole_retention() {
 async fn the_body_of_a_call_that_waits_for_a_leader_counts_towards_the_limit() {
     let http = Limits { bodies_bytes_max: 100_000, ..Limits::default() };
     let bootstrap =
-        Bootstrap::Expect { voters: 3, seeds: vec!["127.0.0.1:1".to_owned()], only: None };
+        BootstrapMode::Expect { voters: 3, seeds: vec!["127.0.0.1:1".to_owned()], only: None };
     let site = Setup { http, bootstrap, ..Setup::default() }.start().await;
     let body = format!(r#"{{"QueueName": "q"}}{}"#, " ".repeat(60_000));
     let headers = [("X-Amz-Target", "AmazonSQS.GetQueueUrl"), ("X-Queue-Hold-Ms", "20000")];

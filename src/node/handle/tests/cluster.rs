@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use raft::{Bootstrap, Options, Role, Timing};
+use raft::{BootstrapMode, Options, Role, Timing};
 use tempfile::TempDir;
 use test_support::{free_address, wait_for_async};
 
@@ -83,10 +83,10 @@ impl Cluster {
         let directories: Vec<_> = (0..voters).map(|_| tempfile::tempdir().unwrap()).collect();
         let addresses: Vec<_> = (0..voters).map(|_| free_address()).collect();
         let bootstrap = if voters == 1 {
-            Bootstrap::Alone
+            BootstrapMode::Alone
         } else {
             let seeds = addresses.iter().map(ToString::to_string).collect();
-            Bootstrap::Expect { voters, seeds, only: None }
+            BootstrapMode::Expect { voters, seeds, only: None }
         };
         let options: Vec<_> = addresses
             .iter()
@@ -233,7 +233,7 @@ pub(super) async fn job(node: &Handle, name: &str) -> Option<JobView> {
 /// One voter whose Raft has its own threads.
 pub(super) async fn alone_on_own_threads(directory: &Path) -> Handle {
     let address = free_address();
-    let raft = options(address, directory, "alone", Bootstrap::Alone);
+    let raft = options(address, directory, "alone", BootstrapMode::Alone);
     let options = NodeOptions {
         raft,
         limits: Limits::default(),
@@ -248,7 +248,12 @@ pub(super) async fn alone_on_own_threads(directory: &Path) -> Handle {
     opened.unwrap()
 }
 
-fn options(address: SocketAddr, directory: &Path, label: &str, bootstrap: Bootstrap) -> Options {
+fn options(
+    address: SocketAddr,
+    directory: &Path,
+    label: &str,
+    bootstrap: BootstrapMode,
+) -> Options {
     Options {
         cluster: "test".to_owned(),
         label: label.to_owned(),

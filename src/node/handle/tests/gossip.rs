@@ -1,5 +1,5 @@
 use membership::TimingProfile;
-use raft::Bootstrap;
+use raft::BootstrapMode;
 
 use super::{super::*, cluster::*};
 use crate::node::{
@@ -10,7 +10,7 @@ use crate::node::{
 /// Lets a node gossip with only the next node as its seed, and tells its replica about no other node. The members have
 /// long timeouts, so that nobody looks dead on a busy machine.
 fn by_gossip_alone(options: &mut NodeOptions) {
-    let Bootstrap::Expect { seeds, .. } = &mut options.raft.bootstrap else { unreachable!() };
+    let BootstrapMode::Expect { seeds, .. } = &mut options.raft.bootstrap else { unreachable!() };
     let me = seeds.iter().position(|seed| *seed == options.raft.advertise).expect("among them");
     let next = seeds[(me + 1) % seeds.len()].clone();
     seeds.clear();
