@@ -14,14 +14,14 @@ use crate::{
 
 /// The newest version that this build knows, and the cluster's version as far as this replica knows.
 #[derive(Debug)]
-pub(crate) struct LogVersion {
+pub(crate) struct LogFormatVersions {
     /// [`crate::StateMachine::VERSION`].
     newest: u32,
     /// The version that this replica announces. It only increases.
     announced: AtomicU32,
 }
 
-impl LogVersion {
+impl LogFormatVersions {
     /// Creates the state for a build that knows versions up to `newest`, and a log whose last version was `announced`.
     pub(crate) fn new(newest: u32, announced: u32) -> Self {
         Self { newest, announced: announced.into() }
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_replica_speaks_the_latest_version_that_it_heard_of_and_knows() {
-        let version = LogVersion::new(3, 1);
+        let version = LogFormatVersions::new(3, 1);
         assert!(!version.learn(1));
         assert!(version.learn(3));
         assert!(!version.learn(2), "it never goes back");

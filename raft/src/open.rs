@@ -27,7 +27,7 @@ use crate::{
     lagging,
     lifeline::{self, Lifelines},
     log::{Log, LogOptions, RecoveredState},
-    log_version::{self, LogVersion},
+    log_version::{self, LogFormatVersions},
     machine::AnyMachine,
     replica::{BackgroundTasks, Inner, in_flight_kib},
     rtt::RoundTripTimes,
@@ -81,7 +81,7 @@ async fn begin(
 
     // After a restart, a replica may apply again the entries that raised the log's version. It announces the
     // stored version from the start.
-    let log_version = LogVersion::new(newest, log_version.max(machine.version()));
+    let log_version = LogFormatVersions::new(newest, log_version.max(machine.version()));
     let identity = Arc::new(identity(&options, directory.identity().peer_id, log_version));
     let (failure, failed) = watch::channel(None);
     let machine = MachineStore::new(machine, snapshots, blocking, failure.clone());
@@ -280,7 +280,7 @@ fn last_index(recovered: &RecoveredState) -> LogIndex {
     last.or(recovered.purged.as_ref().map(|(index, _)| *index)).unwrap_or(0)
 }
 
-fn identity(options: &Options, id: PeerId, log_version: LogVersion) -> LocalIdentity {
+fn identity(options: &Options, id: PeerId, log_version: LogFormatVersions) -> LocalIdentity {
     LocalIdentity {
         cluster: options.cluster.clone(),
         group: GROUP,

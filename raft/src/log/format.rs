@@ -157,7 +157,7 @@ pub(super) fn record_checksum(position: RecordPosition, length: [u8; 4], covered
 
 /// The state that a segment's header repeats.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct HeaderState {
+pub(super) struct LogStateCheckpoint {
     pub(super) extent: IndexRange,
     pub(super) vote: Option<Bytes>,
     pub(super) committed: Option<Bytes>,
@@ -165,7 +165,7 @@ pub(super) struct HeaderState {
     pub(super) purged: Option<Bytes>,
 }
 
-impl HeaderState {
+impl LogStateCheckpoint {
     /// Applies one record; see [`IndexRange::apply`].
     pub(super) fn apply(&mut self, record: &Record) -> Result<(), String> {
         self.extent.apply(record)?;
@@ -189,7 +189,7 @@ pub(super) struct SegmentHeader {
     pub(super) previous_end: u64,
     /// The total size of all previous segments, bytes.
     pub(super) base: u64,
-    pub(super) state: HeaderState,
+    pub(super) state: LogStateCheckpoint,
 }
 
 impl SegmentHeader {
@@ -241,7 +241,7 @@ impl SegmentHeader {
         let committed = take_part(&mut body).ok()?;
         let purged = take_part(&mut body).ok()?;
         let extent = IndexRange { first, next, purged: purged.as_ref().map(|_| purged_index) };
-        let state = HeaderState { extent, vote, committed, purged };
+        let state = LogStateCheckpoint { extent, vote, committed, purged };
         body.is_empty().then_some(Self { segment, previous_end, base, state })
     }
 }
@@ -321,7 +321,7 @@ mod tests {
     #[test]
     fn the_header_is_these_bytes() {
         let extent = IndexRange { first: 5, next: 8, purged: Some(4) };
-        let state = HeaderState {
+        let state = LogStateCheckpoint {
             extent,
             vote: Some(Bytes::from_static(b"vote")),
             committed: None,

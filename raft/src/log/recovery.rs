@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     entry_index::{EntryIndex, EntryLocation, IndexUpdate, Segment},
-    format::{self, HeaderState, ParsedRecord, RecordPosition, RecordTag, SegmentHeader},
+    format::{self, LogStateCheckpoint, ParsedRecord, RecordPosition, RecordTag, SegmentHeader},
     handle::io_error,
 };
 use crate::{Disk, File, OpenError, disk::read_exact_at, error::REMEDY};
@@ -18,7 +18,7 @@ use crate::{Disk, File, OpenError, disk::read_exact_at, error::REMEDY};
 /// An open log, ready for writing.
 #[derive(Debug)]
 pub(super) struct OpenedLog {
-    pub(super) state: HeaderState,
+    pub(super) state: LogStateCheckpoint,
     pub(super) entry_index: EntryIndex,
     /// The segments, oldest first. There is at least one, and new records go to the last.
     pub(super) segments: Vec<Arc<Segment>>,
@@ -75,7 +75,7 @@ pub(super) fn create_segment(
 }
 
 fn create(disk: &dyn Disk, dir: &Path) -> io::Result<OpenedLog> {
-    let state = HeaderState::default();
+    let state = LogStateCheckpoint::default();
     let header = SegmentHeader { segment: 1, previous_end: 0, base: 0, state: state.clone() };
     let (segment, end) = create_segment(disk, dir, &header)?;
     let segments = vec![Arc::new(segment)];
@@ -217,7 +217,7 @@ fn take_torn_creation(files: &mut Vec<SegmentFile>) -> Result<Option<PathBuf>, O
 
 /// The combined content of the segments.
 struct ReplayState {
-    state: HeaderState,
+    state: LogStateCheckpoint,
     entry_index: EntryIndex,
     bases: Vec<u64>,
     begin: usize,

@@ -11,7 +11,7 @@ use std::{
 
 use super::{
     entry_index::{EntryLocation, IndexUpdate, Segment},
-    format::{self, HeaderState, RecordPosition, SegmentHeader},
+    format::{self, LogStateCheckpoint, RecordPosition, SegmentHeader},
     handle::{LogOptions, Record},
     recovery::{OpenedLog, create_segment, segment_path},
     shared::{QueuedWrite, Shared, WriteCallback},
@@ -47,7 +47,7 @@ pub(super) struct Writer {
     /// The end of the zeros that were written from `end` on.
     filled: u64,
     /// The state after the last encoded record.
-    state: HeaderState,
+    state: LogStateCheckpoint,
     /// Encoded records that aren't written yet. They begin at `end`.
     buffer: Vec<u8>,
     /// The changes that the encoded records make to the positions.
@@ -58,9 +58,9 @@ pub(super) struct Writer {
 
 /// The results of a batch. The callbacks must be called outside all locks.
 #[derive(Default)]
-pub(super) struct Completions(VecDeque<(WriteCallback, io::Result<()>)>);
+pub(super) struct WriteCompletions(VecDeque<(WriteCallback, io::Result<()>)>);
 
-impl Completions {
+impl WriteCompletions {
     pub(super) fn call_back(mut self) {
         self.complete_all();
     }
@@ -83,7 +83,7 @@ impl Completions {
 }
 
 /// Calls the remaining callbacks even if one of them panics.
-impl Drop for Completions {
+impl Drop for WriteCompletions {
     fn drop(&mut self) {
         self.complete_all();
     }
@@ -129,7 +129,7 @@ impl Writer {
     }
 
     /// Writes all queued records. For logs without a separate thread.
-    pub(super) fn turn(&mut self) -> Completions {
+    pub(super) fn turn(&mut self) -> WriteCompletions {
         let batch = self.shared.take_queue();
         let settled = self.settle(batch);
         self.attempt(Self::tidy);
@@ -142,9 +142,9 @@ impl Writer {
         self.attempt(Self::sync);
     }
 
-    fn settle(&mut self, batch: Vec<QueuedWrite>) -> Completions {
+    fn settle(&mut self, batch: Vec<QueuedWrite>) -> WriteCompletions {
         let result = self.persist(&batch).map_err(|error| self.with_directory(&error));
-        let mut settled = Completions::default();
+        let mut settled = WriteCompletions::default();
         settled.add(batch, result.as_ref().err());
         if let Err(error) = result {
             settled.add(self.shared.poison(&error), Some(&error));
@@ -165,7 +165,7 @@ impl Writer {
         }
         if let Err(error) = task(self) {
             let error = self.with_directory(&error);
-            let mut settled = Completions::default();
+            let mut settled = WriteCompletions::default();
             settled.add(self.shared.poison(&error), Some(&error));
             settled.call_back();
         }
@@ -337,7 +337,7 @@ impl Drop for PoisonOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let error = io::Error::other("the log's thread panicked");
-            let mut settled = Completions::default();
+            let mut settled = WriteCompletions::default();
             settled.add(self.0.poison(&error), Some(&error));
             settled.call_back();
         }

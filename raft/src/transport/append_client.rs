@@ -306,7 +306,7 @@ mod tests {
         let identity = LocalIdentity {
             cluster: String::new(),
             group: 0,
-            log_version: crate::log_version::LogVersion::new(1, 1),
+            log_version: crate::log_version::LogFormatVersions::new(1, 1),
             me: Peer::default(),
             cluster_id: watch::Sender::new(0),
         };

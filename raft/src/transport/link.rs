@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{
     Connection, Net, Peer,
-    log_version::LogVersion,
+    log_version::LogFormatVersions,
     net::TrustError,
     rtt::RoundTripTimes,
     transport::{
@@ -95,7 +95,7 @@ pub(crate) struct Dialer {
 pub(crate) struct LocalIdentity {
     pub(crate) cluster: String,
     pub(crate) group: u64,
-    pub(crate) log_version: LogVersion,
+    pub(crate) log_version: LogFormatVersions,
     pub(crate) me: Peer,
     pub(crate) cluster_id: watch::Sender<u64>,
 }
