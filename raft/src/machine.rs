@@ -136,10 +136,10 @@ pub struct ExternalFileUsage {
 pub(crate) trait AnyMachine: Send + Sync {
     fn newest_version(&self) -> u32;
     fn version(&self) -> u32;
-    fn decoder(&self) -> Decoder;
+    fn decoder(&self) -> EntryDecoder;
     /// Applies an entry that the machine's decoder returned.
     fn apply(&mut self, entry: AnyEntry) -> ApplyOutcome;
-    fn freeze(&self) -> Box<dyn AnyImage>;
+    fn freeze(&self) -> Box<dyn AnyFrozenState>;
     fn stand_in(&self) -> Box<dyn AnyMachine>;
     fn restore(&self, source: &mut dyn io::Read) -> Result<Box<dyn AnyMachine>, MachineError>;
     fn installed(&self);
@@ -154,10 +154,10 @@ pub(crate) trait AnyMachine: Send + Sync {
 pub(crate) type AnyEntry = Box<dyn Any + Send>;
 
 /// The function that decodes an entry for a certain machine.
-pub(crate) type Decoder = fn(LogIndex, &Bytes) -> Result<AnyEntry, MachineError>;
+pub(crate) type EntryDecoder = fn(LogIndex, &Bytes) -> Result<AnyEntry, MachineError>;
 
 /// A frozen state of any machine.
-pub(crate) trait AnyImage: Send {
+pub(crate) trait AnyFrozenState: Send {
     fn write(&mut self, out: &mut dyn io::Write) -> io::Result<()>;
     fn kept(self: Box<Self>);
 }
@@ -165,7 +165,7 @@ pub(crate) trait AnyImage: Send {
 /// A [`StateMachine::Image`].
 struct FrozenState<S: StateMachine>(S::Image);
 
-impl<S: StateMachine> AnyImage for FrozenState<S> {
+impl<S: StateMachine> AnyFrozenState for FrozenState<S> {
     fn write(&mut self, out: &mut dyn io::Write) -> io::Result<()> {
         S::write(&mut self.0, out)
     }
@@ -184,7 +184,7 @@ impl<S: StateMachine> AnyMachine for S {
         StateMachine::version(self)
     }
 
-    fn decoder(&self) -> Decoder {
+    fn decoder(&self) -> EntryDecoder {
         |index, bytes| S::decode(index, bytes).map(|entry| Box::new(entry) as AnyEntry)
     }
 
@@ -193,7 +193,7 @@ impl<S: StateMachine> AnyMachine for S {
         ApplyOutcome::new(StateMachine::apply(self, *entry))
     }
 
-    fn freeze(&self) -> Box<dyn AnyImage> {
+    fn freeze(&self) -> Box<dyn AnyFrozenState> {
         Box::new(FrozenState::<S>(StateMachine::freeze(self)))
     }
 

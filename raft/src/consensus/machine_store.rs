@@ -28,7 +28,7 @@ use crate::{
             command_bytes,
         },
     },
-    machine::{AnyEntry, AnyMachine, Decoder, ExternalFileUsage},
+    machine::{AnyEntry, AnyMachine, EntryDecoder, ExternalFileUsage},
     snapshots::{SnapshotFile, SnapshotStore},
 };
 
@@ -259,7 +259,7 @@ const DECODED_ASIDE_BYTES: usize = 64 << 10;
 /// Decodes an entry. A large entry is started at once, a small one when the future is polled.
 fn change_of(
     entry: Entry,
-    decoder: Decoder,
+    decoder: EntryDecoder,
     blocking: BlockingExecutor,
 ) -> impl Future<Output = io::Result<DecodedEntry>> + Send {
     let id = entry.log_id;

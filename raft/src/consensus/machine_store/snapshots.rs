@@ -22,7 +22,7 @@ use crate::{
         types::{LogId, Snapshot, SnapshotMeta, TypeConfig},
     },
     layout,
-    machine::AnyImage,
+    machine::AnyFrozenState,
     snapshots::{OutgoingSnapshot, SnapshotFile, SnapshotReceiver, SnapshotStore},
 };
 
@@ -68,7 +68,7 @@ impl SnapshotManager {
     /// Writes a frozen state, and makes it the newest snapshot. Blocks on the disk.
     fn write(
         &self,
-        mut image: Box<dyn AnyImage>,
+        mut image: Box<dyn AnyFrozenState>,
         meta: &SnapshotMeta,
         rate: Option<NonZeroU64>,
     ) -> io::Result<()> {
