@@ -119,7 +119,7 @@ async fn begin(
         log_version::follow(version, identity.clone(), directory, blocking, failure.clone());
 
     // An installed snapshot may reach beyond the end of a log that wasn't purged yet.
-    let recovery = tasks::RecoveryTracker::up_to(tail.max(*machine.applied().borrow()));
+    let recovery = tasks::RestartCatchUpTracker::up_to(tail.max(*machine.applied().borrow()));
     let bootstrapper = Arc::new(bootstrapper);
     let heard = Arc::new(LeaderContacts::new());
     let early_election = watch::Sender::new(None);
@@ -170,7 +170,7 @@ struct ReplicaParts {
     taken: Arc<TransferProgress>,
     bootstrapper: Arc<Bootstrapper>,
     log: Log,
-    recovery: tasks::RecoveryTracker,
+    recovery: tasks::RestartCatchUpTracker,
     log_store: LogStore,
     space_manager: Arc<SpaceManager>,
     /// Receives the reason when this replica must stop.

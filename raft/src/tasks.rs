@@ -30,14 +30,14 @@ use crate::{
 /// openraft's `wait_for_recovery` compares the cluster's commit with the *current* end of the log, which is always
 /// ahead of it under steady load. This compares it with the end of the log at the restart.
 #[derive(Debug)]
-pub(crate) struct RecoveryTracker {
+pub(crate) struct RestartCatchUpTracker {
     /// The last index in the log when this replica was opened. It can't have applied anything beyond.
     tail: LogIndex,
     /// The cluster's commit when it was first known to cover the tail.
     target: Option<LogIndex>,
 }
 
-impl RecoveryTracker {
+impl RestartCatchUpTracker {
     /// Creates the state for a replica whose log ended at `tail` when it was opened.
     pub(crate) fn up_to(tail: LogIndex) -> Self {
         Self { tail, target: None }
@@ -108,7 +108,7 @@ impl LeaderLiveness {
 pub(crate) fn observe(
     raft: &Raft,
     identity: Arc<LocalIdentity>,
-    mut recovery: RecoveryTracker,
+    mut recovery: RestartCatchUpTracker,
     mut silence: LeaderLiveness,
     mut early_election: watch::Receiver<Option<EarlyElection>>,
     mut failed: watch::Receiver<Option<String>>,
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_restart_is_over_although_the_log_keeps_growing_ahead_of_the_commit() {
-        let mut recovery = RecoveryTracker::up_to(50);
+        let mut recovery = RestartCatchUpTracker::up_to(50);
         assert!(!recovery.is_over(None, Some(50), Some(40)), "no leader was heard");
         assert!(!recovery.is_over(Some(49), Some(60), Some(49)), "50 may have been shown before");
         assert!(!recovery.is_over(Some(58), Some(64), Some(50)), "58 is what is waited for");
@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn a_restart_does_not_wait_for_entries_that_a_leader_displaced() {
-        let mut recovery = RecoveryTracker::up_to(50);
+        let mut recovery = RestartCatchUpTracker::up_to(50);
         assert!(recovery.is_over(Some(45), Some(45), Some(45)));
     }
 
