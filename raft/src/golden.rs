@@ -35,7 +35,7 @@ use crate::{
     layout::{self, StableEncoding},
     lifeline::message::{LeaderQuery, LeaderQueryReply, Pong},
     transport::{
-        hello::{AcceptedHello, Channel, Hello, HelloReply, RefusalReason},
+        hello::{ConnectionPurpose, Hello, HelloReply, RefusalReason, ResponderIdentity},
         rpc_client::CallBody,
         snapshot_client::SnapshotBegin,
     },
@@ -47,7 +47,7 @@ fn hex(bytes: &[u8]) -> String {
 
 // These types are only ever encoded as part of others.
 impl StableEncoding for u8 {}
-impl StableEncoding for Channel {}
+impl StableEncoding for ConnectionPurpose {}
 impl StableEncoding for JoinAvailability {}
 impl<T: StableEncoding, const N: usize> StableEncoding for [T; N] where [T; N]: Serialize {}
 
@@ -143,12 +143,12 @@ fn a_hello_and_its_replies_keep_their_bytes() {
             from: peer(),
             to: 4,
             to_label: String::new(),
-            channel: Channel::Append,
+            channel: ConnectionPurpose::Append,
         },
         "0100000000000000630000000000000000090000000000000002000000000000000100000000000000620300000000000000683a310400000000000000000000000000000003000000",
     );
     golden(
-        &HelloReply::Welcome(AcceptedHello { me: peer(), cluster_id: 9 }),
+        &HelloReply::Welcome(ResponderIdentity { me: peer(), cluster_id: 9 }),
         "0000000002000000000000000100000000000000620300000000000000683a310900000000000000",
     );
     golden(
@@ -178,13 +178,13 @@ fn a_hello_and_its_replies_keep_their_bytes() {
     );
     golden(
         &[
-            Channel::Bootstrap,
-            Channel::Control,
-            Channel::Calls,
-            Channel::Append,
-            Channel::Heartbeat,
-            Channel::Snapshot,
-            Channel::Lifeline,
+            ConnectionPurpose::Bootstrap,
+            ConnectionPurpose::Control,
+            ConnectionPurpose::Calls,
+            ConnectionPurpose::Append,
+            ConnectionPurpose::Heartbeat,
+            ConnectionPurpose::Snapshot,
+            ConnectionPurpose::Lifeline,
         ]
         .map(|channel| codec::encode(&channel)[0]),
         "00010203040506",

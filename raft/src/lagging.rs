@@ -27,7 +27,7 @@ use crate::{
     net::TrustError,
     transport::{
         frame::FrameKind,
-        hello::{Channel, RefusalReason},
+        hello::{ConnectionPurpose, RefusalReason},
         link::{DialError, Dialer},
         rpc_client::RpcClient,
     },
@@ -148,14 +148,14 @@ pub(crate) async fn last_index_of(
     let body = Bytes::from(codec::encode(&request));
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
     let response =
-        rpc_client.ask(voter, Channel::Control, FrameKind::PreVote, body, deadline).await;
+        rpc_client.ask(voter, ConnectionPurpose::Control, FrameKind::PreVote, body, deadline).await;
     if let Ok(response) = response
         && let Ok(VoteResponse { last_log_id, .. }) = codec::decode(&response)
     {
         return Ok(last_log_id.map_or(0, |id| id.index));
     }
     // The failed request doesn't tell the reason, so dial the voter to find out.
-    let reason = match dialer.dial(voter, Channel::Control).await {
+    let reason = match dialer.dial(voter, ConnectionPurpose::Control).await {
         Ok(_) => "it doesn't answer in time".to_owned(),
         Err(DialError::Refused(RefusalReason::AnotherNode { label, .. })) => {
             return Err(LagReason::Replaced { label });

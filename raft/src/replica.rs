@@ -49,11 +49,11 @@ use crate::{
     open, tasks,
     transport::{
         frame::FrameKind,
-        hello::Channel,
+        hello::ConnectionPurpose,
         leader_contact::LeaderContacts,
         link::Dialer,
         rpc_client::{RpcClient, call_body},
-        snapshot_client::TransferProgress,
+        snapshot_client::SnapshotProgressByPeer,
     },
 };
 
@@ -84,7 +84,7 @@ pub(crate) struct Inner {
     pub(crate) machine: MachineStore,
     pub(crate) rpc_client: Arc<RpcClient>,
     pub(crate) dialer: Arc<Dialer>,
-    pub(crate) taken: Arc<TransferProgress>,
+    pub(crate) taken: Arc<SnapshotProgressByPeer>,
     /// The change of the voters that is in progress on this replica.
     pub(crate) changes: ChangeTracker,
     /// The lifelines, or `None` if they are switched off.
@@ -252,7 +252,10 @@ impl<S: StateMachine> Replica<S> {
         }
         let body = call_body(request, timeout);
         let deadline = Instant::now() + timeout + self.inner.dialer.distance.to(peer.id) * 3 / 2;
-        self.inner.rpc_client.ask(peer, Channel::Calls, FrameKind::Call, body, deadline).await
+        self.inner
+            .rpc_client
+            .ask(peer, ConnectionPurpose::Calls, FrameKind::Call, body, deadline)
+            .await
     }
 
     /// Sets further addresses (`host:port`) of possible nodes, replacing those from earlier calls. A fresh

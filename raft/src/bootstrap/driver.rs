@@ -34,7 +34,7 @@ use crate::{
     directory::DataDirectory,
     transport::{
         frame::FrameKind,
-        hello::{Channel, RefusalReason},
+        hello::{ConnectionPurpose, RefusalReason},
         link::LocalIdentity,
         rpc_client::RpcClient,
     },
@@ -328,12 +328,14 @@ impl Bootstrapper {
         cluster_id: u64,
         from: &Peer,
         to: PeerId,
-        channel: Channel,
+        channel: ConnectionPurpose,
     ) -> Result<(), RefusalReason> {
         // A fresh node joins a cluster only through a leader's replication connection, and only if the
         // leader knows its id.
-        let is_replication =
-            matches!(channel, Channel::Append | Channel::Heartbeat | Channel::Snapshot);
+        let is_replication = matches!(
+            channel,
+            ConnectionPurpose::Append | ConnectionPurpose::Heartbeat | ConnectionPurpose::Snapshot
+        );
         let is_taken_in = is_replication && to == self.identity.me.id;
         let mut record = self.record.lock().await;
         match record.join(cluster_id, from.id, is_taken_in) {
@@ -632,6 +634,8 @@ fn write(
 async fn ask(rpc_client: &RpcClient, to: &Peer, message: &Message) -> Option<Reply> {
     let body = Bytes::from(codec::encode(message));
     let deadline = Instant::now() + REPLY_TIMEOUT;
-    let reply = rpc_client.ask(to, Channel::Bootstrap, FrameKind::Bootstrap, body, deadline).await;
+    let reply = rpc_client
+        .ask(to, ConnectionPurpose::Bootstrap, FrameKind::Bootstrap, body, deadline)
+        .await;
     codec::decode(&reply.ok()?).ok()
 }

@@ -27,10 +27,10 @@ use crate::{
     options::VOTERS_MAX,
     tasks,
     transport::{
-        hello::{Channel, RefusalReason},
+        hello::{ConnectionPurpose, RefusalReason},
         link::{DialError, Dialer},
         rpc_client::RpcClient,
-        snapshot_client::TransferProgress,
+        snapshot_client::SnapshotProgressByPeer,
     },
 };
 
@@ -72,7 +72,7 @@ pub(crate) struct ChangeRunner {
     pub(crate) me: Peer,
     pub(crate) rpc_client: Arc<RpcClient>,
     pub(crate) dialer: Arc<Dialer>,
-    pub(crate) taken: Arc<TransferProgress>,
+    pub(crate) taken: Arc<SnapshotProgressByPeer>,
 }
 
 impl ChangeRunner {
@@ -315,7 +315,8 @@ impl ChangeRunner {
         };
         let link = loop {
             // The node's round-trip time isn't known yet, and a proxy hides it.
-            let dialling = self.dialer.dial_with_long_timeout(&wanted, Channel::Bootstrap, || {});
+            let dialling =
+                self.dialer.dial_with_long_timeout(&wanted, ConnectionPurpose::Bootstrap, || {});
             match timeout(MEET_TIMEOUT, dialling).await.unwrap_or(Err(DialError::Timeout)) {
                 Ok(link) => break link,
                 Err(DialError::Refused(
@@ -525,7 +526,7 @@ impl ChangeRunner {
             metrics.membership_config.membership().get_node(&self.me.id).cloned()
         };
         let Some(known) = known.filter(|known| known.address != self.me.address) else { return };
-        if self.dialer.dial(&known, Channel::Bootstrap).await.is_ok() {
+        if self.dialer.dial(&known, ConnectionPurpose::Bootstrap).await.is_ok() {
             return;
         }
         let address = &self.me.address;

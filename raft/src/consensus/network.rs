@@ -40,11 +40,11 @@ use crate::{
     transport::{
         append_client::{AppendClient, AppendError},
         frame::FrameKind,
-        hello::Channel,
+        hello::ConnectionPurpose,
         link::Dialer,
-        piggybacked_commits::PiggybackedCommits,
+        piggybacked_commits::CommitCoalescingStream,
         rpc_client::RpcClient,
-        snapshot_client::{self, SendError, TransferProgress},
+        snapshot_client::{self, SendError, SnapshotProgressByPeer},
     },
 };
 
@@ -65,7 +65,7 @@ pub(crate) struct PeerClientFactory {
     pub(crate) rpc_client: Arc<RpcClient>,
     /// The longest time that a stream of appends may go without a response or progress.
     pub(crate) stall: Duration,
-    pub(crate) taken: Arc<TransferProgress>,
+    pub(crate) taken: Arc<SnapshotProgressByPeer>,
     /// Provides the snapshots to send.
     pub(crate) machine: MachineStore,
     pub(crate) blocking: BlockingExecutor,
@@ -80,7 +80,7 @@ pub(crate) struct PeerClientFactory {
 pub(crate) struct Client {
     network: PeerClientFactory,
     target: Peer,
-    channel: Channel,
+    channel: ConnectionPurpose,
     /// The append connection. It is only used through `&mut`; the lock exists because openraft
     /// requires the type to be `Sync`.
     lane: Mutex<AppendClient>,
@@ -93,7 +93,7 @@ pub(crate) struct Client {
 }
 
 impl PeerClientFactory {
-    fn client(&self, target: PeerId, node: &Peer, channel: Channel) -> Client {
+    fn client(&self, target: PeerId, node: &Peer, channel: ConnectionPurpose) -> Client {
         let target = Peer { id: target, ..node.clone() };
         let lane = AppendClient::new(self.dialer.clone(), target.clone(), channel, self.stall);
         Client {
@@ -112,11 +112,11 @@ impl RaftNetworkFactory<TypeConfig> for PeerClientFactory {
     type Network = Client;
 
     async fn new_client(&mut self, target: PeerId, node: &Peer) -> Client {
-        self.client(target, node, Channel::Append)
+        self.client(target, node, ConnectionPurpose::Append)
     }
 
     async fn new_heartbeat_client(&mut self, target: PeerId, node: &Peer) -> Client {
-        self.client(target, node, Channel::Heartbeat)
+        self.client(target, node, ConnectionPurpose::Heartbeat)
     }
 }
 
@@ -130,7 +130,8 @@ impl Client {
         let body = Bytes::from(codec::encode(request));
         let deadline = Instant::now() + option.hard_ttl() * self.network.dialer.distance.stretch();
         let rpc_client = &self.network.rpc_client;
-        let reply = rpc_client.ask(&self.target, Channel::Control, kind, body, deadline).await;
+        let reply =
+            rpc_client.ask(&self.target, ConnectionPurpose::Control, kind, body, deadline).await;
         let reply = reply.map_err(|error| match error {
             CallError::Unreachable => RPCError::Unreachable(Unreachable::new(&error)),
             CallError::Lost => RPCError::Network(NetworkError::new(&error)),
@@ -233,9 +234,9 @@ impl NetStreamAppend<TypeConfig> for Client {
             let lane = self.lane.get_mut().expect("never held");
             // openraft waits for its backoff inside `input`. Polling it before dialling limits the
             // dials of an unreachable peer to the backoff's pace.
-            let mut input = PiggybackedCommits::new(input);
+            let mut input = CommitCoalescingStream::new(input);
             let PeerClientFactory { log_hints, dialer, .. } = &self.network;
-            let is_append = self.channel == Channel::Append;
+            let is_append = self.channel == ConnectionPurpose::Append;
             // A response that comes from the vote confirms the leader only for the time of the vote.
             let since =
                 log_hints.known_since(target, dialer.distance.stretch()).filter(|_| is_append);
@@ -283,7 +284,7 @@ impl NetSnapshot<TypeConfig> for Client {
                     export
                 } else {
                     // An unreachable peer needs no copy.
-                    drop(dialer.dial(target, Channel::Snapshot).await?);
+                    drop(dialer.dial(target, ConnectionPurpose::Snapshot).await?);
                     machine.export(file.clone()).await?
                 };
                 let snapshot = (&meta, &*exported.insert(export));

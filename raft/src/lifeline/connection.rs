@@ -15,7 +15,7 @@ use crate::{
     },
     transport::{
         frame::{FrameError, FrameKind},
-        hello::{Channel, RefusalReason},
+        hello::{ConnectionPurpose, RefusalReason},
         link::{DialError, PeerConnection},
         redial::ReconnectBackoff,
     },
@@ -44,14 +44,17 @@ pub(super) async fn keep(
     peer: Peer,
     mut asks: mpsc::Receiver<PendingQuery>,
 ) {
-    let mut redial = ReconnectBackoff::new(&lifelines.dialer, &peer, Channel::Lifeline);
+    let mut redial = ReconnectBackoff::new(&lifelines.dialer, &peer, ConnectionPurpose::Lifeline);
     loop {
         declining(&mut asks, sleep_until(redial.due())).await;
         redial.on_dial();
         let dialled = Instant::now();
         let on_connected = || lifelines.detector().on_connected(peer.id);
-        let opening =
-            lifelines.dialer.dial_with_long_timeout(&peer, Channel::Lifeline, on_connected);
+        let opening = lifelines.dialer.dial_with_long_timeout(
+            &peer,
+            ConnectionPurpose::Lifeline,
+            on_connected,
+        );
         match declining(&mut asks, opening).await {
             Ok(link) => {
                 let (opened, mut has_answered) = (Instant::now(), false);

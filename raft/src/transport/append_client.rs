@@ -22,7 +22,7 @@ use crate::{
     log::BACKLOG_BYTES_MAX,
     transport::{
         frame::{FrameError, FrameKind, WRITE_BYTES},
-        hello::Channel,
+        hello::ConnectionPurpose,
         link::{DialError, Dialer, PeerConnection},
     },
 };
@@ -52,7 +52,7 @@ pub(crate) enum AppendError {
 pub(crate) struct AppendClient {
     dialer: Arc<Dialer>,
     target: Peer,
-    channel: Channel,
+    channel: ConnectionPurpose,
     stall: Duration,
     /// A pending connection attempt. It outlives the call that started it, because a heartbeat's timeout may be too
     /// short for it.
@@ -87,7 +87,7 @@ impl AppendClient {
     pub(crate) fn new(
         dialer: Arc<Dialer>,
         target: Peer,
-        channel: Channel,
+        channel: ConnectionPurpose,
         stall: Duration,
     ) -> Self {
         let heard = Instant::now();
@@ -134,7 +134,7 @@ impl AppendClient {
     /// Logs when the peer becomes unreachable and when it is back.
     fn note(&mut self, failure: Option<&DialError>) {
         let was_away = std::mem::replace(&mut self.is_away, failure.is_some());
-        if self.channel != Channel::Append {
+        if self.channel != ConnectionPurpose::Append {
             return;
         }
         let Peer { label, address, .. } = &self.target;
@@ -285,7 +285,7 @@ mod tests {
         },
         transport::{
             frame::{FrameReader, FrameWriter},
-            hello::AcceptedHello,
+            hello::ResponderIdentity,
             link::LocalIdentity,
         },
     };
@@ -302,7 +302,7 @@ mod tests {
         let (source, sink) = tokio::io::split(Box::new(ours) as Box<dyn Connection>);
         let mut reader = FrameReader::new(source, 1 << 10, Duration::from_mins(1));
         reader.trust(Duration::from_mins(1));
-        let welcome = AcceptedHello { me: Peer::default(), cluster_id: 0 };
+        let welcome = ResponderIdentity { me: Peer::default(), cluster_id: 0 };
         let identity = LocalIdentity {
             cluster: String::new(),
             group: 0,
@@ -317,7 +317,8 @@ mod tests {
             distance: Arc::default(),
             spares: crate::transport::spares::SpareConnections::default(),
         };
-        let mut lane = AppendClient::new(Arc::new(dialer), Peer::default(), Channel::Append, STALL);
+        let mut lane =
+            AppendClient::new(Arc::new(dialer), Peer::default(), ConnectionPurpose::Append, STALL);
         lane.link = Some(PeerConnection { reader, writer: FrameWriter::new(sink), welcome });
         (lane, theirs)
     }

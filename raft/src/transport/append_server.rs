@@ -21,14 +21,14 @@ use crate::{
     transport::{
         append_client::WINDOW,
         frame::{Frame, FrameError, FrameKind, FrameReader, FrameWriter, WRITE_BYTES},
-        hello::Channel,
+        hello::ConnectionPurpose,
     },
 };
 
 /// The current connection for each peer and purpose. There is only one at a time.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionSlots {
-    slots: std::sync::Mutex<BTreeMap<(PeerId, Channel), ConnectionSlot>>,
+    slots: std::sync::Mutex<BTreeMap<(PeerId, ConnectionPurpose), ConnectionSlot>>,
 }
 
 #[derive(Debug)]
@@ -55,7 +55,7 @@ impl SlotTicket {
 
 impl ConnectionSlots {
     /// Gives a new connection the slot of the previous one, which then ends.
-    pub(crate) fn enter(&self, from: PeerId, channel: Channel) -> SlotTicket {
+    pub(crate) fn enter(&self, from: PeerId, channel: ConnectionPurpose) -> SlotTicket {
         let (newest, superseded) = oneshot::channel();
         let mut slots = self.slots.lock().expect("no holder of this lock panics");
         // Remove unused slots, because peers may connect with any number of ids.
@@ -188,7 +188,7 @@ mod tests {
     ) -> (FrameReader, JoinHandle<Result<(), FrameError>>) {
         let (ours, theirs) = tokio::io::duplex(1 << 10);
         let (reader, writer) = split(theirs);
-        let ticket = slots.enter(1, Channel::Append);
+        let ticket = slots.enter(1, ConnectionPurpose::Append);
         let (reached, hangs) = (reached.clone(), hangs.clone());
         let append = |requests| hung(requests, reached, hangs);
         let served = tokio::spawn(serve(reader, writer, ticket, append));
@@ -231,18 +231,18 @@ mod tests {
         assert_eq!((response.kind, response.id), (FrameKind::AppendReply, 1));
         drop(newest);
         assert!(timeout(TIMEOUT, newest_served).await.unwrap().unwrap().is_err());
-        let _other = slots.enter(2, Channel::Append);
+        let _other = slots.enter(2, ConnectionPurpose::Append);
         assert_eq!(slots.slots.lock().unwrap().len(), 1, "an empty lane is kept");
     }
 
     #[tokio::test]
     async fn each_peer_and_channel_has_its_own_slot() {
         let slots = ConnectionSlots::default();
-        let mut appends = slots.enter(1, Channel::Append);
-        let mut heartbeats = slots.enter(1, Channel::Heartbeat);
-        let _of_another = slots.enter(2, Channel::Append);
+        let mut appends = slots.enter(1, ConnectionPurpose::Append);
+        let mut heartbeats = slots.enter(1, ConnectionPurpose::Heartbeat);
+        let _of_another = slots.enter(2, ConnectionPurpose::Append);
         assert_eq!(appends.superseded.try_recv(), Err(TryRecvError::Empty));
-        let _newer = slots.enter(1, Channel::Append);
+        let _newer = slots.enter(1, ConnectionPurpose::Append);
         assert_eq!(appends.superseded.try_recv(), Err(TryRecvError::Closed));
         assert_eq!(heartbeats.superseded.try_recv(), Err(TryRecvError::Empty));
     }

@@ -14,7 +14,7 @@ const ADDRESSES_MAX: usize = 8;
 const HEAD_START: Duration = Duration::from_millis(30);
 
 /// The connections to the addresses of one name, in the order in which they succeed.
-pub(crate) struct ConnectAttempts<'a> {
+pub(crate) struct ConnectRace<'a> {
     net: &'a dyn Net,
     untried: std::vec::IntoIter<String>,
     under_way: FuturesUnordered<BoxFuture<'a, io::Result<Box<dyn Connection>>>>,
@@ -23,7 +23,7 @@ pub(crate) struct ConnectAttempts<'a> {
     failure: Option<io::Error>,
 }
 
-impl<'a> ConnectAttempts<'a> {
+impl<'a> ConnectRace<'a> {
     /// Looks up the addresses of a name.
     ///
     /// # Errors

@@ -34,7 +34,7 @@ pub(crate) const HELLO_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The purpose of a connection. Each purpose has its own connection, so that none waits for another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Channel {
+pub(crate) enum ConnectionPurpose {
     /// Messages between nodes that aren't in a cluster yet.
     Bootstrap,
     /// Votes and transfers of leadership.
@@ -67,12 +67,12 @@ pub(crate) struct Hello {
     /// The label of the expected peer, or empty.
     pub(crate) to_label: String,
     /// The purpose of the connection.
-    pub(crate) channel: Channel,
+    pub(crate) channel: ConnectionPurpose,
 }
 
 /// The identity of the peer that responded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AcceptedHello {
+pub(crate) struct ResponderIdentity {
     /// The peer that responded.
     pub(crate) me: Peer,
     /// The generated id of that peer's cluster; 0 if it isn't in a cluster.
@@ -103,7 +103,7 @@ pub(crate) enum RefusalReason {
 /// The response to a hello.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HelloReply {
-    Welcome(AcceptedHello),
+    Welcome(ResponderIdentity),
     Refused(RefusalReason),
 }
 
@@ -185,7 +185,7 @@ mod tests {
             from,
             to: 2,
             to_label: "b".to_owned(),
-            channel: Channel::Calls,
+            channel: ConnectionPurpose::Calls,
         }
     }
 

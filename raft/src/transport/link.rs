@@ -15,11 +15,11 @@ use crate::{
     net::TrustError,
     rtt::RoundTripTimes,
     transport::{
-        connect_attempts::ConnectAttempts,
+        connect_attempts::ConnectRace,
         frame::{FrameError, FrameKind, FrameReader, FrameWriter},
         hello::{
-            AcceptedHello, Channel, HELLO_BYTES_MAX, Hello, HelloError, HelloReply, RefusalReason,
-            check_label,
+            ConnectionPurpose, HELLO_BYTES_MAX, Hello, HelloError, HelloReply, RefusalReason,
+            ResponderIdentity, check_label,
         },
         spares::SpareConnections,
     },
@@ -40,7 +40,7 @@ pub(crate) struct PeerConnection {
     pub(crate) reader: FrameReader,
     pub(crate) writer: FrameWriter,
     /// The other side's identity, as it stated it.
-    pub(crate) welcome: AcceptedHello,
+    pub(crate) welcome: ResponderIdentity,
 }
 
 impl std::fmt::Debug for PeerConnection {
@@ -113,23 +113,28 @@ impl Dialer {
     pub(crate) async fn dial(
         &self,
         peer: &Peer,
-        channel: Channel,
+        channel: ConnectionPurpose,
     ) -> Result<PeerConnection, DialError> {
         if let Some(link) = self.spares.take(peer, channel).await {
             return Ok(link);
         }
         let timeout = match channel {
             // Replication keeps the attempt open and uses the connection as soon as it is ready.
-            Channel::Append | Channel::Heartbeat | Channel::Snapshot => HELLO_TIMEOUT_FACTOR,
+            ConnectionPurpose::Append
+            | ConnectionPurpose::Heartbeat
+            | ConnectionPurpose::Snapshot => HELLO_TIMEOUT_FACTOR,
             // For these purposes, the caller needs to know quickly whether the peer is there.
-            Channel::Bootstrap | Channel::Control | Channel::Calls | Channel::Lifeline => 1,
+            ConnectionPurpose::Bootstrap
+            | ConnectionPurpose::Control
+            | ConnectionPurpose::Calls
+            | ConnectionPurpose::Lifeline => 1,
         };
         self.attempt(peer, channel, timeout, || {}).await
     }
 
     /// Starts to open the connections that a leader needs to `peer`, on the runtime that will use them.
     pub(crate) fn dial_ahead(self: &Arc<Self>, peer: &Peer, runtime: &Handle) {
-        for channel in [Channel::Append, Channel::Heartbeat] {
+        for channel in [ConnectionPurpose::Append, ConnectionPurpose::Heartbeat] {
             self.spares.open(peer, channel, || {
                 let (dialer, peer) = (self.clone(), peer.clone());
                 runtime.spawn(async move {
@@ -145,7 +150,7 @@ impl Dialer {
     pub(crate) async fn dial_with_long_timeout(
         &self,
         peer: &Peer,
-        channel: Channel,
+        channel: ConnectionPurpose,
         on_connected: impl Fn() + Send,
     ) -> Result<PeerConnection, DialError> {
         self.attempt(peer, channel, HELLO_TIMEOUT_FACTOR, on_connected).await
@@ -154,13 +159,13 @@ impl Dialer {
     async fn attempt(
         &self,
         peer: &Peer,
-        channel: Channel,
+        channel: ConnectionPurpose,
         time_limit: u32,
         on_connected: impl Fn() + Send,
     ) -> Result<PeerConnection, DialError> {
         let began = Instant::now();
         let reach = async {
-            let mut ways = ConnectAttempts::to(&*self.net, &peer.address).await?;
+            let mut ways = ConnectRace::to(&*self.net, &peer.address).await?;
             let connection = ways.next().await?;
             Ok::<_, io::Error>((ways, connection))
         };
@@ -204,7 +209,7 @@ impl Dialer {
 
     /// Connects to the machine of `peer` without sending anything. The caller sets the deadline.
     pub(crate) async fn connect(&self, peer: &Peer) -> io::Result<Box<dyn Connection>> {
-        ConnectAttempts::to(&*self.net, &peer.address).await?.next().await
+        ConnectRace::to(&*self.net, &peer.address).await?.next().await
     }
 
     /// Sends a hello on a connection to `peer` and checks the response. The caller sets the deadline.
@@ -212,7 +217,7 @@ impl Dialer {
         &self,
         connection: Box<dyn Connection>,
         peer: &Peer,
-        channel: Channel,
+        channel: ConnectionPurpose,
     ) -> Result<PeerConnection, DialError> {
         let hello = Hello {
             cluster: self.identity.cluster.clone(),

@@ -22,7 +22,7 @@ const LINGER: Duration = Duration::from_millis(1);
 
 /// A stream of the requests from `input`. A request without entries is held for a moment, and
 /// dropped if another request follows in that time. Nothing is held once `input` has ended.
-pub(crate) struct PiggybackedCommits<S> {
+pub(crate) struct CommitCoalescingStream<S> {
     input: Fuse<S>,
     held: Option<(AppendRequest, Instant)>,
     /// The timer for the held request. It is set at most once per [`LINGER`] and never cancelled,
@@ -30,13 +30,13 @@ pub(crate) struct PiggybackedCommits<S> {
     alarm: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S: Stream> PiggybackedCommits<S> {
+impl<S: Stream> CommitCoalescingStream<S> {
     pub(crate) fn new(input: S) -> Self {
         Self { input: input.fuse(), held: None, alarm: None }
     }
 }
 
-impl<S: Stream<Item = AppendRequest> + Unpin> Stream for PiggybackedCommits<S> {
+impl<S: Stream<Item = AppendRequest> + Unpin> Stream for CommitCoalescingStream<S> {
     type Item = AppendRequest;
 
     fn poll_next(
@@ -100,12 +100,12 @@ mod tests {
     /// Returns a sender for requests, the stream under test, and the start time.
     fn riding() -> (
         mpsc::UnboundedSender<AppendRequest>,
-        PiggybackedCommits<impl Stream<Item = AppendRequest> + Unpin>,
+        CommitCoalescingStream<impl Stream<Item = AppendRequest> + Unpin>,
         Instant,
     ) {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let input = stream::poll_fn(move |context| receiver.poll_recv(context));
-        (sender, PiggybackedCommits::new(input), Instant::now())
+        (sender, CommitCoalescingStream::new(input), Instant::now())
     }
 
     #[tokio::test(start_paused = true)]

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::{
     Peer,
     transport::{
-        hello::Channel,
+        hello::ConnectionPurpose,
         link::{DialError, Dialer},
     },
 };
@@ -32,7 +32,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The reconnect backoff for one peer and purpose, from the results of the last attempts.
 #[derive(Debug)]
 pub(crate) struct ReconnectBackoff {
-    channel: Channel,
+    channel: ConnectionPurpose,
     /// The source of jitter. It keeps voters that lost a peer at the same moment from dialling in lockstep.
     rng: StdRng,
     /// The start of the last attempt to dial.
@@ -55,7 +55,7 @@ enum DialFailure {
 impl ReconnectBackoff {
     /// Creates the state for a peer that wasn't dialled yet. The jitter's seed includes the dialling replica's id,
     /// which is random.
-    pub(crate) fn new(dialer: &Dialer, peer: &Peer, channel: Channel) -> Self {
+    pub(crate) fn new(dialer: &Dialer, peer: &Peer, channel: ConnectionPurpose) -> Self {
         let seed = dialer.identity.me.id ^ peer.id.rotate_left(32) ^ channel as u64;
         let (rng, now) = (StdRng::seed_from_u64(seed), Instant::now());
         Self { channel, rng, began: now, due: now, failure: None, pause: Duration::ZERO }
@@ -100,7 +100,7 @@ impl ReconnectBackoff {
         let is_new = self.failure.replace(failure) != Some(failure);
         let longest = match failure {
             // Lifelines aren't urgent, because the election timers cover for a missing one. So they may pause longer.
-            DialFailure::Unreachable if self.channel != Channel::Lifeline => ABSENCE_MAX,
+            DialFailure::Unreachable if self.channel != ConnectionPurpose::Lifeline => ABSENCE_MAX,
             DialFailure::Unreachable | DialFailure::ClosedByPeer => PAUSE_MAX,
         };
         self.pause = if is_new { PAUSE } else { 2 * self.pause }.min(longest);
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
     use crate::{OsNet, transport::link::LocalIdentity};
 
-    fn redial(channel: Channel) -> ReconnectBackoff {
+    fn redial(channel: ConnectionPurpose) -> ReconnectBackoff {
         let identity = LocalIdentity {
             cluster: String::new(),
             group: 0,
@@ -157,7 +157,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn pauses_grow_to_a_bound_and_end_with_a_success() {
-        let mut calls = redial(Channel::Calls);
+        let mut calls = redial(ConnectionPurpose::Calls);
         let absent = attempts(&mut calls, |redial| redial.on_failure(&refused())).await;
         assert!((200..=420).contains(&absent), "{absent}");
         let hangs_up = attempts(&mut calls, ReconnectBackoff::on_hang_up).await;
@@ -171,7 +171,7 @@ mod tests {
     // comes sooner than if the peer were still away.
     #[tokio::test(start_paused = true)]
     async fn a_peer_that_is_back_is_not_held_to_its_absence() {
-        let mut line = redial(Channel::Lifeline);
+        let mut line = redial(ConnectionPurpose::Lifeline);
         attempts(&mut line, |redial| redial.on_failure(&refused())).await;
         sleep_until(line.due()).await;
         line.on_dial();

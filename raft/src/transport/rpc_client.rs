@@ -26,7 +26,7 @@ use crate::{
     CallError, Obstacle, Peer,
     transport::{
         frame::{Frame, FrameError, FrameKind, WRITE_BYTES},
-        hello::Channel,
+        hello::ConnectionPurpose,
         link::{CLIENT_IDLE, DialError, Dialer, PeerConnection},
         redial::ReconnectBackoff,
     },
@@ -62,14 +62,14 @@ struct Request {
 pub(crate) struct RpcClient {
     dialer: Arc<Dialer>,
     /// The queues of the connections, or `None` after they were closed.
-    open: Mutex<Option<Queues>>,
+    open: Mutex<Option<PeerRequestQueues>>,
     strangers: Arc<Mutex<RejectedAddresses>>,
 }
 
 /// The addresses where an HTTP server or a distrusted peer responded, and when each last did.
 type RejectedAddresses = BTreeMap<String, (Obstacle, Instant)>;
 
-type Queues = BTreeMap<(Peer, Channel), mpsc::Sender<Request>>;
+type PeerRequestQueues = BTreeMap<(Peer, ConnectionPurpose), mpsc::Sender<Request>>;
 
 impl std::fmt::Debug for RpcClient {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -79,7 +79,7 @@ impl std::fmt::Debug for RpcClient {
 
 impl RpcClient {
     pub(crate) fn new(dialer: Arc<Dialer>) -> Self {
-        Self { dialer, open: Mutex::new(Some(Queues::new())), strangers: Arc::default() }
+        Self { dialer, open: Mutex::new(Some(PeerRequestQueues::new())), strangers: Arc::default() }
     }
 
     /// Returns what responded recently instead of a peer: an HTTP server, or a node that isn't trusted.
@@ -98,7 +98,7 @@ impl RpcClient {
     pub(crate) async fn ask(
         &self,
         peer: &Peer,
-        channel: Channel,
+        channel: ConnectionPurpose,
         kind: FrameKind,
         body: Bytes,
         deadline: Instant,
@@ -117,7 +117,7 @@ impl RpcClient {
     fn enqueue(
         &self,
         peer: &Peer,
-        channel: Channel,
+        channel: ConnectionPurpose,
         mut request: Request,
     ) -> Result<(), CallError> {
         let mut open = self.open.lock().expect("no holder of this lock panics");
@@ -155,7 +155,7 @@ fn withdraw(state: &AtomicU8) -> CallError {
 async fn run(
     dialer: Arc<Dialer>,
     peer: Peer,
-    channel: Channel,
+    channel: ConnectionPurpose,
     mut requests: mpsc::Receiver<Request>,
     strangers: Arc<Mutex<RejectedAddresses>>,
 ) {
@@ -349,7 +349,7 @@ mod tests {
     use super::*;
     use crate::transport::{
         frame::{FrameReader, FrameWriter},
-        hello::AcceptedHello,
+        hello::ResponderIdentity,
     };
 
     const GRACE: Duration = Duration::from_millis(600);
@@ -359,7 +359,7 @@ mod tests {
         let (ours, theirs) = tokio::io::duplex(1 << 20);
         let (source, sink) = tokio::io::split(Box::new(ours) as Box<dyn crate::Connection>);
         let reader = FrameReader::new(source, 1 << 10, Duration::from_mins(1));
-        let welcome = AcceptedHello { me: Peer::default(), cluster_id: 0 };
+        let welcome = ResponderIdentity { me: Peer::default(), cluster_id: 0 };
         let link = PeerConnection { reader, writer: FrameWriter::new(sink), welcome };
         (link, theirs)
     }

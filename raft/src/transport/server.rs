@@ -35,8 +35,8 @@ use crate::{
         append_server::{self, ConnectionSlots},
         frame::{Frame, FrameError, FrameKind, FrameReader, FrameWriter, WRITE_BYTES},
         hello::{
-            AcceptedHello, Channel, HELLO_BYTES_MAX, HELLO_DEADLINE, Hello, HelloError, HelloReply,
-            RefusalReason, VERSION, check_label,
+            ConnectionPurpose, HELLO_BYTES_MAX, HELLO_DEADLINE, Hello, HelloError, HelloReply,
+            RefusalReason, ResponderIdentity, VERSION, check_label,
         },
         leader_contact::LeaderContacts,
         link::{LocalIdentity, SERVER_IDLE},
@@ -221,7 +221,7 @@ impl Server {
             Err(error) => return Err(error.into()),
         };
         let reply = match &judged {
-            Ok(_) => HelloReply::Welcome(AcceptedHello {
+            Ok(_) => HelloReply::Welcome(ResponderIdentity {
                 me: self.identity.me.clone(),
                 cluster_id: self.identity.cluster_id(),
             }),
@@ -252,7 +252,7 @@ impl Server {
         let LocalIdentity { cluster, group, me, log_version, .. } = &*self.identity;
         hello.is_for(cluster, *group, me)?;
         // Accept peers with another log version here, so that they learn about the cluster and don't found one.
-        if hello.channel == Channel::Bootstrap {
+        if hello.channel == ConnectionPurpose::Bootstrap {
             return Ok(());
         }
         // A peer with a newer version has applied a switch that this replica hasn't applied yet. A peer with an older
@@ -261,7 +261,7 @@ impl Server {
         if machine < ours || !log_version.knows(machine) {
             return Err(RefusalReason::Machine { ours, yours: machine });
         }
-        if hello.channel == Channel::Lifeline && self.lifelines.is_none() {
+        if hello.channel == ConnectionPurpose::Lifeline && self.lifelines.is_none() {
             return Err(RefusalReason::NoLifeline);
         }
         let (from, to) = (&hello.from, hello.to);
@@ -277,7 +277,7 @@ impl Server {
         mut writer: FrameWriter,
     ) -> Result<(), FrameError> {
         match hello.channel {
-            Channel::Append | Channel::Heartbeat => {
+            ConnectionPurpose::Append | ConnectionPurpose::Heartbeat => {
                 let place = self.slots.enter(hello.from.id, hello.channel);
                 let (from, heard) = (hello.from.id, self.heard.clone());
                 append_server::serve(reader, writer, place, |requests| {
@@ -288,12 +288,12 @@ impl Server {
                 })
                 .await
             }
-            Channel::Snapshot => {
+            ConnectionPurpose::Snapshot => {
                 // A sender that hangs must not block a new leader's snapshot.
                 reader.trust(CHUNK_DEADLINE);
                 self.snapshots.serve(hello.from.id, reader, writer).await
             }
-            Channel::Lifeline => {
+            ConnectionPurpose::Lifeline => {
                 let lifelines = self.lifelines.clone().ok_or(FrameError::Closed)?;
                 let mut place = self.slots.enter(hello.from.id, hello.channel);
                 tokio::select! { biased;
@@ -303,14 +303,14 @@ impl Server {
             }
             // A peer that connects again has given up its earlier requests. After a network failure, such a request may
             // still arrive, and then no caller is waiting for its result.
-            Channel::Calls => {
+            ConnectionPurpose::Calls => {
                 let mut place = self.slots.enter(hello.from.id, hello.channel);
                 tokio::select! { biased;
                     () = place.superseded() => Err(FrameError::Closed),
                     ended = self.serve_requests(hello, &mut reader, &mut writer) => ended,
                 }
             }
-            Channel::Bootstrap | Channel::Control => {
+            ConnectionPurpose::Bootstrap | ConnectionPurpose::Control => {
                 self.serve_requests(hello, &mut reader, &mut writer).await
             }
         }
@@ -391,26 +391,26 @@ impl Server {
     /// Responds to one request. The result is `None` if its deadline passed first.
     fn respond(
         &self,
-        channel: Channel,
+        channel: ConnectionPurpose,
         from: PeerId,
         kind: FrameKind,
         body: &Bytes,
     ) -> Result<futures_util::future::BoxFuture<'static, Option<Bytes>>, FrameError> {
         let raft = self.raft.clone();
         Ok(match (channel, kind) {
-            (Channel::Control, FrameKind::Vote) => {
+            (ConnectionPurpose::Control, FrameKind::Vote) => {
                 let request: layout::VoteRequest = codec::decode(body)?;
                 Box::pin(respond_by(VOTE_DEADLINE, async move {
                     raft.vote(request.into()).await.map(layout::VoteResponse::from)
                 }))
             }
-            (Channel::Control, FrameKind::PreVote) => {
+            (ConnectionPurpose::Control, FrameKind::PreVote) => {
                 let request: layout::VoteRequest = codec::decode(body)?;
                 Box::pin(respond_by(VOTE_DEADLINE, async move {
                     raft.pre_vote(request.into()).await.map(layout::VoteResponse::from)
                 }))
             }
-            (Channel::Control, FrameKind::TransferLeader) => {
+            (ConnectionPurpose::Control, FrameKind::TransferLeader) => {
                 let request: layout::LeaderTransferRequest = codec::decode(body)?;
                 if let Some(lifelines) = &self.lifelines {
                     lifelines.prepare_to_succeed(None);
@@ -420,14 +420,14 @@ impl Server {
                     response.map(layout::LeaderTransferResponse::from)
                 }))
             }
-            (Channel::Calls, FrameKind::Call) => {
+            (ConnectionPurpose::Calls, FrameKind::Call) => {
                 let CallBody { remaining_ms, request } = codec::decode(body)?;
                 let remaining = Duration::from_millis(remaining_ms.into()).min(REQUEST_DEADLINE);
                 let deadline = Instant::now() + remaining;
                 let handled = self.calls.on_call(from, request, remaining);
                 Box::pin(async move { timeout_at(deadline, handled).await.ok() })
             }
-            (Channel::Bootstrap, FrameKind::Bootstrap) => {
+            (ConnectionPurpose::Bootstrap, FrameKind::Bootstrap) => {
                 let message = codec::decode(body)?;
                 let bootstrapper = self.bootstrapper.clone();
                 Box::pin(respond_by(VOTE_DEADLINE, async move {

@@ -35,7 +35,7 @@ use crate::{
     layout,
     transport::{
         frame::{Frame, FrameError, FrameKind},
-        hello::Channel,
+        hello::ConnectionPurpose,
         link::{DialError, Dialer, PeerConnection},
     },
 };
@@ -81,9 +81,9 @@ pub(crate) enum SendError {
 /// The progress of each peer's last snapshot: the snapshot's last index, and the number of bytes
 /// that the peer has received.
 #[derive(Debug, Default)]
-pub(crate) struct TransferProgress(Mutex<BTreeMap<PeerId, (LogIndex, u64)>>);
+pub(crate) struct SnapshotProgressByPeer(Mutex<BTreeMap<PeerId, (LogIndex, u64)>>);
 
-impl TransferProgress {
+impl SnapshotProgressByPeer {
     /// Returns how much this peer has received of the last snapshot that was sent to it.
     pub(crate) fn by(&self, peer: PeerId) -> (LogIndex, u64) {
         self.lock().get(&peer).copied().unwrap_or_default()
@@ -107,14 +107,14 @@ impl TransferProgress {
 pub(crate) async fn send(
     dialer: &Dialer,
     target: &Peer,
-    taken: &TransferProgress,
+    taken: &SnapshotProgressByPeer,
     blocking: BlockingExecutor,
     vote: Vote,
     (meta, export): (&SnapshotMeta, &Arc<SnapshotExport>),
 ) -> Result<SnapshotResponse, SendError> {
     let length = export.file.len;
     let index = meta.last_log_id.map_or(0, |id| id.index);
-    let mut link = dialer.dial(target, Channel::Snapshot).await?;
+    let mut link = dialer.dial(target, ConnectionPurpose::Snapshot).await?;
     let begin = SnapshotBegin { vote: vote.into(), meta: meta.into(), length };
     link.writer.queue(FrameKind::SnapshotBegin, 0, &begin)?;
     link.writer.flush().await?;

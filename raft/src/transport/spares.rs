@@ -11,7 +11,7 @@ use tokio::{task::JoinHandle, time::Instant};
 
 use crate::{
     Peer,
-    transport::{hello::Channel, link::PeerConnection},
+    transport::{hello::ConnectionPurpose, link::PeerConnection},
 };
 
 /// How long a spare connection is kept after it was last asked for.
@@ -21,14 +21,15 @@ const FRESH_FOR: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct SpareConnections(Mutex<PendingDials>);
 
-type PendingDials = BTreeMap<(Peer, Channel), (Instant, JoinHandle<Option<PeerConnection>>)>;
+type PendingDials =
+    BTreeMap<(Peer, ConnectionPurpose), (Instant, JoinHandle<Option<PeerConnection>>)>;
 
 impl SpareConnections {
     /// Calls `dial` for a spare connection, unless there is one. It is kept for [`FRESH_FOR`] from now.
     pub(crate) fn open(
         &self,
         peer: &Peer,
-        channel: Channel,
+        channel: ConnectionPurpose,
         dial: impl FnOnce() -> JoinHandle<Option<PeerConnection>>,
     ) {
         let mut attempts = self.attempts();
@@ -37,7 +38,11 @@ impl SpareConnections {
     }
 
     /// Removes the spare connection and waits until it is open. Returns `None` if there is none, or if it failed.
-    pub(crate) async fn take(&self, peer: &Peer, channel: Channel) -> Option<PeerConnection> {
+    pub(crate) async fn take(
+        &self,
+        peer: &Peer,
+        channel: ConnectionPurpose,
+    ) -> Option<PeerConnection> {
         let (_, dialling) = self.attempts().remove(&(peer.clone(), channel))?;
         dialling.await.ok()?
     }
