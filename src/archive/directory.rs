@@ -15,7 +15,7 @@ use std::{
 
 use super::{
     error::ArchiveError,
-    store::{Store, Totals},
+    store::{Store, StoredJobTotals},
 };
 
 const OPENING: &str = "opening";
@@ -28,7 +28,7 @@ const OPENINGS_MAX: u64 = 2;
 pub(super) fn open(
     directory: &Path,
     unreadable: &Arc<AtomicU64>,
-) -> Result<(Store, Totals), ArchiveError> {
+) -> Result<(Store, StoredJobTotals), ArchiveError> {
     let opened = match reason_not_to_open(directory) {
         Some(reason) => Err(ArchiveError::Damaged(reason)),
         None => try_open(directory, unreadable),
@@ -56,7 +56,7 @@ pub(super) fn mark_failed(directory: &Path, reason: &str) {
 fn try_open(
     directory: &Path,
     unreadable: &Arc<AtomicU64>,
-) -> Result<(Store, Totals), ArchiveError> {
+) -> Result<(Store, StoredJobTotals), ArchiveError> {
     if !directory.exists() {
         tracing::info!(directory = %directory.display(), "started an archive of finished jobs");
     }

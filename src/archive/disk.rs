@@ -13,7 +13,7 @@ use std::{
 use super::{
     directory,
     error::{ArchiveError, guarded},
-    store::{Store, Totals},
+    store::{Store, StoredJobTotals},
     write_queue::WriteQueue,
     writer,
 };
@@ -280,7 +280,7 @@ impl Shared {
         true
     }
 
-    pub(super) fn publish(&self, totals: Totals) {
+    pub(super) fn publish(&self, totals: StoredJobTotals) {
         self.jobs.store(totals.jobs, Ordering::Relaxed);
         self.bytes.store(totals.bytes, Ordering::Relaxed);
     }

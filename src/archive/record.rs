@@ -19,7 +19,7 @@ use crate::queue::{
     QueueName, Token, WallMs, WorkType, WorkerId,
 };
 
-/// The number of the format in which [`Record`] is written.
+/// The number of the format in which [`JobRecord`] is written.
 const FORMAT: u16 = 1;
 const FORMAT_BYTES: usize = 2;
 /// The longest record: a job with the largest payload, result, progress and errors, and space to grow.
@@ -47,7 +47,7 @@ pub(super) enum RecordError {
 
 /// A finished job. Moving or adding fields requires a new [`FORMAT`].
 #[derive(Debug, Serialize, Deserialize)]
-struct Record {
+struct JobRecord {
     number: JobNumber,
     id: JobId,
     queue: QueueName,
@@ -88,7 +88,7 @@ fn layout() -> impl bincode::Options {
 /// Encodes a finished job.
 pub(super) fn encode(job: JobView) -> Vec<u8> {
     let mut bytes = FORMAT.to_le_bytes().to_vec();
-    let body = layout().serialize_into(&mut bytes, &Record::of(job));
+    let body = layout().serialize_into(&mut bytes, &JobRecord::of(job));
     body.expect("plain values in memory always encode");
     bytes
 }
@@ -104,11 +104,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<JobView, RecordError> {
     if found != FORMAT {
         return Err(RecordError::UnknownFormat { found });
     }
-    let record = layout().with_limit(body.len() as u64).deserialize::<Record>(body);
-    record.map(Record::into_view).map_err(|reason| RecordError::Malformed(reason.to_string()))
+    let record = layout().with_limit(body.len() as u64).deserialize::<JobRecord>(body);
+    record.map(JobRecord::into_view).map_err(|reason| RecordError::Malformed(reason.to_string()))
 }
 
-impl Record {
+impl JobRecord {
     /// Leaves out the lease and the time to run, which a finished job doesn't need.
     fn of(job: JobView) -> Self {
         Self {

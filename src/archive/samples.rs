@@ -13,12 +13,12 @@ use crate::queue::{
 };
 
 /// A queue whose finished jobs leave the state almost at once.
-pub(super) struct JobFixture {
+pub(super) struct QueueFixture {
     state: State,
     clock: u64,
 }
 
-impl JobFixture {
+impl QueueFixture {
     pub(super) fn new() -> Self {
         let limits = Limits { retention_ms: 1, tombstone_floor_ms: 1, ..Limits::default() };
         Self { state: State::with_limits(limits), clock: 1_000 }
@@ -93,7 +93,7 @@ pub(super) fn departed(count: usize) -> Vec<Arc<Job>> {
 
 /// This many cancelled jobs, each with a payload of `payload_bytes`.
 pub(super) fn departed_with(count: usize, payload_bytes: usize) -> Vec<Arc<Job>> {
-    let mut bench = JobFixture::new();
+    let mut bench = QueueFixture::new();
     let depart =
         |number| bench.depart(&format!("job-{number}"), JobState::Cancelled, payload_bytes);
     (0..count).map(depart).collect()

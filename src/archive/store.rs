@@ -48,7 +48,7 @@ type Key = [u8; KEY_BYTES];
 
 /// The number and the size of the stored jobs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Totals {
+pub(super) struct StoredJobTotals {
     /// The number of jobs.
     pub(super) jobs: u64,
     /// The bytes of their records.
@@ -101,7 +101,7 @@ impl Store {
     pub(super) fn open(
         directory: &Path,
         unreadable: Arc<AtomicU64>,
-    ) -> Result<(Self, Totals), ArchiveError> {
+    ) -> Result<(Self, StoredJobTotals), ArchiveError> {
         guarded(|| {
             // Without sled's own flushing thread: the writer flushes, where panics are caught.
             let config = sled::Config::new().path(directory).cache_capacity(CACHE_BYTES);
@@ -113,8 +113,8 @@ impl Store {
         })
     }
 
-    fn count(&self) -> sled::Result<Totals> {
-        let mut totals = Totals::default();
+    fn count(&self) -> sled::Result<StoredJobTotals> {
+        let mut totals = StoredJobTotals::default();
         for entry in &self.order {
             totals.add(&entry?.1);
         }
@@ -126,7 +126,7 @@ impl Store {
         &self,
         retained_until: ClockMs,
         job: JobView,
-        totals: &mut Totals,
+        totals: &mut StoredJobTotals,
     ) -> Result<(), ArchiveError> {
         let key = key(retained_until, job.number);
         let state = state_tag(job.state);
@@ -178,10 +178,10 @@ impl Store {
     }
 
     /// Evicts the job that left the state first. Returns `false` if the store is empty.
-    pub(super) fn remove_first(&self, totals: &mut Totals) -> Result<bool, ArchiveError> {
+    pub(super) fn remove_first(&self, totals: &mut StoredJobTotals) -> Result<bool, ArchiveError> {
         guarded(|| {
             let Some((key, heading)) = self.order.first()? else {
-                *totals = Totals::default();
+                *totals = StoredJobTotals::default();
                 return Ok(false);
             };
             let id = IndexEntry::id_in(&heading);
@@ -293,7 +293,7 @@ impl IndexEntry {
     }
 }
 
-impl Totals {
+impl StoredJobTotals {
     fn add(&mut self, heading: &[u8]) {
         self.jobs += 1;
         self.bytes += u64::from(IndexEntry::decode(heading).record_bytes);

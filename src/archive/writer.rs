@@ -9,7 +9,7 @@ use super::{
     directory,
     disk::{Options, Shared},
     error::ArchiveError,
-    store::{Store, Totals},
+    store::{Store, StoredJobTotals},
     write_queue::NextBatch,
 };
 use crate::node::RemovedJob;
@@ -57,7 +57,7 @@ enum StopReason {
 struct Writer<'a> {
     shared: &'a Shared,
     store: Arc<Store>,
-    totals: Totals,
+    totals: StoredJobTotals,
     flushed_at: Instant,
     has_space: bool,
 }

@@ -4,7 +4,7 @@ use crate::{archive::samples, node::ArchiveQuery};
 /// More jobs than fit into one of sled's segments of 512 KiB.
 const JOBS: usize = 300;
 
-fn opened(directory: &Path) -> (Store, Totals) {
+fn opened(directory: &Path) -> (Store, StoredJobTotals) {
     open(directory, &Arc::default()).unwrap()
 }
 

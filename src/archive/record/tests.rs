@@ -1,7 +1,7 @@
 use std::fmt::Write as _;
 
 use super::*;
-use crate::archive::samples::JobFixture;
+use crate::archive::samples::QueueFixture;
 
 /// The bytes that the first version wrote. If the encoding differs, it is a new format: give it a new
 /// number, and keep reading the old format.
@@ -14,7 +14,7 @@ const GOLDEN: &str = "\
     00007b2273636f7265223a377d0000e96be5cf8b01000001eb6be5cf8b010000";
 
 fn completed() -> JobView {
-    JobFixture::new().depart("golden", JobState::Completed, 2).view()
+    QueueFixture::new().depart("golden", JobState::Completed, 2).view()
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -32,7 +32,7 @@ fn a_record_keeps_the_bytes_of_its_format() {
 
 #[test]
 fn every_kind_of_job_comes_back_as_it_departed() {
-    let mut bench = JobFixture::new();
+    let mut bench = QueueFixture::new();
     for how in [JobState::Completed, JobState::Failed, JobState::Cancelled] {
         let view = bench.depart("j", how, 100).view();
         assert_eq!((view.state, view.lease.is_none()), (how, true));

@@ -1,12 +1,12 @@
 use super::*;
 use crate::{
-    archive::samples::{self, JobFixture, id_of},
+    archive::samples::{self, QueueFixture, id_of},
     queue::Job,
 };
 
 struct TestStore {
     store: Store,
-    totals: Totals,
+    totals: StoredJobTotals,
     directory: tempfile::TempDir,
 }
 
@@ -68,7 +68,7 @@ fn jobs_come_back_whole_the_last_to_depart_first_also_from_a_store_opened_again(
 
 #[test]
 fn a_history_shows_what_was_asked_for_and_no_more() {
-    let mut bench = JobFixture::new();
+    let mut bench = QueueFixture::new();
     let mut shelf = TestStore::new();
     let hows = [JobState::Completed, JobState::Failed, JobState::Completed, JobState::Cancelled];
     for (number, how) in hows.into_iter().enumerate() {
@@ -93,7 +93,7 @@ fn a_history_shows_what_was_asked_for_and_no_more() {
 // second time.
 #[test]
 fn jobs_that_depart_again_change_nothing_and_the_last_of_an_id_stays_the_last() {
-    let mut bench = JobFixture::new();
+    let mut bench = QueueFixture::new();
     let first = bench.depart("same", JobState::Failed, 10);
     let other = bench.depart("other", JobState::Completed, 9000);
     let last = bench.depart("same", JobState::Completed, 10);
@@ -109,7 +109,7 @@ fn jobs_that_depart_again_change_nothing_and_the_last_of_an_id_stays_the_last() 
 
 #[test]
 fn the_first_to_depart_are_forgotten_first_and_nothing_of_them_stays() {
-    let mut bench = JobFixture::new();
+    let mut bench = QueueFixture::new();
     let mut shelf = TestStore::new();
     let jobs: Vec<_> =
         ["a", "b", "a"].iter().map(|id| bench.depart(id, JobState::Failed, 9_000)).collect();
@@ -119,7 +119,7 @@ fn the_first_to_depart_are_forgotten_first_and_nothing_of_them_stays() {
     assert_eq!(found, Some(jobs[2].view()), "the id stands for the later job");
     assert_eq!(shelf.ids(&all()), ["a", "b"]);
     while shelf.store.remove_first(&mut shelf.totals).unwrap() {}
-    assert_eq!((shelf.totals, shelf.entries()), (Totals::default(), [0, 0, 0]));
+    assert_eq!((shelf.totals, shelf.entries()), (StoredJobTotals::default(), [0, 0, 0]));
 }
 
 // Situation: a crash left an entry of `order` without its record, and the record of another job has
