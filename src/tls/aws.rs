@@ -52,9 +52,9 @@ impl std::fmt::Display for AwsKeyId {
 
 /// The secrets of AWS access keys that follow from one cluster key.
 #[derive(Debug, Clone)]
-pub struct AwsSecrets(pub(crate) Hkdf<Sha256>);
+pub struct AwsSecretDeriver(pub(crate) Hkdf<Sha256>);
 
-impl AwsSecrets {
+impl AwsSecretDeriver {
     /// The secret for the token with this SHA-256 hash: 40 characters.
     pub fn of(&self, token_hash: &[u8; 32]) -> String {
         let mut secret = base32(&expand(&self.0, &[&b"aws secret "[..], token_hash].concat()));
@@ -65,7 +65,7 @@ impl AwsSecrets {
 
 /// The header `Authorization` of a signed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AwsSignature<'header> {
+pub struct AwsAuthorizationHeader<'header> {
     /// The id of the access key, of any form.
     pub key_id: &'header str,
     /// The region that the client believes to call.
@@ -90,7 +90,7 @@ pub struct AwsRequest<'request> {
     pub body: &'request [u8],
 }
 
-impl<'header> AwsSignature<'header> {
+impl<'header> AwsAuthorizationHeader<'header> {
     /// Reads the header. `None` if it is of another scheme, or lacks a part.
     pub fn parse(header: &'header str) -> Option<Self> {
         let parts = header.strip_prefix(AWS_SCHEME)?.split(',');
@@ -146,13 +146,13 @@ impl<'header> AwsSignature<'header> {
         text
     }
 
-    /// Whether this is the signature of [`AwsSignature::text`] by this secret. The time taken doesn't show where they differ.
+    /// Whether this is the signature of [`AwsAuthorizationHeader::text`] by this secret. The time taken doesn't show where they differ.
     pub fn is_by(&self, secret: &str, text: &str) -> bool {
         let given = HEXLOWER.decode(self.signature.as_bytes());
         given.is_ok_and(|given| self.mac(secret, text).verify_slice(&given).is_ok())
     }
 
-    /// The signature of [`AwsSignature::text`] by this secret, as a client sends it.
+    /// The signature of [`AwsAuthorizationHeader::text`] by this secret, as a client sends it.
     pub fn by(&self, secret: &str, text: &str) -> String {
         HEXLOWER.encode(&self.mac(secret, text).finalize().into_bytes())
     }
@@ -195,7 +195,7 @@ mod tests {
         let header = "AWS4-HMAC-SHA256 Credential=key/20261120/us-east-1/sqs/aws4_request, \
             SignedHeaders=content-type;host;x-amz-date;x-amz-target;x-amzn-query-mode, \
             Signature=e87481555a0c9e154440b31683cc698b394e02000feded1545feba2a819fd8ab";
-        let signature = AwsSignature::parse(header).unwrap();
+        let signature = AwsAuthorizationHeader::parse(header).unwrap();
         assert_eq!(
             (signature.key_id, signature.region, signature.service),
             ("key", "us-east-1", "sqs")
@@ -212,7 +212,7 @@ mod tests {
             };
             signature.is_by(secret, &signature.text(request, |name| std::iter::once(value(name))))
         };
-        assert_eq!(AwsSignature::parse(&header.replace("/sqs/", "/sqs//")), None);
+        assert_eq!(AwsAuthorizationHeader::parse(&header.replace("/sqs/", "/sqs//")), None);
         assert!(is_valid("secret", request, "AmazonSQS.CreateQueue"));
         assert!(!is_valid("secreT", request, "AmazonSQS.CreateQueue"));
         assert!(!is_valid("secret", request, "AmazonSQS.DeleteQueue"));

@@ -7,7 +7,7 @@ use p256::ecdsa::SigningKey;
 use sha2::Sha256;
 
 use crate::{
-    AwsSecrets,
+    AwsSecretDeriver,
     authority::{CertificateAuthority, base32},
 };
 
@@ -60,8 +60,8 @@ impl ClusterKey {
     }
 
     /// Returns what makes the secrets of AWS access keys.
-    pub fn aws_secrets(&self) -> AwsSecrets {
-        AwsSecrets(self.hkdf.clone())
+    pub fn aws_secrets(&self) -> AwsSecretDeriver {
+        AwsSecretDeriver(self.hkdf.clone())
     }
 
     /// Returns the access token of the cluster's operator: `q1_PIN_SECRET`.

@@ -21,8 +21,8 @@ mod peer;
 mod server;
 
 pub use authority::pin_of;
-pub use aws::{AWS_SCHEME, AwsKeyId, AwsRequest, AwsSecrets, AwsSignature};
+pub use aws::{AWS_SCHEME, AwsAuthorizationHeader, AwsKeyId, AwsRequest, AwsSecretDeriver};
 pub use cluster_key::{ClusterKey, KEY_BYTES};
 pub use external::{ExternalCertificate, ExternalCertificateError};
 pub use peer::node_of;
-pub use server::{Error, PeerConfigs, ServerIdentity};
+pub use server::{Error, PeerTlsConfigs, ServerIdentity};

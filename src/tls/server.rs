@@ -46,10 +46,10 @@ pub struct ServerIdentity {
 
 /// The configurations for connections between servers.
 #[derive(Debug, Clone)]
-pub struct PeerConfigs {
+pub struct PeerTlsConfigs {
     /// For connections that this server opens.
     pub dial: Arc<ClientConfig>,
-    /// The name for [`PeerConfigs::dial`], whichever peer is dialled: that of the first key.
+    /// The name for [`PeerTlsConfigs::dial`], whichever peer is dialled: that of the first key.
     pub server_name: ServerName<'static>,
     /// For connections that this server accepts.
     pub accept: Arc<ServerConfig>,
@@ -128,7 +128,7 @@ impl ServerIdentity {
 
     /// Returns the configurations for peers: TLS 1.3, on which both sides require a server's certificate from the CA of
     /// any of the keys. [`crate::node_of`] reads the peer's name from it.
-    pub fn for_peers(&self) -> PeerConfigs {
+    pub fn for_peers(&self) -> PeerTlsConfigs {
         let mut dial = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .expect("`ring` supports TLS 1.3")
@@ -145,7 +145,7 @@ impl ServerIdentity {
         // Peers connect rarely. Without tickets, every connection proves that its peer still has the key.
         accept.send_tls13_tickets = 0;
         let server_name = self.verifier.first_name();
-        PeerConfigs { dial: Arc::new(dial), server_name, accept: Arc::new(accept) }
+        PeerTlsConfigs { dial: Arc::new(dial), server_name, accept: Arc::new(accept) }
     }
 }
 

@@ -26,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-use tls::{ClusterKey, PeerConfigs, ServerIdentity};
+use tls::{ClusterKey, PeerTlsConfigs, ServerIdentity};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, join, split},
     net::TcpStream,
@@ -80,7 +80,7 @@ struct ProxiedNode {
     /// The address of its proxy, as text.
     advertised: String,
     /// The configurations with which the proxies act as this node.
-    tls: OnceLock<Option<PeerConfigs>>,
+    tls: OnceLock<Option<PeerTlsConfigs>>,
 }
 
 /// The sockets of one node's proxy.
@@ -189,7 +189,7 @@ impl NodeRegistry {
     }
 
     /// The TLS configurations of a node; `None` without a cluster key.
-    fn tls_of(&self, node: &ProxiedNode) -> Option<PeerConfigs> {
+    fn tls_of(&self, node: &ProxiedNode) -> Option<PeerTlsConfigs> {
         let keys = std::slice::from_ref(self.key.get()?);
         let make = || Some(ServerIdentity::new(keys, &node.label, &[]).ok()?.for_peers());
         node.tls.get_or_init(make).clone()
@@ -306,7 +306,7 @@ async fn connect(
         _ = caller.read_to_end(&mut said) => return None,
         connected = connected => connected?,
     }
-    let PeerConfigs { dial: config, server_name, .. } = nodes.tls_of(&from)?;
+    let PeerTlsConfigs { dial: config, server_name, .. } = nodes.tls_of(&from)?;
     let node = TlsConnector::from(config).connect(server_name, dial(&to).await?).await.ok()?;
     relay(said, caller, node, (from.address, to.address), rules).await
 }
@@ -490,7 +490,7 @@ mod tests {
         add_node(&proxies, "c", Proxies::address_of(243));
         let configs = |label: &str| ServerIdentity::new(&[key()], label, &[]).unwrap().for_peers();
         let send = |label: &str| {
-            let PeerConfigs { dial, server_name, .. } = configs(label);
+            let PeerTlsConfigs { dial, server_name, .. } = configs(label);
             let session = ClientConnection::new(dial, server_name).unwrap();
             let mut stream = StreamOwned::new(session, TcpStream::connect(b).unwrap());
             stream.write_all(label.as_bytes()).unwrap();

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use tls::PeerConfigs;
+use tls::PeerTlsConfigs;
 use tokio::sync::Notify;
 
 use super::{
@@ -223,7 +223,7 @@ impl ReloadableParts {
         &self,
         access: Option<FileTokens>,
         gossip_keys: Option<KeySource>,
-        certificates: Option<(PeerConfigs, Tls)>,
+        certificates: Option<(PeerTlsConfigs, Tls)>,
     ) -> Vec<(&'static str, bool)> {
         let mut files = vec![];
         if self.access.is_some() || access.is_some() {

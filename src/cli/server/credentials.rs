@@ -1,6 +1,6 @@
 //! A server's keys, certificates and access tokens, from the files that its settings name.
 
-use tls::{ClusterKey, PeerConfigs, ServerIdentity};
+use tls::{ClusterKey, PeerTlsConfigs, ServerIdentity};
 
 use crate::{
     cli::{
@@ -32,7 +32,7 @@ pub(super) fn certificates(
     node_id: &str,
     config: &Config,
     keys: &[ClusterKey],
-) -> Result<Option<(PeerConfigs, Tls)>, Failure> {
+) -> Result<Option<(PeerTlsConfigs, Tls)>, Failure> {
     if keys.is_empty() {
         return Ok(None);
     }

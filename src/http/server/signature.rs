@@ -10,7 +10,7 @@ use hyper::{
     header::{AUTHORIZATION, HeaderValue},
 };
 use jiff::{civil::DateTime, tz::Offset};
-use tls::{AwsKeyId, AwsRequest, AwsSignature};
+use tls::{AwsAuthorizationHeader, AwsKeyId, AwsRequest};
 
 use super::auth::{in_clear, token_in_cluster};
 use crate::{
@@ -37,7 +37,7 @@ pub(super) async fn signer(
     request: &mut Request<RequestBody>,
 ) -> Result<Option<Arc<TokenRecord>>, Failure> {
     let header = request.headers().get(AUTHORIZATION).cloned();
-    let signature = header.as_ref().and_then(text).and_then(AwsSignature::parse);
+    let signature = header.as_ref().and_then(text).and_then(AwsAuthorizationHeader::parse);
     let Some((signature, id)) = signature.and_then(|it| Some((it, AwsKeyId::parse(it.key_id)?)))
     else {
         return Ok(None);

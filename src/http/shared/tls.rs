@@ -7,7 +7,9 @@ use std::{
     time::Duration,
 };
 
-use tls::{AwsSecrets, ClusterKey, ExternalCertificate, ExternalCertificateError, ServerIdentity};
+use tls::{
+    AwsSecretDeriver, ClusterKey, ExternalCertificate, ExternalCertificateError, ServerIdentity,
+};
 use tokio::time::Instant;
 use tokio_rustls::rustls::ServerConfig;
 
@@ -37,7 +39,7 @@ struct Certificates {
     /// The hashes of the operator's token, for each key.
     operators: Vec<SecretHash>,
     /// The pin of each key, and its secrets of AWS access keys.
-    aws: Vec<(String, AwsSecrets)>,
+    aws: Vec<(String, AwsSecretDeriver)>,
     /// When the server began to use these keys.
     since: Instant,
     /// The last use of each token with another pin than the first, since then.

@@ -7,7 +7,7 @@ use std::{
 
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use sha2::{Digest as _, Sha256};
-use tls::AwsSignature;
+use tls::AwsAuthorizationHeader;
 
 use super::{
     errors::{invalid, no_queue},
@@ -76,8 +76,10 @@ impl SqsCall {
 
     /// An ARN in the region that the client believes to call.
     pub(super) fn arn(&self, queue: &QueueName) -> String {
-        let signature =
-            self.authorization.as_ref().and_then(|it| AwsSignature::parse(it.to_str().ok()?));
+        let signature = self
+            .authorization
+            .as_ref()
+            .and_then(|it| AwsAuthorizationHeader::parse(it.to_str().ok()?));
         format!(
             "arn:aws:sqs:{:.64}:{ACCOUNT}:{queue}",
             signature.map_or("us-east-1", |it| it.region)

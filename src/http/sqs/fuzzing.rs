@@ -1,7 +1,7 @@
 //! The fuzz target of the SQS API. `fuzz/README.md` says how to run it.
 
 use bytes::Bytes;
-use tls::{AwsKeyId, AwsRequest, AwsSignature};
+use tls::{AwsAuthorizationHeader, AwsKeyId, AwsRequest};
 
 use super::{
     attributes::{self, Attributes},
@@ -14,7 +14,7 @@ use crate::queue::QueueName;
 /// back unchanged.
 pub fn sqs(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    if let Some(signature) = AwsSignature::parse(&text) {
+    if let Some(signature) = AwsAuthorizationHeader::parse(&text) {
         assert!(
             AwsKeyId::parse(signature.key_id).is_none_or(|id| id.to_string() == signature.key_id)
         );

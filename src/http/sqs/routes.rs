@@ -4,7 +4,7 @@ use hyper::{
     HeaderMap, Method, StatusCode,
     header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderName},
 };
-use tls::AwsSignature;
+use tls::AwsAuthorizationHeader;
 
 use super::{
     call::SqsCall,
@@ -99,7 +99,7 @@ impl SqsRouter {
         let given = headers
             .get(AUTHORIZATION)
             .filter(|it| it.as_bytes().starts_with(tls::AWS_SCHEME.as_bytes()))?;
-        let signature = AwsSignature::parse(given.to_str().ok()?)?;
+        let signature = AwsAuthorizationHeader::parse(given.to_str().ok()?)?;
         (signature.service == "sqs").then_some(&self.xml)
     }
 }

@@ -35,7 +35,7 @@ use raft::{
     Connection, Listener, Net,
     net::{BoxFuture, HELLO, TrustError},
 };
-use tls::PeerConfigs;
+use tls::PeerTlsConfigs;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio_rustls::{
     TlsAcceptor, TlsConnector, TlsStream,
@@ -58,7 +58,7 @@ pub struct TlsNet(Arc<TlsNetState>);
 
 struct TlsNetState {
     inner: Arc<dyn Net>,
-    configs: RwLock<PeerConfigs>,
+    configs: RwLock<PeerTlsConfigs>,
     is_closed: Arc<AtomicBool>,
     /// The addresses that were logged: refused peers, and peers without the key.
     logged: Mutex<BTreeSet<String>>,
@@ -73,13 +73,13 @@ impl fmt::Debug for TlsNetState {
 impl TlsNet {
     /// Creates the network. While `is_closed` is false, it also talks in clear to peers without the key. As soon as it is
     /// true, such peers are refused, and their connections end.
-    pub fn new(inner: Arc<dyn Net>, configs: PeerConfigs, is_closed: Arc<AtomicBool>) -> Self {
+    pub fn new(inner: Arc<dyn Net>, configs: PeerTlsConfigs, is_closed: Arc<AtomicBool>) -> Self {
         let (configs, logged) = (RwLock::new(configs), Mutex::default());
         Self(Arc::new(TlsNetState { inner, configs, is_closed, logged }))
     }
 
     /// Uses other keys for new connections.
-    pub fn rekey(&self, configs: PeerConfigs) {
+    pub fn rekey(&self, configs: PeerTlsConfigs) {
         *self.0.configs.write().expect("no holder of this lock panics") = configs;
     }
 
@@ -164,7 +164,7 @@ impl Listener for TlsListener {
 }
 
 impl TlsNetState {
-    fn configs(&self) -> PeerConfigs {
+    fn configs(&self) -> PeerTlsConfigs {
         self.configs.read().expect("no holder of this lock panics").clone()
     }
 
@@ -174,7 +174,7 @@ impl TlsNetState {
 
     /// Begins TLS on a new connection to `address`, or opens another one in clear if the peer doesn't speak TLS.
     async fn dial(&self, socket: Box<dyn Connection>, address: String) -> io::Result<Stream> {
-        let PeerConfigs { dial, server_name, .. } = self.configs();
+        let PeerTlsConfigs { dial, server_name, .. } = self.configs();
         let error = match TlsConnector::from(dial).connect(server_name, socket).await {
             Ok(stream) => return Ok(Stream::Tls(Box::new(stream.into()))),
             Err(error) => error,

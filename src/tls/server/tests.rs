@@ -27,7 +27,7 @@ fn client(key: &ClusterKey, version: &'static SupportedProtocolVersion) -> Clien
     config.with_root_certificates(roots).with_no_client_auth()
 }
 
-fn dial(from: &PeerConfigs, to: &PeerConfigs) -> Result<[Connection; 2], Error> {
+fn dial(from: &PeerTlsConfigs, to: &PeerTlsConfigs) -> Result<[Connection; 2], Error> {
     connect(&from.dial, &to.accept, from.server_name.clone())
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::{Value, json};
-use tls::{AwsRequest, AwsSignature};
+use tls::{AwsAuthorizationHeader, AwsRequest};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -65,7 +65,7 @@ impl SignedClient {
             "x-amz-date" => &date,
             _ => &target,
         };
-        let signature = AwsSignature::parse(&unsigned).unwrap();
+        let signature = AwsAuthorizationHeader::parse(&unsigned).unwrap();
         let request = AwsRequest { path: "/", date: &date, body: body.as_bytes() };
         let signature = signature
             .by(&self.secret, &signature.text(request, |name| std::iter::once(value(name))));
