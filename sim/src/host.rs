@@ -16,7 +16,7 @@ use membership::{Keyring, TimingProfile};
 use quorate::{
     node::{
         Consistency, Environment, GossipOptions, Handle, Limits, MemberEnvironment, Node,
-        NodeOptions, OpenError, RaftRuntime, TlsNet,
+        NodeOptions, OpenError, RaftRuntimeChoice, TlsNet,
     },
     queue::{self, AttemptEnd, Filter, State},
 };
@@ -276,7 +276,7 @@ impl HostContext {
             datagrams: Arc::new(self.datagrams.clone()),
             clock: Arc::new(self.clock.clone()),
             seed,
-            runtime: RaftRuntime::Current,
+            runtime: RaftRuntimeChoice::Current,
         }
     }
 
@@ -347,7 +347,7 @@ impl HostContext {
             memory,
             archive: Arc::clone(&self.evicted) as _,
         };
-        Node::open(options, environment, RaftRuntime::Current).await
+        Node::open(options, environment, RaftRuntimeChoice::Current).await
     }
 }
 

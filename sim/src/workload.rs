@@ -13,7 +13,7 @@ use jepsen_like::{
 use membership::Keyring;
 use quorate::{
     http::command,
-    node::{Consistency, Handle, MemberEnvironment, Reason, Unavailable, View},
+    node::{Consistency, Handle, MemberEnvironment, NotAppliedReason, Unavailable, View},
     queue::{
         Action, CallEffect, Cancel, ClaimedJob, Command, CommandReply, HeartbeatItemStatus, JobId,
         JobOrTombstone, LeaseRef, NewJob, Operation, Outcome, QueueName, Rejection, RequestId,
@@ -274,7 +274,9 @@ impl Client {
         for _ in 0..=REPEATS {
             match self.submit(command.clone()).await {
                 Ok(Ok(Outcome { result, .. })) => return result.map_err(|_| CommandError::Other),
-                Ok(Err(Unavailable::NotApplied(Reason::DiskFull | Reason::MemoryFull))) => {
+                Ok(Err(Unavailable::NotApplied(
+                    NotAppliedReason::DiskFull | NotAppliedReason::MemoryFull,
+                ))) => {
                     return Err(CommandError::Full);
                 }
                 Ok(Err(Unavailable::NotApplied(_))) => break,

@@ -16,7 +16,7 @@ use tokio::{
 use ulid::Ulid;
 
 use super::{
-    basics::{Phase, Reason, Unavailable},
+    basics::{NotAppliedReason, Phase, Unavailable},
     claim::claimed_by,
     members::Gossip,
     parts::Node,
@@ -99,7 +99,7 @@ impl Handle {
 
     pub(super) fn must_run(&self) -> Result<(), Unavailable> {
         let is_open = self.shared().lifecycle.phase() < Phase::Stopping;
-        is_open.then_some(()).ok_or(Unavailable::NotApplied(Reason::ShuttingDown))
+        is_open.then_some(()).ok_or(Unavailable::NotApplied(NotAppliedReason::ShuttingDown))
     }
 
     /// Executes commands. Each command succeeds or fails on its own, but they share one entry if they fit. Returns one
@@ -114,8 +114,11 @@ impl Handle {
         self.node().sessions.note_holders(&commands);
         self.node().suspect_workers.note_holders(&commands);
         let submitted = self.node().requests.submit(&commands, Instant::now() + hold).await;
-        let Err(refusal @ Unavailable::NotApplied(Reason::DiskFull | Reason::MemoryFull)) =
-            submitted
+        let Err(
+            refusal @ Unavailable::NotApplied(
+                NotAppliedReason::DiskFull | NotAppliedReason::MemoryFull,
+            ),
+        ) = submitted
         else {
             return submitted;
         };
@@ -232,7 +235,7 @@ impl Handle {
             })
         };
         if consistency == Consistency::Stale {
-            return look().ok_or(Unavailable::NotApplied(Reason::NotReady));
+            return look().ok_or(Unavailable::NotApplied(NotAppliedReason::NotReady));
         }
         let _permit = requests.admission().admit_read().map_err(Unavailable::NotApplied)?;
         let deadline = Instant::now() + hold;
@@ -408,8 +411,8 @@ impl Handle {
     pub async fn snapshot(&self) -> Result<u64, Unavailable> {
         let written = self.shared().replica.snapshot().await;
         written.map_err(|error| match error {
-            raft::ReadError::NoSpace => Unavailable::NotApplied(Reason::DiskFull),
-            _ => Unavailable::NotApplied(Reason::NotReady),
+            raft::ReadError::NoSpace => Unavailable::NotApplied(NotAppliedReason::DiskFull),
+            _ => Unavailable::NotApplied(NotAppliedReason::NotReady),
         })
     }
 }

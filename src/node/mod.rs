@@ -41,7 +41,9 @@ mod schedules;
 mod shared;
 mod state;
 
-pub use basics::{Clock, MachineClock, OpenError, RaftRuntime, Reason, Unavailable};
+pub use basics::{
+    Clock, MachineClock, NotAppliedReason, OpenError, RaftRuntimeChoice, Unavailable,
+};
 pub use events::{
     Event, EventId, EventKind, EventMetrics, Gap, GapReason, KEPT_FOR, Listener, MemberChange,
 };

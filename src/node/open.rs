@@ -10,7 +10,7 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 
 use super::{
     Environment, Handle, NodeOptions,
-    basics::{DedicatedRuntime, Lifecycle, OpenError, RaftRuntime},
+    basics::{DedicatedRuntime, Lifecycle, OpenError, RaftRuntimeChoice},
     claim::{ClaimRouter, WaitingClaims},
     events::{self, Events},
     health::{
@@ -50,7 +50,7 @@ impl Node {
     pub async fn open(
         options: NodeOptions,
         environment: Environment,
-        raft_runtime: RaftRuntime,
+        raft_runtime: RaftRuntimeChoice,
     ) -> Result<Handle, OpenError> {
         let Environment { raft: mut stands_on, datagrams, clock, space, memory, archive } =
             environment;

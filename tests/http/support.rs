@@ -15,7 +15,7 @@ use quorate::{
     http::{FileTokens, HttpOptions, LeaderWait, Limits, ProcessControl, Server, Tls, serve},
     node::{
         self, Archive, Clock, Consistency, DiskMeter, FileSystem, GossipOptions, Handle,
-        MachineClock, MachineMemory, MemoryMeter, NoArchive, Node, NodeOptions, RaftRuntime,
+        MachineClock, MachineMemory, MemoryMeter, NoArchive, Node, NodeOptions, RaftRuntimeChoice,
     },
 };
 use raft::{BootstrapMode, Disk, OsNet, Timing, disk::OsDisk};
@@ -214,7 +214,7 @@ impl Setup {
             has_cluster_key: self.key.is_some(),
             is_closed: Arc::default(),
         };
-        Box::pin(Node::open(options, environment, RaftRuntime::Current)).await.unwrap()
+        Box::pin(Node::open(options, environment, RaftRuntimeChoice::Current)).await.unwrap()
     }
 }
 

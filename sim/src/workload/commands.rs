@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use quorate::{
-    node::{Reason, Unavailable},
+    node::{NotAppliedReason, Unavailable},
     queue::{
         Action, BulkAction, Command, Complete, NewJob, Outcome, QueuePattern, QueueRestriction,
         Version,
@@ -83,13 +83,16 @@ impl Client {
             let response = response.map(|mut all| all.pop().expect("one command has one outcome"));
             match &response {
                 Ok(Outcome { result: Ok(_), .. }) => recorder.count(kind),
-                Err(Unavailable::NotApplied(reason @ (Reason::DiskFull | Reason::MemoryFull))) => {
-                    recorder.count(if *reason == Reason::DiskFull {
+                Err(Unavailable::NotApplied(
+                    reason @ (NotAppliedReason::DiskFull | NotAppliedReason::MemoryFull),
+                )) => {
+                    recorder.count(if *reason == NotAppliedReason::DiskFull {
                         DISK_FULL
                     } else {
                         MEMORY_FULL
                     });
-                    if must_pass && !(*reason == Reason::DiskFull && rounds.is_crowded()) {
+                    if must_pass && !(*reason == NotAppliedReason::DiskFull && rounds.is_crowded())
+                    {
                         recorder.violate(format!("{kind} must always pass, but {reason}"));
                     }
                 }

@@ -26,7 +26,7 @@ use crate::{
     http::{self, Exposure, FileTokens, HttpOptions, LeaderWait},
     node::{
         self, Archive, DiskMeter, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError,
-        RaftRuntime, TlsNet,
+        RaftRuntimeChoice, TlsNet,
     },
     queue::GossipKeys,
 };
@@ -94,7 +94,7 @@ impl Server {
             environment.raft.net = Arc::new(peers.clone());
         }
         // The future of opening is large, so it is boxed instead of being part of every caller's future.
-        let opening = Node::open(options, environment, RaftRuntime::Own);
+        let opening = Node::open(options, environment, RaftRuntimeChoice::Own);
         let opened = Box::pin(opening).await;
         let handle = opened.map_err(|error| of_open_error(&error, &config.data_dir))?;
         if !has_cluster_key && stays_closed(&handle).await {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::response::Failure;
 use crate::{
-    node::{DiskShortage, Handle, Reason, SHORTAGE_RETRY_AFTER_MS, Unavailable},
+    node::{DiskShortage, Handle, NotAppliedReason, SHORTAGE_RETRY_AFTER_MS, Unavailable},
     queue::{CommandReply, Outcome, Rejection, Rev},
     wire::{ApiError, Code},
 };
@@ -144,8 +144,8 @@ fn with_index(error: ApiError, shape: RequestShape, index: u32) -> ApiError {
 /// failure names the node and what it lacks.
 pub(crate) fn refusal(handle: &Handle, problem: Unavailable) -> Failure {
     let shortage = match problem {
-        Unavailable::NotApplied(Reason::DiskFull) => handle.shortage(),
-        Unavailable::NotApplied(Reason::MemoryFull) => return no_memory(handle, problem),
+        Unavailable::NotApplied(NotAppliedReason::DiskFull) => handle.shortage(),
+        Unavailable::NotApplied(NotAppliedReason::MemoryFull) => return no_memory(handle, problem),
         _ => None,
     };
     let mut failure = Failure::from(problem);
@@ -182,21 +182,21 @@ impl From<Unavailable> for Failure {
             }
         };
         let (code, retry_after_ms) = match reason {
-            Reason::NoLeader => (Code::NoLeader, 500),
-            Reason::NotReady => (Code::NotReady, 1000),
-            Reason::ShuttingDown => (Code::ShuttingDown, 1000),
-            Reason::DiskFull => (Code::DiskFull, SHORTAGE_RETRY_AFTER_MS),
-            Reason::MemoryFull => (Code::MemoryFull, SHORTAGE_RETRY_AFTER_MS),
-            Reason::TooLarge { bytes, bytes_max } => {
+            NotAppliedReason::NoLeader => (Code::NoLeader, 500),
+            NotAppliedReason::NotReady => (Code::NotReady, 1000),
+            NotAppliedReason::ShuttingDown => (Code::ShuttingDown, 1000),
+            NotAppliedReason::DiskFull => (Code::DiskFull, SHORTAGE_RETRY_AFTER_MS),
+            NotAppliedReason::MemoryFull => (Code::MemoryFull, SHORTAGE_RETRY_AFTER_MS),
+            NotAppliedReason::TooLarge { bytes, bytes_max } => {
                 let error = format!(
                     "This call takes {bytes} bytes in the log, and the most is {bytes_max}. Send fewer jobs at a time."
                 );
                 let error = ApiError::new(Code::PayloadTooLarge, error);
                 return error.with("bytes_max", bytes_max).into();
             }
-            Reason::Overloaded { retry_after_ms } => (Code::RateLimited, retry_after_ms),
+            NotAppliedReason::Overloaded { retry_after_ms } => (Code::RateLimited, retry_after_ms),
             // Both claims and calls that wait for a job's end can fail like this.
-            Reason::TooManyWaiters { retry_after_ms } => {
+            NotAppliedReason::TooManyWaiters { retry_after_ms } => {
                 let error = "Not applied: too many calls are already waiting. Try again later, or without `wait_ms`.";
                 let error = ApiError::new(Code::TooManyWaiters, error);
                 return error.with("retry_after_ms", retry_after_ms).into();

@@ -10,7 +10,9 @@ use crate::{
         connection::Exposure,
         shared::AdminOrigin,
     },
-    node::{self, Consistency, GossipMetrics, MemberState, ProblemCode, Reason, Unavailable},
+    node::{
+        self, Consistency, GossipMetrics, MemberState, NotAppliedReason, ProblemCode, Unavailable,
+    },
     queue::{JobState, QueueName, Scope},
     wire::{
         self, ApiError, Check, Code, ElectionStatus, Freshness, Health, NodeStatus, QueueStatus,
@@ -35,7 +37,7 @@ pub(super) async fn ready(call: Call) -> Result<Reply, Failure> {
     // A node that is shutting down stays in the cluster to the end, but clients should send it no more
     // requests.
     if call.server.handle.is_leaving() {
-        return Err(Unavailable::NotApplied(Reason::ShuttingDown).into());
+        return Err(Unavailable::NotApplied(NotAppliedReason::ShuttingDown).into());
     }
     let status = call.server.handle.status();
     let checks: Vec<Check> = status.checks.into_iter().map(check).collect();

@@ -27,8 +27,8 @@ use crate::{
         shared::AdminOrigin,
     },
     node::{
-        self, EventId, EventKind, LeaderChange, Listener, MemberChange, MemberState, Reason,
-        Unavailable,
+        self, EventId, EventKind, LeaderChange, Listener, MemberChange, MemberState,
+        NotAppliedReason, Unavailable,
     },
     queue::{QueueName, Transition, TransitionKind},
     wire::{ApiError, Code, Event, EventType, EventsQuery},
@@ -94,7 +94,8 @@ fn is_event_source(headers: &HeaderMap) -> bool {
 
 /// The failure for a client that can't listen, because too many others do.
 fn refused(unavailable: Unavailable) -> Failure {
-    let Unavailable::NotApplied(Reason::TooManyWaiters { retry_after_ms }) = unavailable else {
+    let Unavailable::NotApplied(NotAppliedReason::TooManyWaiters { retry_after_ms }) = unavailable
+    else {
         return unavailable.into();
     };
     let error = "This node has too many event listeners. Listen at another node, which has the same jobs' events, or \

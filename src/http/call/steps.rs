@@ -218,7 +218,7 @@ fn after_steps(failure: Failure, count: u64) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::{Reason, Unavailable};
+    use crate::node::{NotAppliedReason, Unavailable};
 
     #[test]
     fn a_step_ends_at_either_limit() {
@@ -235,8 +235,9 @@ mod tests {
 
     #[test]
     fn a_refused_step_does_not_hide_the_steps_before_it() {
-        let after =
-            |count| after_steps(Unavailable::NotApplied(Reason::DiskFull).into(), count).error;
+        let after = |count| {
+            after_steps(Unavailable::NotApplied(NotAppliedReason::DiskFull).into(), count).error
+        };
         assert_eq!(after(0).code, Code::DiskFull);
         let error = after(8);
         assert_eq!(

@@ -10,8 +10,8 @@ pub(crate) use clock::whole_ms;
 pub use clock::{Clock, MachineClock};
 pub(crate) use lifecycle::{Lifecycle, Phase};
 pub(crate) use threads::DedicatedRuntime;
-pub use threads::RaftRuntime;
-pub use unavailable::{OpenError, Reason, Unavailable};
+pub use threads::RaftRuntimeChoice;
+pub use unavailable::{NotAppliedReason, OpenError, Unavailable};
 
 #[cfg(test)]
 pub(crate) use clock::tests::ManualClock;

@@ -11,7 +11,7 @@ use super::OpenError;
 
 /// The runtime that Raft runs on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RaftRuntime {
+pub enum RaftRuntimeChoice {
     /// Raft has its own threads, so that no other load can delay its heartbeats. Shared threads would take
     /// 10 % less CPU time with 256 callers, which isn't worth that risk.
     Own,
@@ -25,16 +25,16 @@ pub enum RaftRuntime {
 pub(crate) struct DedicatedRuntime(Mutex<Option<Runtime>>);
 
 impl DedicatedRuntime {
-    /// Starts `threads` threads with this name if `choice` is [`RaftRuntime::Own`]; otherwise there
+    /// Starts `threads` threads with this name if `choice` is [`RaftRuntimeChoice::Own`]; otherwise there
     /// is no separate runtime.
     pub(crate) fn start(
-        choice: RaftRuntime,
+        choice: RaftRuntimeChoice,
         name: &str,
         threads: usize,
     ) -> Result<Self, OpenError> {
         let runtime = match choice {
-            RaftRuntime::Current => None,
-            RaftRuntime::Own => {
+            RaftRuntimeChoice::Current => None,
+            RaftRuntimeChoice::Own => {
                 let mut builder = Builder::new_multi_thread();
                 builder.worker_threads(threads).thread_name(name).enable_all();
                 Some(builder.build().map_err(OpenError::Threads)?)

@@ -7,7 +7,7 @@ use std::io;
 pub enum Unavailable {
     /// The command wasn't applied, and never will be.
     #[error("{0}")]
-    NotApplied(Reason),
+    NotApplied(NotAppliedReason),
     /// The command was proposed, but its response was lost. It may have been applied.
     #[error("the outcome is unknown: the command was proposed and its answer was lost")]
     OutcomeUnknown,
@@ -15,7 +15,7 @@ pub enum Unavailable {
 
 /// The reason why a call was certainly not applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Reason {
+pub enum NotAppliedReason {
     /// No leader was found in time.
     #[error("no leader was found in time")]
     NoLeader,

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     node::{
-        basics::{Lifecycle, Phase, Reason, Unavailable},
+        basics::{Lifecycle, NotAppliedReason, Phase, Unavailable},
         peers::AttemptError,
         request::{ATTEMPT_TIMEOUT, Backoff, EncodedCommands, RequestExecutor, RetryState},
         routing::{Route, Routing},
@@ -175,7 +175,9 @@ impl ClaimRouter {
         let mut ended = match self.requests.submit(&commands, deadline).await {
             // The end of a job is never refused because of a claim.
             Err(Unavailable::NotApplied(
-                Reason::Overloaded { .. } | Reason::DiskFull | Reason::MemoryFull,
+                NotAppliedReason::Overloaded { .. }
+                | NotAppliedReason::DiskFull
+                | NotAppliedReason::MemoryFull,
             )) => {
                 let ended = self.requests.submit(&ends, deadline).await?;
                 let rev = ended.last().map_or(Rev(0), |last| last.rev);

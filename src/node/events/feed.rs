@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     node::{
-        basics::{Clock, Reason, whole_ms},
+        basics::{Clock, NotAppliedReason, whole_ms},
         state::EventListeners,
     },
     queue::{AuditRecord, Rev, Transition, WallMs},
@@ -163,10 +163,10 @@ impl Events {
     pub(in crate::node) fn listen(
         self: &Arc<Self>,
         after: Option<EventId>,
-    ) -> Result<Cursor, Reason> {
+    ) -> Result<Cursor, NotAppliedReason> {
         let mut inner = self.lock();
         if inner.listeners >= self.slots {
-            return Err(Reason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
+            return Err(NotAppliedReason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
         }
         inner.listeners += 1;
         if !self.is_recording() {

@@ -7,7 +7,7 @@ use super::{
     feed::{Cursor, EventBatch, MissedRange},
 };
 use crate::node::{
-    basics::{Phase, Reason},
+    basics::{NotAppliedReason, Phase},
     shared::Shared,
     state::Machine,
 };
@@ -26,7 +26,7 @@ impl Listener {
         shared: &Shared,
         events: &Arc<Events>,
         after: Option<EventId>,
-    ) -> Result<Self, Reason> {
+    ) -> Result<Self, NotAppliedReason> {
         Ok(Self { cursor: events.listen(after)?, shared: shared.clone() })
     }
 

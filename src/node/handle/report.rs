@@ -9,7 +9,7 @@ use std::{
 use super::Handle;
 use crate::{
     node::{
-        basics::{Reason, Unavailable},
+        basics::{NotAppliedReason, Unavailable},
         events::{EventId, Listener},
         health::Pressure,
         holders::{DisconnectReason, LeaseWatch},
@@ -110,10 +110,10 @@ impl Handle {
     /// the events that are left. Each node only reports what it sees itself.
     ///
     /// # Errors
-    /// [`Reason::TooManyWaiters`] if all slots are taken, [`Reason::ShuttingDown`] if this node is about to stop.
+    /// [`NotAppliedReason::TooManyWaiters`] if all slots are taken, [`NotAppliedReason::ShuttingDown`] if this node is about to stop.
     pub fn listen(&self, after: Option<EventId>) -> Result<Listener, Unavailable> {
         if self.is_leaving() {
-            return Err(Unavailable::NotApplied(Reason::ShuttingDown));
+            return Err(Unavailable::NotApplied(NotAppliedReason::ShuttingDown));
         }
         let listener = Listener::begin(self.shared(), &self.node().events, after);
         listener.map_err(Unavailable::NotApplied)

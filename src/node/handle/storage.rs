@@ -5,7 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use super::{Consistency, Handle, View};
 use crate::{
     node::{
-        basics::{Reason, Unavailable},
+        basics::{NotAppliedReason, Unavailable},
         state::{ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, Machine, Statistics},
     },
     queue::{Filter, JobId, JobNumber, JobView, PayloadBytes, State, StoredPayload},
@@ -17,7 +17,7 @@ impl Handle {
     /// good copy stays as it is.
     ///
     /// # Errors
-    /// [`Reason::NotReady`] if a job no longer needs its payload, or other responses take the memory. The caller can
+    /// [`NotAppliedReason::NotReady`] if a job no longer needs its payload, or other responses take the memory. The caller can
     /// read the state again.
     pub async fn fill_payloads<'a>(
         &self,
@@ -63,7 +63,7 @@ impl Handle {
 }
 
 fn not_ready(_: io::Error) -> Unavailable {
-    Unavailable::NotApplied(Reason::NotReady)
+    Unavailable::NotApplied(NotAppliedReason::NotReady)
 }
 
 /// Reads this node's archive. The archives of other nodes may contain more jobs, or fewer.
@@ -104,7 +104,7 @@ impl Handle {
     /// memory only for jobs that change meanwhile. Only one backup can run at a time.
     ///
     /// # Errors
-    /// Like [`Handle::read`]; [`Reason::Overloaded`] while another backup runs.
+    /// Like [`Handle::read`]; [`NotAppliedReason::Overloaded`] while another backup runs.
     pub async fn backup(
         &self,
         consistency: Consistency,

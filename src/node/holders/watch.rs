@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use super::{SuspectWorkers, suspects::SuspicionReason};
 use crate::{
     node::{
-        basics::{Phase, Reason},
+        basics::{NotAppliedReason, Phase},
         shared::Shared,
         state::LeaseLossWatch,
     },
@@ -55,7 +55,7 @@ impl LeaseWatch {
         worker: &WorkerId,
         slots: usize,
         end: Arc<OnceLock<DisconnectReason>>,
-    ) -> Result<Self, Reason> {
+    ) -> Result<Self, NotAppliedReason> {
         let slot = shared.observers.losses().enter(worker, slots)?;
         missed.note(worker);
         Ok(Self { shared: shared.clone(), slot, missed: Some(Arc::clone(missed)), end })

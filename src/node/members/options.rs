@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc};
 use membership::{DatagramNet, Keyring, OsDatagramNet, TimingProfile};
 use ulid::Ulid;
 
-use crate::node::basics::{Clock, MachineClock, RaftRuntime};
+use crate::node::basics::{Clock, MachineClock, RaftRuntimeChoice};
 
 /// A node's options for gossip. Its name, cluster and addresses are those of its replica, with the same
 /// port number over UDP.
@@ -70,7 +70,7 @@ pub struct MemberEnvironment {
     /// Seeds every random choice.
     pub seed: u64,
     /// The runtime that gossip uses.
-    pub runtime: RaftRuntime,
+    pub runtime: RaftRuntimeChoice,
 }
 
 impl MemberEnvironment {
@@ -81,7 +81,7 @@ impl MemberEnvironment {
             datagrams: Arc::new(OsDatagramNet),
             clock: Arc::new(MachineClock::start()),
             seed: seed.expect("the mask leaves 64 bits"),
-            runtime: RaftRuntime::Own,
+            runtime: RaftRuntimeChoice::Own,
         }
     }
 }

@@ -17,7 +17,7 @@ use super::{
     WorkerEvent,
 };
 use crate::node::{
-    basics::RaftRuntime,
+    basics::RaftRuntimeChoice,
     members::delegate::{GossipDelegate, WorkerDelegate},
 };
 
@@ -110,7 +110,7 @@ async fn sealed_member(
         seeds: others.iter().map(address).collect(),
     };
     let seed = name.bytes().map(u64::from).sum();
-    let runtime = RaftRuntime::Current;
+    let runtime = RaftRuntimeChoice::Current;
     let environment = MemberEnvironment { seed, runtime, ..MemberEnvironment::of_machine() };
     Gossip::open(options, delegate, environment).await.unwrap()
 }

@@ -8,7 +8,7 @@ use raft::SuspicionReason;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    node::basics::Reason,
+    node::basics::NotAppliedReason,
     queue::{Capacity, Claim, Outcome, QueueName, WorkType, WorkerId},
 };
 
@@ -37,18 +37,22 @@ pub(crate) enum AttemptError {
     DiskFull,
 }
 
-impl From<Reason> for AttemptError {
-    fn from(reason: Reason) -> Self {
+impl From<NotAppliedReason> for AttemptError {
+    fn from(reason: NotAppliedReason) -> Self {
         match reason {
-            Reason::Overloaded { retry_after_ms } => Self::Overloaded { retry_after_ms },
-            Reason::TooManyWaiters { retry_after_ms } => Self::TooManyWaiters { retry_after_ms },
-            Reason::DiskFull => Self::DiskFull,
+            NotAppliedReason::Overloaded { retry_after_ms } => Self::Overloaded { retry_after_ms },
+            NotAppliedReason::TooManyWaiters { retry_after_ms } => {
+                Self::TooManyWaiters { retry_after_ms }
+            }
+            NotAppliedReason::DiskFull => Self::DiskFull,
             // Older builds know no attempt error for memory.
-            Reason::MemoryFull => Self::Overloaded { retry_after_ms: SHORTAGE_RETRY_AFTER_MS },
-            Reason::NoLeader
-            | Reason::NotReady
-            | Reason::ShuttingDown
-            | Reason::TooLarge { .. } => Self::NotProposed,
+            NotAppliedReason::MemoryFull => {
+                Self::Overloaded { retry_after_ms: SHORTAGE_RETRY_AFTER_MS }
+            }
+            NotAppliedReason::NoLeader
+            | NotAppliedReason::NotReady
+            | NotAppliedReason::ShuttingDown
+            | NotAppliedReason::TooLarge { .. } => Self::NotProposed,
         }
     }
 }

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::sync::Notify;
 
-use crate::{node::basics::Reason, queue::Command};
+use crate::{node::basics::NotAppliedReason, queue::Command};
 
 /// How long a client should wait when a lane is full, ms: about the time in which a full
 /// lane drains.
@@ -187,35 +187,35 @@ impl Admission {
         lane: PriorityLane,
         commands: usize,
         bytes: usize,
-    ) -> Result<Permit, Reason> {
+    ) -> Result<Permit, NotAppliedReason> {
         let mut in_flight = self.lock();
         let load = &mut in_flight.lanes[lane as usize];
         let is_full = load.commands + commands > self.limits.lane_commands
             || load.bytes + bytes > self.limits.lane_bytes;
         if is_full && *load != Load::default() {
-            return Err(Reason::Overloaded { retry_after_ms: RETRY_AFTER_MS });
+            return Err(NotAppliedReason::Overloaded { retry_after_ms: RETRY_AFTER_MS });
         }
         load.add(commands, bytes);
         Ok(self.permit(PermitKind::Lane { lane, commands, bytes }))
     }
 
     /// Admits a claim until the permit is dropped, which includes the time that the claim waits.
-    pub(crate) fn admit_claim(self: &Arc<Self>, bytes: usize) -> Result<Permit, Reason> {
+    pub(crate) fn admit_claim(self: &Arc<Self>, bytes: usize) -> Result<Permit, NotAppliedReason> {
         let mut in_flight = self.lock();
         let load = &mut in_flight.claims;
         let is_over_bytes = load.bytes + bytes > self.limits.lane_bytes && *load != Load::default();
         if load.commands >= self.limits.claims || is_over_bytes {
-            return Err(Reason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
+            return Err(NotAppliedReason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
         }
         load.add(1, bytes);
         Ok(self.permit(PermitKind::Claim { bytes }))
     }
 
     /// Admits a linearizable read until the permit is dropped.
-    pub(crate) fn admit_read(self: &Arc<Self>) -> Result<Permit, Reason> {
+    pub(crate) fn admit_read(self: &Arc<Self>) -> Result<Permit, NotAppliedReason> {
         let mut in_flight = self.lock();
         if in_flight.reads >= self.limits.reads {
-            return Err(Reason::Overloaded { retry_after_ms: RETRY_AFTER_MS });
+            return Err(NotAppliedReason::Overloaded { retry_after_ms: RETRY_AFTER_MS });
         }
         in_flight.reads += 1;
         Ok(self.permit(PermitKind::Read))
@@ -298,7 +298,10 @@ mod tests {
     fn a_full_lane_refuses_and_the_others_go_on() {
         let admission = small();
         let adds = admission.admit(PriorityLane::Add, 2, 10).unwrap();
-        assert!(matches!(admission.admit(PriorityLane::Add, 1, 1), Err(Reason::Overloaded { .. })));
+        assert!(matches!(
+            admission.admit(PriorityLane::Add, 1, 1),
+            Err(NotAppliedReason::Overloaded { .. })
+        ));
         admission.admit(PriorityLane::Holder, 1, 1).unwrap();
         drop(adds);
         admission.admit(PriorityLane::Add, 1, 1).unwrap();
@@ -331,7 +334,7 @@ mod tests {
     fn claims_are_bounded_apart() {
         let admission = small();
         let claim = admission.admit_claim(1).unwrap();
-        assert!(matches!(admission.admit_claim(1), Err(Reason::TooManyWaiters { .. })));
+        assert!(matches!(admission.admit_claim(1), Err(NotAppliedReason::TooManyWaiters { .. })));
         drop(claim);
         admission.admit_claim(1).unwrap();
     }
@@ -341,7 +344,7 @@ mod tests {
         let admission =
             Admission::new(Limits { lane_bytes: 100, claims: 1_000, ..Limits::default() });
         let wide = admission.admit_claim(60).unwrap();
-        assert!(matches!(admission.admit_claim(60), Err(Reason::TooManyWaiters { .. })));
+        assert!(matches!(admission.admit_claim(60), Err(NotAppliedReason::TooManyWaiters { .. })));
         let _narrow = admission.admit_claim(40).unwrap();
         drop(wide);
         admission.admit_claim(60).unwrap();

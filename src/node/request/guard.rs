@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::work::EncodedCommands;
 use crate::node::{
-    basics::Reason,
+    basics::NotAppliedReason,
     health::{HealthMonitor, Pressure},
     peers::AttemptError,
     state::Machine,
@@ -54,10 +54,10 @@ impl ResourceGuard {
 
     /// Refuses work that a voter has no memory for. Every node knows the voters that are short, and refuses its own clients. The
     /// leader refuses what other nodes don't know yet.
-    pub(super) fn check_memory(&self, work: &EncodedCommands) -> Result<(), Reason> {
+    pub(super) fn check_memory(&self, work: &EncodedCommands) -> Result<(), NotAppliedReason> {
         if work.refused_from < Pressure::Full && self.health.memory_pressure() >= work.refused_from
         {
-            return Err(Reason::MemoryFull);
+            return Err(NotAppliedReason::MemoryFull);
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     node::{
-        basics::{DedicatedRuntime, Lifecycle, Phase, Reason, Unavailable},
+        basics::{DedicatedRuntime, Lifecycle, NotAppliedReason, Phase, Unavailable},
         health::{HealthMonitor, PayloadRepair},
         peers::{AttemptError, CommandBatch},
         routing::{Route, Routing},
@@ -203,11 +203,11 @@ impl RequestExecutor {
     /// The error for work whose deadline has passed. It may have waited for space on a disk.
     pub(crate) fn give_up_on(&self, work: &EncodedCommands, retry: RetryState) -> Unavailable {
         match self.give_up(retry) {
-            Unavailable::NotApplied(Reason::NoLeader)
+            Unavailable::NotApplied(NotAppliedReason::NoLeader)
                 if self.routing.route() != Route::Nowhere
                     && self.guard.lacks_disk_for(work.refused_from) =>
             {
-                Unavailable::NotApplied(Reason::DiskFull)
+                Unavailable::NotApplied(NotAppliedReason::DiskFull)
             }
             unavailable => unavailable,
         }
@@ -218,11 +218,11 @@ impl RequestExecutor {
         if retry.may_be_proposed() {
             Unavailable::OutcomeUnknown
         } else if self.lifecycle.phase() > Phase::Running {
-            Unavailable::NotApplied(Reason::ShuttingDown)
+            Unavailable::NotApplied(NotAppliedReason::ShuttingDown)
         } else if self.routing.is_outside() {
-            Unavailable::NotApplied(Reason::NotReady)
+            Unavailable::NotApplied(NotAppliedReason::NotReady)
         } else {
-            Unavailable::NotApplied(Reason::NoLeader)
+            Unavailable::NotApplied(NotAppliedReason::NoLeader)
         }
     }
 

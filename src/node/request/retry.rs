@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use crate::{
     node::{
-        basics::{Reason, Unavailable},
+        basics::{NotAppliedReason, Unavailable},
         peers::AttemptError,
         routing::{Route, Routing},
     },
@@ -37,13 +37,17 @@ impl RetryState {
         match attempt_error {
             AttemptError::Unknown => self.may_be_proposed = true,
             AttemptError::Overloaded { retry_after_ms } if !self.may_be_proposed => {
-                return Err(Unavailable::NotApplied(Reason::Overloaded { retry_after_ms }));
+                return Err(Unavailable::NotApplied(NotAppliedReason::Overloaded {
+                    retry_after_ms,
+                }));
             }
             AttemptError::TooManyWaiters { retry_after_ms } if !self.may_be_proposed => {
-                return Err(Unavailable::NotApplied(Reason::TooManyWaiters { retry_after_ms }));
+                return Err(Unavailable::NotApplied(NotAppliedReason::TooManyWaiters {
+                    retry_after_ms,
+                }));
             }
             AttemptError::DiskFull if !self.may_be_proposed => {
-                return Err(Unavailable::NotApplied(Reason::DiskFull));
+                return Err(Unavailable::NotApplied(NotAppliedReason::DiskFull));
             }
             AttemptError::NotProposed
             | AttemptError::Overloaded { .. }
@@ -122,11 +126,11 @@ mod tests {
         retry.note(AttemptError::NotProposed).unwrap();
         assert_eq!(
             retry.note(AttemptError::DiskFull),
-            Err(Unavailable::NotApplied(Reason::DiskFull))
+            Err(Unavailable::NotApplied(NotAppliedReason::DiskFull))
         );
         assert_eq!(
             retry.note(refusal),
-            Err(Unavailable::NotApplied(Reason::Overloaded { retry_after_ms: 5 }))
+            Err(Unavailable::NotApplied(NotAppliedReason::Overloaded { retry_after_ms: 5 }))
         );
         retry.note(AttemptError::Unknown).unwrap();
         retry.note(refusal).unwrap();

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     node::{
         basics::{
-            Reason,
+            NotAppliedReason,
             codec::{self, CodecError},
         },
         health::Pressure,
@@ -119,9 +119,9 @@ impl EncodedCommands {
     }
 
     /// Counts the work as in progress until its last clone is dropped.
-    pub(crate) fn admit(mut self, admission: &Arc<Admission>) -> Result<Self, Reason> {
+    pub(crate) fn admit(mut self, admission: &Arc<Admission>) -> Result<Self, NotAppliedReason> {
         if self.bytes > codec::COMMAND_BYTES_MAX {
-            return Err(Reason::TooLarge {
+            return Err(NotAppliedReason::TooLarge {
                 bytes: self.bytes,
                 bytes_max: codec::COMMAND_BYTES_MAX,
             });

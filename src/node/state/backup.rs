@@ -25,7 +25,7 @@ use super::{
     snapshot::{self, PayloadSource},
 };
 use crate::{
-    node::basics::Reason,
+    node::basics::NotAppliedReason,
     queue::{Rev, StateImage, StoredPayload},
 };
 
@@ -97,9 +97,9 @@ impl Default for BackupPermits {
 
 impl BackupPermits {
     /// Takes the only slot, which [`Backup::of`] gives up when the copy is complete.
-    pub(crate) fn enter(&self) -> Result<OwnedSemaphorePermit, Reason> {
+    pub(crate) fn enter(&self) -> Result<OwnedSemaphorePermit, NotAppliedReason> {
         let slot = Arc::clone(&self.0).try_acquire_owned();
-        slot.map_err(|_| Reason::Overloaded { retry_after_ms: RETRY_AFTER_MS })
+        slot.map_err(|_| NotAppliedReason::Overloaded { retry_after_ms: RETRY_AFTER_MS })
     }
 }
 

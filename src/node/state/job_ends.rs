@@ -7,7 +7,7 @@ use std::{
 
 use tokio::sync::Notify;
 
-use crate::{node::basics::Reason, queue::JobId};
+use crate::{node::basics::NotAppliedReason, queue::JobId};
 
 /// How long a client should wait when too many calls wait, ms.
 const RETRY_AFTER_MS: u64 = 1_000;
@@ -31,10 +31,10 @@ impl JobEndWatchers {
         self: &Arc<Self>,
         job: &JobId,
         slots: usize,
-    ) -> Result<JobEndWatch, Reason> {
+    ) -> Result<JobEndWatch, NotAppliedReason> {
         let mut watches = self.lock();
         if watches.by_job.len() >= slots {
-            return Err(Reason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
+            return Err(NotAppliedReason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
         }
         watches.next += 1;
         let key = (job.clone(), watches.next);
@@ -112,7 +112,7 @@ mod tests {
     fn slots_are_bounded_and_freed() {
         let ends = Arc::new(JobEndWatchers::default());
         let slot = ends.watch(&job("a"), 1).unwrap();
-        assert!(matches!(ends.watch(&job("b"), 1), Err(Reason::TooManyWaiters { .. })));
+        assert!(matches!(ends.watch(&job("b"), 1), Err(NotAppliedReason::TooManyWaiters { .. })));
         drop(slot);
         ends.watch(&job("b"), 1).unwrap();
     }

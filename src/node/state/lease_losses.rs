@@ -13,7 +13,7 @@ use std::{
 use tokio::sync::Notify;
 
 use crate::{
-    node::basics::Reason,
+    node::basics::NotAppliedReason,
     queue::{
         Action, AttemptEnd, Command, Entry, HeartbeatItemStatus, HeartbeatResult, Operation, Token,
         Transition, WorkerId,
@@ -134,10 +134,10 @@ impl LeaseLossNotifier {
         self: &Arc<Self>,
         worker: &WorkerId,
         slots: usize,
-    ) -> Result<LeaseLossWatch, Reason> {
+    ) -> Result<LeaseLossWatch, NotAppliedReason> {
         let mut calls = self.lock();
         if calls.waiting.len() >= slots {
-            return Err(Reason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
+            return Err(NotAppliedReason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
         }
         calls.next += 1;
         let key = (worker.clone(), calls.next);

@@ -66,13 +66,13 @@ fn a_batchs_rejection_names_the_item() {
 #[test]
 fn every_reason_for_being_unavailable_has_its_row() {
     let cases = [
-        (Reason::NoLeader, Code::NoLeader),
-        (Reason::NotReady, Code::NotReady),
-        (Reason::ShuttingDown, Code::ShuttingDown),
-        (Reason::DiskFull, Code::DiskFull),
-        (Reason::MemoryFull, Code::MemoryFull),
-        (Reason::Overloaded { retry_after_ms: 1 }, Code::RateLimited),
-        (Reason::TooManyWaiters { retry_after_ms: 1 }, Code::TooManyWaiters),
+        (NotAppliedReason::NoLeader, Code::NoLeader),
+        (NotAppliedReason::NotReady, Code::NotReady),
+        (NotAppliedReason::ShuttingDown, Code::ShuttingDown),
+        (NotAppliedReason::DiskFull, Code::DiskFull),
+        (NotAppliedReason::MemoryFull, Code::MemoryFull),
+        (NotAppliedReason::Overloaded { retry_after_ms: 1 }, Code::RateLimited),
+        (NotAppliedReason::TooManyWaiters { retry_after_ms: 1 }, Code::TooManyWaiters),
     ];
     for (reason, code) in cases {
         let failure = Failure::from(Unavailable::NotApplied(reason));

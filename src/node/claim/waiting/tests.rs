@@ -132,7 +132,7 @@ fn a_claim_for_too_many_pairs_is_refused() {
         ..samples::claim("w", "r")
     };
     let waiting = Arc::new(WaitingClaims::default());
-    assert!(matches!(waiting.join(&claim.into()), Err(Reason::TooManyWaiters { .. })));
+    assert!(matches!(waiting.join(&claim.into()), Err(NotAppliedReason::TooManyWaiters { .. })));
 }
 
 #[tokio::test]

@@ -174,7 +174,7 @@ async fn a_gap_of_the_nodes_own_reaches_everyone() {
 fn slots_are_bounded_and_freed() {
     let bench = Fixture::new(1, 10);
     let cursor = bench.listen(None);
-    assert!(matches!(bench.events.listen(None), Err(Reason::TooManyWaiters { .. })));
+    assert!(matches!(bench.events.listen(None), Err(NotAppliedReason::TooManyWaiters { .. })));
     assert_eq!(bench.events.metrics().listeners, 1);
     drop(cursor);
     bench.listen(None);

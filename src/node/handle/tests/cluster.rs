@@ -19,7 +19,7 @@ use super::super::*;
 use crate::{
     node::{
         Environment, NodeOptions,
-        basics::{Clock, MachineClock, RaftRuntime},
+        basics::{Clock, MachineClock, RaftRuntimeChoice},
         request::Limits,
         samples::id,
     },
@@ -130,7 +130,7 @@ impl Cluster {
         let options = self.options[number].clone();
         let environment =
             Environment { clock: self.clocks[number].clone(), ..Environment::of_machine() };
-        let opened = Node::open(options, environment, RaftRuntime::Current).await;
+        let opened = Node::open(options, environment, RaftRuntimeChoice::Current).await;
         self.nodes[number] = Some(opened.unwrap());
     }
 
@@ -244,7 +244,7 @@ pub(super) async fn alone_on_own_threads(directory: &Path) -> Handle {
         has_cluster_key: false,
         is_closed: Arc::default(),
     };
-    let opened = Node::open(options, Environment::of_machine(), RaftRuntime::Own).await;
+    let opened = Node::open(options, Environment::of_machine(), RaftRuntimeChoice::Own).await;
     opened.unwrap()
 }
 

@@ -402,7 +402,7 @@ async fn a_node_that_leaves_serves_to_the_end() {
         assert!(claim_one(&node, claim("w", "e"), NO_WAIT).await.token.0 > 0);
         cluster.stop(leaving).await;
         let refused = node.submit(vec![add("late")], HOLD).await;
-        assert_eq!(refused, Err(Unavailable::NotApplied(Reason::ShuttingDown)));
+        assert_eq!(refused, Err(Unavailable::NotApplied(NotAppliedReason::ShuttingDown)));
         cluster.end().await;
     }
 }

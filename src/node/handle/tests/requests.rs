@@ -57,7 +57,7 @@ async fn a_command_too_long_for_the_log_is_refused() {
         let refused = node.submit(vec![Command::Add(Add { jobs: large(13) })], HOLD).await;
         let too_large = matches!(
             refused,
-            Err(Unavailable::NotApplied(Reason::TooLarge { bytes, bytes_max })) if bytes > bytes_max
+            Err(Unavailable::NotApplied(NotAppliedReason::TooLarge { bytes, bytes_max })) if bytes > bytes_max
         );
         assert!(too_large, "{refused:?}");
         submit(node, Command::Add(Add { jobs: large(11) })).await;
@@ -180,7 +180,7 @@ async fn a_request_without_a_quorum_is_certainly_not_applied() {
     let survivor = cluster.node(survivor);
     nobody_leads(survivor).await;
     let asked_at = Instant::now();
-    let no_leader = Unavailable::NotApplied(Reason::NoLeader);
+    let no_leader = Unavailable::NotApplied(NotAppliedReason::NoLeader);
     assert_eq!(survivor.submit(vec![add("a")], hold).await, Err(no_leader.clone()));
     assert!(asked_at.elapsed() >= hold, "it was held");
     assert_eq!(survivor.claim(claim("w", "r"), NO_WAIT, hold).await, Err(no_leader.clone()));
@@ -205,7 +205,7 @@ async fn overload_refuses_adds_before_proposing_and_lets_heartbeats_pass() {
     let mut refused = 0;
     while let Some(added) = adds.join_next().await {
         if let Err(reason) = added.unwrap() {
-            assert!(matches!(reason, Unavailable::NotApplied(Reason::Overloaded { .. })));
+            assert!(matches!(reason, Unavailable::NotApplied(NotAppliedReason::Overloaded { .. })));
             refused += 1;
         }
         // However many adds are left, they never delay a heartbeat.
@@ -227,7 +227,7 @@ async fn a_stopped_node_refuses_and_a_reopened_one_knows_all() {
     let before = cluster.node(0).status();
     let stopped = cluster.node(0).clone();
     cluster.stop(0).await;
-    let refused = Err(Unavailable::NotApplied(Reason::ShuttingDown));
+    let refused = Err(Unavailable::NotApplied(NotAppliedReason::ShuttingDown));
     assert_eq!(stopped.submit(vec![add("c")], HOLD).await, refused);
     stopped.stop().await;
     cluster.start(0).await;
@@ -370,7 +370,7 @@ async fn a_request_without_hold_is_refused_without_a_leader() {
     let survivor = cluster.node(survivor);
     nobody_leads(survivor).await;
     let refused = survivor.submit(vec![add("a")], Duration::ZERO).await;
-    assert_eq!(refused, Err(Unavailable::NotApplied(Reason::NoLeader)));
+    assert_eq!(refused, Err(Unavailable::NotApplied(NotAppliedReason::NoLeader)));
     cluster.end().await;
 }
 
