@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use raft::{PeerId, net::BoxFuture};
 
 use super::{
-    claim::ResponseBudget,
+    claim::ResponseByteBudget,
     parts::Node,
     peers::{
         AttemptError, CommandBatch, ForwardedRankedClaim, QuorumContact, Request, RequestHandler,
@@ -98,7 +98,7 @@ async fn on_submit(
     let take_in = |submitted| node.requests.take_in(submitted, remaining);
     let pending: Vec<_> = submitted.into_iter().map(take_in).collect();
     let mut responses = Vec::with_capacity(pending.len());
-    let mut budget = ResponseBudget::default();
+    let mut budget = ResponseByteBudget::default();
     for pending in pending {
         let attempt = match pending {
             Ok(pending) => pending.outcome().await,

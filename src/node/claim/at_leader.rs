@@ -38,7 +38,7 @@ pub(crate) struct ClaimsAtLeader {
 }
 
 /// The result of one search for a job.
-enum SearchResult {
+enum JobSearchResult {
     /// There is no job for this claim.
     Nothing,
     /// There was a job, but other claims were faster.
@@ -77,7 +77,7 @@ impl ClaimsAtLeader {
         route: &Route,
         claimant: &mut PendingClaim<E>,
     ) -> Result<Outcome, AttemptError> {
-        if let SearchResult::Answer(outcome) = self.look_for(claimant, None).await? {
+        if let JobSearchResult::Answer(outcome) = self.look_for(claimant, None).await? {
             return Ok(outcome);
         }
         if !claimant.has_wait_left() {
@@ -92,12 +92,12 @@ impl ClaimsAtLeader {
         while claimant.has_wait_left() {
             place.start_waiting();
             match self.look_for(claimant, Some(&place)).await? {
-                SearchResult::Answer(outcome) => {
+                JobSearchResult::Answer(outcome) => {
                     leave(place, &outcome);
                     return Ok(outcome);
                 }
-                SearchResult::LostRace => {}
-                SearchResult::Nothing => {
+                JobSearchResult::LostRace => {}
+                JobSearchResult::Nothing => {
                     let mut until = claimant.wait_until;
                     let worker = &claimant.asked.with.claim.worker;
                     let (is_draining, is_kept_free) = self.replica.look(|machine| {
@@ -134,18 +134,18 @@ impl ClaimsAtLeader {
         &self,
         claimant: &PendingClaim<E>,
         place: Option<&WaiterHandle>,
-    ) -> Result<SearchResult, AttemptError> {
+    ) -> Result<JobSearchResult, AttemptError> {
         if !self.would_grant(&claimant.asked) {
-            return Ok(SearchResult::Nothing);
+            return Ok(JobSearchResult::Nothing);
         }
         if let Some(place) = place {
             place.step_out();
         }
         let outcome = self.propose(claimant).await?;
         Ok(if is_nothing(&outcome) {
-            SearchResult::LostRace
+            JobSearchResult::LostRace
         } else {
-            SearchResult::Answer(outcome)
+            JobSearchResult::Answer(outcome)
         })
     }
 

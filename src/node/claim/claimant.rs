@@ -10,7 +10,7 @@ use std::{
 
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{Delivery, forwarded::SendingNode};
+use super::{UndeliveredGrant, forwarded::SendingNode};
 use crate::{
     node::request::{EncodedCommands, RetryState},
     queue::RankedClaim,
@@ -40,7 +40,7 @@ pub(crate) struct PendingClaim<E> {
     /// The time after which the claim isn't proposed any more.
     pub(crate) deadline: Instant,
     /// Sends the result to the caller.
-    pub(crate) reply: oneshot::Sender<Result<Delivery, E>>,
+    pub(crate) reply: oneshot::Sender<Result<UndeliveredGrant, E>>,
     /// Notifies the caller when the claim has to wait for a job.
     pub(crate) begins_to_wait: Option<oneshot::Sender<()>>,
     /// Whether the claim waited for a job in the last attempt.

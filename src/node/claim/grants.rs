@@ -69,7 +69,7 @@ impl GrantDispatcher {
     pub(crate) fn fit(
         &self,
         mut outcomes: Vec<Outcome>,
-        budget: &mut ResponseBudget,
+        budget: &mut ResponseByteBudget,
     ) -> Result<Vec<Outcome>, AttemptError> {
         for outcome in &mut outcomes {
             self.cut(outcome);
@@ -97,8 +97,13 @@ impl GrantDispatcher {
         outcome: Outcome,
         unwanted: ReleaseScope,
         is_superseded: Arc<AtomicBool>,
-    ) -> Delivery {
-        Delivery { outcome: Some(outcome), unwanted, is_superseded, grants: Arc::clone(self) }
+    ) -> UndeliveredGrant {
+        UndeliveredGrant {
+            outcome: Some(outcome),
+            unwanted,
+            is_superseded,
+            grants: Arc::clone(self),
+        }
     }
 
     /// Releases granted jobs that nobody holds. Their attempts don't count.
@@ -123,14 +128,14 @@ impl GrantDispatcher {
 }
 
 /// An outcome on its way to its caller. Its jobs are released unless the caller takes them.
-pub(crate) struct Delivery {
+pub(crate) struct UndeliveredGrant {
     outcome: Option<Outcome>,
     unwanted: ReleaseScope,
     is_superseded: Arc<AtomicBool>,
     grants: Arc<GrantDispatcher>,
 }
 
-impl Delivery {
+impl UndeliveredGrant {
     /// The outcome, without taking it.
     pub(crate) fn outcome(&self) -> &Outcome {
         self.outcome.as_ref().expect("an outcome is taken once, by value")
@@ -142,7 +147,7 @@ impl Delivery {
     }
 }
 
-impl Drop for Delivery {
+impl Drop for UndeliveredGrant {
     fn drop(&mut self) {
         // If the claim was sent again, its sender gets the same jobs, and may have responded to its client already.
         if self.is_superseded.load(Ordering::Acquire) {
@@ -205,11 +210,11 @@ pub(super) fn granted(jobs: &[ClaimedJob]) -> impl Iterator<Item = &Grant> {
 
 /// The space left in one response to a peer: enough for the payloads of one claim, or of several small claims.
 #[derive(Debug, Default)]
-pub(crate) struct ResponseBudget {
+pub(crate) struct ResponseByteBudget {
     taken: usize,
 }
 
-impl ResponseBudget {
+impl ResponseByteBudget {
     /// Reserves the space for these outcomes, if there is enough. The first payloads always fit, and so do outcomes
     /// without payloads.
     fn take(&mut self, outcomes: &[Outcome]) -> bool {
@@ -275,11 +280,11 @@ mod tests {
             let result = Ok(CommandReply::Claimed(granted_payloads(&[bytes])));
             [Outcome { rev: queue::Rev(1), result }]
         };
-        let mut budget = ResponseBudget::default();
+        let mut budget = ResponseByteBudget::default();
         assert!(budget.take(&claimed(RESPONSE_BYTES + 1)), "the first has it, however large");
         assert!(!budget.take(&claimed(1)));
         assert!(budget.take(&claimed(0)), "what has no payload takes none");
-        let mut budget = ResponseBudget::default();
+        let mut budget = ResponseByteBudget::default();
         assert!(budget.take(&claimed(RESPONSE_BYTES / 2)));
         assert!(!budget.take(&claimed(RESPONSE_BYTES)));
         assert!(budget.take(&claimed(RESPONSE_BYTES / 2)));

@@ -37,13 +37,13 @@ impl WaitingWorkers {
     }
 
     /// Counts a claim as waiting until the returned value is dropped.
-    pub(super) fn enter(self: &Arc<Self>, asked: &Arc<RankedClaim>) -> WaitingWorker {
+    pub(super) fn enter(self: &Arc<Self>, asked: &Arc<RankedClaim>) -> WaitingWorkerGuard {
         let worker = &asked.with.claim.worker;
         let mut workers = self.lock();
         let seen = workers.entry(worker.clone()).or_default();
         seen.waiting += 1;
         seen.asked = Some(Arc::clone(asked));
-        WaitingWorker { workers: Arc::clone(self), worker: worker.clone() }
+        WaitingWorkerGuard { workers: Arc::clone(self), worker: worker.clone() }
     }
 
     /// The last time at which this worker waited here; `now` if it still waits.
@@ -105,12 +105,12 @@ impl WorkerActivity {
 
 /// A claim that waits for work, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct WaitingWorker {
+pub(crate) struct WaitingWorkerGuard {
     workers: Arc<WaitingWorkers>,
     worker: WorkerId,
 }
 
-impl Drop for WaitingWorker {
+impl Drop for WaitingWorkerGuard {
     fn drop(&mut self) {
         self.workers.leave(&self.worker);
     }

@@ -19,7 +19,10 @@ use super::sent::{PING_EVERY, PING_TIMEOUT};
 use crate::{
     node::{
         basics::Lifecycle,
-        claim::{Caller, ClaimsAtLeader, Delivery, PendingClaim, WaitingWorker, WaitingWorkers},
+        claim::{
+            Caller, ClaimsAtLeader, PendingClaim, UndeliveredGrant, WaitingWorkerGuard,
+            WaitingWorkers,
+        },
         peers::{
             AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
             NoResponse, PeerClient, Request, Response,
@@ -40,7 +43,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const REACH_PAUSE: Duration = Duration::from_millis(20);
 
 /// Receives the result of a claim, in place of a client.
-type DeliveryReceiver = oneshot::Receiver<Result<Delivery, AttemptError>>;
+type DeliveryReceiver = oneshot::Receiver<Result<UndeliveredGrant, AttemptError>>;
 
 /// The claims of other nodes that are here.
 #[derive(Debug)]
@@ -132,7 +135,7 @@ impl ReceivedClaims {
         self: Arc<Self>,
         claim: ReceivedClaim,
         mut outcome: DeliveryReceiver,
-        _counted: (Permit, WaitingWorker),
+        _counted: (Permit, WaitingWorkerGuard),
     ) {
         let delivery = tokio::select! {
             biased;

@@ -43,7 +43,7 @@ pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct SentClaims {
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
-    tickets: Arc<OpenTickets>,
+    tickets: Arc<PendingClaimTickets>,
 }
 
 impl SentClaims {
@@ -53,7 +53,7 @@ impl SentClaims {
         routing: Arc<Routing>,
         first_ticket: u64,
     ) -> Self {
-        let tickets = OpenTickets::starting_at(first_ticket);
+        let tickets = PendingClaimTickets::starting_at(first_ticket);
         Self { lifecycle: shared.lifecycle.clone(), routing, tickets }
     }
 
@@ -145,13 +145,13 @@ impl SentClaims {
 
 /// The tickets of claims that wait at the leader.
 #[derive(Debug)]
-struct OpenTickets {
+struct PendingClaimTickets {
     next: AtomicU64,
     issued: Notify,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Result<Outcome, AttemptError>>>>,
 }
 
-impl OpenTickets {
+impl PendingClaimTickets {
     /// `first` is random, so that a restarted node doesn't reuse the tickets of its earlier run.
     fn starting_at(first: u64) -> Arc<Self> {
         Arc::new(Self {
@@ -191,7 +191,7 @@ impl OpenTickets {
 /// Receives the outcome of a waiting claim. Dropping this gives up the claim.
 #[derive(Debug)]
 struct OutcomeReceiver {
-    tickets: Arc<OpenTickets>,
+    tickets: Arc<PendingClaimTickets>,
     /// The claim's name between the two nodes.
     ticket: u64,
     outcome: oneshot::Receiver<Result<Outcome, AttemptError>>,
@@ -227,7 +227,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_the_leader_says_reaches_the_one_who_waits_once() {
-        let tickets = OpenTickets::starting_at(u64::MAX);
+        let tickets = PendingClaimTickets::starting_at(u64::MAX);
         let mut settled = tickets.issue();
         let other = tickets.issue();
         assert_ne!(settled.ticket, other.ticket);
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn no_outcome_is_lost_between_the_two_nodes() {
-        let tickets = OpenTickets::starting_at(0);
+        let tickets = PendingClaimTickets::starting_at(0);
         let mut early = tickets.issue();
         assert!(tickets.settle(early.ticket, Ok(nothing())));
         assert_eq!(early.close(), Some(Ok(nothing())));
