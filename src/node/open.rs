@@ -12,7 +12,7 @@ use super::{
     Environment, Handle, NodeOptions,
     basics::{DedicatedRuntime, Lifecycle, OpenError, RaftRuntimeChoice},
     claim::{ClaimRouter, WaitingClaims},
-    events::{self, Events},
+    events::{self, EventFeed},
     health::{
         DiskMonitor, GossipMonitor, HealthMonitor, InsecureCallers, LaggingVoters, MemoryMonitor,
         PayloadRepair, UpgradeTracker,
@@ -77,7 +77,7 @@ impl Node {
         let mut rng = StdRng::seed_from_u64(stands_on.seed);
         let limits = options.limits;
         let events =
-            Events::new(limits.events, limits.listeners, rng.next_u64(), Arc::clone(&clock));
+            EventFeed::new(limits.events, limits.listeners, rng.next_u64(), Arc::clone(&clock));
         let waiting_claims = Arc::new(WaitingClaims::default());
         // A node of a cluster is as closed as the queue on its disk. Another one trusts no server without the key.
         let is_founding = !raft::is_in_cluster(&*stands_on.disk, &options.raft.data_dir);

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use super::{
     basics::DedicatedRuntime,
     claim::{ClaimRouter, WaitingClaims},
-    events::Events,
+    events::EventFeed,
     health::{
         GossipMonitor, HealthMonitor, InsecureCallers, LaggingVoters, PayloadRepair, UpgradeTracker,
     },
@@ -54,7 +54,7 @@ pub struct Node {
     /// Brings commands into the log, and executes reads.
     pub(super) requests: Arc<RequestExecutor>,
     /// The events of this node.
-    pub(super) events: Arc<Events>,
+    pub(super) events: Arc<EventFeed>,
     /// The claims in progress.
     pub(super) claims: Arc<ClaimRouter>,
     /// The claims that wait for a job.

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::{
     Event, EventId, EventKind, Gap, GapReason,
-    ring::{ResumePoint, RingBuffer, StoredEvent},
+    ring::{BufferedEvent, ResumePoint, RingBuffer},
 };
 use crate::{
     node::{
@@ -34,7 +34,7 @@ const SCANNED_MAX: usize = 512;
 
 /// This node's events.
 #[derive(Debug)]
-pub(in crate::node) struct Events {
+pub(in crate::node) struct EventFeed {
     run: u64,
     slots: usize,
     clock: Arc<dyn Clock>,
@@ -72,7 +72,7 @@ pub struct EventMetrics {
 /// One listener's position.
 #[derive(Debug)]
 pub(in crate::node) struct Cursor {
-    events: Arc<Events>,
+    events: Arc<EventFeed>,
     seen: watch::Receiver<u64>,
     /// The number of the next event to check.
     next: u64,
@@ -100,7 +100,7 @@ pub(super) struct EventBatch {
     has_more: bool,
 }
 
-impl Events {
+impl EventFeed {
     /// Keeps the last `kept` events for up to `slots` listeners. `run` is a random number that names this run of the
     /// node.
     pub(in crate::node) fn new(
@@ -130,11 +130,11 @@ impl Events {
     /// Records one event.
     pub(in crate::node) fn record_one(&self, at_ms: u64, what: EventKind) {
         if self.is_recording() {
-            self.record([StoredEvent { at_ms, what }]);
+            self.record([BufferedEvent { at_ms, what }]);
         }
     }
 
-    fn record(&self, events: impl IntoIterator<Item = StoredEvent>) {
+    fn record(&self, events: impl IntoIterator<Item = BufferedEvent>) {
         let mut inner = self.lock();
         if inner.listeners == 0 {
             let deserted_for = self.clock.monotonic_ms().saturating_sub(inner.deserted_ms);
@@ -210,7 +210,7 @@ impl Events {
     }
 }
 
-impl EventListeners for Events {
+impl EventListeners for EventFeed {
     fn is_recording(&self) -> bool {
         // The flag is set before a listener can cause the events that it wants to get.
         self.is_recording.load(Ordering::Acquire)
@@ -219,14 +219,14 @@ impl EventListeners for Events {
     fn on_jobs(&self, at: WallMs, transitions: Vec<Transition>) {
         let WallMs(at_ms) = at;
         let events = transitions.into_iter().map(EventKind::Job);
-        self.record(events.map(|what| StoredEvent { at_ms, what }));
+        self.record(events.map(|what| BufferedEvent { at_ms, what }));
     }
 
     fn on_audit(&self, calls: Vec<(u64, Arc<AuditRecord>)>) {
         let oldest_first = calls.into_iter().rev();
         self.record(oldest_first.map(|(number, call)| {
             let WallMs(at_ms) = call.at;
-            StoredEvent { at_ms, what: EventKind::Audit(number, call) }
+            BufferedEvent { at_ms, what: EventKind::Audit(number, call) }
         }));
     }
 
@@ -282,7 +282,7 @@ impl Cursor {
                 break;
             };
             if matches!(kept.what, EventKind::Gap(_)) || wanted(&kept.what) {
-                let StoredEvent { at_ms, what } = kept.clone();
+                let BufferedEvent { at_ms, what } = kept.clone();
                 taken.events.push(Event { id: self.events.id(self.next), at_ms, what });
             }
             self.next += 1;

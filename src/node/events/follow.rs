@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
-use super::{EventKind, Events, Gap, GapReason, MemberChange};
+use super::{EventFeed, EventKind, Gap, GapReason, MemberChange};
 use crate::node::{members::Member, routing::LeaderChange, shared::Shared, state::Machine};
 
 /// Records each change until its sender ends.
 pub(in crate::node) async fn follow<T: Clone>(
     mut changes: Receiver<T>,
     event_of: impl Fn(T) -> (u64, EventKind),
-    events: Arc<Events>,
+    events: Arc<EventFeed>,
     shared: Shared,
 ) {
     loop {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    Event, EventId, EventKind, Events, Gap,
+    Event, EventFeed, EventId, EventKind, Gap,
     feed::{Cursor, EventBatch, MissedRange},
 };
 use crate::node::{
@@ -24,7 +24,7 @@ impl Listener {
     /// that are left.
     pub(in crate::node) fn begin(
         shared: &Shared,
-        events: &Arc<Events>,
+        events: &Arc<EventFeed>,
         after: Option<EventId>,
     ) -> Result<Self, NotAppliedReason> {
         Ok(Self { cursor: events.listen(after)?, shared: shared.clone() })

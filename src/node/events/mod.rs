@@ -27,7 +27,7 @@ mod listener;
 mod ring;
 
 pub use event::{Event, EventId, EventKind, Gap, GapReason, MemberChange};
-pub(super) use feed::Events;
+pub(super) use feed::EventFeed;
 pub use feed::{EventMetrics, KEPT_FOR};
 pub(super) use follow::{follow, of_leader, of_member};
 pub use listener::Listener;

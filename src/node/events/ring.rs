@@ -12,12 +12,12 @@ pub(super) struct RingBuffer {
     first: u64,
     /// Lower numbers were issued before a time in which nothing was recorded.
     recorded_from: u64,
-    kept: VecDeque<StoredEvent>,
+    kept: VecDeque<BufferedEvent>,
 }
 
 /// An event without its number.
 #[derive(Debug, Clone)]
-pub(super) struct StoredEvent {
+pub(super) struct BufferedEvent {
     pub(super) at_ms: u64,
     pub(super) what: EventKind,
 }
@@ -46,7 +46,7 @@ impl RingBuffer {
         self.first + self.kept.len() as u64
     }
 
-    pub(super) fn push(&mut self, event: StoredEvent) {
+    pub(super) fn push(&mut self, event: BufferedEvent) {
         if self.kept.len() == self.capacity {
             self.kept.pop_front();
             self.first += 1;
@@ -76,7 +76,7 @@ impl RingBuffer {
     }
 
     /// The event with this number, if it is kept.
-    pub(super) fn get(&self, number: u64) -> Option<&StoredEvent> {
+    pub(super) fn get(&self, number: u64) -> Option<&BufferedEvent> {
         let place = number.checked_sub(self.first)?;
         self.kept.get(usize::try_from(place).ok()?)
     }
@@ -87,14 +87,14 @@ mod tests {
     use super::*;
     use crate::node::{events::MemberChange, members::MemberState};
 
-    fn event(number: u64) -> StoredEvent {
+    fn event(number: u64) -> BufferedEvent {
         let host = MemberChange {
             name: number.to_string(),
             kind: None,
             state: MemberState::Alive,
             incarnation: number,
         };
-        StoredEvent { at_ms: number, what: EventKind::Host(host) }
+        BufferedEvent { at_ms: number, what: EventKind::Host(host) }
     }
 
     fn ring(capacity: usize, events: u64) -> RingBuffer {

@@ -7,13 +7,13 @@ use crate::node::{basics::ManualClock, events::MemberChange, members::MemberStat
 
 struct Fixture {
     clock: Arc<ManualClock>,
-    events: Arc<Events>,
+    events: Arc<EventFeed>,
 }
 
 impl Fixture {
     fn new(listeners: usize, events: usize) -> Self {
         let clock = Arc::new(ManualClock { monotonic: AtomicU64::new(0), wall: AtomicU64::new(0) });
-        let events = Events::new(events, listeners, 0xa, Arc::clone(&clock) as Arc<dyn Clock>);
+        let events = EventFeed::new(events, listeners, 0xa, Arc::clone(&clock) as Arc<dyn Clock>);
         Self { clock, events }
     }
 

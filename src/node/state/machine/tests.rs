@@ -8,7 +8,7 @@ use crate::{
             codec::{encode_command, encode_entry},
         },
         claim::WaitingClaims,
-        events::Events,
+        events::EventFeed,
         samples::{self, claim, complete},
         state::{
             Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, NoArchive, RemovedJob,
@@ -19,10 +19,10 @@ use crate::{
 };
 
 /// The observers of a machine, the claims that wait for its jobs, and the events of its listeners.
-fn observed(archive: Arc<dyn Archive>) -> (Arc<Observers>, Arc<WaitingClaims>, Arc<Events>) {
+fn observed(archive: Arc<dyn Archive>) -> (Arc<Observers>, Arc<WaitingClaims>, Arc<EventFeed>) {
     let clock: Arc<dyn Clock> = Arc::new(MachineClock::start());
     let waiting = Arc::new(WaitingClaims::default());
-    let events = Events::new(100, 1, 0, Arc::clone(&clock));
+    let events = EventFeed::new(100, 1, 0, Arc::clone(&clock));
     let observers = Observers::new(
         archive,
         Arc::clone(&waiting) as _,
