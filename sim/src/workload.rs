@@ -13,7 +13,9 @@ use jepsen_like::{
 use membership::Keyring;
 use quorate::{
     http::command,
-    node::{Consistency, Handle, MemberEnvironment, NotAppliedReason, Unavailable, View},
+    node::{
+        Consistency, Handle, MemberEnvironment, NotAppliedReason, Unavailable, ValueAtRevision,
+    },
     queue::{
         Action, CallEffect, Cancel, ClaimedJob, Command, CommandReply, HeartbeatItemStatus, JobId,
         JobOrTombstone, LeaseRef, NewJob, Operation, Outcome, QueueName, Rejection, RequestId,
@@ -346,7 +348,7 @@ async fn read(handle: &Handle, call: &Call) -> CallOutcome {
     let id = named_job(call);
     let read = handle.read(Consistency::Linearizable, HOLD, move |state: &State| state.job(&id));
     match time::timeout(TIMEOUT, read).await {
-        Ok(Ok(View { value: Some(JobOrTombstone::Job(mut job)), rev })) => {
+        Ok(Ok(ValueAtRevision { value: Some(JobOrTombstone::Job(mut job)), rev })) => {
             let payload = std::iter::once(&mut job.payload.bytes);
             if handle.fill_payloads(payload).await.is_err() {
                 return CallOutcome::Fail(failure("not_read", true));

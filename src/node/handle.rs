@@ -32,7 +32,7 @@ use crate::queue::{
     State,
 };
 
-pub use lockout::LockoutReport;
+pub use lockout::InsecureAccessReport;
 
 /// How long the leader may take to list the workers that ask for jobs.
 const POLLERS_WITHIN: Duration = Duration::from_secs(1);
@@ -75,7 +75,7 @@ pub enum Consistency {
 
 /// A view of the state, and the state's revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct View<T> {
+pub struct ValueAtRevision<T> {
     /// The view.
     pub value: T,
     /// The revision of the state.
@@ -214,7 +214,7 @@ impl Handle {
         consistency: Consistency,
         hold: Duration,
         view: impl FnOnce(&State) -> T + Send,
-    ) -> Result<View<T>, Unavailable> {
+    ) -> Result<ValueAtRevision<T>, Unavailable> {
         self.read_machine(consistency, hold, |machine| view(machine.state())).await
     }
 
@@ -224,14 +224,14 @@ impl Handle {
         consistency: Consistency,
         hold: Duration,
         view: impl FnOnce(&Machine) -> T + Send,
-    ) -> Result<View<T>, Unavailable> {
+    ) -> Result<ValueAtRevision<T>, Unavailable> {
         self.must_run()?;
         let (requests, routing) = (&self.node().requests, &self.node().routing);
         let mut view = Some(view);
         let mut look = || {
             self.shared().replica.look(|machine| {
                 let state = machine.whole()?;
-                Some(View { value: view.take()?(machine), rev: state.rev() })
+                Some(ValueAtRevision { value: view.take()?(machine), rev: state.rev() })
             })
         };
         if consistency == Consistency::Stale {

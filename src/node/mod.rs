@@ -47,7 +47,7 @@ pub use basics::{
 pub use events::{
     Event, EventId, EventKind, EventMetrics, Gap, GapReason, KEPT_FOR, Listener, MemberChange,
 };
-pub use handle::{Consistency, Handle, LockoutReport, View};
+pub use handle::{Consistency, Handle, InsecureAccessReport, ValueAtRevision};
 pub use health::{
     ClockSkew, DiskMeter, FileSystem, LaggingVoter, LogVersion, MachineMemory, MemoryMeter,
     MemorySample, MemoryUse,

@@ -16,7 +16,7 @@ use crate::{
         },
         convert::command,
     },
-    node::{Consistency, View},
+    node::{Consistency, ValueAtRevision},
     queue::{
         self, Action, BulkAction, BulkCommand, ChangeJob, ErrorGroups, Filter, JOBS_AT_ONCE,
         JobChange, JobId, JobNumber, JobState, Rev, State,
@@ -189,7 +189,7 @@ async fn find(
         };
         let handle = &call.server.handle;
         let looked = handle.search(consistency, call.hold, filter, after, looked).await?;
-        let View { value: (found, ids, next), rev } = looked;
+        let ValueAtRevision { value: (found, ids, next), rev } = looked;
         // This replica's state never goes back in time, so later reads are at least as fresh as the first.
         consistency = Consistency::Stale;
         first.get_or_insert(rev);
@@ -217,7 +217,7 @@ async fn scan_all(
         let looked = |state: &State, filter: &Filter| look(state, filter, after);
         let handle = &call.server.handle;
         let looked = handle.search(consistency, call.hold, &mut filter, after, looked).await?;
-        let View { value: next, rev } = looked;
+        let ValueAtRevision { value: next, rev } = looked;
         consistency = Consistency::Stale;
         let first = *first.get_or_insert(rev);
         if next.is_none() {

@@ -7,7 +7,7 @@ use crate::{
         answer::{Failure, Reply},
         call::LocalCall,
     },
-    node::{InsecureCaller, LockoutReport},
+    node::{InsecureAccessReport, InsecureCaller},
     queue::{Action, RequestId},
     wire::{AccessResponse, ApiError, CloseRequest, Code, OperationRequest, for_people},
 };
@@ -42,7 +42,7 @@ async fn respond(
 }
 
 /// Refuses to close the cluster if that would lock anybody out.
-fn check(lockout: &LockoutReport) -> Result<(), ApiError> {
+fn check(lockout: &InsecureAccessReport) -> Result<(), ApiError> {
     if lockout.is_empty() {
         return Ok(());
     }
@@ -105,12 +105,12 @@ mod tests {
 
     #[test]
     fn the_error_names_everybody_who_would_be_locked_out() {
-        assert_eq!(check(&LockoutReport::default()), Ok(()));
+        assert_eq!(check(&InsecureAccessReport::default()), Ok(()));
         let caller = |last, has_token| {
             let address = [10, 0, 0, last].into();
             (address, InsecureCaller { address, has_token, is_encrypted: false, ms_ago: 180_000 })
         };
-        let lockout = LockoutReport {
+        let lockout = InsecureAccessReport {
             nodes: [("n2".to_owned(), "has no cluster key")].into(),
             callers: [caller(1, false), caller(2, true)].into(),
             restarted: [("n1".to_owned(), Some(180_000)), ("n3".to_owned(), None)].into(),
@@ -127,7 +127,8 @@ mod tests {
         assert_eq!(error.details["nodes"], serde_json::json!(["n2"]));
         let many = (0..50).map(|last| caller(last, true)).collect();
         let error =
-            check(&LockoutReport { callers: many, ..LockoutReport::default() }).unwrap_err();
+            check(&InsecureAccessReport { callers: many, ..InsecureAccessReport::default() })
+                .unwrap_err();
         assert!(error.error.contains(" and 40 more"), "{}", error.error);
     }
 }

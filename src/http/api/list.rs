@@ -15,7 +15,7 @@ use crate::{
         call::{Call, consistency},
         convert::{command, present::views},
     },
-    node::{Consistency, View},
+    node::{Consistency, ValueAtRevision},
     queue::{Filter, JobNumber, Order, Rev, State},
     wire::{Cursor, Freshness, ListForm, ListOrder, ListResponse, PageQuery},
 };
@@ -55,7 +55,7 @@ async fn fill(
             |state: &State, filter: &Filter| views::listed(state, filter, after, limit, form);
         let handle = &call.server.handle;
         let looked = handle.search(consistency, call.hold, &mut filter, after, looked).await?;
-        let View { mut value, rev } = looked;
+        let ValueAtRevision { mut value, rev } = looked;
         let payloads = value.0.iter_mut().filter_map(|(_, seen)| views::payload_of(seen));
         handle.fill_payloads(payloads).await?;
         // This replica's state never goes back in time, so later reads are at least as fresh as the

@@ -11,7 +11,7 @@ use crate::{
             present::{OperationResult, views},
         },
     },
-    node::{Consistency, Unavailable, View},
+    node::{Consistency, Unavailable, ValueAtRevision},
     queue::{Action, QueueName, Rejection, RequestId},
     wire::{
         Done, Freshness, NamesQuery, OperationRequest, PauseQueueRequest, QueueOperated,
@@ -36,7 +36,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let ages = call.server.handle.ages();
     let looked = |state: &queue::State| views::queue(state, &name, &ages);
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
-    let View { value: Some(queue), rev } = view else {
+    let ValueAtRevision { value: Some(queue), rev } = view else {
         return Err(refused(Rejection::QueueNotFound { queue: name }, view.rev));
     };
     Ok(Reply::ok(&QueueResponse { queue, rev }).at(rev).seen(freshness))
@@ -53,7 +53,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
     // The change is already applied, so if the read fails, the error "certainly not applied" would be
     // wrong.
-    let View { value: queue, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
+    let ValueAtRevision { value: queue, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
     let body = SetQueueResponse {
         status: if is_new { Done::Created } else { Done::Updated },
         queue: queue.unwrap_or_else(|| views::no_queue(name)),

@@ -12,7 +12,7 @@ use crate::{
         call::{Call, consistency, no_job},
         convert::present::views,
     },
-    node::{Consistency, View},
+    node::{Consistency, ValueAtRevision},
     queue::{JobId, JobOutline, Rev, State, Totals, WallMs, WorkerId},
     wire::{ForNodeResponse, Freshness, GetQuery, GetResponse, Job, RelatedJob, WorkStatus},
 };
@@ -28,7 +28,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let job = call.named("work_id", JobId::parse)?;
     let GetQuery { read: query, related, .. } = GetQuery::parse(call.query.as_deref())?;
     let wait = Duration::from_millis(query.wait_ms.unwrap_or(0));
-    let View { value: seen, rev } =
+    let ValueAtRevision { value: seen, rev } =
         when_ended(&call, &job, consistency(query.freshness), wait).await?;
     let queue = seen.as_ref().and_then(views::queue_of).cloned();
     let found = match seen.map(views::job) {
@@ -98,7 +98,7 @@ async fn when_ended(
     job: &JobId,
     consistency: Consistency,
     wait: Duration,
-) -> Result<View<Option<views::JobAtTime>>, Failure> {
+) -> Result<ValueAtRevision<Option<views::JobAtTime>>, Failure> {
     let (handle, deadline) = (&call.server.handle, Instant::now() + wait);
     loop {
         // Reads before it waits, because only then the local replica is known to have the job.
@@ -134,7 +134,8 @@ pub(super) async fn totals(
     consistency: Consistency,
     at_a_time: usize,
 ) -> Result<(WorkStatus, Rev), Failure> {
-    let View { value: (totals, wall), rev } = count_all(call, consistency, at_a_time).await?;
+    let ValueAtRevision { value: (totals, wall), rev } =
+        count_all(call, consistency, at_a_time).await?;
     let raft = call.server.handle.status().raft;
     let body = WorkStatus {
         is_leader: raft.leader.as_ref().is_some_and(|leader| leader.id == raft.me.id),
@@ -151,14 +152,14 @@ pub(super) async fn count_all(
     call: &Call,
     consistency: Consistency,
     at_a_time: usize,
-) -> Result<View<(Totals, WallMs)>, Failure> {
+) -> Result<ValueAtRevision<(Totals, WallMs)>, Failure> {
     let mut totals = Totals::default();
     loop {
         let looked = |state: &State| (state.totals_after(&totals, at_a_time), state.wall());
-        let View { value: (page, wall), rev } =
+        let ValueAtRevision { value: (page, wall), rev } =
             call.server.handle.read(consistency, call.hold, looked).await?;
         if totals.add(page) < at_a_time {
-            return Ok(View { value: (totals, wall), rev });
+            return Ok(ValueAtRevision { value: (totals, wall), rev });
         }
         yield_now().await;
     }

@@ -11,7 +11,7 @@ use crate::{
         },
         convert::{command, present::OperationResult},
     },
-    node::{Consistency, View},
+    node::{Consistency, ValueAtRevision},
     queue::{Action, JobId, Rejection, RequestId, RetryJobs, Rev, State},
     wire::{Done, Retried, RetriedJobs, RetryRequest, RetryResponse},
 };
@@ -99,7 +99,7 @@ fn how_many(state: &State, jobs: &RetriedJobs) -> usize {
 async fn dry_run_of(call: &Call, which: &Retried) -> Result<RetryResponse, Failure> {
     let looked = |state: &State| jobs_to_retry(state, which);
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
-    let View { value, rev } = view;
+    let ValueAtRevision { value, rev } = view;
     let (work_ids, more) = value.map_err(|rejection| refused(rejection, rev))?;
     Ok(RetryResponse {
         status: Done::Retried,

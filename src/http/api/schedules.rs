@@ -13,7 +13,7 @@ use crate::{
             present::{OperationResult, views},
         },
     },
-    node::{Calendar, Consistency, InvalidTimes, Unavailable, View},
+    node::{Calendar, Consistency, InvalidTimes, Unavailable, ValueAtRevision},
     queue::{
         self, Action, JobId, JobOutline, MissedRunPolicy, OverlapPolicy, Recurrence, Rejection,
         RequestId, ScheduleName, State, WallMs,
@@ -46,7 +46,7 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
         (page, later.peek().is_some())
     };
     let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
-    let View { value: (found, is_more), rev } = view;
+    let ValueAtRevision { value: (found, is_more), rev } = view;
     let next = found.last().filter(|_| is_more).map(|(last, _)| last.name.clone());
     let now = WallMs(call.server.handle.agreed_wall_ms());
     let mut schedules = Vec::with_capacity(found.len());
@@ -66,7 +66,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let query = GetScheduleQuery::parse(call.query.as_deref())?;
     let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
     let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
-    let View { value: Some(found), rev } = view else {
+    let ValueAtRevision { value: Some(found), rev } = view else {
         return Err(refused(Rejection::ScheduleNotFound { schedule: name }, view.rev));
     };
     let schedule = shown(found, WallMs(call.server.handle.agreed_wall_ms()), query.shown.times);
@@ -96,7 +96,7 @@ pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
     let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
     // The change is already applied, so if the read fails, the error "certainly not applied" would be wrong.
-    let View { value, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
+    let ValueAtRevision { value, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
     let found =
         value.ok_or_else(|| refused(Rejection::ScheduleNotFound { schedule: name }, rev))?;
     let schedule = shown(found, WallMs(call.server.handle.agreed_wall_ms()), 1);

@@ -10,7 +10,9 @@ use crate::{
         answer::{self, Failure, Reply, Response},
         call::{Call, consistency},
     },
-    node::{self, Consistency, Coverage, DurationHistogram, Series, UsageKey, View, Window},
+    node::{
+        self, Consistency, Coverage, DurationHistogram, Series, UsageKey, ValueAtRevision, Window,
+    },
     queue::WallMs,
     wire::{
         ApiError, CountingGap, Freshness, Percentiles, Rates, RatesQuery, RatesResponse, Usage,
@@ -24,7 +26,8 @@ const CSV: &str = "text/csv; charset=utf-8";
 pub(super) async fn rates(call: Call) -> Result<Reply, Failure> {
     let RatesQuery { steps, step_ms, queue } = RatesQuery::parse(call.query.as_deref())?;
     let handle = &call.server.handle;
-    let View { value: all, rev } = handle.statistics(Consistency::Stale, call.hold).await?;
+    let ValueAtRevision { value: all, rev } =
+        handle.statistics(Consistency::Stale, call.hold).await?;
     let not_kept = || ApiError::invalid("step_ms", "must be a multiple of 5000");
     let series = all.rates(step_ms).ok_or_else(not_kept)?;
     let now = WallMs(handle.agreed_wall_ms());
@@ -50,7 +53,7 @@ pub(super) async fn usage(call: Call) -> Result<Response, Failure> {
     let query = UsageQuery::parse(call.query.as_deref())?;
     call.must_follow(node::STATISTICS_LOG_VERSION).await?;
     let handle = &call.server.handle;
-    let View { value: all, rev } =
+    let ValueAtRevision { value: all, rev } =
         handle.statistics(consistency(query.freshness), call.hold).await?;
     let key = match query.by {
         UsageBy::Queue => UsageKey::Queue,

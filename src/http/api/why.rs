@@ -6,7 +6,7 @@ use crate::{
         call::{Call, consistency},
         convert::present::{error_of, why},
     },
-    node::{Consistency, View},
+    node::{Consistency, ValueAtRevision},
     queue::{JobId, JobOrTombstone, JobState, QueueName, Rejection, State, WaitExplanation},
     wire::{Freshness, WhyResponse},
 };
@@ -52,7 +52,8 @@ async fn respond(
     let freshness = Freshness::parse(call.query.as_deref())?;
     let (handle, consistency) = (&call.server.handle, consistency(freshness));
     let looked = |state: &State| (looked(state), state.clock());
-    let View { value: (found, clock), rev } = handle.read(consistency, call.hold, looked).await?;
+    let ValueAtRevision { value: (found, clock), rev } =
+        handle.read(consistency, call.hold, looked).await?;
     let (queue, job, reasons) = match found {
         None => return Err(refused(unknown(), rev)),
         Some(JobLookup::Nothing) => (queue.cloned(), None, vec![why::nothing_to_do(queue)]),

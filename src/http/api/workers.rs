@@ -6,7 +6,7 @@ use crate::{
         call::{Call, consistency},
         convert::present::views,
     },
-    node::{PollingWorker, View},
+    node::{PollingWorker, ValueAtRevision},
     queue::{Action, WorkerId},
     wire::{
         ApiError, Code, Done, Freshness, NamesQuery, OperationRequest, WorkerOperated,
@@ -31,7 +31,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let (ages, pollers) = (call.server.handle.ages(), pollers(&call, freshness).await);
     let looked = |state: &queue::State| views::worker(state, &id, &ages, &pollers);
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
-    let View { value: Some(worker), rev } = view else {
+    let ValueAtRevision { value: Some(worker), rev } = view else {
         let error = ApiError::new(Code::NotFound, format!("There is no worker {id}."));
         let error = error.with("node_id", id.as_str());
         return Err(Failure { rev: Some(view.rev), ..error.into() });

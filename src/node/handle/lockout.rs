@@ -11,7 +11,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The servers and clients that a closed cluster would refuse.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct LockoutReport {
+pub struct InsecureAccessReport {
     /// The servers, each with the reason.
     pub nodes: BTreeMap<String, &'static str>,
     /// The clients' machines, by address.
@@ -28,9 +28,9 @@ impl Handle {
     }
 
     /// Asks all servers whom a closed cluster would lock out.
-    pub async fn lockout(&self) -> LockoutReport {
+    pub async fn lockout(&self) -> InsecureAccessReport {
         let me = self.shared().replica.status().borrow().me.label.clone();
-        let mut lockout = LockoutReport::default();
+        let mut lockout = InsecureAccessReport::default();
         let own = &self.node().open_callers;
         lockout.restarted.extend(own.known_for_ms().map(|ms| (me.clone(), Some(ms))));
         lockout.add(me, Ok(own.open_to()));
@@ -60,7 +60,7 @@ impl Handle {
     }
 }
 
-impl LockoutReport {
+impl InsecureAccessReport {
     fn add(&mut self, node: String, response: Result<InsecureAccess, &'static str>) {
         let reason = match response {
             Ok(open_to) => {
@@ -95,7 +95,7 @@ mod tests {
         let address = [10, 0, 0, 1].into();
         let caller =
             |has_token| InsecureCaller { address, has_token, is_encrypted: true, ms_ago: 5 };
-        let mut lockout = LockoutReport::default();
+        let mut lockout = InsecureAccessReport::default();
         for has_token in [true, false, true] {
             let open_to =
                 InsecureAccess { has_cluster_key: true, callers: vec![caller(has_token)] };

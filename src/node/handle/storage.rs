@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use super::{Consistency, Handle, View};
+use super::{Consistency, Handle, ValueAtRevision};
 use crate::{
     node::{
         basics::{NotAppliedReason, Unavailable},
@@ -38,7 +38,7 @@ impl Handle {
         filter: &mut Filter,
         after: Option<JobNumber>,
         view: impl FnOnce(&State, &Filter) -> T + Send,
-    ) -> Result<View<T>, Unavailable> {
+    ) -> Result<ValueAtRevision<T>, Unavailable> {
         if filter.text.is_some() {
             let to_search = |state: &State| state.to_search(filter, after);
             let payloads = self.read(consistency, hold, to_search).await?.value;
@@ -95,7 +95,7 @@ impl Handle {
         &self,
         consistency: Consistency,
         hold: Duration,
-    ) -> Result<View<Statistics>, Unavailable> {
+    ) -> Result<ValueAtRevision<Statistics>, Unavailable> {
         self.read_machine(consistency, hold, |machine| machine.statistics().clone()).await
     }
 
