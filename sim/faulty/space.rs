@@ -2,7 +2,7 @@
 
 use std::{io, path::Path, sync::Arc};
 
-use quorate::node::{DiskMeter, FileSystem};
+use quorate::node::{DiskMeter, SystemDiskMeter};
 
 use super::settings::FaultSettings;
 
@@ -13,6 +13,6 @@ pub struct FakeDiskSpace(pub Arc<FaultSettings>);
 impl DiskMeter for FakeDiskSpace {
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
         let ordered = self.0.free_bytes.take().and_then(|bytes| u64::try_from(bytes).ok());
-        ordered.map_or_else(|| FileSystem.free_bytes(directory), Ok)
+        ordered.map_or_else(|| SystemDiskMeter.free_bytes(directory), Ok)
     }
 }

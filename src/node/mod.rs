@@ -49,8 +49,8 @@ pub use events::{
 };
 pub use handle::{Consistency, Handle, InsecureAccessReport, ValueAtRevision};
 pub use health::{
-    ClockSkew, DiskMeter, FileSystem, LaggingVoter, LogVersion, MachineMemory, MemoryMeter,
-    MemorySample, MemoryUse,
+    ClockSkew, DiskMeter, LaggingVoter, LogUpgradeStatus, MemoryMeter, MemorySample, MemoryUse,
+    SystemDiskMeter, SystemMemoryMeter,
 };
 pub use holders::{DisconnectReason, LeaseUpdate, LeaseWatch};
 pub use members::{

@@ -14,8 +14,8 @@ use super::{
     claim::{ClaimRouter, WaitingClaims},
     events::{self, EventFeed},
     health::{
-        DiskMonitor, GossipMonitor, HealthMonitor, InsecureCallers, LaggingVoters, MemoryMonitor,
-        PayloadRepair, UpgradeTracker,
+        DiskMonitor, GossipMonitor, HealthMonitor, InsecureCallers, LaggingVoterDetector,
+        MemoryMonitor, PayloadRepair, UpgradeTracker,
     },
     holders::SuspectWorkers,
     leader::{
@@ -124,7 +124,7 @@ impl Node {
             payloads: Arc::new(PayloadRepair::new(&shared)),
             queues: Arc::new(QueueMonitor::new(clock(), replica())),
             sessions: Arc::new(WorkerSessions::new(clock(), replica(), gossip.clone())),
-            lagging: LaggingVoters::new(replica(), gossip.clone()),
+            lagging: LaggingVoterDetector::new(replica(), gossip.clone()),
             upgrade: Arc::new(UpgradeTracker::new(&shared, options.hold_upgrade)),
             suspect_workers: Arc::new(SuspectWorkers::new(&shared, claims.workers())),
             voter_changes: VoterChanges::new(&shared, &routing, &hand_over),

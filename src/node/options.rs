@@ -6,7 +6,7 @@ use membership::DatagramNet;
 
 use super::{
     basics::Clock,
-    health::{DiskMeter, FileSystem, MachineMemory, MemoryMeter},
+    health::{DiskMeter, MemoryMeter, SystemDiskMeter, SystemMemoryMeter},
     members::{GossipOptions, MemberEnvironment},
     request::Limits,
     state::{Archive, NoArchive},
@@ -62,8 +62,8 @@ impl Environment {
             raft: raft::Environment { disk, net, seed },
             datagrams,
             clock,
-            space: Arc::new(FileSystem),
-            memory: Arc::new(MachineMemory),
+            space: Arc::new(SystemDiskMeter),
+            memory: Arc::new(SystemMemoryMeter),
             archive: Arc::new(NoArchive),
         }
     }

@@ -12,7 +12,8 @@ use super::{
     claim::{ClaimRouter, WaitingClaims},
     events::EventFeed,
     health::{
-        GossipMonitor, HealthMonitor, InsecureCallers, LaggingVoters, PayloadRepair, UpgradeTracker,
+        GossipMonitor, HealthMonitor, InsecureCallers, LaggingVoterDetector, PayloadRepair,
+        UpgradeTracker,
     },
     holders::SuspectWorkers,
     leader::{LeaderTransfer, VoterChanges},
@@ -48,7 +49,7 @@ pub struct Node {
     /// The disks and clocks of this node and of the other voters.
     pub(super) health: Arc<HealthMonitor>,
     /// The voters that don't keep up.
-    pub(super) lagging: LaggingVoters,
+    pub(super) lagging: LaggingVoterDetector,
     /// The versions of the log that the nodes know.
     pub(super) upgrade: Arc<UpgradeTracker>,
     /// Brings commands into the log, and executes reads.

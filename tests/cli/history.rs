@@ -4,7 +4,7 @@ use std::{fs, path::Path, sync::Arc};
 
 use quorate::{
     archive::{DiskArchive, Options},
-    node::{Archive as _, FileSystem, RemovedJob},
+    node::{Archive as _, RemovedJob, SystemDiskMeter},
     queue::{Add, Cancel, ClockMs, Command, Entry, JobId, Limits, NewJob, Stamp, State, WallMs},
 };
 
@@ -28,7 +28,7 @@ fn fill_archive(data_dir: &Path, ids: &[&str]) {
         jobs_max: 1000,
         bytes_max: 64 << 20,
         reserve_bytes: 0,
-        space: Arc::new(FileSystem),
+        space: Arc::new(SystemDiskMeter),
     });
     archive.offer(departed.into_iter().map(RemovedJob::from).collect());
     archive.start();

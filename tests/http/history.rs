@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorate::{
     archive::{DiskArchive, Options},
-    node::{Archive, FileSystem},
+    node::{Archive, SystemDiskMeter},
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -30,7 +30,7 @@ impl ArchiveFixture {
             jobs_max: 1_000,
             bytes_max: 256 << 20,
             reserve_bytes: 0,
-            space: Arc::new(FileSystem),
+            space: Arc::new(SystemDiskMeter),
         }));
         archive.start();
         let clock = SkippingClock::start();

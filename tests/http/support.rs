@@ -14,8 +14,9 @@ use membership::TimingProfile;
 use quorate::{
     http::{FileTokens, HttpOptions, LeaderWait, Limits, ProcessControl, Server, Tls, serve},
     node::{
-        self, Archive, Clock, Consistency, DiskMeter, FileSystem, GossipOptions, Handle,
-        MachineClock, MachineMemory, MemoryMeter, NoArchive, Node, NodeOptions, RaftRuntimeChoice,
+        self, Archive, Clock, Consistency, DiskMeter, GossipOptions, Handle, MachineClock,
+        MemoryMeter, NoArchive, Node, NodeOptions, RaftRuntimeChoice, SystemDiskMeter,
+        SystemMemoryMeter,
     },
 };
 use raft::{BootstrapMode, Disk, OsNet, Timing, disk::OsDisk};
@@ -121,9 +122,9 @@ impl Default for Setup {
             key: None,
             node: node::Limits::default(),
             disk: Arc::new(OsDisk),
-            space: Arc::new(FileSystem),
+            space: Arc::new(SystemDiskMeter),
             disk_reserve_bytes: 0,
-            memory: Arc::new(MachineMemory),
+            memory: Arc::new(SystemMemoryMeter),
             archive: Arc::new(NoArchive),
             clock: Arc::new(MachineClock::start()),
             bootstrap: BootstrapMode::Alone,

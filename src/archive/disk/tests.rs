@@ -10,7 +10,7 @@ use test_support::wait_for;
 use super::*;
 use crate::{
     archive::samples::{self, id_of},
-    node::FileSystem,
+    node::SystemDiskMeter,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,7 +21,7 @@ fn options(parent: &TempDir) -> Options {
         jobs_max: 1_000,
         bytes_max: 16 << 20,
         reserve_bytes: 0,
-        space: Arc::new(FileSystem),
+        space: Arc::new(SystemDiskMeter),
     }
 }
 

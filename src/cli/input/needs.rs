@@ -1,7 +1,7 @@
 //! Reads `--need` and `--capacity`: the resources that a job needs and that a worker has.
 
 use crate::{
-    node::{MachineMemory, MemoryMeter as _},
+    node::{MemoryMeter as _, SystemMemoryMeter},
     wire::{Capacity, Has, Need, Needs},
 };
 
@@ -27,10 +27,10 @@ fn measured(name: &str) -> Result<(String, Has), String> {
             cores.get() as u64
         }
         "memory_mb" => {
-            let memory = MachineMemory.now().map_err(|error| {
+            let memory = SystemMemoryMeter.now().map_err(|error| {
                 format!("cannot measure the memory ({error}): write memory_mb=NUMBER")
             })?;
-            memory.machine_bytes.min(MachineMemory.limit_bytes().unwrap_or(u64::MAX)) >> 20
+            memory.machine_bytes.min(SystemMemoryMeter.limit_bytes().unwrap_or(u64::MAX)) >> 20
         }
         _ => {
             return Err(format!(

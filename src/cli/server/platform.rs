@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::node::{Clock, DiskMeter, FileSystem, MachineClock, MachineMemory, MemoryMeter};
+use crate::node::{
+    Clock, DiskMeter, MachineClock, MemoryMeter, SystemDiskMeter, SystemMemoryMeter,
+};
 
 /// Requests, responses and commands on their way may each take this part of the memory, a 32nd.
 const IN_FLIGHT_PART: u64 = 32;
@@ -26,8 +28,8 @@ impl Platform {
         Self {
             disk: Arc::new(raft::disk::OsDisk),
             clock: Arc::new(MachineClock::start()),
-            space: Arc::new(FileSystem),
-            memory: Arc::new(MachineMemory),
+            space: Arc::new(SystemDiskMeter),
+            memory: Arc::new(SystemMemoryMeter),
         }
     }
 

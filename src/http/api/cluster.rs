@@ -166,8 +166,8 @@ fn swim(gossip: &GossipMetrics) -> wire::Swim {
     }
 }
 
-fn log_version(version: node::LogVersion) -> wire::LogVersion {
-    let node::LogVersion { in_force, known, waits_for } = version;
+fn log_version(version: node::LogUpgradeStatus) -> wire::LogVersion {
+    let node::LogUpgradeStatus { in_force, known, waits_for } = version;
     wire::LogVersion { in_force, known, waits_for }
 }
 

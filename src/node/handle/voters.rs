@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::Handle;
 use crate::node::{
     basics::{Unavailable, whole_ms},
-    health::{LaggingVoter, LogVersion},
+    health::{LaggingVoter, LogUpgradeStatus},
     leader::TRANSFER_TIMEOUT,
     peers::{AttemptError, Request, Response},
     request::{ATTEMPT_TIMEOUT, Backoff, RetryState},
@@ -150,7 +150,7 @@ impl Handle {
     }
 
     /// The version of the log that the cluster follows, and the nodes that a later version waits for.
-    pub fn log_version(&self) -> LogVersion {
+    pub fn log_version(&self) -> LogUpgradeStatus {
         self.node().upgrade.log_version()
     }
 }

@@ -15,7 +15,7 @@ use std::{
 use raft::Replica;
 use tokio::{task::spawn_blocking, time::sleep};
 
-use self::counted::{CountedDisk, DiskUsage};
+use self::counted::{DiskUsage, UsageTrackingDisk};
 use super::{
     HealthMonitor,
     budget::{Pressure, RESERVE_BYTES_USED},
@@ -46,9 +46,9 @@ pub trait DiskMeter: fmt::Debug + Send + Sync {
 
 /// The file system of the machine.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct FileSystem;
+pub struct SystemDiskMeter;
 
-impl DiskMeter for FileSystem {
+impl DiskMeter for SystemDiskMeter {
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
         let file_system = rustix::fs::statvfs(directory)?;
         // Excludes the space that is reserved for the superuser.
@@ -112,7 +112,7 @@ impl DiskMonitor {
             is_stalled,
             is_refusing,
         });
-        (watched, Arc::new(CountedDisk::new(disk, counts)))
+        (watched, Arc::new(UsageTrackingDisk::new(disk, counts)))
     }
 
     /// The free space at the last measurement; `None` before the first.
@@ -363,7 +363,7 @@ mod tests {
     #[test]
     fn the_free_space_of_a_directory_is_known() {
         let directory = tempfile::tempdir().unwrap();
-        assert!(FileSystem.free_bytes(directory.path()).is_ok());
-        assert!(FileSystem.free_bytes(&directory.path().join("missing")).is_err());
+        assert!(SystemDiskMeter.free_bytes(directory.path()).is_ok());
+        assert!(SystemDiskMeter.free_bytes(&directory.path().join("missing")).is_err());
     }
 }

@@ -49,7 +49,7 @@ impl GossipMonitor {
 
     /// Looks again and again until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut history = ProblemHistory::default();
+        let mut history = GossipProblemTimers::default();
         loop {
             let metrics = self.gossip.metrics();
             let problems = history.next(
@@ -78,13 +78,13 @@ impl GossipMonitor {
 
 /// The time since which each problem has lasted.
 #[derive(Debug, Default)]
-struct ProblemHistory {
+struct GossipProblemTimers {
     unreachable_by_udp: BTreeMap<String, Instant>,
     unopened: DroppedDatagrams,
     stale: DroppedDatagrams,
 }
 
-impl ProblemHistory {
+impl GossipProblemTimers {
     fn next(
         &mut self,
         unreachable_by_udp: Vec<String>,
@@ -133,7 +133,7 @@ mod tests {
     // minute is reported, and it ends with its cause.
     #[test]
     fn only_a_problem_that_lasts_is_reported() {
-        let (start, mut history) = (Instant::now(), ProblemHistory::default());
+        let (start, mut history) = (Instant::now(), GossipProblemTimers::default());
         let mut at = |second, unreachable_by_udp: &[&str], unopened| {
             let unreachable_by_udp =
                 unreachable_by_udp.iter().map(|label| (*label).to_owned()).collect();

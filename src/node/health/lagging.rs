@@ -31,12 +31,12 @@ pub struct LaggingVoter {
 
 /// Finds the voters that don't keep up.
 #[derive(Debug, Clone)]
-pub(crate) struct LaggingVoters {
+pub(crate) struct LaggingVoterDetector {
     replica: Replica<Machine>,
     gossip: Option<Gossip>,
 }
 
-impl LaggingVoters {
+impl LaggingVoterDetector {
     pub(crate) fn new(replica: Replica<Machine>, gossip: Option<Gossip>) -> Self {
         Self { replica, gossip }
     }

@@ -68,9 +68,9 @@ pub trait MemoryMeter: fmt::Debug + Send + Sync {
 
 /// The memory as Linux reports it in `/proc` and `/sys`.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct MachineMemory;
+pub struct SystemMemoryMeter;
 
-impl MemoryMeter for MachineMemory {
+impl MemoryMeter for SystemMemoryMeter {
     fn now(&self) -> io::Result<MemorySample> {
         let status = fs::read_to_string("/proc/self/status")?;
         let machine = fs::read_to_string("/proc/meminfo")?;
@@ -448,7 +448,7 @@ mod tests {
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn the_memory_of_this_process_is_known() {
-        let now = MachineMemory.now().unwrap();
+        let now = SystemMemoryMeter.now().unwrap();
         assert!(now.process_bytes > 0 && now.process_bytes < now.machine_bytes, "{now:?}");
     }
 }

@@ -37,7 +37,7 @@ const REPORT_RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The version of the log that the cluster uses, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LogVersion {
+pub struct LogUpgradeStatus {
     /// The version that the state uses.
     pub in_force: u32,
     /// The newest version that this build knows.
@@ -71,11 +71,11 @@ impl UpgradeTracker {
     }
 
     /// The current version, and the reason why the next one waits.
-    pub(crate) fn log_version(&self) -> LogVersion {
+    pub(crate) fn log_version(&self) -> LogUpgradeStatus {
         let in_force = self.in_force();
         let next = || self.builds.next(in_force, &self.peers.all()).err();
         let waits_for = if in_force < queue::VERSION { next() } else { None };
-        LogVersion { in_force, known: queue::VERSION, waits_for }
+        LogUpgradeStatus { in_force, known: queue::VERSION, waits_for }
     }
 
     /// Records a peer's readiness, and returns this node's own.

@@ -48,7 +48,7 @@ const SLOW_FOR: Duration = Duration::from_secs(25);
 
 /// The facts that are known about one voter.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct VoterRecord {
+pub(crate) struct VoterHealthRecord {
     /// The time of its last response. Before its first response, the time of the first request.
     last_contact_at: Instant,
     /// The voter's last report. Once the voter has fallen silent, the report no longer counts.
@@ -63,7 +63,7 @@ pub(crate) struct VoterRecord {
     pub(crate) clock_ms: Option<i64>,
 }
 
-impl VoterRecord {
+impl VoterHealthRecord {
     fn new(now: Instant) -> Self {
         Self {
             last_contact_at: now,
@@ -145,7 +145,7 @@ pub(crate) struct HealthMonitor {
     /// respond.
     compared: watch::Sender<Vec<Option<i64>>>,
     clock_wanted: Notify,
-    voters: Mutex<BTreeMap<PeerId, VoterRecord>>,
+    voters: Mutex<BTreeMap<PeerId, VoterHealthRecord>>,
     /// The voters with slow disks, this node included: when they said so, and how long an fsync takes, ms.
     slow_disks: Mutex<BTreeMap<PeerId, (Instant, u64)>>,
     /// The other nodes that are short of memory, and when they said so.
@@ -235,7 +235,8 @@ impl HealthMonitor {
 
     /// Whether another voter can't follow for lack of disk.
     pub(crate) fn knows_stalled_voter(&self) -> bool {
-        let is_stalled = |known: &VoterRecord| known.room.disk.is_some_and(|disk| disk.is_stalled);
+        let is_stalled =
+            |known: &VoterHealthRecord| known.room.disk.is_some_and(|disk| disk.is_stalled);
         self.lock().values().any(|known| !known.is_silent() && is_stalled(known))
     }
 
@@ -316,7 +317,7 @@ impl HealthMonitor {
     }
 
     /// The facts that are known about another voter.
-    pub(crate) fn of(&self, voter: PeerId) -> Option<VoterRecord> {
+    pub(crate) fn of(&self, voter: PeerId) -> Option<VoterHealthRecord> {
         self.lock().get(&voter).copied()
     }
 
@@ -324,7 +325,7 @@ impl HealthMonitor {
     pub(super) fn note_clock(&self, voter: PeerId, ahead_ms: Option<i64>) {
         let now = Instant::now();
         let mut voters = self.lock();
-        let known = voters.entry(voter).or_insert_with(|| VoterRecord::new(now));
+        let known = voters.entry(voter).or_insert_with(|| VoterHealthRecord::new(now));
         known.clock_ms = ahead_ms;
         if ahead_ms.is_some() {
             known.last_contact_at = now;
@@ -340,7 +341,7 @@ impl HealthMonitor {
             known.retain(|id, _| others.iter().any(|peer| peer.id == *id));
             for peer in others {
                 let question =
-                    known.entry(peer.id).or_insert_with(|| VoterRecord::new(now)).question();
+                    known.entry(peer.id).or_insert_with(|| VoterHealthRecord::new(now)).question();
                 let peers = self.peers.clone();
                 asked.spawn(async move {
                     (peer.id, peers.ask(&peer, question.encode(), RESPONSE_TIMEOUT).await)
@@ -425,7 +426,7 @@ impl HealthMonitor {
         self.memory_lacks.lock().expect("nothing panics while the lacks are locked")
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, VoterRecord>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, VoterHealthRecord>> {
         self.voters.lock().expect("nothing panics while the voters are locked")
     }
 }
@@ -458,7 +459,7 @@ mod tests {
     #[test]
     fn an_old_report_of_free_space_does_not_count() {
         let now = Instant::now();
-        let mut known = VoterRecord::new(now);
+        let mut known = VoterHealthRecord::new(now);
         let full = VoterSpace { disk: Some(VoterDiskSpace::default()), is_memory_spent: true };
         known.hear(
             Some(&Response::Room(VoterHealth::default(), full)),
@@ -472,7 +473,7 @@ mod tests {
 
     #[test]
     fn an_older_build_is_asked_what_it_knows() {
-        let (mut known, now) = (VoterRecord::new(Instant::now()), Instant::now());
+        let (mut known, now) = (VoterHealthRecord::new(Instant::now()), Instant::now());
         let state = DiskFootprint { snapshot_bytes: 1, payload_bytes: 20 };
         assert_eq!(known.question(), Request::Room);
         known.hear(Some(&Response::Declined), state, now);

@@ -19,7 +19,7 @@ const SPARING_FOLDERS: [&str; 2] = ["payloads", "snapshots"];
 
 /// Counts what is written to another disk.
 #[derive(Debug)]
-pub(super) struct CountedDisk {
+pub(super) struct UsageTrackingDisk {
     disk: Arc<dyn Disk>,
     counts: Arc<DiskUsage>,
     /// The files that were opened and aren't removed.
@@ -47,7 +47,7 @@ struct FileLength {
 }
 
 #[derive(Debug)]
-struct CountedFile {
+struct UsageTrackingFile {
     file: Box<dyn File>,
     length: Arc<FileLength>,
     is_sparing: bool,
@@ -102,7 +102,7 @@ impl Drop for FileLength {
     }
 }
 
-impl CountedDisk {
+impl UsageTrackingDisk {
     pub(super) fn new(disk: Arc<dyn Disk>, counts: Arc<DiskUsage>) -> Self {
         Self { disk, counts, lengths: Mutex::default() }
     }
@@ -112,7 +112,7 @@ impl CountedDisk {
     }
 }
 
-impl Disk for CountedDisk {
+impl Disk for UsageTrackingDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let file = self.disk.open(path)?;
         let (bytes, counts) = (file.len()?, &self.counts);
@@ -123,7 +123,11 @@ impl Disk for CountedDisk {
         }));
         counts.open_files.fetch_add(1, Relaxed);
         let is_in = |folder| path.parent().is_some_and(|parent| parent.ends_with(folder));
-        Ok(Box::new(CountedFile { file, length, is_sparing: SPARING_FOLDERS.iter().any(is_in) }))
+        Ok(Box::new(UsageTrackingFile {
+            file,
+            length,
+            is_sparing: SPARING_FOLDERS.iter().any(is_in),
+        }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -177,7 +181,7 @@ impl Disk for CountedDisk {
     }
 }
 
-impl File for CountedFile {
+impl File for UsageTrackingFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.file.read_at(buffer, offset)
     }
@@ -211,7 +215,7 @@ impl File for CountedFile {
     }
 }
 
-impl Drop for CountedFile {
+impl Drop for UsageTrackingFile {
     fn drop(&mut self) {
         self.length.counts.open_files.fetch_sub(1, Relaxed);
     }
@@ -232,7 +236,7 @@ mod tests {
         }
         below.open(Path::new("/payloads/old")).unwrap().set_len(50).unwrap();
         let counts = Arc::new(DiskUsage::new(800));
-        let disk = CountedDisk::new(below, Arc::clone(&counts));
+        let disk = UsageTrackingDisk::new(below, Arc::clone(&counts));
         assert_eq!(disk.space(), None);
         counts.measure(|| Ok(950)).unwrap();
         let space = || disk.space().map(|space| (space.free_bytes, space.total_bytes)).unwrap();
