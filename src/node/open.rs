@@ -19,8 +19,8 @@ use super::{
     },
     holders::SuspectWorkers,
     leader::{
-        DeadWorkerReaper, Evictor, Leader, LeaderTransfer, StepDown, TermStart, Ticker,
-        VoterChanges,
+        DeadWorkerReaper, FinishedJobEvictor, LeaderDuties, LeaderTransfer, StepDown, TermStart,
+        TickProposer, VoterChanger,
     },
     members::{
         Gossip, GossipOptions, MemberEnvironment, MemberOptions, ReplicaDelegate, WorkerSessions,
@@ -127,7 +127,7 @@ impl Node {
             lagging: LaggingVoterDetector::new(replica(), gossip.clone()),
             upgrade: Arc::new(UpgradeTracker::new(&shared, options.hold_upgrade)),
             suspect_workers: Arc::new(SuspectWorkers::new(&shared, claims.workers())),
-            voter_changes: VoterChanges::new(&shared, &routing, &hand_over),
+            voter_changes: VoterChanger::new(&shared, &routing, &hand_over),
             founders,
             open_callers: Arc::new(InsecureCallers::new(options.has_cluster_key, is_founding)),
             started_ms: shared.clock.monotonic_ms(),
@@ -205,7 +205,7 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
         let (sessions, missed) = (&node.sessions, &node.suspect_workers);
         Arc::new(DeadWorkerReaper::new(shared, gossip, sessions, requests, missed))
     });
-    let leader = Leader {
+    let leader = LeaderDuties {
         routing: Arc::clone(routing),
         term_start: Arc::new(TermStart::new(
             shared,
@@ -216,8 +216,8 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
             requests,
             node.open_callers.has_cluster_key(),
         )),
-        ticks: Arc::new(Ticker::new(shared, requests)),
-        evictor: Arc::new(Evictor::new(shared, health, requests)),
+        ticks: Arc::new(TickProposer::new(shared, requests)),
+        evictor: Arc::new(FinishedJobEvictor::new(shared, health, requests)),
         scheduler: Arc::new(Scheduler::new(shared.replica.clone(), present, Arc::clone(requests))),
         step_down: Arc::new(StepDown::new(health, &node.hand_over)),
         dead_workers,

@@ -16,7 +16,7 @@ use super::{
         UpgradeTracker,
     },
     holders::SuspectWorkers,
-    leader::{LeaderTransfer, VoterChanges},
+    leader::{LeaderTransfer, VoterChanger},
     members::{Gossip, WorkerSessions},
     request::RequestExecutor,
     routing::{LeaderChanges, Routing},
@@ -65,7 +65,7 @@ pub struct Node {
     /// Hands the leadership to another voter.
     pub(super) hand_over: LeaderTransfer,
     /// Changes the voters, while this node leads.
-    pub(super) voter_changes: VoterChanges,
+    pub(super) voter_changes: VoterChanger,
     /// The number of voters that the node's options name for a new cluster.
     pub(super) founders: usize,
     /// The machines that a closed cluster would refuse.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raft::Role;
 use tokio::task::JoinSet;
 
-use super::{DeadWorkerReaper, Evictor, StepDown, TermStart, Ticker};
+use super::{DeadWorkerReaper, FinishedJobEvictor, StepDown, TermStart, TickProposer};
 use crate::node::{
     routing::{Route, Routing},
     schedules::Scheduler,
@@ -13,18 +13,18 @@ use crate::node::{
 
 /// Leads, whenever this node is elected.
 #[derive(Debug)]
-pub(in crate::node) struct Leader {
+pub(in crate::node) struct LeaderDuties {
     pub(in crate::node) routing: Arc<Routing>,
     pub(in crate::node) term_start: Arc<TermStart>,
-    pub(in crate::node) ticks: Arc<Ticker>,
-    pub(in crate::node) evictor: Arc<Evictor>,
+    pub(in crate::node) ticks: Arc<TickProposer>,
+    pub(in crate::node) evictor: Arc<FinishedJobEvictor>,
     pub(in crate::node) scheduler: Arc<Scheduler>,
     pub(in crate::node) step_down: Arc<StepDown>,
     /// `None` without gossip.
     pub(in crate::node) dead_workers: Option<Arc<DeadWorkerReaper>>,
 }
 
-impl Leader {
+impl LeaderDuties {
     /// Leads one term after the other, until the future is dropped.
     pub(in crate::node) async fn run(self) {
         let mut view = self.routing.view();

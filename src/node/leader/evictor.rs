@@ -25,13 +25,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Evicts finished jobs to free memory and disk space on all voters.
 #[derive(Debug)]
-pub(in crate::node) struct Evictor {
+pub(in crate::node) struct FinishedJobEvictor {
     replica: Replica<Machine>,
     health: Arc<HealthMonitor>,
     requests: Arc<RequestExecutor>,
 }
 
-impl Evictor {
+impl FinishedJobEvictor {
     pub(in crate::node) fn new(
         shared: &Shared,
         health: &Arc<HealthMonitor>,

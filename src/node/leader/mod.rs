@@ -18,12 +18,12 @@ mod ticks;
 mod voter_changes;
 
 pub(super) use dead_workers::DeadWorkerReaper;
-pub(super) use duties::Leader;
-pub(super) use evictor::Evictor;
+pub(super) use duties::LeaderDuties;
+pub(super) use evictor::FinishedJobEvictor;
 pub(super) use hand_over::{LeaderTransfer, TRANSFER_TIMEOUT, TRY_TIMEOUT};
 pub(super) use step_down::StepDown;
 #[cfg(test)]
 pub(super) use term_start::EntryWriter;
 pub(super) use term_start::TermStart;
-pub(super) use ticks::Ticker;
-pub(super) use voter_changes::VoterChanges;
+pub(super) use ticks::TickProposer;
+pub(super) use voter_changes::VoterChanger;

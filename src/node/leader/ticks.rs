@@ -28,13 +28,13 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Writes the leader's ticks.
 #[derive(Debug)]
-pub(in crate::node) struct Ticker {
+pub(in crate::node) struct TickProposer {
     replica: Replica<Machine>,
     requests: Arc<RequestExecutor>,
     deadlines: watch::Receiver<Deadlines>,
 }
 
-impl Ticker {
+impl TickProposer {
     pub(in crate::node) fn new(shared: &Shared, requests: &Arc<RequestExecutor>) -> Self {
         let (replica, deadlines) = (shared.replica.clone(), shared.observers.deadlines());
         Self { replica, requests: Arc::clone(requests), deadlines }

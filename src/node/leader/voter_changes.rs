@@ -10,13 +10,13 @@ use crate::node::{routing::Routing, shared::Shared, state::Machine};
 
 /// Changes the voters, while this node leads.
 #[derive(Debug)]
-pub(crate) struct VoterChanges {
+pub(crate) struct VoterChanger {
     replica: Replica<Machine>,
     routing: Arc<Routing>,
     hand_over: LeaderTransfer,
 }
 
-impl VoterChanges {
+impl VoterChanger {
     pub(crate) fn new(shared: &Shared, routing: &Arc<Routing>, hand_over: &LeaderTransfer) -> Self {
         let (replica, routing) = (shared.replica.clone(), Arc::clone(routing));
         Self { replica, routing, hand_over: hand_over.clone() }
