@@ -55,7 +55,7 @@ pub use health::{
 pub use holders::{DisconnectReason, LeaseUpdate, LeaseWatch};
 pub use members::{
     Gossip, GossipMetrics, GossipOptions, Member, MemberEnvironment, MemberMetadata, MemberOptions,
-    MemberRole, MemberState, WorkerEvent, WorkerMember,
+    MemberRole, MemberState, WorkerMember, WorkerSessionEvent,
 };
 pub use options::{Environment, NodeOptions};
 pub use parts::Node;

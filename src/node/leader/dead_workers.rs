@@ -22,7 +22,7 @@ use tokio::{
 use crate::{
     node::{
         holders::{SuspectWorkers, is_storm},
-        members::{Gossip, MemberState, WorkerEvent, WorkerMember, WorkerSessions},
+        members::{Gossip, MemberState, WorkerMember, WorkerSessionEvent, WorkerSessions},
         peers::{PeerClient, Request, Response, SessionVerdict},
         request::{EncodedCommands, RequestExecutor},
         shared::Shared,
@@ -75,7 +75,7 @@ impl DeadWorkerReaper {
             tokio::select! {
                 biased;
                 event = events.recv() => match event {
-                    Ok(WorkerEvent::Down { name, .. }) => self.missed.on_down(&name),
+                    Ok(WorkerSessionEvent::Down { name, .. }) => self.missed.on_down(&name),
                     Err(RecvError::Closed) => return,
                     _ => {}
                 },

@@ -17,7 +17,7 @@ use super::{
     GossipMetrics, Member, MemberEnvironment, MemberMetadata, MemberOptions,
     delegate::{GossipDelegate, WorkerDelegate},
     start,
-    workers::{WorkerEvent, WorkerMember},
+    workers::{WorkerMember, WorkerSessionEvent},
 };
 use crate::node::basics::{DedicatedRuntime, OpenError};
 
@@ -45,7 +45,7 @@ pub(super) struct GossipState {
     pub(super) delegate: Arc<dyn GossipDelegate>,
     pub(super) unreadable_metadata: AtomicU64,
     pub(super) changes: broadcast::Sender<Member>,
-    pub(super) worker_events: broadcast::Sender<WorkerEvent>,
+    pub(super) worker_events: broadcast::Sender<WorkerSessionEvent>,
     threads: DedicatedRuntime,
     /// The current keys; `None`: the datagrams are in clear.
     keyring: Mutex<Option<Keyring>>,
@@ -124,7 +124,7 @@ impl Gossip {
     }
 
     /// Sends the events of command workers from now on.
-    pub fn worker_events(&self) -> broadcast::Receiver<WorkerEvent> {
+    pub fn worker_events(&self) -> broadcast::Receiver<WorkerSessionEvent> {
         self.inner.worker_events.subscribe()
     }
 

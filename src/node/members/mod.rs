@@ -36,4 +36,4 @@ pub use metrics::GossipMetrics;
 pub use options::{GossipOptions, MemberEnvironment, MemberOptions};
 pub(crate) use replica::ReplicaDelegate;
 pub(crate) use sessions::{WorkerSessions, holdings_in_reach};
-pub use workers::{WorkerEvent, WorkerMember};
+pub use workers::{WorkerMember, WorkerSessionEvent};

@@ -23,7 +23,7 @@ pub(crate) struct WorkerSessions {
     clock: Arc<dyn Clock>,
     replica: Replica<Machine>,
     gossip: Option<Gossip>,
-    last_requests: LastRequests,
+    last_requests: SessionLastSeenTimes,
 }
 
 impl WorkerSessions {
@@ -33,7 +33,7 @@ impl WorkerSessions {
         replica: Replica<Machine>,
         gossip: Option<Gossip>,
     ) -> Self {
-        Self { clock, replica, gossip, last_requests: LastRequests::default() }
+        Self { clock, replica, gossip, last_requests: SessionLastSeenTimes::default() }
     }
 
     /// Notes that the worker of a client's claim is alive.
@@ -129,9 +129,9 @@ fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
 /// repeat them to a new leader long after the worker has died. Every voter is asked before a session
 /// ends.
 #[derive(Debug, Default)]
-struct LastRequests(Mutex<BTreeMap<WorkerId, (u64, u64)>>);
+struct SessionLastSeenTimes(Mutex<BTreeMap<WorkerId, (u64, u64)>>);
 
-impl LastRequests {
+impl SessionLastSeenTimes {
     /// Notes a request of this session.
     fn note(&self, worker: &WorkerId, session: u64, now_ms: u64) {
         let mut requests = self.0.lock().expect("nothing panics while the requests are locked");
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn only_a_later_request_of_the_same_session_objects() {
-        let requests = LastRequests::default();
+        let requests = SessionLastSeenTimes::default();
         requests.note(&worker("w"), 7, 1_000);
         assert!(requests.has_asked_since(&worker("w"), 7, 999));
         assert!(!requests.has_asked_since(&worker("w"), 7, 1_000));
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn the_list_of_workers_is_bounded() {
-        let requests = LastRequests::default();
+        let requests = SessionLastSeenTimes::default();
         for number in 0..=WORKERS_MAX {
             requests.note(&worker(&format!("w{number}")), 1, number as u64);
         }

@@ -14,7 +14,7 @@ use tokio::{sync::broadcast, time::timeout};
 
 use super::{
     Gossip, Member, MemberEnvironment, MemberMetadata, MemberOptions, MemberRole, MemberState,
-    WorkerEvent,
+    WorkerSessionEvent,
 };
 use crate::node::{
     basics::RaftRuntimeChoice,
@@ -133,10 +133,10 @@ async fn knows(gossip: &Gossip, name: &str, kind: MemberRole, state: MemberState
 }
 
 /// Waits for the next event that reports a worker as down.
-async fn down(events: &mut broadcast::Receiver<WorkerEvent>) -> (String, u64) {
+async fn down(events: &mut broadcast::Receiver<WorkerSessionEvent>) -> (String, u64) {
     loop {
         let event = timeout(TIMEOUT, events.recv()).await.expect("an event in time").unwrap();
-        if let WorkerEvent::Down { name, session } = event {
+        if let WorkerSessionEvent::Down { name, session } = event {
             return (name, session);
         }
     }

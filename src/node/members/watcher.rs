@@ -14,7 +14,8 @@ use tokio::{
 };
 
 use super::{
-    Member, MemberMetadata, MemberRole, MemberState, gossip::GossipState, workers::WorkerEvent,
+    Member, MemberMetadata, MemberRole, MemberState, gossip::GossipState,
+    workers::WorkerSessionEvent,
 };
 
 /// How often to check for news of this node.
@@ -126,7 +127,7 @@ impl GossipState {
     }
 
     fn publish_worker_event(&self, member: Member) {
-        if let Some(event) = WorkerEvent::of(member) {
+        if let Some(event) = WorkerSessionEvent::of(member) {
             // Ignores errors, because there may be no listener.
             let _ = self.worker_events.send(event);
         }

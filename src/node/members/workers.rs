@@ -19,7 +19,7 @@ pub struct WorkerMember {
 /// A command worker's session went up or down. Only a hint: a slow receiver misses events, and must then read
 /// [`Gossip::workers`](super::Gossip::workers).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WorkerEvent {
+pub enum WorkerSessionEvent {
     /// The command worker is alive: it is new, or was reported down by mistake.
     Up {
         /// The command worker's name, as in [`WorkerMember::name`].
@@ -49,7 +49,7 @@ impl WorkerMember {
     }
 }
 
-impl WorkerEvent {
+impl WorkerSessionEvent {
     /// The event to report when a member is up or down; `None` if it isn't a command worker or is only
     /// suspected.
     pub(super) fn of(member: Member) -> Option<Self> {
