@@ -18,7 +18,7 @@ use std::sync::Arc;
 use raft::Peer;
 
 use crate::node::{
-    peers::{FileResource, VoterDiskSpace},
+    peers::{InodesOrDescriptors, VoterDiskSpace},
     state::DiskFootprint,
 };
 
@@ -88,7 +88,7 @@ impl VoterDiskSpace {
     pub(crate) fn is_crowded(&self) -> bool {
         self.total_bytes < self.needed_bytes(DiskFootprint::default())
             || self.free_bytes < self.reserve_bytes.min(RESERVE_BYTES_USED) / 8
-            || self.lacks_files == Some(FileResource::Inodes)
+            || self.lacks_files == Some(InodesOrDescriptors::Inodes)
     }
 }
 

@@ -21,7 +21,7 @@ use super::{
     budget::{Pressure, RESERVE_BYTES_USED},
 };
 use crate::node::{
-    peers::{FileResource, VoterDiskSpace},
+    peers::{InodesOrDescriptors, VoterDiskSpace},
     state::{Archive, DiskFootprint, Machine},
 };
 
@@ -86,7 +86,7 @@ pub(crate) struct DiskMonitor {
 struct DiskMeasurement {
     room: raft::DiskSpace,
     archive_bytes: u64,
-    lacks_files: Option<FileResource>,
+    lacks_files: Option<InodesOrDescriptors>,
 }
 
 impl DiskMonitor {
@@ -163,8 +163,8 @@ impl DiskMonitor {
         let lacks_inodes =
             self.space.free_inodes(&self.directory).is_some_and(|it| it < INODES_MIN);
         let lacks_files = match (lacks_inodes, self.counts.open_files() >= self.open_files_max) {
-            (true, _) => Some(FileResource::Inodes),
-            (false, true) => Some(FileResource::Descriptors),
+            (true, _) => Some(InodesOrDescriptors::Inodes),
+            (false, true) => Some(InodesOrDescriptors::Descriptors),
             (false, false) => None,
         };
         *self.measured() = room.map(|room| DiskMeasurement { room, archive_bytes, lacks_files });
@@ -340,7 +340,7 @@ mod tests {
         *space.0.lock().unwrap() = None;
         assert!(disk.look().await.is_err());
         let room = disk.room().unwrap();
-        assert_eq!((room.free_bytes, room.lacks_files), (5, Some(FileResource::Inodes)));
+        assert_eq!((room.free_bytes, room.lacks_files), (5, Some(InodesOrDescriptors::Inodes)));
     }
 
     #[tokio::test]

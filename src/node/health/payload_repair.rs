@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{
     node::{
-        peers::{PayloadCopy, PeerClient, Request, Response},
+        peers::{PayloadFetchResult, PeerClient, Request, Response},
         shared::Shared,
         state::{Machine, PayloadFolder, PayloadStore},
     },
@@ -145,10 +145,12 @@ impl PayloadRepair {
         let mut reason = FetchError::Lost;
         while let Some(answered) = asked.join_next().await {
             match answered.map(|(_, response)| response) {
-                Ok(Ok(Response::Payload(PayloadCopy::Here(bytes)))) if payload.is_of(&bytes) => {
+                Ok(Ok(Response::Payload(PayloadFetchResult::Here(bytes))))
+                    if payload.is_of(&bytes) =>
+                {
                     return Ok(bytes);
                 }
-                Ok(Ok(Response::Payload(PayloadCopy::Lacking))) => {}
+                Ok(Ok(Response::Payload(PayloadFetchResult::Lacking))) => {}
                 _ => reason = FetchError::Unknown,
             }
         }
@@ -156,18 +158,20 @@ impl PayloadRepair {
     }
 
     /// This node's own copy of a payload, for another voter.
-    pub(crate) async fn copy(&self, payload: StoredPayload) -> PayloadCopy {
+    pub(crate) async fn copy(&self, payload: StoredPayload) -> PayloadFetchResult {
         let (store, has_applied) = self.replica.look(|machine| {
             let has_applied = machine.whole().is_some_and(|state| state.rev() >= payload.rev);
             (Arc::clone(machine.payloads()), has_applied)
         });
         if !has_applied {
-            return PayloadCopy::Unknown;
+            return PayloadFetchResult::Unknown;
         }
         match store.on_thread(move |store| store.read(&payload)).await.map_err(|it| it.kind()) {
-            Ok(bytes) => PayloadCopy::Here(bytes),
-            Err(io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => PayloadCopy::Lacking,
-            Err(_) => PayloadCopy::Unknown,
+            Ok(bytes) => PayloadFetchResult::Here(bytes),
+            Err(io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
+                PayloadFetchResult::Lacking
+            }
+            Err(_) => PayloadFetchResult::Unknown,
         }
     }
 

@@ -27,8 +27,8 @@ use super::{
 };
 use crate::node::{
     peers::{
-        LowMemory, MemorySeverity, NoResponse, PeerClient, Request, Response, VoterDiskSpace,
-        VoterHealth, VoterSpace,
+        LowMemory, MemorySeverity, NoResponse, PeerClient, Request, Response, VoterDiskAndClock,
+        VoterDiskAndMemory, VoterDiskSpace,
     },
     shared::Shared,
     state::{DiskFootprint, Observers},
@@ -52,9 +52,9 @@ pub(crate) struct VoterHealthRecord {
     /// The time of its last response. Before its first response, the time of the first request.
     last_contact_at: Instant,
     /// The voter's last report. Once the voter has fallen silent, the report no longer counts.
-    pub(crate) said: Option<VoterHealth>,
+    pub(crate) said: Option<VoterDiskAndClock>,
     /// The same for its disk space and memory.
-    pub(crate) room: VoterSpace,
+    pub(crate) room: VoterDiskAndMemory,
     /// The time of that report.
     reported_at: Instant,
     /// The time at which the voter said that it doesn't know [`Request::Room`]. Its build is older, and is asked for less.
@@ -68,7 +68,7 @@ impl VoterHealthRecord {
         Self {
             last_contact_at: now,
             said: None,
-            room: VoterSpace::default(),
+            room: VoterDiskAndMemory::default(),
             reported_at: now,
             declined_at: None,
             clock_ms: None,
@@ -76,7 +76,7 @@ impl VoterHealthRecord {
     }
 
     /// The voter's last report, unless the voter has been silent for too long.
-    pub(crate) fn recent_report(&self) -> Option<VoterHealth> {
+    pub(crate) fn recent_report(&self) -> Option<VoterDiskAndClock> {
         self.said.filter(|_| !self.is_silent())
     }
 
@@ -85,15 +85,15 @@ impl VoterHealthRecord {
         self.last_contact_at.elapsed() >= SILENCE_MAX
     }
 
-    /// See [`VoterHealth::has_room`]. `None` for a voter that is silent or wouldn't lead.
+    /// See [`VoterDiskAndClock::has_room`]. `None` for a voter that is silent or wouldn't lead.
     pub(crate) fn has_room(&self) -> Option<bool> {
         self.recent_report().filter(|said| !said.is_aside)?.has_room()
     }
 
     /// The voter's disk space and memory, if its report is recent. A voter may respond to other requests while its reports get lost.
-    fn recent_space(&self, now: Instant) -> VoterSpace {
+    fn recent_space(&self, now: Instant) -> VoterDiskAndMemory {
         let is_recent = now.saturating_duration_since(self.reported_at) < SILENCE_MAX;
-        if is_recent { self.room } else { VoterSpace::default() }
+        if is_recent { self.room } else { VoterDiskAndMemory::default() }
     }
 
     fn question(&self) -> Request {
@@ -113,7 +113,7 @@ impl VoterHealthRecord {
                     reserve_bytes: health.wanted_bytes,
                     ..VoterDiskSpace::default()
                 });
-                (Some(*health), VoterSpace { disk, is_memory_spent: false })
+                (Some(*health), VoterDiskAndMemory { disk, is_memory_spent: false })
             }
             _ if self.question() == Request::Room => {
                 self.declined_at = Some(now);
@@ -122,7 +122,7 @@ impl VoterHealthRecord {
             // A node that is still opening declines everything, so it may know the first question after all.
             _ => {
                 self.declined_at = None;
-                (None, VoterSpace::default())
+                (None, VoterDiskAndMemory::default())
             }
         };
         self.reported_at = now;
@@ -138,7 +138,7 @@ pub(crate) struct HealthMonitor {
     /// The disks that limit the queue, as of the last measurements and reports.
     budget: Mutex<DiskBudget>,
     memory: MemoryMonitor,
-    /// Whether another voter reports [`VoterSpace::is_memory_spent`].
+    /// Whether another voter reports [`VoterDiskAndMemory::is_memory_spent`].
     is_memory_spent: AtomicBool,
     wall_clock: watch::Sender<ClockSkew>,
     /// How far each other voter's clock was ahead of this node's in the last comparison, ms; `None` if that voter didn't
@@ -193,9 +193,9 @@ impl HealthMonitor {
     }
 
     /// The health that this node reports about itself.
-    pub(crate) fn own(&self) -> VoterHealth {
+    pub(crate) fn own(&self) -> VoterDiskAndClock {
         let wall_clock = self.wall_clock();
-        VoterHealth {
+        VoterDiskAndClock {
             free_bytes: self.disk.free_bytes(),
             wanted_bytes: self.disk.room().map_or(0, |room| room.wanted_bytes(self.footprint())),
             ahead_ms: wall_clock.ahead_ms,
@@ -204,8 +204,8 @@ impl HealthMonitor {
     }
 
     /// The disk space and memory that this node reports about itself.
-    pub(crate) fn own_space(&self) -> VoterSpace {
-        VoterSpace { disk: self.disk.room(), is_memory_spent: self.memory.is_spent() }
+    pub(crate) fn own_space(&self) -> VoterDiskAndMemory {
+        VoterDiskAndMemory { disk: self.disk.room(), is_memory_spent: self.memory.is_spent() }
     }
 
     /// The space that the queue takes on a disk.
@@ -247,7 +247,7 @@ impl HealthMonitor {
         let answering = voters.into_iter().filter_map(|voter| {
             let room = match self.of(voter.id) {
                 _ if voter.id == me => {
-                    VoterSpace { disk: self.disk.room(), is_memory_spent: false }
+                    VoterDiskAndMemory { disk: self.disk.room(), is_memory_spent: false }
                 }
                 Some(known) if known.is_silent() => return None,
                 known => known.map(|known| known.recent_space(Instant::now())).unwrap_or_default(),
@@ -446,7 +446,8 @@ mod tests {
     #[test]
     fn a_voter_with_clearly_more_than_it_needs_has_headroom() {
         let has_room = |free_bytes, wanted_bytes| {
-            VoterHealth { free_bytes, wanted_bytes, ..VoterHealth::default() }.has_room()
+            VoterDiskAndClock { free_bytes, wanted_bytes, ..VoterDiskAndClock::default() }
+                .has_room()
         };
         assert_eq!(has_room(Some(99), 100), Some(false));
         assert_eq!(has_room(Some(100), 100), None, "it would be short itself in no time");
@@ -460,15 +461,16 @@ mod tests {
     fn an_old_report_of_free_space_does_not_count() {
         let now = Instant::now();
         let mut known = VoterHealthRecord::new(now);
-        let full = VoterSpace { disk: Some(VoterDiskSpace::default()), is_memory_spent: true };
+        let full =
+            VoterDiskAndMemory { disk: Some(VoterDiskSpace::default()), is_memory_spent: true };
         known.hear(
-            Some(&Response::Room(VoterHealth::default(), full)),
+            Some(&Response::Room(VoterDiskAndClock::default(), full)),
             DiskFootprint::default(),
             now,
         );
         known.last_contact_at = now + SILENCE_MAX;
         assert_eq!(known.recent_space(now + CHECK_INTERVAL), full);
-        assert_eq!(known.recent_space(now + SILENCE_MAX), VoterSpace::default());
+        assert_eq!(known.recent_space(now + SILENCE_MAX), VoterDiskAndMemory::default());
     }
 
     #[test]
@@ -478,7 +480,7 @@ mod tests {
         assert_eq!(known.question(), Request::Room);
         known.hear(Some(&Response::Declined), state, now);
         assert_eq!(known.question(), Request::Health);
-        let health = VoterHealth { free_bytes: Some(300), ..VoterHealth::default() };
+        let health = VoterDiskAndClock { free_bytes: Some(300), ..VoterDiskAndClock::default() };
         known.hear(Some(&Response::Health(health)), state, now);
         assert_eq!(
             (known.question(), known.room.disk.unwrap().total_bytes),

@@ -28,7 +28,7 @@ use crate::{
     node::{
         claim::WaitingWorkers,
         members::holdings_in_reach,
-        peers::{LivenessReport, Request, Response, WorkerLiveness},
+        peers::{Request, Response, WorkerLiveness, WorkerLivenessReport},
         request::{EncodedCommands, RequestExecutor},
         shared::Shared,
         state::WORKER_GONE,
@@ -180,7 +180,7 @@ impl SuspectWorkers {
     }
 
     /// The signs of life from these workers since this node listens for them.
-    pub(in crate::node) fn liveness_of(&self, workers: &[WorkerId]) -> LivenessReport {
+    pub(in crate::node) fn liveness_of(&self, workers: &[WorkerId]) -> WorkerLivenessReport {
         let awaited = self.awaited();
         let heard = workers.iter().map(|worker| match awaited.get(worker) {
             None | Some((true, _)) => WorkerLiveness::Something,
@@ -189,7 +189,7 @@ impl SuspectWorkers {
             }
             Some(_) => WorkerLiveness::Nothing,
         });
-        LivenessReport {
+        WorkerLivenessReport {
             heard: heard.collect(),
             present: self.shared.observers.losses().count_workers(),
         }
@@ -262,7 +262,7 @@ impl SuspectWorkers {
         self: &Arc<Self>,
         workers: &[WorkerId],
         silence: Duration,
-    ) -> Option<(LivenessReport, Rev)> {
+    ) -> Option<(WorkerLivenessReport, Rev)> {
         let (began, peers) = (Instant::now(), &self.shared.peers);
         self.listen_for(workers);
         let request = Request::ListenFor { workers: workers.to_vec() }.encode();
@@ -279,7 +279,7 @@ impl SuspectWorkers {
     }
 
     /// The reports of all nodes about these workers; `None` if no majority responded.
-    async fn liveness_of_all(&self, workers: &[WorkerId]) -> Option<LivenessReport> {
+    async fn liveness_of_all(&self, workers: &[WorkerId]) -> Option<WorkerLivenessReport> {
         let (peers, status) = (&self.shared.peers, self.shared.replica.status().borrow().clone());
         let votes = |id| status.voters.iter().any(|voter| voter.id == id);
         let (mut answered, mut all) = (usize::from(votes(status.me.id)), self.liveness_of(workers));
@@ -327,7 +327,7 @@ impl SuspectWorkers {
     }
 }
 
-impl LivenessReport {
+impl WorkerLivenessReport {
     /// Adds another node's report.
     fn add(&mut self, other: &Self) {
         for (heard, also) in self.heard.iter_mut().zip(&other.heard) {

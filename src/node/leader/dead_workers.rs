@@ -23,7 +23,7 @@ use crate::{
     node::{
         holders::{SuspectWorkers, is_storm},
         members::{Gossip, MemberState, WorkerMember, WorkerSessionEvent, WorkerSessions},
-        peers::{PeerClient, Request, Response, SessionVerdict},
+        peers::{PeerClient, Request, Response, SessionDownVote},
         request::{EncodedCommands, RequestExecutor},
         shared::Shared,
         state::Machine,
@@ -134,9 +134,9 @@ impl DeadWorkerReaper {
 }
 
 /// Whether these verdicts end a session in a cluster with this many voters.
-fn is_agreed(verdicts: &[SessionVerdict], voters: usize) -> bool {
+fn is_agreed(verdicts: &[SessionDownVote], voters: usize) -> bool {
     let count = |wanted| verdicts.iter().filter(|verdict| **verdict == wanted).count();
-    count(SessionVerdict::Asked) == 0 && count(SessionVerdict::Down) > voters / 2
+    count(SessionDownVote::Asked) == 0 && count(SessionDownVote::Down) > voters / 2
 }
 
 /// The command workers that are down and didn't fail in a storm. In a storm, more than a quarter of the command workers,
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_majority_must_see_a_worker_down_and_nobody_object() {
-        use SessionVerdict::{Asked, Down, NotDown};
+        use SessionDownVote::{Asked, Down, NotDown};
         assert!(is_agreed(&[Down], 1));
         assert!(is_agreed(&[Down, Down], 3), "the third did not answer");
         assert!(is_agreed(&[Down, Down, NotDown], 3));

@@ -10,7 +10,7 @@ use raft::Replica;
 
 use super::{Gossip, MemberState, WorkerMember};
 use crate::{
-    node::{basics::Clock, peers::SessionVerdict, state::Machine},
+    node::{basics::Clock, peers::SessionDownVote, state::Machine},
     queue::{Claim, Command, LeaseRef, State, WorkerId},
 };
 
@@ -62,8 +62,8 @@ impl WorkerSessions {
     }
 
     /// This node's view of a worker's session.
-    pub(crate) fn verdict_on(&self, worker: &WorkerId, session: u64) -> SessionVerdict {
-        let Some(gossip) = &self.gossip else { return SessionVerdict::NotDown };
+    pub(crate) fn verdict_on(&self, worker: &WorkerId, session: u64) -> SessionDownVote {
+        let Some(gossip) = &self.gossip else { return SessionDownVote::NotDown };
         let found = gossip
             .workers()
             .into_iter()
@@ -71,12 +71,12 @@ impl WorkerSessions {
         match found {
             Some(WorkerMember { state: MemberState::Down, since_wall_ms, .. }) => {
                 if self.last_requests.has_asked_since(worker, session, since_wall_ms) {
-                    SessionVerdict::Asked
+                    SessionDownVote::Asked
                 } else {
-                    SessionVerdict::Down
+                    SessionDownVote::Down
                 }
             }
-            Some(_) | None => SessionVerdict::NotDown,
+            Some(_) | None => SessionDownVote::NotDown,
         }
     }
 }

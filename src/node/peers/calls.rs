@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
-    InsecureAccess, LeaderChangeCause, LivenessReport, LowMemory, PayloadCopy, PollingWorker,
-    QuorumContact, SessionVerdict, UpgradeReadiness, VoterHealth, VoterSpace,
+    InsecureAccess, LeaderChangeCause, LowMemory, PayloadFetchResult, PollingWorker, QuorumContact,
+    SessionDownVote, UpgradeReadiness, VoterDiskAndClock, VoterDiskAndMemory, WorkerLivenessReport,
 };
 use crate::{
     node::basics::codec::{self, CodecError, GROUP},
@@ -151,27 +151,27 @@ pub(crate) enum Response {
     /// The response to [`Request::Cause`]; `None` if the receiver doesn't know the cause either.
     Cause(Option<LeaderChangeCause>),
     /// The response to [`Request::WorkerDown`].
-    WorkerDown(SessionVerdict),
+    WorkerDown(SessionDownVote),
     /// The response to [`Request::ChangeVoters`].
     VotersChanged(raft::ChangeState),
     /// The response to [`Request::HandOver`].
     HandedOver(Result<(), raft::ChangeError>),
     /// The response to [`Request::Health`].
-    Health(VoterHealth),
+    Health(VoterDiskAndClock),
     /// The response to [`Request::Readiness`].
     Readiness(UpgradeReadiness),
     /// The response to [`Request::Pollers`].
     Pollers(Vec<PollingWorker>),
     /// The response to [`Request::HearingOf`].
-    Hearing(LivenessReport),
+    Hearing(WorkerLivenessReport),
     /// The response to [`Request::Callers`].
     Callers(InsecureAccess),
     /// The response to [`Request::Contact`].
     Contact(QuorumContact),
     /// The response to [`Request::Room`].
-    Room(VoterHealth, VoterSpace),
+    Room(VoterDiskAndClock, VoterDiskAndMemory),
     /// The response to [`Request::Payload`].
-    Payload(PayloadCopy),
+    Payload(PayloadFetchResult),
     /// The response to [`Request::CallersSince`].
     CallersSince {
         /// The callers.

@@ -140,7 +140,7 @@ pub(crate) enum WorkerLiveness {
 
 /// A node's response about several workers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LivenessReport {
+pub(crate) struct WorkerLivenessReport {
     /// The response for each worker, in the order of the question.
     pub(crate) heard: Vec<WorkerLiveness>,
     /// The number of workers whose heartbeat waits at the node.
@@ -149,7 +149,7 @@ pub(crate) struct LivenessReport {
 
 /// A voter's view of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum SessionVerdict {
+pub(crate) enum SessionDownVote {
     /// The session is down, and has requested nothing since.
     Down,
     /// The session isn't down or isn't known, or the voter knows another session of the worker.
@@ -201,7 +201,7 @@ impl From<SuspicionReason> for LeaderChangeCause {
 
 /// The health that a voter reports about itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VoterHealth {
+pub(crate) struct VoterDiskAndClock {
     /// The free space on the voter's disk, bytes; `None` if the voter doesn't check.
     pub(crate) free_bytes: Option<u64>,
     /// The free space that the voter needs to accept adds, bytes.
@@ -212,7 +212,7 @@ pub(crate) struct VoterHealth {
     pub(crate) is_aside: bool,
 }
 
-impl VoterHealth {
+impl VoterDiskAndClock {
     /// Whether the voter could take over from a leader with little space and lead for a while: it needs a quarter more
     /// than it needs for adds. `None` if it reports no space, or has only just enough.
     pub(crate) fn has_room(&self) -> Option<bool> {
@@ -227,7 +227,7 @@ impl VoterHealth {
 
 /// The disk space and memory that a voter reports about itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VoterSpace {
+pub(crate) struct VoterDiskAndMemory {
     /// Its disk; `None` if the voter doesn't check.
     pub(crate) disk: Option<VoterDiskSpace>,
     /// Whether the system is about to end the voter for lack of memory.
@@ -244,14 +244,14 @@ pub(crate) struct VoterDiskSpace {
     /// The voter's `disk_reserve_bytes`.
     pub(crate) reserve_bytes: u64,
     /// What the voter lacks for more files, if anything.
-    pub(crate) lacks_files: Option<FileResource>,
+    pub(crate) lacks_files: Option<InodesOrDescriptors>,
     /// Whether the voter can't follow the leader, because its disk has no space for the changes that it has missed.
     pub(crate) is_stalled: bool,
 }
 
 /// What a file needs beside space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum FileResource {
+pub(crate) enum InodesOrDescriptors {
     /// An inode of the file system.
     Inodes,
     /// A file descriptor of the process.
@@ -260,7 +260,7 @@ pub(crate) enum FileResource {
 
 /// A voter's copy of a payload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum PayloadCopy {
+pub(crate) enum PayloadFetchResult {
     /// The bytes.
     Here(Bytes),
     /// The voter has applied the payload's revision, and its bytes are wrong or gone.

@@ -10,9 +10,10 @@ pub(crate) use calls::{CommandBatch, Request, Response};
 pub(crate) use client::{NoResponse, PeerClient};
 pub(crate) use inbox::{Inbox, RequestHandler};
 pub(crate) use messages::{
-    AttemptError, ClaimCancellation, ClaimResult, FileResource, ForwardedClaim,
-    ForwardedRankedClaim, InsecureAccess, LivenessReport, LowMemory, MemorySeverity, PayloadCopy,
-    SessionVerdict, UpgradeReadiness, VoterDiskSpace, VoterHealth, VoterSpace, WorkerLiveness,
+    AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
+    InodesOrDescriptors, InsecureAccess, LowMemory, MemorySeverity, PayloadFetchResult,
+    SessionDownVote, UpgradeReadiness, VoterDiskAndClock, VoterDiskAndMemory, VoterDiskSpace,
+    WorkerLiveness, WorkerLivenessReport,
 };
 pub use messages::{
     InsecureCaller, LeaderChangeCause, PeerProgress, PollingWorker, QuorumContact,

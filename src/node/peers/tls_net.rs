@@ -85,7 +85,7 @@ impl TlsNet {
 
     fn open<F>(&self, opening: impl FnOnce(Arc<TlsNetState>) -> F) -> Box<dyn Connection>
     where
-        F: Future<Output = io::Result<Stream>> + Send + 'static,
+        F: Future<Output = io::Result<TlsOrPlainStream>> + Send + 'static,
     {
         let state = ConnectionState::Opening(Box::pin(opening(self.0.clone())));
         Box::new(PeerConnection {
@@ -134,8 +134,8 @@ impl Net for TlsNet {
             return Err(io::ErrorKind::NotConnected.into());
         };
         let socket = match stream {
-            Stream::Tls(stream) => stream.get_mut().0,
-            Stream::Clear { socket, .. } => socket,
+            TlsOrPlainStream::Tls(stream) => stream.get_mut().0,
+            TlsOrPlainStream::Clear { socket, .. } => socket,
         };
         let moved = mem::replace(socket, Box::new(tokio::io::empty()));
         *socket = self.0.inner.adopt(moved)?;
@@ -173,10 +173,14 @@ impl TlsNetState {
     }
 
     /// Begins TLS on a new connection to `address`, or opens another one in clear if the peer doesn't speak TLS.
-    async fn dial(&self, socket: Box<dyn Connection>, address: String) -> io::Result<Stream> {
+    async fn dial(
+        &self,
+        socket: Box<dyn Connection>,
+        address: String,
+    ) -> io::Result<TlsOrPlainStream> {
         let PeerTlsConfigs { dial, server_name, .. } = self.configs();
         let error = match TlsConnector::from(dial).connect(server_name, socket).await {
-            Ok(stream) => return Ok(Stream::Tls(Box::new(stream.into()))),
+            Ok(stream) => return Ok(TlsOrPlainStream::Tls(Box::new(stream.into()))),
             Err(error) => error,
         };
         let reason = match error.get_ref().and_then(|error| error.downcast_ref()) {
@@ -191,7 +195,7 @@ impl TlsNetState {
                         "a peer doesn't speak TLS: this connection isn't encrypted"
                     );
                 }
-                return Ok(Stream::Clear { unread: Bytes::new(), socket });
+                return Ok(TlsOrPlainStream::Clear { unread: Bytes::new(), socket });
             }
             Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
                 let reason = "this is its port for clients; servers use the port of `peer_listen`";
@@ -207,7 +211,7 @@ impl TlsNetState {
         &self,
         mut socket: Box<dyn Connection>,
         from: SocketAddr,
-    ) -> io::Result<Stream> {
+    ) -> io::Result<TlsOrPlainStream> {
         let mut head = [0; HEAD_BYTES];
         socket.read_exact(&mut head).await?;
         // The record of a TLS handshake: its type, and version 3.1 to 3.4. A frame that began with 16 03 would have a third
@@ -223,7 +227,7 @@ impl TlsNetState {
                     self.log_refusal(from, "it has no certificate from this cluster's CA");
                 }
             });
-            return Ok(Stream::Tls(Box::new(accepted?.into())));
+            return Ok(TlsOrPlainStream::Tls(Box::new(accepted?.into())));
         }
         if head[4..] == [HELLO, HAS_KEY] {
             let reason = "the peer has the cluster key, so it must use TLS";
@@ -233,7 +237,7 @@ impl TlsNetState {
             self.log_refusal(from, "its connection isn't encrypted");
             return Err(io::ErrorKind::PermissionDenied.into());
         }
-        Ok(Stream::Clear { unread: Bytes::copy_from_slice(&head), socket })
+        Ok(TlsOrPlainStream::Clear { unread: Bytes::copy_from_slice(&head), socket })
     }
 
     fn log_refusal(&self, from: SocketAddr, reason: &str) {
@@ -263,12 +267,12 @@ struct PeerConnection {
 }
 
 enum ConnectionState {
-    Opening(BoxFuture<'static, io::Result<Stream>>),
-    Open(Stream),
+    Opening(BoxFuture<'static, io::Result<TlsOrPlainStream>>),
+    Open(TlsOrPlainStream),
     Failed,
 }
 
-enum Stream {
+enum TlsOrPlainStream {
     Tls(Box<TlsStream<Box<dyn Connection>>>),
     /// The first bytes of a peer were read to find out that it doesn't speak TLS; `unread` still has them.
     Clear {
@@ -278,12 +282,12 @@ enum Stream {
 }
 
 impl PeerConnection {
-    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut Stream>> {
+    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut TlsOrPlainStream>> {
         if let ConnectionState::Opening(opening) = &mut self.state {
             let opened = ready!(opening.as_mut().poll(context));
             self.state = ConnectionState::Failed;
             let opened = opened?;
-            if let Stream::Tls(stream) = &opened {
+            if let TlsOrPlainStream::Tls(stream) = &opened {
                 let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 // No server has the empty name, so a certificate without a name is refused.
                 self.node.get_or_init(|| certificate.and_then(tls::node_of).unwrap_or_default());
@@ -291,7 +295,7 @@ impl PeerConnection {
             self.state = ConnectionState::Open(opened);
         }
         Poll::Ready(match &mut self.state {
-            ConnectionState::Open(Stream::Clear { .. })
+            ConnectionState::Open(TlsOrPlainStream::Clear { .. })
                 if self.is_closed.load(Ordering::Relaxed) =>
             {
                 Err(io::ErrorKind::ConnectionAborted.into())
@@ -308,8 +312,8 @@ impl PeerConnection {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<Pin<&'a mut dyn Connection>>> {
         Poll::Ready(Ok(match ready!(self.poll_open(context))? {
-            Stream::Tls(stream) => Pin::new(&mut **stream),
-            Stream::Clear { socket, .. } => Pin::new(&mut **socket),
+            TlsOrPlainStream::Tls(stream) => Pin::new(&mut **stream),
+            TlsOrPlainStream::Clear { socket, .. } => Pin::new(&mut **socket),
         }))
     }
 }
@@ -321,21 +325,27 @@ impl AsyncRead for PeerConnection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match ready!(self.get_mut().poll_open(context))? {
-            Stream::Tls(stream) => match ready!(Pin::new(&mut **stream).poll_read(context, buffer))
-            {
-                // The peer's process ended without a farewell. A frame that was cut off is noticed by its length.
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
-                // In TLS 1.3, the side that dials learns only after its handshake that its certificate was refused.
-                Err(error) if is_refusal(&error) => {
-                    Poll::Ready(Err(io::Error::new(error.kind(), TrustError(OTHER_KEY.to_owned()))))
+            TlsOrPlainStream::Tls(stream) => {
+                match ready!(Pin::new(&mut **stream).poll_read(context, buffer)) {
+                    // The peer's process ended without a farewell. A frame that was cut off is noticed by its length.
+                    Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                        Poll::Ready(Ok(()))
+                    }
+                    // In TLS 1.3, the side that dials learns only after its handshake that its certificate was refused.
+                    Err(error) if is_refusal(&error) => Poll::Ready(Err(io::Error::new(
+                        error.kind(),
+                        TrustError(OTHER_KEY.to_owned()),
+                    ))),
+                    read => Poll::Ready(read),
                 }
-                read => Poll::Ready(read),
-            },
-            Stream::Clear { unread, .. } if !unread.is_empty() => {
+            }
+            TlsOrPlainStream::Clear { unread, .. } if !unread.is_empty() => {
                 buffer.put_slice(&unread.split_to(unread.len().min(buffer.remaining())));
                 Poll::Ready(Ok(()))
             }
-            Stream::Clear { socket, .. } => Pin::new(&mut **socket).poll_read(context, buffer),
+            TlsOrPlainStream::Clear { socket, .. } => {
+                Pin::new(&mut **socket).poll_read(context, buffer)
+            }
         }
     }
 }

@@ -1,5 +1,5 @@
 use super::{
-    super::{FileResource, VoterDiskSpace},
+    super::{InodesOrDescriptors, VoterDiskSpace},
     *,
 };
 use crate::{
@@ -46,8 +46,8 @@ fn grant() -> Grant {
     }
 }
 
-fn health() -> VoterHealth {
-    VoterHealth { free_bytes: Some(1), wanted_bytes: 2, ahead_ms: Some(-4), is_aside: true }
+fn health() -> VoterDiskAndClock {
+    VoterDiskAndClock { free_bytes: Some(1), wanted_bytes: 2, ahead_ms: Some(-4), is_aside: true }
 }
 
 /// Every response and rejection once, except those of the other `outcomes_…` functions.
@@ -354,15 +354,15 @@ fn responses_keep_the_bytes_of_their_format() {
         ("declined", Response::Declined),
         ("wall_clock", Response::WallClock { wall_ms: 9 }),
         ("cause", Response::Cause(Some(LeaderChangeCause::Partition))),
-        ("worker_down", Response::WorkerDown(SessionVerdict::Asked)),
+        ("worker_down", Response::WorkerDown(SessionDownVote::Asked)),
         ("voters_underway", Response::VotersChanged(raft::ChangeState::Underway(progress))),
         ("voters_unknown", Response::VotersChanged(raft::ChangeState::Ended(unknown.clone()))),
         ("handed_over", Response::HandedOver(unknown.map(drop))),
         ("operated", Response::Submitted(vec![Ok(outcomes_of_operations())])),
         ("not_read", Response::ReadIndex(Err(AttemptError::Unknown))),
         ("no_cause", Response::Cause(None)),
-        ("down", Response::WorkerDown(SessionVerdict::Down)),
-        ("not_down", Response::WorkerDown(SessionVerdict::NotDown)),
+        ("down", Response::WorkerDown(SessionDownVote::Down)),
+        ("not_down", Response::WorkerDown(SessionDownVote::NotDown)),
         ("condition", Response::Health(health())),
     ];
     let heard = [WorkerLiveness::Nothing, WorkerLiveness::Waits, WorkerLiveness::Something];
@@ -372,7 +372,7 @@ fn responses_keep_the_bytes_of_their_format() {
         free_bytes: 1,
         total_bytes: 2,
         reserve_bytes: 3,
-        lacks_files: Some(FileResource::Descriptors),
+        lacks_files: Some(InodesOrDescriptors::Descriptors),
         is_stalled: true,
     };
     let since_2 = [
@@ -380,16 +380,22 @@ fn responses_keep_the_bytes_of_their_format() {
         ("operated_since_2", Response::Submitted(vec![Ok(outcomes_since_2())])),
         ("askers", Response::Pollers(vec![samples::poller()])),
         ("operated_since_4", Response::Submitted(vec![Ok(outcomes_since_4())])),
-        ("hearing", Response::Hearing(LivenessReport { heard: heard.into(), present: 7 })),
+        ("hearing", Response::Hearing(WorkerLivenessReport { heard: heard.into(), present: 7 })),
         (
             "callers",
             Response::Callers(InsecureAccess { has_cluster_key: true, callers: vec![caller] }),
         ),
         ("contact", Response::Contact(contact())),
-        ("room", Response::Room(health(), VoterSpace { disk: Some(disk), is_memory_spent: true })),
-        ("payload", Response::Payload(PayloadCopy::Here(Bytes::from_static(b"abc")))),
-        ("payload_lacking", Response::Payload(PayloadCopy::Lacking)),
-        ("payload_unknown", Response::Payload(PayloadCopy::Unknown)),
+        (
+            "room",
+            Response::Room(
+                health(),
+                VoterDiskAndMemory { disk: Some(disk), is_memory_spent: true },
+            ),
+        ),
+        ("payload", Response::Payload(PayloadFetchResult::Here(Bytes::from_static(b"abc")))),
+        ("payload_lacking", Response::Payload(PayloadFetchResult::Lacking)),
+        ("payload_unknown", Response::Payload(PayloadFetchResult::Unknown)),
         (
             "callers_since",
             Response::CallersSince {

@@ -107,7 +107,7 @@ async fn servers_with_the_key_use_tls() {
         let connection = one.adopt(dial(&one, &other).await.unwrap()).unwrap();
         let connection: Box<dyn Any> = connection;
         let connection = connection.downcast::<PeerConnection>().unwrap();
-        assert!(matches!(connection.state, ConnectionState::Open(Stream::Tls(_))));
+        assert!(matches!(connection.state, ConnectionState::Open(TlsOrPlainStream::Tls(_))));
     }
 }
 

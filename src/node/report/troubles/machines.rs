@@ -181,7 +181,7 @@ mod tests {
     use super::{super::observations::tests::seen_by, *};
     use crate::node::{
         DiskShortage,
-        peers::{LowMemory, MemorySeverity, VoterDiskSpace, VoterHealth},
+        peers::{LowMemory, MemorySeverity, VoterDiskAndClock, VoterDiskSpace},
         state::{ArchiveStatus, DiskFootprint},
     };
 
@@ -202,7 +202,11 @@ mod tests {
                 ..VoterDiskSpace::default()
             };
             let (free_bytes, wanted_bytes) = (Some(free_bytes), room.wanted_bytes(state));
-            voter.said = Some(VoterHealth { free_bytes, wanted_bytes, ..VoterHealth::default() });
+            voter.said = Some(VoterDiskAndClock {
+                free_bytes,
+                wanted_bytes,
+                ..VoterDiskAndClock::default()
+            });
             voter.disk_lack = DiskShortage::of_voter(&voter.label, room, state)
                 .map(|lack| (lack, number == counted));
         }
@@ -263,8 +267,11 @@ mod tests {
     #[test]
     fn a_wrong_clock_is_named() {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
-        seen.voters[1].said =
-            Some(VoterHealth { ahead_ms: Some(-61_000), is_aside: true, ..VoterHealth::default() });
+        seen.voters[1].said = Some(VoterDiskAndClock {
+            ahead_ms: Some(-61_000),
+            is_aside: true,
+            ..VoterDiskAndClock::default()
+        });
         let expected = "The wall clock of n2 is 61 s behind the other voters', so n2 doesn't lead.";
         assert_eq!(texts(&seen), [(Severity::Warning, expected.to_owned())]);
         let mut two = seen_by("n1", ["n1", "n2"]);

@@ -7,7 +7,7 @@ use crate::{
     node::{
         health::{GossipMonitor, GossipProblems, LaggingVoter},
         parts::Node,
-        peers::{LowMemory, VoterHealth},
+        peers::{LowMemory, VoterDiskAndClock},
         routing::LeaderChange,
         state::{ArchiveStatus, FailureStreak, QueueActivity},
     },
@@ -85,7 +85,7 @@ pub(super) struct VoterStatus {
     /// Whether the voter hasn't responded to this node for some seconds.
     pub(super) is_silent: bool,
     /// The voter's own report of its disk and clock, if it responds.
-    pub(super) said: Option<VoterHealth>,
+    pub(super) said: Option<VoterDiskAndClock>,
     /// How far the voter's wall clock is ahead of this node's, ms.
     pub(super) clock_ms: Option<i64>,
     /// How long the voter's disk takes to fsync the log, ms, if that is slow.
@@ -181,7 +181,7 @@ pub(super) mod tests {
         let voter = |label: &str| VoterStatus {
             label: label.to_owned(),
             is_me: label == me,
-            said: Some(VoterHealth::default()),
+            said: Some(VoterDiskAndClock::default()),
             ..VoterStatus::default()
         };
         Observations {

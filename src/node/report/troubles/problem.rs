@@ -10,7 +10,7 @@ use crate::{
     node::{
         health::Pressure,
         parts::Node,
-        peers::{FileResource, LowMemory, VoterDiskSpace},
+        peers::{InodesOrDescriptors, LowMemory, VoterDiskSpace},
         state::DiskFootprint,
     },
     queue::WallMs,
@@ -182,8 +182,12 @@ impl std::fmt::Display for DiskShortage {
             _ if self.free_bytes < self.wanted_bytes => {
                 write!(f, "the disk of {node} has {free} free and needs {wanted}")
             }
-            Some(FileResource::Inodes) => write!(f, "the disk of {node} has almost no free inodes"),
-            Some(FileResource::Descriptors) => write!(f, "{node} may open almost no more files"),
+            Some(InodesOrDescriptors::Inodes) => {
+                write!(f, "the disk of {node} has almost no free inodes")
+            }
+            Some(InodesOrDescriptors::Descriptors) => {
+                write!(f, "{node} may open almost no more files")
+            }
             None => write!(
                 f,
                 "the disk of {node} has {free} free, too little to catch up with the others"
@@ -275,10 +279,10 @@ impl DiskShortage {
     pub fn remedy(&self) -> String {
         let node = &self.node;
         match self.room.lacks_files.filter(|_| self.free_bytes >= self.wanted_bytes) {
-            Some(FileResource::Inodes) => {
+            Some(InodesOrDescriptors::Inodes) => {
                 format!("Delete other files on the disk with {node}'s data directory.")
             }
-            Some(FileResource::Descriptors) => format!(
+            Some(InodesOrDescriptors::Descriptors) => format!(
                 "Raise the limit of open files of {node} (`ulimit -n`), or lower `max_connections`."
             ),
             None if self.room.is_crowded() => {
