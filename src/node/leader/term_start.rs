@@ -17,7 +17,7 @@ use crate::{
     node::{
         basics::{Lifecycle, codec},
         health::{HealthMonitor, UpgradeTracker},
-        request::{ClusterClock, EncodedCommands, RequestExecutor, TermGap},
+        request::{ClusterClock, EncodedCommands, RequestExecutor, TimeBetweenTerms},
         routing::Routing,
         shared::Shared,
         state::Machine,
@@ -133,7 +133,7 @@ impl TermStart {
     async fn write_first_entries(&self, term: u64, is_new: bool) {
         let Some(lost) = self.clock().lost(term) else { return };
         let mut version = self.upgrade.in_force();
-        if version < queue::VERSION && matches!(lost, TermGap::ByWall(_)) {
+        if version < queue::VERSION && matches!(lost, TimeBetweenTerms::ByWall(_)) {
             // This node was restarted, and may not have heard from any other node yet.
             self.upgrade.report_readiness().await;
         }
@@ -166,12 +166,12 @@ impl TermStart {
     }
 
     /// The lost time, ms; `None` if it is unknown.
-    async fn measure(&self, lost: TermGap) -> Option<i64> {
+    async fn measure(&self, lost: TimeBetweenTerms) -> Option<i64> {
         match lost {
-            TermGap::Counted(ms) => Some(i64::try_from(ms).unwrap_or(i64::MAX)),
-            TermGap::ByWall(0) => Some(0),
+            TimeBetweenTerms::Counted(ms) => Some(i64::try_from(ms).unwrap_or(i64::MAX)),
+            TimeBetweenTerms::ByWall(0) => Some(0),
             // Another voter wrote the last entry. If its clock is behind this one's, less time was lost than it seems.
-            TermGap::ByWall(ms) => {
+            TimeBetweenTerms::ByWall(ms) => {
                 let ahead_ms = self.health.clock_ahead_ms(Instant::now() + CLOCK_TIMEOUT).await?;
                 let last_leader_ms = self.health.slowest_leader_ms(ahead_ms);
                 Some(ms.saturating_add(last_leader_ms).max(0))

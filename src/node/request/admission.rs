@@ -110,7 +110,7 @@ impl PriorityLane {
 
 /// The number of requests in progress on a node, each counted from its arrival to its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct InFlightSnapshot {
+pub(crate) struct InFlightRequestCounts {
     /// The commands of each lane.
     pub(crate) lanes: [LaneLoad; PriorityLane::COUNT],
     /// The claims, including those that wait for jobs.
@@ -222,13 +222,13 @@ impl Admission {
     }
 
     /// The current load: the commands and bytes of each lane, the claims, the reads.
-    pub(crate) fn in_flight(&self) -> InFlightSnapshot {
+    pub(crate) fn in_flight(&self) -> InFlightRequestCounts {
         let in_flight = self.lock();
         let lane = |lane: PriorityLane| {
             let Load { commands, bytes } = in_flight.lanes[lane as usize];
             LaneLoad { lane: lane.as_str(), commands, bytes }
         };
-        InFlightSnapshot {
+        InFlightRequestCounts {
             lanes: [PriorityLane::Holder, PriorityLane::Claim, PriorityLane::Add].map(lane),
             claims: in_flight.claims.commands,
             reads: in_flight.reads,

@@ -26,7 +26,7 @@ const FEW: usize = 10;
 
 /// The adds that wait for a slot in a log entry.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(super) struct AddCommandBacklog {
     steps: usize,
     bytes: usize,
     /// Since when every batch has left some adds behind.
@@ -34,7 +34,7 @@ pub(super) struct Backlog {
     wary_until: Option<Instant>,
 }
 
-impl Backlog {
+impl AddCommandBacklog {
     /// Counts an add as waiting. `false` if it must be refused instead.
     pub(crate) fn admit(&mut self, work: &EncodedCommands) -> bool {
         let batches = if work.steps <= FEW { BATCHES_OF_FEW } else { BATCHES };

@@ -19,7 +19,7 @@ use tokio::{
 
 use super::{
     admission::{PriorityLane, RETRY_AFTER_MS},
-    backlog::Backlog,
+    backlog::AddCommandBacklog,
     retry::AttemptResult,
     work::EncodedCommands,
 };
@@ -72,7 +72,7 @@ struct SubmissionQueue {
     lanes: [VecDeque<Submission>; PriorityLane::COUNT],
     /// The adds that wait in the last lane. `None` if this batcher never refuses adds because of
     /// overload.
-    backlog: Option<Backlog>,
+    backlog: Option<AddCommandBacklog>,
     is_closed: bool,
 }
 
@@ -134,8 +134,8 @@ impl SubmissionQueue {
 /// The backlog that counts this work; `None` if the work isn't an add, or the batcher has no backlog.
 fn backlog_of<'a>(
     work: &EncodedCommands,
-    backlog: &'a mut Option<Backlog>,
-) -> Option<&'a mut Backlog> {
+    backlog: &'a mut Option<AddCommandBacklog>,
+) -> Option<&'a mut AddCommandBacklog> {
     backlog.as_mut().filter(|_| work.lane == PriorityLane::Add)
 }
 
@@ -149,8 +149,10 @@ pub(crate) struct Batcher {
 impl Batcher {
     /// A batcher that refuses adds during overload.
     pub(super) fn shedding() -> Self {
-        let waiting =
-            SubmissionQueue { backlog: Some(Backlog::default()), ..SubmissionQueue::default() };
+        let waiting = SubmissionQueue {
+            backlog: Some(AddCommandBacklog::default()),
+            ..SubmissionQueue::default()
+        };
         Self { waiting: Mutex::new(waiting), arrived: Notify::new() }
     }
 

@@ -21,12 +21,12 @@ struct ClockBase {
     term: u64,
     clock: ClockMs,
     since_ms: u64,
-    lost: TermGap,
+    lost: TimeBetweenTerms,
 }
 
 /// The time between the last entry of earlier terms and the start of a term, which no cluster clock has counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TermGap {
+pub(crate) enum TimeBetweenTerms {
     /// The node was running and counted the time, ms.
     Counted(u64),
     /// The node wasn't running. Its wall clock was this far ahead of the last entry's, ms.
@@ -52,9 +52,10 @@ impl ClusterClock {
     /// flight.
     pub(crate) fn begin(&self, term: u64, replicated: Stamp, idle_ms: Option<u64>) {
         let since_ms = self.machine.monotonic_ms();
-        let by_wall =
-            || TermGap::ByWall(lost_since(replicated.wall, WallMs(self.machine.wall_ms())));
-        let lost = idle_ms.map_or_else(by_wall, TermGap::Counted);
+        let by_wall = || {
+            TimeBetweenTerms::ByWall(lost_since(replicated.wall, WallMs(self.machine.wall_ms())))
+        };
+        let lost = idle_ms.map_or_else(by_wall, TimeBetweenTerms::Counted);
         let mut base = self.lock();
         if base.is_none_or(|base| base.term < term) {
             *base = Some(ClockBase { term, clock: replicated.clock, since_ms, lost });
@@ -62,7 +63,7 @@ impl ClusterClock {
     }
 
     /// The time that was lost before this term, if this node has started the term.
-    pub(crate) fn lost(&self, term: u64) -> Option<TermGap> {
+    pub(crate) fn lost(&self, term: u64) -> Option<TimeBetweenTerms> {
         let base = (*self.lock()).filter(|base| base.term == term)?;
         Some(base.lost)
     }
@@ -108,14 +109,14 @@ mod tests {
     fn a_new_leader_knows_how_much_time_was_lost() {
         let (_, clock) = at(500_000, 1_000);
         clock.begin(3, last(70), None);
-        let almost_400 = Some(TermGap::ByWall(399));
+        let almost_400 = Some(TimeBetweenTerms::ByWall(399));
         assert_eq!((clock.lost(3), clock.lost(4)), (almost_400, None));
         clock.begin(4, Stamp::default(), None);
-        assert_eq!(clock.lost(4), Some(TermGap::ByWall(0)), "nothing was before it");
+        assert_eq!(clock.lost(4), Some(TimeBetweenTerms::ByWall(0)), "nothing was before it");
         clock.begin(5, last(70), Some(30));
         assert_eq!(
             clock.lost(5),
-            Some(TermGap::Counted(30)),
+            Some(TimeBetweenTerms::Counted(30)),
             "whoever was there needs no wall clock"
         );
     }

@@ -95,7 +95,7 @@ fn added_bytes(change: &JobChange) -> usize {
 }
 
 /// A cost of a command that its step and its encoded size don't show.
-enum ExtraCost<'a> {
+enum ExtraCommandCost<'a> {
     None,
     /// The command copies this many bytes into jobs.
     Copies(usize),
@@ -105,14 +105,14 @@ enum ExtraCost<'a> {
     OptionalTexts,
 }
 
-fn extra_cost(command: &Command) -> ExtraCost<'_> {
+fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
     match command {
-        Command::Fire(fire) => ExtraCost::Schedule(&fire.schedule, fire.times.len()),
+        Command::Fire(fire) => ExtraCommandCost::Schedule(&fire.schedule, fire.times.len()),
         Command::Fail(fail) if fail.error.as_ref().is_some_and(|it| it.len() > SHORT_BYTES) => {
-            ExtraCost::OptionalTexts
+            ExtraCommandCost::OptionalTexts
         }
         Command::Heartbeat(beats) if beats.items.iter().any(|it| it.progress.is_some()) => {
-            ExtraCost::OptionalTexts
+            ExtraCommandCost::OptionalTexts
         }
         Command::Operate(operation) => action_extra_cost(&operation.action),
         Command::Within(within) => extra_cost(&within.command),
@@ -136,16 +136,18 @@ fn extra_cost(command: &Command) -> ExtraCost<'_> {
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_)
-        | Command::MakeRoom(_) => ExtraCost::None,
+        | Command::MakeRoom(_) => ExtraCommandCost::None,
     }
 }
 
-fn action_extra_cost(action: &Action) -> ExtraCost<'_> {
+fn action_extra_cost(action: &Action) -> ExtraCommandCost<'_> {
     match action {
-        Action::RunSchedule { schedule, .. } => ExtraCost::Schedule(schedule, 1),
+        Action::RunSchedule { schedule, .. } => ExtraCommandCost::Schedule(schedule, 1),
         Action::OnJobs(on) => match &on.action {
-            BulkAction::Change(change) => ExtraCost::Copies(on.jobs.len() * added_bytes(change)),
-            BulkAction::Retry | BulkAction::Cancel | BulkAction::Discard => ExtraCost::None,
+            BulkAction::Change(change) => {
+                ExtraCommandCost::Copies(on.jobs.len() * added_bytes(change))
+            }
+            BulkAction::Retry | BulkAction::Cancel | BulkAction::Discard => ExtraCommandCost::None,
         },
         Action::ChangeJob(_)
         | Action::RetryJob(_)
@@ -168,24 +170,24 @@ fn action_extra_cost(action: &Action) -> ExtraCost<'_> {
         | Action::RevokeToken(_)
         | Action::CloseCluster { .. }
         | Action::Audit(_)
-        | Action::NoteTokenUse { .. } => ExtraCost::None,
+        | Action::NoteTokenUse { .. } => ExtraCommandCost::None,
     }
 }
 
 /// The bytes that a command gives to many jobs although it has them only once.
 pub(super) fn copied_bytes(command: &Command) -> usize {
-    if let ExtraCost::Copies(bytes) = extra_cost(command) { bytes } else { 0 }
+    if let ExtraCommandCost::Copies(bytes) = extra_cost(command) { bytes } else { 0 }
 }
 
 /// The schedule whose job a command adds, and how often.
 pub(super) fn scheduled(command: &Command) -> Option<(ScheduleName, usize)> {
-    let ExtraCost::Schedule(name, times) = extra_cost(command) else { return None };
+    let ExtraCommandCost::Schedule(name, times) = extra_cost(command) else { return None };
     Some((name.clone(), times))
 }
 
 /// Whether a command that is always accepted has texts that it can do without.
 pub(super) fn has_texts(command: &Command) -> bool {
-    matches!(extra_cost(command), ExtraCost::OptionalTexts)
+    matches!(extra_cost(command), ExtraCommandCost::OptionalTexts)
 }
 
 /// Cuts an error, and drops progress.

@@ -39,9 +39,9 @@ pub(super) struct ResourceGuard {
 
 /// Counts work as on its way into the state, until it is dropped.
 #[derive(Debug)]
-pub(super) struct ByteReservation(Arc<AtomicU64>, u64);
+pub(super) struct InFlightBytesGuard(Arc<AtomicU64>, u64);
 
-impl Drop for ByteReservation {
+impl Drop for InFlightBytesGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(self.1, Ordering::Relaxed);
     }
@@ -96,7 +96,7 @@ impl ResourceGuard {
             let bytes = work.made_bytes();
             self.health.memory().note_added(bytes);
             self.coming_bytes.fetch_add(bytes, Ordering::Relaxed);
-            work.charge = Some(Arc::new(ByteReservation(Arc::clone(&self.coming_bytes), bytes)));
+            work.charge = Some(Arc::new(InFlightBytesGuard(Arc::clone(&self.coming_bytes), bytes)));
         }
         Ok(work)
     }

@@ -23,7 +23,7 @@ mod work;
 
 pub use admission::{LaneLoad, Limits};
 pub(crate) use admission::{Permit, PriorityLane};
-pub(crate) use cluster_clock::{ClusterClock, TermGap};
+pub(crate) use cluster_clock::{ClusterClock, TimeBetweenTerms};
 pub(crate) use requests::RequestExecutor;
 pub(crate) use retry::{ATTEMPT_TIMEOUT, Backoff, RetryState};
 pub(crate) use work::EncodedCommands;

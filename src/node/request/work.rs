@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{
     admission::{Admission, Permit, PriorityLane},
     demand,
-    guard::ByteReservation,
+    guard::InFlightBytesGuard,
 };
 use crate::{
     node::{
@@ -47,7 +47,7 @@ pub(crate) struct EncodedCommands {
     /// The schedules whose jobs the commands add, and how often. `copied_bytes` doesn't count them yet.
     pub(super) schedules: Vec<(ScheduleName, usize)>,
     /// Counts this work as on its way into the state, at the leader.
-    pub(super) charge: Option<Arc<ByteReservation>>,
+    pub(super) charge: Option<Arc<InFlightBytesGuard>>,
     /// The permit that counts this work as in progress. It belongs to the work, not to the caller, so that work in a
     /// queue still counts after its caller has gone.
     pub(super) permit: Option<Arc<Permit>>,
