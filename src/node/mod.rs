@@ -72,7 +72,7 @@ pub use report::{
 };
 pub use request::{LaneLoad, Limits};
 pub use routing::LeaderChange;
-pub use schedules::{Calendar, InvalidTimes};
+pub use schedules::{Calendar, InvalidRecurrence};
 pub use state::{
     Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupError, BackupVerifier,
     Coverage, DurationHistogram, JobCounts, JobMetrics, NoArchive, Rates, RemovedJob, RestoreError,

@@ -28,7 +28,7 @@ use super::{
     parts::Node,
     peers::{Inbox, PeerClient, RequestHandler},
     request::RequestExecutor,
-    routing::{LeaderChanges, Routing},
+    routing::{LeaderChangeTracker, Routing},
     schedules::{ScheduleClock, Scheduler},
     shared::Shared,
     state::{
@@ -110,7 +110,7 @@ impl Node {
         let shared = Shared { clock, lifecycle, replica, peers, observers };
         let (clock, replica) = (|| Arc::clone(&shared.clock), || shared.replica.clone());
         let routing = Arc::new(Routing::new(&shared));
-        let leader_changes = Arc::new(LeaderChanges::new(&shared));
+        let leader_changes = Arc::new(LeaderChangeTracker::new(&shared));
         let health = Arc::new(HealthMonitor::new(&shared, disk, memory));
         let requests = Arc::new(RequestExecutor::new(&shared, &routing, &health, limits));
         let claims =

@@ -19,7 +19,7 @@ use super::{
     leader::{LeaderTransfer, VoterChanger},
     members::{Gossip, WorkerSessions},
     request::RequestExecutor,
-    routing::{LeaderChanges, Routing},
+    routing::{LeaderChangeTracker, Routing},
     shared::Shared,
     state::{ArchiveReads, BackupPermits, QueueMonitor},
 };
@@ -45,7 +45,7 @@ pub struct Node {
     /// The leader, as this node sees it.
     pub(super) routing: Arc<Routing>,
     /// The changes of leader that this node saw.
-    pub(super) leader_changes: Arc<LeaderChanges>,
+    pub(super) leader_changes: Arc<LeaderChangeTracker>,
     /// The disks and clocks of this node and of the other voters.
     pub(super) health: Arc<HealthMonitor>,
     /// The voters that don't keep up.

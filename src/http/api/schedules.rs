@@ -13,7 +13,7 @@ use crate::{
             present::{OperationResult, views},
         },
     },
-    node::{Calendar, Consistency, InvalidTimes, Unavailable, ValueAtRevision},
+    node::{Calendar, Consistency, InvalidRecurrence, Unavailable, ValueAtRevision},
     queue::{
         self, Action, JobId, JobOutline, MissedRunPolicy, OverlapPolicy, Recurrence, Rejection,
         RequestId, ScheduleName, State, WallMs,
@@ -172,7 +172,7 @@ async fn carry_out(
 /// The first time after `now_ms`.
 fn next_of(times: &Recurrence, now_ms: u64) -> Result<Option<WallMs>, ApiError> {
     let calendar = Calendar::of(times)
-        .map_err(|InvalidTimes { field, reason }| ApiError::invalid(field, reason))?;
+        .map_err(|InvalidRecurrence { field, reason }| ApiError::invalid(field, reason))?;
     Ok(calendar.next_after(WallMs(now_ms)))
 }
 

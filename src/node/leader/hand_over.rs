@@ -7,7 +7,7 @@ use raft::{ChangeError, Replica};
 use crate::node::{
     health::HealthMonitor,
     peers::{NoResponse, PeerClient, Request},
-    routing::{LeaderChanges, Route, Routing},
+    routing::{LeaderChangeTracker, Route, Routing},
     shared::Shared,
     state::Machine,
 };
@@ -28,7 +28,7 @@ pub(crate) struct LeaderTransfer {
     peers: PeerClient,
     health: Arc<HealthMonitor>,
     routing: Arc<Routing>,
-    changes: Arc<LeaderChanges>,
+    changes: Arc<LeaderChangeTracker>,
 }
 
 impl LeaderTransfer {
@@ -36,7 +36,7 @@ impl LeaderTransfer {
         shared: &Shared,
         health: &Arc<HealthMonitor>,
         routing: &Arc<Routing>,
-        changes: &Arc<LeaderChanges>,
+        changes: &Arc<LeaderChangeTracker>,
     ) -> Self {
         let Shared { replica, peers, .. } = shared.clone();
         let (health, routing, changes) =

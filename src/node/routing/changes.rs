@@ -37,7 +37,7 @@ const REFUSED_WITHIN: Duration = Duration::from_millis(100);
 
 /// The changes of leader that this node saw.
 #[derive(Debug)]
-pub(crate) struct LeaderChanges {
+pub(crate) struct LeaderChangeTracker {
     clock: Arc<dyn Clock>,
     replica: Replica<Machine>,
     peers: PeerClient,
@@ -46,7 +46,7 @@ pub(crate) struct LeaderChanges {
     history: Mutex<LeaderHistory>,
 }
 
-impl LeaderChanges {
+impl LeaderChangeTracker {
     pub(crate) fn new(shared: &Shared) -> Self {
         let Shared { clock, replica, peers, lifecycle, .. } = shared.clone();
         let (settled, history) = (broadcast::Sender::new(SETTLED_MAX), Mutex::default());

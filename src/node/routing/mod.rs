@@ -9,6 +9,6 @@ mod changes;
 mod history;
 mod route;
 
-pub(crate) use changes::LeaderChanges;
+pub(crate) use changes::LeaderChangeTracker;
 pub use history::LeaderChange;
 pub(crate) use route::{Route, Routing};

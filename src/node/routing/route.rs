@@ -10,7 +10,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
-use super::LeaderChanges;
+use super::LeaderChangeTracker;
 use crate::node::{
     basics::{Lifecycle, Phase},
     peers::{AttemptError, NoResponse, PeerClient, Request, Response},
@@ -186,7 +186,7 @@ impl Routing {
     }
 
     /// Follows Raft's status until the replica stops. No other task changes the [`LeaderView`].
-    pub(crate) async fn follow(self: Arc<Self>, seen: Arc<LeaderChanges>) {
+    pub(crate) async fn follow(self: Arc<Self>, seen: Arc<LeaderChangeTracker>) {
         let mut statuses = self.replica.status();
         let mut warn_at = None;
         loop {

@@ -28,7 +28,7 @@ enum CalendarRule {
 /// The reason why the times of a schedule are invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field} {reason}")]
-pub struct InvalidTimes {
+pub struct InvalidRecurrence {
     /// The name of the invalid field.
     pub field: &'static str,
     /// The problem, as the end of a sentence that starts with the field's name.
@@ -39,15 +39,15 @@ impl Calendar {
     /// Reads the times of a schedule.
     ///
     /// # Errors
-    /// [`InvalidTimes`]: the cron expression can't be parsed, or the time zone is unknown.
-    pub fn of(times: &Recurrence) -> Result<Self, InvalidTimes> {
+    /// [`InvalidRecurrence`]: the cron expression can't be parsed, or the time zone is unknown.
+    pub fn of(times: &Recurrence) -> Result<Self, InvalidRecurrence> {
         let (expression, time_zone) = match times {
             Recurrence::Every(period_ms) => {
                 return Ok(Self(CalendarRule::Every((*period_ms).max(1))));
             }
             Recurrence::Cron { expression, time_zone } => (expression, time_zone),
         };
-        let invalid = |field, reason| InvalidTimes { field, reason };
+        let invalid = |field, reason| InvalidRecurrence { field, reason };
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
         let cron = parser.parse(expression).map_err(|fault| {
             let fault = fault.to_string();
@@ -115,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    fn of_cron(expression: &str, time_zone: &str) -> Result<Calendar, InvalidTimes> {
+    fn of_cron(expression: &str, time_zone: &str) -> Result<Calendar, InvalidRecurrence> {
         let (expression, time_zone) = (expression.into(), time_zone.into());
         Calendar::of(&Recurrence::Cron { expression, time_zone })
     }

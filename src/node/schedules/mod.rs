@@ -9,6 +9,6 @@ mod calendar;
 mod schedule_clock;
 mod scheduler;
 
-pub use calendar::{Calendar, InvalidTimes};
+pub use calendar::{Calendar, InvalidRecurrence};
 pub(super) use schedule_clock::ScheduleClock;
 pub(super) use scheduler::Scheduler;
