@@ -75,7 +75,7 @@ pub use routing::LeaderChange;
 pub use schedules::{Calendar, InvalidRecurrence};
 pub use state::{
     Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupError, BackupVerifier,
-    Coverage, DurationHistogram, JobCounts, JobMetrics, NoArchive, Rates, RemovedJob, RestoreError,
-    RestoreSummary, STATISTICS_LOG_VERSION, Series, Statistics, TimeBucket, Usage, UsageKey,
-    Window, restore,
+    Coverage, DurationHistogram, JobEventCounts, JobMetrics, NoArchive, Rates, RemovedJob,
+    RestoreError, RestoreSummary, STATISTICS_LOG_VERSION, Series, Statistics, TimeBucket, Usage,
+    UsageKey, Window, restore,
 };

@@ -18,8 +18,8 @@ use crate::{
     },
     node::{
         Consistency, EventMetrics, GossipMetrics, Handle, HistogramSnapshot, JobAndWorkerAges,
-        JobCounts, JobMetrics, MemberRole, MemberState, MemoryUse, Metrics, Problem, ProblemCode,
-        Status, TokenExpiry,
+        JobEventCounts, JobMetrics, MemberRole, MemberState, MemoryUse, Metrics, Problem,
+        ProblemCode, Status, TokenExpiry,
     },
     queue::{DeadLettersView, JobState, QueueName, QueueTotals, Rev, State, Totals, WallMs},
 };
@@ -33,7 +33,7 @@ const QUEUES_MAX: usize = 1000;
 const OTHER_QUEUES: &str = "other";
 
 /// Takes one counter out of those of a queue.
-type CountGetter = fn(&JobCounts) -> u64;
+type CountGetter = fn(&JobEventCounts) -> u64;
 type Labels<const N: usize> = [(&'static str, String); N];
 /// A gauge that may have a fraction.
 type FloatGauge = Gauge<f64, AtomicU64>;
@@ -360,7 +360,7 @@ fn register_jobs(registry: &mut Registry, mut totals: Totals, waits: &PendingAge
 /// Registers what happened to the jobs since the node started.
 fn register_changes(registry: &mut Registry, metrics: &JobMetrics) {
     let others = (OTHER_QUEUES.to_owned(), metrics.others);
-    let others = Some(others).filter(|(_, counts)| *counts != JobCounts::default());
+    let others = Some(others).filter(|(_, counts)| *counts != JobEventCounts::default());
     let queues = metrics.queues.iter().map(|(queue, counts)| (queue.as_str().to_owned(), *counts));
     let queues: Vec<_> = queues.chain(others).collect();
     let counters: [(_, _, CountGetter); 7] = [

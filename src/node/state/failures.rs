@@ -22,7 +22,7 @@ const QUEUES_MAX: usize = 1_000;
 
 /// The failed attempts of a queue since its last success.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct FailureStreak {
+pub(crate) struct QueueAttemptFailureStreak {
     /// The number of failed attempts, at least.
     pub(crate) attempts: u64,
     /// The job of the last failed attempt.
@@ -37,8 +37,8 @@ pub(crate) struct FailureStreak {
 
 /// The queues whose last attempt failed.
 #[derive(Debug, Default)]
-pub(crate) struct FailureStreaks {
-    runs: Mutex<BTreeMap<QueueName, FailureStreak>>,
+pub(crate) struct QueueAttemptFailureStreaks {
+    runs: Mutex<BTreeMap<QueueName, QueueAttemptFailureStreak>>,
     /// The length of `runs`, which is usually 0. Readable without the lock.
     count: AtomicUsize,
 }
@@ -46,7 +46,7 @@ pub(crate) struct FailureStreaks {
 /// An attempt that an entry may end: the index of the command, and its job.
 type EndingAttempt = (usize, JobId);
 
-impl FailureStreaks {
+impl QueueAttemptFailureStreaks {
     /// The attempts that an entry may end. Includes successes only while a queue has counted failures.
     pub(crate) fn asked(&self, entry: &Entry) -> Vec<EndingAttempt> {
         let has_runs = self.count.load(Ordering::Relaxed) > 0;
@@ -84,7 +84,8 @@ impl FailureStreaks {
                 runs.get(&job.queue).map_or((0, at), |run| (run.attempts, run.since));
             let error = job.attempts.iter().rev().find_map(|attempt| attempt.error.as_deref());
             let error = error.map(str::to_owned);
-            let run = FailureStreak { attempts: before + 1, job: job.id, error, since, at };
+            let run =
+                QueueAttemptFailureStreak { attempts: before + 1, job: job.id, error, since, at };
             if before > 0 || runs.len() < QUEUES_MAX {
                 runs.insert(job.queue, run);
             }
@@ -95,7 +96,7 @@ impl FailureStreaks {
     }
 
     /// The current failures of each queue.
-    pub(crate) fn runs(&self) -> MutexGuard<'_, BTreeMap<QueueName, FailureStreak>> {
+    pub(crate) fn runs(&self) -> MutexGuard<'_, BTreeMap<QueueName, QueueAttemptFailureStreak>> {
         self.runs.lock().expect("nothing panics while the failures are locked")
     }
 }
@@ -109,7 +110,11 @@ mod tests {
     };
 
     /// Applies a command like a replica.
-    fn apply(failures: &FailureStreaks, state: &mut State, command: Command) -> CommandReply {
+    fn apply(
+        failures: &QueueAttemptFailureStreaks,
+        state: &mut State,
+        command: Command,
+    ) -> CommandReply {
         let entry = entry(1, vec![command]);
         let asked = failures.asked(&entry);
         let outcome = state.apply(entry).outcomes.remove(0);
@@ -121,7 +126,7 @@ mod tests {
     // and a repeated call doesn't count again.
     #[test]
     fn failures_are_a_run_until_something_succeeds() {
-        let (failures, mut state) = (FailureStreaks::default(), State::default());
+        let (failures, mut state) = (QueueAttemptFailureStreaks::default(), State::default());
         let mut attempt = |name: &str| {
             apply(&failures, &mut state, add(name));
             let claimed = apply(&failures, &mut state, Command::Claim(claim("w", name)));

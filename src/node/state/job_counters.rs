@@ -26,7 +26,7 @@ const BOUNDS_MS: [u64; 10] =
 
 /// What happened to the jobs of a queue since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct JobCounts {
+pub struct JobEventCounts {
     /// Jobs that were added.
     pub added: u64,
     /// Jobs that were completed.
@@ -43,7 +43,7 @@ pub struct JobCounts {
     pub attempts_lost: u64,
 }
 
-impl JobCounts {
+impl JobEventCounts {
     fn note(&mut self, transition: &Transition) {
         match transition.kind {
             TransitionKind::Added => self.added += 1,
@@ -65,9 +65,9 @@ impl JobCounts {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct JobMetrics {
     /// The counters of each queue.
-    pub queues: BTreeMap<QueueName, JobCounts>,
+    pub queues: BTreeMap<QueueName, JobEventCounts>,
     /// The counters of all further queues together.
-    pub others: JobCounts,
+    pub others: JobEventCounts,
     /// How long jobs waited for a worker after they were ready.
     pub waited: HistogramSnapshot,
     /// How long attempts ran that a worker completed or failed.
@@ -85,8 +85,8 @@ pub(crate) struct JobCounters {
 
 #[derive(Debug, Default)]
 struct CounterState {
-    queues: BTreeMap<QueueName, JobCounts>,
-    others: JobCounts,
+    queues: BTreeMap<QueueName, JobEventCounts>,
+    others: JobEventCounts,
     /// The pending jobs that weren't ready when they were added, and since when they are.
     ready: BTreeMap<JobId, WallMs>,
 }
@@ -156,12 +156,12 @@ impl JobCounters {
 }
 
 impl CounterState {
-    fn counts(&mut self, queue: &QueueName) -> &mut JobCounts {
+    fn counts(&mut self, queue: &QueueName) -> &mut JobEventCounts {
         if !self.queues.contains_key(queue) {
             if self.queues.len() >= QUEUES_MAX {
                 return &mut self.others;
             }
-            self.queues.insert(queue.clone(), JobCounts::default());
+            self.queues.insert(queue.clone(), JobEventCounts::default());
         }
         self.queues.get_mut(queue).expect("it was just added")
     }
@@ -227,7 +227,7 @@ mod tests {
             grants(&outcomes[0]).next().expect("a job is ready").token.0
         }
 
-        fn metrics(&self) -> (JobCounts, HistogramSnapshot, HistogramSnapshot) {
+        fn metrics(&self) -> (JobEventCounts, HistogramSnapshot, HistogramSnapshot) {
             let metrics = self.job_counters.metrics();
             let counts = metrics.queues.get(&queue("default")).copied().unwrap_or_default();
             (counts, metrics.waited, metrics.ran)

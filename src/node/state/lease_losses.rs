@@ -52,7 +52,7 @@ struct WaitingCall {
 
 /// The facts in an entry's commands that the transitions of its jobs don't show.
 #[derive(Debug)]
-pub(crate) struct EntryFacts {
+pub(crate) struct RevocationsAndDrains {
     /// The leases that were ended for their worker, not by it.
     handed_on: BTreeSet<Token>,
     /// The workers that were told to drain.
@@ -62,11 +62,11 @@ pub(crate) struct EntryFacts {
 impl LeaseLossNotifier {
     /// Reads an entry before it is applied; `None` while no call waits. Then the transitions aren't needed
     /// either.
-    pub(crate) fn expect(&self, entry: &Entry) -> Option<EntryFacts> {
+    pub(crate) fn expect(&self, entry: &Entry) -> Option<RevocationsAndDrains> {
         if self.count.load(Ordering::Relaxed) == 0 {
             return None;
         }
-        let mut orders = EntryFacts { handed_on: BTreeSet::new(), drained: Vec::new() };
+        let mut orders = RevocationsAndDrains { handed_on: BTreeSet::new(), drained: Vec::new() };
         for command in &entry.commands {
             match command {
                 Command::Fail(fail) if fail.error.as_deref() == Some(WORKER_GONE) => {
@@ -83,7 +83,7 @@ impl LeaseLossNotifier {
     }
 
     /// Notifies the waiting calls of an entry that was applied just now.
-    pub(crate) fn report(&self, orders: &EntryFacts, transitions: &[Transition]) {
+    pub(crate) fn report(&self, orders: &RevocationsAndDrains, transitions: &[Transition]) {
         let mut calls = self.lock();
         for transition in transitions {
             let Some(attempt) = &transition.attempt else { continue };

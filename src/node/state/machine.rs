@@ -107,7 +107,7 @@ impl Machine {
 
 /// The queue at one moment.
 #[derive(Debug)]
-pub(crate) struct FrozenQueue {
+pub(crate) struct StateMachineSnapshot {
     image: StateImage,
     statistics: Statistics,
     payloads: Arc<PayloadStore>,
@@ -121,7 +121,7 @@ impl StateMachine for Machine {
 
     type Entry = Entry;
     type Outcome = Vec<Outcome>;
-    type Image = FrozenQueue;
+    type Image = StateMachineSnapshot;
 
     fn decode(index: LogIndex, entry: &Bytes) -> Result<Entry, MachineError> {
         let refused =
@@ -169,8 +169,8 @@ impl StateMachine for Machine {
         applied.outcomes
     }
 
-    fn freeze(&self) -> FrozenQueue {
-        FrozenQueue {
+    fn freeze(&self) -> StateMachineSnapshot {
+        StateMachineSnapshot {
             image: self.state.freeze(),
             statistics: self.statistics.clone(),
             payloads: Arc::clone(&self.payloads),
@@ -180,7 +180,7 @@ impl StateMachine for Machine {
         }
     }
 
-    fn write(frozen: &mut FrozenQueue, out: &mut dyn io::Write) -> io::Result<()> {
+    fn write(frozen: &mut StateMachineSnapshot, out: &mut dyn io::Write) -> io::Result<()> {
         frozen
             .observers
             .statistics_bytes
@@ -194,7 +194,7 @@ impl StateMachine for Machine {
         )
     }
 
-    fn kept(frozen: FrozenQueue) {
+    fn kept(frozen: StateMachineSnapshot) {
         frozen.payloads.on_kept(&frozen.settled);
     }
 

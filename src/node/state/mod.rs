@@ -22,11 +22,11 @@ pub use archive::{
 };
 pub(crate) use backup::BackupPermits;
 pub use backup::{Backup, BackupError, BackupVerifier};
-pub(crate) use failures::FailureStreak;
-pub use job_counters::{JobCounts, JobMetrics};
+pub(crate) use failures::QueueAttemptFailureStreak;
+pub use job_counters::{JobEventCounts, JobMetrics};
 pub(crate) use lease_losses::{LeaseLossNotifier, LeaseLossWatch, WORKER_GONE};
 pub(crate) use machine::Machine;
-pub(crate) use observers::{ClaimWaiters, DiskFootprint, EventListeners, Observers};
+pub(crate) use observers::{DiskFootprint, EventListeners, Observers, WaitingClaimNotifier};
 pub(crate) use payloads::{
     PayloadFolder, PayloadStore, RESPONSE_BYTES, fitting, granted, response_bytes,
 };

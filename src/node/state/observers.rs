@@ -11,7 +11,7 @@ use std::{
 use tokio::sync::watch;
 
 use super::{
-    Archive, LeaseLossNotifier, PayloadStore, RemovedJob, failures::FailureStreaks,
+    Archive, LeaseLossNotifier, PayloadStore, RemovedJob, failures::QueueAttemptFailureStreaks,
     job_counters::JobCounters, job_ends::JobEndWatchers,
 };
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Claims that wait for jobs.
-pub(crate) trait ClaimWaiters: fmt::Debug + Send + Sync {
+pub(crate) trait WaitingClaimNotifier: fmt::Debug + Send + Sync {
     /// Wakes the claims that these changes concern. Called while an entry is applied, so it must not wait.
     fn on_changes(&self, changes: Vec<Change>);
 }
@@ -55,11 +55,11 @@ pub(crate) struct DiskFootprint {
 #[derive(Debug)]
 pub(crate) struct Observers {
     archive: Arc<dyn Archive>,
-    waiters: Arc<dyn ClaimWaiters>,
+    waiters: Arc<dyn WaitingClaimNotifier>,
     listeners: Arc<dyn EventListeners>,
     job_ends: Arc<JobEndWatchers>,
     losses: Arc<LeaseLossNotifier>,
-    failures: FailureStreaks,
+    failures: QueueAttemptFailureStreaks,
     job_counters: JobCounters,
     deadlines: watch::Sender<Deadlines>,
     access: watch::Sender<AccessControl>,
@@ -77,7 +77,7 @@ pub(crate) struct Observers {
 impl Observers {
     pub(crate) fn new(
         archive: Arc<dyn Archive>,
-        waiters: Arc<dyn ClaimWaiters>,
+        waiters: Arc<dyn WaitingClaimNotifier>,
         listeners: Arc<dyn EventListeners>,
         clock: Arc<dyn Clock>,
         is_closed: Arc<AtomicBool>,
@@ -90,7 +90,7 @@ impl Observers {
             listeners,
             job_ends: Arc::default(),
             losses: Arc::default(),
-            failures: FailureStreaks::default(),
+            failures: QueueAttemptFailureStreaks::default(),
             job_counters: JobCounters::new(WallMs(clock.wall_ms())),
             deadlines: watch::Sender::default(),
             access: watch::Sender::new(access),
@@ -130,7 +130,7 @@ impl Observers {
     }
 
     /// The consecutive failed attempts of each queue.
-    pub(crate) fn failures(&self) -> &FailureStreaks {
+    pub(crate) fn failures(&self) -> &QueueAttemptFailureStreaks {
         &self.failures
     }
 

@@ -31,7 +31,7 @@ use tokio::runtime::Handle;
 
 pub(crate) use self::{
     compaction::CompactedFiles,
-    file::ListedFile,
+    file::FileManifestEntry,
     folder::PayloadFolder,
     granted::{RESPONSE_BYTES, fitting, granted, response_bytes},
 };
@@ -52,7 +52,7 @@ pub(crate) struct PayloadStore {
     file_bytes: AtomicU64,
     file_payloads: AtomicU64,
     /// Held while payloads are written to the last file.
-    last: Mutex<LastFile>,
+    last: Mutex<ActivePayloadFile>,
     is_writing: AtomicBool,
     damage: Mutex<DamageRecord>,
 }
@@ -62,7 +62,7 @@ type Files = Arc<Vec<Arc<PayloadFile>>>;
 
 /// The file that gets the next payloads.
 #[derive(Debug, Default)]
-struct LastFile {
+struct ActivePayloadFile {
     file: Option<Arc<PayloadFile>>,
     unsynced_bytes: u64,
 }
@@ -158,7 +158,7 @@ impl PayloadStore {
     }
 
     /// After an error, the same payloads can be added again.
-    fn append_to(&self, last: &mut LastFile, payloads: &[(Rev, Bytes)]) -> io::Result<()> {
+    fn append_to(&self, last: &mut ActivePayloadFile, payloads: &[(Rev, Bytes)]) -> io::Result<()> {
         if last.file.as_ref().is_some_and(|file| self.is_full(file)) {
             last.sync()?;
             last.file = None;
@@ -196,7 +196,7 @@ impl PayloadStore {
     ///
     /// # Errors
     /// The disk's own errors.
-    pub(crate) fn reopen(&self, listed: Vec<ListedFile>) -> io::Result<()> {
+    pub(crate) fn reopen(&self, listed: Vec<FileManifestEntry>) -> io::Result<()> {
         let PayloadFolder { disk, dir, .. } = &*self.folder;
         if !listed.is_empty() {
             disk.create_dir_all(dir)?;
@@ -241,12 +241,12 @@ impl PayloadStore {
         self.files.lock().expect(UNPOISONED)
     }
 
-    fn last(&self) -> MutexGuard<'_, LastFile> {
+    fn last(&self) -> MutexGuard<'_, ActivePayloadFile> {
         self.last.lock().expect(UNPOISONED)
     }
 }
 
-impl LastFile {
+impl ActivePayloadFile {
     fn sync(&mut self) -> io::Result<()> {
         if let Some(file) = &self.file {
             file.sync()?;

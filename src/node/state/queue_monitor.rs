@@ -81,7 +81,7 @@ impl QueueMonitor {
                 seen.work = QueueActivity { failures, ..seen.work.next(view, oldest, at, now) };
                 // If no job is pending, all jobs that are added from now on have a later time than this.
                 let added = view.totals.oldest_pending.unwrap_or(WallMs(wall.0 + 1));
-                seen.marks.note(AgeSample { at: now, added });
+                seen.marks.note(PendingJobAgeSample { at: now, added });
             }
             names.extend(views.iter().map(|view| view.name.clone()));
             if views.len() < QUEUES_PER_CHECK {
@@ -123,7 +123,7 @@ impl QueueMonitor {
 /// The observations about one queue.
 #[derive(Debug, Default)]
 struct QueueObservation {
-    marks: AgeSamples,
+    marks: PendingJobAgeSamples,
     work: QueueActivity,
 }
 
@@ -176,17 +176,17 @@ impl QueueActivity {
 
 /// Past checks of the oldest pending job of a queue.
 #[derive(Debug, Clone, Default)]
-struct AgeSamples(Vec<AgeSample>);
+struct PendingJobAgeSamples(Vec<PendingJobAgeSample>);
 
 /// At the time `at`, all pending jobs had been added at `added` or later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct AgeSample {
+struct PendingJobAgeSample {
     at: WallMs,
     added: WallMs,
 }
 
-impl AgeSamples {
-    fn note(&mut self, mark: AgeSample) {
+impl PendingJobAgeSamples {
+    fn note(&mut self, mark: PendingJobAgeSample) {
         // Earlier checks with the same or a weaker bound are redundant.
         while self.0.last().is_some_and(|last| last.added <= mark.added) {
             self.0.pop();
@@ -231,10 +231,10 @@ mod tests {
         }
     }
 
-    fn marks(looks: &[(u64, u64)]) -> AgeSamples {
-        let mut marks = AgeSamples::default();
+    fn marks(looks: &[(u64, u64)]) -> PendingJobAgeSamples {
+        let mut marks = PendingJobAgeSamples::default();
         for (at, added) in looks {
-            marks.note(AgeSample { at: WallMs(*at), added: WallMs(*added) });
+            marks.note(PendingJobAgeSample { at: WallMs(*at), added: WallMs(*added) });
         }
         marks
     }
@@ -246,9 +246,9 @@ mod tests {
     fn delayed_jobs_wait_from_when_they_came_due() {
         let mut marks = marks(&[(2_000, 1_021), (3_000, 1_021)]);
         assert_eq!(marks.could_run_since(WallMs(1_000)), WallMs(3_000));
-        marks.note(AgeSample { at: WallMs(4_000), added: WallMs(1_000) });
+        marks.note(PendingJobAgeSample { at: WallMs(4_000), added: WallMs(1_000) });
         assert_eq!(marks.could_run_since(WallMs(1_000)), WallMs(3_000));
-        marks.note(AgeSample { at: WallMs(5_000), added: WallMs(1_010) });
+        marks.note(PendingJobAgeSample { at: WallMs(5_000), added: WallMs(1_010) });
         assert_eq!(marks.could_run_since(WallMs(1_020)), WallMs(3_000), "the first two are done");
     }
 

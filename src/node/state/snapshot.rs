@@ -9,7 +9,7 @@
 //!
 //! In format 1, the bytes of a long payload follow its record `StoredPayload`, as a record of their own. Backups and the snapshots
 //! for other nodes have this format. In format 2, the payloads are in files of this node. The snapshot lists them before the other
-//! records: each as a record `ListedFile`, with a zero at the end.
+//! records: each as a record `FileManifestEntry`, with a zero at the end.
 //!
 //! From version 5 of the log on, the statistics follow the last zero: records of their own, and another zero.
 
@@ -28,7 +28,7 @@ use bytes::Bytes;
 pub(crate) use self::export::{Exporter, lists_files};
 use super::{
     Statistics,
-    payloads::{ListedFile, PayloadStore},
+    payloads::{FileManifestEntry, PayloadStore},
 };
 use crate::{
     node::basics::codec::{self, CodecError, GROUP},
@@ -71,7 +71,7 @@ pub(crate) enum SnapshotError {
 /// How a snapshot provides the stored payloads.
 pub(crate) enum PayloadSource<'a> {
     /// It lists the files of this node that have them.
-    Listed(&'a [ListedFile]),
+    Listed(&'a [FileManifestEntry]),
     /// It has them itself. The function returns the bytes of each.
     Inside(&'a mut dyn FnMut(&StoredPayload) -> io::Result<Bytes>),
 }
@@ -188,7 +188,7 @@ pub(crate) fn payloads(
 /// The records of a snapshot. Ends after an error.
 struct RecordReader<R> {
     source: io::BufReader<R>,
-    files: Vec<ListedFile>,
+    files: Vec<FileManifestEntry>,
     /// The payloads that followed the records so far.
     payloads: Vec<(Rev, Bytes)>,
     payload_bytes: usize,

@@ -9,7 +9,7 @@ use crate::{
         parts::Node,
         peers::{LowMemory, VoterDiskAndClock},
         routing::LeaderChange,
-        state::{ArchiveStatus, FailureStreak, QueueActivity},
+        state::{ArchiveStatus, QueueActivity, QueueAttemptFailureStreak},
     },
     queue::{DeadLettersView, JobId, QueueName, ScheduleName, State, WallMs},
 };
@@ -51,7 +51,7 @@ pub(super) struct Observations {
     /// The dead letters that are kept beyond the retention of finished jobs, and their limits.
     pub(super) dead_letters: Option<DeadLettersView>,
     /// The queues whose attempts keep failing.
-    pub(super) failing: Vec<(QueueName, FailureStreak)>,
+    pub(super) failing: Vec<(QueueName, QueueAttemptFailureStreak)>,
     /// The schedules that are late, with the longest delay first.
     pub(super) late: Vec<LateSchedule>,
     /// The archive of finished jobs.

@@ -9,7 +9,7 @@ use super::{
     text::{bytes, count, quoted, short, span},
 };
 use crate::{
-    node::state::{FailureStreak, QueueActivity},
+    node::state::{QueueActivity, QueueAttemptFailureStreak},
     queue::{DeadLettersView, QueueName, WallMs},
 };
 
@@ -82,12 +82,12 @@ fn dead_letters(seen: &Observations) -> Vec<Problem> {
 }
 
 fn failing(seen: &Observations) -> Vec<Problem> {
-    let goes_on = |run: &FailureStreak| {
+    let goes_on = |run: &QueueAttemptFailureStreak| {
         run.attempts >= FAILURES_MIN && seen.now.0.saturating_sub(run.at.0) < FAILURES_WITHIN_MS
     };
     let mut runs: Vec<_> = seen.failing.iter().filter(|(_, run)| goes_on(run)).collect();
     runs.sort_by_key(|(_, run)| Reverse(run.attempts));
-    let problem = |(name, run): &&(QueueName, FailureStreak)| {
+    let problem = |(name, run): &&(QueueName, QueueAttemptFailureStreak)| {
         let said = run.error.as_deref().map(quoted).filter(|said| !said.is_empty());
         let said =
             said.map_or_else(String::new, |said| format!(", the last with the error: {said}"));
@@ -106,7 +106,7 @@ fn failing(seen: &Observations) -> Vec<Problem> {
     };
     let rest = |attempts: String, queues: String| format!("{attempts} in {queues} failed, too.");
     let attempts = runs.iter().skip(NAMED_MAX).map(|(_, run)| run.attempts).sum();
-    let times = |run: &FailureStreak| (Some(run.since), Some(run.at));
+    let times = |run: &QueueAttemptFailureStreak| (Some(run.since), Some(run.at));
     named(ProblemCode::JobsFailing, &runs, problem, times, attempts, rest)
 }
 
@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_run_of_failures_is_told_with_the_last_error() {
-        let run = |attempts, age_ms| FailureStreak {
+        let run = |attempts, age_ms| QueueAttemptFailureStreak {
             attempts,
             job: id("j"),
             error: Some("no such\nhost".to_owned()),

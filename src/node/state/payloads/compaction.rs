@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use super::{Files, ListedFile, PayloadStore, file::PayloadFile};
+use super::{FileManifestEntry, Files, PayloadStore, file::PayloadFile};
 use crate::queue::{Rev, StateImage, StoredPayload};
 
 /// Even on a short disk, a file is only compacted if this part of it is outdated, a 64th.
@@ -18,7 +18,7 @@ const COPY_BYTES: u64 = 4 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct CompactedFiles {
     /// The files that its snapshot must list.
-    pub(crate) listed: Vec<ListedFile>,
+    pub(crate) listed: Vec<FileManifestEntry>,
     /// The files that only earlier snapshots list.
     pub(super) outdated: Vec<Arc<PayloadFile>>,
 }

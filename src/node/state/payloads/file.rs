@@ -29,7 +29,7 @@ pub(crate) struct PayloadFile {
 
 /// A file and the offsets of its payloads, as a snapshot lists them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ListedFile {
+pub(crate) struct FileManifestEntry {
     number: u64,
     places: PayloadOffsets,
 }
@@ -60,9 +60,9 @@ impl PayloadFile {
     pub(super) fn reopen(
         disk: &dyn Disk,
         dir: &Path,
-        listed: ListedFile,
+        listed: FileManifestEntry,
     ) -> io::Result<(Self, bool)> {
-        let ListedFile { number, places } = listed;
+        let FileManifestEntry { number, places } = listed;
         let path = path_of(dir, number);
         let named = |error: io::Error| {
             io::Error::new(error.kind(), format!("cannot open {}: {error}", path.display()))
@@ -146,9 +146,9 @@ impl PayloadFile {
     }
 
     /// Lists the payloads up to this revision. `None` if there are none.
-    pub(super) fn listed(&self, last: Rev) -> Option<ListedFile> {
+    pub(super) fn listed(&self, last: Rev) -> Option<FileManifestEntry> {
         let places = self.places().up_to(last);
-        (!places.revs.is_empty()).then_some(ListedFile { number: self.number, places })
+        (!places.revs.is_empty()).then_some(FileManifestEntry { number: self.number, places })
     }
 
     fn places(&self) -> RwLockReadGuard<'_, PayloadOffsets> {
