@@ -75,7 +75,7 @@ pub use routing::LeaderChange;
 pub use schedules::{Calendar, InvalidRecurrence};
 pub use state::{
     Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupError, BackupVerifier,
-    Coverage, DurationHistogram, JobEventCounts, JobMetrics, NoArchive, Rates, RemovedJob,
-    RestoreError, RestoreSummary, STATISTICS_LOG_VERSION, Series, Statistics, TimeBucket, Usage,
-    UsageKey, Window, restore,
+    DurationHistogram, JobEventCounts, JobMetrics, JobRunTotals, JobThroughput, NoArchive,
+    RemovedJob, RestoreError, RestoreSummary, STATISTICS_LOG_VERSION, Series, Statistics,
+    TimeBucket, TimeCoverage, UsageDimension, Window, restore,
 };

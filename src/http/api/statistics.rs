@@ -11,7 +11,8 @@ use crate::{
         call::{Call, consistency},
     },
     node::{
-        self, Consistency, Coverage, DurationHistogram, Series, UsageKey, ValueAtRevision, Window,
+        self, Consistency, DurationHistogram, Series, TimeCoverage, UsageDimension,
+        ValueAtRevision, Window,
     },
     queue::WallMs,
     wire::{
@@ -56,9 +57,9 @@ pub(super) async fn usage(call: Call) -> Result<Response, Failure> {
     let ValueAtRevision { value: all, rev } =
         handle.statistics(consistency(query.freshness), call.hold).await?;
     let key = match query.by {
-        UsageBy::Queue => UsageKey::Queue,
-        UsageBy::Type => UsageKey::WorkType,
-        UsageBy::Share => UsageKey::Share,
+        UsageBy::Queue => UsageDimension::Queue,
+        UsageBy::Type => UsageDimension::WorkType,
+        UsageBy::Share => UsageDimension::Share,
     };
     let series = all.usage(key, query.step.ms()).expect("hours and days are kept");
     let now = WallMs(handle.agreed_wall_ms());
@@ -98,15 +99,15 @@ fn window(now: WallMs, step_ms: u64, steps: u64, reach_ms: u64) -> Result<Window
     Err(ApiError::invalid("steps", reason))
 }
 
-fn gaps(coverage: &Coverage, window: Window) -> Vec<CountingGap> {
+fn gaps(coverage: &TimeCoverage, window: Window) -> Vec<CountingGap> {
     let within =
         coverage.gaps.iter().filter(|(from, to)| *from < window.end() && *to > window.from);
     within.map(|(from, to)| CountingGap { from_ms: from.0, to_ms: to.0 }).collect()
 }
 
-fn rates_of(series: &Series<node::Rates>, queue: Option<&str>, window: Window) -> Rates {
+fn rates_of(series: &Series<node::JobThroughput>, queue: Option<&str>, window: Window) -> Rates {
     let steps: Vec<_> = window.each_step().map(|step| series.sum_of(queue, step)).collect();
-    let each = |count: fn(&node::Rates) -> u32| steps.iter().map(count).collect();
+    let each = |count: fn(&node::JobThroughput) -> u32| steps.iter().map(count).collect();
     let percentiles = |durations: &DurationHistogram| {
         Some(Percentiles { p50: durations.percentile_ms(50)?, p95: durations.percentile_ms(95)? })
     };
@@ -121,12 +122,12 @@ fn rates_of(series: &Series<node::Rates>, queue: Option<&str>, window: Window) -
     }
 }
 
-fn present(node::Usage { jobs, failed, run_ms }: node::Usage) -> Usage {
+fn present(node::JobRunTotals { jobs, failed, run_ms }: node::JobRunTotals) -> Usage {
     Usage { jobs, failed, run_ms }
 }
 
 /// A line for each period and name. Names have no brackets, so `(other)` and `(none)` aren't names.
-fn csv(series: &Series<node::Usage>, query: &UsageQuery, window: Window) -> String {
+fn csv(series: &Series<node::JobRunTotals>, query: &UsageQuery, window: Window) -> String {
     let format = if query.step == UsageStep::Hour { "%F %R" } else { "%F" };
     let mut text =
         format!("{}_utc,{},jobs,failed,run_ms\r\n", query.step.as_str(), query.by.as_str());
@@ -136,10 +137,10 @@ fn csv(series: &Series<node::Usage>, query: &UsageQuery, window: Window) -> Stri
             from.and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX);
         let (from, sum) = (from.strftime(format).to_string(), series.sum(period));
         let other = sum.total.without(sum.rows.values());
-        let other = (other != node::Usage::default()).then_some(("(other)", &other));
+        let other = (other != node::JobRunTotals::default()).then_some(("(other)", &other));
         let rows = sum.largest_first().into_iter().chain(other);
         for (name, usage) in rows.filter(|row| query.name.as_ref().is_none_or(|it| it == row.0)) {
-            let node::Usage { jobs, failed, run_ms } = usage;
+            let node::JobRunTotals { jobs, failed, run_ms } = usage;
             _ = write!(text, "{from},{},{jobs},{failed},{run_ms}\r\n", cell(name));
         }
     }

@@ -33,7 +33,7 @@ pub(crate) use payloads::{
 pub(crate) use queue_monitor::{QueueActivity, QueueMonitor};
 pub use restore::{RestoreError, RestoreSummary, restore};
 pub use statistics::{
-    Coverage, DurationHistogram, Rates, STATISTICS_LOG_VERSION, Series, Statistics, TimeBucket,
-    Usage, UsageKey, Window,
+    DurationHistogram, JobRunTotals, JobThroughput, STATISTICS_LOG_VERSION, Series, Statistics,
+    TimeBucket, TimeCoverage, UsageDimension, Window,
 };
 pub(crate) use unused::leave_unused_cluster;

@@ -8,7 +8,7 @@ mod series;
 
 use std::sync::Arc;
 
-pub use rows::{DurationHistogram, Rates, Usage};
+pub use rows::{DurationHistogram, JobRunTotals, JobThroughput};
 use serde::{Deserialize, Serialize};
 pub use series::{Series, TimeBucket, Window};
 
@@ -31,7 +31,7 @@ const GAPS_MAX: usize = 100;
 
 /// The attribute of jobs by which usage is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum UsageKey {
+pub enum UsageDimension {
     /// The job's queue.
     Queue,
     /// The job's type.
@@ -40,7 +40,7 @@ pub enum UsageKey {
     Share,
 }
 
-impl UsageKey {
+impl UsageDimension {
     const ALL: [Self; 3] = [Self::Queue, Self::WorkType, Self::Share];
 
     fn of(self, transition: &Transition) -> &str {
@@ -54,7 +54,7 @@ impl UsageKey {
 
 /// The times that the statistics know nothing about.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Coverage {
+pub struct TimeCoverage {
     /// The time of the first entry that counted for the rates; `None` before it.
     pub rates_since: Option<WallMs>,
     /// The same for usage.
@@ -66,43 +66,43 @@ pub struct Coverage {
 /// The rates and the usage. A clone shares all buckets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Statistics {
-    coverage: Coverage,
-    rates: [Series<Rates>; RATES.len()],
-    /// By [`UsageKey`].
-    usage: [[Series<Usage>; USAGE.len()]; UsageKey::ALL.len()],
+    coverage: TimeCoverage,
+    rates: [Series<JobThroughput>; RATES.len()],
+    /// By [`UsageDimension`].
+    usage: [[Series<JobRunTotals>; USAGE.len()]; UsageDimension::ALL.len()],
 }
 
 /// A part of the statistics in a snapshot. New variants belong at the end.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum StatisticsRecord {
-    Coverage(Coverage),
-    Rates { step_ms: u64, from: WallMs, bucket: Arc<TimeBucket<Rates>> },
-    Usage { key: UsageKey, step_ms: u64, from: WallMs, bucket: Arc<TimeBucket<Usage>> },
+    Coverage(TimeCoverage),
+    Rates { step_ms: u64, from: WallMs, bucket: Arc<TimeBucket<JobThroughput>> },
+    Usage { key: UsageDimension, step_ms: u64, from: WallMs, bucket: Arc<TimeBucket<JobRunTotals>> },
 }
 
 impl Default for Statistics {
     fn default() -> Self {
         Self {
-            coverage: Coverage::default(),
+            coverage: TimeCoverage::default(),
             rates: RATES.map(Series::new),
-            usage: UsageKey::ALL.map(|_| USAGE.map(Series::new)),
+            usage: UsageDimension::ALL.map(|_| USAGE.map(Series::new)),
         }
     }
 }
 
 impl Statistics {
     /// The times that these statistics know nothing about.
-    pub fn coverage(&self) -> &Coverage {
+    pub fn coverage(&self) -> &TimeCoverage {
         &self.coverage
     }
 
     /// The rates by queue that reach back farthest with steps of `step_ms`; `None` if no buckets make up such steps.
-    pub fn rates(&self, step_ms: u64) -> Option<&Series<Rates>> {
+    pub fn rates(&self, step_ms: u64) -> Option<&Series<JobThroughput>> {
         self.rates.iter().rfind(|series| step_ms.is_multiple_of(series.step_ms()))
     }
 
     /// Like [`Statistics::rates`], for usage.
-    pub fn usage(&self, key: UsageKey, step_ms: u64) -> Option<&Series<Usage>> {
+    pub fn usage(&self, key: UsageDimension, step_ms: u64) -> Option<&Series<JobRunTotals>> {
         self.usage[key as usize].iter().rfind(|series| step_ms.is_multiple_of(series.step_ms()))
     }
 
@@ -118,7 +118,7 @@ impl Statistics {
         // Most entries are about one queue, so runs of transitions are added up first.
         let mut waited_ms = waited_ms.iter().copied();
         for run in transitions.chunk_by(|one, next| one.queue == next.queue) {
-            let rates = Rates::of(run.iter().zip(waited_ms.by_ref()));
+            let rates = JobThroughput::of(run.iter().zip(waited_ms.by_ref()));
             for series in &mut self.rates {
                 series.add(at, run[0].queue.as_str(), &rates);
             }
@@ -131,8 +131,8 @@ impl Statistics {
             (&one.queue, &one.work_type, &one.share) == (&next.queue, &next.work_type, &next.share)
         };
         for run in transitions.chunk_by(is_same) {
-            let usage = Usage::of(run);
-            for (key, of_key) in UsageKey::ALL.iter().zip(&mut self.usage) {
+            let usage = JobRunTotals::of(run);
+            for (key, of_key) in UsageDimension::ALL.iter().zip(&mut self.usage) {
                 for series in of_key {
                     series.add(at, key.of(&run[0]), &usage);
                 }
@@ -152,7 +152,7 @@ impl Statistics {
         let rates = self.rates.iter().flat_map(Series::stored);
         let rates =
             rates.map(|(step_ms, from, bucket)| StatisticsRecord::Rates { step_ms, from, bucket });
-        let usage = UsageKey::ALL.into_iter().zip(&self.usage).flat_map(|(key, of_key)| {
+        let usage = UsageDimension::ALL.into_iter().zip(&self.usage).flat_map(|(key, of_key)| {
             let stored = of_key.iter().flat_map(Series::stored);
             stored.map(move |(step_ms, from, bucket)| StatisticsRecord::Usage {
                 key,

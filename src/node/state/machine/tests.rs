@@ -130,7 +130,7 @@ fn statistics_come_with_a_snapshot() {
     work(&mut joined, 6, "b");
     assert_eq!(joined.statistics(), machine.statistics());
     let day = crate::node::Window::until(machine.state().wall(), 86_400_000, 1);
-    let usage = joined.statistics().usage(crate::node::UsageKey::Queue, day.step_ms).unwrap();
+    let usage = joined.statistics().usage(crate::node::UsageDimension::Queue, day.step_ms).unwrap();
     assert_eq!(usage.sum_of(Some("default"), day).jobs, 2);
 }
 

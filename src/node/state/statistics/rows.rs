@@ -7,7 +7,7 @@ use crate::queue::{Transition, TransitionKind};
 
 /// What happened to the jobs of a queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rates {
+pub struct JobThroughput {
     /// Jobs that were added.
     pub added: u32,
     /// Jobs that were completed.
@@ -22,7 +22,7 @@ pub struct Rates {
     pub ran: DurationHistogram,
 }
 
-impl Rates {
+impl JobThroughput {
     /// Counts transitions, each with the time that its job waited.
     pub(super) fn of<'a>(all: impl Iterator<Item = (&'a Transition, Option<u64>)>) -> Self {
         use TransitionKind::{Added, Completed, Failed, LeaseExpired, Retrying, WorkerDown};
@@ -42,7 +42,7 @@ impl Rates {
     }
 }
 
-impl Row for Rates {
+impl Row for JobThroughput {
     fn add(&mut self, other: &Self) {
         self.added = self.added.saturating_add(other.added);
         self.completed = self.completed.saturating_add(other.completed);
@@ -60,7 +60,7 @@ impl Row for Rates {
 
 /// How much work was done for a queue, a type or a share.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Usage {
+pub struct JobRunTotals {
     /// Jobs that were completed or failed for good.
     pub jobs: u64,
     /// Jobs that failed for good.
@@ -69,7 +69,7 @@ pub struct Usage {
     pub run_ms: u64,
 }
 
-impl Usage {
+impl JobRunTotals {
     pub(super) fn of(transitions: &[Transition]) -> Self {
         let mut usage = Self::default();
         for Transition { kind, attempt, .. } in transitions {
@@ -93,7 +93,7 @@ impl Usage {
     }
 }
 
-impl Row for Usage {
+impl Row for JobRunTotals {
     fn add(&mut self, other: &Self) {
         self.jobs = self.jobs.saturating_add(other.jobs);
         self.failed = self.failed.saturating_add(other.failed);

@@ -6,8 +6,8 @@ use crate::node::basics::codec::{self, tests::assert_golden};
 
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-fn usage(run_ms: u64) -> Usage {
-    Usage { jobs: 1, failed: 0, run_ms }
+fn usage(run_ms: u64) -> JobRunTotals {
+    JobRunTotals { jobs: 1, failed: 0, run_ms }
 }
 
 fn day(number: u64) -> Window {
@@ -16,13 +16,14 @@ fn day(number: u64) -> Window {
 
 #[test]
 fn statistics_keep_the_bytes_of_their_format() {
-    let mut rates = Rates { added: 1, completed: 2, retried: 3, failed: 4, ..Rates::default() };
+    let mut rates =
+        JobThroughput { added: 1, completed: 2, retried: 3, failed: 4, ..JobThroughput::default() };
     rates.waited.note(5);
     rates.ran.note(600);
     let mut statistics = Statistics::default();
     statistics.note_gap(WallMs(7), WallMs(8));
     statistics.rates[0].add(WallMs(5_001), "mail", &rates);
-    statistics.usage[UsageKey::Share as usize][1].add(WallMs(DAY_MS), "ann", &usage(9));
+    statistics.usage[UsageDimension::Share as usize][1].add(WallMs(DAY_MS), "ann", &usage(9));
     let parts = statistics.parts().map(|part| ("part".to_owned(), codec::encode_bare(&part)));
     assert_golden("state/statistics/golden.txt", &parts.collect::<Vec<_>>());
 }
@@ -59,7 +60,10 @@ fn the_largest_names_keep_their_rows_and_the_total_stays_exact() {
     let (_, _, first) = series.stored().next().unwrap();
     let kept: Vec<u64> = first.largest_first().iter().map(|(_, row)| row.run_ms).collect();
     assert_eq!(kept, (0..ROWS_KEPT as u64).map(|rank| names - rank).collect::<Vec<_>>());
-    assert_eq!(first.total, Usage { jobs: names, failed: 0, run_ms: names * (names + 1) / 2 });
+    assert_eq!(
+        first.total,
+        JobRunTotals { jobs: names, failed: 0, run_ms: names * (names + 1) / 2 }
+    );
     assert_eq!(first.total.without(first.rows.values()).jobs, names - ROWS_KEPT as u64);
 }
 
