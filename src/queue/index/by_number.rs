@@ -15,7 +15,7 @@ const BITS: u32 = 6;
 /// keys, and reads four nodes among 16 million jobs.
 #[derive(Clone, Default)]
 pub(crate) struct JobMap {
-    root: Arc<Node>,
+    root: Arc<TrieNode>,
     /// The position of the bits that choose among the root's children.
     shift: u32,
     len: usize,
@@ -23,14 +23,14 @@ pub(crate) struct JobMap {
 
 /// Only the root may be empty.
 #[derive(Clone)]
-enum Node {
-    Leaf(Slots<Arc<Job>>),
-    Branch(Slots<Arc<Node>>),
+enum TrieNode {
+    Leaf(SparseArray64<Arc<Job>>),
+    Branch(SparseArray64<Arc<TrieNode>>),
 }
 
 /// 64 slots, of which only those in use take memory.
 #[derive(Clone)]
-struct Slots<T> {
+struct SparseArray64<T> {
     used: u64,
     items: Vec<T>,
 }
@@ -44,8 +44,8 @@ impl JobMap {
         let (mut node, mut shift) = (self.reaches(number).then_some(&*self.root)?, self.shift);
         loop {
             match node {
-                Node::Leaf(jobs) => return jobs.get(digit(number, 0)),
-                Node::Branch(nodes) => node = nodes.get(digit(number, shift))?,
+                TrieNode::Leaf(jobs) => return jobs.get(digit(number, 0)),
+                TrieNode::Branch(nodes) => node = nodes.get(digit(number, shift))?,
             }
             shift -= BITS;
         }
@@ -61,8 +61,8 @@ impl JobMap {
         let mut node = self.reaches(number).then_some(&mut self.root)?;
         loop {
             match Arc::make_mut(node) {
-                Node::Leaf(jobs) => return jobs.get_mut(digit(number, 0)),
-                Node::Branch(nodes) => node = nodes.get_mut(digit(number, shift))?,
+                TrieNode::Leaf(jobs) => return jobs.get_mut(digit(number, 0)),
+                TrieNode::Branch(nodes) => node = nodes.get_mut(digit(number, shift))?,
             }
             shift -= BITS;
         }
@@ -71,26 +71,26 @@ impl JobMap {
     /// Returns the job that had this number before, if any.
     pub(crate) fn insert(&mut self, number: JobNumber, job: Arc<Job>) -> Option<Arc<Job>> {
         while !self.reaches(number) {
-            let mut nodes = Slots::default();
+            let mut nodes = SparseArray64::default();
             if self.len > 0 {
                 nodes.insert(0, Arc::clone(&self.root));
             }
-            (self.root, self.shift) = (Arc::new(Node::Branch(nodes)), self.shift + BITS);
+            (self.root, self.shift) = (Arc::new(TrieNode::Branch(nodes)), self.shift + BITS);
         }
         let (mut node, mut shift) = (&mut self.root, self.shift);
         loop {
             let digit = digit(number, shift);
             match Arc::make_mut(node) {
-                Node::Leaf(jobs) => {
+                TrieNode::Leaf(jobs) => {
                     let before = jobs.remove(digit);
                     jobs.insert(digit, job);
                     self.len += usize::from(before.is_none());
                     return before;
                 }
-                Node::Branch(nodes) => {
+                TrieNode::Branch(nodes) => {
                     shift -= BITS;
                     if !nodes.has(digit) {
-                        nodes.insert(digit, Arc::new(Node::empty_at(shift)));
+                        nodes.insert(digit, Arc::new(TrieNode::empty_at(shift)));
                     }
                     node = nodes.get_mut(digit).expect("it was there, or was just added");
                 }
@@ -150,9 +150,13 @@ enum Direction {
     Down,
 }
 
-impl Node {
+impl TrieNode {
     fn empty_at(shift: u32) -> Self {
-        if shift == 0 { Self::Leaf(Slots::default()) } else { Self::Branch(Slots::default()) }
+        if shift == 0 {
+            Self::Leaf(SparseArray64::default())
+        } else {
+            Self::Branch(SparseArray64::default())
+        }
     }
 
     fn is_empty(&self) -> bool {
@@ -209,7 +213,7 @@ impl Node {
     }
 }
 
-impl<T> Slots<T> {
+impl<T> SparseArray64<T> {
     fn has(&self, digit: u32) -> bool {
         self.used >> digit & 1 == 1
     }
@@ -245,13 +249,13 @@ impl<T> Slots<T> {
     }
 }
 
-impl<T> Default for Slots<T> {
+impl<T> Default for SparseArray64<T> {
     fn default() -> Self {
         Self { used: 0, items: Vec::new() }
     }
 }
 
-impl Default for Node {
+impl Default for TrieNode {
     fn default() -> Self {
         Self::empty_at(0)
     }
@@ -330,7 +334,7 @@ mod tests {
     // A node that was copied for a snapshot has any capacity, not only powers of two.
     #[test]
     fn a_copied_node_gives_its_memory_back() {
-        let mut slots = Slots::default();
+        let mut slots = SparseArray64::default();
         (0..63).for_each(|digit| slots.insert(digit, digit));
         let mut copy = slots.clone();
         (1..63).for_each(|digit| _ = copy.remove(digit));

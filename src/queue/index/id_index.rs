@@ -11,7 +11,7 @@ use crate::{
 
 /// Where the state keeps a job id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IdLocation {
+pub(crate) enum JobOrTombstoneNumber {
     /// The id of a job in the state.
     Job(JobNumber),
     /// The id of a job that has left the state.
@@ -32,14 +32,18 @@ struct PackedLocation(u64);
 
 impl IdIndex {
     /// Returns the locations that may belong to this id. The caller must compare the ids there.
-    pub(crate) fn of(&self, id: &JobId) -> impl Iterator<Item = IdLocation> {
+    pub(crate) fn of(&self, id: &JobId) -> impl Iterator<Item = JobOrTombstoneNumber> {
         let key = key(id);
         let first = self.first.get(&key).copied();
         first.into_iter().chain(self.others_of(key)).map(PackedLocation::place)
     }
 
     /// Returns the first result of `pick` for the locations of [`IdIndex::of`].
-    pub(crate) fn find<T>(&self, id: &JobId, pick: impl Fn(IdLocation) -> Option<T>) -> Option<T> {
+    pub(crate) fn find<T>(
+        &self,
+        id: &JobId,
+        pick: impl Fn(JobOrTombstoneNumber) -> Option<T>,
+    ) -> Option<T> {
         let key = key(id);
         let first = self.first.get(&key)?.place();
         pick(first).or_else(|| self.others_of(key).map(PackedLocation::place).find_map(pick))
@@ -53,7 +57,7 @@ impl IdIndex {
         others.take_while(move |other| other.0 == key).map(|other| other.1)
     }
 
-    pub(crate) fn insert(&mut self, id: &JobId, position: IdLocation) {
+    pub(crate) fn insert(&mut self, id: &JobId, position: JobOrTombstoneNumber) {
         let (key, position) = (key(id), PackedLocation::of(position));
         match self.first.entry(key) {
             Entry::Vacant(entry) => _ = entry.insert(position),
@@ -65,7 +69,7 @@ impl IdIndex {
         }
     }
 
-    pub(crate) fn remove(&mut self, id: &JobId, position: IdLocation) {
+    pub(crate) fn remove(&mut self, id: &JobId, position: JobOrTombstoneNumber) {
         let (key, position) = (key(id), PackedLocation::of(position));
         if self.others.remove(&(key, position)) {
             return;
@@ -80,7 +84,7 @@ impl IdIndex {
     }
 
     /// The locations that share their key with another location: for each key, all except the lowest.
-    pub(crate) fn others(&self) -> impl Iterator<Item = IdLocation> {
+    pub(crate) fn others(&self) -> impl Iterator<Item = JobOrTombstoneNumber> {
         self.others.iter().map(|other| other.1.place())
     }
 
@@ -90,18 +94,18 @@ impl IdIndex {
 }
 
 impl PackedLocation {
-    fn of(position: IdLocation) -> Self {
+    fn of(position: JobOrTombstoneNumber) -> Self {
         match position {
-            IdLocation::Job(number) => Self(number.0 << 1),
-            IdLocation::Tombstone(number) => Self(number.0 << 1 | 1),
+            JobOrTombstoneNumber::Job(number) => Self(number.0 << 1),
+            JobOrTombstoneNumber::Tombstone(number) => Self(number.0 << 1 | 1),
         }
     }
 
-    fn place(self) -> IdLocation {
+    fn place(self) -> JobOrTombstoneNumber {
         let number = self.0 >> 1;
         match self.0 & 1 {
-            0 => IdLocation::Job(JobNumber(number)),
-            _ => IdLocation::Tombstone(TombstoneNumber(number)),
+            0 => JobOrTombstoneNumber::Job(JobNumber(number)),
+            _ => JobOrTombstoneNumber::Tombstone(TombstoneNumber(number)),
         }
     }
 }
@@ -120,9 +124,9 @@ mod tests {
         let mut places = IdIndex::default();
         let ids = ["abcdefgh", "abcdefgh1", "abcdefgh2"].map(|id| JobId::parse(id).unwrap());
         let at = [
-            IdLocation::Job(JobNumber(7)),
-            IdLocation::Tombstone(TombstoneNumber(7)),
-            IdLocation::Job(JobNumber(0)),
+            JobOrTombstoneNumber::Job(JobNumber(7)),
+            JobOrTombstoneNumber::Tombstone(TombstoneNumber(7)),
+            JobOrTombstoneNumber::Job(JobNumber(0)),
         ];
         for (id, position) in ids.iter().zip(at) {
             places.insert(id, position);
@@ -141,7 +145,8 @@ mod tests {
             let id = JobId::parse(&format!("the-same-{number}")).unwrap();
             ids.insert(key(&id), id.clone()).map(|twin| [twin, id])
         });
-        let (twins, at) = (twins.unwrap(), [3, 4].map(|number| IdLocation::Job(JobNumber(number))));
+        let (twins, at) =
+            (twins.unwrap(), [3, 4].map(|number| JobOrTombstoneNumber::Job(JobNumber(number))));
         for gone in [0, 1] {
             let mut places = IdIndex::default();
             places.insert(&twins[1], at[1]);

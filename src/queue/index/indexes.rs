@@ -14,7 +14,7 @@ use crate::{
         dependent_counts::DependentCounts,
         garbage::DeferredDrops,
         group::Groups,
-        id_index::{IdIndex, IdLocation},
+        id_index::{IdIndex, JobOrTombstoneNumber},
         keyed_job_set::KeyedJobSet,
         limited_queues::LimitedQueues,
         ready::ReadyJobs,
@@ -37,7 +37,7 @@ use crate::{
         share_limits::{Share, ShareLoads},
     },
     read::weight::{EstimateSize, Size},
-    workers::{session::Sessions, worker::LastSeenIndex},
+    workers::{session::SessionLeaseIndex, worker::LastSeenIndex},
 };
 
 /// All indexes. They are never stored: [`Indexes::of`] rebuilds them, and `invariants` compares them with a rebuilt
@@ -55,7 +55,7 @@ pub(crate) struct Indexes {
     pub(crate) last_seen: LastSeenIndex,
     /// The leased jobs of each worker, oldest grant first.
     pub(crate) holders: BTreeMap<WorkerId, BTreeSet<(Token, JobNumber)>>,
-    pub(crate) sessions: Sessions,
+    pub(crate) sessions: SessionLeaseIndex,
     pub(crate) loads: WorkerLoads,
     pub(crate) distinct_needs: DistinctNeeds,
     pub(crate) needed: DependentCounts,
@@ -68,7 +68,7 @@ pub(crate) struct Indexes {
     pub(crate) token_ends: BTreeSet<(WallMs, TokenName)>,
     /// The grants that each claim got. Different claims may have the same key, so callers must compare the worker and the
     /// request id of the attempt. A token is kept as its distance from the job's number, which the grants of a claim often share.
-    claims: KeyedJobSet<(ClaimKey, u64)>,
+    claims: KeyedJobSet<(ClaimRequestHash, u64)>,
     /// The size of all jobs, kept results, queues, workers, operations, merged adds, times of shares, schedules and access tokens.
     pub(crate) size: Size,
     /// The length of all stored payloads, bytes.
@@ -77,14 +77,14 @@ pub(crate) struct Indexes {
 }
 
 /// The attributes with which a job was indexed before a change, except its dependencies and its group.
-pub(crate) struct PreviousEntry {
+pub(crate) struct PreviousIndexedFields {
     phase: Phase,
     times: JobDeadlines,
     size: Size,
     stage: StartStatus,
 }
 
-impl PreviousEntry {
+impl PreviousIndexedFields {
     pub(crate) fn was_leased(&self) -> bool {
         self.phase.lease().is_some()
     }
@@ -92,7 +92,7 @@ impl PreviousEntry {
 
 /// A short key for a claim's worker and request id ([`chain::key_of`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct ClaimKey(u64);
+struct ClaimRequestHash(u64);
 
 impl Indexes {
     /// Builds the indexes of a state.
@@ -158,8 +158,8 @@ impl Indexes {
     pub(crate) fn link(&mut self, jobs: &JobMap) {
         let job_of = |id: &JobId| {
             self.places.find(id, |position| match position {
-                IdLocation::Job(number) => jobs.get(number).filter(|job| job.id == *id),
-                IdLocation::Tombstone(_) => None,
+                JobOrTombstoneNumber::Job(number) => jobs.get(number).filter(|job| job.id == *id),
+                JobOrTombstoneNumber::Tombstone(_) => None,
             })
         };
         for id in self.dependents.awaited() {
@@ -182,7 +182,7 @@ impl Indexes {
         let purge = purge.filter(|_| !job.state().is_terminal());
         self.size += job.weigh();
         self.stored_bytes += job.stored_bytes();
-        self.places.insert(&job.id, IdLocation::Job(job.number));
+        self.places.insert(&job.id, JobOrTombstoneNumber::Job(job.number));
         self.counts.add(job, purge);
         self.timers.enter(job);
         self.dependents.enter(job);
@@ -202,21 +202,21 @@ impl Indexes {
             self.ready.insert(job);
         }
         for attempt in &job.attempts {
-            let key = ClaimKey::of(&attempt.worker, &attempt.request_id);
+            let key = ClaimRequestHash::of(&attempt.worker, &attempt.request_id);
             self.claims.insert(key.with(attempt.token, job.number), job.number);
         }
     }
 
     /// Adds a tombstone that was read from a snapshot or replaces a job.
     pub(crate) fn inter(&mut self, id: &JobId, number: TombstoneNumber) {
-        self.places.insert(id, IdLocation::Tombstone(number));
+        self.places.insert(id, JobOrTombstoneNumber::Tombstone(number));
     }
 
     /// Removes a finished job that leaves the state.
     pub(crate) fn remove(&mut self, job: &Job) {
         self.size -= job.weigh();
         self.stored_bytes -= job.stored_bytes();
-        self.places.remove(&job.id, IdLocation::Job(job.number));
+        self.places.remove(&job.id, JobOrTombstoneNumber::Job(job.number));
         self.counts.remove(job);
         self.timers.leave(job);
         self.dependents.leave(job);
@@ -262,10 +262,10 @@ impl Indexes {
     }
 
     /// Prepares for a change of a job. The result must be passed to [`Indexes::follow`].
-    pub(crate) fn before(&mut self, job: &Job) -> PreviousEntry {
+    pub(crate) fn before(&mut self, job: &Job) -> PreviousIndexedFields {
         self.dependents.leave(job);
         self.groups.leave(job);
-        PreviousEntry {
+        PreviousIndexedFields {
             phase: job.phase,
             times: JobDeadlines::of(job),
             size: job.weigh(),
@@ -274,7 +274,7 @@ impl Indexes {
     }
 
     /// Updates the indexes after a change of a job. Indexes whose keys didn't change aren't touched.
-    pub(crate) fn follow(&mut self, before: &PreviousEntry, job: &Job) {
+    pub(crate) fn follow(&mut self, before: &PreviousIndexedFields, job: &Job) {
         self.size -= before.size;
         self.size += job.weigh();
         self.counts.follow(before.phase.state(), job);
@@ -349,18 +349,19 @@ impl Indexes {
 
     /// Remembers that a claim was granted a job.
     pub(crate) fn remember(&mut self, job: JobNumber, token: Token, claim: &Claim) {
-        self.claims.insert(ClaimKey::of(&claim.worker, &claim.request_id).with(token, job), job);
+        self.claims
+            .insert(ClaimRequestHash::of(&claim.worker, &claim.request_id).with(token, job), job);
     }
 
     /// Forgets an attempt that the job no longer remembers.
     pub(crate) fn forget(&mut self, job: JobNumber, attempt: &Attempt) {
-        let key = ClaimKey::of(&attempt.worker, &attempt.request_id);
+        let key = ClaimRequestHash::of(&attempt.worker, &attempt.request_id);
         self.claims.remove(key.with(attempt.token, job), job);
     }
 
     /// Returns the grants that may have gone to an earlier claim with the same request id, oldest first.
     pub(crate) fn grants_to(&self, claim: &Claim) -> impl Iterator<Item = (Token, JobNumber)> {
-        let key = ClaimKey::of(&claim.worker, &claim.request_id);
+        let key = ClaimRequestHash::of(&claim.worker, &claim.request_id);
         let grants = self.claims.between((key, 0), (key, u64::MAX));
         let grants = grants.map(|((_, distance), job)| (Token(job.0.wrapping_add(distance)), job));
         let mut grants: Vec<_> = grants.collect();
@@ -369,7 +370,7 @@ impl Indexes {
     }
 }
 
-impl ClaimKey {
+impl ClaimRequestHash {
     fn with(self, token: Token, job: JobNumber) -> (Self, u64) {
         (self, token.0.wrapping_sub(job.0))
     }

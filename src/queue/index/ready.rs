@@ -19,7 +19,7 @@ use std::{
 };
 
 pub use self::reservations::Reservation;
-pub(crate) use self::turns::{ShareKey, ShareTurns};
+pub(crate) use self::turns::{ShareKey, ShareRoundRobin};
 use self::{lane_set::LaneSet, reservations::Reservations};
 use crate::{
     Claim, QueueName, ShareName, WorkType,
@@ -45,7 +45,7 @@ pub(crate) struct ReadyJobs {
     sharing: BTreeSet<QueueName>,
     /// The shares that must not be served, even if they have no ready jobs.
     closed_shares: BTreeSet<Share>,
-    turns: ShareTurns,
+    turns: ShareRoundRobin,
     /// The memory of all lanes ([`Job::lane_bytes`]).
     lanes_bytes: usize,
     pub(crate) reservations: Reservations,
@@ -316,7 +316,7 @@ impl ReadyJobs {
         places.flat_map(|(_, lane_set)| lane_set.heads()).filter_map(|(_, _, head)| head)
     }
 
-    pub(crate) fn turns(&self) -> &ShareTurns {
+    pub(crate) fn turns(&self) -> &ShareRoundRobin {
         &self.turns
     }
 
@@ -421,7 +421,7 @@ impl ReadyJobs {
 fn positions_of<'ready>(
     (queue, share): &'ready Share,
     shares: &'ready BTreeMap<Rank, Box<LaneSet>>,
-    turns: &'ready ShareTurns,
+    turns: &'ready ShareRoundRobin,
 ) -> impl Iterator<Item = (Rank, &'ready LaneSet)> {
     let from = |inverse_priority| {
         Some(shares.range(Rank::of_turn(inverse_priority, 0)..).next()?.0.inverse_priority())

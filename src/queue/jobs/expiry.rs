@@ -3,7 +3,7 @@
 
 use crate::{
     AttemptEnd, Change, ClockMs, JobNumber, Stamp, State, Tombstone, Version,
-    index::{id_index::IdLocation, timers::TimerKind},
+    index::{id_index::JobOrTombstoneNumber, timers::TimerKind},
     model::job::{AttemptOutcome, EndState, Phase},
 };
 
@@ -207,7 +207,7 @@ impl State {
         let Some((number, gone)) = is_due.then(|| self.tombstones.pop()).flatten() else {
             return false;
         };
-        self.indexes.places.remove(&gone.id, IdLocation::Tombstone(number));
+        self.indexes.places.remove(&gone.id, JobOrTombstoneNumber::Tombstone(number));
         true
     }
 }

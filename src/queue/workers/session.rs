@@ -37,7 +37,7 @@ impl Session {
 
 /// The jobs of each session. Derived from the jobs and the workers; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sessions {
+pub(crate) struct SessionLeaseIndex {
     /// The grants of each session, oldest first. Sessions without jobs have no entry.
     leases: BTreeMap<(WorkerId, u64), BTreeSet<(Token, JobNumber)>>,
     newest: BTreeMap<WorkerId, Session>,
@@ -45,7 +45,7 @@ pub(crate) struct Sessions {
     ending: BTreeSet<WorkerId>,
 }
 
-impl Sessions {
+impl SessionLeaseIndex {
     /// The number of sessions that hold jobs.
     pub(crate) fn len(&self) -> usize {
         self.leases.len()

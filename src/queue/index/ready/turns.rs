@@ -13,21 +13,21 @@ pub(crate) type ShareKey = (QueueName, u8, Option<ShareName>);
 /// The turns of the shares with ready jobs. The jobs without a share get a turn when one of them is served beside shares.
 /// They can't be derived from the jobs, so snapshots store them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ShareTurns {
+pub(crate) struct ShareRoundRobin {
     /// The turn of the next share that goes to the end of a line.
     pub(crate) next: u64,
     /// By queue, so that a purge takes all of a queue at once. None is empty.
-    given: OrdMap<QueueName, QueueTurns>,
+    given: OrdMap<QueueName, QueueShareRoundRobin>,
     pub(crate) size: Size,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct QueueTurns {
+struct QueueShareRoundRobin {
     turns: OrdMap<(u8, Option<ShareName>), u64>,
     size: Size,
 }
 
-impl ShareTurns {
+impl ShareRoundRobin {
     pub(super) fn get(&self, (queue, inverse_priority, share): &ShareKey) -> Option<u64> {
         self.given.get(queue)?.turns.get(&(*inverse_priority, share.clone())).copied()
     }
