@@ -10,7 +10,7 @@ use crate::{
     Add, AddToExistingQueue, AddUnique, AddWithConditions, Cancel, CancelByToken, Change, Command,
     CommandReply, Complete, CompleteUnique, CompleteWithConditions, Fail, Heartbeat, LeaseRef,
     NewJob, PauseShare, QueueName, QueuePattern, Rejection, Release, SetLease, State, WorkerId,
-    model::chain, state::StoredJob,
+    model::chain, state::FoundJobOrTombstone,
 };
 
 /// The queues that a token is limited to.
@@ -45,7 +45,7 @@ impl QueueRestriction {
     }
 
     /// A tombstone from before version 6 doesn't know its queue, so it is out of reach.
-    pub(crate) fn has_job(&self, kept: &StoredJob<'_>) -> bool {
+    pub(crate) fn has_job(&self, kept: &FoundJobOrTombstone<'_>) -> bool {
         kept.queue().is_some_and(|queue| self.has(queue))
     }
 }

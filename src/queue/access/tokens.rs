@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     CallEffect, CommandReply, GossipKeys, Permission, Rejection, State, TokenName, WallMs,
-    read::weight::EstimateSize,
+    read::weight::EstimateFootprint,
 };
 
 /// The maximum number of access tokens.

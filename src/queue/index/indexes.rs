@@ -33,10 +33,10 @@ use crate::{
     },
     queues::{
         operation::OperationExpiries,
-        schedules::UnfinishedRuns,
+        schedules::UnfinishedJobsBySchedule,
         share_limits::{Share, ShareLoads},
     },
-    read::weight::{EstimateSize, Size},
+    read::weight::{EstimateFootprint, StateFootprint},
     workers::{session::SessionLeaseIndex, worker::LastSeenIndex},
 };
 
@@ -59,7 +59,7 @@ pub(crate) struct Indexes {
     pub(crate) loads: WorkerLoads,
     pub(crate) distinct_needs: DistinctNeeds,
     pub(crate) needed: DependentCounts,
-    pub(crate) unfinished_runs: UnfinishedRuns,
+    pub(crate) unfinished_runs: UnfinishedJobsBySchedule,
     pub(crate) uniques: UniqueIndex,
     pub(crate) share_loads: ShareLoads,
     /// The next time of each schedule that is not paused.
@@ -70,7 +70,7 @@ pub(crate) struct Indexes {
     /// request id of the attempt. A token is kept as its distance from the job's number, which the grants of a claim often share.
     claims: KeyedJobSet<(ClaimRequestHash, u64)>,
     /// The size of all jobs, kept results, queues, workers, operations, merged adds, times of shares, schedules and access tokens.
-    pub(crate) size: Size,
+    pub(crate) size: StateFootprint,
     /// The length of all stored payloads, bytes.
     pub(crate) stored_bytes: u64,
     pub(crate) garbage: DeferredDrops,
@@ -80,7 +80,7 @@ pub(crate) struct Indexes {
 pub(crate) struct PreviousIndexedFields {
     phase: Phase,
     times: JobDeadlines,
-    size: Size,
+    size: StateFootprint,
     stage: StartStatus,
 }
 

@@ -2,19 +2,19 @@
 
 use std::{borrow::Borrow, collections::BTreeMap, sync::Arc};
 
-use crate::read::weight::{EstimateSize, Size};
+use crate::read::weight::{EstimateFootprint, StateFootprint};
 
 /// The different values that jobs have. Derived from the jobs; rebuilt at load.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Interner<T> {
     /// Each value with its copy and the number of its jobs. A map's key can't be read while its value is changed.
     by_value: BTreeMap<Arc<T>, (Arc<T>, u64)>,
-    size: Size,
+    size: StateFootprint,
     /// The bytes in a snapshot if each job had its own record of its value.
     unshared_bytes: usize,
 }
 
-impl<T: Ord + EstimateSize> Interner<T> {
+impl<T: Ord + EstimateFootprint> Interner<T> {
     /// Returns the copy of this value, for one more job.
     pub(crate) fn share(&mut self, value: impl Borrow<T> + Into<Arc<T>>) -> Arc<T> {
         let size = value.borrow().weigh();
@@ -47,7 +47,7 @@ impl<T: Ord + EstimateSize> Interner<T> {
     }
 
     /// The size of one copy of each value.
-    pub(crate) fn size(&self) -> Size {
+    pub(crate) fn size(&self) -> StateFootprint {
         self.size
     }
 
@@ -58,6 +58,6 @@ impl<T: Ord + EstimateSize> Interner<T> {
 
 impl<T> Default for Interner<T> {
     fn default() -> Self {
-        Self { by_value: BTreeMap::new(), size: Size::default(), unshared_bytes: 0 }
+        Self { by_value: BTreeMap::new(), size: StateFootprint::default(), unshared_bytes: 0 }
     }
 }

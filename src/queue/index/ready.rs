@@ -26,7 +26,7 @@ use crate::{
     index::by_name::NameMap,
     model::{
         conditions::FreeCapacity,
-        job::{Job, Rank},
+        job::{ClaimOrderKey, Job},
     },
     queues::share_limits::Share,
 };
@@ -56,8 +56,8 @@ pub(crate) struct ReadyJobs {
 struct QueueLanes {
     /// The lanes of the jobs without a share.
     common: LaneSet,
-    /// The lanes of each share, by the share's position in the round-robin order ([`Rank::of_turn`]).
-    shares: BTreeMap<Rank, Box<LaneSet>>,
+    /// The lanes of each share, by the share's position in the round-robin order ([`ClaimOrderKey::of_turn`]).
+    shares: BTreeMap<ClaimOrderKey, Box<LaneSet>>,
     /// The positions of the open shares that have lanes, by the needs and the type of the lanes' jobs.
     line: LaneSet,
     /// The memory of the lanes ([`Job::lane_bytes`]).
@@ -83,7 +83,7 @@ impl ReadyJobs {
         claim: &Claim,
         room: &FreeCapacity<'_>,
         passed: &mut usize,
-    ) -> Option<Rank> {
+    ) -> Option<ClaimOrderKey> {
         let types = &claim.work_types;
         if claim.queues.is_empty() {
             let first = self.heads.first(types, room);
@@ -111,17 +111,17 @@ impl ReadyJobs {
         queue: &QueueName,
         types: &[WorkType],
         room: &FreeCapacity<'_>,
-    ) -> Option<Rank> {
+    ) -> Option<ClaimOrderKey> {
         self.first_in(queue, |lane_set| lane_set.first(types, room))
     }
 
     /// The first job of a queue, for any worker.
-    pub(crate) fn head_of(&self, queue: &QueueName) -> Option<Rank> {
+    pub(crate) fn head_of(&self, queue: &QueueName) -> Option<ClaimOrderKey> {
         self.first_in(queue, LaneSet::head)
     }
 
     /// The first job of the share whose turn comes first, even if that share is closed.
-    pub(crate) fn head_of_any_share(&self, queue: &QueueName) -> Option<Rank> {
+    pub(crate) fn head_of_any_share(&self, queue: &QueueName) -> Option<ClaimOrderKey> {
         self.queues.get(queue)?.shares.values().next()?.head()
     }
 
@@ -130,8 +130,8 @@ impl ReadyJobs {
     fn first_in(
         &self,
         queue: &QueueName,
-        first: impl Fn(&LaneSet) -> Option<Rank>,
-    ) -> Option<Rank> {
+        first: impl Fn(&LaneSet) -> Option<ClaimOrderKey>,
+    ) -> Option<ClaimOrderKey> {
         let lanes = self.queues.get(queue)?;
         let common = first(&lanes.common);
         if lanes.shares.is_empty() {
@@ -145,7 +145,7 @@ impl ReadyJobs {
             return common.or(shared.map(|(_, first)| first));
         };
         let turn = self.turns.get(&(queue.clone(), common.inverse_priority(), None));
-        let position = Rank::of_turn(common.inverse_priority(), turn.unwrap_or_default());
+        let position = ClaimOrderKey::of_turn(common.inverse_priority(), turn.unwrap_or_default());
         Some((position, common).min(shared).1)
     }
 
@@ -173,7 +173,7 @@ impl ReadyJobs {
         let turn = self.turns.get(&key).unwrap_or_else(|| self.turns.give(key));
         let is_in_line = self.has_open_share(job);
         let lanes = self.queues.get_or_default(queue);
-        let position = Rank::of_turn(inverse_priority, turn);
+        let position = ClaimOrderKey::of_turn(inverse_priority, turn);
         let (is_new, new_head) = lanes.shares.entry(position).or_default().insert(job);
         if let Some((None, Some(_))) = new_head {
             if is_in_line {
@@ -222,7 +222,7 @@ impl ReadyJobs {
         let Some(turn) = self.turns.get(&key) else { return };
         let is_in_line = self.has_open_share(job);
         let Some(lanes) = self.queues.get_mut(queue) else { return };
-        let position = Rank::of_turn(inverse_priority, turn);
+        let position = ClaimOrderKey::of_turn(inverse_priority, turn);
         let Some(lane) = lanes.shares.get_mut(&position) else { return };
         if let Some((Some(_), None)) = lane.remove(job) {
             if is_in_line {
@@ -263,8 +263,8 @@ impl ReadyJobs {
         let Some(before) = self.turns.get(&key) else { return };
         let is_in_line = self.has_open_share(job);
         let (before, now) = (
-            Rank::of_turn(inverse_priority, before),
-            Rank::of_turn(inverse_priority, self.turns.give(key)),
+            ClaimOrderKey::of_turn(inverse_priority, before),
+            ClaimOrderKey::of_turn(inverse_priority, self.turns.give(key)),
         );
         let Some(lanes) = self.queues.get_mut(queue) else { return };
         if let Some(lane_set) = lanes.shares.remove(&before) {
@@ -310,7 +310,7 @@ impl ReadyJobs {
     pub(crate) fn heads_of_share<'ready>(
         &'ready self,
         share: &'ready Share,
-    ) -> impl Iterator<Item = Rank> {
+    ) -> impl Iterator<Item = ClaimOrderKey> {
         let lanes = self.queues.get(&share.0).into_iter();
         let places = lanes.flat_map(move |lanes| positions_of(share, &lanes.shares, &self.turns));
         places.flat_map(|(_, lane_set)| lane_set.heads()).filter_map(|(_, _, head)| head)
@@ -420,16 +420,22 @@ impl ReadyJobs {
 /// The positions of a share among the `shares` of its queue, with their lanes. Costs one lookup for each priority in use.
 fn positions_of<'ready>(
     (queue, share): &'ready Share,
-    shares: &'ready BTreeMap<Rank, Box<LaneSet>>,
+    shares: &'ready BTreeMap<ClaimOrderKey, Box<LaneSet>>,
     turns: &'ready ShareRoundRobin,
-) -> impl Iterator<Item = (Rank, &'ready LaneSet)> {
+) -> impl Iterator<Item = (ClaimOrderKey, &'ready LaneSet)> {
     let from = |inverse_priority| {
-        Some(shares.range(Rank::of_turn(inverse_priority, 0)..).next()?.0.inverse_priority())
+        Some(
+            shares
+                .range(ClaimOrderKey::of_turn(inverse_priority, 0)..)
+                .next()?
+                .0
+                .inverse_priority(),
+        )
     };
     iter::successors(from(0), move |inverse_priority| from(inverse_priority + 1)).filter_map(
         move |inverse_priority| {
             let turn = turns.get(&(queue.clone(), inverse_priority, Some(share.clone())))?;
-            let position = Rank::of_turn(inverse_priority, turn);
+            let position = ClaimOrderKey::of_turn(inverse_priority, turn);
             Some((position, &**shares.get(&position)?))
         },
     )

@@ -16,7 +16,7 @@ use crate::{
         job::EndState,
         tombstone::{LastAttempt, TombstoneNumber},
     },
-    read::weight::Size,
+    read::weight::StateFootprint,
 };
 
 /// How many tombstones a block holds. Changing a block that a frozen state shares copies that many.
@@ -46,7 +46,7 @@ pub(crate) struct Tombstones {
     first: TombstoneNumber,
     next: TombstoneNumber,
     /// The size of the ids and of the names of queues.
-    texts: Size,
+    texts: StateFootprint,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -61,14 +61,14 @@ struct Block {
 impl Tombstones {
     /// The size of the ids and of the names of queues. The first block's names don't count as memory, because they may include
     /// those of removed tombstones, which a restored state doesn't have.
-    pub(crate) fn texts(&self) -> Size {
+    pub(crate) fn texts(&self) -> StateFootprint {
         let first = self.blocks.get_min().map_or(0, |(_, block)| memory_of(&block.queues));
-        Size { memory: self.texts.memory - first, ..self.texts }
+        StateFootprint { memory: self.texts.memory - first, ..self.texts }
     }
 
     /// Creates an empty collection. The next tombstone gets this number.
     pub(crate) fn from(next: TombstoneNumber) -> Self {
-        Self { blocks: OrdMap::new(), first: next, next, texts: Size::default() }
+        Self { blocks: OrdMap::new(), first: next, next, texts: StateFootprint::default() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -171,10 +171,10 @@ impl Block {
 }
 
 /// The size of a tombstone's id, and of its queue's name in a snapshot.
-fn texts_of(tombstone: &Tombstone) -> Size {
+fn texts_of(tombstone: &Tombstone) -> StateFootprint {
     let id = tombstone.id.as_str().len();
     let queue = tombstone.queue.as_ref().map_or(0, |queue| 8 + queue.as_str().len());
-    Size { memory: id, snapshot: id + queue }
+    StateFootprint { memory: id, snapshot: id + queue }
 }
 
 /// The memory of the names of queues in a block, bytes. After a restart, each block has its own copies.
@@ -254,7 +254,7 @@ mod tests {
             }
             assert_eq!((tombstones.len(), tombstones.pop()), (0, None));
             assert!(tombstones.blocks.is_empty(), "an empty block is left");
-            assert_eq!(tombstones.texts(), Size::default());
+            assert_eq!(tombstones.texts(), StateFootprint::default());
             tombstones.push(&tombstone(7));
             assert_eq!(tombstones.iter().count(), 1);
         }

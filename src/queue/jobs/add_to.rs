@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     AddToExistingQueue, AddedJob, CallEffect, Change, CommandReply, JobId, MergedAdd, MergedId,
-    Rejection, State, state::StoredJob,
+    Rejection, State, state::FoundJobOrTombstone,
 };
 
 impl AddToExistingQueue {
@@ -54,7 +54,7 @@ impl State {
 
     pub(crate) fn added_to(&self, id: &JobId, once: CallEffect) -> CommandReply {
         let number = match self.find(id) {
-            Some(StoredJob::Job(job)) => Some(job.number),
+            Some(FoundJobOrTombstone::Job(job)) => Some(job.number),
             _ => None,
         };
         CommandReply::AddedTo { job: id.clone(), number, once }

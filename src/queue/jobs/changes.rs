@@ -11,7 +11,7 @@ use crate::{
         attributes::SharedAttributes,
         job::{Job, Phase},
     },
-    state::StoredJob,
+    state::FoundJobOrTombstone,
 };
 
 /// The number of changes that a job remembers. The oldest is forgotten first.
@@ -53,7 +53,7 @@ impl State {
         by: Option<&Arc<str>>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let Some(StoredJob::Job(job)) = self.find(id) else {
+        let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
         self.check_change(&job, change)?;

@@ -9,7 +9,7 @@ use crate::{
     JobId, JobNumber, JobState, LIMIT_MAX, QueueName, RETRY_MAX, Rejection, SetDeadLetterLimits,
     State, Version,
     model::job::{EndState, Phase},
-    state::StoredJob,
+    state::FoundJobOrTombstone,
 };
 
 /// Limits for the dead letters that stay after their retention. Beyond either limit, the oldest are deleted.
@@ -169,7 +169,7 @@ impl State {
 
     /// Removes the dead letter with this id, if there is one, because a new job gets the id.
     pub(crate) fn remove_dead_letter(&mut self, id: &JobId) {
-        if let Some(StoredJob::Job(job)) = self.find(id) {
+        if let Some(FoundJobOrTombstone::Job(job)) = self.find(id) {
             let number = job.number;
             self.remove_finished(number);
         }
@@ -183,7 +183,7 @@ impl State {
         if state != JobState::Failed {
             return Err(Rejection::WrongState { job: id.clone(), state });
         }
-        let StoredJob::Job(job) = kept else {
+        let FoundJobOrTombstone::Job(job) = kept else {
             return Ok(CommandReply::Discarded { once: CallEffect::Duplicate, count: 0 });
         };
         let number = job.number;

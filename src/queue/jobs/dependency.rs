@@ -12,7 +12,7 @@ use crate::{
         conditions::DependencyStatus,
         job::{EndState, Job, Phase, WakeTime},
     },
-    state::StoredJob,
+    state::FoundJobOrTombstone,
 };
 
 impl Job {
@@ -153,7 +153,7 @@ impl DependencyWaiters {
 }
 
 /// The status of a new job's dependencies.
-pub(crate) enum NewDependencies {
+pub(crate) enum InitialDependencyStatus {
     /// The job doesn't have to wait.
     Met,
     /// The job waits for these dependencies.
@@ -165,25 +165,26 @@ pub(crate) enum NewDependencies {
 impl State {
     /// The job that `job` means by one of its dependencies, if it is still known. Once that is forgotten, a later job may have its
     /// id. In another queue, and with a limited token on either side, that is somebody else's job.
-    pub(crate) fn dependency_of(&self, job: &Job, id: &JobId) -> Option<StoredJob<'_>> {
+    pub(crate) fn dependency_of(&self, job: &Job, id: &JobId) -> Option<FoundJobOrTombstone<'_>> {
         let is_strangers = |other: &Job| {
             (job.attributes.is_local || other.attributes.is_local)
                 && other.attributes.queue != job.attributes.queue
                 && !other.was_there_for(job)
         };
-        self.find(id).filter(|kept| !matches!(kept, StoredJob::Job(other) if is_strangers(other)))
+        self.find(id)
+            .filter(|kept| !matches!(kept, FoundJobOrTombstone::Job(other) if is_strangers(other)))
     }
 
     /// Returns the status of a new job's dependencies. Dependencies that aren't in the state are part of the same
     /// list.
-    pub(crate) fn dependency_status(&self, new: &NewJob) -> NewDependencies {
+    pub(crate) fn dependency_status(&self, new: &NewJob) -> InitialDependencyStatus {
         let mut unmet = BTreeSet::new();
         for dependency in &new.depends_on {
             match self.find(dependency).map(|kept| kept.state()) {
                 Some(JobState::Completed) => {}
                 Some(state) if state.is_terminal() => {
                     if new.on_dependency_failure == OnDependencyFailure::Fail {
-                        return NewDependencies::Failed(reason(dependency, state));
+                        return InitialDependencyStatus::Failed(reason(dependency, state));
                     }
                 }
                 _ => {
@@ -191,11 +192,19 @@ impl State {
                 }
             }
         }
-        if unmet.is_empty() { NewDependencies::Met } else { NewDependencies::Unmet(unmet) }
+        if unmet.is_empty() {
+            InitialDependencyStatus::Met
+        } else {
+            InitialDependencyStatus::Unmet(unmet)
+        }
     }
 
     /// Returns the status of the dependencies of a new job with `depends_min`, and the number of completed ones.
-    pub(crate) fn status_of_some(&self, new: &NewJob, least: u32) -> (NewDependencies, u32) {
+    pub(crate) fn status_of_some(
+        &self,
+        new: &NewJob,
+        least: u32,
+    ) -> (InitialDependencyStatus, u32) {
         let (mut met, mut unmet) = (0, BTreeSet::new());
         for dependency in new.depends_on.iter().collect::<BTreeSet<_>>() {
             match self.find(dependency).map(|kept| kept.state()) {
@@ -206,9 +215,9 @@ impl State {
         }
         let status = match DependencyStatus::of(met, unmet.len(), least, new.on_dependency_failure)
         {
-            DependencyStatus::Met => NewDependencies::Met,
-            DependencyStatus::Waiting => NewDependencies::Unmet(unmet),
-            DependencyStatus::Failed(reason) => NewDependencies::Failed(reason),
+            DependencyStatus::Met => InitialDependencyStatus::Met,
+            DependencyStatus::Waiting => InitialDependencyStatus::Unmet(unmet),
+            DependencyStatus::Failed(reason) => InitialDependencyStatus::Failed(reason),
         };
         (status, met)
     }
@@ -259,7 +268,7 @@ impl State {
     }
 }
 
-impl StoredJob<'_> {
+impl FoundJobOrTombstone<'_> {
     pub(crate) fn state(&self) -> JobState {
         match self {
             Self::Job(job) => job.state(),

@@ -13,14 +13,14 @@ use crate::{
     MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate,
     PRIORITY_MAX, QueueName, Rejection, State, TAGS_MAX, Transition,
     index::id_index,
-    jobs::dependency::{self, NewDependencies},
+    jobs::dependency::{self, InitialDependencyStatus},
     model::{
         attributes::SharedAttributes,
         chain,
         job::{EndState, Job, JobRelations, OptionalFields, Phase, WakeTime, WorkerOutput},
         tags::Tags,
     },
-    state::StoredJob,
+    state::FoundJobOrTombstone,
 };
 
 /// A list of jobs that has passed all checks.
@@ -386,8 +386,8 @@ impl State {
             _ => self.dependency_status(new),
         };
         match status {
-            NewDependencies::Met => (delayed, Some(relations), None),
-            NewDependencies::Unmet(unmet) => {
+            InitialDependencyStatus::Met => (delayed, Some(relations), None),
+            InitialDependencyStatus::Unmet(unmet) => {
                 relations.wait_for(unmet);
                 let wake = match delayed {
                     Phase::Scheduled(wake) => Some(wake),
@@ -395,7 +395,7 @@ impl State {
                 };
                 (Phase::Blocked(wake), Some(relations), None)
             }
-            NewDependencies::Failed(reason) => {
+            InitialDependencyStatus::Failed(reason) => {
                 let report =
                     WorkerOutput { failure: Some(reason.into()), ..WorkerOutput::default() };
                 (self.ending(EndState::Failed), Some(relations), Some(Box::new(report)))
@@ -421,9 +421,9 @@ impl State {
             return Some(merged.content_hash);
         }
         Some(match self.find(id)? {
-            StoredJob::Job(job) if self.has_reusable_id(&job) => return None,
-            StoredJob::Job(job) => job.content_hash,
-            StoredJob::Tombstone(_, tombstone) => tombstone.content_hash,
+            FoundJobOrTombstone::Job(job) if self.has_reusable_id(&job) => return None,
+            FoundJobOrTombstone::Job(job) => job.content_hash,
+            FoundJobOrTombstone::Tombstone(_, tombstone) => tombstone.content_hash,
         })
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AddedJob, ClockMs, CommandReply, EvictFinishedJobs, Job, JobNumber, State,
-    model::tombstone::TombstoneNumber, read::weight::EstimateSize,
+    model::tombstone::TombstoneNumber, read::weight::EstimateFootprint,
 };
 
 /// The result of an evicted job. Opaque to other crates.

@@ -8,12 +8,12 @@ use crate::{
     Rejection, State, Token, Tombstone, WallMs,
     jobs::dispatch,
     model::{chain, job::Attempt},
-    state::StoredJob,
+    state::FoundJobOrTombstone,
 };
 
 /// A call of the worker that holds a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum HolderCall {
+pub(crate) enum LeaseHolderCall {
     Start,
     /// With the number of follow-up jobs in the call.
     Complete(usize),
@@ -24,7 +24,7 @@ pub(crate) enum HolderCall {
 }
 
 /// How to handle a call of a worker that holds or held the job.
-pub(crate) enum CallDisposition {
+pub(crate) enum NewOrRepeatedCall {
     /// The token is valid: execute the call.
     Due(JobNumber),
     /// The call was executed before: return this reply.
@@ -43,27 +43,27 @@ impl State {
     pub(crate) fn judge(
         &self,
         holding: &LeaseRef,
-        verb: HolderCall,
-    ) -> Result<CallDisposition, Rejection> {
+        verb: LeaseHolderCall,
+    ) -> Result<NewOrRepeatedCall, Rejection> {
         let LeaseRef { job: id, token } = holding;
         match self.find(id) {
             None => Err(Rejection::JobNotFound { job: id.clone() }),
-            Some(StoredJob::Job(job)) if job.lease_under(*token).is_some() => {
-                Ok(CallDisposition::Due(job.number))
+            Some(FoundJobOrTombstone::Job(job)) if job.lease_under(*token).is_some() => {
+                Ok(NewOrRepeatedCall::Due(job.number))
             }
-            Some(StoredJob::Job(job)) => {
+            Some(FoundJobOrTombstone::Job(job)) => {
                 let attempt = job.attempt_under(*token).and_then(EndedAttempt::of_attempt);
                 let then = || job.report()?.then.get(token).map(Vec::as_slice);
                 let repeated =
                     attempt.as_ref().and_then(|it| it.answer(verb, || then().unwrap_or_default()));
-                repeated.map(CallDisposition::Repeated).ok_or_else(|| stale(&job, attempt))
+                repeated.map(NewOrRepeatedCall::Repeated).ok_or_else(|| stale(&job, attempt))
             }
-            Some(StoredJob::Tombstone(number, tombstone)) => {
+            Some(FoundJobOrTombstone::Tombstone(number, tombstone)) => {
                 let attempt = EndedAttempt::of_tombstone(&tombstone, *token);
                 let then = || self.remains.get(&number).map_or(&[][..], |remains| &remains.then);
                 let repeated = attempt.as_ref().and_then(|it| it.answer(verb, then));
                 repeated
-                    .map(CallDisposition::Repeated)
+                    .map(NewOrRepeatedCall::Repeated)
                     .ok_or_else(|| stale_tombstone(&tombstone, attempt))
             }
         }
@@ -72,10 +72,10 @@ impl State {
     /// Returns how the attempt with this token ended, if the state still knows that.
     pub(crate) fn ended_as(&self, holding: &LeaseRef) -> Option<AttemptEnd> {
         let attempt = match self.find(&holding.job)? {
-            StoredJob::Job(job) => {
+            FoundJobOrTombstone::Job(job) => {
                 job.attempt_under(holding.token).and_then(EndedAttempt::of_attempt)
             }
-            StoredJob::Tombstone(_, tombstone) => {
+            FoundJobOrTombstone::Tombstone(_, tombstone) => {
                 EndedAttempt::of_tombstone(&tombstone, holding.token)
             }
         };
@@ -128,23 +128,23 @@ impl EndedAttempt {
     /// Returns the reply that the call got with this token; `None` if it never succeeded.
     fn answer<'then>(
         &self,
-        verb: HolderCall,
+        verb: LeaseHolderCall,
         then: impl FnOnce() -> &'then [AddedJob],
     ) -> Option<CommandReply> {
         let once = CallEffect::Duplicate;
         match (verb, self.ended_as) {
-            (HolderCall::Start, _) if self.has_started => Some(CommandReply::Started(once)),
+            (LeaseHolderCall::Start, _) if self.has_started => Some(CommandReply::Started(once)),
             // Returns at most as many follow-up jobs as the call contains. Otherwise a thousand short calls in one
             // entry could each get a reply with a thousand jobs.
-            (HolderCall::Complete(named), AttemptEnd::Completed) => {
+            (LeaseHolderCall::Complete(named), AttemptEnd::Completed) => {
                 let then = then().iter().take(named).cloned().collect();
                 Some(CommandReply::Completed { once, then })
             }
-            (HolderCall::Fail, AttemptEnd::Failed) => Some(match self.run_at {
+            (LeaseHolderCall::Fail, AttemptEnd::Failed) => Some(match self.run_at {
                 Some(run_at) => CommandReply::Retrying { once, run_at },
                 None => CommandReply::Failed(once),
             }),
-            (HolderCall::Release, AttemptEnd::Released) => Some(CommandReply::Released(once)),
+            (LeaseHolderCall::Release, AttemptEnd::Released) => Some(CommandReply::Released(once)),
             _ => None,
         }
     }

@@ -9,7 +9,7 @@ use crate::{
     CallEffect, Change, CommandReply, Delay, Job, JobId, JobNumber, JobState, OnDependencyFailure,
     RETRY_MAX, Rejection, RetryJobs, State, Version,
     model::job::{JobRelations, Phase},
-    state::StoredJob,
+    state::FoundJobOrTombstone,
 };
 
 impl State {
@@ -28,7 +28,7 @@ impl State {
     }
 
     fn check_retry(&self, id: &JobId) -> Result<JobNumber, Rejection> {
-        let Some(StoredJob::Job(job)) = self.find(id) else {
+        let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
         if !job.state().is_terminal() {
@@ -68,16 +68,17 @@ impl State {
         let depends_on = job.relations().into_iter().flat_map(|relations| &relations.depends_on);
         // A dependency that comes after this job in its group has the id of a forgotten job. It waits for this job, so this job
         // must not wait for it.
-        let is_behind = |kept: &StoredJob<'_>| {
-            matches!(kept, StoredJob::Job(other) if other.number > number
+        let is_behind = |kept: &FoundJobOrTombstone<'_>| {
+            matches!(kept, FoundJobOrTombstone::Job(other) if other.number > number
                 && other.lines().any(|line| job.lines().any(|own| own == line)))
         };
         let waits = self.waits_for_failed(job);
-        let is_older = |kept: &StoredJob<'_>| matches!(kept, StoredJob::Job(other) if other.was_there_for(job));
+        let is_older = |kept: &FoundJobOrTombstone<'_>| matches!(kept, FoundJobOrTombstone::Job(other) if other.was_there_for(job));
         let holds = |id: &&JobId| {
             self.dependency_of(job, id).is_some_and(|kept| {
                 let state = kept.state();
-                let has_failed = state == JobState::Failed && matches!(kept, StoredJob::Job(_));
+                let has_failed =
+                    state == JobState::Failed && matches!(kept, FoundJobOrTombstone::Job(_));
                 let is_its = !waits || is_older(&kept);
                 (!state.is_terminal() || waits && has_failed) && is_its && !is_behind(&kept)
             })

@@ -6,14 +6,14 @@ use crate::{
     AttemptEnd, CallEffect, Cancel, CancelByToken, Change, CommandReply, Complete, Conditions,
     Delay, Fail, Heartbeat, HeartbeatItem, HeartbeatItemStatus, HeartbeatResult, JobNumber,
     JobState, LeaseRef, OnDuplicate, Rejection, Release, Retry, SetLease, State,
-    jobs::idempotency::{CallDisposition, HolderCall},
+    jobs::idempotency::{LeaseHolderCall, NewOrRepeatedCall},
     model::{
         backoff,
         job::{AttemptOutcome, EndState, Job, Phase},
         lease,
     },
     queues::retry_policy::RetryDecision,
-    state::StoredJob,
+    state::FoundJobOrTombstone,
 };
 
 impl State {
@@ -22,9 +22,9 @@ impl State {
         holding: &LeaseRef,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(holding, HolderCall::Start)? {
-            CallDisposition::Due(number) => number,
-            CallDisposition::Repeated(reply) => return Ok(reply),
+        let number = match self.judge(holding, LeaseHolderCall::Start)? {
+            NewOrRepeatedCall::Due(number) => number,
+            NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         let job = self.job_numbered(number);
         let (state, has_started) =
@@ -61,7 +61,7 @@ impl State {
     fn beat(&mut self, beat: &HeartbeatItem, changes: &mut Vec<Change>) -> HeartbeatItemStatus {
         let LeaseRef { job: id, token } = &beat.holding;
         let (number, state) = match self.find(id) {
-            Some(StoredJob::Job(job)) if job.lease_under(*token).is_some() => {
+            Some(FoundJobOrTombstone::Job(job)) if job.lease_under(*token).is_some() => {
                 (job.number, job.state())
             }
             _ if self.ended_as(&beat.holding) == Some(AttemptEnd::Cancelled) => {
@@ -94,9 +94,9 @@ impl State {
         set: &SetLease,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(&set.holding, HolderCall::Other)? {
-            CallDisposition::Due(number) => number,
-            CallDisposition::Repeated(reply) => return Ok(reply),
+        let number = match self.judge(&set.holding, LeaseHolderCall::Other)? {
+            NewOrRepeatedCall::Due(number) => number,
+            NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         if set.lease_ms == 0 {
             self.lose_lease(number, AttemptEnd::Expired, changes);
@@ -119,10 +119,10 @@ impl State {
         modes: &[Option<OnDuplicate>],
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let verb = HolderCall::Complete(complete.then.len());
+        let verb = LeaseHolderCall::Complete(complete.then.len());
         let number = match self.judge(&complete.holding, verb)? {
-            CallDisposition::Due(number) => number,
-            CallDisposition::Repeated(reply) => return Ok(reply),
+            NewOrRepeatedCall::Due(number) => number,
+            NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         let checked = self.check(complete.then, conditions, modes)?;
         let ended = AttemptOutcome::plainly(AttemptEnd::Completed, self.wall);
@@ -148,9 +148,9 @@ impl State {
         fail: &Fail,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(&fail.holding, HolderCall::Fail)? {
-            CallDisposition::Due(number) => number,
-            CallDisposition::Repeated(reply) => return Ok(reply),
+        let number = match self.judge(&fail.holding, LeaseHolderCall::Fail)? {
+            NewOrRepeatedCall::Due(number) => number,
+            NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         let job = self.job_numbered(number);
         let fate = self.retry_decision(job, fail.retry != Retry::Never);
@@ -208,9 +208,9 @@ impl State {
         release: &Release,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(&release.holding, HolderCall::Release)? {
-            CallDisposition::Due(number) => number,
-            CallDisposition::Repeated(reply) => return Ok(reply),
+        let number = match self.judge(&release.holding, LeaseHolderCall::Release)? {
+            NewOrRepeatedCall::Due(number) => number,
+            NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         let ended = AttemptOutcome::plainly(AttemptEnd::Released, self.wall);
         let phase = self.phase_after(Delay::For(release.delay_ms));
@@ -229,8 +229,8 @@ impl State {
     ) -> Result<CommandReply, Rejection> {
         let (state, number) = match self.find(&cancel.job) {
             None => return Err(Rejection::JobNotFound { job: cancel.job.clone() }),
-            Some(StoredJob::Job(job)) => (job.state(), Some(job.number)),
-            Some(buried @ StoredJob::Tombstone(..)) => (buried.state(), None),
+            Some(FoundJobOrTombstone::Job(job)) => (job.state(), Some(job.number)),
+            Some(buried @ FoundJobOrTombstone::Tombstone(..)) => (buried.state(), None),
         };
         match number {
             _ if state == JobState::Cancelled => Ok(CommandReply::Cancelled(CallEffect::Duplicate)),
@@ -251,7 +251,7 @@ impl State {
     ) -> Result<CommandReply, Rejection> {
         let LeaseRef { job: id, token } = &cancel.holding;
         match self.find(id).filter(|kept| kept.queue() == Some(&cancel.queue)) {
-            Some(StoredJob::Job(job))
+            Some(FoundJobOrTombstone::Job(job))
                 if job.attempt_under(*token).is_some()
                     && (job.state().is_terminal() || !self.indexes.dependents.awaits(id)) => {}
             _ => return Err(Rejection::JobNotFound { job: id.clone() }),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AddedJob, CallEffect, Change, ClockMs, Job, JobChange, JobId, JobNumber, NewJob, QueueName,
-    Rejection, State, WorkType, model::chain, read::weight::EstimateSize,
+    Rejection, State, WorkType, model::chain, read::weight::EstimateFootprint,
 };
 
 /// The tag that holds a job's key.

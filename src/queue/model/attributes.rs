@@ -61,9 +61,9 @@ impl Interner<SharedAttributes> {
 /// The attributes that were written to a snapshot, each with the number that its jobs refer to. The numbers start again when
 /// there are too many.
 #[derive(Debug, Default)]
-pub(crate) struct AttributeNumbers(BTreeMap<Arc<SharedAttributes>, u32>);
+pub(crate) struct SnapshotAttributeIds(BTreeMap<Arc<SharedAttributes>, u32>);
 
-impl AttributeNumbers {
+impl SnapshotAttributeIds {
     /// The number of these attributes, and whether they must be written now.
     pub(crate) fn number_of(&mut self, attributes: &Arc<SharedAttributes>) -> (u32, bool) {
         if let Some(number) = self.0.get(attributes) {
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn any_number_of_terms_is_read_as_it_was_written() {
-        let (mut written, mut read) = (AttributeNumbers::default(), RestoreContext::default());
+        let (mut written, mut read) = (SnapshotAttributeIds::default(), RestoreContext::default());
         let names = (0..3 * KEPT_MAX).map(|number| format!("q{}", number * 7 % (KEPT_MAX + 9)));
         for name in names {
             let attributes = Arc::new(attributes(&name));

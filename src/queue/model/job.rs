@@ -204,7 +204,7 @@ pub(crate) struct WorkerOutput {
 /// A job's position in the order of claims; the smallest comes first. Sorts by priority, highest first, then by add
 /// order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Rank(pub(crate) u64);
+pub(crate) struct ClaimOrderKey(pub(crate) u64);
 
 /// The number of low bits of a rank that hold the job's number. The inverted priority is stored above them.
 const NUMBER_BITS: u32 = 56;
@@ -214,14 +214,14 @@ impl Job {
         self.phase.state()
     }
 
-    pub(crate) fn rank(&self) -> Rank {
+    pub(crate) fn rank(&self) -> ClaimOrderKey {
         Self::rank_of(self.attributes.priority, self.number)
     }
 
     /// Returns the rank of a job with this priority and number.
-    pub(crate) fn rank_of(priority: u8, number: JobNumber) -> Rank {
+    pub(crate) fn rank_of(priority: u8, number: JobNumber) -> ClaimOrderKey {
         let inverse_priority = u64::from(PRIORITY_MAX.saturating_sub(priority));
-        Rank(inverse_priority << NUMBER_BITS | number.0)
+        ClaimOrderKey(inverse_priority << NUMBER_BITS | number.0)
     }
 
     /// The bytes that count towards the queue's `max_bytes`.
@@ -375,7 +375,7 @@ impl OptionalFields {
     }
 }
 
-impl Rank {
+impl ClaimOrderKey {
     /// Returns a share's position in a queue: sorted by the priority of its jobs, then by its turn.
     pub(crate) fn of_turn(inverse_priority: u8, turn: u64) -> Self {
         Self(u64::from(inverse_priority) << NUMBER_BITS | turn)

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Action, CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, Operation, Rejection,
-    RequestId, SetSchedule, State, Version, model::chain, read::weight::EstimateSize,
+    RequestId, SetSchedule, State, Version, model::chain, read::weight::EstimateFootprint,
 };
 
 /// An operation that was executed.

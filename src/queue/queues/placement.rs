@@ -7,7 +7,7 @@ use crate::{
     WorkerId,
     model::{
         conditions::FreeCapacity,
-        job::{Job, Rank},
+        job::{ClaimOrderKey, Job},
     },
     queues::queue::check_range,
 };
@@ -60,7 +60,7 @@ impl State {
         claim: &Claim,
         capacity: &Capacity,
         passed: &mut usize,
-    ) -> Option<Rank> {
+    ) -> Option<ClaimOrderKey> {
         let room = FreeCapacity { capacity, taken: self.indexes.loads.of(&claim.worker) };
         let ready = &self.indexes.ready;
         let Some(job) = ready.reservations.job_for(&claim.worker) else {
@@ -84,7 +84,12 @@ impl State {
 
     /// Whether the claim gets no job instead of `next`, because its worker becomes reserved for an earlier job. That job needs
     /// more than the worker has free, and has waited long enough.
-    pub(crate) fn reserves(&mut self, claim: &Claim, capacity: &Capacity, next: Rank) -> bool {
+    pub(crate) fn reserves(
+        &mut self,
+        claim: &Claim,
+        capacity: &Capacity,
+        next: ClaimOrderKey,
+    ) -> bool {
         let Some((queue, job, after_ms)) = self.passed_over(claim, capacity, next) else {
             return false;
         };
@@ -99,7 +104,7 @@ impl State {
         &self,
         claim: &Claim,
         capacity: &Capacity,
-        next: Rank,
+        next: ClaimOrderKey,
     ) -> Option<(QueueName, JobNumber, u64)> {
         let ready = &self.indexes.ready;
         let may_reserve = !self.indexes.bounds.reserving.is_empty()

@@ -14,7 +14,7 @@ use crate::{
     Rejection, State,
     index::counts::UnfinishedJobs,
     model::job::{AttemptOutcome, EndState, JobEnd, Phase},
-    read::weight::{EstimateSize, SPARED, Size},
+    read::weight::{EstimateFootprint, SPARED, StateFootprint},
 };
 
 /// A purge of a queue. It stays in the state until the last of its jobs is cleared.
@@ -166,7 +166,11 @@ impl State {
     }
 
     /// Edits the purges of a queue and the size of the state. Removes the queue from the purging queues if no purge is left.
-    fn edit_purges(&mut self, queue: &QueueName, edit: impl FnOnce(&mut Vec<Purge>, &mut Size)) {
+    fn edit_purges(
+        &mut self,
+        queue: &QueueName,
+        edit: impl FnOnce(&mut Vec<Purge>, &mut StateFootprint),
+    ) {
         let record = self.queues.get_mut(queue).expect("a purging queue has a record");
         edit(&mut record.purges, &mut self.indexes.size);
         if record.purges.is_empty() {

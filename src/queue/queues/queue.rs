@@ -8,7 +8,7 @@ use crate::{
     CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, LEASE_MS_MAX, LEASE_MS_MIN,
     LIMIT_MAX, MAX_ATTEMPTS_MAX, Notes, Patch, Placement, QueueName, QueuePrecondition, RATE_MAX,
     Rejection, RetryPolicy, SetQueue, ShareLimits, State, queues::purge::Purge,
-    read::weight::EstimateSize,
+    read::weight::EstimateFootprint,
 };
 
 /// The stored data of a queue. Other crates see it as [`crate::QueueView`].

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     CallEffect, Change, ClockMs, CommandReply, Conditions, FireSchedule, Job, JobId, JobNumber,
     NewJob, QueueName, Rejection, ScheduleName, SetSchedule, State, TAGS_MAX, Version, WallMs,
-    jobs::enqueue::check_fields, read::weight::EstimateSize, state::StoredJob,
+    jobs::enqueue::check_fields, read::weight::EstimateFootprint, state::FoundJobOrTombstone,
 };
 
 /// The maximum number of schedules.
@@ -86,9 +86,11 @@ pub struct Schedule {
 /// The unfinished jobs of each schedule, by the schedule's name. Local jobs are apart, by queue: they count only for a schedule
 /// of their own queue. Derived from the jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct UnfinishedRuns(BTreeMap<(String, Option<QueueName>), BTreeSet<JobNumber>>);
+pub(crate) struct UnfinishedJobsBySchedule(
+    BTreeMap<(String, Option<QueueName>), BTreeSet<JobNumber>>,
+);
 
-impl UnfinishedRuns {
+impl UnfinishedJobsBySchedule {
     /// The number of schedules with unfinished jobs.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
@@ -305,7 +307,9 @@ impl State {
             return jobs.any(|job| self.purged_as(job).is_none());
         }
         let last = schedule.last.as_ref().and_then(|last| self.find(last));
-        last.is_some_and(|last| matches!(last, StoredJob::Job(job) if !job.state().is_terminal()))
+        last.is_some_and(
+            |last| matches!(last, FoundJobOrTombstone::Job(job) if !job.state().is_terminal()),
+        )
     }
 
     /// Adds a job of a schedule, and returns its id. If a job with this id already exists, that one counts, unless it is a
@@ -336,8 +340,9 @@ impl State {
         job.tags.insert(TAG.to_owned(), schedule.name.to_string());
         let added =
             self.add(vec![job], vec![schedule.conditions.clone()], &[], &BTreeSet::new(), changes);
-        let is_elsewhere =
-            |kept: StoredJob<'_>| kept.queue().is_some_and(|it| *it != schedule.job.queue);
+        let is_elsewhere = |kept: FoundJobOrTombstone<'_>| {
+            kept.queue().is_some_and(|it| *it != schedule.job.queue)
+        };
         // A merged add has taken the id without a job.
         let is_taken =
             || self.merged_add(&id).is_some() || self.find(&id).is_some_and(is_elsewhere);

@@ -12,10 +12,10 @@ use crate::{
     QueueName, RATE_MAX, Rejection, ShareName, State, WaitReason,
     jobs::{
         dispatch::KINDS_REPORTED_MAX,
-        idempotency::{CallDisposition, HolderCall},
+        idempotency::{LeaseHolderCall, NewOrRepeatedCall},
     },
     queues::queue::check_range,
-    read::weight::EstimateSize,
+    read::weight::EstimateFootprint,
 };
 
 /// The default period of a share's rate limit, ms.
@@ -170,7 +170,8 @@ impl State {
         pause: &PauseShare,
     ) -> Result<CommandReply, Rejection> {
         check_range("pause_share_ms", Patch::Set(pause.ms), 1..=SHARE_PAUSE_MS_MAX)?;
-        if let CallDisposition::Due(number) = self.judge(&pause.holding, HolderCall::Other)?
+        if let NewOrRepeatedCall::Due(number) =
+            self.judge(&pause.holding, LeaseHolderCall::Other)?
             && let Some(share) = self.job_numbered(number).share_in_queue()
         {
             self.pause_for(&share, pause.ms);

@@ -14,7 +14,7 @@ use crate::{
     index::bit_set::SparseBitSet,
     model::job::{Job, Phase},
     read::errors,
-    state::StoredJob,
+    state::FoundJobOrTombstone,
 };
 
 /// A filter. A job must match all fields that are set.
@@ -174,8 +174,8 @@ impl State {
     fn indexed(&self, filter: &Filter) -> Option<Vec<JobNumber>> {
         if !filter.ids.is_empty() {
             let number = |id| match self.find(id)? {
-                StoredJob::Job(job) => Some(job.number),
-                StoredJob::Tombstone(..) => None,
+                FoundJobOrTombstone::Job(job) => Some(job.number),
+                FoundJobOrTombstone::Tombstone(..) => None,
             };
             return Some(filter.ids.iter().filter_map(number).collect());
         }

@@ -18,7 +18,7 @@ use crate::{
         job::{Attempt, Phase},
         tombstone::TombstoneNumber,
     },
-    state::StoredJob,
+    state::FoundJobOrTombstone,
 };
 
 /// A job, or its tombstone.
@@ -287,14 +287,16 @@ impl State {
     /// Returns a job or its tombstone. `None` if the id is unknown, or no longer known.
     pub fn job(&self, id: &JobId) -> Option<JobOrTombstone> {
         Some(match self.find(id)? {
-            StoredJob::Job(job) => JobOrTombstone::Job(Box::new(self.view(&job))),
-            StoredJob::Tombstone(number, tombstone) => JobOrTombstone::Tombstone(TombstoneView {
-                state: tombstone.state(),
-                token: tombstone.last_attempt.map(|last| last.token),
-                id: tombstone.id,
-                queue: tombstone.queue,
-                result: self.result_of(number),
-            }),
+            FoundJobOrTombstone::Job(job) => JobOrTombstone::Job(Box::new(self.view(&job))),
+            FoundJobOrTombstone::Tombstone(number, tombstone) => {
+                JobOrTombstone::Tombstone(TombstoneView {
+                    state: tombstone.state(),
+                    token: tombstone.last_attempt.map(|last| last.token),
+                    id: tombstone.id,
+                    queue: tombstone.queue,
+                    result: self.result_of(number),
+                })
+            }
         })
     }
 
@@ -401,14 +403,16 @@ impl State {
     /// Returns the known jobs that a job depends on, in the order in which the job names them. `None` if the job itself is
     /// unknown.
     pub fn dependencies(&self, id: &JobId) -> Option<Vec<DependencyView>> {
-        let Some(StoredJob::Job(job)) = self.find(id) else { return None };
+        let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return None };
         let named = job.relations().into_iter().flat_map(|relations| &relations.depends_on);
         let known = named.filter_map(|id| {
             let kept = self.dependency_of(&job, id)?;
             let queue = kept.queue().cloned();
             let (state, result) = match kept {
-                StoredJob::Job(job) => (job.state(), job.report().and_then(|it| it.result.clone())),
-                StoredJob::Tombstone(number, tombstone) => {
+                FoundJobOrTombstone::Job(job) => {
+                    (job.state(), job.report().and_then(|it| it.result.clone()))
+                }
+                FoundJobOrTombstone::Tombstone(number, tombstone) => {
                     (tombstone.state(), self.result_of(number))
                 }
             };
@@ -419,15 +423,15 @@ impl State {
 
     /// The number of jobs that a job depends on; 0 if the job is unknown.
     pub fn dependency_count(&self, id: &JobId) -> usize {
-        let Some(StoredJob::Job(job)) = self.find(id) else { return 0 };
+        let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return 0 };
         job.relations().map_or(0, |relations| relations.depends_on.len())
     }
 
     /// Returns the outline of a job. `None` if the id is unknown, or no longer known.
     pub fn outline(&self, id: &JobId) -> Option<JobOutline> {
         Some(match self.find(id)? {
-            StoredJob::Job(job) => JobOutline::of(&job),
-            StoredJob::Tombstone(_, tombstone) => {
+            FoundJobOrTombstone::Job(job) => JobOutline::of(&job),
+            FoundJobOrTombstone::Tombstone(_, tombstone) => {
                 let state = tombstone.state();
                 JobOutline { id: tombstone.id, state, queue: tombstone.queue, finished_at: None }
             }

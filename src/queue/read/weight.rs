@@ -28,66 +28,66 @@ use crate::{
 
 /// The size of a part of the state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Size {
+pub(crate) struct StateFootprint {
     /// An estimate of its memory, with its entries in the indexes, bytes.
     pub(crate) memory: usize,
     /// An upper bound of its records in a snapshot, bytes.
     pub(crate) snapshot: usize,
 }
 
-const fn size(memory: usize, snapshot: usize) -> Size {
-    Size { memory, snapshot }
+const fn size(memory: usize, snapshot: usize) -> StateFootprint {
+    StateFootprint { memory, snapshot }
 }
 
 /// The header, and the other records that exist at most once.
-const SINGLE_RECORDS: Size = size(0, 512);
+const SINGLE_RECORDS: StateFootprint = size(0, 512);
 
 // The parts of a job, without their texts.
 
 /// A lease is longer than other phases, but its attempt has no end yet.
-const JOB: Size = size(280, 94);
-const STORED_PAYLOAD: Size = size(0, 28);
-const ATTEMPT: Size = size(240, 76);
-const EXTRAS: Size = size(80, 20);
-const TAGS: Size = size(24, 0);
-const TAG: Size = size(3, 16);
-const RELATIONS: Size = size(90, 29);
-const REPORT: Size = size(150, 35);
+const JOB: StateFootprint = size(280, 94);
+const STORED_PAYLOAD: StateFootprint = size(0, 28);
+const ATTEMPT: StateFootprint = size(240, 76);
+const EXTRAS: StateFootprint = size(80, 20);
+const TAGS: StateFootprint = size(24, 0);
+const TAG: StateFootprint = size(3, 16);
+const RELATIONS: StateFootprint = size(90, 29);
+const REPORT: StateFootprint = size(150, 35);
 /// The reply about the jobs in a `then`, and each of these jobs.
-const THEN: Size = size(380, 16);
-const ADDED: Size = size(100, 33);
-const CONDITIONS: Size = size(100, 44);
-const EDITS: Size = size(16, 24);
-const EDIT: Size = size(160, 25);
-const EDITED: Size = size(0, 12);
+const THEN: StateFootprint = size(380, 16);
+const ADDED: StateFootprint = size(100, 33);
+const CONDITIONS: StateFootprint = size(100, 44);
+const EDITS: StateFootprint = size(16, 24);
+const EDIT: StateFootprint = size(160, 25);
+const EDITED: StateFootprint = size(0, 12);
 /// A name in a list.
-const LISTED: Size = size(36, 8);
+const LISTED: StateFootprint = size(36, 8);
 
 // The other records, without their texts.
-const ATTRIBUTES: Size = size(260, 69);
-const TOMBSTONE: Size = size(64, 59);
-const REMAINS: Size = size(170, 41);
-const QUEUE: Size = size(630, 150);
-const RETRY_POLICY: Size = size(150, 48);
-const PURGE: Size = size(250, 44);
+const ATTRIBUTES: StateFootprint = size(260, 69);
+const TOMBSTONE: StateFootprint = size(64, 59);
+const REMAINS: StateFootprint = size(170, 41);
+const QUEUE: StateFootprint = size(630, 150);
+const RETRY_POLICY: StateFootprint = size(150, 48);
+const PURGE: StateFootprint = size(250, 44);
 /// A job that a purge doesn't cover.
-pub(crate) const SPARED: Size = size(16, 8);
-const TURN: Size = size(400, 34);
+pub(crate) const SPARED: StateFootprint = size(16, 8);
+const TURN: StateFootprint = size(400, 34);
 /// The map that holds the turns of a queue, and the other trees that its first share allocates.
-pub(crate) const TURNS_OF_QUEUE: Size = size(1000, 0);
+pub(crate) const TURNS_OF_QUEUE: StateFootprint = size(1000, 0);
 /// With the longest names.
-const RESERVATION: Size = size(250, 306);
-const WORKER: Size = size(330, 51);
-const OPERATION: Size = size(280, 66);
-const MERGED: Size = size(290, 60);
-const SHARE_TIMES: Size = size(250, 46);
-const SCHEDULE: Size = size(1100, 300);
-const TOKEN: Size = size(520, 120);
+const RESERVATION: StateFootprint = size(250, 306);
+const WORKER: StateFootprint = size(330, 51);
+const OPERATION: StateFootprint = size(280, 66);
+const MERGED: StateFootprint = size(290, 60);
+const SHARE_TIMES: StateFootprint = size(250, 46);
+const SCHEDULE: StateFootprint = size(1100, 300);
+const TOKEN: StateFootprint = size(520, 120);
 /// What a record of the audit takes beyond the bytes that the audit's limits count.
-const AUDIT_RECORD: Size = size(130, 4);
+const AUDIT_RECORD: StateFootprint = size(130, 4);
 /// An entry in a map of texts, and a node of such a map, which has space for 11 entries.
-const MAP_ENTRY: Size = size(16, 20);
-const MAP_NODE: Size = size(560, 0);
+const MAP_ENTRY: StateFootprint = size(16, 20);
+const MAP_NODE: StateFootprint = size(560, 0);
 
 // The entries of indexes, bytes.
 const WORK_TYPE_BYTES: usize = 230;
@@ -123,7 +123,7 @@ impl State {
         self.size_of_records().snapshot as u64
     }
 
-    fn size_of_records(&self) -> Size {
+    fn size_of_records(&self) -> StateFootprint {
         let Indexes { size: counted, ready, .. } = &*self.indexes;
         let (audit_records, audit_bytes) = self.audit.len_and_bytes();
         SINGLE_RECORDS
@@ -161,13 +161,13 @@ impl Indexes {
 }
 
 /// A part of the state whose size depends on its content.
-pub(crate) trait EstimateSize {
-    fn weigh(&self) -> Size;
+pub(crate) trait EstimateFootprint {
+    fn weigh(&self) -> StateFootprint;
 }
 
-impl EstimateSize for Job {
+impl EstimateFootprint for Job {
     #[inline]
-    fn weigh(&self) -> Size {
+    fn weigh(&self) -> StateFootprint {
         let payload = self.payload.here().map_or(STORED_PAYLOAD, |bytes| text(bytes.len()));
         let mut size = JOB + text(self.id.as_str().len()) + payload;
         for attempt in &self.attempts {
@@ -189,18 +189,18 @@ impl Job {
     }
 }
 
-impl EstimateSize for Attempt {
+impl EstimateFootprint for Attempt {
     #[inline]
-    fn weigh(&self) -> Size {
+    fn weigh(&self) -> StateFootprint {
         let error = self.ended.as_ref().and_then(|ended| ended.error.as_deref());
         let names = self.worker.whole().len() + self.request_id.as_str().len();
         ATTEMPT + text(names + error.map_or(0, str::len))
     }
 }
 
-impl EstimateSize for OptionalFields {
+impl EstimateFootprint for OptionalFields {
     #[inline(never)]
-    fn weigh(&self) -> Size {
+    fn weigh(&self) -> StateFootprint {
         let mut size = EXTRAS;
         if let Some(tags) = &self.tags {
             let each = tags.iter().map(|(name, value)| TAG + text(name.len() + value.len()));
@@ -215,8 +215,8 @@ impl EstimateSize for OptionalFields {
     }
 }
 
-impl EstimateSize for JobRelations {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for JobRelations {
+    fn weigh(&self) -> StateFootprint {
         let (named, group) =
             (ids(&self.depends_on), texts(self.group.as_ref().map(GroupName::as_str)));
         // The list of unmet dependencies shares their ids, and keeps its memory until the last one is met.
@@ -225,8 +225,8 @@ impl EstimateSize for JobRelations {
     }
 }
 
-impl EstimateSize for WorkerOutput {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for WorkerOutput {
+    fn weigh(&self) -> StateFootprint {
         let reported = [&self.progress, &self.result].into_iter().flatten().map(bytes::Bytes::len);
         let failure = self.failure.as_deref().map_or(0, str::len);
         let then = self.then.values().map(|then| THEN + then.iter().map(AddedJob::weigh).sum());
@@ -234,21 +234,21 @@ impl EstimateSize for WorkerOutput {
     }
 }
 
-impl EstimateSize for AddedJob {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for AddedJob {
+    fn weigh(&self) -> StateFootprint {
         ADDED + texts([self.id.as_str(), self.queue.as_str(), self.work_type.as_str()])
     }
 }
 
-impl EstimateSize for ConditionState {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for ConditionState {
+    fn weigh(&self) -> StateFootprint {
         let share = self.share.as_ref().map_or(0, |share| share.as_str().len());
         CONDITIONS + text(share) + size(0, self.needs.weigh().snapshot)
     }
 }
 
-impl EstimateSize for Needs {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for Needs {
+    fn weigh(&self) -> StateFootprint {
         map(self.iter().map(|(name, need)| match need {
             Need::Amount(_) => name.len(),
             Need::Kind(kind) => name.len() + kind.len(),
@@ -256,8 +256,8 @@ impl EstimateSize for Needs {
     }
 }
 
-impl EstimateSize for Edit {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for Edit {
+    fn weigh(&self) -> StateFootprint {
         let each = self.what.iter().map(|edited| match edited {
             EditedField::Queue(queue) => EDITED + texts([queue.as_str()]),
             _ => EDITED,
@@ -266,21 +266,21 @@ impl EstimateSize for Edit {
     }
 }
 
-impl EstimateSize for SharedAttributes {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for SharedAttributes {
+    fn weigh(&self) -> StateFootprint {
         ATTRIBUTES + texts([self.queue.as_str(), self.work_type.as_str(), &self.content_type])
     }
 }
 
-impl EstimateSize for RetainedResult {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for RetainedResult {
+    fn weigh(&self) -> StateFootprint {
         let result = self.result.as_ref().map_or(0, bytes::Bytes::len);
         REMAINS + text(result) + self.then.iter().map(AddedJob::weigh).sum()
     }
 }
 
-impl EstimateSize for QueueRecord {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for QueueRecord {
+    fn weigh(&self) -> StateFootprint {
         // The records of the queue's placement and of the limits of its shares have the name, too.
         let name = self.name.as_str().len();
         let has_policy =
@@ -295,28 +295,28 @@ impl EstimateSize for QueueRecord {
     }
 }
 
-impl EstimateSize for Purge {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for Purge {
+    fn weigh(&self) -> StateFootprint {
         PURGE + SPARED * self.spared.len()
     }
 }
 
-impl EstimateSize for ShareKey {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for ShareKey {
+    fn weigh(&self) -> StateFootprint {
         let (queue, _, share) = self;
         TURN + texts([queue.as_str(), share.as_ref().map_or("", |share| share.as_str())])
     }
 }
 
 /// The times of a share.
-impl EstimateSize for Share {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for Share {
+    fn weigh(&self) -> StateFootprint {
         SHARE_TIMES + texts([self.0.as_str(), self.1.as_str()])
     }
 }
 
-impl EstimateSize for (&MergedId, &MergedAdd) {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for (&MergedId, &MergedAdd) {
+    fn weigh(&self) -> StateFootprint {
         let name = match self.0 {
             MergedId::Job(id) => id.as_str(),
             MergedId::Key(queue, _) => queue.as_str(),
@@ -325,29 +325,29 @@ impl EstimateSize for (&MergedId, &MergedAdd) {
     }
 }
 
-impl EstimateSize for WorkerRecord {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for WorkerRecord {
+    fn weigh(&self) -> StateFootprint {
         WORKER + texts([self.id.whole()]) + self.labels.weigh()
     }
 }
 
-impl EstimateSize for OperationRecord {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for OperationRecord {
+    fn weigh(&self) -> StateFootprint {
         let reply = match &self.answer {
             CommandReply::Retried { jobs, .. } | CommandReply::OnSchedule { jobs, .. } => ids(jobs),
             CommandReply::OnJobs { stopped, .. } => texts(stopped.as_deref()),
-            _ => Size::default(),
+            _ => StateFootprint::default(),
         };
         OPERATION + texts([self.request_id.as_str()]) + reply
     }
 }
 
-impl EstimateSize for Schedule {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for Schedule {
+    fn weigh(&self) -> StateFootprint {
         let Self { name, job, conditions, .. } = self;
         let times = match &self.times {
             Recurrence::Cron { expression, time_zone } => texts([&**expression, time_zone]),
-            Recurrence::Every(_) => Size::default(),
+            Recurrence::Every(_) => StateFootprint::default(),
         };
         SCHEDULE
             + times
@@ -361,8 +361,8 @@ impl EstimateSize for Schedule {
     }
 }
 
-impl EstimateSize for TokenRecord {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for TokenRecord {
+    fn weigh(&self) -> StateFootprint {
         let queues = self.permission.queues.iter();
         let queues = queues.map(|pattern| LISTED + size(16, 0) + texts([pattern.as_str()]));
         TOKEN
@@ -373,14 +373,14 @@ impl EstimateSize for TokenRecord {
 }
 
 /// Labels, notes, or the tags of a schedule's job.
-impl EstimateSize for BTreeMap<String, String> {
-    fn weigh(&self) -> Size {
+impl EstimateFootprint for BTreeMap<String, String> {
+    fn weigh(&self) -> StateFootprint {
         map(self.iter().map(|(name, value)| name.len() + value.len()))
     }
 }
 
 /// The size of a map whose entries have texts of these lengths.
-fn map(entries: impl ExactSizeIterator<Item = usize>) -> Size {
+fn map(entries: impl ExactSizeIterator<Item = usize>) -> StateFootprint {
     let nodes = match entries.len() {
         0 => 0,
         1..=11 => 1,
@@ -389,19 +389,19 @@ fn map(entries: impl ExactSizeIterator<Item = usize>) -> Size {
     MAP_NODE * nodes + entries.map(|bytes| MAP_ENTRY + text(bytes)).sum()
 }
 
-fn ids(ids: &[JobId]) -> Size {
+fn ids(ids: &[JobId]) -> StateFootprint {
     LISTED * ids.len() + texts(ids.iter().map(JobId::as_str))
 }
 
-fn texts<'text>(texts: impl IntoIterator<Item = &'text str>) -> Size {
+fn texts<'text>(texts: impl IntoIterator<Item = &'text str>) -> StateFootprint {
     text(texts.into_iter().map(str::len).sum())
 }
 
-const fn text(bytes: usize) -> Size {
+const fn text(bytes: usize) -> StateFootprint {
     size(bytes, bytes)
 }
 
-impl Add for Size {
+impl Add for StateFootprint {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -409,7 +409,7 @@ impl Add for Size {
     }
 }
 
-impl Mul<usize> for Size {
+impl Mul<usize> for StateFootprint {
     type Output = Self;
 
     fn mul(self, times: usize) -> Self {
@@ -417,19 +417,19 @@ impl Mul<usize> for Size {
     }
 }
 
-impl AddAssign for Size {
+impl AddAssign for StateFootprint {
     fn add_assign(&mut self, other: Self) {
         *self = *self + other;
     }
 }
 
-impl SubAssign for Size {
+impl SubAssign for StateFootprint {
     fn sub_assign(&mut self, other: Self) {
         *self = size(self.memory - other.memory, self.snapshot - other.snapshot);
     }
 }
 
-impl Sum for Size {
+impl Sum for StateFootprint {
     fn sum<Sizes: Iterator<Item = Self>>(sizes: Sizes) -> Self {
         sizes.fold(Self::default(), Add::add)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{
     ClockMs, Job, JobId, JobNumber, JobState, Needs, QueueName, ShareName, State, WallMs, WorkType,
     WorkerId,
-    model::job::{Phase, Rank},
+    model::job::{ClaimOrderKey, Phase},
 };
 
 /// How many dependencies an explanation lists.
@@ -118,7 +118,7 @@ pub enum WaitReason {
 impl State {
     /// Explains why a job waits. `None` if the job is unknown, or no longer known.
     pub fn why(&self, id: &JobId) -> Option<WaitExplanation> {
-        let crate::state::StoredJob::Job(job) = self.find(id)? else { return None };
+        let crate::state::FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
         let queue = job.attributes.queue.clone();
         Some(WaitExplanation {
             job: job.id.clone(),
@@ -137,8 +137,10 @@ impl State {
     /// job.
     pub fn next_of(&self, queue: &QueueName) -> Option<JobId> {
         let ready = &self.indexes.ready;
-        let next =
-            ready.head_of(queue).or_else(|| ready.head_of_any_share(queue)).map(Rank::number);
+        let next = ready
+            .head_of(queue)
+            .or_else(|| ready.head_of_any_share(queue))
+            .map(ClaimOrderKey::number);
         let oldest = || {
             let counts = self.indexes.counts.queues.get(queue)?;
             counts.unfinished.first()

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AttemptEnd, CallEffect, Change, Claim, CommandReply, JobNumber, LeaseRef, Rejection,
-    SessionView, State, Token, WorkerDown, WorkerId, model::lease::Lease, state::StoredJob,
+    SessionView, State, Token, WorkerDown, WorkerId, model::lease::Lease,
+    state::FoundJobOrTombstone,
 };
 
 /// The newest session of a worker.
@@ -142,7 +143,7 @@ impl State {
         if self.indexes.sessions.leases.is_empty() {
             return None;
         }
-        let StoredJob::Job(job) = self.find(&holding.job)? else { return None };
+        let FoundJobOrTombstone::Job(job) = self.find(&holding.job)? else { return None };
         let session = job.lease_under(holding.token)?.session?;
         job.holder().cloned().zip(Some(session))
     }

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     CallEffect, Claim, ClockMs, CommandReply, Heartbeat, HeartbeatItemStatus, HeartbeatResult,
-    Rejection, SEEN_GRAIN_MS, State, WallMs, WorkerId, WorkerView, read::weight::EstimateSize,
-    state::StoredJob, workers::session::Session,
+    Rejection, SEEN_GRAIN_MS, State, WallMs, WorkerId, WorkerView, read::weight::EstimateFootprint,
+    state::FoundJobOrTombstone, workers::session::Session,
 };
 
 /// The stored data of a worker. Other crates see it as [`crate::WorkerView`].
@@ -153,8 +153,8 @@ impl State {
         let was_extended =
             |item: &&HeartbeatResult| matches!(item.status, HeartbeatItemStatus::Extended { .. });
         match self.find(&items.iter().find(was_extended)?.job)? {
-            StoredJob::Job(job) => job.holder().cloned(),
-            StoredJob::Tombstone(..) => None,
+            FoundJobOrTombstone::Job(job) => job.holder().cloned(),
+            FoundJobOrTombstone::Tombstone(..) => None,
         }
     }
 

@@ -7,7 +7,7 @@ use crate::{
     index::{bit_set::SparseBitSet, by_name::NameMap},
     model::{
         conditions::FreeCapacity,
-        job::{Job, Rank},
+        job::{ClaimOrderKey, Job},
     },
 };
 
@@ -26,11 +26,15 @@ struct LanesByType {
 }
 
 /// The head of a lane before a change and after it.
-pub(super) type HeadChange = (Option<Rank>, Option<Rank>);
+pub(super) type HeadChange = (Option<ClaimOrderKey>, Option<ClaimOrderKey>);
 
 impl LaneSet {
     /// The first job of these types that a worker has free capacity for. Costs one lookup for each different set of needs.
-    pub(super) fn first(&self, types: &[WorkType], room: &FreeCapacity<'_>) -> Option<Rank> {
+    pub(super) fn first(
+        &self,
+        types: &[WorkType],
+        room: &FreeCapacity<'_>,
+    ) -> Option<ClaimOrderKey> {
         let plain = self.plain.first(types);
         if self.by_needs.is_empty() || room.capacity.is_empty() {
             return plain;
@@ -40,9 +44,9 @@ impl LaneSet {
     }
 
     /// The first of all jobs.
-    pub(super) fn head(&self) -> Option<Rank> {
+    pub(super) fn head(&self) -> Option<ClaimOrderKey> {
         let rows = self.by_needs.values().chain([&self.plain]);
-        rows.filter_map(|row| row.heads.first()).min().map(Rank)
+        rows.filter_map(|row| row.heads.first()).min().map(ClaimOrderKey)
     }
 
     /// Adds a job to its lane. Returns whether the job is new, and the change of the lane's head, if any.
@@ -50,7 +54,7 @@ impl LaneSet {
         let rank = job.rank();
         let row = self.row_for(job.needs());
         let lane = row.by_type.get_or_default(&job.attributes.work_type);
-        let head = lane.first().map(Rank);
+        let head = lane.first().map(ClaimOrderKey);
         let is_new = lane.insert(rank.0);
         let is_head = head.is_none_or(|head| rank < head);
         if is_head {
@@ -66,9 +70,9 @@ impl LaneSet {
             Some(needs) => self.by_needs.get_mut(needs)?,
         };
         let lane = row.by_type.get_mut(&job.attributes.work_type)?;
-        let head = lane.first().map(Rank);
+        let head = lane.first().map(ClaimOrderKey);
         lane.remove(job.rank().0);
-        let next = lane.first().map(Rank);
+        let next = lane.first().map(ClaimOrderKey);
         if next.is_none() {
             row.by_type.remove(&job.attributes.work_type);
         }
@@ -102,7 +106,7 @@ impl LaneSet {
         &mut self,
         needs: Option<&Arc<Needs>>,
         work_type: &WorkType,
-        position: Rank,
+        position: ClaimOrderKey,
         left: &Self,
     ) {
         let has_others = match needs {
@@ -128,12 +132,12 @@ impl LaneSet {
     /// The head of each lane, with the needs and the type of the lane's jobs.
     pub(super) fn heads(
         &self,
-    ) -> impl Iterator<Item = (Option<&Arc<Needs>>, &WorkType, Option<Rank>)> {
+    ) -> impl Iterator<Item = (Option<&Arc<Needs>>, &WorkType, Option<ClaimOrderKey>)> {
         let by_needs = self.by_needs.iter().map(|(needs, row)| (Some(needs), row));
         let rows = [(None, &self.plain)].into_iter().chain(by_needs);
         rows.flat_map(|(needs, row)| {
             let lanes = row.by_type.iter();
-            lanes.map(move |(work_type, lane)| (needs, work_type, lane.first().map(Rank)))
+            lanes.map(move |(work_type, lane)| (needs, work_type, lane.first().map(ClaimOrderKey)))
         })
     }
 
@@ -160,16 +164,21 @@ impl LaneSet {
 
 impl LanesByType {
     /// The first job of these types. Without types, all match.
-    fn first(&self, types: &[WorkType]) -> Option<Rank> {
+    fn first(&self, types: &[WorkType]) -> Option<ClaimOrderKey> {
         if types.is_empty() {
-            return self.heads.first().map(Rank);
+            return self.heads.first().map(ClaimOrderKey);
         }
         let firsts = types.iter().filter_map(|work_type| self.by_type.get(work_type)?.first());
-        firsts.min().map(Rank)
+        firsts.min().map(ClaimOrderKey)
     }
 
     /// Updates the head of a lane of the set above.
-    fn replace(&mut self, work_type: &WorkType, old: Option<Rank>, new: Option<Rank>) {
+    fn replace(
+        &mut self,
+        work_type: &WorkType,
+        old: Option<ClaimOrderKey>,
+        new: Option<ClaimOrderKey>,
+    ) {
         replace(&mut self.heads, old, new);
         // An existing type, as at each grant, needs only one lookup. There may be very many types.
         match self.by_type.get_mut(work_type) {
@@ -188,7 +197,7 @@ impl LanesByType {
     }
 }
 
-fn replace(heads: &mut SparseBitSet, old: Option<Rank>, new: Option<Rank>) {
+fn replace(heads: &mut SparseBitSet, old: Option<ClaimOrderKey>, new: Option<ClaimOrderKey>) {
     // Inserting first is cheaper: both numbers are often in the same word, which then stays allocated.
     if let Some(new) = new {
         heads.insert(new.0);

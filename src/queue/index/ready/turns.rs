@@ -4,10 +4,10 @@ use imbl::OrdMap;
 
 use crate::{
     QueueName, ShareName,
-    read::weight::{EstimateSize, Size, TURNS_OF_QUEUE},
+    read::weight::{EstimateFootprint, StateFootprint, TURNS_OF_QUEUE},
 };
 
-/// A share with its queue and its priority (as [`Rank::inverse_priority`](crate::model::job::Rank::inverse_priority)).
+/// A share with its queue and its priority (as [`ClaimOrderKey::inverse_priority`](crate::model::job::ClaimOrderKey::inverse_priority)).
 pub(crate) type ShareKey = (QueueName, u8, Option<ShareName>);
 
 /// The turns of the shares with ready jobs. The jobs without a share get a turn when one of them is served beside shares.
@@ -18,13 +18,13 @@ pub(crate) struct ShareRoundRobin {
     pub(crate) next: u64,
     /// By queue, so that a purge takes all of a queue at once. None is empty.
     given: OrdMap<QueueName, QueueShareRoundRobin>,
-    pub(crate) size: Size,
+    pub(crate) size: StateFootprint,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct QueueShareRoundRobin {
     turns: OrdMap<(u8, Option<ShareName>), u64>,
-    size: Size,
+    size: StateFootprint,
 }
 
 impl ShareRoundRobin {

@@ -243,7 +243,9 @@ fn then_is_forgotten_with_its_attempt() {
         bench.release(&grant).unwrap();
     }
     assert!(matches!(bench.complete(&first), Err(Rejection::StaleToken { .. })));
-    let Some(StoredJob::Job(job)) = bench.state.find(&id_of("1")) else { panic!("it is there") };
+    let Some(FoundJobOrTombstone::Job(job)) = bench.state.find(&id_of("1")) else {
+        panic!("it is there")
+    };
     assert!(job.report().is_none_or(|report| report.then.is_empty()));
 }
 
