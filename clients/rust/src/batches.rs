@@ -9,7 +9,7 @@ use std::{
 
 use tokio::sync::oneshot;
 
-use super::{Client, ClientError, shared_claims::Grant};
+use super::{Client, ClientError, shared_claims::UndeliveredJob};
 use crate::wire::{
     AddBatchRequest, AddBatchResponse, AddRequest, AddedItem, BATCH_ITEMS_MAX, ClaimRequest,
     CompleteBatchRequest, CompleteBatchResponse, CompleteRequest, Item, SettleResponse, Work,
@@ -77,7 +77,7 @@ pub(super) struct CompleteAndClaim {
 }
 
 impl Batchable for CompleteAndClaim {
-    type Answer = (SettleResponse, Grant);
+    type Answer = (SettleResponse, UndeliveredJob);
 
     fn bytes(&self) -> usize {
         self.complete.bytes()
@@ -98,12 +98,14 @@ impl Batchable for CompleteAndClaim {
         let response = client.end_and_claim("/work/complete_batch", &batch, claim).await?;
         let (CompleteBatchResponse { items, .. }, jobs): (_, Vec<Work>) = response;
         // A job that no caller gets is released.
-        let mut grants =
-            jobs.into_iter().map(|work| Grant::new(client, Some(work))).collect::<VecDeque<_>>();
+        let mut grants = jobs
+            .into_iter()
+            .map(|work| UndeliveredJob::new(client, Some(work)))
+            .collect::<VecDeque<_>>();
         let responses = items.into_iter().zip(requests).map(|(item, request)| match item {
             Item::Done(ended) => {
                 let grant = if is_alike(request) { grants.pop_front() } else { None };
-                Item::Done((ended, grant.unwrap_or_else(|| Grant::new(client, None))))
+                Item::Done((ended, grant.unwrap_or_else(|| UndeliveredJob::new(client, None))))
             }
             Item::Refused(refusal) => Item::Refused(refusal),
         });

@@ -18,17 +18,17 @@ use crate::{
 };
 
 /// A request that ends an attempt, and can pause the job's share.
-pub(super) trait PausesShare: Clone {
+pub(super) trait SharePauseRequest: Clone {
     fn pause_share_ms(&mut self) -> &mut Option<u64>;
 }
 
-impl PausesShare for FailRequest {
+impl SharePauseRequest for FailRequest {
     fn pause_share_ms(&mut self) -> &mut Option<u64> {
         &mut self.pause_share_ms
     }
 }
 
-impl PausesShare for ReleaseRequest {
+impl SharePauseRequest for ReleaseRequest {
     fn pause_share_ms(&mut self) -> &mut Option<u64> {
         &mut self.pause_share_ms
     }
@@ -69,7 +69,7 @@ impl Client {
         send: impl Fn(Request) -> Sending,
     ) -> Result<Answer, ClientError>
     where
-        Request: PausesShare,
+        Request: SharePauseRequest,
         Sending: Future<Output = Result<Answer, ClientError>>,
     {
         let response = send(request.clone()).await;

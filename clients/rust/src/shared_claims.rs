@@ -51,17 +51,17 @@ impl ClaimantQueue {
 #[derive(Debug)]
 struct Claimant {
     until: Instant,
-    reply: oneshot::Sender<Result<Option<Grant>, ClientError>>,
+    reply: oneshot::Sender<Result<Option<UndeliveredJob>, ClientError>>,
 }
 
 /// A job on its way to its claimant. If it is dropped on the way, it is released.
 #[derive(Debug)]
-pub(super) struct Grant {
+pub(super) struct UndeliveredJob {
     work: Option<Work>,
     client: Client,
 }
 
-impl Grant {
+impl UndeliveredJob {
     pub(super) fn new(client: &Client, work: Option<Work>) -> Self {
         Self { work, client: client.clone() }
     }
@@ -72,7 +72,7 @@ impl Grant {
     }
 }
 
-impl Drop for Grant {
+impl Drop for UndeliveredJob {
     fn drop(&mut self) {
         let (Some(Work::Granted(work)), Ok(runtime)) = (self.work.take(), Handle::try_current())
         else {
@@ -122,7 +122,7 @@ impl SharedClaims {
         let response = response.unwrap_or_else(|_| {
             Err(ClientError::Unknown { reason: "the program is ending".to_owned() })
         });
-        Ok(response?.and_then(Grant::take))
+        Ok(response?.and_then(UndeliveredJob::take))
     }
 
     /// Ends the wait of all claimants, also of later ones. Jobs that were already granted still reach them.
@@ -240,7 +240,7 @@ async fn send_claims(
                 left.push(claimant);
                 continue;
             }
-            let grant = work.map(|work| Grant::new(&client, Some(work)));
+            let grant = work.map(|work| UndeliveredJob::new(&client, Some(work)));
             let _ = claimant.reply.send(Ok(grant));
         }
     }

@@ -28,7 +28,7 @@ use crate::{
 
 mod slots;
 
-use slots::SlotPool;
+use slots::SlotContext;
 
 /// How long one claim waits for a job, ms, unless the claim says otherwise.
 const CLAIM_WAITS_MS: u64 = 20_000;
@@ -89,7 +89,7 @@ impl Worker {
         Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
         Output: Serialize + Send + 'static,
     {
-        let pool = SlotPool::new(self, function);
+        let pool = SlotContext::new(self, function);
         let mut outcome = pool.start();
         let outcome = tokio::select! {
             outcome = &mut outcome => outcome,
@@ -207,10 +207,10 @@ impl<E: Error> From<E> for Failure {
 /// Clones stand for the same job; cheap to clone.
 #[derive(Clone)]
 pub struct Claimed {
-    claimed: Arc<ClaimedInner>,
+    claimed: Arc<ClaimedJobInner>,
 }
 
-struct ClaimedInner {
+struct ClaimedJobInner {
     work: GrantedWork,
     lease: Lease,
     client: Coalescing,
@@ -237,7 +237,7 @@ impl Claimed {
     fn new(client: Coalescing, leases: &Leases, work: GrantedWork) -> Self {
         let lease = leases.hold(&work);
         let (is_decided, is_settled) = Default::default();
-        Self { claimed: Arc::new(ClaimedInner { work, lease, client, is_decided, is_settled }) }
+        Self { claimed: Arc::new(ClaimedJobInner { work, lease, client, is_decided, is_settled }) }
     }
 
     /// Returns `true` once: either to the task that calls the function, or to the task that releases the job. So a

@@ -34,7 +34,7 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(5);
 const WITHDRAW_WITHIN: Duration = Duration::from_secs(2);
 
 /// The data that the slots of a worker share.
-pub(super) struct SlotPool<Function> {
+pub(super) struct SlotContext<Function> {
     worker: Worker,
     /// The client of the slots. The connections of the worker's own client depend on the program's runtime.
     client: Coalescing,
@@ -51,7 +51,7 @@ pub(super) struct SlotPool<Function> {
     function: Function,
 }
 
-impl<Function, Doing, Output> SlotPool<Function>
+impl<Function, Doing, Output> SlotContext<Function>
 where
     Function: Fn(Claimed) -> Doing + Send + Sync + 'static,
     Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
