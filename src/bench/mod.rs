@@ -22,5 +22,5 @@ mod throttle;
 
 pub use measurements::Latencies;
 pub use plan::{Plan, WorkloadKind};
-pub use resource_usage::ResourceUsage;
-pub use run::{BenchError, Outcome, Progress, clean_up, run};
+pub use resource_usage::ClusterResourceUsage;
+pub use run::{BenchError, Progress, RunResults, clean_up, run};

@@ -6,7 +6,7 @@ use super::{Plan, callers::refusal, connection::Connection, run::BenchError};
 
 /// The resources that all servers together have used so far, or between two readings.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct ResourceUsage {
+pub struct ClusterResourceUsage {
     /// CPU time, s.
     pub cpu_seconds: f64,
     /// Fsyncs of the Raft logs.
@@ -17,7 +17,7 @@ pub struct ResourceUsage {
     pub entries: f64,
 }
 
-impl ResourceUsage {
+impl ClusterResourceUsage {
     /// Reads the metrics of every server.
     pub(super) async fn by(plan: &Plan) -> Result<Self, BenchError> {
         let mut sum = Self::default();

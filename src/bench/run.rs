@@ -10,7 +10,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Latencies, Plan, ResourceUsage, WorkloadKind,
+    ClusterResourceUsage, Latencies, Plan, WorkloadKind,
     callers::{RETRY_PAUSE, RunState, STALL_TIMEOUT, consume, produce, refusal},
     connection::Connection,
     tasks,
@@ -60,7 +60,7 @@ pub struct Progress {
 
 /// The results of a run.
 #[derive(Debug, Clone)]
-pub struct Outcome {
+pub struct RunResults {
     /// The jobs added and completed, from the first request to the last request that counts.
     pub total: Progress,
     /// The time from when an add was due until its acknowledgement. A batch counts once.
@@ -74,7 +74,7 @@ pub struct Outcome {
     /// The number of requests that were refused or got no response, by the error's code or text.
     pub failures: BTreeMap<String, u64>,
     /// The resources that all servers together used for the run.
-    pub spent: ResourceUsage,
+    pub spent: ClusterResourceUsage,
 }
 
 /// Measures according to the plan. Calls `on_progress` each second with the progress. For a [`WorkloadKind::Drain`], jobs
@@ -86,7 +86,7 @@ pub async fn run(
     plan: Plan,
     stop: CancellationToken,
     mut on_progress: impl FnMut(Progress),
-) -> Result<Outcome, BenchError> {
+) -> Result<RunResults, BenchError> {
     let all = async {
         if plan.work == WorkloadKind::Drain {
             let filling = Plan {
@@ -100,10 +100,10 @@ pub async fn run(
             };
             run_callers(&Rc::new(RunState::new(filling, stop.clone())), &mut |_| {}).await;
         }
-        let before = ResourceUsage::by(&plan).await?;
+        let before = ClusterResourceUsage::by(&plan).await?;
         let run_state = Rc::new(RunState::new(plan, stop));
         run_callers(&run_state, &mut on_progress).await;
-        let spent = ResourceUsage::by(&run_state.plan).await?.since(before);
+        let spent = ClusterResourceUsage::by(&run_state.plan).await?.since(before);
         Ok(run_state.outcome(spent))
     };
     LocalSet::new().run_until(all).await
@@ -198,13 +198,13 @@ impl RunState {
         Progress { elapsed, added: self.added.get(), completed: self.completed.get() }
     }
 
-    fn outcome(&self, spent: ResourceUsage) -> Outcome {
+    fn outcome(&self, spent: ClusterResourceUsage) -> RunResults {
         let measurements = self.measurements.borrow();
         // Only [`WorkloadKind::Cycle`] measures deliveries: other jobs waited in the queue before the run, which says
         // nothing about speed.
         let deliveries =
             Some(&measurements.deliveries).filter(|_| self.plan.work == WorkloadKind::Cycle);
-        Outcome {
+        RunResults {
             total: self.moment(self.last.get()),
             adds: Latencies::of(&measurements.adds),
             deliveries: deliveries.and_then(Latencies::of),

@@ -11,7 +11,7 @@ use ulid::Ulid;
 
 use super::local_cluster::LocalCluster;
 use crate::{
-    bench::{self, BenchError, Latencies, Outcome, Plan, Progress, WorkloadKind},
+    bench::{self, BenchError, Latencies, Plan, Progress, RunResults, WorkloadKind},
     cli::{
         base::{Exit, Failure, signals::Signals},
         output::report::{OutputStyle, Report, Table, cannot_print},
@@ -216,7 +216,7 @@ fn so_far(moment: Progress) -> String {
 
 /// Results that all output formats share.
 struct BenchResults<'a> {
-    outcome: &'a Outcome,
+    outcome: &'a RunResults,
     /// The number of jobs that went through all steps.
     jobs: f64,
     voters: f64,
@@ -253,7 +253,7 @@ impl BenchResults<'_> {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts of jobs")]
-fn report(workload: Workload, plan: &Plan, outcome: &Outcome) -> Report {
+fn report(workload: Workload, plan: &Plan, outcome: &RunResults) -> Report {
     let Progress { elapsed, added, completed } = outcome.total;
     let jobs = if plan.work == WorkloadKind::Add { added } else { completed };
     let results = BenchResults { outcome, jobs: jobs as f64, voters: plan.servers.len() as f64 };
