@@ -39,12 +39,12 @@ pub(super) struct LocalCluster {
     /// The base URLs of the servers.
     pub(super) addresses: Vec<String>,
     /// The servers in the same order: `n1`, `n2`, …
-    pub(super) voters: Vec<Voter>,
+    pub(super) voters: Vec<VoterProcess>,
     folder: PathBuf,
 }
 
 /// A server of the cluster.
-pub(super) struct Voter {
+pub(super) struct VoterProcess {
     pub(super) name: String,
     /// The arguments for `queue`, also for a restart.
     arguments: Vec<String>,
@@ -100,7 +100,7 @@ impl LocalCluster {
             let others = ["--bootstrap-expect", &count, "--join", &join];
             // A single server needs no others.
             let others = if peers.len() > 1 { &others[..] } else { &[] };
-            let voter = Voter::start(&cluster.folder, &name, &[&own[..], others].concat())?;
+            let voter = VoterProcess::start(&cluster.folder, &name, &[&own[..], others].concat())?;
             cluster.voters.push(voter);
         }
         cluster.wait_for_a_leader().await?;
@@ -151,7 +151,7 @@ impl Drop for LocalCluster {
     }
 }
 
-impl Voter {
+impl VoterProcess {
     fn start(folder: &Path, name: &str, words: &[&str]) -> Result<Self, Failure> {
         let directory = folder.join(name);
         let own = ["serve", "--data-dir", &directory.display().to_string()].map(str::to_owned);

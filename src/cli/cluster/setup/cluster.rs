@@ -26,13 +26,13 @@ pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The servers of a cluster, as the command line names them.
 #[derive(Debug)]
-pub(super) struct Cluster {
+pub(super) struct ClusterHosts {
     pub(super) servers: Vec<String>,
     /// The position of this server in the list.
     pub(super) own: usize,
 }
 
-impl Cluster {
+impl ClusterHosts {
     pub(super) fn of(servers: &[String], own: Option<&str>) -> Result<Self, Failure> {
         match servers.len() {
             1 => {
@@ -108,11 +108,12 @@ impl Cluster {
     }
 
     /// Connects to the peer port of each other server.
-    pub(super) fn dial_others(&self) -> Vec<(String, ProbeResult)> {
+    pub(super) fn dial_others(&self) -> Vec<(String, PeerPortProbeResult)> {
         let others = self.servers.iter().filter(|server| *server != self.own());
         thread::scope(|scope| {
-            let dials: Vec<_> =
-                others.map(|server| (server, scope.spawn(|| ProbeResult::of(server)))).collect();
+            let dials: Vec<_> = others
+                .map(|server| (server, scope.spawn(|| PeerPortProbeResult::of(server))))
+                .collect();
             let answer = |dial: thread::ScopedJoinHandle<'_, _>| dial.join().ok();
             dials
                 .into_iter()
@@ -126,8 +127,8 @@ impl Cluster {
     pub(super) fn key(
         &self,
         file: &Path,
-        others: &[(String, ProbeResult)],
-    ) -> Result<Key, Failure> {
+        others: &[(String, PeerPortProbeResult)],
+    ) -> Result<ClusterKeyText, Failure> {
         let wrong = |error: &dyn std::fmt::Display| {
             Failure::usage(format!("{}: {error}. Copy it from another server", file.display()))
         };
@@ -137,7 +138,7 @@ impl Cluster {
             Err(error) => return Err(wrong(&error)),
         };
         // Where a server runs already, there is a key.
-        let running = others.iter().find(|(_, response)| *response == ProbeResult::Yes);
+        let running = others.iter().find(|(_, response)| *response == PeerPortProbeResult::Yes);
         let is_needed = here.is_none() && (running.is_some() || self.own != 0);
         let source = running.map_or(&self.servers[0], |(server, _)| server);
         let show = format!("sudo cat {FOLDER}/cluster.key");
@@ -162,20 +163,24 @@ impl Cluster {
                  command again",
                 file.display()
             ))),
-            (Some((_, text)), _) => Ok(Key { text, is_new: false }),
-            (None, Some(given)) => Ok(Key { text: given.lines().join("\n") + "\n", is_new: false }),
+            (Some((_, text)), _) => Ok(ClusterKeyText { text, is_new: false }),
+            (None, Some(given)) => {
+                Ok(ClusterKeyText { text: given.lines().join("\n") + "\n", is_new: false })
+            }
             (None, None) if is_needed => Err(Failure::usage(format!(
                 "this server needs the cluster's key. Run this command on {source} first, then here: \
                  ssh {source} {show} | sudo queue setup {}",
                 self.servers.join(" ")
             ))),
-            (None, None) => Ok(Key { text: Keyring::generate(random_bytes()?), is_new: true }),
+            (None, None) => {
+                Ok(ClusterKeyText { text: Keyring::generate(random_bytes()?), is_new: true })
+            }
         }
     }
 }
 
 /// The cluster's key, as its file has it.
-pub(super) struct Key {
+pub(super) struct ClusterKeyText {
     pub(super) text: String,
     pub(super) is_new: bool,
 }
@@ -223,13 +228,13 @@ pub(super) fn peer_address(server: &str) -> String {
 
 /// The result of connecting to another server's peer port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum ProbeResult {
+pub(super) enum PeerPortProbeResult {
     Yes,
     Refused,
     No(String),
 }
 
-impl ProbeResult {
+impl PeerPortProbeResult {
     fn of(server: &str) -> Self {
         let found = addresses(server).unwrap_or_default();
         let mut response = Self::Refused;

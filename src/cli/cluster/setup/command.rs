@@ -12,7 +12,7 @@ use rustix::process::geteuid;
 use serde_json::json;
 
 use super::{
-    cluster::{Cluster, FOLDER, Key, PEER_PORT, ProbeResult},
+    cluster::{ClusterHosts, ClusterKeyText, FOLDER, PEER_PORT, PeerPortProbeResult},
     files::{SERVICE, Settings, cannot_write, check, group, write},
     service::{ServiceStatus, has_service, start_service},
 };
@@ -82,7 +82,7 @@ impl SetupArgs {
         }
         let cluster = match self.servers.as_slice() {
             [] => None,
-            servers => Some(Cluster::of(servers, self.own_address.as_deref())?),
+            servers => Some(ClusterHosts::of(servers, self.own_address.as_deref())?),
         };
         let data = if self.dir.is_none() { DATA.into() } else { folder.join("data") };
         let settings = Settings { folder: &folder, data: &data, node_id: self.node_id.as_deref() };
@@ -93,13 +93,13 @@ impl SetupArgs {
         if !is_written && settings.file().exists() && !self.force {
             confirm(&settings.file())?;
         }
-        let others = cluster.as_ref().map(Cluster::dial_others).unwrap_or_default();
+        let others = cluster.as_ref().map(ClusterHosts::dial_others).unwrap_or_default();
         let key = cluster.as_ref().map(|cluster| cluster.key(&settings.key(), &others));
         let key = key.transpose()?;
 
         let group = geteuid().is_root().then(|| group(SERVICE)).flatten();
         fs::create_dir_all(&folder).map_err(|error| cannot_write(&folder, &error))?;
-        if let Some(Key { text, .. }) = &key {
+        if let Some(ClusterKeyText { text, .. }) = &key {
             write(&settings.key(), text, if group.is_some() { 0o640 } else { 0o600 }, group)?;
         }
         if !is_written {
@@ -161,9 +161,9 @@ fn confirm(file: &Path) -> Result<(), Failure> {
 /// What was done, and what is left to do.
 struct SetupSummary<'a> {
     settings: &'a Settings<'a>,
-    cluster: Option<&'a Cluster>,
-    others: Vec<(String, ProbeResult)>,
-    key: Option<Key>,
+    cluster: Option<&'a ClusterHosts>,
+    others: Vec<(String, PeerPortProbeResult)>,
+    key: Option<ClusterKeyText>,
     service: Option<ServiceStatus>,
 }
 
@@ -206,12 +206,12 @@ impl SetupSummary<'_> {
         let others: Vec<_> = self
             .others
             .iter()
-            .map(|(server, response)| json!({"server": server, "runs": *response == ProbeResult::Yes, "detail": response.describe()}))
+            .map(|(server, response)| json!({"server": server, "runs": *response == PeerPortProbeResult::Yes, "detail": response.describe()}))
             .collect();
         let service = self.service.as_ref();
         let json = json!({
             "settings": file,
-            "own_address": self.cluster.map(Cluster::own),
+            "own_address": self.cluster.map(ClusterHosts::own),
             "others": others,
             "ready": service.is_some_and(|service| service.is_ready),
             "detail": service.map(|service| &service.detail),

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::cluster::{Cluster, peer_address};
+use super::cluster::{ClusterHosts, peer_address};
 use crate::{
     cli::base::{Exit, Failure},
     config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig},
@@ -39,7 +39,7 @@ impl Settings<'_> {
     }
 
     /// The settings file. Its values are paths, and addresses that were looked up.
-    pub(super) fn text(&self, cluster: Option<&Cluster>) -> String {
+    pub(super) fn text(&self, cluster: Option<&ClusterHosts>) -> String {
         let mut text = format!(
             "# Written by `queue setup`. /usr/share/doc/quorate/example.toml describes every setting.\n\n\
              # The service can write only below /var/lib/quorate. Another folder must belong to the user {SERVICE}, and\n\

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    cluster::{Cluster, DIAL_TIMEOUT, ProbeResult},
+    cluster::{ClusterHosts, DIAL_TIMEOUT, PeerPortProbeResult},
     files::SERVICE,
 };
 use crate::{
@@ -70,12 +70,14 @@ pub(super) struct ServiceStatus {
 impl ServiceStatus {
     /// Waits until the server is ready and sees the others, or until the time is up.
     pub(super) async fn wait(
-        cluster: Option<&Cluster>,
-        others: &[(String, ProbeResult)],
+        cluster: Option<&ClusterHosts>,
+        others: &[(String, PeerPortProbeResult)],
         token: Option<AccessToken>,
     ) -> Result<Self, Failure> {
-        let running = others.iter().filter(|(_, response)| *response == ProbeResult::Yes).count();
-        let is_cut_off = others.iter().any(|(_, response)| matches!(response, ProbeResult::No(_)));
+        let running =
+            others.iter().filter(|(_, response)| *response == PeerPortProbeResult::Yes).count();
+        let is_cut_off =
+            others.iter().any(|(_, response)| matches!(response, PeerPortProbeResult::No(_)));
         let can_found = cluster.is_none() || running == others.len();
         let until = Instant::now() + if can_found { FOUNDED } else { STARTED };
         let credentials = Credentials { access_token: token, ..Credentials::default() };
