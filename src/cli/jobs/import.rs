@@ -38,7 +38,7 @@ use tokio::{
 use ulid::Ulid;
 
 use self::{
-    batches::{Batch, Batches},
+    batches::{Batch, BatchReader},
     cells::Column,
     error::ImportError,
     format::JobReader,
@@ -372,7 +372,7 @@ fn read_ahead(
             note("more columns have such cells");
         }
         let header = jobs.layout().map(|layout| layout.header);
-        let mut batches = Batches::new(jobs, &import_id).peekable();
+        let mut batches = BatchReader::new(jobs, &import_id).peekable();
         if batches.peek().is_none() {
             note(&no_jobs(&file, header));
         }

@@ -45,7 +45,7 @@ impl Batch {
 
 /// Reads batches until the file ends or a job is invalid. A job without a `work_id` gets an id made of the
 /// import's id and its line, so a repeated import gives it the same id.
-pub(super) struct Batches {
+pub(super) struct BatchReader {
     jobs: JobReader,
     import_id: String,
     /// A job that didn't fit into the previous batch.
@@ -53,7 +53,7 @@ pub(super) struct Batches {
     is_over: bool,
 }
 
-impl Batches {
+impl BatchReader {
     pub(super) fn new(jobs: JobReader, import_id: &str) -> Self {
         Self { jobs, import_id: import_id.into(), left_over: None, is_over: false }
     }
@@ -98,7 +98,7 @@ impl Batches {
 }
 
 /// Returns the valid jobs before a bad line first.
-impl Iterator for Batches {
+impl Iterator for BatchReader {
     type Item = (Batch, Option<ImportError>);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -128,8 +128,8 @@ mod tests {
 
     use super::*;
 
-    fn of(text: impl BufRead + Send + 'static) -> Batches {
-        Batches::new(JobReader::of(Box::new(text), Path::new("-")).unwrap(), "imp")
+    fn of(text: impl BufRead + Send + 'static) -> BatchReader {
+        BatchReader::new(JobReader::of(Box::new(text), Path::new("-")).unwrap(), "imp")
     }
 
     fn batches(text: &str) -> Vec<(Batch, Option<ImportError>)> {

@@ -60,14 +60,14 @@ impl ColumnType {
 pub(super) struct Column {
     /// The name in the header; a job's field in the spelling of the API.
     name: String,
-    destination: Destination,
+    destination: ColumnDestination,
     /// The note about cells that make the column text, although at least half of its cells have another type.
     note: Option<String>,
 }
 
 /// Where the cells of a column go.
 #[derive(Debug, PartialEq, Eq)]
-enum Destination {
+enum ColumnDestination {
     /// It has no name and no content.
     Nowhere,
     Job,
@@ -81,12 +81,12 @@ pub(super) struct TypeCounts {
     /// The number of cells that aren't empty.
     count: u64,
     /// For each of [`KINDS`], the cells that don't fit it.
-    odd: [Option<Mismatches>; KINDS.len()],
+    odd: [Option<TypeMismatches>; KINDS.len()],
 }
 
 /// The cells of a column that don't fit a type.
 #[derive(Debug, Clone)]
-struct Mismatches {
+struct TypeMismatches {
     count: u64,
     /// The line of the first such cell, from 1.
     line: u64,
@@ -102,8 +102,12 @@ impl TypeCounts {
         self.count += 1;
         for (kind, odd) in KINDS.into_iter().zip(&mut self.odd) {
             if !kind.fits(cell, delimiter) {
-                odd.get_or_insert_with(|| Mismatches { count: 0, line, cell: visible(cell) })
-                    .count += 1;
+                odd.get_or_insert_with(|| TypeMismatches {
+                    count: 0,
+                    line,
+                    cell: visible(cell),
+                })
+                .count += 1;
             }
         }
     }
@@ -117,7 +121,7 @@ impl TypeCounts {
     fn note(&self, column: &str) -> Option<String> {
         let kinds = KINDS.into_iter().zip(&self.odd);
         let (kind, odd) = kinds.min_by_key(|(_, odd)| odd.as_ref().map(|odd| odd.count))?;
-        let Mismatches { count, line, cell } =
+        let TypeMismatches { count, line, cell } =
             odd.as_ref().filter(|odd| odd.count <= self.count / 2)?;
         let (more, them) = match count - 1 {
             0 => (String::new(), "that cell"),
@@ -159,13 +163,13 @@ impl Column {
         let header = header.trim_matches(['\u{feff}', ' ']);
         let spelled = as_field(header);
         let (name, destination) = if header.is_empty() {
-            ("", Destination::Nowhere)
+            ("", ColumnDestination::Nowhere)
         } else if is_field(&spelled, Allowed::Always) {
-            (&*spelled, Destination::Job)
+            (&*spelled, ColumnDestination::Job)
         } else if let Some(tag) = header.strip_prefix("tags.") {
-            (tag, Destination::Tag)
+            (tag, ColumnDestination::Tag)
         } else {
-            (header, Destination::Payload(ColumnType::Text))
+            (header, ColumnDestination::Payload(ColumnType::Text))
         };
         let mut column = Self { name: name.to_owned(), destination, note: None };
         column.set_kind(cells);
@@ -183,13 +187,13 @@ impl Column {
 
     /// Sets the type that all of its cells have.
     pub(super) fn set_kind(&mut self, cells: &TypeCounts) {
-        if let Destination::Payload(kind) = &mut self.destination {
+        if let ColumnDestination::Payload(kind) = &mut self.destination {
             (*kind, self.note) = (cells.kind(), cells.note(&self.name));
         }
     }
 
     fn is_whole_payload(&self) -> bool {
-        self.destination == Destination::Job && WHOLE_PAYLOAD.contains(&self.name.as_str())
+        self.destination == ColumnDestination::Job && WHOLE_PAYLOAD.contains(&self.name.as_str())
     }
 
     /// Makes columns such as `unique` fields of the job, if another column has the whole payload. Other tables have data of
@@ -200,29 +204,31 @@ impl Column {
         }
         for column in columns
             .iter_mut()
-            .filter(|column| matches!(column.destination, Destination::Payload(_)))
+            .filter(|column| matches!(column.destination, ColumnDestination::Payload(_)))
         {
             let name = as_field(&column.name);
             if is_field(&name, Allowed::BesidePayload) {
-                *column = Self { name, destination: Destination::Job, note: None };
+                *column = Self { name, destination: ColumnDestination::Job, note: None };
             }
         }
     }
 
     /// Returns the reason if these columns conflict.
     pub(super) fn conflict(columns: &[Self]) -> Option<String> {
-        let named = || columns.iter().filter(|column| column.destination != Destination::Nowhere);
+        let named =
+            || columns.iter().filter(|column| column.destination != ColumnDestination::Nowhere);
         for (count, column) in named().enumerate() {
-            let is_tag = column.destination == Destination::Tag;
+            let is_tag = column.destination == ColumnDestination::Tag;
             let is_same = |other: &&Self| {
-                other.name == column.name && (other.destination == Destination::Tag) == is_tag
+                other.name == column.name && (other.destination == ColumnDestination::Tag) == is_tag
             };
             if named().take(count).any(|other| is_same(&other)) {
                 return Some(format!("two columns are named `{}`: rename one", column.name));
             }
         }
         let whole = &named().find(|column| column.is_whole_payload())?.name;
-        let part = named().find(|column| matches!(column.destination, Destination::Payload(_)))?;
+        let part =
+            named().find(|column| matches!(column.destination, ColumnDestination::Payload(_)))?;
         if is_field(&as_field(&part.name), Allowed::JsonBesidePayload) {
             return Some(format!("`{}` can't be used with `{whole}`. {USE_JSON}", part.name));
         }
@@ -243,18 +249,18 @@ pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result
     let filled = || columns.iter().zip(cells).filter(|(_, cell)| !cell.is_empty());
     for (column, cell) in filled() {
         match (&column.destination, &*column.name) {
-            (Destination::Nowhere, _) => {}
-            (Destination::Tag, name) => _ = tags.insert(name.to_owned(), cell.clone()),
-            (Destination::Job, "tags") if !cell.starts_with('{') => tags.extend(pairs(cell)?),
-            (Destination::Job, "tags") => {
+            (ColumnDestination::Nowhere, _) => {}
+            (ColumnDestination::Tag, name) => _ = tags.insert(name.to_owned(), cell.clone()),
+            (ColumnDestination::Job, "tags") if !cell.starts_with('{') => tags.extend(pairs(cell)?),
+            (ColumnDestination::Job, "tags") => {
                 let given: BTreeMap<String, String> = serde_json::from_str(cell)
                     .map_err(|_| format!("`tags` must be KEY=VALUE or JSON, but is `{cell}`"))?;
                 tags.extend(given);
             }
             // A key is text, even if it looks like JSON.
-            (Destination::Job, "unique") => job.add("unique", &quoted(cell)),
-            (Destination::Job, name) => job.add(name, &field(name, cell)?),
-            (Destination::Payload(kind), name) => {
+            (ColumnDestination::Job, "unique") => job.add("unique", &quoted(cell)),
+            (ColumnDestination::Job, name) => job.add(name, &field(name, cell)?),
+            (ColumnDestination::Payload(kind), name) => {
                 let json = match kind {
                     ColumnType::Number => is_number(cell, delimiter).then(|| cell.clone()),
                     ColumnType::CommaNumber => with_point(cell, delimiter),
@@ -270,7 +276,8 @@ pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result
     }
     // Without `payload`, these fields would become the payload.
     let needs_payload = |column: &Column| {
-        column.destination == Destination::Job && is_field(column.name(), Allowed::BesidePayload)
+        column.destination == ColumnDestination::Job
+            && is_field(column.name(), Allowed::BesidePayload)
     };
     if filled().any(|(column, _)| needs_payload(column))
         && !filled().any(|(column, _)| column.is_whole_payload())

@@ -6,20 +6,21 @@ use std::{
 };
 
 use super::{
-    error::ImportError, json::ObjectReader, layout::Layout, parsed_job::ParsedJob, sheet::Sheet,
+    error::ImportError, json::ObjectReader, layout::CsvLayout, parsed_job::ParsedJob,
+    sheet::CsvJobReader,
 };
 
 /// How much of a table is read to find its layout.
 const BEGINNING_BYTES: u64 = 256 << 10;
 
-type Text = Box<dyn BufRead + Send>;
+type TextReader = Box<dyn BufRead + Send>;
 
 /// The jobs of a file, in its order.
 pub(super) enum JobReader {
     /// As JSON.
-    Json(ObjectReader<Text>),
+    Json(ObjectReader<TextReader>),
     /// As a table.
-    Sheet(Sheet<Text>),
+    Sheet(CsvJobReader<TextReader>),
 }
 
 /// The format that a file's name suggests.
@@ -32,7 +33,7 @@ enum FormatHint {
 
 impl JobReader {
     /// Finds the format from the file's name, or else from the beginning of its text.
-    pub(super) fn of(mut text: Text, file: &Path) -> Result<Self, ImportError> {
+    pub(super) fn of(mut text: TextReader, file: &Path) -> Result<Self, ImportError> {
         let first = {
             let beginning = text.fill_buf().map_err(|error| ImportError::of_io(1, error))?;
             let beginning = String::from_utf8_lossy(beginning);
@@ -46,11 +47,11 @@ impl JobReader {
         let read = (&mut text).take(BEGINNING_BYTES).read_to_end(&mut beginning);
         let length = read.map_err(|error| ImportError::of_io(1, error))?;
         let is_whole = (length as u64) < BEGINNING_BYTES;
-        let layout = Layout::of(&String::from_utf8_lossy(&beginning), is_whole);
-        let text: Text = Box::new(Cursor::new(beginning).chain(text));
+        let layout = CsvLayout::of(&String::from_utf8_lossy(&beginning), is_whole);
+        let text: TextReader = Box::new(Cursor::new(beginning).chain(text));
         match layout {
             Ok(layout) if name == FormatHint::Table || layout.is_evident() => {
-                Ok(Self::Sheet(Sheet::new(text, layout)))
+                Ok(Self::Sheet(CsvJobReader::new(text, layout)))
             }
             Err(problem) if name == FormatHint::Table => Err(problem),
             Ok(layout) if is_whole && !layout.has_rows => {
@@ -64,7 +65,7 @@ impl JobReader {
     }
 
     /// The layout, if the file is a table.
-    pub(super) fn layout(&self) -> Option<&Layout> {
+    pub(super) fn layout(&self) -> Option<&CsvLayout> {
         match self {
             Self::Json(_) => None,
             Self::Sheet(sheet) => Some(sheet.layout()),

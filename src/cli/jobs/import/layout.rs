@@ -8,7 +8,7 @@ use std::io::BufRead;
 use super::{
     cells::{Column, TypeCounts},
     error::ImportError,
-    rows::{Row, Rows},
+    rows::{Row, RowReader},
 };
 
 /// The delimiters that programs use.
@@ -18,7 +18,7 @@ const ROWS_MAX: usize = 1000;
 
 /// A table's layout.
 #[derive(Debug)]
-pub(super) struct Layout {
+pub(super) struct CsvLayout {
     /// The byte between cells.
     pub(super) delimiter: u8,
     /// The line of the header, from 1.
@@ -29,7 +29,7 @@ pub(super) struct Layout {
     pub(super) has_rows: bool,
 }
 
-impl Layout {
+impl CsvLayout {
     /// Finds the layout of a table with this beginning; `is_whole` if that is the whole table.
     pub(super) fn of(beginning: &str, is_whole: bool) -> Result<Self, ImportError> {
         let (named, skipped) = match named_delimiter(beginning) {
@@ -64,7 +64,7 @@ impl Layout {
 
     /// Reads the whole table to find the types of its columns.
     pub(super) fn scan_all(&mut self, table: impl BufRead) -> Result<(), ImportError> {
-        let mut rows = Rows::new(table, self.delimiter);
+        let mut rows = RowReader::new(table, self.delimiter);
         let mut columns = vec![TypeCounts::default(); self.columns.len()];
         while let Some(row) = rows.next()? {
             if row.line > self.header {
@@ -133,7 +133,7 @@ fn alike(rows: &[Row]) -> usize {
 
 /// Returns the first rows, without the last one if it may be cut off.
 fn first_rows(beginning: &str, delimiter: u8, is_whole: bool) -> Result<Vec<Row>, ImportError> {
-    let mut rows = Rows::new(beginning.as_bytes(), delimiter);
+    let mut rows = RowReader::new(beginning.as_bytes(), delimiter);
     let mut read = Vec::new();
     while read.len() < ROWS_MAX {
         match rows.next() {
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     fn layout(text: &str) -> Result<(char, u64, Vec<String>), String> {
-        let layout = Layout::of(text, true).map_err(|problem| problem.to_string())?;
+        let layout = CsvLayout::of(text, true).map_err(|problem| problem.to_string())?;
         let names = layout.columns.iter().map(|column| column.name().to_owned()).collect();
         Ok((char::from(layout.delimiter), layout.header, names))
     }

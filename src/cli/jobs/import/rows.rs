@@ -19,7 +19,7 @@ pub(super) struct Row {
 }
 
 /// Reads the rows. Skips empty rows and rows with only empty cells.
-pub(super) struct Rows<R> {
+pub(super) struct RowReader<R> {
     source: R,
     delimiter: u8,
     /// The line of the next byte.
@@ -30,7 +30,7 @@ pub(super) struct Rows<R> {
 
 /// The position within a cell.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum CellState {
+enum CellParseState {
     Start,
     Plain,
     Quoted,
@@ -38,7 +38,7 @@ enum CellState {
     Quote,
 }
 
-impl<R: BufRead> Rows<R> {
+impl<R: BufRead> RowReader<R> {
     pub(super) fn new(source: R, delimiter: u8) -> Self {
         Self { source, delimiter, line: 1, is_after_return: false }
     }
@@ -54,7 +54,7 @@ impl<R: BufRead> Rows<R> {
 
     fn any_row(&mut self) -> Result<Option<Row>, ImportError> {
         let mut row = Row { line: self.line, ..Row::default() };
-        let (mut cell, mut at, mut quoted_since) = (Vec::new(), CellState::Start, 0);
+        let (mut cell, mut at, mut quoted_since) = (Vec::new(), CellParseState::Start, 0);
         while let Some(byte) = self.byte()? {
             if mem::take(&mut self.is_after_return) && byte == b'\n' && row.bytes == 0 {
                 continue;
@@ -62,23 +62,23 @@ impl<R: BufRead> Rows<R> {
             row.bytes += 1;
             if row.bytes > JOB_BYTES_MAX {
                 let reason =
-                    if at == CellState::Quoted { UNCLOSED } else { "is too long for one job" };
-                let line = if at == CellState::Quoted { quoted_since } else { row.line };
+                    if at == CellParseState::Quoted { UNCLOSED } else { "is too long for one job" };
+                let line = if at == CellParseState::Quoted { quoted_since } else { row.line };
                 return Err(ImportError::Bad { line, reason: reason.to_owned() });
             }
             match (at, byte) {
-                (CellState::Quoted, b'"') => at = CellState::Quote,
-                (CellState::Quoted, _) => {
+                (CellParseState::Quoted, b'"') => at = CellParseState::Quote,
+                (CellParseState::Quoted, _) => {
                     self.line += u64::from(byte == b'\n');
                     cell.push(byte);
                 }
-                (CellState::Quote, b'"') => {
+                (CellParseState::Quote, b'"') => {
                     cell.push(byte);
-                    at = CellState::Quoted;
+                    at = CellParseState::Quoted;
                 }
                 (_, byte) if byte == self.delimiter => {
                     row.cells.push(text(&mem::take(&mut cell), at));
-                    at = CellState::Start;
+                    at = CellParseState::Start;
                 }
                 (_, b'\n' | b'\r') => {
                     self.line += 1;
@@ -86,20 +86,22 @@ impl<R: BufRead> Rows<R> {
                     row.cells.push(text(&cell, at));
                     return Ok(Some(row));
                 }
-                (CellState::Start | CellState::Quote, b' ' | b'\t') => {}
-                (CellState::Start, b'"') => (at, quoted_since) = (CellState::Quoted, self.line),
-                (CellState::Quote, _) => {
+                (CellParseState::Start | CellParseState::Quote, b' ' | b'\t') => {}
+                (CellParseState::Start, b'"') => {
+                    (at, quoted_since) = (CellParseState::Quoted, self.line)
+                }
+                (CellParseState::Quote, _) => {
                     let reason = "a quote in the middle of a cell: write it twice, `\"\"`, and put the \
                                   cell in quotes";
                     return Err(ImportError::Bad { line: self.line, reason: reason.to_owned() });
                 }
-                (CellState::Start | CellState::Plain, _) => {
+                (CellParseState::Start | CellParseState::Plain, _) => {
                     cell.push(byte);
-                    at = CellState::Plain;
+                    at = CellParseState::Plain;
                 }
             }
         }
-        if at == CellState::Quoted {
+        if at == CellParseState::Quoted {
             return Err(ImportError::Bad { line: quoted_since, reason: UNCLOSED.to_owned() });
         }
         row.cells.push(text(&cell, at));
@@ -116,9 +118,9 @@ impl<R: BufRead> Rows<R> {
 
 const UNCLOSED: &str = "this cell begins with a quote that is never closed";
 
-fn text(cell: &[u8], at: CellState) -> String {
+fn text(cell: &[u8], at: CellParseState) -> String {
     let text = String::from_utf8_lossy(cell);
-    if at == CellState::Quote { text.into_owned() } else { text.trim().to_owned() }
+    if at == CellParseState::Quote { text.into_owned() } else { text.trim().to_owned() }
 }
 
 #[cfg(test)]
@@ -126,7 +128,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Vec<(u64, Vec<String>)>, String> {
-        let mut rows = Rows::new(text.as_bytes(), b',');
+        let mut rows = RowReader::new(text.as_bytes(), b',');
         let mut read = Vec::new();
         while let Some(row) = rows.next().map_err(|error| error.to_string())? {
             read.push((row.line, row.cells));

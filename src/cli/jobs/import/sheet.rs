@@ -5,29 +5,29 @@ use std::io::BufRead;
 use super::{
     cells,
     error::ImportError,
-    layout::{Layout, unnamed},
+    layout::{CsvLayout, unnamed},
     parsed_job::ParsedJob,
-    rows::{Row, Rows},
+    rows::{Row, RowReader},
 };
 use crate::wire::{AddRequest, ApiError};
 
 /// A table with a header.
-pub(super) struct Sheet<R> {
-    layout: Layout,
-    rows: Rows<R>,
+pub(super) struct CsvJobReader<R> {
+    layout: CsvLayout,
+    rows: RowReader<R>,
 }
 
-impl<R: BufRead> Sheet<R> {
-    pub(super) fn new(source: R, layout: Layout) -> Self {
-        Self { rows: Rows::new(source, layout.delimiter), layout }
+impl<R: BufRead> CsvJobReader<R> {
+    pub(super) fn new(source: R, layout: CsvLayout) -> Self {
+        Self { rows: RowReader::new(source, layout.delimiter), layout }
     }
 
-    /// See [`Layout::scan_all`].
+    /// See [`CsvLayout::scan_all`].
     pub(super) fn scan_all(&mut self, table: impl BufRead) -> Result<(), ImportError> {
         self.layout.scan_all(table)
     }
 
-    pub(super) fn layout(&self) -> &Layout {
+    pub(super) fn layout(&self) -> &CsvLayout {
         &self.layout
     }
 
@@ -44,7 +44,7 @@ impl<R: BufRead> Sheet<R> {
     }
 
     fn job(&self, row: &Row) -> Result<AddRequest, String> {
-        let Layout { columns, delimiter, header, .. } = &self.layout;
+        let CsvLayout { columns, delimiter, header, .. } = &self.layout;
         let is_named =
             |position: usize| columns.get(position).is_some_and(|column| !column.name().is_empty());
         let mut filled = row.cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty());
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     fn hint(table: &str) -> String {
-        let mut sheet = Sheet::new(table.as_bytes(), Layout::of(table, true).unwrap());
+        let mut sheet = CsvJobReader::new(table.as_bytes(), CsvLayout::of(table, true).unwrap());
         sheet.next().unwrap().unwrap().job.hint.unwrap()
     }
 
@@ -81,7 +81,7 @@ mod tests {
         let told = hint("to,run_max_ms\na,5000\n");
         assert!(told.starts_with("`run_max_ms` went into the payload"), "{told}");
         assert!(told.contains("use a file of JSON") && !told.contains("send"), "{told}");
-        let refused = Layout::of("payload,run_max_ms\n1,5000\n", true).unwrap_err().to_string();
+        let refused = CsvLayout::of("payload,run_max_ms\n1,5000\n", true).unwrap_err().to_string();
         assert!(refused.contains("use a file of JSON"), "{refused}");
         // A column `payload` does make this one a field.
         assert!(hint("to,share\na,b\n").contains("send the payload as `payload`"));
