@@ -10,7 +10,7 @@ mod space;
 
 use std::{process::ExitCode, sync::Arc};
 
-use quorate::cli::Platform;
+use quorate::cli::SystemInterfaces;
 use raft::disk::{HangingDisk, PowerLossDisk, PowerLossMode};
 
 fn main() -> ExitCode {
@@ -23,10 +23,10 @@ fn main() -> ExitCode {
     if let Some(folder) = std::env::var_os("QUORATE_FAULTS") {
         settings::follow(folder.into(), Arc::clone(&settings), drive, Arc::clone(&disk));
     }
-    quorate::cli::main_over(Platform {
+    quorate::cli::main_over(SystemInterfaces {
         disk,
         clock: Arc::new(clock::SkewedClock::new(Arc::clone(&settings))),
         space: Arc::new(space::FakeDiskSpace(settings)),
-        ..Platform::of_machine()
+        ..SystemInterfaces::of_machine()
     })
 }

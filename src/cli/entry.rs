@@ -14,7 +14,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::report::print_stderr,
-        server::{Platform, logging},
+        server::{SystemInterfaces, logging},
         session::{Session, style},
     },
     config::{
@@ -25,11 +25,11 @@ use crate::{
 
 /// Runs the process: reads its arguments and environment once, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
-    main_over(Platform::of_machine())
+    main_over(SystemInterfaces::of_machine())
 }
 
 /// Does the same with another disk and other clocks beneath `serve`, for fault injection.
-pub fn main_over(platform: Platform) -> ExitCode {
+pub fn main_over(platform: SystemInterfaces) -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let environment = ProcessEnvironment::of_this_process();
     let mut is_json = asks_for_json(&arguments);
@@ -66,7 +66,7 @@ pub fn main_over(platform: Platform) -> ExitCode {
 fn run(
     cli: Cli,
     environment: &ProcessEnvironment,
-    platform: Platform,
+    platform: SystemInterfaces,
     is_json: &mut bool,
 ) -> Result<Exit, Failure> {
     let raw = RawConfig::load(

@@ -16,7 +16,7 @@ use crate::{
             decoded::read_short,
             key_files::{cluster_keys_in, keyring},
         },
-        output::report::{OutputStyle, Report, cannot_print, print_stderr},
+        output::report::{CommandOutput, OutputStyle, cannot_print, print_stderr},
     },
     client::{Answer, Client, ClientError, Dialer, Options, Trust},
     config::{ClientConfig, Color, ConfigFile, Format, ProcessEnvironment},
@@ -103,7 +103,7 @@ impl Session {
     }
 
     /// Prints the report and returns `exit`.
-    pub(super) fn end(&self, report: &Report, exit: Exit) -> Result<Exit, Failure> {
+    pub(super) fn end(&self, report: &CommandOutput, exit: Exit) -> Result<Exit, Failure> {
         match report.print(self.style) {
             Ok(()) => Ok(exit),
             Err(error) => Err(cannot_print(&error)),

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Cell, Report, Table},
+        output::report::{Cell, CommandOutput, Table},
         session::Session,
     },
     client::Answer,
@@ -49,9 +49,9 @@ impl OpenArgs {
     }
 }
 
-fn report(response: &Answer<AccessResponse>) -> Report {
+fn report(response: &Answer<AccessResponse>) -> CommandOutput {
     let done = if response.value.is_closed { "closed" } else { "open" };
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![done.to_owned()],

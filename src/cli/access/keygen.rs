@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::cli::{
     base::{Exit, Failure, random::random_bytes},
-    output::report::{OutputStyle, Report, Table, cannot_print, print},
+    output::report::{CommandOutput, OutputStyle, Table, cannot_print, print},
 };
 
 const NOTES: &str = "\
@@ -74,14 +74,14 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
     written.inspect_err(|_| _ = std::fs::remove_file(path))
 }
 
-fn report(file: &Path, is_cluster_key: bool) -> Report {
+fn report(file: &Path, is_cluster_key: bool) -> CommandOutput {
     let next = if is_cluster_key {
         "copy this file to every server, and start them with --cluster-key-file"
     } else {
         "copy this file to every server and worker, and start them with --gossip-key-file"
     };
     let path = file.display().to_string();
-    Report {
+    CommandOutput {
         json: Bytes::from(json!({ "file": path }).to_string()),
         items: None,
         plain: vec![path.clone()],

@@ -11,7 +11,7 @@ use crate::{
         input,
         output::{
             pages::items_of,
-            report::{Cell, Report, Table, print_stderr, serde_name},
+            report::{Cell, CommandOutput, Table, print_stderr, serde_name},
             times::{dated, from_now, now_ms},
         },
         session::Session,
@@ -151,9 +151,9 @@ impl CreateArgs {
     }
 }
 
-fn created(response: &Answer<CreateTokenResponse>) -> Report {
+fn created(response: &Answer<CreateTokenResponse>) -> CommandOutput {
     let CreateTokenResponse { name, secret, .. } = &response.value;
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![secret.as_str().to_owned()],
@@ -168,11 +168,11 @@ fn created(response: &Answer<CreateTokenResponse>) -> Report {
     }
 }
 
-fn aws_key(response: &Answer<AwsKeyResponse>) -> Report {
+fn aws_key(response: &Answer<AwsKeyResponse>) -> CommandOutput {
     let AwsKeyResponse { access_key_id, secret_access_key } = &response.value;
     let variables =
         [("AWS_ACCESS_KEY_ID", access_key_id), ("AWS_SECRET_ACCESS_KEY", secret_access_key)];
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: variables.iter().map(|(name, value)| format!("{name}={value}")).collect(),
@@ -181,7 +181,7 @@ fn aws_key(response: &Answer<AwsKeyResponse>) -> Report {
 }
 
 /// Replaces the pin in the user's token. The old pin vouches for the server that names the new one.
-async fn repinned(session: &Session) -> Result<Report, Failure> {
+async fn repinned(session: &Session) -> Result<CommandOutput, Failure> {
     let Some(token) = session.own_token.as_ref().filter(|token| token.pin().is_some()) else {
         return Err(Failure::usage(
             "access_token_file: name the file of a `q1_` token, or set QUEUE_ACCESS_TOKEN",
@@ -202,7 +202,7 @@ async fn repinned(session: &Session) -> Result<Report, Failure> {
     } else {
         "nothing: it has the pin of the server's first key"
     };
-    Ok(Report {
+    Ok(CommandOutput {
         json: json!({ "secret": repinned, "changed": is_changed }).to_string().into(),
         items: None,
         plain: vec![repinned.as_str().to_owned()],
@@ -218,9 +218,9 @@ fn name(text: &str) -> Result<TokenName, String> {
     TokenName::parse(text).map_err(|error| error.to_string())
 }
 
-fn listed(response: &Answer<TokensResponse>) -> Report {
+fn listed(response: &Answer<TokensResponse>) -> CommandOutput {
     let (tokens, now_ms) = (&response.value.tokens, now_ms());
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "tokens")),
         plain: tokens.iter().map(|token| token.name.to_string()).collect(),
@@ -246,10 +246,10 @@ fn row(token: &TokenInfo, now_ms: u64) -> [Cell; 6] {
     ]
 }
 
-fn revoked(response: &Answer<RevokeTokenResponse>) -> Report {
+fn revoked(response: &Answer<RevokeTokenResponse>) -> CommandOutput {
     let RevokeTokenResponse { status, name, .. } = &response.value;
     let done = serde_name(status);
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![done.clone()],

@@ -8,7 +8,7 @@ use crate::{
         input::past_time::moment,
         output::{
             pages::{PagePrinter, items_of, page_size},
-            report::{Cell, Report, StdoutState, Table},
+            report::{Cell, CommandOutput, StdoutState, Table},
             times::{dated, in_utc, now_ms},
         },
         session::Session,
@@ -61,13 +61,13 @@ impl AuditArgs {
     }
 }
 
-fn report(response: &Answer<AuditResponse>) -> Report {
+fn report(response: &Answer<AuditResponse>) -> CommandOutput {
     let (calls, now_ms) = (&response.value.calls, now_ms());
     let table = Table::list(
         ["AT", "CALLER", "FROM", "STATUS", "CALL", "REV", "DETAILS"],
         calls.iter().map(|call| row(call, now_ms)),
     );
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "calls")),
         plain: calls.iter().map(line).collect(),

@@ -17,7 +17,7 @@ use ulid::Ulid;
 use crate::{
     cli::{
         base::{Exit, Failure, files::is_stream, signals::Signals},
-        output::report::{Report, Table, cannot_print},
+        output::report::{CommandOutput, Table, cannot_print},
         session::Session,
     },
     client::{ClientError, Download},
@@ -153,9 +153,9 @@ impl Drop for PartialFile<'_> {
     }
 }
 
-fn report(file: &Path, bytes: u64) -> Report {
+fn report(file: &Path, bytes: u64) -> CommandOutput {
     let name = file.display().to_string();
-    Report {
+    CommandOutput {
         json: Bytes::from(json!({"status": "written", "file": name, "bytes": bytes}).to_string()),
         items: None,
         plain: vec![name.clone()],

@@ -14,7 +14,7 @@ use crate::{
     bench::{self, BenchError, Latencies, Plan, Progress, RunResults, WorkloadKind},
     cli::{
         base::{Exit, Failure, signals::Signals},
-        output::report::{OutputStyle, Report, Table, cannot_print},
+        output::report::{CommandOutput, OutputStyle, Table, cannot_print},
         session::Credentials,
     },
     client::Trust,
@@ -253,7 +253,7 @@ impl BenchResults<'_> {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts of jobs")]
-fn report(workload: Workload, plan: &Plan, outcome: &RunResults) -> Report {
+fn report(workload: Workload, plan: &Plan, outcome: &RunResults) -> CommandOutput {
     let Progress { elapsed, added, completed } = outcome.total;
     let jobs = if plan.work == WorkloadKind::Add { added } else { completed };
     let results = BenchResults { outcome, jobs: jobs as f64, voters: plan.servers.len() as f64 };
@@ -301,7 +301,7 @@ fn report(workload: Workload, plan: &Plan, outcome: &RunResults) -> Report {
     if !failures.is_empty() {
         pairs.push(("failed requests", failures.join(", ")));
     }
-    Report {
+    CommandOutput {
         json: json.to_string().into(),
         items: None,
         plain: vec![format!("{:.0}", results.per_second())],

@@ -34,7 +34,7 @@ use tokio::{
 use crate::{
     cli::{
         base::{Exit, Failure, random::random_bytes},
-        output::report::{Report, Table},
+        output::report::{CommandOutput, Table},
         session::Session,
     },
     client::{Client, ClientError},
@@ -104,8 +104,8 @@ impl DashboardArgs {
     }
 }
 
-fn report(url: &str) -> Report {
-    Report {
+fn report(url: &str) -> CommandOutput {
+    CommandOutput {
         json: Bytes::from(json!({ "url": url }).to_string()),
         items: None,
         plain: vec![url.to_owned()],

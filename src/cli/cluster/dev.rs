@@ -21,7 +21,7 @@ use crate::{
     cli::{
         base::{Exit, Failure, signals::Signals},
         output::{
-            report::{OutputStyle, Report, StdoutState, Table, cannot_print},
+            report::{CommandOutput, OutputStyle, StdoutState, Table, cannot_print},
             screen::{self, CTRL_C, CTRL_D, Screen},
         },
         session::{Credentials, client},
@@ -90,11 +90,11 @@ fn export(cluster: &LocalCluster) -> String {
     format!("export QUEUE_ADDR={}", hosts.collect::<Vec<_>>().join(","))
 }
 
-fn report(cluster: &LocalCluster) -> Report {
+fn report(cluster: &LocalCluster) -> CommandOutput {
     let voters = cluster.voters.iter().zip(&cluster.addresses);
     let nodes = voters.map(|(voter, address)| json!({"node_id": voter.name, "address": address, "process_id": voter.process_id()}));
     let json = json!({"addresses": cluster.addresses, "nodes": nodes.collect::<Vec<_>>()});
-    Report {
+    CommandOutput {
         json: json.to_string().into(),
         items: None,
         plain: vec![export(cluster)],

@@ -7,7 +7,7 @@ use clap::Args;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Cell, Report, Table, for_people},
+        output::report::{Cell, CommandOutput, Table, for_people},
         session::Session,
     },
     client::{Answer, Client},
@@ -34,7 +34,7 @@ impl LeaderArgs {
     }
 }
 
-fn report(response: &Answer<ElectionStatus>) -> Report {
+fn report(response: &Answer<ElectionStatus>) -> CommandOutput {
     let status = &response.value;
     let leader = status.leader_id.clone();
     let mut pairs: Vec<(&'static str, Cell)> = vec![
@@ -55,7 +55,7 @@ fn report(response: &Answer<ElectionStatus>) -> Report {
         );
         pairs.push((if place == 0 { "changes" } else { "" }, line.into()));
     }
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: leader.into_iter().collect(),

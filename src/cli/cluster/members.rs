@@ -7,7 +7,7 @@ use crate::{
         base::{Exit, Failure},
         output::{
             pages::items_of,
-            report::{Cell, Report, Table, for_people, serde_name, shortened},
+            report::{Cell, CommandOutput, Table, for_people, serde_name, shortened},
         },
         session::Session,
     },
@@ -37,9 +37,9 @@ impl MembersArgs {
     }
 }
 
-fn report(response: &Answer<PeersResponse>) -> Report {
+fn report(response: &Answer<PeersResponse>) -> CommandOutput {
     let peers = &response.value.peers;
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "peers")),
         plain: peers.iter().map(plain).collect(),

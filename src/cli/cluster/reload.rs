@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Report, Table, print_stderr},
+        output::report::{CommandOutput, Table, print_stderr},
         session::Session,
     },
     config::Format,
@@ -32,7 +32,7 @@ impl ReloadArgs {
             }
             let table = Table::of_pairs(pairs);
             return session
-                .end(&Report { json: response.body, items: None, plain, table }, Exit::OK);
+                .end(&CommandOutput { json: response.body, items: None, plain, table }, Exit::OK);
         }
         let (mut done, mut failures) = (Vec::new(), Vec::new());
         for (address, client) in session.addresses.iter().zip(&session.each) {
@@ -74,7 +74,7 @@ fn listed(applied: &[String]) -> Vec<String> {
 }
 
 /// Reports the responses of several servers. `applied` and `restart` have the settings of any of them.
-fn report(done: &[(&str, ReloadResponse)]) -> Report {
+fn report(done: &[(&str, ReloadResponse)]) -> CommandOutput {
     let of_any = |list: fn(&ReloadResponse) -> &Vec<String>| {
         let mut all = Vec::new();
         for key in done.iter().flat_map(|(_, response)| list(response)) {
@@ -93,7 +93,7 @@ fn report(done: &[(&str, ReloadResponse)]) -> Report {
     let rows = done.iter().map(|(address, it)| {
         vec![address.into(), listed(&it.applied).join(", ").into(), it.restart.join(", ").into()]
     });
-    Report {
+    CommandOutput {
         json: Bytes::from(json.to_string()),
         items: None,
         plain: listed(&applied),

@@ -23,9 +23,9 @@ use crate::{
             decoded::{Source, other_compression, unpacked},
             setting_args::ServerArgs,
         },
-        output::report::{OutputStyle, Report, Table, cannot_print, print_stderr},
+        output::report::{CommandOutput, OutputStyle, Table, cannot_print, print_stderr},
         server::{
-            Platform,
+            SystemInterfaces,
             credentials::cluster_keys,
             running::{of_open_error, raft_environment, raft_options},
         },
@@ -73,7 +73,7 @@ impl RestoreArgs {
         config: Option<&Path>,
         environment: &ProcessEnvironment,
         style: OutputStyle,
-        platform: Platform,
+        platform: SystemInterfaces,
     ) -> Result<Exit, Failure> {
         let raw = RawConfig::load(Audience::Server, &self.settings.flags, config, environment)?;
         let config = Config::resolve(&raw, environment)?;
@@ -217,10 +217,10 @@ fn of_error(file: &Path, data_dir: &Path, error: RestoreError) -> Failure {
     Failure::new(Exit::FAILED, code, format!("{}: {error}", file.display()))
 }
 
-fn report(config: &Config, RestoreSummary { rev, jobs, .. }: RestoreSummary) -> Report {
+fn report(config: &Config, RestoreSummary { rev, jobs, .. }: RestoreSummary) -> CommandOutput {
     let (data_dir, peer) = (config.data_dir.display().to_string(), config.peer_advertise.clone());
     let json = json!({"status": "restored", "data_dir": data_dir, "peer_addr": peer, "rev": rev, "jobs": jobs});
-    Report {
+    CommandOutput {
         json: Bytes::from(json.to_string()),
         items: None,
         plain: vec![data_dir.clone()],

@@ -11,9 +11,9 @@ use crate::{
     cli::{
         base::{Exit, Failure, signals::Signals},
         input::setting_args::ServerArgs,
-        output::report::{OutputStyle, Report, Table, cannot_print, print_stderr},
+        output::report::{CommandOutput, OutputStyle, Table, cannot_print, print_stderr},
         server::{
-            Platform, allocator,
+            SystemInterfaces, allocator,
             control::{ConfigReloader, ServerControl},
             credentials::lacks_key,
             descriptors, logging, naming,
@@ -54,7 +54,7 @@ impl ServeArgs {
         file: Option<&Path>,
         environment: &ProcessEnvironment,
         style: OutputStyle,
-        platform: Platform,
+        platform: SystemInterfaces,
     ) -> Result<Exit, Failure> {
         let is_only_asked = self.print_config;
         let huge_pages = allocator::fit(&platform);
@@ -106,7 +106,7 @@ impl ServeArgs {
 async fn serve(
     config: &Config,
     control: &Arc<ServerControl>,
-    platform: Platform,
+    platform: SystemInterfaces,
 ) -> Result<Exit, Failure> {
     let mut signals = Signals::new()?;
     let server = tokio::select! {
@@ -165,13 +165,13 @@ fn greet(config: &Config) {
 }
 
 /// Reports each setting with its value and where it was set.
-fn explain(explained: &[ExplainedSetting]) -> Report {
+fn explain(explained: &[ExplainedSetting]) -> CommandOutput {
     let object = |line: &ExplainedSetting| json!({"key": line.key, "value": line.value, "origin": line.origin.to_string()});
     let row = |line: &ExplainedSetting| {
         vec![line.key.into(), line.value.as_str().into(), line.origin.to_string().into()]
     };
     let items: Vec<_> = explained.iter().map(object).collect();
-    Report {
+    CommandOutput {
         json: Bytes::from(json!({ "settings": items }).to_string()),
         items: Some(items.iter().map(ToString::to_string).collect()),
         plain: explained.iter().map(|line| format!("{} {}", line.key, line.value)).collect(),

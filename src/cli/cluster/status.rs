@@ -6,7 +6,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
-            report::{Cell, Report, Table, for_people, state_name},
+            report::{Cell, CommandOutput, Table, for_people, state_name},
             times::{dated, now_ms},
         },
         session::Session,
@@ -29,7 +29,7 @@ impl StatusArgs {
     }
 }
 
-fn report(response: &Answer<NodeStatus>) -> Report {
+fn report(response: &Answer<NodeStatus>) -> CommandOutput {
     let status = &response.value;
     let pairs = pairs(status);
     let plain = |(name, value): &(String, String)| format!("{name} {value}");
@@ -63,7 +63,7 @@ fn report(response: &Answer<NodeStatus>) -> Report {
             format!("{counts}{oldest}{paused}").into(),
         ]);
     }
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: pairs.iter().map(plain).chain(troubles(status).iter().map(in_a_line)).collect(),

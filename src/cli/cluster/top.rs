@@ -12,7 +12,7 @@ use crate::{
     cli::{
         base::{Exit, Failure, signals::Signals},
         output::{
-            report::{OutputStyle, Report, StdoutState, cannot_print, print},
+            report::{CommandOutput, OutputStyle, StdoutState, cannot_print, print},
             screen::{self, CTRL_C, CTRL_D, Colorizer, Screen},
             times::now_ms,
         },
@@ -49,8 +49,10 @@ impl TopArgs {
             () = signals.next() => return Ok(Exit::INTERRUPTED),
         };
         if style.is_json() {
-            return session
-                .end(&Report { json: overview.status.body, ..Report::default() }, Exit::OK);
+            return session.end(
+                &CommandOutput { json: overview.status.body, ..CommandOutput::default() },
+                Exit::OK,
+            );
         }
         if style.format == Format::Table && style.is_terminal && screen::is_ours() {
             return show(follow(session.client.clone(), overview), &mut signals, style).await;

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Cell, Report, Table},
+        output::report::{Cell, CommandOutput, Table},
         session::Session,
     },
     client::Answer,
@@ -27,14 +27,14 @@ impl TransferArgs {
     }
 }
 
-fn report(response: &Answer<TransferResponse>) -> Report {
+fn report(response: &Answer<TransferResponse>) -> CommandOutput {
     let TransferResponse { leader_id, term, duplicate, .. } = &response.value;
     let mut pairs: Vec<(&'static str, Cell)> =
         vec![("leader", leader_id.into()), ("term", (*term).into())];
     if *duplicate {
         pairs.push(("duplicate", "yes: it was already the leader".into()));
     }
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![leader_id.clone()],

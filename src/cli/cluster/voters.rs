@@ -10,7 +10,7 @@ use clap::Args;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Cell, Report, Table, print_stderr},
+        output::report::{Cell, CommandOutput, Table, print_stderr},
         session::Session,
     },
     client::{Answer, Client, ClientError},
@@ -160,14 +160,14 @@ fn progress(response: &VoterResponse) -> String {
     }
 }
 
-fn report(response: &Answer<VoterResponse>) -> Report {
+fn report(response: &Answer<VoterResponse>) -> CommandOutput {
     let VoterResponse { node_id, status, duplicate, .. } = &response.value;
     let mut pairs: Vec<(&'static str, Cell)> =
         vec![("voter", node_id.into()), ("status", status.into())];
     if *duplicate {
         pairs.push(("duplicate", "yes: it was already done".into()));
     }
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![status.clone()],

@@ -15,7 +15,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         input::{self, needs},
-        output::report::{Cell, Report, Table, print_stderr},
+        output::report::{Cell, CommandOutput, Table, print_stderr},
         session::Session,
     },
     client::{Answer, fresh_job_id},
@@ -233,7 +233,7 @@ fn with_retry_hint(failure: Failure, work_id: &JobId) -> Failure {
 }
 
 /// Reports the response to the add of the job `sent`.
-fn report(response: &Answer<AddResponse>, sent: &JobId) -> Report {
+fn report(response: &Answer<AddResponse>, sent: &JobId) -> CommandOutput {
     let job = &response.value;
     let mut pairs: Vec<(&'static str, Cell)> = vec![
         ("work_id", (&job.work_id).into()),
@@ -248,7 +248,7 @@ fn report(response: &Answer<AddResponse>, sent: &JobId) -> Report {
         pairs.push(("duplicate", "yes: the job already existed".into()));
     }
     pairs.push(("rev", job.rev.0.into()));
-    Report {
+    CommandOutput {
         json: Bytes::clone(&response.body),
         items: None,
         plain: vec![job.work_id.to_string()],

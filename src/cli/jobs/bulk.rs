@@ -11,7 +11,7 @@ use crate::{
         input::filter::FilterArgs,
         output::{
             pages::page_size,
-            report::{Report, Table, jobs, print_stderr},
+            report::{CommandOutput, Table, jobs, print_stderr},
         },
         session::Session,
     },
@@ -25,7 +25,7 @@ use crate::{
 
 /// How many of the matching jobs to process.
 #[derive(Debug, Clone, Copy, Args)]
-pub(super) struct AmountArgs {
+pub(super) struct JobLimitArgs {
     /// Process at most this many jobs, oldest first.
     #[arg(long, value_name = "N", requires = "filter", default_value_t = 100,
           value_parser = clap::value_parser!(u64).range(1..))]
@@ -35,7 +35,7 @@ pub(super) struct AmountArgs {
     pub(super) all: bool,
 }
 
-impl AmountArgs {
+impl JobLimitArgs {
     /// Returns the maximum number of jobs.
     pub(super) fn maximum(self) -> u64 {
         if self.all { u64::MAX } else { self.limit }
@@ -54,7 +54,7 @@ pub(super) struct SelectionArgs {
     #[arg(value_name = "MORE", value_parser = JobId::parse)]
     pub(super) more: Vec<JobId>,
     #[command(flatten)]
-    pub(super) amount: AmountArgs,
+    pub(super) amount: JobLimitArgs,
     /// Only print how many jobs match; change nothing.
     #[arg(long, requires = "filter")]
     pub(super) dry_run: bool,
@@ -251,7 +251,7 @@ impl BulkOperation {
         session.end(&self.report(response), exit)
     }
 
-    fn report(&self, response: &BulkResponse) -> Report {
+    fn report(&self, response: &BulkResponse) -> CommandOutput {
         let count = response.count;
         let said = if response.dry_run {
             let ids: Vec<&str> = response.work_ids.iter().map(JobId::as_str).collect();
@@ -261,7 +261,7 @@ impl BulkOperation {
         } else {
             self.so_far(count)
         };
-        Report {
+        CommandOutput {
             json: serde_json::to_vec(response).expect("plain data serializes").into(),
             items: None,
             plain: vec![count.to_string()],

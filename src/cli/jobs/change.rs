@@ -9,7 +9,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         input::{self, filter::job_or_filter, states},
-        output::report::{Report, Table, serde_name},
+        output::report::{CommandOutput, Table, serde_name},
         session::Session,
     },
     client::Answer,
@@ -136,12 +136,12 @@ impl ChangedJobsArgs {
     }
 }
 
-fn report(response: &Answer<ChangeResponse>) -> Report {
+fn report(response: &Answer<ChangeResponse>) -> CommandOutput {
     let ChangeResponse { status, work_id, rev, .. } = &response.value;
     let done = serde_name(status);
     let pairs =
         [("work_id", work_id.into()), ("status", done.as_str().into()), ("rev", rev.0.into())];
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![done],

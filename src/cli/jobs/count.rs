@@ -6,7 +6,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         input::{filter::FilterArgs, states},
-        output::report::{Cell, Report, Table, state_name},
+        output::report::{Cell, CommandOutput, Table, state_name},
         session::Session,
     },
     client::Answer,
@@ -54,13 +54,18 @@ impl CountArgs {
     }
 }
 
-fn report(Answer { value, body: json }: Answer<CountResponse>) -> Report {
+fn report(Answer { value, body: json }: Answer<CountResponse>) -> CommandOutput {
     let total = Table::of_pairs([("jobs", value.count.into())]);
     let Some(states) = value.states else {
-        return Report { json, items: None, plain: vec![value.count.to_string()], table: total };
+        return CommandOutput {
+            json,
+            items: None,
+            plain: vec![value.count.to_string()],
+            table: total,
+        };
     };
     let plain = states.iter().map(|(state, count)| format!("{} {count}", state_name(*state)));
     let rows = states.iter().map(|(state, count)| vec![Cell::state(*state), (*count).into()]);
     let table = Table { header: vec![], rows: rows.chain(total.rows).collect() };
-    Report { json, items: None, plain: plain.collect(), table }
+    CommandOutput { json, items: None, plain: plain.collect(), table }
 }

@@ -9,7 +9,7 @@ use crate::{
         input::filter::job_or_filter,
         output::{
             pages::page_size,
-            report::{Report, Table, jobs},
+            report::{CommandOutput, Table, jobs},
         },
         session::Session,
     },
@@ -84,14 +84,14 @@ fn after(failure: Failure, count: u64) -> Failure {
     told.with("count", count)
 }
 
-fn report(response: &DiscardResponse) -> Report {
+fn report(response: &DiscardResponse) -> CommandOutput {
     let pairs = vec![
         ("status", response.status.as_str().into()),
         ("count", response.count.into()),
         ("more", if response.more { "yes: use --limit N or --all" } else { "no" }.into()),
         ("rev", response.rev.0.into()),
     ];
-    Report {
+    CommandOutput {
         json: serde_json::to_vec(response).expect("plain data serializes").into(),
         items: None,
         plain: vec![response.count.to_string()],

@@ -10,7 +10,7 @@ use crate::{
         input::{filter::FilterArgs, states},
         output::{
             pages::{PagePrinter, items_of},
-            report::{Cell, Report, Table, gist, shortened},
+            report::{Cell, CommandOutput, Table, gist, shortened},
             times::{from_now, now_ms},
         },
         session::Session,
@@ -63,10 +63,10 @@ impl ErrorsArgs {
     }
 }
 
-fn report(response: &Answer<ErrorsResponse>) -> Report {
+fn report(response: &Answer<ErrorsResponse>) -> CommandOutput {
     let errors = &response.value.errors;
     let now_ms = now_ms();
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "errors")),
         plain: errors

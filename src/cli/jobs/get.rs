@@ -10,7 +10,9 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
-            report::{Cell, Report, Table, for_people, gist, serde_name, shortened, state_name},
+            report::{
+                Cell, CommandOutput, Table, for_people, gist, serde_name, shortened, state_name,
+            },
             times::{dated, now_ms},
         },
         session::Session,
@@ -62,9 +64,9 @@ pub(super) async fn show(
     session.end(&report(&response), exit)
 }
 
-fn report(response: &Answer<GetResponse>) -> Report {
+fn report(response: &Answer<GetResponse>) -> CommandOutput {
     let job = &response.value.job;
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![format!("{} {}", job.work_id, state_name(job.state))],

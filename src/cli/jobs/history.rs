@@ -9,7 +9,7 @@ use crate::{
         output::{
             job_table,
             pages::items_of,
-            report::{Report, Table, print_stderr, state_name},
+            report::{CommandOutput, Table, print_stderr, state_name},
         },
         session::Session,
     },
@@ -45,10 +45,10 @@ impl HistoryArgs {
     }
 }
 
-fn report(response: &Answer<HistoryResponse>) -> Report {
+fn report(response: &Answer<HistoryResponse>) -> CommandOutput {
     let jobs = &response.value.history;
     let plain = |job: &Job| format!("{} {}", job.work_id, state_name(job.state));
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "history")),
         plain: jobs.iter().map(plain).collect(),

@@ -47,7 +47,9 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         input::decoded::DecodingReader,
-        output::report::{Report, Table, cannot_print, for_people, jobs, print, print_stderr},
+        output::report::{
+            CommandOutput, Table, cannot_print, for_people, jobs, print, print_stderr,
+        },
         session::Session,
     },
     client::{Answer, ClientError},
@@ -244,7 +246,7 @@ impl Import {
         print(&(lines.join("\n") + "\n")).map_err(|error| cannot_print(&error))
     }
 
-    fn summary(&self) -> Report {
+    fn summary(&self) -> CommandOutput {
         let took_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         let summary = json!({
             "status": "added",
@@ -263,7 +265,7 @@ impl Import {
             }
         };
         let line = format!("added {}{existed} in {}", jobs(self.acknowledged), for_people(took_ms));
-        Report {
+        CommandOutput {
             json: Bytes::from(summary.to_string()),
             items: Some(vec![]),
             plain: vec![],

@@ -10,7 +10,7 @@ use crate::{
         output::{
             job_table,
             pages::{PagePrinter, items_of, page_size},
-            report::{Report, StdoutState},
+            report::{CommandOutput, StdoutState},
         },
         session::Session,
     },
@@ -103,9 +103,9 @@ fn note(list: &ListResponse) -> Option<String> {
     }
 }
 
-fn report(response: &Answer<ListResponse>) -> Report {
+fn report(response: &Answer<ListResponse>) -> CommandOutput {
     let jobs = &response.value.items;
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "items")),
         plain: jobs.iter().map(|job| job.work_id.to_string()).collect(),

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Report, Table, cannot_print, print, print_stderr, readable},
+        output::report::{CommandOutput, Table, cannot_print, print, print_stderr, readable},
         session::Session,
     },
     client::is_terminal,
@@ -57,7 +57,7 @@ impl LogsArgs {
             }
             let exit = if self.follow { Exit::of_waited_for(job.state) } else { Exit::OK };
             let body = json!({"work_id": job.work_id, "state": job.state, "output": output, "rev": response.value.rev});
-            let report = Report {
+            let report = CommandOutput {
                 json: body.to_string().into(),
                 items: None,
                 plain: vec![],

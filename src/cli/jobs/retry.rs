@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use super::bulk::{AmountArgs, BulkOperation};
+use super::bulk::{BulkOperation, JobLimitArgs};
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -13,7 +13,7 @@ use crate::{
         },
         output::{
             pages::{PagePrinter, items_of, page_size},
-            report::{Report, Table, jobs},
+            report::{CommandOutput, Table, jobs},
         },
         session::Session,
     },
@@ -49,7 +49,7 @@ pub(crate) struct RetryArgs {
     #[arg(value_name = "MORE", value_parser = JobId::parse)]
     more: Vec<JobId>,
     #[command(flatten)]
-    amount: AmountArgs,
+    amount: JobLimitArgs,
     /// Only print which jobs match; change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -69,7 +69,7 @@ impl RetryArgs {
                 .run_among(session, ids, self.dry_run)
                 .await;
         }
-        let AmountArgs { all, limit } = self.amount;
+        let JobLimitArgs { all, limit } = self.amount;
         match (self.work_id, self.which.queue_alone().cloned()) {
             (Some(work_id), _) => retry_once(session, Retried::Job { work_id }, self.dry_run).await,
             (None, Some(queue)) if self.dry_run => {
@@ -161,9 +161,9 @@ fn after(failure: Failure, count: usize) -> Failure {
         .with("count", count)
 }
 
-fn report(response: &Answer<RetryResponse>) -> Report {
+fn report(response: &Answer<RetryResponse>) -> CommandOutput {
     let ids: Vec<String> = response.value.work_ids.iter().map(ToString::to_string).collect();
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "work_ids")),
         table: Table::list(["WORK ID"], ids.iter().map(|id| [id.into()])),
@@ -172,8 +172,8 @@ fn report(response: &Answer<RetryResponse>) -> Report {
 }
 
 /// The report of jobs that were retried: a table of perhaps 200,000 ids would hide how many there were.
-fn without_table(response: &Answer<RetryResponse>) -> Report {
-    Report { table: Table::default(), ..report(response) }
+fn without_table(response: &Answer<RetryResponse>) -> CommandOutput {
+    CommandOutput { table: Table::default(), ..report(response) }
 }
 
 fn note(count: usize, response: &RetryResponse) -> String {

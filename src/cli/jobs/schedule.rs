@@ -14,7 +14,8 @@ use crate::{
         output::{
             pages::{PagePrinter, items_of},
             report::{
-                Cell, Report, StdoutState, Table, for_people, print_stderr, serde_name, shortened,
+                Cell, CommandOutput, StdoutState, Table, for_people, print_stderr, serde_name,
+                shortened,
             },
             times::{from_now, in_zone, now_ms},
         },
@@ -227,9 +228,9 @@ async fn list(session: &Session) -> Result<Exit, Failure> {
     }
 }
 
-fn report(response: &Answer<SchedulesResponse>) -> Report {
+fn report(response: &Answer<SchedulesResponse>) -> CommandOutput {
     let (schedules, now_ms) = (&response.value.schedules, now_ms());
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "schedules")),
         plain: schedules.iter().map(|schedule| schedule.schedule.to_string()).collect(),
@@ -274,7 +275,7 @@ fn in_its_zone(schedule: &Schedule, at_ms: u64) -> String {
     at.map_or_else(|| at_ms.to_string(), |at| at.strftime("%FT%T%:z").to_string())
 }
 
-fn times(response: &Answer<ScheduleResponse>) -> Report {
+fn times(response: &Answer<ScheduleResponse>) -> CommandOutput {
     let (schedule, now_ms) = (&response.value.schedule, now_ms());
     let at = |at: &u64| in_its_zone(schedule, *at);
     let weekday = |at: &u64| {
@@ -284,7 +285,7 @@ fn times(response: &Answer<ScheduleResponse>) -> Report {
     let row = |time: &u64| {
         [at(time).into(), weekday(time).unwrap_or_default().into(), from_now(*time, now_ms).into()]
     };
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: schedule.times_ms.iter().map(at).collect(),
@@ -292,7 +293,7 @@ fn times(response: &Answer<ScheduleResponse>) -> Report {
     }
 }
 
-fn whole(response: &Answer<ScheduleResponse>) -> Report {
+fn whole(response: &Answer<ScheduleResponse>) -> CommandOutput {
     let (schedule, now_ms) = (&response.value.schedule, now_ms());
     let done = response.value.status.as_ref().map(serde_name);
     let missed = match schedule.missed_max {
@@ -311,7 +312,7 @@ fn whole(response: &Answer<ScheduleResponse>) -> Report {
         ("times skipped", schedule.skipped.into()),
     ]);
     pairs.extend(schedule.last_work_id.as_ref().map(|job| ("last job", job.into())));
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![
@@ -321,7 +322,7 @@ fn whole(response: &Answer<ScheduleResponse>) -> Report {
     }
 }
 
-fn done(response: &Answer<ScheduleOperated>) -> Report {
+fn done(response: &Answer<ScheduleOperated>) -> CommandOutput {
     let ScheduleOperated { status, schedule, work_id, duplicate, rev } = &response.value;
     let done = serde_name(status);
     let mut pairs: Vec<(&'static str, Cell)> =
@@ -331,7 +332,7 @@ fn done(response: &Answer<ScheduleOperated>) -> Report {
         pairs.push(("duplicate", "yes: it was already done".into()));
     }
     pairs.push(("rev", rev.0.into()));
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![work_id.as_ref().map_or(done, ToString::to_string)],

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Cell, Report, Table, serde_name, state_name},
+        output::report::{Cell, CommandOutput, Table, serde_name, state_name},
         session::Session,
     },
     client::Answer,
@@ -35,7 +35,7 @@ impl WhyArgs {
     }
 }
 
-fn report(response: &Answer<WhyResponse>) -> Report {
+fn report(response: &Answer<WhyResponse>) -> CommandOutput {
     let why = &response.value;
     let mut pairs: Vec<(&'static str, Cell)> = Vec::new();
     pairs.extend(why.work_id.as_ref().map(|work_id| ("work_id", work_id.into())));
@@ -47,7 +47,7 @@ fn report(response: &Answer<WhyResponse>) -> Report {
         let code = reason.subcode.clone().unwrap_or_else(|| serde_name(&reason.code));
         format!("{name} {state} {code} {}", reason.text)
     };
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: why.reasons.iter().map(line).collect(),

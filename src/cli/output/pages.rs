@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, value::RawValue};
 
-use super::report::{OutputStyle, Report, StdoutState, cannot_print, print, print_to_reader};
+use super::report::{
+    CommandOutput, OutputStyle, StdoutState, cannot_print, print, print_to_reader,
+};
 use crate::{cli::base::Failure, config::Format, wire::PAGE_MAX};
 
 /// A response that is being printed.
@@ -29,7 +31,7 @@ impl PagePrinter {
     }
 
     /// Prints a page that isn't the last; returns `Gone` if the reader closed the pipe.
-    pub(crate) fn print(&mut self, page: &Report) -> Result<StdoutState, Failure> {
+    pub(crate) fn print(&mut self, page: &CommandOutput) -> Result<StdoutState, Failure> {
         let text = self.text(page);
         print_to_reader(&text).map_err(|error| cannot_print(&error))
     }
@@ -38,7 +40,7 @@ impl PagePrinter {
     /// also the first page, JSON is printed as it came.
     pub(crate) fn finish(
         mut self,
-        page: &Report,
+        page: &CommandOutput,
         rest: &Value,
         note: Option<&str>,
     ) -> Result<(), Failure> {
@@ -50,7 +52,7 @@ impl PagePrinter {
         print(&text).map_err(|error| cannot_print(&error))
     }
 
-    fn text(&mut self, page: &Report) -> String {
+    fn text(&mut self, page: &CommandOutput) -> String {
         let begin = if self.is_begun { String::new() } else { format!("{{\"{}\":[", self.list) };
         let items = page.items.as_deref().unwrap_or_default();
         let separator = if self.items == 0 || items.is_empty() { "" } else { "," };
@@ -91,14 +93,19 @@ mod tests {
 
     use super::*;
 
-    fn page(items: &[&str]) -> Report {
+    fn page(items: &[&str]) -> CommandOutput {
         let items: Vec<String> = items.iter().map(|item| (*item).to_owned()).collect();
         let json = format!("{{\"items\": [{}], \"next\": null}}", items.join(", "));
-        Report { json: json.into(), plain: items.clone(), items: Some(items), ..Report::default() }
+        CommandOutput {
+            json: json.into(),
+            plain: items.clone(),
+            items: Some(items),
+            ..CommandOutput::default()
+        }
     }
 
     /// What is printed of these pages.
-    fn printed(format: Format, pages: &[Report]) -> String {
+    fn printed(format: Format, pages: &[CommandOutput]) -> String {
         let style = OutputStyle { format, is_colored: false, is_terminal: false };
         let mut whole = PagePrinter::new(style, "items");
         let mut texts: Vec<String> = pages.iter().map(|page| whole.text(page)).collect();

@@ -28,7 +28,7 @@ const FOLDING_WIDTH_MIN: u16 = 60;
 
 /// The output of a command in all formats.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Report {
+pub(crate) struct CommandOutput {
     /// The HTTP response.
     pub(crate) json: Bytes,
     /// Its items, each as JSON; `None` if the response isn't a list.
@@ -243,7 +243,7 @@ impl OutputStyle {
     }
 }
 
-impl Report {
+impl CommandOutput {
     /// Returns the text for stdout, with a final line break; empty if there is nothing to print.
     pub(crate) fn render(&self, style: OutputStyle) -> String {
         let text = match (style.format, &self.items) {
@@ -370,8 +370,8 @@ mod tests {
         OutputStyle { format, is_colored: false, is_terminal: false }
     }
 
-    fn a_report() -> Report {
-        Report {
+    fn a_report() -> CommandOutput {
+        CommandOutput {
             json: Bytes::from_static(b"{\"items\":[1,2]}"),
             items: Some(vec!["1".into(), "2".into()]),
             plain: vec!["one".into(), "two".into()],
@@ -389,17 +389,17 @@ mod tests {
         assert_eq!(report.render(style(Format::Jsonl)), "1\n2\n");
         assert_eq!(report.render(style(Format::Plain)), "one\ntwo\n");
         assert_eq!(report.render(style(Format::Table)), " NAME  STATE\n one   completed\n");
-        assert_eq!(Report::default().render(style(Format::Plain)), "");
+        assert_eq!(CommandOutput::default().render(style(Format::Plain)), "");
     }
 
     #[test]
     fn a_payload_of_several_lines_is_one_line_of_jsonl() {
         let item = "{\"payload\":{\n  \"text\": \"a\\nb\"}}";
         let items = Some(vec![item.into()]);
-        let report = Report { json: item.into(), items, ..Report::default() };
+        let report = CommandOutput { json: item.into(), items, ..CommandOutput::default() };
         let one_line = "{\"payload\":{   \"text\": \"a\\nb\"}}\n";
         assert_eq!(report.render(style(Format::Jsonl)), one_line);
-        let report = Report { items: None, ..report };
+        let report = CommandOutput { items: None, ..report };
         assert_eq!(report.render(style(Format::Jsonl)), one_line);
         assert_eq!(report.render(style(Format::Json)), format!("{item}\n"), "as it came");
     }

@@ -1,10 +1,10 @@
 //! Formats the response of a call that ends a claim or cancels a job.
 
-use super::report::{Cell, Report, Table, serde_name};
+use super::report::{Cell, CommandOutput, Table, serde_name};
 use crate::{client::Answer, wire::SettleResponse};
 
 /// Reports what became of the job.
-pub(crate) fn report(response: &Answer<SettleResponse>) -> Report {
+pub(crate) fn report(response: &Answer<SettleResponse>) -> CommandOutput {
     let SettleResponse { status, work_id, run_at_ms, then, duplicate, rev } = &response.value;
     let done = serde_name(status);
     let mut pairs: Vec<(&'static str, Cell)> =
@@ -18,7 +18,7 @@ pub(crate) fn report(response: &Answer<SettleResponse>) -> Report {
         pairs.push(("added", added.join(" ").into()));
     }
     pairs.push(("rev", rev.0.into()));
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![done],

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Report, Table},
+        output::report::{CommandOutput, Table},
         session::Session,
     },
     client::Answer,
@@ -45,7 +45,7 @@ impl DeadLettersArgs {
     }
 }
 
-fn report(response: &Answer<DeadLettersResponse>) -> Report {
+fn report(response: &Answer<DeadLettersResponse>) -> CommandOutput {
     let DeadLettersResponse { max_jobs, max_bytes, jobs, bytes, dropped, .. } = response.value;
     let pairs = [
         ("jobs", jobs),
@@ -54,7 +54,7 @@ fn report(response: &Answer<DeadLettersResponse>) -> Report {
         ("max_bytes", max_bytes),
         ("dropped", dropped),
     ];
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: pairs.iter().map(|(name, value)| format!("{name} {value}")).collect(),

@@ -9,7 +9,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         input,
-        output::report::{Cell, Report, Table, serde_name},
+        output::report::{Cell, CommandOutput, Table, serde_name},
         session::Session,
     },
     client::Answer,
@@ -94,11 +94,11 @@ impl PurgeArgs {
 }
 
 /// Reports what a purge would do now, in the format of its response.
-fn dry(response: &Answer<QueueResponse>) -> Report {
+fn dry(response: &Answer<QueueResponse>) -> CommandOutput {
     let QueueResponse { queue, rev } = &response.value;
     let would = json!({"status": "purged", "queue": queue.queue, "count": queue.jobs,
                        "dry_run": true, "rev": rev});
-    Report {
+    CommandOutput {
         json: would.to_string().into(),
         items: None,
         plain: vec![queue.jobs.to_string()],
@@ -133,7 +133,7 @@ struct QueueArg {
 }
 
 /// Reports the response of a call about a queue.
-fn report(response: &Answer<QueueOperated>) -> Report {
+fn report(response: &Answer<QueueOperated>) -> CommandOutput {
     let QueueOperated { status, queue, share, count, duplicate, rev } = &response.value;
     let done = serde_name(status);
     let mut pairs: Vec<(&'static str, Cell)> =
@@ -144,7 +144,7 @@ fn report(response: &Answer<QueueOperated>) -> Report {
         pairs.push(("duplicate", "yes: it was already done".into()));
     }
     pairs.push(("rev", rev.0.into()));
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![count.map_or(done, |count| count.to_string())],

@@ -9,7 +9,7 @@ use crate::{
         input,
         output::{
             pages::{PagePrinter, items_of},
-            report::{Cell, Report, StdoutState, Table, for_people, shortened, state_name},
+            report::{Cell, CommandOutput, StdoutState, Table, for_people, shortened, state_name},
         },
         session::Session,
     },
@@ -67,9 +67,9 @@ async fn list(session: &Session) -> Result<Exit, Failure> {
     }
 }
 
-fn report(response: &Answer<QueuesResponse>) -> Report {
+fn report(response: &Answer<QueuesResponse>) -> CommandOutput {
     let queues = &response.value.queues;
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "queues")),
         plain: queues.iter().map(|queue| queue.queue.to_string()).collect(),
@@ -114,9 +114,9 @@ fn limits(queue: &Queue) -> String {
     limits.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-fn whole(response: &Answer<QueueResponse>) -> Report {
+fn whole(response: &Answer<QueueResponse>) -> CommandOutput {
     let pairs = pairs(&response.value.queue);
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: pairs.iter().map(|(name, value)| format!("{name} {value}")).collect(),

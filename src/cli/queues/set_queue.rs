@@ -9,7 +9,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         input,
-        output::report::{Report, Table, serde_name},
+        output::report::{CommandOutput, Table, serde_name},
         session::Session,
     },
     client::Answer,
@@ -43,49 +43,49 @@ pub(crate) struct SetQueueArgs {
     queue: QueueName,
     /// Reject new jobs while the queue has this many unfinished jobs.
     #[arg(long, value_name = "N|none", value_parser = count)]
-    max_jobs: Option<Setting<u64>>,
+    max_jobs: Option<ClearableValue<u64>>,
     /// Reject new jobs while the payloads of unfinished jobs total this many bytes.
     #[arg(long, value_name = "N|none", value_parser = count)]
-    max_bytes: Option<Setting<u64>>,
+    max_bytes: Option<ClearableValue<u64>>,
     /// Limit concurrency: run at most this many jobs of the queue at once.
     #[arg(long, value_name = "N|none", value_parser = count)]
-    max_leased: Option<Setting<u64>>,
+    max_leased: Option<ClearableValue<u64>>,
     /// Limit the rate: start at most this many jobs of the queue per second.
     #[arg(long, value_name = "N|none", value_parser = rate)]
-    rate: Option<Setting<u32>>,
+    rate: Option<ClearableValue<u32>>,
     /// Limit concurrency per share (tenant key): run at most this many of its jobs at once.
     #[arg(long, value_name = "N|none", value_parser = count)]
-    share_max_leased: Option<Setting<u64>>,
+    share_max_leased: Option<ClearableValue<u64>>,
     /// Limit the rate per share: start at most this many of its jobs per second (`5`), or per period of 100ms to 1d
     /// (`100/1m`).
     #[arg(long, value_name = "N[/DURATION]|none", value_parser = share_rate)]
-    share_rate: Option<Setting<ShareRate>>,
+    share_rate: Option<ClearableValue<ShareRate>>,
     /// Set the lease (visibility timeout) of jobs that don't set their own; `none` is 30s.
     #[arg(long, value_name = "DURATION|none", value_parser = lease)]
-    default_lease: Option<Setting<u64>>,
+    default_lease: Option<ClearableValue<u64>>,
     /// Give jobs only to workers that name this queue.
     #[arg(long, value_name = "true|false")]
     private: Option<bool>,
     /// Let smaller jobs overtake a job that waits for resources for at most this long.
     #[arg(long, value_name = "DURATION|none", value_parser = lease)]
-    reserve_after: Option<Setting<u64>>,
+    reserve_after: Option<ClearableValue<u64>>,
     /// Set the maximum attempts of jobs that don't set their own, 1 to 1000; `none` is 3.
     #[arg(long, value_name = "N|none", value_parser = attempts)]
-    max_attempts: Option<Setting<u32>>,
+    max_attempts: Option<ClearableValue<u32>>,
     /// Instead of counting attempts, try jobs until they are this old; then they expire.
     #[arg(long, value_name = "DURATION|none", value_parser = age)]
-    max_age: Option<Setting<u64>>,
+    max_age: Option<ClearableValue<u64>>,
     /// Move jobs to this dead-letter queue instead of failing them. It is private, and is created if needed.
     #[arg(long, value_name = "QUEUE|none", value_parser = target)]
-    dead_letters_to: Option<Setting<QueueName>>,
+    dead_letters_to: Option<ClearableValue<QueueName>>,
     /// Move jobs to the dead-letter queue after this many attempts, even if they have attempts left.
     #[arg(long, value_name = "N|none", value_parser = attempts)]
-    dead_letters_after: Option<Setting<u32>>,
+    dead_letters_after: Option<ClearableValue<u32>>,
 }
 
 /// The new value of a setting; `None` clears it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Setting<T>(Option<T>);
+struct ClearableValue<T>(Option<T>);
 
 /// The value of `--share-rate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +97,7 @@ struct ShareRate {
 
 impl SetQueueArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let share_rate = self.share_rate.map(|Setting(rate)| rate);
+        let share_rate = self.share_rate.map(|ClearableValue(rate)| rate);
         let change = SetQueueRequest {
             max_jobs: patch(self.max_jobs),
             max_bytes: patch(self.max_bytes),
@@ -108,9 +108,9 @@ impl SetQueueArgs {
             private: self.private.map_or(Patch::Keep, Patch::Set),
             reserve_after_ms: patch(self.reserve_after),
             share_max_leased: patch(self.share_max_leased),
-            share_rate: patch(share_rate.map(|rate| Setting(rate.map(|rate| rate.starts)))),
+            share_rate: patch(share_rate.map(|rate| ClearableValue(rate.map(|rate| rate.starts)))),
             share_rate_period_ms: patch(
-                share_rate.map(|rate| Setting(rate.and_then(|rate| rate.period_ms))),
+                share_rate.map(|rate| ClearableValue(rate.and_then(|rate| rate.period_ms))),
             ),
             max_age_ms: patch(self.max_age),
             dead_letters_to: patch(self.dead_letters_to),
@@ -122,11 +122,11 @@ impl SetQueueArgs {
     }
 }
 
-fn patch<T>(setting: Option<Setting<T>>) -> Patch<T> {
+fn patch<T>(setting: Option<ClearableValue<T>>) -> Patch<T> {
     match setting {
         None => Patch::Keep,
-        Some(Setting(None)) => Patch::Clear,
-        Some(Setting(Some(value))) => Patch::Set(value),
+        Some(ClearableValue(None)) => Patch::Clear,
+        Some(ClearableValue(Some(value))) => Patch::Set(value),
     }
 }
 
@@ -134,19 +134,23 @@ fn patch<T>(setting: Option<Setting<T>>) -> Patch<T> {
 fn setting<T>(
     text: &str,
     read: impl FnOnce(&str) -> Result<T, String>,
-) -> Result<Setting<T>, String> {
-    if text == "none" { Ok(Setting(None)) } else { read(text).map(|value| Setting(Some(value))) }
+) -> Result<ClearableValue<T>, String> {
+    if text == "none" {
+        Ok(ClearableValue(None))
+    } else {
+        read(text).map(|value| ClearableValue(Some(value)))
+    }
 }
 
-fn count(text: &str) -> Result<Setting<u64>, String> {
+fn count(text: &str) -> Result<ClearableValue<u64>, String> {
     setting(text, |text| within(text, 1..=COUNT_MAX))
 }
 
-fn rate(text: &str) -> Result<Setting<u32>, String> {
+fn rate(text: &str) -> Result<ClearableValue<u32>, String> {
     setting(text, |text| within(text, 1..=RATE_MAX))
 }
 
-fn share_rate(text: &str) -> Result<Setting<ShareRate>, String> {
+fn share_rate(text: &str) -> Result<ClearableValue<ShareRate>, String> {
     setting(text, |text| {
         let (starts, period) = text.split_once('/').unzip();
         let starts = within(starts.unwrap_or(text), 1..=RATE_MAX)?;
@@ -165,21 +169,21 @@ fn period_ms(text: &str) -> Result<u64, String> {
     period.map(input::milliseconds).map_err(|error| format!("the period {error}"))
 }
 
-fn attempts(text: &str) -> Result<Setting<u32>, String> {
+fn attempts(text: &str) -> Result<ClearableValue<u32>, String> {
     setting(text, |text| within(text, 1..=MAX_ATTEMPTS_MAX))
 }
 
-fn age(text: &str) -> Result<Setting<u64>, String> {
+fn age(text: &str) -> Result<ClearableValue<u64>, String> {
     setting(text, |text| {
         input::duration_within(text, MAX_AGE_MS_MIN..=MAX_AGE_MS_MAX).map(input::milliseconds)
     })
 }
 
-fn target(text: &str) -> Result<Setting<QueueName>, String> {
+fn target(text: &str) -> Result<ClearableValue<QueueName>, String> {
     setting(text, |text| QueueName::parse(text).map_err(|error| error.to_string()))
 }
 
-fn lease(text: &str) -> Result<Setting<u64>, String> {
+fn lease(text: &str) -> Result<ClearableValue<u64>, String> {
     setting(text, |text| config::duration(text).map(input::milliseconds))
 }
 
@@ -191,11 +195,11 @@ where
     number.ok_or_else(|| format!("must be {} to {}, or `none`", range.start(), range.end()))
 }
 
-fn report(response: &Answer<SetQueueResponse>) -> Report {
+fn report(response: &Answer<SetQueueResponse>) -> CommandOutput {
     let done = serde_name(&response.value.status);
     let mut pairs = queues::pairs(&response.value.queue);
     pairs.insert(1, ("status".into(), done.clone()));
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![done],
@@ -224,9 +228,12 @@ mod tests {
     #[test]
     fn a_share_rate_is_for_a_second_or_a_period() {
         for (text, period_ms) in [("5", None), ("5/90s", Some(90_000)), ("5/h", Some(3_600_000))] {
-            assert_eq!(share_rate(text), Ok(Setting(Some(ShareRate { starts: 5, period_ms }))));
+            assert_eq!(
+                share_rate(text),
+                Ok(ClearableValue(Some(ShareRate { starts: 5, period_ms })))
+            );
         }
-        assert_eq!(share_rate("none"), Ok(Setting(None)));
+        assert_eq!(share_rate("none"), Ok(ClearableValue(None)));
     }
 
     #[test]

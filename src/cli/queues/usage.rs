@@ -7,7 +7,9 @@ use crate::{
         base::{Exit, Failure},
         output::{
             pages::{PagePrinter, items_of},
-            report::{Cell, Report, StdoutState, Table, cannot_print, for_people, print_to_reader},
+            report::{
+                Cell, CommandOutput, StdoutState, Table, cannot_print, for_people, print_to_reader,
+            },
             times::{dated, now_ms},
         },
         session::Session,
@@ -78,7 +80,7 @@ async fn print_csv(session: &Session, query: &UsageQuery) -> Result<Exit, Failur
     Ok(Exit::OK)
 }
 
-fn report(response: &Answer<UsageResponse>) -> Report {
+fn report(response: &Answer<UsageResponse>) -> CommandOutput {
     let UsageResponse { rows, other, .. } = &response.value;
     let named =
         rows.iter().map(|row| (if row.name.is_empty() { "(none)" } else { &row.name }, row.usage));
@@ -90,7 +92,7 @@ fn report(response: &Answer<UsageResponse>) -> Report {
     let row = |(name, usage): &(&str, Usage)| -> [Cell; 4] {
         [name.into(), usage.jobs.into(), usage.failed.into(), for_people(usage.run_ms).into()]
     };
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "rows")),
         plain: all.iter().map(line).collect(),

@@ -4,7 +4,7 @@
 
 use std::{env, os::unix::process::CommandExt as _, process::Command, sync::Arc, time::Duration};
 
-use super::Platform;
+use super::SystemInterfaces;
 use crate::node::MemoryMeter;
 
 /// A machine or container with less memory than this gets neither, bytes.
@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// Turns huge pages off at once. The future turns them on when the process has grown, unless they were off before. Child
 /// processes inherit the setting, so this is not for a process that runs commands.
-pub(crate) fn fit(platform: &Platform) -> impl Future<Output = ()> + use<> {
+pub(crate) fn fit(platform: &SystemInterfaces) -> impl Future<Output = ()> + use<> {
     let is_roomy = platform.memory_bytes() >= LARGE_MEMORY_BYTES;
     if !is_roomy
         && env::var_os(PURGE_DELAY).is_none()

@@ -21,7 +21,7 @@ const READ_EVERY: Duration = Duration::from_secs(2);
 pub(super) struct CertificateWatcher {
     files: CertificatePaths,
     tls: Tls,
-    served: Option<Contents>,
+    served: Option<CertificateAndKeyBytes>,
 }
 
 impl CertificateWatcher {
@@ -76,7 +76,7 @@ struct CertificatePaths {
 }
 
 /// The contents of both files.
-type Contents = (Vec<u8>, Vec<u8>);
+type CertificateAndKeyBytes = (Vec<u8>, Vec<u8>);
 
 impl CertificatePaths {
     fn of(config: &Config) -> Option<Self> {
@@ -84,11 +84,15 @@ impl CertificatePaths {
         Some(Self { certificate, key })
     }
 
-    fn read(&self) -> Result<Contents, Failure> {
+    fn read(&self) -> Result<CertificateAndKeyBytes, Failure> {
         Ok((read("tls_cert_file", &self.certificate)?, read("tls_key_file", &self.key)?))
     }
 
-    fn parse(&self, (chain, key): &Contents, tls: &Tls) -> Result<ExternalCertificate, Failure> {
+    fn parse(
+        &self,
+        (chain, key): &CertificateAndKeyBytes,
+        tls: &Tls,
+    ) -> Result<ExternalCertificate, Failure> {
         let parsed = ExternalCertificate::parse(chain, key);
         let checked = parsed.and_then(|parsed| tls.check_outside(&parsed).map(|()| parsed));
         checked.map_err(|error| {

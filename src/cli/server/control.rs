@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::{
     certificate, credentials,
     gossip_keys::{KeySource, KeyUpdater},
-    logging::LogControl,
+    logging::LogLevelControl,
 };
 use crate::{
     cli::base::Failure,
@@ -33,7 +33,7 @@ pub(crate) struct ServerControl {
     settings: Mutex<Vec<ExplainedSetting>>,
     hold: LeaderWait,
     hold_upgrade: Arc<AtomicBool>,
-    log: LogControl,
+    log: LogLevelControl,
     stop: Notify,
     reread: ConfigReloader,
     served: OnceLock<ReloadableParts>,
@@ -65,7 +65,7 @@ struct ReloadableParts {
 }
 
 impl ServerControl {
-    pub(crate) fn new(config: &Config, log: LogControl, reread: ConfigReloader) -> Self {
+    pub(crate) fn new(config: &Config, log: LogLevelControl, reread: ConfigReloader) -> Self {
         Self {
             node_id: config.node_id.clone(),
             settings: Mutex::new(config.derived.explained.clone()),

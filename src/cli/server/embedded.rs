@@ -7,7 +7,7 @@ use std::{
 
 use ulid::Ulid;
 
-use super::{Platform, running::Server};
+use super::{SystemInterfaces, running::Server};
 use crate::{
     cli::base::{Exit, Failure},
     config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig},
@@ -73,7 +73,7 @@ async fn start_on_a_free_port(dir: &Path) -> Result<(Server, SocketAddr), Failur
     for step in 0..ATTEMPTS {
         let port = PORTS.start + (first + step * 2) % (PORTS.end - PORTS.start);
         let config = config(dir, port)?;
-        match Server::start(&config, None, Platform::of_machine()).await {
+        match Server::start(&config, None, SystemInterfaces::of_machine()).await {
             Ok(server) => return Ok((server, config.listen)),
             Err(failure) if failure.is("address_unavailable") => refused = Some(failure),
             Err(failure) => return Err(failure),

@@ -25,17 +25,17 @@ use crate::{
 };
 
 /// Changes the log level of the running process.
-pub(crate) struct LogControl(Box<ReloadFn>);
+pub(crate) struct LogLevelControl(Box<ReloadFn>);
 
 type ReloadFn = dyn Fn(&str) -> Result<(), String> + Send + Sync;
 
-impl fmt::Debug for LogControl {
+impl fmt::Debug for LogLevelControl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("LogControl")
     }
 }
 
-impl LogControl {
+impl LogLevelControl {
     /// Sets the level, or `target=level` pairs. After an error nothing is changed.
     pub(super) fn set(&self, level: &str) -> Result<(), String> {
         (self.0)(level)
@@ -49,7 +49,7 @@ static LINES: OnceLock<LogWriter> = OnceLock::new();
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts the log. Call it once per process.
-pub(crate) fn start(config: &Config, style: OutputStyle) -> LogControl {
+pub(crate) fn start(config: &Config, style: OutputStyle) -> LogLevelControl {
     let lines = LINES.get_or_init(|| LogWriter::start(stderr(), is_journal()));
     set_hook(Box::new(|panic| {
         lines.error(&describe(panic));
@@ -68,7 +68,7 @@ pub(crate) fn start(config: &Config, style: OutputStyle) -> LogControl {
             let subscriber = subscriber.with_filter_reloading();
             let handle = subscriber.reload_handle();
             subscriber.init();
-            LogControl(Box::new(move |level| {
+            LogLevelControl(Box::new(move |level| {
                 handle.reload(EnvFilter::new(filter(level))).map_err(|error| error.to_string())
             }))
         }
@@ -76,7 +76,7 @@ pub(crate) fn start(config: &Config, style: OutputStyle) -> LogControl {
             let subscriber = subscriber.json().with_filter_reloading();
             let handle = subscriber.reload_handle();
             subscriber.init();
-            LogControl(Box::new(move |level| {
+            LogLevelControl(Box::new(move |level| {
                 handle.reload(EnvFilter::new(filter(level))).map_err(|error| error.to_string())
             }))
         }

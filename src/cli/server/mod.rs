@@ -14,4 +14,4 @@ mod next_start;
 mod platform;
 pub(crate) mod running;
 
-pub use platform::Platform;
+pub use platform::SystemInterfaces;

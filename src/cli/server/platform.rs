@@ -11,7 +11,7 @@ const IN_FLIGHT_PART: u64 = 32;
 
 /// The disk, clocks, free space and memory of `serve`. Fault injection tests use their own.
 #[derive(Debug, Clone)]
-pub struct Platform {
+pub struct SystemInterfaces {
     /// The disk for the log and snapshots.
     pub disk: Arc<dyn raft::Disk>,
     /// The two clocks.
@@ -22,7 +22,7 @@ pub struct Platform {
     pub memory: Arc<dyn MemoryMeter>,
 }
 
-impl Platform {
+impl SystemInterfaces {
     /// Returns those of this machine.
     pub fn of_machine() -> Self {
         Self {

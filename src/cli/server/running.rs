@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::{
-    Platform,
+    SystemInterfaces,
     certificate::CertificateWatcher,
     control::ServerControl,
     credentials::{access, certificates, cluster_keys, lacks_key},
@@ -57,7 +57,7 @@ impl Server {
     pub(crate) async fn start(
         config: &Config,
         control: Option<&Arc<ServerControl>>,
-        platform: Platform,
+        platform: SystemInterfaces,
     ) -> Result<Self, Failure> {
         let keys = cluster_keys(config)?;
         let (peer_configs, tls) = certificates(&config.node_id, config, &keys)?.unzip();
@@ -236,7 +236,7 @@ fn archive(config: &Config, space: &Arc<dyn DiskMeter>) -> Option<DiskArchive> {
     })
 }
 
-fn environment(platform: Platform, archive: Option<Arc<DiskArchive>>) -> node::Environment {
+fn environment(platform: SystemInterfaces, archive: Option<Arc<DiskArchive>>) -> node::Environment {
     let archive: Arc<dyn Archive> = match archive {
         Some(archive) => archive,
         None => Arc::new(NoArchive),

@@ -9,7 +9,9 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         input::{self, needs},
-        output::report::{Cell, Report, Table, attempt_of, for_people, shortened, state_name},
+        output::report::{
+            Cell, CommandOutput, Table, attempt_of, for_people, shortened, state_name,
+        },
         session::Session,
     },
     config,
@@ -76,12 +78,12 @@ impl ClaimArgs {
     }
 }
 
-fn report(items: &[Work], json: Bytes) -> Report {
+fn report(items: &[Work], json: Bytes) -> CommandOutput {
     let plain = |item: &Work| match item {
         Work::Granted(work) => format!("{} {}", work.work_id, work.token.0),
         Work::Lost(work) => format!("{} {} lost", work.work_id, work.token.0),
     };
-    Report {
+    CommandOutput {
         json,
         items: Some(items.iter().filter_map(|item| serde_json::to_string(item).ok()).collect()),
         plain: items.iter().map(plain).collect(),

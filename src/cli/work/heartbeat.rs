@@ -9,7 +9,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         input,
-        output::report::{Report, Table, for_people, serde_name},
+        output::report::{CommandOutput, Table, for_people, serde_name},
         session::Session,
     },
     client::Answer,
@@ -50,13 +50,13 @@ fn exit(response: &HeartbeatResponse) -> Exit {
     if is_held { Exit::OK } else { Exit::CONFLICT }
 }
 
-fn report(response: &Answer<HeartbeatResponse>) -> Report {
+fn report(response: &Answer<HeartbeatResponse>) -> CommandOutput {
     let items = &response.value.items;
     let row = |item: &wire::Beaten| {
         let left = item.lease_expires_in_ms.map_or_else(String::new, for_people);
         vec![item.work_id.as_str().into(), serde_name(&item.status).into(), left.into()]
     };
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items.iter().filter_map(|item| serde_json::to_string(item).ok()).collect()),
         plain: items.iter().map(|item| serde_name(&item.status)).collect(),

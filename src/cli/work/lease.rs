@@ -19,14 +19,14 @@ const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(3);
 
 /// The reason why a lease ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LeaseEnd {
+pub(super) enum LeaseEndReason {
     /// The job was cancelled.
     Cancelled,
     /// A server said that the lease is lost, or no server responded before it ran out.
     Lost,
 }
 
-impl LeaseEnd {
+impl LeaseEndReason {
     /// Returns the reason as a sentence fragment that follows the job's name.
     pub(super) const fn reason(self) -> &'static str {
         match self {
@@ -67,7 +67,7 @@ pub(super) async fn keep(
     worker: &WorkerId,
     work: &GrantedWork,
     term: &mut LeaseDeadline,
-) -> LeaseEnd {
+) -> LeaseEndReason {
     let beats = HeartbeatRequest {
         node_id: Some(worker.clone()),
         items: vec![Beat {
@@ -85,7 +85,7 @@ pub(super) async fn keep(
         let response = tokio::select! {
             biased;
             response = client.heartbeat(&beats) => response,
-            () = sleep_until(term.until) => return LeaseEnd::Lost,
+            () = sleep_until(term.until) => return LeaseEndReason::Lost,
         };
         let first = response.map(|response| response.value.items.into_iter().next());
         match first {
@@ -95,13 +95,13 @@ pub(super) async fn keep(
                 next = term.next_beat();
             }
             Ok(Some(item)) if item.status == BeatStatus::CancelRequested => {
-                return LeaseEnd::Cancelled;
+                return LeaseEndReason::Cancelled;
             }
             // No server responded: try again soon, until the lease ends.
             Err(error) if error.may_be_answered_yet() && Instant::now() < term.until => {
                 next = Instant::now() + (term.length / 10).min(RETRY_INTERVAL_MAX);
             }
-            Ok(_) | Err(_) => return LeaseEnd::Lost,
+            Ok(_) | Err(_) => return LeaseEndReason::Lost,
         }
     }
 }

@@ -16,7 +16,7 @@ use ulid::Ulid;
 
 use super::{
     child::{self, exit_of},
-    lease::{self, LeaseDeadline, LeaseEnd},
+    lease::{self, LeaseDeadline, LeaseEndReason},
 };
 use crate::{
     cli::{
@@ -286,7 +286,7 @@ impl RunArgs {
 /// The reason why the command stopped running.
 enum StopReason {
     Command(io::Result<ExitStatus>),
-    Lease(LeaseEnd),
+    Lease(LeaseEndReason),
     Signal,
 }
 
@@ -296,7 +296,7 @@ async fn hold(
     worker: &WorkerId,
     work: &GrantedWork,
     term: &mut LeaseDeadline,
-) -> LeaseEnd {
+) -> LeaseEndReason {
     let say_so = async {
         // A heartbeat reports the same, so a lost `start` does no harm.
         drop(client.start(work.work_id.clone(), work.token).await);

@@ -8,7 +8,7 @@ use crate::{
         base::{Exit, Failure},
         output::{
             pages::{PagePrinter, items_of},
-            report::{Cell, Report, StdoutState, Table, for_people, serde_name, shortened},
+            report::{Cell, CommandOutput, StdoutState, Table, for_people, serde_name, shortened},
         },
         session::Session,
     },
@@ -63,9 +63,9 @@ async fn list(session: &Session) -> Result<Exit, Failure> {
     }
 }
 
-fn report(response: &Answer<WorkersResponse>) -> Report {
+fn report(response: &Answer<WorkersResponse>) -> CommandOutput {
     let workers = &response.value.workers;
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: Some(items_of(&response.body, "workers")),
         plain: workers.iter().map(|worker| worker.node_id.to_string()).collect(),
@@ -86,7 +86,7 @@ fn row(worker: &Worker) -> [Cell; 5] {
     ]
 }
 
-fn whole(response: &Answer<WorkerResponse>) -> Report {
+fn whole(response: &Answer<WorkerResponse>) -> CommandOutput {
     let worker = &response.value.worker;
     let mut pairs: Vec<(&'static str, Cell)> = vec![
         ("worker", (&worker.node_id).into()),
@@ -111,7 +111,7 @@ fn whole(response: &Answer<WorkerResponse>) -> Report {
         pairs.push(("labels", labels(worker).into()));
     }
     let state = if worker.draining { " draining" } else { "" };
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![format!("{} {}{state}", worker.node_id, worker.held)],
@@ -176,7 +176,7 @@ impl UndrainArgs {
 }
 
 /// Reports the response of a call about a worker.
-fn operated(response: &Answer<WorkerOperated>) -> Report {
+fn operated(response: &Answer<WorkerOperated>) -> CommandOutput {
     let WorkerOperated { status, node_id, duplicate, rev } = &response.value;
     let done = serde_name(status);
     let mut pairs: Vec<(&'static str, Cell)> =
@@ -185,7 +185,7 @@ fn operated(response: &Answer<WorkerOperated>) -> Report {
         pairs.push(("duplicate", "yes: it was already done".into()));
     }
     pairs.push(("rev", rev.0.into()));
-    Report {
+    CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![done],

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{Report, Table, print_stderr},
+        output::report::{CommandOutput, Table, print_stderr},
         session::{Session, operator_token},
     },
     config::ProcessEnvironment,
@@ -168,7 +168,7 @@ struct SetupSummary<'a> {
 }
 
 impl SetupSummary<'_> {
-    fn report(&self) -> Report {
+    fn report(&self) -> CommandOutput {
         let file = self.settings.file().display().to_string();
         let mut rows = vec![("settings".to_owned(), file.clone())];
         let is_new = self.key.as_ref().is_some_and(|key| key.is_new);
@@ -216,7 +216,7 @@ impl SetupSummary<'_> {
             "ready": service.is_some_and(|service| service.is_ready),
             "detail": service.map(|service| &service.detail),
         });
-        Report {
+        CommandOutput {
             json: Bytes::from(json.to_string()),
             items: None,
             plain: rows.iter().map(|(name, text)| format!("{name} {text}")).collect(),
