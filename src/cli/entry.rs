@@ -19,7 +19,7 @@ use crate::{
     },
     config::{
         Audience, ClientConfig, ProcessEnvironment, RawConfig,
-        secrets::{self, KeyMasking},
+        secrets::{self, SecretMasking},
     },
 };
 
@@ -38,7 +38,7 @@ pub fn main_over(platform: SystemInterfaces) -> ExitCode {
         Err(error) if error.use_stderr() && is_json => Err(Failure::usage(first_line(&error))),
         Err(error) => {
             let text = error.to_string();
-            let masked = secrets::masked(&text, &environment, KeyMasking::Masked);
+            let masked = secrets::masked(&text, &environment, SecretMasking::Masked);
             if masked == text {
                 // A closed pipe is no error: the reader saw enough of the help.
                 drop(error.print());
@@ -55,7 +55,7 @@ pub fn main_over(platform: SystemInterfaces) -> ExitCode {
         Err(failure) => {
             // In other failures, 64 hexadecimal digits are rather the id of a job.
             let is_of_input = failure.is("usage") || failure.is("invalid_configuration");
-            let keys = if is_of_input { KeyMasking::Masked } else { KeyMasking::Shown };
+            let keys = if is_of_input { SecretMasking::Masked } else { SecretMasking::Shown };
             (failure.exit, secrets::masked(&failure.render(is_json), &environment, keys))
         }
     };

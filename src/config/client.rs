@@ -151,7 +151,10 @@ fn addresses(text: &str) -> Result<Vec<String>, String> {
 mod tests {
     use super::{super::*, *};
 
-    fn resolve(flags: &[Flag], variables: &[(&str, &str)]) -> Result<ClientConfig, ConfigErrors> {
+    fn resolve(
+        flags: &[FlagSetting],
+        variables: &[(&str, &str)],
+    ) -> Result<ClientConfig, ConfigErrors> {
         let variables = variables.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect();
         let environment = ProcessEnvironment { variables, host_name: None };
         let raw = RawConfig::layered(Audience::Client, flags, ConfigFile::default(), &environment);
@@ -179,7 +182,7 @@ mod tests {
 
     #[test]
     fn no_color_counts_until_a_colour_is_asked_for() {
-        let of = |flags: &[Flag], variables: &[_]| resolve(flags, variables).unwrap().color;
+        let of = |flags: &[FlagSetting], variables: &[_]| resolve(flags, variables).unwrap().color;
         assert_eq!(of(&[], &[]), Color::Auto);
         assert_eq!(of(&[], &[("NO_COLOR", "1")]), Color::Never);
         assert_eq!(of(&[("color", "always".into())], &[("NO_COLOR", "1")]), Color::Always);

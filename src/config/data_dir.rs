@@ -77,7 +77,8 @@ mod tests {
     }
 
     fn raw(flags: &[(&'static str, &str)]) -> RawConfig {
-        let flags: Vec<Flag> = flags.iter().map(|(key, value)| (*key, (*value).into())).collect();
+        let flags: Vec<FlagSetting> =
+            flags.iter().map(|(key, value)| (*key, (*value).into())).collect();
         RawConfig::layered(Audience::Server, &flags, ConfigFile::default(), &environment())
     }
 

@@ -14,7 +14,7 @@ use super::{
     ConfigError, ConfigErrors, Origin,
     document::{self, Node, Table},
     parse,
-    settings::{Setting, ValueKind, all_settings, setting},
+    settings::{SettingDefinition, ValueKind, all_settings, setting},
     spelling::nearest,
     text::text_of,
 };
@@ -124,7 +124,7 @@ impl FileParser {
         self.errors.push(ConfigError { key: at.into(), reason: reason.into(), origin });
     }
 
-    fn on_setting(&mut self, setting: &Setting, value: &Node) {
+    fn on_setting(&mut self, setting: &SettingDefinition, value: &Node) {
         // For text settings, `off` is a log level and `no` a name. For numbers, `0x10` and `1_000` are
         // converted.
         let is_text = matches!(setting.kind, ValueKind::Text(..) | ValueKind::Word(..));

@@ -7,11 +7,11 @@ use std::{
 
 use super::{
     Audience, ConfigErrors, ConfigFile, Origin, ProcessEnvironment, Sourced,
-    settings::{Setting, settings},
+    settings::{SettingDefinition, settings},
 };
 
 /// A given flag: the setting's key and the value.
-pub type Flag = (&'static str, String);
+pub type FlagSetting = (&'static str, String);
 
 /// The given values, not checked yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl RawConfig {
     /// All errors in the file's structure.
     pub fn load(
         side: Audience,
-        flags: &[Flag],
+        flags: &[FlagSetting],
         config: Option<&Path>,
         environment: &ProcessEnvironment,
     ) -> Result<Self, ConfigErrors> {
@@ -62,7 +62,7 @@ impl RawConfig {
     /// Merges the sources: flags override the environment, which overrides the file.
     pub fn layered(
         side: Audience,
-        flags: &[Flag],
+        flags: &[FlagSetting],
         file: ConfigFile,
         environment: &ProcessEnvironment,
     ) -> Self {
@@ -86,7 +86,7 @@ fn trimmed(given: Sourced<String>) -> Sourced<String> {
 }
 
 fn from_environment(
-    setting: &Setting,
+    setting: &SettingDefinition,
     environment: &ProcessEnvironment,
 ) -> Option<Sourced<String>> {
     setting.variables().find_map(|name| {
@@ -96,7 +96,7 @@ fn from_environment(
     })
 }
 
-fn from_file(setting: &Setting, file: &ConfigFile) -> Option<Sourced<String>> {
+fn from_file(setting: &SettingDefinition, file: &ConfigFile) -> Option<Sourced<String>> {
     let value = file.values.get(setting.key)?.clone();
     let origin = Origin::File { file: file.path.clone(), at: setting.key.into() };
     Some(Sourced { value, origin })

@@ -10,7 +10,7 @@ const SECRET_CHARACTERS_MIN: usize = 32;
 
 /// Whether a text may show words that look like a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyMasking {
+pub enum SecretMasking {
     /// It may, because they are probably something else.
     Shown,
     /// It may not.
@@ -35,7 +35,7 @@ fn is_key(word: &str) -> bool {
 }
 
 /// Replaces the secrets in a message: tokens of clusters, the token in `QUEUE_ACCESS_TOKEN`, and perhaps keys.
-pub fn masked(message: &str, environment: &ProcessEnvironment, keys: KeyMasking) -> String {
+pub fn masked(message: &str, environment: &ProcessEnvironment, keys: SecretMasking) -> String {
     let own = environment
         .variable("QUEUE_ACCESS_TOKEN")
         .and_then(|text| AccessToken::parse(text.trim()).ok());
@@ -47,7 +47,8 @@ pub fn masked(message: &str, environment: &ProcessEnvironment, keys: KeyMasking)
     let shown = lines.flat_map(|line| line.split_inclusive(is_end)).map(|piece| {
         let (word, end) = piece.split_at(piece.trim_end_matches(is_end).len());
         // Folders of containers have such names, too.
-        let key = (keys == KeyMasking::Masked && is_key(word) && end != "/").then_some(KEY_DIGITS);
+        let key =
+            (keys == SecretMasking::Masked && is_key(word) && end != "/").then_some(KEY_DIGITS);
         match key.or_else(|| secret_in(word)) {
             Some(secret) => format!("{}***{end}", &word[..word.len() - secret]),
             None => piece.to_owned(),
@@ -67,7 +68,7 @@ mod tests {
         let message = format!("`{token}` é {}: /run/{key}/x q0_name \\n{key}", pinned.as_str());
         let shown = |keys| masked(&message, &ProcessEnvironment::default(), keys);
         let beginning = format!("`q0_***` é q1_{pin}_***: /run/{key}/x q0_name \\n");
-        assert_eq!(shown(KeyMasking::Masked), format!("{beginning}***"));
-        assert_eq!(shown(KeyMasking::Shown), format!("{beginning}{key}"));
+        assert_eq!(shown(SecretMasking::Masked), format!("{beginning}***"));
+        assert_eq!(shown(SecretMasking::Shown), format!("{beginning}{key}"));
     }
 }

@@ -24,7 +24,7 @@ pub enum Audience {
 
 /// A setting.
 #[derive(Debug, Clone, Copy)]
-pub struct Setting {
+pub struct SettingDefinition {
     /// Its name in a file.
     pub key: &'static str,
     /// Its value if it isn't set.
@@ -75,7 +75,7 @@ impl ValueKind {
     }
 }
 
-impl Setting {
+impl SettingDefinition {
     /// Returns its environment variables; the first that is set counts.
     pub fn variables(&self) -> impl Iterator<Item = String> {
         let older = OLDER_VARIABLES.iter().filter(|(key, _)| *key == self.key);
@@ -158,7 +158,7 @@ from_text! {
 /// Makes the table of a server's settings, and the structure with their values.
 macro_rules! server_settings {
     ($($(#[doc = $text:literal])+ $key:ident: $type:ty = $default:expr, $kind:expr;)+) => {
-        const SERVER: &[Setting] = &[$(Setting {
+        const SERVER: &[SettingDefinition] = &[$(SettingDefinition {
             key: stringify!($key),
             default: $default,
             kind: $kind,
@@ -281,38 +281,38 @@ server_settings! {
     log_format: LogFormat = Is("text"), Word("FORMAT", words::<LogFormat>);
 }
 
-const CLIENT: &[Setting] = &[
-    Setting {
+const CLIENT: &[SettingDefinition] = &[
+    SettingDefinition {
         key: "addr",
         default: Is("http://127.0.0.1:8770"),
         kind: Text("URL,…", parse::text),
         text: "Servers to use: URLs, comma-separated; if one doesn't answer, the next is tried.",
     },
-    Setting {
+    SettingDefinition {
         key: "output",
         default: Open("plain"),
         kind: Word("FORMAT", words::<Format>),
         text: "Format. By default a table on a terminal, else plain.",
     },
-    Setting {
+    SettingDefinition {
         key: "color",
         default: Is("auto"),
         kind: Word("WHEN", words::<Color>),
         text: "When to use colors.",
     },
-    Setting {
+    SettingDefinition {
         key: "timeout",
         default: Is("10s"),
         kind: Text("DURATION", parse::text),
         text: "Time limit of each call, not counting the time it waits for a job; 1ms to 24h.",
     },
-    Setting {
+    SettingDefinition {
         key: "access_token_file",
         default: Open("/etc/quorate/token"),
         kind: Text("FILE", parse::text),
         text: "File with your access token, if the servers require one.",
     },
-    Setting {
+    SettingDefinition {
         key: "ca_file",
         default: Open("/etc/ssl/queue-ca.pem"),
         kind: Text("FILE", parse::text),
@@ -330,7 +330,7 @@ const OLDER_VARIABLES: [(&str, &str); 4] = [
 ];
 
 /// Returns the settings of a server or client, in the order in which `--print-config` shows them.
-pub const fn settings(side: Audience) -> &'static [Setting] {
+pub const fn settings(side: Audience) -> &'static [SettingDefinition] {
     match side {
         Audience::Server => SERVER,
         Audience::Client => CLIENT,
@@ -338,12 +338,12 @@ pub const fn settings(side: Audience) -> &'static [Setting] {
 }
 
 /// Returns all settings.
-pub(super) fn all_settings() -> impl Iterator<Item = &'static Setting> {
+pub(super) fn all_settings() -> impl Iterator<Item = &'static SettingDefinition> {
     SERVER.iter().chain(CLIENT)
 }
 
 /// Returns the setting with this name.
-pub(super) fn setting(key: &str) -> Option<&'static Setting> {
+pub(super) fn setting(key: &str) -> Option<&'static SettingDefinition> {
     all_settings().find(|setting| setting.key == key)
 }
 

@@ -5,7 +5,7 @@ use clap::{
     error::Error,
 };
 
-use crate::config::{Audience, Flag, Setting, ValueKind, settings};
+use crate::config::{Audience, FlagSetting, SettingDefinition, ValueKind, settings};
 
 /// The options that `-h` shows; `--help` shows all.
 const COMMON: [&str; 11] = [
@@ -25,7 +25,7 @@ const COMMON: [&str; 11] = [
 /// The given options, as settings.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct SettingArgs<const IS_CLIENT: bool> {
-    pub(crate) flags: Vec<Flag>,
+    pub(crate) flags: Vec<FlagSetting>,
 }
 
 /// The options of `serve` and `restore`.
@@ -34,7 +34,7 @@ pub(crate) type ServerArgs = SettingArgs<false>;
 pub(crate) type ClientArgs = SettingArgs<true>;
 
 impl<const IS_CLIENT: bool> SettingArgs<IS_CLIENT> {
-    const SETTINGS: &'static [Setting] =
+    const SETTINGS: &'static [SettingDefinition] =
         settings(if IS_CLIENT { Audience::Client } else { Audience::Server });
 }
 
@@ -50,7 +50,7 @@ impl<const IS_CLIENT: bool> Args for SettingArgs<IS_CLIENT> {
 
 impl<const IS_CLIENT: bool> FromArgMatches for SettingArgs<IS_CLIENT> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
-        let value = |setting: &Setting| match setting.kind {
+        let value = |setting: &SettingDefinition| match setting.kind {
             ValueKind::Switch => matches.get_flag(setting.key).then(|| "true".to_owned()),
             _ => matches.get_one::<String>(setting.key).cloned(),
         };
@@ -65,7 +65,7 @@ impl<const IS_CLIENT: bool> FromArgMatches for SettingArgs<IS_CLIENT> {
     }
 }
 
-fn option(setting: &Setting, is_client: bool) -> Arg {
+fn option(setting: &SettingDefinition, is_client: bool) -> Arg {
     let variable = setting.variables().next().filter(|_| is_client);
     let variable = variable.map_or_else(String::new, |variable| format!(" [env: {variable}]"));
     let limits = match setting.limits().replace('`', "") {

@@ -18,7 +18,8 @@ fn resolve(
 ) -> Result<Config, ConfigErrors> {
     let file = ConfigFile::parse(Path::new("cluster.yaml"), yaml)?;
     let environment = environment(variables);
-    let flags: Vec<Flag> = flags.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();
+    let flags: Vec<FlagSetting> =
+        flags.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();
     Config::resolve(&RawConfig::layered(Audience::Server, &flags, file, &environment), &environment)
 }
 
