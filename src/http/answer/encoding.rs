@@ -16,12 +16,12 @@ const PIECE_BYTES: usize = 64 << 10;
 
 /// The compression of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Encoding {
+pub(crate) enum ContentEncoding {
     Gzip,
     Deflate,
 }
 
-impl Encoding {
+impl ContentEncoding {
     /// The encoding that the headers name; `None` for an uncompressed body.
     pub(crate) fn of(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
         let values = headers.get_all(CONTENT_ENCODING).iter();
@@ -111,7 +111,7 @@ mod tests {
         encoder.finish().unwrap()
     }
 
-    async fn unpack(encoding: Encoding, packed: &[u8]) -> Result<Bytes, ApiError> {
+    async fn unpack(encoding: ContentEncoding, packed: &[u8]) -> Result<Bytes, ApiError> {
         let too_large = || ApiError::new(Code::PayloadTooLarge, "");
         encoding.unpack(packed, 1 << 20, |_| Ok(()), too_large).await
     }
@@ -121,13 +121,13 @@ mod tests {
         let of = |value: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(CONTENT_ENCODING, HeaderValue::from_static(value));
-            Encoding::of(&headers)
+            ContentEncoding::of(&headers)
         };
-        assert_eq!(Encoding::of(&HeaderMap::new()).unwrap(), None);
+        assert_eq!(ContentEncoding::of(&HeaderMap::new()).unwrap(), None);
         for (value, encoding) in [
-            ("gzip", Some(Encoding::Gzip)),
-            ("X-GZip", Some(Encoding::Gzip)),
-            ("identity, deflate", Some(Encoding::Deflate)),
+            ("gzip", Some(ContentEncoding::Gzip)),
+            ("X-GZip", Some(ContentEncoding::Gzip)),
+            ("identity, deflate", Some(ContentEncoding::Deflate)),
             ("identity", None),
             ("", None),
         ] {
@@ -145,16 +145,16 @@ mod tests {
         let mut raw = DeflateEncoder::new(Vec::new(), Compression::fast());
         raw.write_all(JSON).unwrap();
         for (encoding, packed) in [
-            (Encoding::Gzip, gzip(JSON)),
-            (Encoding::Gzip, [gzip(&JSON[..5]), gzip(&JSON[5..])].concat()),
-            (Encoding::Deflate, zlib.finish().unwrap()),
-            (Encoding::Deflate, raw.finish().unwrap()),
+            (ContentEncoding::Gzip, gzip(JSON)),
+            (ContentEncoding::Gzip, [gzip(&JSON[..5]), gzip(&JSON[5..])].concat()),
+            (ContentEncoding::Deflate, zlib.finish().unwrap()),
+            (ContentEncoding::Deflate, raw.finish().unwrap()),
         ] {
             assert_eq!(unpack(encoding, &packed).await.unwrap(), JSON);
             let cut = unpack(encoding, &packed[..packed.len() - 1]).await;
-            assert!(cut.is_err() || encoding == Encoding::Deflate, "{encoding:?}");
+            assert!(cut.is_err() || encoding == ContentEncoding::Deflate, "{encoding:?}");
         }
-        assert_eq!(unpack(Encoding::Gzip, JSON).await.unwrap_err().code, Code::InvalidJson);
+        assert_eq!(unpack(ContentEncoding::Gzip, JSON).await.unwrap_err().code, Code::InvalidJson);
     }
 
     // Situation: a body that decompresses to a thousand times its size. Claim: decompression stops at
@@ -167,7 +167,7 @@ mod tests {
             Ok(())
         };
         let too_large = || ApiError::new(Code::PayloadTooLarge, "");
-        let refused = Encoding::Gzip.unpack(&bomb, 1 << 20, take, too_large).await;
+        let refused = ContentEncoding::Gzip.unpack(&bomb, 1 << 20, take, too_large).await;
         assert_eq!(refused.unwrap_err().code, Code::PayloadTooLarge);
         assert!(taken <= 1 << 20, "{taken}");
     }

@@ -11,7 +11,7 @@ use crate::{
 
 /// Whether a request has a list, to which the index of a rejection then refers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RequestShape {
+pub(crate) enum SingleOrBatch {
     /// No list: the request is one job.
     Alone,
     /// The list in this field.
@@ -22,7 +22,7 @@ pub(crate) enum RequestShape {
 /// response, the outcome is unknown.
 pub(crate) fn accepted<T>(
     outcome: Outcome,
-    shape: RequestShape,
+    shape: SingleOrBatch,
     read: impl FnOnce(CommandReply) -> Option<T>,
 ) -> Result<(T, Rev), Failure> {
     let rev = outcome.rev;
@@ -34,11 +34,11 @@ pub(crate) fn accepted<T>(
 
 /// The failure for a rejection that was found by reading the state, without proposing a command.
 pub(crate) fn refused(rejection: Rejection, rev: Rev) -> Failure {
-    Failure { rev: Some(rev), ..rejected(rejection, RequestShape::Alone).into() }
+    Failure { rev: Some(rev), ..rejected(rejection, SingleOrBatch::Alone).into() }
 }
 
 /// The entry of the error table for a rejection. The state is unchanged after any rejection.
-fn rejected(rejection: Rejection, shape: RequestShape) -> ApiError {
+fn rejected(rejection: Rejection, shape: SingleOrBatch) -> ApiError {
     match rejection {
         Rejection::JobNotFound { job } => {
             ApiError::new(Code::NotFound, format!("There is no job {job}."))
@@ -133,10 +133,10 @@ fn rejected(rejection: Rejection, shape: RequestShape) -> ApiError {
     }
 }
 
-fn with_index(error: ApiError, shape: RequestShape, index: u32) -> ApiError {
+fn with_index(error: ApiError, shape: SingleOrBatch, index: u32) -> ApiError {
     match shape {
-        RequestShape::Alone => error,
-        RequestShape::Batch(field) => error.at(field, index as usize),
+        SingleOrBatch::Alone => error,
+        SingleOrBatch::Batch(field) => error.at(field, index as usize),
     }
 }
 

@@ -4,6 +4,6 @@ mod encoding;
 mod failure;
 mod response;
 
-pub(crate) use encoding::Encoding;
-pub(crate) use failure::{RequestShape, accepted, refusal, refused};
+pub(crate) use encoding::ContentEncoding;
+pub(crate) use failure::{SingleOrBatch, accepted, refusal, refused};
 pub(crate) use response::{Failure, Reply, Response, X_QUEUE_REV, stream, text, without_body};

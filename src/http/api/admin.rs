@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use crate::{
     http::{
         answer::{self, Failure, Reply, Response},
-        call::{LocalCall, consistency},
+        call::{OperatorCall, consistency},
     },
     node::{Backup, Unavailable},
     queue::{JobId, Rev},
@@ -35,7 +35,7 @@ pub(super) const OCTETS: &str = "application/octet-stream";
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Stops the process. The server sends this response before it stops.
-pub(super) async fn shutdown(call: LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn shutdown(call: OperatorCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
     let operator = call.operator()?;
     tracing::info!("stopping: received POST /admin/shutdown");
@@ -45,13 +45,13 @@ pub(super) async fn shutdown(call: LocalCall) -> Result<Reply, Failure> {
     Ok(Reply::ok(&body).with_status(StatusCode::ACCEPTED).seen(Freshness::Stale))
 }
 
-pub(super) async fn config(call: LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn config(call: OperatorCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
     let settings = call.operator()?.settings();
     Ok(Reply::ok(&ConfigResponse { settings }).seen(Freshness::Stale))
 }
 
-pub(super) async fn change_config(mut call: LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn change_config(mut call: OperatorCall) -> Result<Reply, Failure> {
     let values = ConfigChange::parse(&call.0.body_alone()?)?;
     let operator = call.operator()?;
     operator.change(&values)?;
@@ -59,12 +59,12 @@ pub(super) async fn change_config(mut call: LocalCall) -> Result<Reply, Failure>
     Ok(Reply::ok(&ConfigResponse { settings }).seen(Freshness::Stale))
 }
 
-pub(super) async fn reload(call: LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn reload(call: OperatorCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
     Ok(Reply::ok(&call.operator()?.reload()?).seen(Freshness::Stale))
 }
 
-pub(super) async fn snapshot(call: LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn snapshot(call: OperatorCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
     let handle = &call.0.server.handle;
     let written = timeout(SNAPSHOT_TIMEOUT, handle.snapshot()).await;
@@ -74,7 +74,7 @@ pub(super) async fn snapshot(call: LocalCall) -> Result<Reply, Failure> {
     Ok(Reply::ok(&body).seen(Freshness::Stale))
 }
 
-pub(super) async fn backup(call: LocalCall) -> Result<Response, Failure> {
+pub(super) async fn backup(call: OperatorCall) -> Result<Response, Failure> {
     let call = call.0;
     let freshness = Freshness::parse(call.query.as_deref())?;
     if let (count @ 1.., jobs) = call.server.handle.unrepaired_payloads(1).await

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{
     http::{
         answer::{Failure, Reply},
-        call::{LocalCall, consistency},
+        call::{OperatorCall, consistency},
     },
     queue::{AuditRecord, State, WallMs},
     wire::{AuditQuery, AuditResponse, AuditedCall},
@@ -14,7 +14,7 @@ use crate::{
 /// The first version of the log that has an audit.
 const LOG_VERSION: u32 = 5;
 
-pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn list(OperatorCall(call): OperatorCall) -> Result<Reply, Failure> {
     let query = AuditQuery::parse(call.query.as_deref())?;
     call.must_follow(LOG_VERSION).await?;
     let limit = usize::try_from(query.limit).expect("the range was checked");

@@ -12,7 +12,7 @@ use crate::{
         answer::{Failure, Reply},
         call::{
             Call, consistency,
-            steps::{self, Cost, StepPlan, SteppedCall},
+            steps::{self, JobActionCost, MultiEntryCall, StepPlan},
         },
         convert::command,
     },
@@ -83,7 +83,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
         };
         return Ok(Reply::ok(&body).at(found.rev));
     }
-    let mut steps = SteppedCall::new(&call, request_id, &asked)?;
+    let mut steps = MultiEntryCall::new(&call, request_id, &asked)?;
     let on = BulkCommand {
         asked: asked.into(),
         jobs: Vec::new(),
@@ -125,9 +125,9 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
 /// Divides an action among the jobs that were found.
 fn plan_of(on: &BulkCommand, found: &SearchResult) -> StepPlan {
     let cost = |dependencies| match &on.action {
-        BulkAction::Retry | BulkAction::Cancel => Cost { bytes: 0, dependencies },
-        BulkAction::Discard => Cost::default(),
-        BulkAction::Change(change) => Cost { bytes: bytes_of(change), dependencies: 0 },
+        BulkAction::Retry | BulkAction::Cancel => JobActionCost { bytes: 0, dependencies },
+        BulkAction::Discard => JobActionCost::default(),
+        BulkAction::Change(change) => JobActionCost { bytes: bytes_of(change), dependencies: 0 },
     };
     let cut = steps::cut(found.jobs.iter().map(|(job, dependencies)| (*job, cost(*dependencies))));
     let step = |position: usize, asked: &Arc<str>| {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
     http::{
-        answer::{Failure, Reply, RequestShape, accepted, refusal},
+        answer::{Failure, Reply, SingleOrBatch, accepted, refusal},
         call::{Call, steps::DEPENDENCIES_A_STEP},
         connection::{Activity, UndeliveredJobs},
         convert::{command, present},
@@ -38,14 +38,14 @@ fn status(is_something: bool) -> Done {
 struct ClaimedJobs {
     work: Vec<Work>,
     rev: Rev,
-    delivery: Delivery,
+    delivery: JobDeliveryGuard,
 }
 
 /// The granted jobs to release if the response can't be written, and the response's connection.
 #[derive(Default)]
-struct Delivery(Option<(Arc<Activity>, UndeliveredJobs)>);
+struct JobDeliveryGuard(Option<(Arc<Activity>, UndeliveredJobs)>);
 
-impl Delivery {
+impl JobDeliveryGuard {
     fn carried_by(self, response: Reply) -> Reply {
         match self.0 {
             Some((activity, grants)) => response.delivering(activity, grants),
@@ -80,7 +80,7 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure
     } else {
         handle.claim_named(claim, wait, call.hold).await?
     };
-    let (claimed, rev) = accepted(outcome, RequestShape::Alone, present::claimed)?;
+    let (claimed, rev) = accepted(outcome, SingleOrBatch::Alone, present::claimed)?;
     // From here on no granted job gets lost: clients that named the request repeat it, and for all others the jobs are
     // released.
     let grants = is_ours.then(|| UndeliveredJobs::new(handle.clone(), holdings(&claimed)));
@@ -93,7 +93,7 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure
     if let Some(known) = known {
         attach_dependencies(&mut work, known);
     }
-    Ok(ClaimedJobs { work, rev, delivery: Delivery(delivery) })
+    Ok(ClaimedJobs { work, rev, delivery: JobDeliveryGuard(delivery) })
 }
 
 /// The next jobs of a worker that has ended others. They are released if the response can't be written.
@@ -102,7 +102,7 @@ pub(super) struct NextJobs {
     pub(super) work: Vec<Work>,
     /// The revision after the claim.
     pub(super) rev: Rev,
-    delivery: Delivery,
+    delivery: JobDeliveryGuard,
 }
 
 impl NextJobs {
@@ -142,7 +142,7 @@ pub(super) async fn end_and_claim(
     } else {
         Ok(BTreeMap::new())
     };
-    let delivery = Delivery(grants.map(|grants| (Arc::clone(&call.activity), grants)));
+    let delivery = JobDeliveryGuard(grants.map(|grants| (Arc::clone(&call.activity), grants)));
     let Ok(known) = known else {
         // The jobs are ended, so the call must not fail. The worker claims again.
         return Ok((outcomes, NextJobs::default()));

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use crate::{
     http::{
         answer::{Failure, Reply},
-        call::LocalCall,
+        call::OperatorCall,
     },
     node::{InsecureAccessReport, InsecureCaller},
     queue::{Action, RequestId},
@@ -15,7 +15,7 @@ use crate::{
 /// The most clients that an error names.
 const NAMED_MAX: usize = 10;
 
-pub(super) async fn close(LocalCall(mut call): LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn close(OperatorCall(mut call): OperatorCall) -> Result<Reply, Failure> {
     let CloseRequest { force, request_id } = CloseRequest::parse(&call.body_alone()?)?;
     if call.server.tls.is_none() {
         let error = "This server has no cluster key, so it would refuse every call: set `cluster_key_file` on all servers.";
@@ -24,16 +24,16 @@ pub(super) async fn close(LocalCall(mut call): LocalCall) -> Result<Reply, Failu
     if !call.server.handle.is_closed() && !force {
         check(&call.server.handle.lockout().await)?;
     }
-    respond(&LocalCall(call), true, request_id).await
+    respond(&OperatorCall(call), true, request_id).await
 }
 
-pub(super) async fn open(mut call: LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn open(mut call: OperatorCall) -> Result<Reply, Failure> {
     let request = OperationRequest::parse(&call.0.body_alone()?)?;
     respond(&call, false, request.request_id).await
 }
 
 async fn respond(
-    LocalCall(call): &LocalCall,
+    OperatorCall(call): &OperatorCall,
     is_closed: bool,
     request_id: Option<RequestId>,
 ) -> Result<Reply, Failure> {

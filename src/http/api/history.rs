@@ -24,7 +24,7 @@ pub(super) async fn history(call: Call) -> Result<Reply, Failure> {
     let looked = |state: &State| (state.history(states, limit), state.wall());
     let view = handle.read(consistency(freshness), call.hold, looked).await?;
     let (mut kept, now) = view.value;
-    let mut page = Page::of(limit);
+    let mut page = PageBuilder::of(limit);
     kept.retain(|job| page.takes(job));
     handle.fill_payloads(kept.iter_mut().map(|job| &mut job.payload.bytes)).await?;
     page.jobs.extend(kept.into_iter().map(|job| views::whole(job, now)));
@@ -39,7 +39,7 @@ pub(super) async fn history(call: Call) -> Result<Reply, Failure> {
 }
 
 /// The jobs that a response has so far.
-struct Page {
+struct PageBuilder {
     jobs: Vec<Job>,
     shown: BTreeMap<JobNumber, JobId>,
     bytes: usize,
@@ -47,7 +47,7 @@ struct Page {
     is_full: bool,
 }
 
-impl Page {
+impl PageBuilder {
     fn of(limit: usize) -> Self {
         Self { jobs: vec![], shown: BTreeMap::new(), bytes: 0, limit, is_full: false }
     }

@@ -4,7 +4,7 @@ use hyper::StatusCode;
 
 use crate::{
     http::{
-        answer::{Failure, Reply, RequestShape, accepted},
+        answer::{Failure, Reply, SingleOrBatch, accepted},
         call::Call,
         convert::{
             Hints,
@@ -24,7 +24,7 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
     let hint = request.hint.take();
     let job = call.new_job(request, 0, call.idempotency_key.as_ref())?;
     let outcome = call.submit_one(command::add(vec![job])).await?;
-    let (added, rev) = accepted(outcome, RequestShape::Alone, present::added_one)?;
+    let (added, rev) = accepted(outcome, SingleOrBatch::Alone, present::added_one)?;
     let body = AddResponse { hint, ..present::add_response(added, rev) };
     let status = if body.duplicate { StatusCode::OK } else { StatusCode::CREATED };
     Ok(Reply::ok(&body).with_status(status).at(rev))
@@ -58,7 +58,7 @@ type BatchResults = (Vec<Item<AddedItem>>, Rev);
 
 async fn add_all_or_none(call: &Call, jobs: Vec<JobToAdd>) -> Result<BatchResults, Failure> {
     let outcome = call.submit_one(command::add(jobs)).await?;
-    let (added, rev) = accepted(outcome, RequestShape::Batch("items"), present::added)?;
+    let (added, rev) = accepted(outcome, SingleOrBatch::Batch("items"), present::added)?;
     let items = added.into_iter().map(|job| Item::Done(present::added_item(job)));
     Ok((items.collect(), rev))
 }
@@ -82,7 +82,7 @@ async fn add_each(
 }
 
 fn added_alone(outcome: Outcome, index: usize) -> Item<AddedItem> {
-    match accepted(outcome, RequestShape::Alone, present::added_one) {
+    match accepted(outcome, SingleOrBatch::Alone, present::added_one) {
         Ok((added, _)) => Item::Done(present::added_item(added)),
         Err(failure) => Item::Refused(failure.error.at("items", index)),
     }

@@ -28,7 +28,8 @@ const PAGE_BYTES: usize = 8 << 20;
 pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
     let PageQuery { list: query, form, .. } = PageQuery::parse(call.query.as_deref())?;
     let (freshness, after, limit) = (query.freshness, query.after, query.limit as usize);
-    let mut page = Page { after: after.map(|Cursor(number)| number), form, ..Page::new(limit) };
+    let mut page =
+        PageBuilder { after: after.map(|Cursor(number)| number), form, ..PageBuilder::new(limit) };
     let order = match form.order {
         ListOrder::Oldest => Order::OldestFirst,
         ListOrder::Newest => Order::NewestFirst,
@@ -43,7 +44,7 @@ pub(super) async fn list(call: Call) -> Result<Reply, Failure> {
 /// done before the call.
 async fn fill(
     call: &Call,
-    page: &mut Page,
+    page: &mut PageBuilder,
     mut filter: Filter,
     freshness: Freshness,
 ) -> Result<Rev, Failure> {
@@ -73,7 +74,7 @@ async fn fill(
 
 /// The part of a page that is filled so far.
 #[derive(Default)]
-struct Page {
+struct PageBuilder {
     limit: usize,
     form: ListForm,
     items: Vec<Box<RawValue>>,
@@ -84,7 +85,7 @@ struct Page {
     is_at_end: bool,
 }
 
-impl Page {
+impl PageBuilder {
     fn new(limit: usize) -> Self {
         Self { limit, ..Self::default() }
     }
@@ -138,7 +139,7 @@ mod tests {
         state
     }
 
-    fn look(state: &State, page: &mut Page) {
+    fn look(state: &State, page: &mut PageBuilder) {
         page.take(views::listed(
             state,
             &Filter::default(),
@@ -151,18 +152,18 @@ mod tests {
     #[test]
     fn a_page_is_full_at_its_limit_and_goes_on_from_there() {
         let state = state(&["a", "b", "c"]);
-        let mut page = Page::new(2);
+        let mut page = PageBuilder::new(2);
         look(&state, &mut page);
         assert!(page.is_full && !page.is_at_end);
         assert_eq!((page.items.len(), page.after), (2, Some(JobNumber(1))));
-        let mut rest = Page { after: page.after, ..Page::new(2) };
+        let mut rest = PageBuilder { after: page.after, ..PageBuilder::new(2) };
         look(&state, &mut rest);
         assert!(rest.is_at_end && rest.items[0].get().contains(r#""work_id":"j2""#));
     }
 
     #[test]
     fn a_page_of_all_there_is_is_the_last() {
-        let mut page = Page::new(3);
+        let mut page = PageBuilder::new(3);
         look(&state(&["a", "b", "c"]), &mut page);
         assert!(page.is_full && page.is_at_end);
     }
@@ -173,11 +174,11 @@ mod tests {
     fn a_page_ends_before_the_job_that_is_too_much() {
         let large = "x".repeat((1 << 20) - 2);
         let state = state(&[large.as_str(); 9]);
-        let mut page = Page::new(9);
+        let mut page = PageBuilder::new(9);
         look(&state, &mut page);
         assert!(page.is_full && !page.is_at_end);
         assert_eq!((page.items.len(), page.after), (7, Some(JobNumber(6))));
-        let mut rest = Page { after: page.after, ..Page::new(9) };
+        let mut rest = PageBuilder { after: page.after, ..PageBuilder::new(9) };
         look(&state, &mut rest);
         assert_eq!(rest.items.len(), 2);
         assert!(rest.items[0].get().contains(r#""work_id":"j7""#));

@@ -46,7 +46,7 @@ pub(super) async fn metrics(call: Call) -> Result<Response, Failure> {
     let mut registry = Registry::with_prefix("queue");
     register_node(&mut registry, handle);
     let (totals, wall) = view.value;
-    register_jobs(&mut registry, totals, &PendingAges { ages: handle.ages(), wall }, view.rev);
+    register_jobs(&mut registry, totals, &PendingJobAges { ages: handle.ages(), wall }, view.rev);
     register_dead_letters(&mut registry, &dead_letters);
     register_troubles(&mut registry, &call.server.overview().troubles);
     register_ends(&mut registry, handle, call.server.tls.as_ref());
@@ -281,12 +281,12 @@ fn register_under_way(registry: &mut Registry, metrics: &Metrics) {
 }
 
 /// The times since which pending jobs could run.
-struct PendingAges {
+struct PendingJobAges {
     ages: JobAndWorkerAges,
     wall: WallMs,
 }
 
-impl PendingAges {
+impl PendingJobAges {
     /// Replaces the time at which a queue's oldest pending job was added by the time since which it
     /// could run.
     fn since(&self, queue: &QueueName, totals: &mut QueueTotals) {
@@ -334,7 +334,12 @@ fn register_ends(registry: &mut Registry, handle: &Handle, tls: Option<&Tls>) {
     registry.register_with_unit("certificate_expires_in", help, Unit::Seconds, OptionalGauge(left));
 }
 
-fn register_jobs(registry: &mut Registry, mut totals: Totals, waits: &PendingAges, Rev(rev): Rev) {
+fn register_jobs(
+    registry: &mut Registry,
+    mut totals: Totals,
+    waits: &PendingJobAges,
+    Rev(rev): Rev,
+) {
     totals.queues.iter_mut().for_each(|(queue, totals)| waits.since(queue, totals));
     let now = waits.now();
     registry.register("rev", "The revision that this node has applied", number(rev));

@@ -7,7 +7,7 @@ use crate::{
         answer::{Failure, Reply, refused},
         call::{
             Call,
-            steps::{self, Cost, StepPlan, SteppedCall},
+            steps::{self, JobActionCost, MultiEntryCall, StepPlan},
         },
         convert::{command, present::OperationResult},
     },
@@ -55,8 +55,11 @@ async fn retry_jobs(
     request_id: Option<RequestId>,
 ) -> Result<(OperationResult, Rev), Failure> {
     let RetryJobs { queue, state, limit } = &retry;
-    let mut steps =
-        SteppedCall::new(call, request_id, &format!("retry {queue} {} {limit}", state.as_str()))?;
+    let mut steps = MultiEntryCall::new(
+        call,
+        request_id,
+        &format!("retry {queue} {} {limit}", state.as_str()),
+    )?;
     loop {
         let done: BTreeSet<&JobId> = steps.done().flat_map(|done| &done.jobs).collect();
         let looked = |state: &State| {
@@ -65,7 +68,7 @@ async fn retry_jobs(
             let count =
                 |job: &JobId| if state.version() < 4 { 0 } else { state.dependency_count(job) };
             let left = left.take((*limit as usize).saturating_sub(done.len())).map(|job| {
-                let cost = Cost { bytes: 0, dependencies: count(&job) };
+                let cost = JobActionCost { bytes: 0, dependencies: count(&job) };
                 (Action::RetryJob(job), cost)
             });
             steps::cut(left)

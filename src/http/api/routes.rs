@@ -661,11 +661,11 @@ fn admin() -> Vec<Route> {
 
 /// Finds the handler for a request in the table.
 #[derive(Debug)]
-pub(crate) struct Router(matchit::Router<Resource>);
+pub(crate) struct Router(matchit::Router<PathRoutes>);
 
 /// The handlers for one path, by method.
 #[derive(Debug)]
-struct Resource {
+struct PathRoutes {
     routes: Vec<Route>,
 }
 
@@ -688,7 +688,7 @@ impl Router {
         }
         let mut router = matchit::Router::new();
         for (path, routes) in resources {
-            router.insert(path, Resource { routes }).expect("the table has sound paths");
+            router.insert(path, PathRoutes { routes }).expect("the table has sound paths");
         }
         Self(router)
     }
@@ -700,7 +700,7 @@ impl Router {
         path: &str,
     ) -> Result<RouteMatch<'_>, Box<Response>> {
         let Ok(matched) = self.0.at(path) else { return self.find_without_slashes(method, path) };
-        let Resource { routes } = matched.value;
+        let PathRoutes { routes } = matched.value;
         let wanted = if *method == Method::HEAD { &Method::GET } else { method };
         let Some(route) = routes.iter().find(|route| route.method == *wanted) else {
             return Err(wrong_method(method, path, routes).into());

@@ -6,7 +6,7 @@ use std::{mem, time::Duration};
 use super::claims;
 use crate::{
     http::{
-        answer::{Failure, Reply, RequestShape, accepted},
+        answer::{Failure, Reply, SingleOrBatch, accepted},
         call::Call,
         convert::{Hints, command, present},
     },
@@ -67,7 +67,7 @@ async fn beat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatResponse, Fa
     let outcome = call.submit_one(Command::Heartbeat(heartbeat)).await?;
     let rev = outcome.rev;
     let read = |response| present::heartbeat(response, rev);
-    accepted(outcome, RequestShape::Batch("items"), read).map(|(body, _)| body)
+    accepted(outcome, SingleOrBatch::Batch("items"), read).map(|(body, _)| body)
 }
 
 pub(super) async fn complete(mut call: Call) -> Result<Reply, Failure> {

@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use crate::{
     http::{
         answer::{Failure, Reply},
-        call::{Call, LocalCall, consistency},
+        call::{Call, OperatorCall, consistency},
         shared::hash,
     },
     queue::{Action, CreateToken, Permission, State, TokenName, TokenRecord},
@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn list(OperatorCall(call): OperatorCall) -> Result<Reply, Failure> {
     let freshness = Freshness::parse(call.query.as_deref())?;
     let looked = |state: &State| state.access().clone();
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
@@ -24,7 +24,7 @@ pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Reply, Failure> {
     Ok(Reply::ok(&TokensResponse { count: tokens.len(), tokens, rev }).at(rev).seen(freshness))
 }
 
-pub(super) async fn create(LocalCall(mut call): LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn create(OperatorCall(mut call): OperatorCall) -> Result<Reply, Failure> {
     let request = CreateTokenRequest::parse(&call.body_alone()?)?;
     let secret = request.secret.unwrap_or_else(AccessToken::generate);
     let create = CreateToken {
@@ -51,7 +51,7 @@ pub(super) async fn create(LocalCall(mut call): LocalCall) -> Result<Reply, Fail
     Ok(Reply::ok(&body).with_status(status).at(rev))
 }
 
-pub(super) async fn revoke(LocalCall(mut call): LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn revoke(OperatorCall(mut call): OperatorCall) -> Result<Reply, Failure> {
     let name = call.named("name", TokenName::parse)?;
     let request = OperationRequest::parse(&call.body_alone()?)?;
     let (done, rev) = call.operate(request.request_id, Action::RevokeToken(name.clone())).await?;

@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use crate::{
     http::{
         answer::{Failure, Reply},
-        call::LocalCall,
+        call::OperatorCall,
     },
     node::{
         ChangeError, ChangeOutcome, ChangePhase, ChangeState, Handle, LaggingVoter, ProblemCode,
@@ -19,27 +19,27 @@ use crate::{
     },
 };
 
-pub(super) async fn add(mut call: LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn add(mut call: OperatorCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::Required)?;
     let address = request.peer_addr.clone().unwrap_or_default();
     let change = VoterChange::Add { label: request.node_id.clone(), address };
     respond(&call, &request, change, "added").await
 }
 
-pub(super) async fn remove(mut call: LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn remove(mut call: OperatorCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::No)?;
     let change = VoterChange::Remove { label: request.node_id.clone() };
     respond(&call, &request, change, "removed").await
 }
 
-pub(super) async fn replace(mut call: LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn replace(mut call: OperatorCall) -> Result<Reply, Failure> {
     let request = VoterRequest::parse(&call.0.body_alone()?, TakesAddress::Optional)?;
     let (label, address) = (request.node_id.clone(), request.peer_addr.clone());
     respond(&call, &request, VoterChange::Replace { label, address }, "replaced").await
 }
 
 async fn respond(
-    call: &LocalCall,
+    call: &OperatorCall,
     request: &VoterRequest,
     change: VoterChange,
     done: &str,
@@ -136,13 +136,13 @@ fn phase(phase: ChangePhase) -> &'static str {
     }
 }
 
-pub(super) async fn transfer(mut call: LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn transfer(mut call: OperatorCall) -> Result<Reply, Failure> {
     let TransferRequest { to } = TransferRequest::parse(&call.0.body_alone()?)?;
     let transferred = call.0.server.handle.transfer(&to, call.0.hold).await?;
     transferred_to(&call, to, transferred)
 }
 
-pub(super) async fn start(call: LocalCall) -> Result<Reply, Failure> {
+pub(super) async fn start(call: OperatorCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
     let transferred = call.0.server.handle.stand(call.0.hold).await?;
     let me = call.0.server.handle.status().raft.me.label;
@@ -150,7 +150,7 @@ pub(super) async fn start(call: LocalCall) -> Result<Reply, Failure> {
 }
 
 fn transferred_to(
-    call: &LocalCall,
+    call: &OperatorCall,
     leader_id: String,
     transferred: Result<bool, ChangeError>,
 ) -> Result<Reply, Failure> {

@@ -65,7 +65,7 @@ async fn respond(
                 Consistency::Linearizable => handle.pollers().await,
                 Consistency::Stale => handle.pollers_here(),
             };
-            let now = why::Now { clock, wall_ms: handle.agreed_wall_ms() };
+            let now = why::ClockReadings { clock, wall_ms: handle.agreed_wall_ms() };
             let shortage = handle.shortage_for_claims();
             let reasons = why::reasons(&waits, error.as_deref(), &pollers, shortage, now);
             (Some(waits.queue), Some((waits.job, waits.state)), reasons)

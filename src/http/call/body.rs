@@ -20,7 +20,7 @@ use tokio::{
 
 use crate::{
     http::{
-        answer::{Encoding, Failure},
+        answer::{ContentEncoding, Failure},
         connection::Limits,
         shared::{BodyMemoryBudget, BudgetPermit, ServerState},
     },
@@ -92,7 +92,7 @@ impl Drop for RequestBody {
 /// an error the rest of the body may still arrive, so the response closes the connection.
 pub(crate) async fn read(
     headers: &HeaderMap,
-    encoding: Option<Encoding>,
+    encoding: Option<ContentEncoding>,
     body: RequestBody,
     limits: &Limits,
     budget: &BodyMemoryBudget,

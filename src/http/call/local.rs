@@ -17,9 +17,9 @@ use crate::{
 /// An operator's call: it comes from this machine, or has a token of the cluster for `admin`. `--insecure` and the tokens in
 /// an access file open the queue to others who reach the port, but not the process.
 #[derive(Debug)]
-pub(crate) struct LocalCall(pub(crate) Call);
+pub(crate) struct OperatorCall(pub(crate) Call);
 
-impl FromRequest for LocalCall {
+impl FromRequest for OperatorCall {
     async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let checked = match arrival.caller.reach {
             AdminOrigin::Everywhere => Ok(()),
@@ -32,7 +32,7 @@ impl FromRequest for LocalCall {
     }
 }
 
-impl LocalCall {
+impl OperatorCall {
     /// The process that carries out the call. Fails if the server is part of another program.
     pub(crate) fn operator(&self) -> Result<&Arc<dyn ProcessControl>, ApiError> {
         let nobody = || {

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     http::{
-        answer::{Encoding, Failure, Reply, RequestShape, accepted, refusal},
+        answer::{ContentEncoding, Failure, Reply, SingleOrBatch, accepted, refusal},
         connection::{Activity, Peer},
         convert::{
             command::{self, JobToAdd},
@@ -84,7 +84,7 @@ impl FromRequest for Call {
         let AdmittedRequest { request, parameter, server, activity, caller, details, .. } = arrival;
         let (parts, body) = request.into_parts();
         let takes_body = !matches!(parts.method, Method::GET | Method::HEAD);
-        let encoding = if takes_body { Encoding::of(&parts.headers) } else { Ok(None) };
+        let encoding = if takes_body { ContentEncoding::of(&parts.headers) } else { Ok(None) };
         let encoding = encoding.map_err(Failure::unsupported_encoding)?;
         // Reads the body even if nothing uses it, because hyper closes the connection otherwise.
         let body =
@@ -197,7 +197,7 @@ impl Call {
         let request_id = self.request_id(named)?;
         let command = Command::Operate(Operation { request_id, action });
         let outcome = self.submit_one(command).await?;
-        accepted(outcome, RequestShape::Alone, present::operated)
+        accepted(outcome, SingleOrBatch::Alone, present::operated)
     }
 
     /// Fails unless the cluster has switched to this version of the log or a later one.

@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use super::request::Call;
 use crate::{
     http::{
-        answer::{Failure, RequestShape, accepted},
+        answer::{Failure, SingleOrBatch, accepted},
         convert::present::{self, OperationResult},
     },
     node::Consistency,
@@ -26,7 +26,7 @@ pub(crate) const DEPENDENCIES_A_STEP: usize = 10_000;
 
 /// What an action costs for one job.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Cost {
+pub(crate) struct JobActionCost {
     /// The bytes that it writes into the job.
     pub(crate) bytes: usize,
     /// The dependencies that it looks up.
@@ -34,8 +34,8 @@ pub(crate) struct Cost {
 }
 
 /// Cuts jobs into steps, in their order. There is at least one step, and only the step of no jobs is empty.
-pub(crate) fn cut<Job>(jobs: impl IntoIterator<Item = (Job, Cost)>) -> Vec<Vec<Job>> {
-    let (mut steps, mut step, mut sum) = (Vec::new(), Vec::new(), Cost::default());
+pub(crate) fn cut<Job>(jobs: impl IntoIterator<Item = (Job, JobActionCost)>) -> Vec<Vec<Job>> {
+    let (mut steps, mut step, mut sum) = (Vec::new(), Vec::new(), JobActionCost::default());
     for (job, cost) in jobs {
         sum.bytes += cost.bytes;
         sum.dependencies += cost.dependencies;
@@ -59,7 +59,7 @@ pub(crate) struct StepPlan {
 }
 
 /// A call that may be split into several log entries.
-pub(crate) struct SteppedCall<'call> {
+pub(crate) struct MultiEntryCall<'call> {
     call: &'call Call,
     request_id: RequestId,
     /// The start of the request ids of the steps. Their numbers follow it.
@@ -68,7 +68,7 @@ pub(crate) struct SteppedCall<'call> {
     done: Vec<(usize, OperationResult)>,
 }
 
-impl<'call> SteppedCall<'call> {
+impl<'call> MultiEntryCall<'call> {
     /// `named` is the request id in the body, and `asked` is a text that only equal requests have.
     pub(crate) fn new(
         call: &'call Call,
@@ -92,7 +92,7 @@ impl<'call> SteppedCall<'call> {
     }
 
     /// Executes a plan that was made after a linearizable read, and returns the response to the whole call. `None` if another
-    /// attempt of the call has come further: then the caller must plan again for what is left after [`SteppedCall::done`].
+    /// attempt of the call has come further: then the caller must plan again for what is left after [`MultiEntryCall::done`].
     pub(crate) async fn carry_out(
         &mut self,
         plan: StepPlan,
@@ -154,7 +154,7 @@ impl<'call> SteppedCall<'call> {
                     Err(Rejection::RequestIdConflict) => is_overtaken = true,
                     // The job has changed since it was chosen.
                     Err(Rejection::WrongState { .. } | Rejection::JobNotFound { .. }) => {}
-                    _ => match accepted(outcome, RequestShape::Alone, present::operated) {
+                    _ => match accepted(outcome, SingleOrBatch::Alone, present::operated) {
                         Ok((done, _)) => {
                             is_overtaken |= done.duplicate;
                             self.done.push((number, done));
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn a_step_ends_at_either_limit() {
         let lengths = |count, bytes, dependencies| {
-            let jobs = (0..count).map(|job| (job, Cost { bytes, dependencies }));
+            let jobs = (0..count).map(|job| (job, JobActionCost { bytes, dependencies }));
             cut(jobs).iter().map(Vec::len).collect::<Vec<_>>()
         };
         assert_eq!(lengths(0, 0, 0), [0]);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::{
-    http::answer::{Failure, RequestShape, accepted},
+    http::answer::{Failure, SingleOrBatch, accepted},
     queue::{
         self, AddedJob, CallEffect, ClaimedJob, CommandReply, Grant, HeartbeatItemStatus, JobId,
         JobNumber, Outcome, Payload, Rev,
@@ -114,7 +114,7 @@ pub(crate) fn json(bytes: &Bytes) -> Box<RawValue> {
 pub(crate) fn settled(job: JobId, outcome: Outcome) -> Result<SettleResponse, Failure> {
     let rev = outcome.rev;
     let read = |response| settle_response(job, response, rev);
-    accepted(outcome, RequestShape::Batch("then"), read).map(|(body, _)| body)
+    accepted(outcome, SingleOrBatch::Batch("then"), read).map(|(body, _)| body)
 }
 
 /// The response to `start`, `complete`, `fail`, `release` and `cancel`.

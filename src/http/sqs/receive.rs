@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     http::{
-        answer::{Failure, Reply, RequestShape, accepted},
+        answer::{Failure, Reply, SingleOrBatch, accepted},
         connection::UndeliveredJobs,
         convert::present,
     },
@@ -139,7 +139,7 @@ async fn claim_once(
     if let Some(request_id) = named {
         let outcome = handle.claim_named(claim(request_id), wait, sqs.hold()).await?;
         if outcome.result != Err(Rejection::RequestIdConflict) {
-            let (claimed, rev) = accepted(outcome, RequestShape::Alone, present::claimed)?;
+            let (claimed, rev) = accepted(outcome, SingleOrBatch::Alone, present::claimed)?;
             let (is_empty, grants) = (claimed.is_empty(), granted(claimed));
             if is_empty || !grants.is_empty() {
                 return Ok((grants, rev, None));
@@ -147,7 +147,7 @@ async fn claim_once(
         }
     }
     let outcome = handle.claim(claim(sqs.call.fresh_request_id()), wait, sqs.hold()).await?;
-    let (claimed, rev) = accepted(outcome, RequestShape::Alone, present::claimed)?;
+    let (claimed, rev) = accepted(outcome, SingleOrBatch::Alone, present::claimed)?;
     let grants = granted(claimed);
     let undelivered = UndeliveredJobs::new(handle.clone(), grants.iter().map(holding).collect());
     Ok((grants, rev, Some(undelivered)))

@@ -22,7 +22,7 @@ fn a_stale_token_tells_who_holds_the_job() {
             state: JobState::Running,
             ended_as: Some(AttemptEnd::WorkerDown),
         },
-        RequestShape::Alone,
+        SingleOrBatch::Alone,
     );
     let golden = r#"{"error":"This token doesn't hold job j: w holds it with another token.","code":"stale_token","retryable":false,"applied":"no","details":{"current_token":7,"ended_as":"worker_down","holder":"w","state":"running","work_id":"j"}}"#;
     assert_eq!(serde_json::to_string(&error).unwrap(), golden);
@@ -48,7 +48,7 @@ fn every_rejection_has_its_row() {
         (Rejection::StaleSession { current: 7, is_down: true }, Code::StaleSession),
     ];
     for (rejection, code) in cases {
-        let error = rejected(rejection, RequestShape::Alone);
+        let error = rejected(rejection, SingleOrBatch::Alone);
         assert_eq!((error.code, error.applied), (code, Applied::No));
         assert!(error.error.ends_with('.'), "{}", error.error);
     }
@@ -58,7 +58,7 @@ fn every_rejection_has_its_row() {
 fn a_batchs_rejection_names_the_item() {
     let invalid =
         Rejection::Invalid { index: 3, field: "group".into(), reason: "is not supported".into() };
-    let error = rejected(invalid, RequestShape::Batch("items"));
+    let error = rejected(invalid, SingleOrBatch::Batch("items"));
     assert_eq!(error.details["field"], "items[3].group");
     assert_eq!(error.details["index"], 3);
 }

@@ -14,7 +14,7 @@ const WORKERS_NAMED: usize = 3;
 
 /// The current time on the clocks that durations refer to.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Now {
+pub(crate) struct ClockReadings {
     /// The cluster's clock, as the state has it.
     pub(crate) clock: ClockMs,
     /// This node's wall clock.
@@ -28,7 +28,7 @@ pub(crate) fn reasons(
     error: Option<&str>,
     pollers: &[PollingWorker],
     shortage: Option<String>,
-    now: Now,
+    now: ClockReadings,
 ) -> Vec<Reason> {
     let obstacles = waits.obstacles.iter();
     let mut reasons: Vec<Reason> =
@@ -89,7 +89,7 @@ fn explain(
     obstacle: &WaitReason,
     waits: &WaitExplanation,
     error: Option<&str>,
-    now: Now,
+    now: ClockReadings,
 ) -> Reason {
     let queue = &waits.queue;
     match obstacle {
