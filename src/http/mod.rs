@@ -19,7 +19,7 @@ mod server;
 mod shared;
 pub(crate) mod sqs;
 
-pub use connection::{Exposure, LeaderWait, Limits};
+pub use connection::{Exposure, LeaderWaitTimeout, Limits};
 pub use convert::command;
 pub use server::{HttpOptions, ServeError, Server, serve, serve_on};
 pub use shared::{FileTokens, ProcessControl, Tls};

@@ -12,7 +12,9 @@ use std::{
 
 use membership::TimingProfile;
 use quorate::{
-    http::{FileTokens, HttpOptions, LeaderWait, Limits, ProcessControl, Server, Tls, serve},
+    http::{
+        FileTokens, HttpOptions, LeaderWaitTimeout, Limits, ProcessControl, Server, Tls, serve,
+    },
     node::{
         self, Archive, Clock, Consistency, DiskMeter, GossipOptions, Handle, MachineClock,
         MemoryMeter, NoArchive, Node, NodeOptions, RaftRuntimeChoice, SystemDiskMeter,
@@ -158,7 +160,7 @@ impl Setup {
     pub(crate) async fn start(self) -> TestNode {
         let directory = tempfile::tempdir().unwrap();
         let mut options = HttpOptions::new(([127, 0, 0, 1], 0).into());
-        options.limits = Limits { hold: LeaderWait::new(HOLD), ..self.http.clone() };
+        options.limits = Limits { hold: LeaderWaitTimeout::new(HOLD), ..self.http.clone() };
         options.access.clone_from(&self.access);
         options.tls = self.key.map(certificates);
         let key = self.key;

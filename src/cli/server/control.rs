@@ -21,7 +21,7 @@ use super::{
 use crate::{
     cli::base::Failure,
     config::{CHANGEABLE, Config, ExplainedSetting, SettingsChange},
-    http::{FileTokens, LeaderWait, ProcessControl, Tls},
+    http::{FileTokens, LeaderWaitTimeout, ProcessControl, Tls},
     node::{Problem, TlsNet},
     wire::{ApiError, Code, ReloadResponse, Setting},
 };
@@ -31,7 +31,7 @@ use crate::{
 pub(crate) struct ServerControl {
     node_id: String,
     settings: Mutex<Vec<ExplainedSetting>>,
-    hold: LeaderWait,
+    hold: LeaderWaitTimeout,
     hold_upgrade: Arc<AtomicBool>,
     log: LogLevelControl,
     stop: Notify,
@@ -69,7 +69,7 @@ impl ServerControl {
         Self {
             node_id: config.node_id.clone(),
             settings: Mutex::new(config.derived.explained.clone()),
-            hold: LeaderWait::new(Duration::from_millis(config.hold_ms)),
+            hold: LeaderWaitTimeout::new(Duration::from_millis(config.hold_ms)),
             hold_upgrade: Arc::new(config.hold_upgrade.into()),
             log,
             stop: Notify::new(),
@@ -92,7 +92,7 @@ impl ServerControl {
     }
 
     /// Returns how long the server holds requests while there is no leader.
-    pub(super) fn hold(&self) -> LeaderWait {
+    pub(super) fn hold(&self) -> LeaderWaitTimeout {
         self.hold.clone()
     }
 

@@ -23,7 +23,7 @@ use crate::{
     archive::{self, DiskArchive},
     cli::base::{Exit, Failure, files},
     config::{Bootstrap, Config, DerivedConfig, GossipProfile, TimingPreset},
-    http::{self, Exposure, FileTokens, HttpOptions, LeaderWait},
+    http::{self, Exposure, FileTokens, HttpOptions, LeaderWaitTimeout},
     node::{
         self, Archive, DiskMeter, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError,
         RaftRuntimeChoice, TlsNet,
@@ -353,7 +353,7 @@ fn http_options(
         limits: http::Limits {
             body_bytes_max: bytes(config.max_body_bytes),
             connections_max: bytes(descriptors::connections_max(config.max_connections)),
-            hold: control.map_or_else(|| LeaderWait::new(hold), |control| control.hold()),
+            hold: control.map_or_else(|| LeaderWaitTimeout::new(hold), |control| control.hold()),
             // Without a console the only clients are in this process, and have finished.
             shutdown_grace: control
                 .map_or(Duration::ZERO, |_| http::Limits::default().shutdown_grace),

@@ -8,7 +8,7 @@ use crate::{
         answer::{Failure, Reply},
         call::{AdmittedRequest, Call, FromRequest, check_local},
         connection::Exposure,
-        shared::AdminOrigin,
+        shared::AllowedAdminOrigin,
     },
     node::{
         self, Consistency, GossipMetrics, MemberState, NotAppliedReason, ProblemCode, Unavailable,
@@ -75,7 +75,7 @@ impl FromRequest for CallWithScopes {
             Read | Manage | Work => caller.must_have(&[*scope]).is_ok(),
             Admin => {
                 let is_in_reach =
-                    caller.reach == AdminOrigin::Everywhere || check_local(&arrival).is_ok();
+                    caller.reach == AllowedAdminOrigin::Everywhere || check_local(&arrival).is_ok();
                 is_in_reach && caller.must_have(&[Admin]).is_ok()
             }
         };

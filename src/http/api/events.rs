@@ -24,7 +24,7 @@ use crate::{
     http::{
         answer::{self, Failure, Response},
         call::{AdmittedRequest, Call, FromRequest, check_local, scopes::ADMIN},
-        shared::AdminOrigin,
+        shared::AllowedAdminOrigin,
     },
     node::{
         self, EventId, EventKind, LeaderChange, Listener, MemberChange, MemberState,
@@ -61,7 +61,7 @@ pub(super) async fn events(listening: SubscribeRequest) -> Result<Response, Fail
     let query = EventsQuery::parse(call.query.as_deref())?;
     if query.types.contains(&EventType::Audit) {
         call.caller.must_have(ADMIN)?;
-        if call.caller.reach == AdminOrigin::Machine {
+        if call.caller.reach == AllowedAdminOrigin::Machine {
             is_local?;
         }
     }

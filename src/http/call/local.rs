@@ -8,8 +8,8 @@ use super::request::{AdmittedRequest, Call, FromRequest};
 use crate::{
     http::{
         answer::Failure,
-        connection::{Peer, host, is_address_or_localhost},
-        shared::{AdminOrigin, ProcessControl},
+        connection::{ConnectionAddresses, host, is_address_or_localhost},
+        shared::{AllowedAdminOrigin, ProcessControl},
     },
     wire::{ApiError, Code},
 };
@@ -22,8 +22,8 @@ pub(crate) struct OperatorCall(pub(crate) Call);
 impl FromRequest for OperatorCall {
     async fn of(arrival: AdmittedRequest) -> Result<Self, Failure> {
         let checked = match arrival.caller.reach {
-            AdminOrigin::Everywhere => Ok(()),
-            AdminOrigin::Machine => check_local(&arrival),
+            AllowedAdminOrigin::Everywhere => Ok(()),
+            AllowedAdminOrigin::Machine => check_local(&arrival),
         };
         // Reads the request even if it is refused, so that the connection can be used again.
         let call = Call::of(arrival).await?;
@@ -48,7 +48,7 @@ pub(crate) fn check_local(arrival: &AdmittedRequest) -> Result<(), ApiError> {
     check_host(&arrival.request).and_then(|()| check_peer(arrival.peer))
 }
 
-fn check_peer(peer: Peer) -> Result<(), ApiError> {
+fn check_peer(peer: ConnectionAddresses) -> Result<(), ApiError> {
     if peer.is_local() {
         return Ok(());
     }

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     http::{
         answer::{ContentEncoding, Failure, Reply, SingleOrBatch, accepted, refusal},
-        connection::{Activity, Peer},
+        connection::{Activity, ConnectionAddresses},
         convert::{
             command::{self, JobToAdd},
             present::{self, OperationResult},
@@ -42,7 +42,7 @@ pub(crate) struct AdmittedRequest {
     pub(crate) server: Arc<ServerState>,
     /// The request's connection. `peer` has the addresses of its two ends.
     pub(crate) activity: Arc<Activity>,
-    pub(crate) peer: Peer,
+    pub(crate) peer: ConnectionAddresses,
     pub(crate) caller: Caller,
     /// Takes the parts of the request that the audit shows, if it shows any.
     pub(crate) details: Option<Arc<AuditDetails>>,

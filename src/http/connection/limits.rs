@@ -41,7 +41,7 @@ pub struct Limits {
     pub streams_max: u32,
     /// How long a request waits while there is no leader, unless its `X-Queue-Hold-Ms` says otherwise; 5 s, and at most
     /// 60 s.
-    pub hold: LeaderWait,
+    pub hold: LeaderWaitTimeout,
     /// How long a stopping server still listens and responds, with `connection: close`; 500 ms. So clients with kept
     /// connections learn from a response that it stops, and not from a reset.
     pub shutdown_grace: Duration,
@@ -66,7 +66,7 @@ impl Default for Limits {
             idle_timeout: Duration::from_mins(2),
             connections_max: 8192,
             streams_max: 128,
-            hold: LeaderWait::new(Duration::from_secs(5)),
+            hold: LeaderWaitTimeout::new(Duration::from_secs(5)),
             shutdown_grace: Duration::from_millis(500),
             drain_timeout: Duration::from_secs(10),
             event_heartbeat: Duration::from_secs(15),
@@ -77,9 +77,9 @@ impl Default for Limits {
 /// The time that a request waits while there is no leader. All clones share it, and it may change while the server
 /// runs.
 #[derive(Debug, Clone)]
-pub struct LeaderWait(Arc<AtomicU64>);
+pub struct LeaderWaitTimeout(Arc<AtomicU64>);
 
-impl LeaderWait {
+impl LeaderWaitTimeout {
     /// Sets this time, in whole milliseconds.
     pub fn new(hold: Duration) -> Self {
         let shared = Self(Arc::default());

@@ -10,9 +10,9 @@ mod sending;
 pub(crate) use activity::Activity;
 pub(crate) use credentials::Credentials;
 pub(crate) use delivery::UndeliveredJobs;
-pub use limits::{Exposure, LeaderWait, Limits};
+pub use limits::{Exposure, LeaderWaitTimeout, Limits};
 pub(crate) use peer::{
-    PROXY_NEEDS_TLS, Peer, host, is_address_or_localhost, is_loopback_host, is_passed_on,
-    without_port,
+    ConnectionAddresses, PROXY_NEEDS_TLS, host, is_address_or_localhost, is_loopback_host,
+    is_passed_on, without_port,
 };
 pub(crate) use sending::{Body, FullBody, TrackedBody};

@@ -8,7 +8,7 @@ use crate::wire::ApiError;
 
 /// The addresses of the two ends of a request's connection; unspecified if they are no longer known.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Peer {
+pub(crate) struct ConnectionAddresses {
     /// The client's address.
     pub(crate) from: IpAddr,
     /// The address of this machine to which the client connected.
@@ -17,7 +17,7 @@ pub(crate) struct Peer {
     pub(crate) is_encrypted: bool,
 }
 
-impl Peer {
+impl ConnectionAddresses {
     /// Whether the client is on this machine: it connects from loopback, or from the same address that it connects
     /// to. No other machine can do the latter, because packets to a machine's own address never leave it.
     pub(crate) fn is_local(self) -> bool {
@@ -78,7 +78,7 @@ mod tests {
 
     fn is_local(from: &str, to: &str) -> bool {
         let (from, to) = (from.parse().unwrap(), to.parse().unwrap());
-        Peer { from, to, is_encrypted: false }.is_local()
+        ConnectionAddresses { from, to, is_encrypted: false }.is_local()
     }
 
     #[test]

@@ -28,8 +28,8 @@ use super::{
 };
 use crate::{
     http::{
-        connection::{Activity, Exposure, Limits, Peer},
-        shared::{BodyMemoryBudget, HttpMetrics, RateLimits, ServerState, TokenUseReporter},
+        connection::{Activity, ConnectionAddresses, Exposure, Limits},
+        shared::{BodyMemoryBudget, HttpMetrics, ServerState, TokenRateLimiter, TokenUseReporter},
     },
     node::{DisconnectReason, Handle},
     queue::WallMs,
@@ -124,7 +124,7 @@ pub fn serve_on(
         http_metrics: HttpMetrics::new(),
         operator: options.operator,
         tls: options.tls,
-        rate_limits: RateLimits::default(),
+        rate_limits: TokenRateLimiter::default(),
         audit: Arc::default(),
         token_use: TokenUseReporter::default(),
     };
@@ -243,7 +243,8 @@ impl ConnectionContext {
                 return;
             }
         };
-        let peer = Peer { from, to, is_encrypted: matches!(socket, ClientSocket::Tls(_)) };
+        let peer =
+            ConnectionAddresses { from, to, is_encrypted: matches!(socket, ClientSocket::Tls(_)) };
         let stream = TokioIo::new(Stream::new(socket, Arc::clone(&activity)));
         let (context, own_activity) = (Arc::clone(&self), Arc::clone(&activity));
         let service = service_fn(move |request: hyper::Request<Incoming>| {

@@ -13,8 +13,8 @@ use crate::{
     http::{
         answer::Failure,
         call::{Route, all_queues_needed, is_about_single_jobs},
-        connection::{PROXY_NEEDS_TLS, Peer, is_passed_on},
-        shared::{AdminOrigin, Caller, ServerState, hash},
+        connection::{ConnectionAddresses, PROXY_NEEDS_TLS, is_passed_on},
+        shared::{AllowedAdminOrigin, Caller, ServerState, hash},
     },
     node::Consistency,
     queue::{AccessControl, Permission, State, TokenRecord},
@@ -24,7 +24,7 @@ use crate::{
 /// Checks that a request may make a call of this route. `signer` is the token whose AWS key signed the request.
 pub(super) async fn check(
     server: &ServerState,
-    peer: Peer,
+    peer: ConnectionAddresses,
     route @ Route { path, scopes: wanted, .. }: &Route,
     headers: &HeaderMap,
     signer: Option<Arc<TokenRecord>>,
@@ -37,7 +37,7 @@ pub(super) async fn check(
         server.token_use.note_exposure(&server.handle, token);
     }
     if wanted.is_empty() {
-        return Ok(Caller::unnamed(peer, AdminOrigin::Machine));
+        return Ok(Caller::unnamed(peer, AllowedAdminOrigin::Machine));
     }
     let is_closed = server.is_closed_to(peer);
     if is_closed && !peer.is_encrypted {
@@ -57,7 +57,7 @@ pub(super) async fn check(
         }
         let secret = hash(&token);
         if server.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
-            return Ok(Caller::unnamed(peer, AdminOrigin::Everywhere));
+            return Ok(Caller::unnamed(peer, AllowedAdminOrigin::Everywhere));
         }
         let token = token_in_cluster(server, |access| access.token_of(&secret).cloned()).await?;
         if let Some(tls) = &server.tls {
@@ -76,7 +76,7 @@ pub(super) async fn check(
 /// Checks that a token of the cluster allows a call of this route.
 async fn with_token(
     server: &ServerState,
-    peer: Peer,
+    peer: ConnectionAddresses,
     route: &Route,
     token: Arc<TokenRecord>,
 ) -> Result<Caller, Failure> {

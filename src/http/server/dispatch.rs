@@ -21,7 +21,9 @@ use crate::{
         answer::{self, Failure, Response, X_QUEUE_REV},
         api::{RouteMatch, Router},
         call::{AdmittedRequest, AuditPolicy, RequestBody, Route},
-        connection::{Activity, Peer, TrackedBody, host, is_passed_on, without_port},
+        connection::{
+            Activity, ConnectionAddresses, TrackedBody, host, is_passed_on, without_port,
+        },
         shared::{Caller, ServerState},
         sqs::{self, SqsRouter},
     },
@@ -72,7 +74,7 @@ impl Dispatcher {
     pub(super) async fn respond(
         &self,
         activity: Arc<Activity>,
-        peer: Peer,
+        peer: ConnectionAddresses,
         request: Request<Incoming>,
     ) -> hyper::Response<TrackedBody> {
         let (method, came_at) = (request.method().clone(), Instant::now());
@@ -169,7 +171,7 @@ impl Dispatcher {
     /// Checks that the caller may make this call now.
     async fn authorize(
         &self,
-        peer: Peer,
+        peer: ConnectionAddresses,
         route: &Route,
         headers: &HeaderMap,
         request_bytes: u64,
@@ -253,8 +255,12 @@ fn check_host(host: Option<&str>, bound: SocketAddr, names: &[String]) -> Result
 }
 
 /// The address of the client. A request forwarded by a local proxy doesn't count as local, although its connection is.
-fn caller(peer: Peer, headers: &HeaderMap) -> Peer {
-    if is_passed_on(headers) { Peer { from: Ipv4Addr::UNSPECIFIED.into(), ..peer } } else { peer }
+fn caller(peer: ConnectionAddresses, headers: &HeaderMap) -> ConnectionAddresses {
+    if is_passed_on(headers) {
+        ConnectionAddresses { from: Ipv4Addr::UNSPECIFIED.into(), ..peer }
+    } else {
+        peer
+    }
 }
 
 /// Whether the operator listed this host as a name of the node. Ignores a final dot.

@@ -17,7 +17,7 @@ use crate::{
     http::{
         answer::Failure,
         call::RequestBody,
-        connection::{Peer, host},
+        connection::{ConnectionAddresses, host},
         shared::ServerState,
         sqs::{self, X_AMZ_TARGET},
     },
@@ -33,7 +33,7 @@ const HEADERS_MAX: usize = 32;
 /// The token whose AWS key signed this request. `None` if it has no signature with a key of our form. Otherwise reads the body.
 pub(super) async fn signer(
     server: &ServerState,
-    peer: Peer,
+    peer: ConnectionAddresses,
     request: &mut Request<RequestBody>,
 ) -> Result<Option<Arc<TokenRecord>>, Failure> {
     let header = request.headers().get(AUTHORIZATION).cloned();

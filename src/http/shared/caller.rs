@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    http::connection::{Credentials, Peer},
+    http::connection::{ConnectionAddresses, Credentials},
     queue::{AccessControl, Permission, Scope, SecretHash, TokenName, TokenRecord},
     wire::{ApiError, Code},
 };
@@ -11,8 +11,8 @@ use crate::{
 /// The caller of a request.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    pub(crate) peer: Peer,
-    pub(crate) reach: AdminOrigin,
+    pub(crate) peer: ConnectionAddresses,
+    pub(crate) reach: AllowedAdminOrigin,
     /// The caller's token, if the cluster keeps it.
     token: Option<Arc<TokenRecord>>,
     /// The credentials that must stay valid until the request completes. `None`: nothing that can change.
@@ -23,7 +23,7 @@ pub(crate) struct Caller {
 
 /// From where a request may make operators' calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AdminOrigin {
+pub(crate) enum AllowedAdminOrigin {
     /// Only from the server's own machine.
     Machine,
     /// From everywhere, because the request has a token for `admin`: the operator's, or one that the cluster keeps.
@@ -32,26 +32,33 @@ pub(crate) enum AdminOrigin {
 
 impl Caller {
     /// A caller without a token of the cluster.
-    pub(crate) fn unnamed(peer: Peer, reach: AdminOrigin) -> Self {
+    pub(crate) fn unnamed(peer: ConnectionAddresses, reach: AllowedAdminOrigin) -> Self {
         Self { peer, reach, token: None, credentials: None, file_scope: None }
     }
 
     /// A caller with a token of the access file.
-    pub(crate) fn with_file_scope(peer: Peer, scope: Scope) -> Self {
-        Self { file_scope: Some(scope), ..Self::unnamed(peer, AdminOrigin::Machine) }
+    pub(crate) fn with_file_scope(peer: ConnectionAddresses, scope: Scope) -> Self {
+        Self { file_scope: Some(scope), ..Self::unnamed(peer, AllowedAdminOrigin::Machine) }
     }
 
     /// A caller that needs no token, as long as the cluster stays open.
-    pub(crate) fn without_token(peer: Peer) -> Self {
-        Self { credentials: Some(Credentials::None), ..Self::unnamed(peer, AdminOrigin::Machine) }
+    pub(crate) fn without_token(peer: ConnectionAddresses) -> Self {
+        Self {
+            credentials: Some(Credentials::None),
+            ..Self::unnamed(peer, AllowedAdminOrigin::Machine)
+        }
     }
 
     /// A caller with a token of the cluster.
-    pub(crate) fn with_token(peer: Peer, token: Arc<TokenRecord>) -> Self {
+    pub(crate) fn with_token(peer: ConnectionAddresses, token: Arc<TokenRecord>) -> Self {
         let is_admin = token.permission.scopes.contains(&Scope::Admin);
         Self {
             peer,
-            reach: if is_admin { AdminOrigin::Everywhere } else { AdminOrigin::Machine },
+            reach: if is_admin {
+                AllowedAdminOrigin::Everywhere
+            } else {
+                AllowedAdminOrigin::Machine
+            },
             credentials: Some(Credentials::Token {
                 secret: token.secret,
                 expires_at: token.expires_at,
@@ -92,7 +99,9 @@ impl Caller {
             Some(token) => {
                 token.permission.may_claim_all() && access.token_of(&token.secret).is_some()
             }
-            None => self.reach == AdminOrigin::Everywhere || self.file_scope >= Some(Scope::Work),
+            None => {
+                self.reach == AllowedAdminOrigin::Everywhere || self.file_scope >= Some(Scope::Work)
+            }
         };
         self.peer.is_encrypted && may_claim_all
     }
@@ -111,7 +120,10 @@ impl Caller {
             is_exposed: false,
         };
         let here = [127, 0, 0, 1].into();
-        Self::with_token(Peer { from: here, to: here, is_encrypted: true }, Arc::new(token))
+        Self::with_token(
+            ConnectionAddresses { from: here, to: here, is_encrypted: true },
+            Arc::new(token),
+        )
     }
 }
 

@@ -20,7 +20,7 @@ const DURATIONS: [f64; 15] =
 pub(crate) struct HttpMetrics {
     requests: Family<RequestLabels, Counter>,
     durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
-    refused: Family<CodeLabels, Counter>,
+    refused: Family<ErrorCodeLabels, Counter>,
     connections: Arc<Gauge>,
 }
 
@@ -37,7 +37,7 @@ struct RouteLabels {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct CodeLabels {
+struct ErrorCodeLabels {
     code: &'static str,
 }
 
@@ -80,7 +80,7 @@ impl HttpMetrics {
         self.requests.get_or_create(&labels).inc();
         self.durations.get_or_create(&RouteLabels { route }).observe(took.as_secs_f64());
         if let Some(code) = response.extensions().get::<Code>() {
-            self.refused.get_or_create(&CodeLabels { code: code.as_str() }).inc();
+            self.refused.get_or_create(&ErrorCodeLabels { code: code.as_str() }).inc();
         }
     }
 

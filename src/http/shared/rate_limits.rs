@@ -29,10 +29,10 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How much of its limits each token has used.
 #[derive(Debug, Default)]
-pub(crate) struct RateLimits(Mutex<BTreeMap<TokenName, Usage>>);
+pub(crate) struct TokenRateLimiter(Mutex<BTreeMap<TokenName, TokenUsage>>);
 
 #[derive(Debug)]
-struct Usage {
+struct TokenUsage {
     all: UsedUntil,
     /// The part of `all` that completions with `then` have used. Only this decides on their turn, so that a worker's other calls
     /// can't keep it from ending a job.
@@ -48,7 +48,7 @@ struct UsedUntil {
 
 /// The limits of a token, each per second.
 #[derive(Debug, Clone, Copy)]
-struct Rates<'token> {
+struct TokenRateLimits<'token> {
     name: &'token TokenName,
     requests: Option<u32>,
     bytes: Option<u64>,
@@ -61,12 +61,12 @@ enum Enforcement {
     WithinLimit,
 }
 
-impl RateLimits {
+impl TokenRateLimiter {
     /// Counts a request with the bytes that it declares, or refuses it because the token's limit is used up. Heartbeats and the
     /// ends of jobs are only counted.
     pub(crate) fn take(&self, caller: &Caller, path: &str, bytes: u64) -> Result<(), ApiError> {
         let Some(rates) = rates(caller) else { return Ok(()) };
-        self.with(rates, |Usage { all, .. }, now| {
+        self.with(rates, |TokenUsage { all, .. }, now| {
             let passes = passes(path);
             if passes == Enforcement::WithinLimit && !all.wait(now).is_zero() {
                 return Err(all.refusal(rates, now));
@@ -97,7 +97,7 @@ impl RateLimits {
         let Some(rates) = rates(caller).filter(|_| !then.is_empty()) else { return Ok(()) };
         let payloads = then.iter().filter_map(|job| job.payload.as_deref());
         let bytes = payloads.map(|payload| payload.get().len() as u64).sum();
-        let turn = self.with(rates, |Usage { then, .. }, now| {
+        let turn = self.with(rates, |TokenUsage { then, .. }, now| {
             let wait = then.wait(now);
             if wait > TURN_TIMEOUT {
                 return Err(then.refusal(rates, now));
@@ -111,12 +111,19 @@ impl RateLimits {
         Ok(())
     }
 
-    fn with<T>(&self, rates: Rates<'_>, change: impl FnOnce(&mut Usage, Instant) -> T) -> T {
+    fn with<T>(
+        &self,
+        rates: TokenRateLimits<'_>,
+        change: impl FnOnce(&mut TokenUsage, Instant) -> T,
+    ) -> T {
         let mut usages = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         usages.retain(|_, usage| usage.all.until().max(usage.then.until()) > now);
         let unused = UsedUntil { requests: now, bytes: now };
-        change(usages.entry(rates.name.clone()).or_insert(Usage { all: unused, then: unused }), now)
+        change(
+            usages.entry(rates.name.clone()).or_insert(TokenUsage { all: unused, then: unused }),
+            now,
+        )
     }
 }
 
@@ -142,7 +149,7 @@ impl UsedUntil {
         }
     }
 
-    fn refusal(self, rates: Rates<'_>, now: Instant) -> ApiError {
+    fn refusal(self, rates: TokenRateLimits<'_>, now: Instant) -> ApiError {
         let limit = match (self.bytes > self.requests, rates.requests, rates.bytes) {
             (true, _, Some(bytes)) => format!("{bytes} bytes"),
             (_, Some(requests), _) => format!("{requests} requests"),
@@ -157,7 +164,7 @@ impl UsedUntil {
     }
 }
 
-impl Rates<'_> {
+impl TokenRateLimits<'_> {
     /// The time that this many requests and bytes use up of each limit.
     fn cost(self, requests: u64, bytes: u64) -> [Duration; 2] {
         [(requests, self.requests.map(u64::from)), (bytes, self.bytes)].map(|(count, rate)| {
@@ -169,10 +176,10 @@ impl Rates<'_> {
 }
 
 /// The limits of the caller's token, if it has limits.
-fn rates(caller: &Caller) -> Option<Rates<'_>> {
+fn rates(caller: &Caller) -> Option<TokenRateLimits<'_>> {
     let permission = caller.permission()?;
     let (requests, bytes) = (permission.requests_per_second, permission.bytes_per_second);
-    (requests.is_some() || bytes.is_some()).then_some(Rates {
+    (requests.is_some() || bytes.is_some()).then_some(TokenRateLimits {
         name: caller.name()?,
         requests,
         bytes,
@@ -211,7 +218,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_token_gets_its_requests_a_second_and_may_always_end_jobs() {
-        let (limits, caller) = (RateLimits::default(), caller(Some(10), None));
+        let (limits, caller) = (TokenRateLimiter::default(), caller(Some(10), None));
         let take = |path| limits.take(&caller, path, 0);
         let accepted = (0..100).filter(|_| take("/work/add").is_ok()).count();
         assert_eq!(accepted, 11);
@@ -224,7 +231,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_debt_lasts_seconds() {
-        let (limits, caller) = (RateLimits::default(), caller(Some(10), Some(1_000)));
+        let (limits, caller) = (TokenRateLimiter::default(), caller(Some(10), Some(1_000)));
         let wait_ms = || limits.take(&caller, "/work/claim", 0).unwrap_err().retry_after_ms();
         for _ in 0..10_000 {
             limits.take(&caller, "/work/complete", 100).unwrap();
@@ -239,7 +246,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn jobs_that_follow_are_added_at_the_rate_whatever_else_the_token_does() {
-        let (limits, caller) = (RateLimits::default(), caller(Some(10), Some(10_000)));
+        let (limits, caller) = (TokenRateLimiter::default(), caller(Some(10), Some(10_000)));
         let (small, start) = (AddRequest::default(), Instant::now());
         for _ in 0..111 {
             for _ in 0..5 {
@@ -257,7 +264,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn bytes_count_when_they_are_known() {
-        let (limits, caller) = (RateLimits::default(), caller(None, Some(1_000)));
+        let (limits, caller) = (TokenRateLimiter::default(), caller(None, Some(1_000)));
         let take = || limits.take(&caller, "/work/list", 0);
         assert_eq!(take(), Ok(()));
         limits.add_bytes(&caller, "/work/list", 3_000);

@@ -46,17 +46,17 @@ struct PendingRecords {
     records: Vec<AuditRecord>,
     is_writing: bool,
     left_out: u64,
-    refusals: RecentRefusals,
+    refusals: RecentlyRefusedCallers,
 }
 
 /// The addresses and access tokens that were refused in this minute.
 #[derive(Debug, Default)]
-struct RecentRefusals {
+struct RecentlyRefusedCallers {
     minute: u64,
     callers: BTreeSet<(Box<str>, Option<Box<str>>)>,
 }
 
-impl RecentRefusals {
+impl RecentlyRefusedCallers {
     /// Whether a refused call gets a record.
     fn admit(&mut self, record: &AuditRecord) -> bool {
         let minute = record.at.0 / MINUTE_MS;

@@ -4,11 +4,11 @@ use std::{net::SocketAddr, sync::Arc};
 
 use super::{
     access_file::FileTokens, budget::BodyMemoryBudget, http_metrics::HttpMetrics,
-    process_control::ProcessControl, rate_limits::RateLimits, recorder::AuditRecorder, tls::Tls,
-    token_use::TokenUseReporter,
+    process_control::ProcessControl, rate_limits::TokenRateLimiter, recorder::AuditRecorder,
+    tls::Tls, token_use::TokenUseReporter,
 };
 use crate::{
-    http::connection::{Exposure, Limits, Peer},
+    http::connection::{ConnectionAddresses, Exposure, Limits},
     node::{Handle, Overview},
     queue::{TokenRecord, WallMs},
 };
@@ -27,7 +27,7 @@ pub(crate) struct ServerState {
     pub(crate) http_metrics: HttpMetrics,
     pub(crate) operator: Option<Arc<dyn ProcessControl>>,
     pub(crate) tls: Option<Tls>,
-    pub(crate) rate_limits: RateLimits,
+    pub(crate) rate_limits: TokenRateLimiter,
     pub(crate) audit: Arc<AuditRecorder>,
     pub(crate) token_use: TokenUseReporter,
 }
@@ -42,7 +42,7 @@ impl ServerState {
 
     /// Whether a request from there needs TLS and an access token: the cluster is closed, or other machines can reach this
     /// server although its operator didn't accept unprotected calls.
-    pub(crate) fn is_closed_to(&self, peer: Peer) -> bool {
+    pub(crate) fn is_closed_to(&self, peer: ConnectionAddresses) -> bool {
         let is_exposed = self.exposure == Exposure::LoopbackOnly && !self.bound.ip().is_loopback();
         self.handle.is_closed() || (is_exposed && !peer.is_local())
     }
