@@ -6,7 +6,7 @@ use data_encoding::BASE64;
 use md5::{Digest as _, Md5};
 use serde::Serialize;
 
-use super::{errors::invalid, fields::Fields};
+use super::{errors::invalid, fields::RawJsonFields};
 use crate::{http::answer::Failure, queue::UNIQUE_TAG};
 
 /// The most attributes of a message.
@@ -75,7 +75,7 @@ impl Attribute {
 impl Attributes {
     /// The attributes in this field of a request, with the names that `is_known` accepts.
     pub(super) fn of_request(
-        message: &Fields,
+        message: &RawJsonFields,
         field: &str,
         is_known: fn(&str) -> bool,
     ) -> Result<Self, Failure> {
@@ -92,7 +92,7 @@ impl Attributes {
             if !is_known(name) {
                 return Err(problem("has a name that SQS doesn't allow"));
             }
-            let parts = Fields::of(name, json)?;
+            let parts = RawJsonFields::of(name, json)?;
             let data_type = parts.text("DataType")?.unwrap_or_default();
             let value = parts.text(if data_type.starts_with("Binary") {
                 "BinaryValue"

@@ -11,7 +11,7 @@ use tls::AwsAuthorizationHeader;
 
 use super::{
     errors::{invalid, no_queue},
-    fields::Fields,
+    fields::RawJsonFields,
 };
 use crate::{
     http::{
@@ -110,7 +110,7 @@ impl SqsCall {
     /// The queue in the field `QueueUrl`. A stale read is repeated if it finds none.
     pub(super) async fn queue(
         &self,
-        request: &Fields,
+        request: &RawJsonFields,
         consistency: Consistency,
     ) -> Result<QueueView, Failure> {
         let name = self.name_in(&request.required("QueueUrl")?)?;

@@ -20,7 +20,7 @@ const BATCH_MAX: usize = 10;
 
 /// An object's names, each with the JSON of its value. The names of a list are empty.
 #[derive(Debug, Default)]
-pub(super) struct Fields(Vec<(String, Bytes)>);
+pub(super) struct RawJsonFields(Vec<(String, Bytes)>);
 
 /// Splits an object or a list, which lies in these bytes.
 struct FieldsVisitor<'json>(&'json Bytes);
@@ -28,7 +28,7 @@ struct FieldsVisitor<'json>(&'json Bytes);
 impl FieldsVisitor<'_> {
     fn push<E: de::Error>(
         &self,
-        parts: &mut Fields,
+        parts: &mut RawJsonFields,
         name: String,
         value: &RawValue,
     ) -> Result<(), E> {
@@ -41,14 +41,14 @@ impl FieldsVisitor<'_> {
 }
 
 impl<'de> Visitor<'de> for FieldsVisitor<'_> {
-    type Value = Fields;
+    type Value = RawJsonFields;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("an object or a list")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields, A::Error> {
-        let mut parts = Fields::default();
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<RawJsonFields, A::Error> {
+        let mut parts = RawJsonFields::default();
         while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
             if value.get() != "null" {
                 self.push(&mut parts, name, value)?;
@@ -57,8 +57,8 @@ impl<'de> Visitor<'de> for FieldsVisitor<'_> {
         Ok(parts)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Fields, A::Error> {
-        let mut parts = Fields::default();
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<RawJsonFields, A::Error> {
+        let mut parts = RawJsonFields::default();
         while let Some(value) = list.next_element::<&RawValue>()? {
             self.push(&mut parts, String::new(), value)?;
         }
@@ -66,7 +66,7 @@ impl<'de> Visitor<'de> for FieldsVisitor<'_> {
     }
 }
 
-impl Fields {
+impl RawJsonFields {
     pub(super) fn of_body(body: &Bytes) -> Result<Self, Failure> {
         if body.is_empty() { Ok(Self::default()) } else { Self::of("The request", body) }
     }

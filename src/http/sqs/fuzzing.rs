@@ -5,7 +5,7 @@ use tls::{AwsAuthorizationHeader, AwsKeyId, AwsRequest};
 
 use super::{
     attributes::{self, Attributes},
-    fields::Fields,
+    fields::RawJsonFields,
     handles,
 };
 use crate::queue::QueueName;
@@ -29,7 +29,7 @@ pub fn sqs(bytes: &[u8]) {
             assert_eq!(handles::decode(&queue, &handles::encode(&queue, &holding)), Some(holding));
         }
     }
-    let Ok(fields) = Fields::of_body(&Bytes::copy_from_slice(bytes)) else { return };
+    let Ok(fields) = RawJsonFields::of_body(&Bytes::copy_from_slice(bytes)) else { return };
     _ = (fields.entries(), fields.texts("Attributes"), fields.number("DelaySeconds", 0..=900));
     if let Ok(sent) = Attributes::of_request(&fields, "MessageAttributes", attributes::is_name) {
         let (md5, mut tags) = (sent.md5(), std::collections::BTreeMap::new());

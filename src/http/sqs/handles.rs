@@ -7,7 +7,7 @@ use data_encoding::BASE64URL_NOPAD;
 use super::{
     call::SqsCall,
     errors::{error, invalid, missing},
-    fields::{EmptyResponse, Fields, batch_response},
+    fields::{EmptyResponse, RawJsonFields, batch_response},
     settings::{QueueAttributes as _, VISIBILITY_SECONDS_MAX},
 };
 use crate::{
@@ -24,14 +24,14 @@ const HANDLE_BYTES_MAX: usize = 1024;
 
 /// What a call does with each of its handles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum HandleAction {
+enum ReceiptHandleAction {
     Delete,
     Change,
 }
 
 /// Why a handle doesn't hold its message.
 #[derive(Debug, Clone, Copy)]
-enum StaleReason {
+enum StaleReceiptReason {
     /// The job has ended, has moved or is gone.
     Gone,
     /// The handle's attempt has ended, and the job is still unfinished in this queue.
@@ -52,29 +52,37 @@ pub(super) fn decode(queue: &QueueName, handle: &str) -> Option<LeaseRef> {
     Some(LeaseRef { job: JobId::parse(job).ok()?, token: Token(token.parse().ok()?) })
 }
 
-pub(super) async fn delete(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
-    single(sqs, request, HandleAction::Delete).await
+pub(super) async fn delete(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
+    single(sqs, request, ReceiptHandleAction::Delete).await
 }
 
-pub(super) async fn change(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
-    single(sqs, request, HandleAction::Change).await
+pub(super) async fn change(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
+    single(sqs, request, ReceiptHandleAction::Change).await
 }
 
-pub(super) async fn delete_batch(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
-    batch(sqs, request, HandleAction::Delete).await
+pub(super) async fn delete_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
+    batch(sqs, request, ReceiptHandleAction::Delete).await
 }
 
-pub(super) async fn change_batch(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
-    batch(sqs, request, HandleAction::Change).await
+pub(super) async fn change_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
+    batch(sqs, request, ReceiptHandleAction::Change).await
 }
 
-async fn single(sqs: &SqsCall, request: Fields, verb: HandleAction) -> Result<Reply, Failure> {
+async fn single(
+    sqs: &SqsCall,
+    request: RawJsonFields,
+    verb: ReceiptHandleAction,
+) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let done = act(sqs, &queue, vec![request], verb).await?.pop().expect("one result an entry");
     Ok(Reply::ok(&done?))
 }
 
-async fn batch(sqs: &SqsCall, request: Fields, verb: HandleAction) -> Result<Reply, Failure> {
+async fn batch(
+    sqs: &SqsCall,
+    request: RawJsonFields,
+    verb: ReceiptHandleAction,
+) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let (ids, entries) = request.entries()?;
     drop(request);
@@ -84,8 +92,8 @@ async fn batch(sqs: &SqsCall, request: Fields, verb: HandleAction) -> Result<Rep
 async fn act(
     sqs: &SqsCall,
     queue: &QueueView,
-    entries: Vec<Fields>,
-    verb: HandleAction,
+    entries: Vec<RawJsonFields>,
+    verb: ReceiptHandleAction,
 ) -> Result<Vec<Result<EmptyResponse, Failure>>, Failure> {
     let commands = entries.into_iter().map(|entry| command(&queue.name, &entry, verb)).collect();
     let (mut results, mut late) = (Vec::new(), Vec::new());
@@ -99,13 +107,13 @@ async fn act(
         };
         let stale = if is_zero { None } else { stale(sqs, &queue.name, outcome).await? };
         results.push(match (stale, verb, queue.is_fifo()) {
-            (None, ..) | (Some(StaleReason::Gone), HandleAction::Delete, _) | (Some(StaleReason::Late), HandleAction::Change, false) => Ok(EmptyResponse {}),
+            (None, ..) | (Some(StaleReceiptReason::Gone), ReceiptHandleAction::Delete, _) | (Some(StaleReceiptReason::Late), ReceiptHandleAction::Change, false) => Ok(EmptyResponse {}),
             // Otherwise a handler that is slower than the timeout would run again and again.
-            (Some(StaleReason::Late), HandleAction::Delete, false) => {
+            (Some(StaleReceiptReason::Late), ReceiptHandleAction::Delete, false) => {
                 late.push(Command::CancelLate(CancelByToken { holding, queue: queue.name.clone() }));
                 Ok(EmptyResponse {})
             }
-            (Some(StaleReason::Unknown), HandleAction::Delete, false) => Err(no_handle()),
+            (Some(StaleReceiptReason::Unknown), ReceiptHandleAction::Delete, false) => Err(no_handle()),
             _ => Err(invalid("The ReceiptHandle has expired: its visibility timeout has ended, or its message was deleted.")),
         });
     }
@@ -117,12 +125,12 @@ async fn act(
 /// The command for an entry, its handle, and whether it only asks that the message is visible now, which always succeeds.
 fn command(
     queue: &QueueName,
-    entry: &Fields,
-    verb: HandleAction,
+    entry: &RawJsonFields,
+    verb: ReceiptHandleAction,
 ) -> Result<(Command, (LeaseRef, bool)), Failure> {
     let holding =
         decode(queue, &entry.text("ReceiptHandle")?.unwrap_or_default()).ok_or_else(no_handle)?;
-    if verb == HandleAction::Delete {
+    if verb == ReceiptHandleAction::Delete {
         let complete = Complete { holding: holding.clone(), result: None, then: Vec::new() };
         return Ok((Command::Complete(complete), (holding, false)));
     }
@@ -138,23 +146,23 @@ async fn stale(
     sqs: &SqsCall,
     queue: &QueueName,
     outcome: Outcome,
-) -> Result<Option<StaleReason>, Failure> {
+) -> Result<Option<StaleReceiptReason>, Failure> {
     let (job, ended_as) = match outcome.result {
         Ok(_) => return Ok(None),
         Err(Rejection::StaleToken { job, state, ended_as, .. }) if !state.is_terminal() => {
             (job, ended_as)
         }
         Err(Rejection::StaleToken { .. } | Rejection::JobNotFound { .. }) => {
-            return Ok(Some(StaleReason::Gone));
+            return Ok(Some(StaleReceiptReason::Gone));
         }
         Err(rejection) => return Err(refused(rejection, outcome.rev)),
     };
     let is_here =
         |state: &State| state.outline(&job).is_some_and(|job| job.queue.as_ref() == Some(queue));
     Ok(Some(match (sqs.read_since(outcome.rev, is_here).await?, ended_as) {
-        (false, _) => StaleReason::Gone,
-        (true, Some(_)) => StaleReason::Late,
-        (true, None) => StaleReason::Unknown,
+        (false, _) => StaleReceiptReason::Gone,
+        (true, Some(_)) => StaleReceiptReason::Late,
+        (true, None) => StaleReceiptReason::Unknown,
     }))
 }
 

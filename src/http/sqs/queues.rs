@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{
     call::{SqsCall, request_id},
     errors::{error, invalid, missing, no_queue},
-    fields::{EmptyResponse, Fields, is_name},
+    fields::{EmptyResponse, RawJsonFields, is_name},
     settings::{self, ATTRIBUTE, AttributeChange, SINCE, TAG},
 };
 use crate::{
@@ -34,7 +34,7 @@ const RETENTION_MS: u64 = 4 * 86_400_000;
 /// The most queues in a list, and in one read of the state.
 const PAGE_MAX: usize = 1000;
 
-pub(super) async fn create(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn create(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let given = request.text("QueueName")?.ok_or_else(|| missing("QueueName"))?;
     if given.len() > 80 || !is_name(given.strip_suffix(".fifo").unwrap_or(&given)) {
         return Err(invalid(
@@ -74,7 +74,7 @@ pub(super) async fn create(sqs: &SqsCall, request: Fields) -> Result<Reply, Fail
     Ok(Reply::ok(&json!({"QueueUrl": sqs.url(&name)})))
 }
 
-pub(super) async fn set(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn set(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let name = sqs.queue(&request, Stale).await?.name;
     if request.parts("Attributes")?.len() == 0 {
         return Err(missing("Attributes"));
@@ -110,19 +110,19 @@ async fn apply(
     Ok(())
 }
 
-pub(super) async fn tag(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn tag(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let tags = request.texts("Tags")?.into_iter().map(|(key, text)| (key, Some(text)));
     set_tags(sqs, &request, "Tags", tags.collect()).await
 }
 
-pub(super) async fn untag(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn untag(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let tags = request.list("TagKeys")?.into_iter().map(|key| (key, None));
     set_tags(sqs, &request, "TagKeys", tags.collect()).await
 }
 
 async fn set_tags(
     sqs: &SqsCall,
-    request: &Fields,
+    request: &RawJsonFields,
     field: &str,
     tags: Vec<(String, Option<String>)>,
 ) -> Result<Reply, Failure> {
@@ -140,7 +140,7 @@ async fn set_tags(
     done(sqs, &name).await
 }
 
-pub(super) async fn purge(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn purge(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let name = to_empty(sqs, &request).await?;
     let purge = || Action::PurgeQueue(name.clone());
     // In one entry, or a message that is purged could still count as a duplicate.
@@ -153,7 +153,7 @@ pub(super) async fn purge(sqs: &SqsCall, request: Fields) -> Result<Reply, Failu
     done(sqs, &name).await
 }
 
-pub(super) async fn delete(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn delete(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let name = to_empty(sqs, &request).await?;
     let actions = vec![Action::PurgeQueue(name.clone()), Action::DeleteQueue(name.clone())];
     operate(sqs, &name, "empty", actions).await?;
@@ -161,7 +161,7 @@ pub(super) async fn delete(sqs: &SqsCall, request: Fields) -> Result<Reply, Fail
 }
 
 /// The queue of a purge or a delete. Doesn't look at it, so that the retry of a delete succeeds.
-async fn to_empty(sqs: &SqsCall, request: &Fields) -> Result<QueueName, Failure> {
+async fn to_empty(sqs: &SqsCall, request: &RawJsonFields) -> Result<QueueName, Failure> {
     let name = sqs.name_in(&request.required("QueueUrl")?)?;
     // An empty note goes first, because the rules refuse it before operations take all of their memory.
     match operate(sqs, &name, "guard", vec![set_notes(&name, BTreeMap::new())]).await {
@@ -247,7 +247,7 @@ fn now(sqs: &SqsCall, attribute: &str) -> (String, Option<String>) {
     )
 }
 
-pub(super) async fn url(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn url(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let name = sqs.name_in(&request.required("QueueName")?)?;
     sqs.read(Linearizable, |state| state.queue(&name))
         .await?
@@ -255,7 +255,7 @@ pub(super) async fn url(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure
     Ok(Reply::ok(&json!({"QueueUrl": sqs.url(&name)})))
 }
 
-pub(super) async fn attributes(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn attributes(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let mut shown = settings::shown(sqs, &sqs.queue(&request, Linearizable).await?);
     let asked = request.list("AttributeNames")?;
     let is_known =
@@ -267,14 +267,14 @@ pub(super) async fn attributes(sqs: &SqsCall, request: Fields) -> Result<Reply, 
     Ok(Reply::ok(&if shown.is_empty() { json!({}) } else { json!({"Attributes": shown}) }))
 }
 
-pub(super) async fn tags(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn tags(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Linearizable).await?;
     let tags: BTreeMap<_, _> =
         queue.notes.iter().filter_map(|(key, text)| Some((key.strip_prefix(TAG)?, text))).collect();
     Ok(Reply::ok(&if tags.is_empty() { json!({}) } else { json!({"Tags": tags}) }))
 }
 
-pub(super) async fn list(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn list(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let prefix = request.text("QueueNamePrefix")?.unwrap_or_default();
     let (urls, next) =
         page(sqs, &request, |queue| queue.name.as_str().starts_with(&prefix)).await?;
@@ -285,7 +285,7 @@ pub(super) async fn list(sqs: &SqsCall, request: Fields) -> Result<Reply, Failur
     }))
 }
 
-pub(super) async fn sources(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn sources(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let target = Some(sqs.queue(&request, Linearizable).await?.name);
     let (urls, next) =
         page(sqs, &request, |queue| queue.retry_policy.dead_letters_to == target).await?;
@@ -302,7 +302,7 @@ fn with_next(mut response: serde_json::Value, next: Option<QueueName>) -> serde_
 /// The URLs of a page of queues, and the token for the next page if the request has `MaxResults`.
 async fn page(
     sqs: &SqsCall,
-    request: &Fields,
+    request: &RawJsonFields,
     is_listed: impl Fn(&QueueView) -> bool,
 ) -> Result<(Vec<String>, Option<QueueName>), Failure> {
     let asked = request.number("MaxResults", 1..=PAGE_MAX as u64)?;

@@ -8,7 +8,7 @@ use super::{
     attributes::{self, Attributes, SYSTEM},
     call::{ACCOUNT, SqsCall, request_id, uuid},
     errors::invalid,
-    fields::Fields,
+    fields::RawJsonFields,
     handles,
     send::sequence_number,
     settings::{QueueAttributes as _, VISIBILITY_SECONDS_MAX, WAIT_SECONDS_MAX},
@@ -66,7 +66,7 @@ struct RequestedAttributes {
     attributes: Vec<String>,
 }
 
-pub(super) async fn receive(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn receive(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let wait = request.number("WaitTimeSeconds", 0..=WAIT_SECONDS_MAX)?;
     let wait =
@@ -166,7 +166,7 @@ fn holding(grant: &Grant) -> LeaseRef {
 }
 
 impl RequestedAttributes {
-    fn of(request: &Fields) -> Result<Self, Failure> {
+    fn of(request: &RawJsonFields) -> Result<Self, Failure> {
         let names = |field| {
             Ok::<_, Failure>(request.list(field)?.into_iter().filter(|name| name.len() <= 258))
         };

@@ -9,7 +9,7 @@ use tls::AwsAuthorizationHeader;
 use super::{
     call::SqsCall,
     errors::{JSON, error, refusal},
-    fields::Fields,
+    fields::RawJsonFields,
     handles, queues, receive, send,
 };
 use crate::{
@@ -113,12 +113,12 @@ fn action_in(headers: &HeaderMap) -> Option<&str> {
     headers.get(X_AMZ_TARGET)?.to_str().ok()?.strip_prefix("AmazonSQS.")
 }
 
-async fn open(arrival: AdmittedRequest) -> Result<(SqsCall, Fields), Failure> {
+async fn open(arrival: AdmittedRequest) -> Result<(SqsCall, RawJsonFields), Failure> {
     let mut sqs = SqsCall::of(arrival).await?;
     // The fields are slices of the body, which a call keeps while it waits for a leader.
     let body = sqs.call.take_counted_body()?;
     sqs.call.must_follow(Version::SIXTH.0).await?;
-    Ok((sqs, Fields::of_body(&body)?))
+    Ok((sqs, RawJsonFields::of_body(&body)?))
 }
 
 fn respond(reply: Reply) -> Response {

@@ -13,7 +13,7 @@ use super::{
     attributes::{self, Attributes, SYSTEM},
     call::{SqsCall, hash, uuid},
     errors::{error, invalid, missing},
-    fields::{Fields, batch_response},
+    fields::{RawJsonFields, batch_response},
     settings::{DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, QueueAttributes as _, SINCE},
 };
 use crate::{
@@ -59,7 +59,7 @@ struct SendResponse {
     sequence_number: Option<String>,
 }
 
-pub(super) async fn send(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn send(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let message = Message::of(&request)?;
     drop(request);
@@ -70,7 +70,7 @@ pub(super) async fn send(sqs: &SqsCall, request: Fields) -> Result<Reply, Failur
     Ok(Reply::ok(&sent.after(outcome, &queue)?))
 }
 
-pub(super) async fn send_batch(sqs: &SqsCall, request: Fields) -> Result<Reply, Failure> {
+pub(super) async fn send_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     let queue = sqs.queue(&request, Consistency::Stale).await?;
     let (ids, entries) = request.entries()?;
     let messages: Vec<_> = entries.iter().map(Message::of).collect();
@@ -123,7 +123,7 @@ async fn check_duplicate(
 }
 
 impl Message {
-    fn of(fields: &Fields) -> Result<Self, Failure> {
+    fn of(fields: &RawJsonFields) -> Result<Self, Failure> {
         let forbidden = || {
             error(
                 "InvalidMessageContents",

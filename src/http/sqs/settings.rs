@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{
     call::SqsCall,
     errors::{error, invalid},
-    fields::Fields,
+    fields::RawJsonFields,
 };
 use crate::{
     http::answer::Failure,
@@ -152,7 +152,11 @@ pub(super) struct AttributeChange {
 
 impl AttributeChange {
     /// Reads the field `Attributes`. An empty text removes an attribute.
-    pub(super) fn of(sqs: &SqsCall, queue: &QueueName, request: &Fields) -> Result<Self, Failure> {
+    pub(super) fn of(
+        sqs: &SqsCall,
+        queue: &QueueName,
+        request: &RawJsonFields,
+    ) -> Result<Self, Failure> {
         let mut change =
             Self { configure: SetQueue::unchanged(queue.clone()).into(), values: BTreeMap::new() };
         for (given, text) in request.texts("Attributes")? {
@@ -239,7 +243,8 @@ fn checked(name: &str, kind: &AttributeKind, text: String) -> Result<String, Fai
 }
 
 fn redrive(sqs: &SqsCall, queue: &QueueName, policy: &str) -> Option<(QueueName, u32)> {
-    let policy = Fields::of("RedrivePolicy", &Bytes::copy_from_slice(policy.as_bytes())).ok()?;
+    let policy =
+        RawJsonFields::of("RedrivePolicy", &Bytes::copy_from_slice(policy.as_bytes())).ok()?;
     let target = sqs.name_in(&policy.text("deadLetterTargetArn").ok()??).ok()?;
     let attempts = policy.number("maxReceiveCount", 1..=MAX_ATTEMPTS_MAX.into()).ok()??;
     (target != *queue && is_fifo(&target) == is_fifo(queue))
