@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "String")]
 pub struct AccessToken {
     text: String,
-    source: Option<Arc<Source>>,
+    source: Option<Arc<TokenReloadFn>>,
 }
 
 /// Reads a token again from the place that it came from.
-type Source = dyn Fn() -> Option<AccessToken> + Send + Sync + RefUnwindSafe;
+type TokenReloadFn = dyn Fn() -> Option<AccessToken> + Send + Sync + RefUnwindSafe;
 
 /// The error for a text that isn't an access token. Its message says what a token needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{
     ApiError, Freshness, PAGE_MAX,
     fields::Fields,
-    query::{self, ParameterTypes},
+    query::{self, NonStringParameters},
     queues::limit,
     read::freshness,
 };
@@ -17,8 +17,8 @@ use crate::queue::Rev;
 
 /// The default `limit`.
 const LIMIT_DEFAULT: u32 = 100;
-const KINDS: ParameterTypes =
-    ParameterTypes { lists: &[], repeated: &[], numbers: &["limit", "after", "since_ms"] };
+const KINDS: NonStringParameters =
+    NonStringParameters { lists: &[], repeated: &[], numbers: &["limit", "after", "since_ms"] };
 
 /// The query of `GET /audit`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema)]

@@ -19,7 +19,7 @@ use crate::queue::{
 };
 
 /// The query parameters of a claim that aren't plain strings.
-const KINDS: query::ParameterTypes = query::ParameterTypes {
+const KINDS: query::NonStringParameters = query::NonStringParameters {
     lists: &["queues", "queue", "work_types", "work_type", "capabilities"],
     repeated: &[],
     numbers: &["session", "lease_ms", "timeout_seconds", "wait_ms", "rank", "max", "max_items"],

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     ApiError, PAGE_MAX, WorkStatus,
     fields::Fields,
-    query::{self, ParameterTypes},
+    query::{self, NonStringParameters},
 };
 use crate::queue::{Rev, Scope};
 
@@ -58,7 +58,7 @@ pub struct StatusQuery {
 impl StatusQuery {
     /// Reads the query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
-        let kinds = ParameterTypes { numbers: &["queues"], ..ParameterTypes::default() };
+        let kinds = NonStringParameters { numbers: &["queues"], ..NonStringParameters::default() };
         let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
         let mut fields = Fields::of_parameters(&parameters)?;
         let queues = fields.integer("queues", 0..=u64::from(PAGE_MAX))?;
@@ -254,7 +254,8 @@ pub struct LeaseQuery {
 impl LeaseQuery {
     /// Reads the query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
-        let parameters = query::parameters(query.unwrap_or_default(), ParameterTypes::default())?;
+        let parameters =
+            query::parameters(query.unwrap_or_default(), NonStringParameters::default())?;
         let mut fields = Fields::of_parameters(&parameters)?;
         let of = fields.value("of", "`leader`")?;
         fields.finish_of::<Self>().map(|()| Self { of })

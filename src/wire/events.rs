@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use super::{
     ApiError, AuditedCall, MemberKind,
     fields::Fields,
-    query::{self, ParameterTypes},
+    query::{self, NonStringParameters},
 };
 use crate::queue::{AttemptEnd, JobId, JobState, QueueName, Rev, Token, WorkType};
 
-const KINDS: ParameterTypes =
-    ParameterTypes { lists: &["types", "queue"], repeated: &[], numbers: &[] };
+const KINDS: NonStringParameters =
+    NonStringParameters { lists: &["types", "queue"], repeated: &[], numbers: &[] };
 
 macro_rules! types {
     ($($(#[doc = $doc:literal])* $name:ident $text:literal;)*) => {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     ApiError, Freshness, Job,
     fields::Fields,
-    query::{self, ParameterTypes},
+    query::{self, NonStringParameters},
     read::freshness,
 };
 use crate::queue::{JobState, Rev};
@@ -15,8 +15,8 @@ use crate::queue::{JobState, Rev};
 const LIMIT_DEFAULT: u64 = 100;
 /// The most jobs of an answer.
 const LIMIT_MAX: u64 = 1000;
-const KINDS: ParameterTypes =
-    ParameterTypes { lists: &["status"], repeated: &[], numbers: &["limit"] };
+const KINDS: NonStringParameters =
+    NonStringParameters { lists: &["status"], repeated: &[], numbers: &["limit"] };
 
 /// The query of `GET /work/history`.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]

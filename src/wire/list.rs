@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     ApiError, Freshness, Job, PAGE_MAX, Past, TAGS_MAX,
     fields::Fields,
-    query::{self, ParameterTypes},
+    query::{self, NonStringParameters},
     queues::limit,
     read::freshness,
 };
@@ -16,7 +16,7 @@ use crate::queue::{JobNumber, JobState, QueueName, Rev, WorkType};
 
 /// The default `limit`.
 const LIMIT_DEFAULT: u32 = 100;
-const KINDS: ParameterTypes = ParameterTypes {
+const KINDS: NonStringParameters = NonStringParameters {
     lists: &["state"],
     repeated: &["tag"],
     numbers: &["limit", Past::NUMBERS[0], Past::NUMBERS[1], Past::NUMBERS[2], Past::NUMBERS[3]],

@@ -11,7 +11,7 @@ pub(super) type Parameters = BTreeMap<String, Box<RawValue>>;
 
 /// The parameters that aren't plain strings.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct ParameterTypes {
+pub(super) struct NonStringParameters {
     /// Lists: repeated or comma-separated.
     pub(super) lists: &'static [&'static str],
     /// Lists that are only repeated, because their values may contain commas.
@@ -21,7 +21,7 @@ pub(super) struct ParameterTypes {
 }
 
 /// Reads `a=1&b=x%20y`.
-pub(super) fn parameters(query: &str, kinds: ParameterTypes) -> Result<Parameters, ApiError> {
+pub(super) fn parameters(query: &str, kinds: NonStringParameters) -> Result<Parameters, ApiError> {
     let mut values: BTreeMap<String, Value> = BTreeMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, text) = pair.split_once('=').unwrap_or((pair, ""));
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn lists_are_comma_separated_or_repeated() {
-        let kinds = ParameterTypes { lists: &["q"], repeated: &["t"], numbers: &["n"] };
+        let kinds = NonStringParameters { lists: &["q"], repeated: &["t"], numbers: &["n"] };
         let read = parameters("q=a,b&n=5&q=c%2Fd&w=007&x=a+b&t=k:a,b&t=", kinds).unwrap();
         let read: Vec<_> = read.iter().map(|(name, raw)| (name.as_str(), raw.get())).collect();
         let expected = [
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn what_is_repeated_or_badly_encoded_is_refused() {
         for query in ["w=1&w=2", "w=%", "w=%zz", "w=%ff", "%ff=1"] {
-            assert!(parameters(query, ParameterTypes::default()).is_err(), "{query}");
+            assert!(parameters(query, NonStringParameters::default()).is_err(), "{query}");
         }
     }
 }

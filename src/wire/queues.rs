@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::{
     ApiError, Done, Freshness, LEASE_MS, PAGE_MAX, StateCounts,
     fields::{Fields, missing},
-    query::{self, ParameterTypes},
+    query::{self, NonStringParameters},
     read::freshness,
     schema::{DurationMs, Setting},
 };
@@ -246,7 +246,7 @@ impl<Name> NamesQuery<Name> {
         query: Option<&str>,
         name: fn(&str) -> Result<Name, queue::InvalidName>,
     ) -> Result<Self, ApiError> {
-        let kinds = ParameterTypes { numbers: &["limit"], ..ParameterTypes::default() };
+        let kinds = NonStringParameters { numbers: &["limit"], ..NonStringParameters::default() };
         let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
         let mut fields = Fields::of_parameters(&parameters)?;
         let read = Self::of_fields(&mut fields, name)?;

@@ -13,8 +13,8 @@ use crate::queue::{
     AttemptEnd, GroupName, JobId, JobState, QueueName, Rev, ShareName, Token, WorkType, WorkerId,
 };
 
-const KINDS: query::ParameterTypes =
-    query::ParameterTypes { lists: &[], repeated: &[], numbers: &["wait_ms"] };
+const KINDS: query::NonStringParameters =
+    query::NonStringParameters { lists: &[], repeated: &[], numbers: &["wait_ms"] };
 
 /// The query of a read that can wait for a job's end. Other reads only have `consistency`: [`Freshness::parse`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, JsonSchema)]
@@ -43,7 +43,7 @@ impl Freshness {
     /// Reads a query that may only have `consistency`.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters =
-            query::parameters(query.unwrap_or_default(), query::ParameterTypes::default())?;
+            query::parameters(query.unwrap_or_default(), query::NonStringParameters::default())?;
         let mut fields = Fields::of_parameters(&parameters)?;
         let freshness = freshness(&mut fields)?;
         fields.finish().map(|()| freshness)

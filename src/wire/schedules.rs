@@ -8,7 +8,7 @@ use super::{
     AddRequest, ApiError, Done, Freshness, NamesQuery, RelatedJob,
     fields::{Fields, missing},
     jobs::not_both,
-    query::{self, ParameterTypes},
+    query::{self, NonStringParameters},
     read::freshness,
     schema::{DurationMs, required},
 };
@@ -22,8 +22,8 @@ const EXPRESSION_MAX: usize = 256;
 const MISSED_MAX: u32 = 1000;
 /// The most times in an answer.
 const TIMES_MAX: u64 = 100;
-const KINDS: ParameterTypes =
-    ParameterTypes { lists: &[], repeated: &[], numbers: &["limit", "times"] };
+const KINDS: NonStringParameters =
+    NonStringParameters { lists: &[], repeated: &[], numbers: &["limit", "times"] };
 
 /// What to do about times that were missed while the cluster was down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     ApiError, Freshness,
     fields::Fields,
-    query::{self, ParameterTypes},
+    query::{self, NonStringParameters},
     read::freshness,
 };
 use crate::queue::{QueueName, Rev};
@@ -19,8 +19,8 @@ const QUEUES_MAX: usize = 100;
 const STEPS_MAX: u64 = 400;
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-const KINDS: ParameterTypes =
-    ParameterTypes { lists: &["queue"], repeated: &[], numbers: &["steps", "step_ms"] };
+const KINDS: NonStringParameters =
+    NonStringParameters { lists: &["queue"], repeated: &[], numbers: &["steps", "step_ms"] };
 
 /// The query of `GET /rates`.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
