@@ -20,9 +20,9 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(8);
 
 /// The first and the last of an unbroken series of refusals.
 #[derive(Debug, Default)]
-pub(super) struct RefusalStreak(Option<(Instant, Instant)>);
+pub(super) struct AccessRefusalPeriod(Option<(Instant, Instant)>);
 
-impl RefusalStreak {
+impl AccessRefusalPeriod {
     /// Notes a refusal. Returns whether refusals have lasted for `timeout`.
     pub(super) fn have_lasted(&mut self, timeout: Duration, now: Instant) -> bool {
         let series = self.0.filter(|(_, last)| now < *last + FORGOTTEN_AFTER);
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn only_an_unbroken_series_of_refusals_counts() {
-        let (mut refusals, start) = (RefusalStreak::default(), Instant::now());
+        let (mut refusals, start) = (AccessRefusalPeriod::default(), Instant::now());
         let lasted = [0, 3, 6, 60, 63, 66, 69, 72]
             .map(|second| refusals.have_lasted(IDLE_TIMEOUT, start + Duration::from_secs(second)));
         assert_eq!(lasted, [false, false, false, false, false, false, false, true]);

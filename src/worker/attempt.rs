@@ -20,14 +20,14 @@ use super::{
     child::{Child, StdioMode},
     command_worker::{JobHandler, Observer, WorkerEvent, WorkerOptions},
     live_output,
-    local_failure::{FailureHistory, LocalFailure},
-    output::{self, Inspector, SharedOutputs, SharedWriter, StdoutCapture, Tee},
+    local_failure::{LocalFailure, ReleasedJobHistory},
+    output::{self, Inspector, SharedStdoutStderr, SharedWriter, StdoutCapture, Tee},
     post::Endpoint,
     program::StartError,
     result::ScanResult,
     secrets::{Secrets, StreamMasker},
     settlement::{Settlement, last_moment},
-    terminal::Screen,
+    terminal::OutputTail,
 };
 use crate::{
     client::{Client, ClientError, Lease, Lost},
@@ -53,14 +53,14 @@ const RELEASE_DELAY: Duration = Duration::from_secs(5);
 const RUNNING_AFTER: Duration = Duration::from_millis(500);
 
 /// The data that an attempt needs.
-pub(super) struct Attempt {
+pub(super) struct AttemptContext {
     pub(super) client: Client,
     pub(super) options: Arc<WorkerOptions>,
     pub(super) observer: Arc<dyn Observer>,
     pub(super) work: Arc<GrantedWork>,
     pub(super) lease: Lease,
-    pub(super) outputs: SharedOutputs,
-    pub(super) record: Arc<FailureHistory>,
+    pub(super) outputs: SharedStdoutStderr,
+    pub(super) record: Arc<ReleasedJobHistory>,
     /// The session for claiming the next job when this job ends; `None` while the worker must not, or claims by itself.
     pub(super) next_session: watch::Receiver<Option<u64>>,
     /// The time at which the worker stops the command; `None` while the worker works.
@@ -71,7 +71,7 @@ pub(super) struct Attempt {
 
 /// The conclusion about this machine after an attempt.
 #[derive(Debug)]
-pub(super) enum AttemptOutcome {
+pub(super) enum HostHealthVerdict {
     /// The command did its work, successfully or not. The end of the job may have brought the next job.
     Worked { next: Option<Box<GrantedWork>> },
     /// The machine kept the command from working.
@@ -80,10 +80,10 @@ pub(super) enum AttemptOutcome {
     Nothing,
 }
 
-impl Attempt {
+impl AttemptContext {
     /// Has the job done until it ends or must end, and reports the result. Returns when nothing runs any more, and the
     /// result was accepted or can't be reported.
-    pub(super) async fn run(self) -> AttemptOutcome {
+    pub(super) async fn run(self) -> HostHealthVerdict {
         self.observe(&WorkerEvent::Started { work: Arc::clone(&self.work) });
         match &self.options.handler {
             JobHandler::Command { program, arguments } => {
@@ -93,7 +93,7 @@ impl Attempt {
         }
     }
 
-    async fn post(&self, endpoint: &Endpoint) -> AttemptOutcome {
+    async fn post(&self, endpoint: &Endpoint) -> HostHealthVerdict {
         let say_so = async {
             sleep(RUNNING_AFTER).await;
             drop(self.client.start(self.work.work_id.clone(), self.work.token).await);
@@ -113,7 +113,7 @@ impl Attempt {
         }
     }
 
-    async fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> AttemptOutcome {
+    async fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> HostHealthVerdict {
         let mut child = match self.start(program, arguments) {
             Ok(child) => child,
             Err(error) => return self.release(LocalFailure::of_start(&error)).await,
@@ -141,7 +141,7 @@ impl Attempt {
             Ok(Err(error)) => {
                 let error = format!("can't wait for the command: {error}");
                 self.settle(Settlement::Fail(error), None, SETTLE_TIMEOUT).await;
-                AttemptOutcome::Nothing
+                HostHealthVerdict::Nothing
             }
             Err(why) => {
                 child.end(if why.is_some() { LOST_GRACE } else { SHUTDOWN_GRACE }).await;
@@ -151,13 +151,13 @@ impl Attempt {
     }
 
     /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the worker ends.
-    async fn on_stopped(&self, why: Option<Lost>) -> AttemptOutcome {
+    async fn on_stopped(&self, why: Option<Lost>) -> HostHealthVerdict {
         if let Some(why) = why {
             self.observe(&WorkerEvent::LeaseLost { work: Arc::clone(&self.work), why });
         } else {
             self.settle(Settlement::Release { delay: Duration::ZERO }, None, SHUTDOWN_GRACE).await;
         }
-        AttemptOutcome::Nothing
+        HostHealthVerdict::Nothing
     }
 
     fn start(&self, program: &OsStr, arguments: &[OsString]) -> Result<Child, StartError> {
@@ -179,7 +179,7 @@ impl Attempt {
         status: ExitStatus,
         streams: StdioTasks,
         arguments: &[OsString],
-    ) -> AttemptOutcome {
+    ) -> HostHealthVerdict {
         let both = Arc::clone(&streams.both);
         let (found, output, complaint) = streams.end().await;
         let log = both.lock().expect("nothing panics while it is locked").end();
@@ -195,17 +195,17 @@ impl Attempt {
     }
 
     /// Reports the outcome of work that was done, and claims the worker's next job if the worker allows that.
-    async fn settle_and_claim(&self, settlement: Settlement) -> AttemptOutcome {
+    async fn settle_and_claim(&self, settlement: Settlement) -> HostHealthVerdict {
         let session = *self.next_session.borrow();
         let claim = session.map(|session| self.options.claim(session));
-        AttemptOutcome::Worked { next: self.settle(settlement, claim, SETTLE_TIMEOUT).await }
+        HostHealthVerdict::Worked { next: self.settle(settlement, claim, SETTLE_TIMEOUT).await }
     }
 
     /// Releases the job. Its attempt doesn't count, because the failure was local.
-    async fn release(&self, local_failure: LocalFailure) -> AttemptOutcome {
+    async fn release(&self, local_failure: LocalFailure) -> HostHealthVerdict {
         let release = Settlement::Release { delay: RELEASE_DELAY };
         self.settle(release, None, SETTLE_TIMEOUT).await;
-        AttemptOutcome::LocalFailure(local_failure)
+        HostHealthVerdict::LocalFailure(local_failure)
     }
 
     /// Reports a result to the servers, repeatedly while that may help. This doesn't depend on the job's lease: the
@@ -251,15 +251,15 @@ impl Attempt {
 struct StdioTasks {
     feed: JoinHandle<()>,
     stdout: OutputStream<Tee<StdoutCapture>>,
-    stderr: OutputStream<Tee<Screen>>,
-    both: Arc<Mutex<Screen>>,
+    stderr: OutputStream<Tee<OutputTail>>,
+    both: Arc<Mutex<OutputTail>>,
 }
 
 impl StdioTasks {
     fn of(
         child: &mut Child,
         payload: Box<RawValue>,
-        outputs: &SharedOutputs,
+        outputs: &SharedStdoutStderr,
         secrets: &Secrets,
     ) -> Self {
         let (mut stdin, stdout, stderr) = child.pipes().expect("they were asked for");

@@ -15,7 +15,7 @@ const PROVEN_AFTER: Duration = Duration::from_secs(2);
 
 /// The local failures of a worker since a command last worked. Pure: time is an argument.
 #[derive(Debug, Default)]
-pub(super) struct FailureBackoff {
+pub(super) struct LocalFailureBackoff {
     in_row: u32,
     /// The time of the last counted failure. The failures of commands that began earlier say nothing new.
     counted_at: Option<Instant>,
@@ -25,7 +25,7 @@ pub(super) struct FailureBackoff {
     warm_up: Duration,
 }
 
-impl FailureBackoff {
+impl LocalFailureBackoff {
     pub(super) fn new(warm_up: Duration) -> Self {
         Self { warm_up, ..Self::default() }
     }
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn pauses_grow_and_one_job_at_a_time_is_tried_until_one_works() {
-        let (mut backoff, mut now) = (FailureBackoff::default(), Instant::now());
+        let (mut backoff, mut now) = (LocalFailureBackoff::default(), Instant::now());
         assert_eq!(backoff.free_slots(10), 10);
         let mut pauses = vec![];
         while !backoff.is_permanent() {

@@ -15,11 +15,11 @@ use tokio::{
 };
 
 use super::{
-    access::{self, RefusalStreak, is_transient},
-    attempt::{Attempt, AttemptOutcome, SHUTDOWN_GRACE},
-    backoff::FailureBackoff,
-    local_failure::{FailureHistory, LocalFailure},
-    output::SharedOutputs,
+    access::{self, AccessRefusalPeriod, is_transient},
+    attempt::{AttemptContext, HostHealthVerdict, SHUTDOWN_GRACE},
+    backoff::LocalFailureBackoff,
+    local_failure::{LocalFailure, ReleasedJobHistory},
+    output::SharedStdoutStderr,
     post::Endpoint,
     secrets::Secrets,
 };
@@ -218,9 +218,9 @@ pub struct CommandWorker {
     client: Client,
     options: Arc<WorkerOptions>,
     observer: Arc<dyn Observer>,
-    outputs: SharedOutputs,
-    record: Arc<FailureHistory>,
-    backoff: FailureBackoff,
+    outputs: SharedStdoutStderr,
+    record: Arc<ReleasedJobHistory>,
+    backoff: LocalFailureBackoff,
     /// Whether the worker's death would be noticed at once, however long its leases are.
     is_watched: watch::Receiver<bool>,
     /// The session under which the worker claims jobs.
@@ -241,7 +241,7 @@ pub struct CommandWorker {
     settle_by: watch::Sender<Option<Instant>>,
     /// The time from which the worker counts as accepted by the servers, and their refusals since then.
     accepted_at: Instant,
-    refusals: RefusalStreak,
+    refusals: AccessRefusalPeriod,
     /// Whether a server has drained the worker.
     is_drained: bool,
     /// The session for claiming the next job when a job ends; `None` while the worker claims by itself, or claims
@@ -252,7 +252,7 @@ pub struct CommandWorker {
 /// A finished attempt.
 struct FinishedAttempt {
     began: Instant,
-    verdict: AttemptOutcome,
+    verdict: HostHealthVerdict,
 }
 
 impl CommandWorker {
@@ -275,9 +275,9 @@ impl CommandWorker {
             session: watch::Sender::new(options.session),
             options: Arc::new(options),
             observer,
-            outputs: SharedOutputs::of_process(),
+            outputs: SharedStdoutStderr::of_process(),
             record: Arc::default(),
-            backoff: FailureBackoff::new(warm_up),
+            backoff: LocalFailureBackoff::new(warm_up),
             is_watched,
             heartbeats: leases.status(),
             leases,
@@ -289,7 +289,7 @@ impl CommandWorker {
             stop_by: watch::Sender::new(None),
             settle_by: watch::Sender::new(None),
             accepted_at: now + FAIL_FAST_WINDOW,
-            refusals: RefusalStreak::default(),
+            refusals: AccessRefusalPeriod::default(),
             is_drained: false,
             next_session: watch::Sender::default(),
         }
@@ -400,7 +400,7 @@ impl CommandWorker {
         let FinishedAttempt { began, verdict } = ended;
         let now = Instant::now();
         match verdict {
-            AttemptOutcome::Worked { next } => {
+            HostHealthVerdict::Worked { next } => {
                 if self.backoff.proven_at().is_some() {
                     self.claim_at = now;
                 }
@@ -413,8 +413,8 @@ impl CommandWorker {
                     None => {}
                 }
             }
-            AttemptOutcome::Nothing => self.backoff.forget_trial(),
-            AttemptOutcome::LocalFailure(why) => {
+            HostHealthVerdict::Nothing => self.backoff.forget_trial(),
+            HostHealthVerdict::LocalFailure(why) => {
                 let Some(pause) = self.backoff.count(began, now) else { return Ok(()) };
                 // While the worker's other commands run, this command may still start later. An endpoint may always
                 // come back.
@@ -432,7 +432,7 @@ impl CommandWorker {
     fn on_claimed(&mut self, claimed: ClaimResult) -> Result<(), WorkerError> {
         match claimed {
             Ok(response) => {
-                self.refusals = RefusalStreak::default();
+                self.refusals = AccessRefusalPeriod::default();
                 if response.value.items.len() >= self.free_slots() {
                     // A short command may end before the next turn of the loop.
                     self.publish_next_session();
@@ -474,7 +474,7 @@ impl CommandWorker {
         let now = Instant::now();
         self.accepted_at = self.accepted_at.min(now);
         self.backoff.begin(now);
-        let attempt = Attempt {
+        let attempt = AttemptContext {
             client: self.client.clone(),
             options: Arc::clone(&self.options),
             observer: Arc::clone(&self.observer),
@@ -629,7 +629,7 @@ mod tests {
     /// The number of local failures in a row after which a worker ends; `None` if it outlasts 100.
     fn ends_after(command_worker: &mut CommandWorker) -> Option<u32> {
         (1..=100).find(|_| {
-            let verdict = AttemptOutcome::LocalFailure(LocalFailure::of_endpoint(String::new()));
+            let verdict = HostHealthVerdict::LocalFailure(LocalFailure::of_endpoint(String::new()));
             command_worker.on_ended(FinishedAttempt { began: Instant::now(), verdict }).is_err()
         })
     }

@@ -80,7 +80,7 @@ fn named(line: &str) -> Option<&str> {
 
 /// The number of commands that worked on this machine, and the jobs that it released.
 #[derive(Debug, Default)]
-pub(super) struct FailureHistory(Mutex<HistoryState>);
+pub(super) struct ReleasedJobHistory(Mutex<HistoryState>);
 
 #[derive(Debug, Default)]
 struct HistoryState {
@@ -90,7 +90,7 @@ struct HistoryState {
     released: BTreeMap<JobId, u64>,
 }
 
-impl FailureHistory {
+impl ReleasedJobHistory {
     /// Notes that a command did its work, successfully or not.
     pub(super) fn note_work(&self) {
         self.0.lock().expect("nothing panics while it is locked").worked += 1;
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_job_that_is_released_while_others_succeed_is_the_cause() {
-        let (record, job) = (FailureHistory::default(), |name| JobId::parse(name).unwrap());
+        let (record, job) = (ReleasedJobHistory::default(), |name| JobId::parse(name).unwrap());
         assert!(record.may_be_local(&job("a")));
         assert!(record.may_be_local(&job("a")), "nothing has worked yet");
         record.note_work();

@@ -10,7 +10,7 @@ use tokio::{
 use super::{
     result::{ResultScanner, ScanResult},
     secrets::StreamMasker,
-    terminal::{LineFilter, Screen},
+    terminal::{LineFilter, OutputTail},
 };
 use crate::wire::RESULT_BYTES_MAX;
 
@@ -22,14 +22,14 @@ const TAIL_BYTES: usize = 4 << 10;
 /// This process's stdout and stderr, which all its commands share. So a stream that nobody reads blocks one
 /// thread, and not a thread for each command.
 #[derive(Debug, Clone)]
-pub(super) struct SharedOutputs {
+pub(super) struct SharedStdoutStderr {
     pub(super) stdout: SharedWriter<Stdout>,
     pub(super) stderr: SharedWriter<Stderr>,
 }
 
 pub(super) type SharedWriter<W> = Arc<tokio::sync::Mutex<W>>;
 
-impl SharedOutputs {
+impl SharedStdoutStderr {
     pub(super) fn of_process() -> Self {
         let (stdout, stderr) = (io::stdout(), io::stderr());
         Self { stdout: Arc::new(stdout.into()), stderr: Arc::new(stderr.into()) }
@@ -41,7 +41,7 @@ impl SharedOutputs {
 pub(super) struct StdoutCapture {
     lines: LineFilter,
     result: ResultScanner,
-    pub(super) tail: Screen,
+    pub(super) tail: OutputTail,
 }
 
 impl StdoutCapture {
@@ -57,8 +57,8 @@ impl StdoutCapture {
 }
 
 /// A buffer that keeps the end of a command's output.
-pub(super) fn tail() -> Screen {
-    Screen::new(TAIL_BYTES)
+pub(super) fn tail() -> OutputTail {
+    OutputTail::new(TAIL_BYTES)
 }
 
 /// The end of a text, at most `bytes_max` long, beginning with a complete character.
@@ -83,7 +83,7 @@ impl Inspector for StdoutCapture {
     }
 }
 
-impl Inspector for Screen {
+impl Inspector for OutputTail {
     fn inspect(&mut self, _: &[u8], shown: &[u8]) {
         self.take(shown);
     }
@@ -94,7 +94,7 @@ impl Inspector for Screen {
 #[derive(Debug)]
 pub(super) struct Tee<L> {
     pub(super) inspector: L,
-    pub(super) both: Arc<Mutex<Screen>>,
+    pub(super) both: Arc<Mutex<OutputTail>>,
 }
 
 impl<L: Inspector> Inspector for Tee<L> {

@@ -30,7 +30,7 @@ use tokio::{
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
 use super::{
-    local_failure::LocalFailure, reply::Reply, secrets::Secrets, settlement::Settlement,
+    local_failure::LocalFailure, reply::EndpointReply, secrets::Secrets, settlement::Settlement,
     signature::Signer,
 };
 use crate::{client::address, wire::GrantedWork};
@@ -194,11 +194,11 @@ impl Endpoint {
     async fn exchange(
         &self,
         request: Request<TakeOnceBody>,
-        reply: &mut Option<Reply>,
+        reply: &mut Option<EndpointReply>,
     ) -> Result<(), String> {
         let response = self.http.request(request).await.map_err(|error| problem(&error))?;
         let (head, mut body) = response.into_parts();
-        let reply = reply.insert(Reply::new(head.status, head.headers));
+        let reply = reply.insert(EndpointReply::new(head.status, head.headers));
         while reply.has_space()
             && let Some(frame) = body.frame().await
         {

@@ -25,12 +25,12 @@ const FIRST_LINE_BYTES: u64 = 256;
 pub struct StartError {
     program: OsString,
     error: io::Error,
-    hint: LikelyCause,
+    hint: StartErrorCause,
 }
 
 /// The likely reason why a program that exists can't be started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum LikelyCause {
+enum StartErrorCause {
     Nothing,
     /// The script's first line names this interpreter, which doesn't exist.
     NoInterpreter(String),
@@ -47,11 +47,11 @@ impl StartError {
     pub(super) fn of(program: &OsStr, error: io::Error) -> Self {
         let hint = match find(program) {
             Err(found) if found.error.kind() == error.kind() => found.hint,
-            Ok(()) if error.kind() == io::ErrorKind::NotFound => LikelyCause::NoLoader,
+            Ok(()) if error.kind() == io::ErrorKind::NotFound => StartErrorCause::NoLoader,
             Ok(()) if error.raw_os_error() == Some(Errno::NOEXEC.raw_os_error()) => {
-                LikelyCause::NoFirstLine
+                StartErrorCause::NoFirstLine
             }
-            Ok(()) | Err(_) => LikelyCause::Nothing,
+            Ok(()) | Err(_) => StartErrorCause::Nothing,
         };
         Self { program: program.to_owned(), error, hint }
     }
@@ -62,7 +62,7 @@ impl StartError {
     }
 }
 
-impl fmt::Display for LikelyCause {
+impl fmt::Display for StartErrorCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nothing => Ok(()),
@@ -89,11 +89,11 @@ pub fn find(program: &OsStr) -> Result<(), StartError> {
     search_path(program).and_then(|path| check_interpreter(&path)).map_err(failed)
 }
 
-type CheckError = (io::Error, LikelyCause);
+type ProgramCheckError = (io::Error, StartErrorCause);
 
 /// The first executable file of this name in the folders of `PATH`. A name with a slash is used as a
 /// path.
-fn search_path(program: &OsStr) -> Result<PathBuf, CheckError> {
+fn search_path(program: &OsStr) -> Result<PathBuf, ProgramCheckError> {
     if program.as_bytes().contains(&b'/') {
         return may_run(Path::new(program)).map(|()| program.into()).map_err(plain);
     }
@@ -110,8 +110,8 @@ fn search_path(program: &OsStr) -> Result<PathBuf, CheckError> {
     Err(plain(refused))
 }
 
-fn plain(error: io::Error) -> CheckError {
-    (error, LikelyCause::Nothing)
+fn plain(error: io::Error) -> ProgramCheckError {
+    (error, StartErrorCause::Nothing)
 }
 
 fn may_run(path: &Path) -> io::Result<()> {
@@ -122,7 +122,7 @@ fn may_run(path: &Path) -> io::Result<()> {
 }
 
 /// Checks that the interpreter in a script's first line exists.
-fn check_interpreter(path: &Path) -> Result<(), CheckError> {
+fn check_interpreter(path: &Path) -> Result<(), ProgramCheckError> {
     let mut first_line = Vec::new();
     let read = fs::File::open(path)
         .and_then(|file| file.take(FIRST_LINE_BYTES).read_to_end(&mut first_line));
@@ -142,8 +142,8 @@ fn check_interpreter(path: &Path) -> Result<(), CheckError> {
     let hint = match missing {
         // The system treats the CR as part of the interpreter's name, although `split` has removed it
         // here.
-        _ if line.ends_with(b"\r") => LikelyCause::CarriageReturn,
-        Some(name) => LikelyCause::NoInterpreter(String::from_utf8_lossy(name).into_owned()),
+        _ if line.ends_with(b"\r") => StartErrorCause::CarriageReturn,
+        Some(name) => StartErrorCause::NoInterpreter(String::from_utf8_lossy(name).into_owned()),
         None => return Ok(()),
     };
     Err((Errno::NOENT.into(), hint))

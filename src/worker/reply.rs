@@ -8,7 +8,9 @@ use hyper::{
 };
 use serde_json::value::RawValue;
 
-use super::{result::ScanResult, secrets::StreamMasker, settlement::Settlement, terminal::Screen};
+use super::{
+    result::ScanResult, secrets::StreamMasker, settlement::Settlement, terminal::OutputTail,
+};
 use crate::wire::RESULT_BYTES_MAX;
 
 /// How much of a body to keep in a job's error, bytes.
@@ -19,7 +21,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
 
 /// An endpoint's reply, as far as it has arrived.
 #[derive(Debug)]
-pub(super) struct Reply {
+pub(super) struct EndpointReply {
     status: StatusCode,
     headers: HeaderMap,
     body: Vec<u8>,
@@ -27,7 +29,7 @@ pub(super) struct Reply {
     is_cut: bool,
 }
 
-impl Reply {
+impl EndpointReply {
     pub(super) fn new(status: StatusCode, headers: HeaderMap) -> Self {
         Self { status, headers, body: vec![], is_cut: false }
     }
@@ -85,7 +87,7 @@ impl Reply {
     }
 
     fn error(&self, mut mask: StreamMasker) -> String {
-        let mut body = Screen::new(ERROR_BYTES_MAX);
+        let mut body = OutputTail::new(ERROR_BYTES_MAX);
         body.take(&mask.take(&self.body));
         // The end of a body that was cut may be the beginning of a secret.
         if !self.is_cut {
@@ -135,7 +137,7 @@ mod tests {
             ("soon", None),
         ] {
             let headers = HeaderMap::from_iter([(RETRY_AFTER, text.parse().unwrap())]);
-            let delay = Reply::new(StatusCode::TOO_MANY_REQUESTS, headers).retry_after(now);
+            let delay = EndpointReply::new(StatusCode::TOO_MANY_REQUESTS, headers).retry_after(now);
             assert_eq!(delay, seconds.map(Duration::from_secs), "{text}");
         }
     }
@@ -143,7 +145,7 @@ mod tests {
     #[test]
     fn an_error_that_is_cut_shows_no_part_of_a_secret() {
         let secrets = Secrets::new(vec!["the-secret".to_owned()], None);
-        let mut reply = Reply::new(StatusCode::BAD_GATEWAY, HeaderMap::new());
+        let mut reply = EndpointReply::new(StatusCode::BAD_GATEWAY, HeaderMap::new());
         let filler = "x".repeat(ERROR_BYTES_MAX - 6);
         reply.take(format!("{filler}the-secret").as_bytes());
         assert_eq!(reply.error(secrets.mask()), format!("HTTP 502\n{filler}"));

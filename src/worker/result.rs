@@ -21,7 +21,7 @@ pub(super) struct ResultScanner {
     look_at: usize,
     long_line: Option<LongLine>,
     block: Option<UnparsedBlock>,
-    last: Option<Candidate>,
+    last: Option<ResultCandidate>,
 }
 
 /// The result of a search.
@@ -33,7 +33,7 @@ pub(super) struct ScanResult {
 }
 
 #[derive(Debug, Clone)]
-enum Candidate {
+enum ResultCandidate {
     Json(Box<RawValue>),
     TooLong { bytes: usize },
     Broken(String),
@@ -53,8 +53,8 @@ struct UnparsedBlock {
     indent: usize,
     end: u8,
     bytes: usize,
-    why: Candidate,
-    before: Option<Candidate>,
+    why: ResultCandidate,
+    before: Option<ResultCandidate>,
 }
 
 /// The meaning of the text at the start of a line.
@@ -64,7 +64,7 @@ enum LineKind {
     Value(Box<RawValue>, usize),
     Text(usize),
     /// A line that begins a value that can't be read.
-    Opening(usize, Candidate),
+    Opening(usize, ResultCandidate),
     /// All of the text belongs to one line, which hasn't ended.
     LongLine,
     /// The text ends within a value.
@@ -92,12 +92,12 @@ impl ResultScanner {
         self.decide(true);
         self.end_long_line();
         match self.last.take() {
-            Some(Candidate::Json(json)) => ScanResult { result: Some(json), problem: None },
-            Some(Candidate::TooLong { bytes }) => ScanResult::nothing(format!(
+            Some(ResultCandidate::Json(json)) => ScanResult { result: Some(json), problem: None },
+            Some(ResultCandidate::TooLong { bytes }) => ScanResult::nothing(format!(
                 "its result has {bytes} bytes, and the limit is {RESULT_BYTES_MAX}: write it to a file or a store, and \
                  print its location"
             )),
-            Some(Candidate::Broken(why)) => ScanResult::nothing(format!(
+            Some(ResultCandidate::Broken(why)) => ScanResult::nothing(format!(
                 "it has no result, because its output is not quite JSON ({why})"
             )),
             None => ScanResult::default(),
@@ -112,9 +112,9 @@ impl ResultScanner {
                 LineKind::Undecided => break,
                 LineKind::Value(json, bytes) => {
                     self.last = match json.get().len() {
-                        ..=RESULT_BYTES_MAX => Some(Candidate::Json(json)),
+                        ..=RESULT_BYTES_MAX => Some(ResultCandidate::Json(json)),
                         length if is_enclosed(json.get().as_bytes()) => {
-                            Some(Candidate::TooLong { bytes: length })
+                            Some(ResultCandidate::TooLong { bytes: length })
                         }
                         _ => self.last.take(),
                     };
@@ -133,7 +133,8 @@ impl ResultScanner {
                     rest.len()
                 }
                 LineKind::Unfinished => {
-                    let why = Candidate::Broken("it ends in the middle of a value".to_owned());
+                    let why =
+                        ResultCandidate::Broken("it ends in the middle of a value".to_owned());
                     self.last = self.last.take().or(Some(why));
                     rest.len()
                 }
@@ -150,12 +151,12 @@ impl ResultScanner {
     fn end_long_line(&mut self) {
         let Some(line) = self.long_line.take() else { return };
         if is_enclosed(&[line.first, line.last]) {
-            self.last = Some(Candidate::TooLong { bytes: line.bytes });
+            self.last = Some(ResultCandidate::TooLong { bytes: line.bytes });
         }
     }
 
     /// Handles a line that begins like a list or an object, but can't be read.
-    fn open(&mut self, line: &[u8], why: Candidate) {
+    fn open(&mut self, line: &[u8], why: ResultCandidate) {
         let (indent, text) = indented(line);
         let Some(end) = text.first().and_then(|first| closing(*first)) else { return };
         if text.last() == Some(&end) {
@@ -176,8 +177,8 @@ impl ResultScanner {
         let is_its_end = |block: &mut UnparsedBlock| indent <= block.indent && text == [block.end];
         let Some(block) = self.block.take_if(is_its_end) else { return };
         self.last = match block.why {
-            Candidate::TooLong { .. } => {
-                Some(Candidate::TooLong { bytes: block.bytes + line.trim_ascii_end().len() })
+            ResultCandidate::TooLong { .. } => {
+                Some(ResultCandidate::TooLong { bytes: block.bytes + line.trim_ascii_end().len() })
             }
             why => block.before.or(Some(why)),
         };
@@ -260,7 +261,7 @@ fn step(text: &[u8], is_end: bool) -> LineKind {
         }
         Some(Err(problem)) if problem.is_eof() && closing(first).is_some() => {
             if is_too_long {
-                LineKind::Opening(line_bytes, Candidate::TooLong { bytes: 0 })
+                LineKind::Opening(line_bytes, ResultCandidate::TooLong { bytes: 0 })
             } else if is_end {
                 LineKind::Unfinished
             } else {
@@ -268,7 +269,7 @@ fn step(text: &[u8], is_end: bool) -> LineKind {
             }
         }
         Some(Err(problem)) if closing(first).is_some() => {
-            LineKind::Opening(line_bytes, Candidate::Broken(problem.to_string()))
+            LineKind::Opening(line_bytes, ResultCandidate::Broken(problem.to_string()))
         }
         Some(Err(_)) | None => LineKind::Text(line_bytes),
     }

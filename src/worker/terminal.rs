@@ -15,7 +15,7 @@ enum Action<'output> {
 
 /// The position in an escape sequence, which may arrive in several pieces.
 #[derive(Debug, Clone, Copy, Default)]
-enum EscapePosition {
+enum EscapeParseState {
     #[default]
     Text,
     Escape,
@@ -25,7 +25,7 @@ enum EscapePosition {
     Title,
 }
 
-impl EscapePosition {
+impl EscapeParseState {
     /// Reads a piece of output from this position on.
     fn read<'output>(&mut self, mut piece: &'output [u8], mut on: impl FnMut(Action<'output>)) {
         while let Some(&byte) = piece.first() {
@@ -107,9 +107,9 @@ impl Line {
 
 /// The end of a command's output.
 #[derive(Debug)]
-pub(super) struct Screen {
+pub(super) struct OutputTail {
     bytes_max: usize,
-    escape_position: EscapePosition,
+    escape_position: EscapeParseState,
     lines: VecDeque<Line>,
     /// The index of the line that is being written.
     row: usize,
@@ -117,10 +117,10 @@ pub(super) struct Screen {
     bytes: usize,
 }
 
-impl Screen {
+impl OutputTail {
     pub(super) fn new(bytes_max: usize) -> Self {
         let lines = VecDeque::from([Line::default()]);
-        Self { bytes_max, escape_position: EscapePosition::default(), lines, row: 0, bytes: 0 }
+        Self { bytes_max, escape_position: EscapeParseState::default(), lines, row: 0, bytes: 0 }
     }
 
     pub(super) fn take(&mut self, piece: &[u8]) {
@@ -181,7 +181,7 @@ impl Screen {
 
 /// A text as a terminal shows it, without colours and other control characters.
 pub fn as_shown(text: &str) -> String {
-    let mut screen = Screen::new(usize::MAX);
+    let mut screen = OutputTail::new(usize::MAX);
     screen.take(text.as_bytes());
     screen.text()
 }
@@ -189,7 +189,7 @@ pub fn as_shown(text: &str) -> String {
 /// Passes on complete lines as a terminal shows them. A line that exceeds `bytes_max` comes in parts.
 #[derive(Debug, Default)]
 pub(super) struct LineFilter {
-    escape_position: EscapePosition,
+    escape_position: EscapeParseState,
     line: Line,
 }
 
@@ -235,7 +235,7 @@ mod tests {
             ("bell\x07 and\ttab", "bell and\ttab"),
         ] {
             assert_eq!(as_shown(printed), shown, "{printed:?}");
-            let mut slow = Screen::new(1000);
+            let mut slow = OutputTail::new(1000);
             printed.as_bytes().chunks(1).for_each(|byte| slow.take(byte));
             assert_eq!(slow.text(), shown, "{printed:?} byte by byte");
         }
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_screen_keeps_the_end_in_whole_characters() {
-        let mut screen = Screen::new(100);
+        let mut screen = OutputTail::new(100);
         screen.take(&[b'x'; 300]);
         screen.take(b"why\n");
         assert!(screen.text().len() == 100 && screen.text().ends_with("xwhy\n"));
