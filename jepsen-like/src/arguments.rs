@@ -53,7 +53,7 @@ pub(crate) enum HarnessCommand {
     /// Measure how long a fault stops writes, and which requests fail
     Failover(FailoverArgs),
     /// Measure every fault, idle and under load; the same as `failover --fault all`
-    FailoverMatrix(MatrixArgs),
+    FailoverMatrix(FailoverMatrixArgs),
     /// Plant one bug after another, and show what catches each
     Mutants(MutantsArgs),
     /// Run full load for a long time: no node may start an election
@@ -135,7 +135,7 @@ pub(crate) struct FailoverArgs {
 }
 
 #[derive(Debug, Clone, Args)]
-pub(crate) struct MatrixArgs {
+pub(crate) struct FailoverMatrixArgs {
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
     /// Number of clients for the rows under load

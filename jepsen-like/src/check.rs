@@ -8,7 +8,7 @@ use std::{
 
 use jepsen_like::{
     OverallVerdict,
-    checker::{Finding, Verdict},
+    checker::{CheckerResult, Verdict},
     history::write_line,
     judge_history,
 };
@@ -30,7 +30,7 @@ pub(crate) fn check(path: &Path) -> Result<u8, RunError> {
     Ok(exit_code(OverallVerdict::of(&findings)))
 }
 
-fn report(out: &mut impl Write, findings: &[Finding]) -> io::Result<()> {
+fn report(out: &mut impl Write, findings: &[CheckerResult]) -> io::Result<()> {
     for finding in findings {
         writeln!(out, "{finding}")?;
         if let Verdict::Violated(witness) = &finding.verdict {

@@ -17,7 +17,7 @@ use crate::history::{Event, EventKind, OperationError, OperationKind};
 
 /// Whether any byte of the request may have reached the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SendState {
+pub enum RequestSent {
     /// Certainly none.
     Nothing,
     /// Some, perhaps all.
@@ -30,11 +30,11 @@ pub enum HttpOutcome {
     /// The connection was refused, or the host not found.
     NotConnected,
     /// The client's deadline passed.
-    TimedOut(SendState),
+    TimedOut(RequestSent),
     /// The connection was reset.
-    Reset(SendState),
+    Reset(RequestSent),
     /// The connection ended before the response was whole.
-    Closed(SendState),
+    Closed(RequestSent),
     /// A whole response; `None` when its body is not JSON.
     Answered {
         /// The HTTP status.
@@ -75,7 +75,7 @@ const REFUSALS: &[(u16, &[&str])] = &[
 /// Says what an outcome of `function` is.
 pub fn classify(function: OperationKind, outcome: &HttpOutcome) -> Classification {
     let completed = match outcome {
-        HttpOutcome::NotConnected => failed("refused", SendState::Nothing),
+        HttpOutcome::NotConnected => failed("refused", RequestSent::Nothing),
         HttpOutcome::TimedOut(sent) => failed("timeout", *sent),
         HttpOutcome::Reset(sent) => failed("reset", *sent),
         HttpOutcome::Closed(sent) => failed("closed", *sent),
@@ -91,10 +91,12 @@ pub fn classify(function: OperationKind, outcome: &HttpOutcome) -> Classificatio
     }
 }
 
-fn failed(kind: &str, sent: SendState) -> (EventKind, OperationError) {
+fn failed(kind: &str, sent: RequestSent) -> (EventKind, OperationError) {
     match sent {
-        SendState::Nothing => (EventKind::Fail, OperationError { kind: kind.into(), sent: false }),
-        SendState::Perhaps => (EventKind::Info, OperationError { kind: kind.into(), sent: true }),
+        RequestSent::Nothing => {
+            (EventKind::Fail, OperationError { kind: kind.into(), sent: false })
+        }
+        RequestSent::Perhaps => (EventKind::Info, OperationError { kind: kind.into(), sent: true }),
     }
 }
 
@@ -192,14 +194,14 @@ mod tests {
     fn what_was_never_sent_has_failed() {
         assert_eq!(kind(&write(&HttpOutcome::NotConnected)), (EventKind::Fail, "refused"));
         for outcome in [HttpOutcome::TimedOut, HttpOutcome::Reset, HttpOutcome::Closed] {
-            assert_eq!(kind(&write(&outcome(SendState::Nothing))).0, EventKind::Fail);
+            assert_eq!(kind(&write(&outcome(RequestSent::Nothing))).0, EventKind::Fail);
         }
     }
 
     #[test]
     fn what_was_lost_after_sending_is_unknown() {
         for outcome in [HttpOutcome::TimedOut, HttpOutcome::Reset, HttpOutcome::Closed] {
-            assert_eq!(kind(&write(&outcome(SendState::Perhaps))).0, EventKind::Info);
+            assert_eq!(kind(&write(&outcome(RequestSent::Perhaps))).0, EventKind::Info);
         }
     }
 
@@ -247,7 +249,8 @@ mod tests {
 
     #[test]
     fn a_failed_read_is_dropped() {
-        for outcome in [HttpOutcome::TimedOut(SendState::Perhaps), error(503, "no_leader", "no")] {
+        for outcome in [HttpOutcome::TimedOut(RequestSent::Perhaps), error(503, "no_leader", "no")]
+        {
             assert_eq!(classify(OperationKind::Get, &outcome), Classification::Dropped);
         }
     }

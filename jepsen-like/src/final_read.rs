@@ -114,7 +114,7 @@ impl JobView {
 
 /// The responses of one node.
 #[derive(Debug, Clone, Default)]
-pub struct NodeRead {
+pub struct NodeFinalRead {
     /// Its jobs by id.
     pub(crate) jobs: NameMap<Arc<JobView>>,
     /// Ids that it listed more than once.
@@ -125,7 +125,7 @@ pub struct NodeRead {
     end: Option<FinalEndRecord>,
 }
 
-impl NodeRead {
+impl NodeFinalRead {
     /// Whether the read is complete.
     pub fn is_complete(&self) -> bool {
         self.end.as_ref().is_some_and(|end| end.jobs == self.lines)
@@ -136,7 +136,7 @@ impl NodeRead {
 #[derive(Debug, Clone, Default)]
 pub struct FinalRead {
     /// By node.
-    pub nodes: BTreeMap<String, NodeRead>,
+    pub nodes: BTreeMap<String, NodeFinalRead>,
     /// The node whose read came first.
     first: Option<String>,
 }
@@ -165,9 +165,9 @@ impl FinalRead {
     }
 
     /// The reads that tell something: not those that say what the first one says, word for word.
-    pub fn distinct(&self) -> impl Iterator<Item = (&str, &NodeRead)> {
+    pub fn distinct(&self) -> impl Iterator<Item = (&str, &NodeFinalRead)> {
         let lines = self.first.as_ref().map_or(0, |first| self.nodes[first].lines);
-        let is_copy = move |read: &NodeRead| read.shared == read.lines && read.lines == lines;
+        let is_copy = move |read: &NodeFinalRead| read.shared == read.lines && read.lines == lines;
         let nodes = self.nodes.iter().map(|(node, read)| (node.as_str(), read));
         nodes.filter(move |(_, read)| !is_copy(read))
     }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io::BufRead, sync::Mutex, thread};
 
 use crate::{
-    checker::{self, Checker, DependencyChecker, FencingChecker, Finding, Verdict},
+    checker::{self, Checker, CheckerResult, DependencyChecker, FencingChecker, Verdict},
     downstream::StoreWrite,
     final_read::{FinalEndRecord, FinalJobRecord, FinalRead},
     history::{Event, EventKind, EventPairer, HistoryError, HistoryLine, PairedEvent, read_lines},
@@ -48,7 +48,7 @@ pub enum OverallVerdict {
 
 impl OverallVerdict {
     /// The verdict on all findings together.
-    pub fn of(findings: &[Finding]) -> Self {
+    pub fn of(findings: &[CheckerResult]) -> Self {
         let any = |is: fn(&Verdict) -> bool| findings.iter().any(|finding| is(&finding.verdict));
         if any(|verdict| matches!(verdict, Verdict::Violated(_))) {
             Self::Violated
@@ -185,7 +185,7 @@ impl HistoryChecker {
     }
 
     /// The findings, in the order of the promises.
-    pub fn finish(self) -> Vec<Finding> {
+    pub fn finish(self) -> Vec<CheckerResult> {
         let open = self.pairing.open().filter(|invoke| !invoke.f.is_read()).count() as u64;
         let doubt = self.read.gap(&self.nodes).or_else(|| {
             let infos = self.infos + open;
@@ -199,7 +199,7 @@ impl HistoryChecker {
                 None
             }
         });
-        let mut findings: Vec<Finding> = finish(self.checkers, self.replay, &self.read)
+        let mut findings: Vec<CheckerResult> = finish(self.checkers, self.replay, &self.read)
             .into_iter()
             .chain(self.downstream.finish())
             .chain(self.in_turn.finish())
@@ -228,11 +228,11 @@ fn finish(
     checkers: Vec<Box<dyn Checker>>,
     replay: Option<Replay>,
     read: &FinalRead,
-) -> Vec<Finding> {
+) -> Vec<CheckerResult> {
     // From the last on: the one that takes longest is among them.
     let left = Mutex::new(checkers);
     let next = || left.lock().expect("nobody panics under this lock").pop();
-    let finish_left = || -> Vec<Finding> {
+    let finish_left = || -> Vec<CheckerResult> {
         std::iter::from_fn(next).map(|checker| checker.finish(read)).collect()
     };
     thread::scope(|scope| {
@@ -248,7 +248,7 @@ fn finish(
 ///
 /// # Errors
 /// When it cannot be read or is not well-formed.
-pub fn judge_history(source: impl BufRead) -> Result<Vec<Finding>, HistoryError> {
+pub fn judge_history(source: impl BufRead) -> Result<Vec<CheckerResult>, HistoryError> {
     let mut judge = HistoryChecker::default();
     let mut events = Vec::new();
     for line in read_lines(source) {

@@ -10,7 +10,7 @@ use std::{
 
 use jepsen_like::{
     HistoryChecker,
-    checker::Finding,
+    checker::CheckerResult,
     downstream::StoreWrite,
     final_read::{FinalEndRecord, FinalJobRecord},
     history::{Event, HistoryError, write_line},
@@ -139,7 +139,7 @@ impl Recorder {
     }
 
     /// Ends the history, and returns the verdicts.
-    pub(crate) fn finish(&self) -> Result<Vec<Finding>, RunError> {
+    pub(crate) fn finish(&self) -> Result<Vec<CheckerResult>, RunError> {
         let mut inner = self.inner();
         inner.is_over = true;
         if let Some(error) = inner.broken.take() {

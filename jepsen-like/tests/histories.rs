@@ -11,7 +11,7 @@ use std::{
 };
 
 use jepsen_like::{
-    checker::{Finding, Promise, Verdict},
+    checker::{CheckerResult, Promise, Verdict},
     history::write_line,
     judge_history,
 };
@@ -60,7 +60,7 @@ fn files(promise: &str) -> Vec<(String, PathBuf)> {
     files
 }
 
-fn finding(promise: Promise, text: &[u8]) -> Finding {
+fn finding(promise: Promise, text: &[u8]) -> CheckerResult {
     let findings = judge_history(BufReader::new(text)).unwrap();
     findings.into_iter().find(|finding| finding.promise == promise).unwrap()
 }

@@ -45,7 +45,7 @@ use std::{
 
 use jepsen_like::{
     OverallVerdict,
-    checker::{Finding, Verdict},
+    checker::{CheckerResult, Verdict},
 };
 use mimalloc::MiMalloc;
 use recorder::{Recorder, RecorderError};
@@ -188,7 +188,7 @@ fn one(order: &SingleRun) -> u8 {
     }
 }
 
-fn judge(order: &SingleRun) -> Result<(Outcome, Vec<Finding>), RecorderError> {
+fn judge(order: &SingleRun) -> Result<(Outcome, Vec<CheckerResult>), RecorderError> {
     let trace: Option<Box<dyn io::Write + Send>> = match &order.trace {
         Some(file) => Some(Box::new(BufWriter::new(File::create(file)?))),
         None => None,
@@ -198,7 +198,7 @@ fn judge(order: &SingleRun) -> Result<(Outcome, Vec<Finding>), RecorderError> {
     Ok((outcome, recorder.finish()?))
 }
 
-fn verdict(outcome: &Outcome, findings: &[Finding]) -> u8 {
+fn verdict(outcome: &Outcome, findings: &[CheckerResult]) -> u8 {
     match (&outcome.inside, OverallVerdict::of(findings)) {
         (Err(_), _) | (_, OverallVerdict::Violated) => VIOLATED,
         (Ok(()), OverallVerdict::Valid) if outcome.untested().is_empty() => VALID,
@@ -210,7 +210,7 @@ fn report(
     order: &SingleRun,
     code: u8,
     (outcome, took): (&Outcome, Duration),
-    findings: &[Finding],
+    findings: &[CheckerResult],
 ) -> String {
     let mut lines = Vec::new();
     for finding in findings {

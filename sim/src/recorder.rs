@@ -10,7 +10,7 @@ use std::{
 
 use jepsen_like::{
     HistoryChecker,
-    checker::{self, Finding},
+    checker::{self, CheckerResult},
     final_read::{FinalEndRecord, FinalJobRecord},
     history::{Event, EventKind, HistoryError, OperationError, OperationKind, write_line},
     workload::Call,
@@ -199,7 +199,7 @@ impl Recorder {
     ///
     /// # Errors
     /// [`RecorderError`].
-    pub fn finish(&self) -> Result<Vec<Finding>, RecorderError> {
+    pub fn finish(&self) -> Result<Vec<CheckerResult>, RecorderError> {
         let mut inner = self.inner();
         if let Some(error) = inner.broken.take() {
             return Err(error.into());

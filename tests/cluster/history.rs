@@ -10,8 +10,8 @@ use std::{
 
 use jepsen_like::{
     HistoryChecker,
-    checker::{Finding, Promise, Verdict},
-    classify::{Classification, HttpOutcome, SendState, classify},
+    checker::{CheckerResult, Promise, Verdict},
+    classify::{Classification, HttpOutcome, RequestSent, classify},
     final_read::{FinalEndRecord, FinalJobRecord},
     history::{Event, EventKind, OperationError, OperationKind},
 };
@@ -111,7 +111,7 @@ impl Recorder {
     }
 
     /// Reads every job from every node and has the whole history judged.
-    pub(crate) fn judge(self, addresses: &[String], jobs: &[String]) -> Vec<Finding> {
+    pub(crate) fn judge(self, addresses: &[String], jobs: &[String]) -> Vec<CheckerResult> {
         let mut judge = HistoryChecker::default();
         for event in self.events.into_inner().expect("no recorder panicked") {
             judge.on_event(event).expect("a well-formed history");
@@ -166,7 +166,7 @@ impl Client<'_> {
                 HttpOutcome::Answered { status: *status, body: Some(body.clone()) }
             }
             Reply::NotSent => HttpOutcome::NotConnected,
-            Reply::Lost => HttpOutcome::Closed(SendState::Perhaps),
+            Reply::Lost => HttpOutcome::Closed(RequestSent::Perhaps),
         };
         let (kind, err): (EventKind, Option<OperationError>) = match classify(invoke.f, &outcome) {
             Classification::Completed(kind, failure) => (kind, failure),
@@ -190,7 +190,7 @@ impl Client<'_> {
 }
 
 /// Fails unless every promise held, and those that these workloads are for were put to the test.
-pub(crate) fn every_promise_holds(findings: &[Finding]) {
+pub(crate) fn every_promise_holds(findings: &[CheckerResult]) {
     for finding in findings {
         eprintln!("{:?}: {} ({})", finding.promise, finding.promise.sentence(), finding.counts);
     }

@@ -39,5 +39,5 @@ pub use s15_cancellation::CancellationChecker;
 pub use s19_fenced_write::FencingChecker;
 pub use s20_dependencies::DependencyChecker;
 pub use suite::{Checker, all};
-pub(crate) use verdict::FindingBuilder;
-pub use verdict::{Counts, Finding, Promise, Verdict, Witness};
+pub(crate) use verdict::CheckerResultBuilder;
+pub use verdict::{CheckerResult, Counts, Promise, Verdict, Witness};

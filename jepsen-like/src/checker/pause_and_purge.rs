@@ -18,13 +18,13 @@ use crate::history::{Event, EventKind, Operation, OperationKind};
 /// Tracks the pauses, resumes and purges of all queues.
 #[derive(Debug, Default)]
 pub(super) struct PauseAndPurgeTracker {
-    queues: HashMap<String, QueueOperations>,
+    queues: HashMap<String, PauseAndPurgeCalls>,
     /// By job: its queue, and the position of the response to its add in the history.
     jobs: HashMap<String, (String, u64)>,
 }
 
 #[derive(Debug, Default)]
-struct QueueOperations {
+struct PauseAndPurgeCalls {
     paused: Option<Operation>,
     purged: Option<Operation>,
     /// The resumes that may yet take effect.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::verdict::FindingBuilder;
+use super::verdict::CheckerResultBuilder;
 use crate::{
     bounds::{ms, not_before},
     history::{Event, EventKind},
@@ -36,7 +36,7 @@ impl RequestedDelay {
         &self,
         job: &str,
         grant: &Arc<Event>,
-        finding: &mut FindingBuilder,
+        finding: &mut CheckerResultBuilder,
     ) -> bool {
         if !self.is_answered || self.least_ms == 0 {
             return false;
@@ -52,7 +52,7 @@ pub(super) fn judge(
     asked: &Arc<Event>,
     least_ms: u64,
     grant: &Arc<Event>,
-    finding: &mut FindingBuilder,
+    finding: &mut CheckerResultBuilder,
 ) {
     if grant.t < not_before(asked.t, least_ms) {
         let after = ms(grant.t.saturating_sub(asked.t));

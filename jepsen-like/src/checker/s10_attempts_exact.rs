@@ -16,7 +16,9 @@ use std::{
 
 use serde_json::Value;
 
-use super::{Checker, Finding, Promise, requested_delay::RequestedDelay, verdict::FindingBuilder};
+use super::{
+    Checker, CheckerResult, Promise, requested_delay::RequestedDelay, verdict::CheckerResultBuilder,
+};
 use crate::{
     final_read::{Attempt, AttemptOutcome, FinalRead, JobView},
     hashed::{NameMap, StableHashMap},
@@ -39,7 +41,7 @@ pub struct AttemptCountChecker {
     /// By job and token: the backoff that the holder requested.
     backoffs: StableHashMap<(String, u64), RequestedDelay>,
     retried: BTreeSet<String>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl Checker for AttemptCountChecker {
@@ -94,7 +96,7 @@ impl Checker for AttemptCountChecker {
         }
     }
 
-    fn finish(mut self: Box<Self>, read: &FinalRead) -> Finding {
+    fn finish(mut self: Box<Self>, read: &FinalRead) -> CheckerResult {
         self.judge_backoffs();
         let retried = std::mem::take(&mut self.retried);
         let mut has_second = false;

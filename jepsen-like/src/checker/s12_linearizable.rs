@@ -13,7 +13,9 @@ use std::{
     sync::Arc,
 };
 
-use super::{Checker, Finding, Promise, claim_identity::ClaimIdentity, verdict::FindingBuilder};
+use super::{
+    Checker, CheckerResult, Promise, claim_identity::ClaimIdentity, verdict::CheckerResultBuilder,
+};
 use crate::{
     bounds::may_make_anew,
     final_read::FinalRead,
@@ -33,7 +35,7 @@ pub struct LinearizabilityChecker {
     jobs: NameMap<Vec<JobOperation>>,
     /// Left out.
     unclear: BTreeSet<String>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 /// The greatest revision in any response, and that response.
@@ -63,7 +65,7 @@ impl Checker for LinearizabilityChecker {
         self.know(&operation.invoke, response, operation.job());
     }
 
-    fn finish(mut self: Box<Self>, read: &FinalRead) -> Finding {
+    fn finish(mut self: Box<Self>, read: &FinalRead) -> CheckerResult {
         for (_, (invoke, _)) in std::mem::take(&mut self.open) {
             let job = invoke.job.clone();
             self.know(&invoke, None, job.as_deref());
@@ -126,7 +128,7 @@ fn judge(
     job: &str,
     known: &[JobOperation],
     calls: &[(Call, Option<usize>)],
-    finding: &mut FindingBuilder,
+    finding: &mut CheckerResultBuilder,
 ) {
     let is_retried = known.iter().any(|known| known.invoke.f == OperationKind::Retry);
     let is_repeated = known.iter().any(|known| {

@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Checker, Finding, Promise, verdict::FindingBuilder};
+use super::{Checker, CheckerResult, Promise, verdict::CheckerResultBuilder};
 use crate::{
     bounds::may_make_anew,
     final_read::{FinalRead, JobView},
@@ -26,7 +26,7 @@ pub struct TerminalStateChecker {
     ended: NameMap<(Operation, &'static str)>,
     /// The jobs that were retried or recreated.
     reopened: BTreeSet<String>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl Checker for TerminalStateChecker {
@@ -59,7 +59,7 @@ impl Checker for TerminalStateChecker {
         self.finding.is_violated()
     }
 
-    fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
+    fn finish(self: Box<Self>, read: &FinalRead) -> CheckerResult {
         let Self { ended, reopened, mut finding } = *self;
         let mut states: StableHashMap<&str, (&str, &str)> = StableHashMap::default();
         for (node, job) in read.jobs() {
@@ -99,7 +99,11 @@ impl TerminalStateChecker {
 }
 
 /// Judges a job that has ended on `node`, and as `first` has it.
-fn judge_end(first: (&str, &str), (node, job): (&str, &JobView), finding: &mut FindingBuilder) {
+fn judge_end(
+    first: (&str, &str),
+    (node, job): (&str, &JobView),
+    finding: &mut CheckerResultBuilder,
+) {
     let (id, state) = (&job.work_id, &job.state);
     if job.attempts.iter().any(|attempt| attempt.end.is_none()) {
         finding.violate(&[], format!("{node} has {id} {state} and an attempt under way"));

@@ -10,7 +10,8 @@
 use std::sync::Arc;
 
 use super::{
-    Checker, Finding, Promise, pause_and_purge::PauseAndPurgeTracker, verdict::FindingBuilder,
+    Checker, CheckerResult, Promise, pause_and_purge::PauseAndPurgeTracker,
+    verdict::CheckerResultBuilder,
 };
 use crate::{
     bounds::may_make_anew,
@@ -30,7 +31,7 @@ pub struct CancellationChecker {
     retried_at: NameMap<u64>,
     queues: PauseAndPurgeTracker,
     claims_since: bool,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl Checker for CancellationChecker {
@@ -73,7 +74,7 @@ impl Checker for CancellationChecker {
         self.finding.is_violated()
     }
 
-    fn finish(self: Box<Self>, _: &FinalRead) -> Finding {
+    fn finish(self: Box<Self>, _: &FinalRead) -> CheckerResult {
         let untested =
             (!self.claims_since).then(|| "nothing was claimed after a cancel".to_owned());
         self.finding.close(Promise::S15, untested)

@@ -12,7 +12,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{Finding, Promise, claim_identity::ClaimIdentity, verdict::FindingBuilder};
+use super::{CheckerResult, Promise, claim_identity::ClaimIdentity, verdict::CheckerResultBuilder};
 use crate::{
     downstream::StoreWrite,
     history::{Event, Operation, OperationKind},
@@ -25,7 +25,7 @@ pub struct FencingChecker {
     claims: BTreeMap<ClaimIdentity, (Arc<Event>, Option<Arc<Event>>)>,
     /// By job, in order.
     writes: BTreeMap<String, Vec<StoreWrite>>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl FencingChecker {
@@ -52,7 +52,7 @@ impl FencingChecker {
     }
 
     /// The history is over.
-    pub fn finish(mut self) -> Option<Finding> {
+    pub fn finish(mut self) -> Option<CheckerResult> {
         if self.writes.is_empty() {
             return None;
         }

@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Checker, Finding, Promise, verdict::FindingBuilder};
+use super::{Checker, CheckerResult, Promise, verdict::CheckerResultBuilder};
 use crate::{
     final_read::FinalRead,
     hashed::{NameMap, NameSet},
@@ -59,8 +59,8 @@ impl Checker for DurableAddChecker {
         }
     }
 
-    fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
-        let mut finding = FindingBuilder::default();
+    fn finish(self: Box<Self>, read: &FinalRead) -> CheckerResult {
+        let mut finding = CheckerResultBuilder::default();
         for adds in self.acknowledged.values() {
             judge_producer(&mut finding, read, adds);
         }
@@ -88,7 +88,11 @@ fn missing_from<'a>(read: &'a FinalRead, job: &str) -> Option<&'a str> {
         .map(|(name, _)| name.as_str())
 }
 
-fn judge_producer(finding: &mut FindingBuilder, read: &FinalRead, adds: &[(String, Operation)]) {
+fn judge_producer(
+    finding: &mut CheckerResultBuilder,
+    read: &FinalRead,
+    adds: &[(String, Operation)],
+) {
     let missing: Vec<Option<&str>> = adds.iter().map(|(job, _)| missing_from(read, job)).collect();
     let first_kept = missing.iter().position(Option::is_none).unwrap_or(adds.len());
     let last_kept = missing.iter().rposition(Option::is_none).unwrap_or(0);

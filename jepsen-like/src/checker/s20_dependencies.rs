@@ -11,8 +11,8 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::{
-    Finding, Promise,
-    verdict::{Counts, FindingBuilder},
+    CheckerResult, Promise,
+    verdict::{CheckerResultBuilder, Counts},
 };
 use crate::{
     hashed::NameMap,
@@ -22,15 +22,15 @@ use crate::{
 /// Checks S20.
 #[derive(Debug, Default)]
 pub struct DependencyChecker {
-    jobs: NameMap<JobFacts>,
+    jobs: NameMap<JobDependencyFacts>,
     /// Whether there was a purge, or a retry without a job.
     is_purged: bool,
     is_retried: bool,
     /// Whether to skip jobs that were retried.
     is_lenient: bool,
     handed_out: u64,
-    first: FindingBuilder,
-    put_back: FindingBuilder,
+    first: CheckerResultBuilder,
+    put_back: CheckerResultBuilder,
 }
 
 /// The dependencies of a job.
@@ -44,7 +44,7 @@ struct Dependencies {
 
 /// The known facts about a job.
 #[derive(Debug, Default)]
-struct JobFacts {
+struct JobDependencyFacts {
     /// `None` until it is added.
     terms: Option<Dependencies>,
     /// Whether there were adds with different contents.
@@ -106,7 +106,7 @@ impl DependencyChecker {
     }
 
     /// `None` when no job that waited for another was handed out.
-    pub(crate) fn finish(self) -> Option<Finding> {
+    pub(crate) fn finish(self) -> Option<CheckerResult> {
         let Self { mut first, put_back, is_lenient, handed_out, .. } = self;
         let mut counts = Counts::default();
         counts.set("handed_out", handed_out);
@@ -118,7 +118,7 @@ impl DependencyChecker {
         (handed_out > 0).then(|| first.close(Promise::S20, None))
     }
 
-    fn job(&mut self, id: &str) -> &mut JobFacts {
+    fn job(&mut self, id: &str) -> &mut JobDependencyFacts {
         self.jobs.entry(id.to_owned()).or_default()
     }
 
@@ -151,7 +151,7 @@ impl DependencyChecker {
             finding.counts.add("put_back");
         }
         let known = depends_on.iter().filter_map(|other| Some((other, self.jobs.get(other)?)));
-        let is_over = |other: &JobFacts| {
+        let is_over = |other: &JobDependencyFacts| {
             let is_off = other.cancels > 0 || self.is_purged;
             other.completes > 0
                 || is_off && (is_retried || *runs_anyway)

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
 
-use super::{Checker, Finding, Promise, verdict::FindingBuilder};
+use super::{Checker, CheckerResult, Promise, verdict::CheckerResultBuilder};
 use crate::{
     final_read::{FinalRead, JobView},
     hashed::NameMap,
@@ -26,7 +26,7 @@ pub struct PhantomJobChecker {
     completes: NameMap<BTreeMap<u64, Value>>,
     /// By job: each distinct payload, with its first appearance.
     seen: NameMap<Vec<(Option<Value>, Operation)>>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl Checker for PhantomJobChecker {
@@ -49,7 +49,7 @@ impl Checker for PhantomJobChecker {
         }
     }
 
-    fn finish(mut self: Box<Self>, read: &FinalRead) -> Finding {
+    fn finish(mut self: Box<Self>, read: &FinalRead) -> CheckerResult {
         let seen = std::mem::take(&mut self.seen);
         // Again, now that it is known which adds were refused.
         for (job, sights) in &seen {

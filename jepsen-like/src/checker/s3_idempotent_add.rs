@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use super::{Checker, Finding, Promise, verdict::FindingBuilder};
+use super::{Checker, CheckerResult, Promise, verdict::CheckerResultBuilder};
 use crate::{
     bounds::may_make_anew,
     final_read::FinalRead,
@@ -20,12 +20,12 @@ use crate::{
 /// Checks S3.
 #[derive(Debug, Default)]
 pub struct IdempotentAddChecker {
-    keys: NameMap<AddsOfId>,
-    finding: FindingBuilder,
+    keys: NameMap<AddsOfJobId>,
+    finding: CheckerResultBuilder,
 }
 
 #[derive(Debug, Default)]
-struct AddsOfId {
+struct AddsOfJobId {
     accepted: u64,
     created: Option<Operation>,
     first_accepted: Option<Operation>,
@@ -58,7 +58,7 @@ impl Checker for IdempotentAddChecker {
         self.finding.is_violated()
     }
 
-    fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
+    fn finish(self: Box<Self>, read: &FinalRead) -> CheckerResult {
         let Self { keys, mut finding } = *self;
         for _ in keys.values().filter(|key| key.created.is_none()) {
             finding.counts.add("created_unseen");
@@ -75,8 +75,13 @@ impl Checker for IdempotentAddChecker {
     }
 }
 
-impl AddsOfId {
-    fn on_accepted(&mut self, job: &str, operation: &Operation, finding: &mut FindingBuilder) {
+impl AddsOfJobId {
+    fn on_accepted(
+        &mut self,
+        job: &str,
+        operation: &Operation,
+        finding: &mut CheckerResultBuilder,
+    ) {
         self.accepted += 1;
         if operation.job() != Some(job) {
             finding.violate(
@@ -99,7 +104,7 @@ impl AddsOfId {
         }
     }
 
-    fn on_created(&mut self, job: &str, operation: &Operation, finding: &mut FindingBuilder) {
+    fn on_created(&mut self, job: &str, operation: &Operation, finding: &mut CheckerResultBuilder) {
         finding.counts.add("created");
         // The job cannot have ended before its add was sent.
         let may_be_new = |first: &&Operation| may_make_anew(operation.completion.t, first.invoke.t);

@@ -14,7 +14,7 @@ use std::{
 
 use serde_json::Value;
 
-use super::{Checker, Finding, Promise, verdict::FindingBuilder};
+use super::{Checker, CheckerResult, Promise, verdict::CheckerResultBuilder};
 use crate::{
     final_read::{FinalRead, JobView},
     hashed::NameMap,
@@ -26,7 +26,7 @@ use crate::{
 pub struct CompletedOnceChecker {
     jobs: NameMap<Completions>,
     retried: BTreeSet<String>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 #[derive(Debug, Default)]
@@ -83,7 +83,7 @@ impl Checker for CompletedOnceChecker {
         self.finding.is_violated()
     }
 
-    fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
+    fn finish(self: Box<Self>, read: &FinalRead) -> CheckerResult {
         let Self { mut jobs, retried, mut finding } = *self;
         for job in &retried {
             finding.counts.add("retried");
@@ -104,7 +104,7 @@ impl Checker for CompletedOnceChecker {
 }
 
 impl Completions {
-    fn judge_tokens(&self, job: &str, finding: &mut FindingBuilder) {
+    fn judge_tokens(&self, job: &str, finding: &mut CheckerResultBuilder) {
         let mut acknowledged = self.acknowledged.iter();
         if let (Some((one, a)), Some((other, b))) = (acknowledged.next(), acknowledged.next()) {
             finding.counts.add("completed_twice");
@@ -115,7 +115,7 @@ impl Completions {
         }
     }
 
-    fn judge_log(&self, node: &str, job: &JobView, finding: &mut FindingBuilder) {
+    fn judge_log(&self, node: &str, job: &JobView, finding: &mut CheckerResultBuilder) {
         let id = &job.work_id;
         let winners: Vec<u64> = job.completed().map(|attempt| attempt.token).collect();
         if winners.len() > 1 {
@@ -149,7 +149,13 @@ impl Completions {
         }
     }
 
-    fn judge_result(&self, node: &str, job: &JobView, winner: u64, finding: &mut FindingBuilder) {
+    fn judge_result(
+        &self,
+        node: &str,
+        job: &JobView,
+        winner: u64,
+        finding: &mut CheckerResultBuilder,
+    ) {
         let stored = job.result.as_ref().unwrap_or(&Value::Null);
         let first = self.first.as_ref().filter(|first| first.invoke.tok == Some(winner));
         let is_explained = match first {

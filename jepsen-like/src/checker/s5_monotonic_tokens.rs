@@ -13,7 +13,9 @@ use std::{
     sync::Arc,
 };
 
-use super::{Checker, Finding, Promise, claim_identity::ClaimIdentity, verdict::FindingBuilder};
+use super::{
+    Checker, CheckerResult, Promise, claim_identity::ClaimIdentity, verdict::CheckerResultBuilder,
+};
 use crate::{
     final_read::{FinalRead, JobView},
     hashed::StableHashMap,
@@ -28,7 +30,7 @@ pub struct MonotonicTokenChecker {
     /// By request: the greatest grant that had returned when it was first invoked.
     floors: StableHashMap<ClaimIdentity, Option<u64>>,
     greatest: Option<u64>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl Checker for MonotonicTokenChecker {
@@ -79,7 +81,7 @@ impl Checker for MonotonicTokenChecker {
         self.finding.is_violated()
     }
 
-    fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
+    fn finish(self: Box<Self>, read: &FinalRead) -> CheckerResult {
         let Self { issued, mut finding, .. } = *self;
         for (_, node) in read.distinct() {
             let mut owners: StableHashMap<u64, &str> = issued
@@ -99,7 +101,7 @@ impl Checker for MonotonicTokenChecker {
 fn judge_log<'a>(
     job: &'a JobView,
     owners: &mut StableHashMap<u64, &'a str>,
-    finding: &mut FindingBuilder,
+    finding: &mut CheckerResultBuilder,
 ) {
     let id = job.work_id.as_str();
     for pair in job.attempts.windows(2) {

@@ -14,7 +14,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Checker, Finding, Promise, verdict::FindingBuilder};
+use super::{Checker, CheckerResult, Promise, verdict::CheckerResultBuilder};
 use crate::{
     final_read::{AttemptOutcome, FinalRead, JobView},
     hashed::{NameMap, StableHashMap},
@@ -29,7 +29,7 @@ pub struct StaleTokenChecker {
     /// By function, job and token: how many timely calls were invoked, without the refused ones so far.
     timely: StableHashMap<(OperationKind, String, u64), u64>,
     retried: BTreeSet<String>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl Checker for StaleTokenChecker {
@@ -56,7 +56,7 @@ impl Checker for StaleTokenChecker {
         self.finding.is_violated()
     }
 
-    fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
+    fn finish(self: Box<Self>, read: &FinalRead) -> CheckerResult {
         let Self { retried, mut finding, .. } = *self;
         for (node, job) in read.jobs().filter(|(_, job)| !retried.contains(&job.work_id)) {
             judge_log(node, job, &mut finding);
@@ -120,7 +120,7 @@ impl StaleTokenChecker {
     }
 }
 
-fn judge_log(node: &str, job: &JobView, finding: &mut FindingBuilder) {
+fn judge_log(node: &str, job: &JobView, finding: &mut CheckerResultBuilder) {
     let Some((_, older)) = job.attempts.split_last() else { return };
     if let Some(attempt) =
         older.iter().find(|attempt| attempt.end == Some(AttemptOutcome::Completed))

@@ -15,7 +15,9 @@ use std::{
 
 use serde_json::Value;
 
-use super::{Checker, Finding, Promise, claim_identity::ClaimIdentity, verdict::FindingBuilder};
+use super::{
+    Checker, CheckerResult, Promise, claim_identity::ClaimIdentity, verdict::CheckerResultBuilder,
+};
 use crate::{
     bounds::{ms, not_before},
     final_read::{AttemptOutcome, FinalRead},
@@ -32,7 +34,7 @@ pub struct LeaseExpiryChecker {
     leases: NameMap<BTreeMap<u64, Lease>>,
     /// The jobs with `run_max_ms`.
     bounded: BTreeSet<String>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 /// The known facts about a lease.
@@ -73,7 +75,7 @@ impl Checker for LeaseExpiryChecker {
         self.finding.is_violated()
     }
 
-    fn finish(self: Box<Self>, read: &FinalRead) -> Finding {
+    fn finish(self: Box<Self>, read: &FinalRead) -> CheckerResult {
         let Self { leases, mut finding, .. } = *self;
         let ran_out: BTreeSet<(&str, u64)> = read
             .jobs()
@@ -116,7 +118,7 @@ impl LeaseExpiryChecker {
 }
 
 impl Lease {
-    fn on_use(&mut self, operation: &Operation, finding: &mut FindingBuilder) {
+    fn on_use(&mut self, operation: &Operation, finding: &mut CheckerResultBuilder) {
         let invoke = &operation.invoke;
         match (invoke.f, operation.kind()) {
             (OperationKind::Heartbeat, EventKind::Ok) => {
@@ -135,7 +137,7 @@ impl Lease {
         }
     }
 
-    fn judge(&self, job: &str, token: u64, finding: &mut FindingBuilder) {
+    fn judge(&self, job: &str, token: u64, finding: &mut CheckerResultBuilder) {
         let Some(gone) = &self.gone else { return };
         finding.counts.add("ran_out");
         if gone.t < self.not_before {

@@ -16,9 +16,9 @@ use std::{
 use serde_json::Value;
 
 use super::{
-    Checker, Finding, Promise,
+    Checker, CheckerResult, Promise,
     requested_delay::{RequestedDelay, judge},
-    verdict::FindingBuilder,
+    verdict::CheckerResultBuilder,
 };
 use crate::{
     final_read::FinalRead,
@@ -31,7 +31,7 @@ use crate::{
 pub struct DelayChecker {
     jobs: NameMap<JobDelays>,
     retried: BTreeSet<String>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 #[derive(Debug, Default)]
@@ -93,7 +93,7 @@ impl Checker for DelayChecker {
         self.finding.is_violated()
     }
 
-    fn finish(self: Box<Self>, _: &FinalRead) -> Finding {
+    fn finish(self: Box<Self>, _: &FinalRead) -> CheckerResult {
         let Self { jobs, retried, mut finding } = *self;
         for (id, job) in jobs.iter().filter(|(id, _)| !retried.contains(*id)) {
             job.judge_add(id, &mut finding);
@@ -106,7 +106,7 @@ impl Checker for DelayChecker {
 }
 
 impl JobDelays {
-    fn judge_add(&self, id: &str, finding: &mut FindingBuilder) {
+    fn judge_add(&self, id: &str, finding: &mut CheckerResultBuilder) {
         let least = self.adds.values().map(|(_, delay)| *delay).min().unwrap_or(0);
         let first = self.adds.values().next();
         let (Some((add, _)), Some(grant)) = (first, self.grants.values().next()) else { return };
@@ -116,7 +116,7 @@ impl JobDelays {
         }
     }
 
-    fn judge_releases(&self, id: &str, finding: &mut FindingBuilder) {
+    fn judge_releases(&self, id: &str, finding: &mut CheckerResultBuilder) {
         for (token, release) in &self.releases {
             let next = self.grants.range(token + 1..).next();
             if next.is_some_and(|(_, grant)| release.judge(id, grant, finding)) {

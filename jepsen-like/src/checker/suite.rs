@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    AttemptCountChecker, CancellationChecker, CompletedOnceChecker, DelayChecker,
-    DurableAddChecker, Finding, IdempotentAddChecker, LeaseExpiryChecker, LinearizabilityChecker,
+    AttemptCountChecker, CancellationChecker, CheckerResult, CompletedOnceChecker, DelayChecker,
+    DurableAddChecker, IdempotentAddChecker, LeaseExpiryChecker, LinearizabilityChecker,
     MonotonicTokenChecker, PhantomJobChecker, StaleTokenChecker, TerminalStateChecker,
 };
 use crate::{
@@ -23,7 +23,7 @@ pub trait Checker: Send {
         false
     }
     /// The history is over.
-    fn finish(self: Box<Self>, read: &FinalRead) -> Finding;
+    fn finish(self: Box<Self>, read: &FinalRead) -> CheckerResult;
 }
 
 /// All of them, in the order of the promises.

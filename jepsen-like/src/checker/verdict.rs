@@ -198,7 +198,7 @@ impl fmt::Display for Counts {
 
 /// The result of a checker.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Finding {
+pub struct CheckerResult {
     /// The promise.
     pub promise: Promise,
     /// The verdict.
@@ -207,7 +207,7 @@ pub struct Finding {
     pub counts: Counts,
 }
 
-impl Finding {
+impl CheckerResult {
     /// Turns valid into unknown when there is a doubt about the whole run.
     #[must_use]
     pub fn doubted(mut self, doubt: Option<&str>) -> Self {
@@ -218,7 +218,7 @@ impl Finding {
     }
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for CheckerResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let promise = self.promise;
         match &self.verdict {
@@ -234,14 +234,14 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The state of a running checker: its counts, and the first proof of a violation. It becomes a [`Finding`].
+/// The state of a running checker: its counts, and the first proof of a violation. It becomes a [`CheckerResult`].
 #[derive(Debug, Default)]
-pub(crate) struct FindingBuilder {
+pub(crate) struct CheckerResultBuilder {
     pub(crate) counts: Counts,
     first: Option<Witness>,
 }
 
-impl FindingBuilder {
+impl CheckerResultBuilder {
     /// Notes a violation; only the first keeps its witness.
     pub(crate) fn violate(&mut self, events: &[&Arc<Event>], sentence: String) {
         self.counts.add("violations");
@@ -259,12 +259,12 @@ impl FindingBuilder {
     }
 
     /// Returns the finding. `untested` is the reason why nothing was proved, if so.
-    pub(crate) fn close(self, promise: Promise, untested: Option<String>) -> Finding {
+    pub(crate) fn close(self, promise: Promise, untested: Option<String>) -> CheckerResult {
         let verdict = match (self.first, untested) {
             (Some(witness), _) => Verdict::Violated(witness),
             (None, Some(why)) => Verdict::Unknown { why },
             (None, None) => Verdict::Valid,
         };
-        Finding { promise, verdict, counts: self.counts }
+        CheckerResult { promise, verdict, counts: self.counts }
     }
 }

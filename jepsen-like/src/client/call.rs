@@ -1,7 +1,7 @@
 //! The meaning of responses to calls.
 
 use jepsen_like::{
-    classify::{Classification, HttpOutcome, SendState, UNSERVED, classify},
+    classify::{Classification, HttpOutcome, RequestSent, UNSERVED, classify},
     history::{EventKind, OperationError, OperationKind},
 };
 use serde_json::Value;
@@ -19,8 +19,8 @@ pub(super) fn judged(
             HttpOutcome::Answered { status: response.status, body }
         }
         Err(TransportError::NotConnected) => HttpOutcome::NotConnected,
-        Err(TransportError::Lost) => HttpOutcome::Closed(SendState::Perhaps),
-        Err(TransportError::TimedOut) => HttpOutcome::TimedOut(SendState::Perhaps),
+        Err(TransportError::Lost) => HttpOutcome::Closed(RequestSent::Perhaps),
+        Err(TransportError::TimedOut) => HttpOutcome::TimedOut(RequestSent::Perhaps),
     };
     let class = classify(f, &outcome);
     // A refusal by the rules is a response: there is no such job.

@@ -9,13 +9,13 @@ use std::hash::Hash;
 /// The modelled state of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct JobState {
-    phase: Phase,
+    phase: JobPhase,
     /// The greatest token so far.
     token: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Phase {
+enum JobPhase {
     Absent,
     /// No worker holds it, and it is neither completed nor cancelled.
     Free,
@@ -86,7 +86,7 @@ pub(crate) enum Effect {
 impl JobState {
     /// The state before the first call.
     pub(crate) const fn new() -> Self {
-        Self { phase: Phase::Absent, token: 0 }
+        Self { phase: JobPhase::Absent, token: 0 }
     }
 
     /// The job after a call, if its response is right here. An indeterminate call is always right: where it could do
@@ -98,57 +98,57 @@ impl JobState {
 
     fn step(self, effect: Effect, until: u64) -> Option<Self> {
         let is_free = self.is_free(until);
-        let is_there = self.phase != Phase::Absent;
-        let is_open = matches!(self.phase, Phase::Free | Phase::Leased { .. });
+        let is_there = self.phase != JobPhase::Absent;
+        let is_open = matches!(self.phase, JobPhase::Free | JobPhase::Leased { .. });
         let phase = match effect {
-            Effect::Create => (!is_there).then_some(Phase::Free),
-            Effect::CreateOrFind if !is_there => Some(Phase::Free),
+            Effect::Create => (!is_there).then_some(JobPhase::Free),
+            Effect::CreateOrFind if !is_there => Some(JobPhase::Free),
             Effect::CreateOrFind => Some(self.phase),
             Effect::Claim { token, .. } if self.holds(token) => Some(self.phase),
             Effect::Claim { token, not_before } => {
                 let is_new = token > self.token && is_free;
-                return is_new.then_some(Self { phase: Phase::Leased { not_before }, token });
+                return is_new.then_some(Self { phase: JobPhase::Leased { not_before }, token });
             }
             Effect::Hold { token, not_before } => self.extended(token, not_before),
-            Effect::CompleteOrFind { token } if self.holds(token) => Some(Phase::Completed),
-            Effect::Complete { token } => self.holds(token).then_some(Phase::Completed),
+            Effect::CompleteOrFind { token } if self.holds(token) => Some(JobPhase::Completed),
+            Effect::Complete { token } => self.holds(token).then_some(JobPhase::Completed),
             Effect::CompleteOrFind { token } | Effect::FindCompleted { token } => {
-                (self.phase == Phase::Completed && self.token == token).then_some(self.phase)
+                (self.phase == JobPhase::Completed && self.token == token).then_some(self.phase)
             }
-            Effect::Free { token } => self.holds(token).then_some(Phase::Free),
-            Effect::CancelOrFind if is_open => Some(Phase::Cancelled),
-            Effect::Cancel => is_open.then_some(Phase::Cancelled),
+            Effect::Free { token } => self.holds(token).then_some(JobPhase::Free),
+            Effect::CancelOrFind if is_open => Some(JobPhase::Cancelled),
+            Effect::Cancel => is_open.then_some(JobPhase::Cancelled),
             Effect::CancelOrFind | Effect::FindCancelled => {
-                (self.phase == Phase::Cancelled).then_some(self.phase)
+                (self.phase == JobPhase::Cancelled).then_some(self.phase)
             }
-            Effect::Retry if matches!(self.phase, Phase::Completed | Phase::Cancelled) => {
-                Some(Phase::Free)
+            Effect::Retry if matches!(self.phase, JobPhase::Completed | JobPhase::Cancelled) => {
+                Some(JobPhase::Free)
             }
             Effect::FindStale { token } if !self.holds(token) => Some(self.phase),
             Effect::Retry | Effect::FindFree | Effect::FindStale { .. } => {
-                is_free.then_some(Phase::Free)
+                is_free.then_some(JobPhase::Free)
             }
         };
         phase.map(|phase| Self { phase, ..self })
     }
 
     const fn holds(self, token: u64) -> bool {
-        matches!(self.phase, Phase::Leased { .. }) && self.token == token
+        matches!(self.phase, JobPhase::Leased { .. }) && self.token == token
     }
 
     /// Whether the job may have no holder by this time.
     const fn is_free(self, until: u64) -> bool {
         match self.phase {
-            Phase::Free => true,
-            Phase::Leased { not_before } => not_before <= until,
-            Phase::Absent | Phase::Completed | Phase::Cancelled => false,
+            JobPhase::Free => true,
+            JobPhase::Leased { not_before } => not_before <= until,
+            JobPhase::Absent | JobPhase::Completed | JobPhase::Cancelled => false,
         }
     }
 
     /// A lease never shortens.
-    fn extended(self, token: u64, until: u64) -> Option<Phase> {
-        let Phase::Leased { not_before } = self.phase else { return None };
-        self.holds(token).then_some(Phase::Leased { not_before: not_before.max(until) })
+    fn extended(self, token: u64, until: u64) -> Option<JobPhase> {
+        let JobPhase::Leased { not_before } = self.phase else { return None };
+        self.holds(token).then_some(JobPhase::Leased { not_before: not_before.max(until) })
     }
 }
 

@@ -12,7 +12,7 @@ use super::{
     replayer,
 };
 use crate::{
-    checker::Finding,
+    checker::CheckerResult,
     final_read::FinalRead,
     history::{Event, EventKind, Operation, OperationKind, PairedEvent},
 };
@@ -185,7 +185,7 @@ impl Replay {
     }
 
     /// The history is over.
-    pub(crate) fn finish(self, read: &FinalRead) -> Vec<Finding> {
+    pub(crate) fn finish(self, read: &FinalRead) -> Vec<CheckerResult> {
         replayer::judge(self, read)
     }
 }

@@ -16,7 +16,7 @@ use super::{
     states::StateSet,
 };
 use crate::{
-    checker::{Finding, FindingBuilder, Promise},
+    checker::{CheckerResult, CheckerResultBuilder, Promise},
     final_read::{FinalRead, JobView},
     history::{Event, Operation},
 };
@@ -49,7 +49,7 @@ enum PendingCheck {
     Counts(usize),
 }
 
-pub(super) fn judge(mut replay: Replay, read: &FinalRead) -> Vec<Finding> {
+pub(super) fn judge(mut replay: Replay, read: &FinalRead) -> Vec<CheckerResult> {
     // One of several equal reads is enough. S13 checks that they are equal.
     let logs: Vec<Option<&JobView>> = (0..replay.jobs.len())
         .map(|number| {
@@ -65,8 +65,8 @@ pub(super) fn judge(mut replay: Replay, read: &FinalRead) -> Vec<Finding> {
     let mut sweep = Replayer {
         queue: QueueModel::new(jobs),
         replay,
-        order: FindingBuilder::default(),
-        counts: FindingBuilder::default(),
+        order: CheckerResultBuilder::default(),
+        counts: CheckerResultBuilder::default(),
     };
     sweep.queue.line.is_unclear = is_unclear;
     sweep.run(&changes, &grants);
@@ -109,8 +109,8 @@ fn grants(claims: &[Claim], logs: &[Option<&JobView>], workers: &mut NameInterne
 }
 
 /// S7: no call was accepted under a token after the next grant of its job.
-fn judge_holders(uses: &[LeaseUse], grants: &[Grant], replay: &Replay) -> Finding {
-    let mut finding = FindingBuilder::default();
+fn judge_holders(uses: &[LeaseUse], grants: &[Grant], replay: &Replay) -> CheckerResult {
+    let mut finding = CheckerResultBuilder::default();
     for LeaseUse { job, token, rev, operation } in uses {
         let next = grants.partition_point(|grant| (grant.job, grant.token) <= (*job, *token));
         let next = grants.get(next).filter(|grant| grant.job == *job);
@@ -202,8 +202,8 @@ fn changes(
 struct Replayer {
     replay: Replay,
     queue: QueueModel,
-    order: FindingBuilder,
-    counts: FindingBuilder,
+    order: CheckerResultBuilder,
+    counts: CheckerResultBuilder,
 }
 
 impl Replayer {

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use jepsen_like::{
-    checker::{Finding, Verdict as Judged},
+    checker::{CheckerResult, Verdict as Judged},
     watch::{Fault, GapRow, is_change},
 };
 use serde::{Deserialize, Serialize};
@@ -295,8 +295,8 @@ impl From<GapRow> for WriteGapStats {
     }
 }
 
-impl From<&Finding> for PromiseReport {
-    fn from(finding: &Finding) -> Self {
+impl From<&CheckerResult> for PromiseReport {
+    fn from(finding: &CheckerResult) -> Self {
         let (verdict, why, witness) = match &finding.verdict {
             Judged::Valid => (Verdict::Met, String::new(), vec![]),
             Judged::Unknown { why } => (Verdict::Unknown, why.clone(), vec![]),

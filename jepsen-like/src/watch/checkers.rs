@@ -11,7 +11,7 @@ use super::{
     u2_carry_over::CarryOverChecker, u3_no_failed_requests::FailedRequestChecker,
 };
 use crate::{
-    checker::Finding,
+    checker::CheckerResult,
     history::{EventKind, Operation, OperationKind},
 };
 
@@ -90,7 +90,7 @@ impl RecordCheckers {
     }
 
     /// Without records in the history there are no findings.
-    pub(crate) fn finish(self) -> Vec<Finding> {
+    pub(crate) fn finish(self) -> Vec<CheckerResult> {
         if !self.has_any {
             return vec![];
         }

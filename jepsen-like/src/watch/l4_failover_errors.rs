@@ -4,7 +4,7 @@
 
 use super::Fault;
 use crate::{
-    checker::{Finding, FindingBuilder, Promise},
+    checker::{CheckerResult, CheckerResultBuilder, Promise},
     classify::is_unanswered,
     history::{Operation, OperationError},
 };
@@ -27,7 +27,7 @@ impl FailoverErrorChecker {
     }
 
     /// `None` if no leader was lost alone.
-    pub(super) fn finish(self, faults: &[Fault]) -> Option<Finding> {
+    pub(super) fn finish(self, faults: &[Fault]) -> Option<CheckerResult> {
         let alone: Vec<&Fault> = faults
             .iter()
             .filter(|fault| fault.loses_leader() && fault.in_force && fault.has_majority)
@@ -36,7 +36,7 @@ impl FailoverErrorChecker {
         if alone.is_empty() {
             return None;
         }
-        let mut finding = FindingBuilder::default();
+        let mut finding = CheckerResultBuilder::default();
         finding.counts.set("leaders lost alone", alone.len() as u64);
         for fault in alone {
             for Operation { invoke, completion } in &self.errors {

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     bounds::ms,
-    checker::{Finding, FindingBuilder, Promise},
+    checker::{CheckerResult, CheckerResultBuilder, Promise},
 };
 
 /// A longer time without an acknowledged write, ns, is a standstill if there is a majority. It is three times as long
@@ -42,7 +42,7 @@ impl LivenessChecker {
     }
 
     /// The verdicts on the promises that this run tested.
-    pub(super) fn findings(&self) -> Vec<Finding> {
+    pub(super) fn findings(&self) -> Vec<CheckerResult> {
         let passed = gaps::fault_impacts(&self.faults, &self.pauses, self.end());
         let gaps = |is: &dyn Fn(&Fault) -> bool| -> Vec<TimeSpan> {
             let those = passed.iter().filter(|passed| is(passed.fault));
@@ -53,7 +53,7 @@ impl LivenessChecker {
         let others = gaps(&|fault| !fault.hits_leader && fault.nodes.len() == 1);
         let recoveries = passed.iter().map(|passed| passed.recovery).collect();
         let whole = gaps::longest(&self.faults, &self.pauses, self.end());
-        let mut findings: Vec<Finding> = [
+        let mut findings: Vec<CheckerResult> = [
             (Promise::L1, crashes),
             (Promise::L2, hangs),
             (Promise::L3, others),
@@ -72,12 +72,12 @@ impl LivenessChecker {
     }
 
     /// Judges how long the cluster took to react to faults of a class.
-    fn judge_reactions(&self, promise: Promise, class: &str, limit: u64) -> Option<Finding> {
+    fn judge_reactions(&self, promise: Promise, class: &str, limit: u64) -> Option<CheckerResult> {
         let of_class = self.faults.iter().filter(|fault| fault.class == class && fault.in_force);
         let mut all: Vec<u64> = of_class.filter_map(|fault| fault.took).collect();
         all.sort_unstable();
         let longest = *all.last()?;
-        let mut finding = FindingBuilder::default();
+        let mut finding = CheckerResultBuilder::default();
         finding.counts.set("ms at most", ms(longest));
         finding.counts.set("ms in the median", ms(median(&all)?));
         finding.counts.set("times", all.len() as u64);
@@ -89,9 +89,9 @@ impl LivenessChecker {
     }
 }
 
-fn judge(promise: Promise, mut silences: Vec<TimeSpan>) -> Finding {
+fn judge(promise: Promise, mut silences: Vec<TimeSpan>) -> CheckerResult {
     silences.sort_unstable_by_key(|silence| silence.length());
-    let mut finding = FindingBuilder::default();
+    let mut finding = CheckerResultBuilder::default();
     let lengths: Vec<u64> = silences.iter().map(|silence| ms(silence.length())).collect();
     finding.counts.set("ms at most", lengths.last().copied().unwrap_or(0));
     if lengths.len() > 1 {
@@ -109,8 +109,8 @@ fn judge(promise: Promise, mut silences: Vec<TimeSpan>) -> Finding {
     finding.close(promise, None)
 }
 
-fn judge_leases(drained: &LeaseDrainRecord) -> Finding {
-    let mut finding = FindingBuilder::default();
+fn judge_leases(drained: &LeaseDrainRecord) -> CheckerResult {
+    let mut finding = CheckerResultBuilder::default();
     let took = ms(drained.until.saturating_sub(drained.t));
     finding.counts.set("ms until no job was leased", took);
     if drained.leased > 0 {
@@ -129,7 +129,7 @@ mod tests {
     use crate::checker::Verdict;
 
     fn verdicts(liveness: &LivenessChecker) -> Vec<(Promise, bool)> {
-        let is_valid = |finding: &Finding| finding.verdict == Verdict::Valid;
+        let is_valid = |finding: &CheckerResult| finding.verdict == Verdict::Valid;
         liveness.findings().iter().map(|finding| (finding.promise, is_valid(finding))).collect()
     }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::StatusSample;
 use crate::{
     bounds::ms,
-    checker::{Finding, FindingBuilder, Promise},
+    checker::{CheckerResult, CheckerResultBuilder, Promise},
 };
 
 /// How many of the latest indexes are remembered.
@@ -22,7 +22,7 @@ pub(super) struct ReplicaAgreementChecker {
     seen: BTreeMap<u64, (String, String)>,
     parted: Option<String>,
     last: Vec<StatusSample>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl ReplicaAgreementChecker {
@@ -49,7 +49,7 @@ impl ReplicaAgreementChecker {
         }
     }
 
-    pub(super) fn finish(mut self) -> Finding {
+    pub(super) fn finish(mut self) -> CheckerResult {
         let Some(first) = self.last.first() else {
             let why = "no node was asked at the end".to_owned();
             return self.finding.close(Promise::S16, Some(self.parted.unwrap_or(why)));

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::StatusSample;
 use crate::{
     bounds::ms,
-    checker::{Finding, FindingBuilder, Promise},
+    checker::{CheckerResult, CheckerResultBuilder, Promise},
 };
 
 /// Checks S17.
@@ -18,7 +18,7 @@ pub(super) struct SingleLeaderChecker {
     leaders: BTreeMap<u64, (String, String)>,
     /// By node and data directory: its last sample.
     last: BTreeMap<(String, u32), StatusSample>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl SingleLeaderChecker {
@@ -63,7 +63,7 @@ impl SingleLeaderChecker {
         }
     }
 
-    pub(super) fn finish(self) -> Finding {
+    pub(super) fn finish(self) -> CheckerResult {
         let untested =
             self.leaders.is_empty().then(|| "no node reported itself as the leader".to_owned());
         self.finding.close(Promise::S17, untested)

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use super::{ExitRecord, LogErrorRecord, StatusSample};
 use crate::{
     bounds::ms,
-    checker::{Finding, FindingBuilder, Promise},
+    checker::{CheckerResult, CheckerResultBuilder, Promise},
 };
 
 /// Checks S18. Errors in logs are only counted, because nodes also report lost peers.
 #[derive(Debug, Default)]
 pub(super) struct PanicChecker {
     seen: BTreeSet<String>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl PanicChecker {
@@ -45,7 +45,7 @@ impl PanicChecker {
         }
     }
 
-    pub(super) fn finish(self) -> Finding {
+    pub(super) fn finish(self) -> CheckerResult {
         let untested = self.seen.is_empty().then(|| "no node was seen alive".to_owned());
         self.finding.close(Promise::S18, untested)
     }

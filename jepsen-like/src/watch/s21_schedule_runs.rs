@@ -4,7 +4,7 @@
 //! without a gap, although leaders have died and the wall clocks of some nodes have jumped.
 
 use super::ScheduleRecord;
-use crate::checker::{Finding, FindingBuilder, Promise};
+use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// How far a leader's clock may be ahead, ms.
 const AHEAD_MS: u64 = 1_500;
@@ -14,7 +14,7 @@ const LATE_MS: u64 = 3_000;
 /// Checks S21.
 #[derive(Debug, Default)]
 pub(super) struct ScheduleChecker {
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
     is_shown: bool,
 }
 
@@ -49,7 +49,7 @@ impl ScheduleChecker {
     }
 
     /// Nothing of a history without schedules.
-    pub(super) fn finish(self) -> Option<Finding> {
+    pub(super) fn finish(self) -> Option<CheckerResult> {
         self.is_shown.then(|| self.finding.close(Promise::S21, None))
     }
 }

@@ -5,7 +5,7 @@
 //! extends its lease as often as it can. Only the time in which the cluster responded counts.
 
 use super::TimeLimitRecord;
-use crate::checker::{Finding, FindingBuilder, Promise};
+use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// An allowance for new leaders, ms, whose clock continues from the last entry.
 const ALLOWANCE_MS: u64 = 4_000;
@@ -13,7 +13,7 @@ const ALLOWANCE_MS: u64 = 4_000;
 /// Checks S22.
 #[derive(Debug, Default)]
 pub(super) struct TimeLimitChecker {
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
     is_shown: bool,
 }
 
@@ -42,7 +42,7 @@ impl TimeLimitChecker {
     }
 
     /// Nothing of a history without such a worker.
-    pub(super) fn finish(self) -> Option<Finding> {
+    pub(super) fn finish(self) -> Option<CheckerResult> {
         let is_tested = self.finding.counts.get("waited for room") > 0;
         let untested = (!is_tested).then(|| "no job had to wait for room".to_owned());
         self.is_shown.then(|| self.finding.close(Promise::S22, untested))

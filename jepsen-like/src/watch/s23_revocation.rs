@@ -3,12 +3,12 @@
 //! One token is revoked before the faults, and one after them. Then each node is asked with both.
 
 use super::RevocationRecord;
-use crate::checker::{Finding, FindingBuilder, Promise};
+use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// Checks S23.
 #[derive(Debug, Default)]
 pub(super) struct RevocationChecker {
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl RevocationChecker {
@@ -21,7 +21,7 @@ impl RevocationChecker {
     }
 
     /// Nothing of a history without such tokens.
-    pub(super) fn finish(self) -> Option<Finding> {
+    pub(super) fn finish(self) -> Option<CheckerResult> {
         let is_shown = self.finding.counts.get("tried") > 0;
         is_shown.then(|| self.finding.close(Promise::S23, None))
     }

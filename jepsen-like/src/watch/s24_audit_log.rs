@@ -3,12 +3,12 @@
 //! The calls that the audit had before the faults are looked for on each node after them.
 
 use super::AuditRecord;
-use crate::checker::{Finding, FindingBuilder, Promise};
+use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// Checks S24.
 #[derive(Debug, Default)]
 pub(super) struct AuditLogChecker {
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl AuditLogChecker {
@@ -22,7 +22,7 @@ impl AuditLogChecker {
     }
 
     /// Nothing of a history without an audit.
-    pub(super) fn finish(self) -> Option<Finding> {
+    pub(super) fn finish(self) -> Option<CheckerResult> {
         let is_shown = self.finding.counts.get("looked at") > 0;
         is_shown.then(|| self.finding.close(Promise::S24, None))
     }

@@ -4,12 +4,12 @@
 //! The harness records no end of a process that one of its faults justifies, so each recorded end is a violation.
 
 use super::{ExitRecord, Expectation, ExpectationRecord};
-use crate::checker::{Finding, FindingBuilder, Promise};
+use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// Checks S25.
 #[derive(Debug, Default)]
 pub(super) struct StaysUpChecker {
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
     is_shown: bool,
 }
 
@@ -41,7 +41,7 @@ impl StaysUpChecker {
     }
 
     /// Returns `None` for a history that doesn't check this promise.
-    pub(super) fn finish(self) -> Option<Finding> {
+    pub(super) fn finish(self) -> Option<CheckerResult> {
         let is_untested = self.finding.counts.get("adds after a purge") == 0;
         let untested = is_untested.then(|| "no add followed a purge".to_owned());
         self.is_shown.then(|| self.finding.close(Promise::S25, untested))

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::checker::{Finding, FindingBuilder, Promise};
+use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// All adds with one `unique` key, and its jobs after workers have claimed all that they could.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,7 +123,7 @@ impl<'a> KeyIndex<'a> {
 /// Checks S27.
 #[derive(Debug, Default)]
 pub(super) struct UniqueKeyChecker {
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
     is_shown: bool,
 }
 
@@ -211,7 +211,7 @@ impl UniqueKeyChecker {
     }
 
     /// Returns `None` for a history without keys.
-    pub(super) fn finish(self) -> Option<Finding> {
+    pub(super) fn finish(self) -> Option<CheckerResult> {
         let is_untested = self.finding.counts.get("merged") == 0;
         let untested = is_untested.then(|| "no add was merged".to_owned());
         self.is_shown.then(|| self.finding.close(Promise::S27, untested))

@@ -14,7 +14,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::checker::{Finding, FindingBuilder, Promise};
+use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// How much too short a period or a pause may seem, ms, because three clocks count whole ms.
 const ROUNDING_MS: u64 = 5;
@@ -76,7 +76,7 @@ impl ShareRecord {
 /// Checks S28.
 #[derive(Debug, Default)]
 pub(super) struct ShareLimitChecker {
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
     is_shown: bool,
 }
 
@@ -170,7 +170,7 @@ impl ShareLimitChecker {
     }
 
     /// Returns `None` for a history without shares.
-    pub(super) fn finish(self) -> Option<Finding> {
+    pub(super) fn finish(self) -> Option<CheckerResult> {
         let mut limits = [AT_MAX_LEASED, AT_RATE, PAUSED].into_iter();
         let untested = limits.find(|limit| self.finding.counts.get(limit) == 0);
         let untested = untested.map(|limit| format!("0 {limit}"));

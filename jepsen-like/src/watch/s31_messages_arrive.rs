@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::checker::{Finding, FindingBuilder, Promise};
+use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 const AGAIN: &str = "received again";
 const IN_TURN: &str = "waited for their turn";
@@ -52,7 +52,7 @@ pub struct MessageCall {
 /// Checks S31.
 #[derive(Debug, Default)]
 pub(super) struct SqsDeliveryChecker {
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
     is_shown: bool,
 }
 
@@ -111,7 +111,7 @@ impl SqsDeliveryChecker {
     }
 
     /// Returns `None` for a history without messages.
-    pub(super) fn finish(self) -> Option<Finding> {
+    pub(super) fn finish(self) -> Option<CheckerResult> {
         let untested =
             [AGAIN, IN_TURN].into_iter().find(|count| self.finding.counts.get(count) == 0);
         let untested = untested.map(|count| format!("0 {count}"));

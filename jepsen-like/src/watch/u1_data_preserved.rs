@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::{FixtureKind, FixtureRecord};
 use crate::{
     bounds::ms,
-    checker::{Finding, FindingBuilder, Promise},
+    checker::{CheckerResult, CheckerResultBuilder, Promise},
 };
 
 /// Fields that differ at each read, such as remaining times, and counts of jobs that time changes.
@@ -46,7 +46,7 @@ pub(super) struct DataPreservedChecker {
     before: BTreeMap<(FixtureKind, String), (u64, String)>,
     /// By node: how many of them it was asked for after the upgrade.
     after: BTreeMap<String, usize>,
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl DataPreservedChecker {
@@ -75,7 +75,7 @@ impl DataPreservedChecker {
     }
 
     /// `None` when there was nothing before an upgrade.
-    pub(super) fn finish(self) -> Option<Finding> {
+    pub(super) fn finish(self) -> Option<CheckerResult> {
         let Self { before, after, finding } = self;
         let all = before.len();
         let untested = match after.iter().find(|(_, asked)| **asked < all) {

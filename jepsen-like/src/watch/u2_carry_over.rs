@@ -4,12 +4,12 @@
 //! properties that no response shows.
 
 use super::CarryOverRecord;
-use crate::checker::{Finding, FindingBuilder, Promise};
+use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// Checks U2.
 #[derive(Debug, Default)]
 pub(super) struct CarryOverChecker {
-    finding: FindingBuilder,
+    finding: CheckerResultBuilder,
 }
 
 impl CarryOverChecker {
@@ -24,7 +24,7 @@ impl CarryOverChecker {
     }
 
     /// `None` when nothing was tried.
-    pub(super) fn finish(self) -> Option<Finding> {
+    pub(super) fn finish(self) -> Option<CheckerResult> {
         let is_tried = self.finding.counts.get("tried") > 0;
         is_tried.then(|| self.finding.close(Promise::U2, None))
     }

@@ -5,7 +5,7 @@
 
 use super::{Fault, is_change};
 use crate::{
-    checker::{Finding, FindingBuilder, Promise},
+    checker::{CheckerResult, CheckerResultBuilder, Promise},
     classify::{is_unanswered, is_unavailable},
     history::Operation,
 };
@@ -29,11 +29,11 @@ impl FailedRequestChecker {
     }
 
     /// `None` when no node was changed, or when more went wrong.
-    pub(super) fn finish(self, faults: &[Fault]) -> Option<Finding> {
+    pub(super) fn finish(self, faults: &[Fault]) -> Option<CheckerResult> {
         if faults.is_empty() || !faults.iter().all(|fault| is_change(&fault.class)) {
             return None;
         }
-        let mut finding = FindingBuilder::default();
+        let mut finding = CheckerResultBuilder::default();
         finding.counts.set("failed", self.failed);
         finding.counts.set("requests", self.requests);
         finding.counts.set("changes of a node", faults.len() as u64);

@@ -9,7 +9,7 @@ use super::{
     trial,
 };
 use crate::{
-    arguments::{ClusterArgs, FailoverArgs, MatrixArgs},
+    arguments::{ClusterArgs, FailoverArgs, FailoverMatrixArgs},
     cluster::Cluster,
     exit::RunError,
     nemesis::{
@@ -36,8 +36,13 @@ pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, RunError> {
     let gap_goal = round_trip.map_or(*gap_goal, |distance| gap_goal.at(distance.longest()));
     let Some((faults, is_of_workers)) = fault.faults() else {
         let load = if *load == 0 { 64 } else { *load };
-        let all =
-            MatrixArgs { cluster: cluster.clone(), load, trials: *trials, quick: false, gap_goal };
+        let all = FailoverMatrixArgs {
+            cluster: cluster.clone(),
+            load,
+            trials: *trials,
+            quick: false,
+            gap_goal,
+        };
         return matrix_apart(&all, *round_trip);
     };
     let target = if is_of_workers { Target::Worker } else { *target };
@@ -45,12 +50,15 @@ pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, RunError> {
 }
 
 /// `failover-matrix`: the exit code.
-pub(crate) fn matrix(arguments: &MatrixArgs) -> Result<u8, RunError> {
+pub(crate) fn matrix(arguments: &FailoverMatrixArgs) -> Result<u8, RunError> {
     matrix_apart(arguments, None)
 }
 
-fn matrix_apart(arguments: &MatrixArgs, distance: Option<RoundTripTimes>) -> Result<u8, RunError> {
-    let MatrixArgs { cluster, load, trials, quick, gap_goal } = arguments;
+fn matrix_apart(
+    arguments: &FailoverMatrixArgs,
+    distance: Option<RoundTripTimes>,
+) -> Result<u8, RunError> {
+    let FailoverMatrixArgs { cluster, load, trials, quick, gap_goal } = arguments;
     let row = |faults: &[_], target, load| TrialSeries::new(faults, target, load, *gap_goal);
     let of_nodes = [Target::Leader, Target::Follower].into_iter().flat_map(|target| {
         OF_NODES.into_iter().flat_map(move |faults| [0, *load].map(|load| (faults, target, load)))
