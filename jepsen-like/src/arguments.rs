@@ -125,7 +125,7 @@ pub(crate) struct FailoverArgs {
     pub(crate) load: u16,
     /// Round trip between the nodes in ms, with up to a fifth of jitter. With `2,80`, only the last node is 80 ms away
     #[arg(long, value_name = "MS[,MS]")]
-    pub(crate) round_trip: Option<crate::network::RoundTripTimes>,
+    pub(crate) round_trip: Option<crate::network::InjectedRoundTrips>,
     /// Number of trials
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub(crate) trials: u16,

@@ -14,17 +14,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     arguments::{ClusterArgs, Format},
-    cluster::{Cluster, ClusterConfig, ResourceSizes, ServerBinary},
+    cluster::{Cluster, ClusterConfig, DiskAndMemorySizes, ServerBinary},
     exit::RunError,
     measure::MachineInfo,
-    network::{self, NetworkMode, RoundTripTimes},
-    sweeper::Sweeper,
+    network::{self, InjectedRoundTrips, NetworkMode},
+    sweeper::CleanupProcess,
 };
 
 /// Everything that is decided before the first cluster starts.
 pub(crate) struct RunSetup {
     pub(crate) plan: ClusterConfig,
-    pub(crate) sweeper: Arc<Sweeper>,
+    pub(crate) sweeper: Arc<CleanupProcess>,
     pub(crate) machine: MachineInfo,
     pub(crate) seed: u64,
     pub(crate) is_verbose: bool,
@@ -59,7 +59,7 @@ impl RunSetup {
         }
         let disk = arguments.dir.clone().unwrap_or_else(std::env::temp_dir);
         let machine = MachineInfo::inspect(&disk)?;
-        let sweeper = Arc::new(Sweeper::start()?);
+        let sweeper = Arc::new(CleanupProcess::start()?);
         let seed = arguments.seed.unwrap_or_else(fresh_seed);
         print_progress(&format!("{}: {}", binary.path.display(), binary.version));
         print_progress(&format!("{machine}; seed {seed}"));
@@ -72,7 +72,7 @@ impl RunSetup {
             serve_flags: arguments.serve_flag.clone(),
             is_encrypted: arguments.encrypted,
             variables: BTreeMap::new(),
-            sizes: ResourceSizes::default(),
+            sizes: DiskAndMemorySizes::default(),
             must_stay_up: false,
         };
         let folder = folder(&arguments.store, verb, seed);
@@ -85,7 +85,7 @@ impl RunSetup {
         verb: &str,
         arguments: &ClusterArgs,
         network_mode: NetworkMode,
-        distance: Option<RoundTripTimes>,
+        distance: Option<InjectedRoundTrips>,
     ) -> Result<Self, RunError> {
         let mut setup = Self::begin(
             verb,

@@ -27,12 +27,12 @@ use crate::{cluster::start_time, exit::RunError, network::run_tool};
 pub(crate) const SUBCOMMAND: &str = "sweep";
 
 /// The handle of this run's sweeper process. Dropping it starts the cleanup, and waits for it.
-pub(crate) struct Sweeper {
+pub(crate) struct CleanupProcess {
     pipe: Mutex<Option<ChildStdin>>,
     process: Child,
 }
 
-impl Sweeper {
+impl CleanupProcess {
     /// Starts one. It has its own process group, so that Ctrl-C does not reach it.
     pub(crate) fn start() -> Result<Self, RunError> {
         let program = std::env::current_exe().map_err(RunError::harness("own path"))?;
@@ -76,7 +76,7 @@ impl Sweeper {
     }
 }
 
-impl Drop for Sweeper {
+impl Drop for CleanupProcess {
     fn drop(&mut self) {
         drop(self.pipe.lock().map(|mut pipe| pipe.take()));
         drop(self.process.wait());

@@ -16,7 +16,7 @@ use std::{
 use crate::{
     exit::RunError,
     network::{has_own_mounts, run_tool},
-    sweeper::{Sweeper, unmount},
+    sweeper::{CleanupProcess, unmount},
 };
 
 /// The files in which control groups of version 2 and 1 have their limit.
@@ -24,7 +24,7 @@ const LIMIT_FILES: [&str; 2] = ["memory.max", "memory/memory.limit_in_bytes"];
 
 /// The disk sizes and the memory limit of a cluster's nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct ResourceSizes {
+pub(crate) struct DiskAndMemorySizes {
     /// The disks of the nodes in turn, bytes. Empty: the nodes use the machine's disk.
     pub(crate) disks: Vec<u64>,
     /// The memory limit of each node, bytes.
@@ -32,21 +32,21 @@ pub(crate) struct ResourceSizes {
 }
 
 /// The mounts that enforce the limits. Dropping this removes the disks.
-pub(crate) struct ResourceLimits {
+pub(crate) struct ResourceLimitMounts {
     folder: PathBuf,
-    pub(crate) sizes: ResourceSizes,
+    pub(crate) sizes: DiskAndMemorySizes,
     /// The nodes that have a disk, in the order of `sizes`.
     mounted: Vec<String>,
 }
 
-impl ResourceLimits {
+impl ResourceLimitMounts {
     /// Prepares the limits below `directory`. Returns `None` if there are none.
     pub(super) fn set_up(
         directory: &Path,
-        sizes: &ResourceSizes,
-        sweeper: &Sweeper,
+        sizes: &DiskAndMemorySizes,
+        sweeper: &CleanupProcess,
     ) -> Result<Option<Self>, RunError> {
-        if *sizes == ResourceSizes::default() {
+        if *sizes == DiskAndMemorySizes::default() {
             return Ok(None);
         }
         assert!(has_own_mounts(), "limits are only set in the harness's own mount namespace");
@@ -106,7 +106,7 @@ impl ResourceLimits {
     }
 }
 
-impl Drop for ResourceLimits {
+impl Drop for ResourceLimitMounts {
     fn drop(&mut self) {
         unmount(&self.folder);
     }

@@ -15,7 +15,7 @@ mod wrong_key_node;
 pub(crate) use binary::ServerBinary;
 pub(crate) use control::ControlClient;
 pub(crate) use jobs::holder_of;
-pub(crate) use limits::{ResourceLimits, ResourceSizes};
+pub(crate) use limits::{DiskAndMemorySizes, ResourceLimitMounts};
 pub(crate) use nodes::{Cluster, ClusterConfig, Incarnation, Node, free_port};
 pub(crate) use process::{Process, cpu_ticks, ended_by, resident_bytes, start_time};
 pub(crate) use test_build::FaultSetting;

@@ -14,12 +14,14 @@ use std::{
 
 use serde_json::Value;
 
-use super::{CommandWorker, ControlClient, Process, ResourceLimits, ResourceSizes, ServerBinary};
+use super::{
+    CommandWorker, ControlClient, DiskAndMemorySizes, Process, ResourceLimitMounts, ServerBinary,
+};
 use crate::{
     exit::RunError,
-    network::{Network, NetworkMode, Proxies, RoundTripTimes, run_tool},
+    network::{InjectedRoundTrips, Network, NetworkMode, Proxies, run_tool},
     setup::print_progress,
-    sweeper::Sweeper,
+    sweeper::CleanupProcess,
 };
 
 /// The default ports, which every node uses in its own namespace.
@@ -35,7 +37,7 @@ pub(crate) struct ClusterConfig {
     pub(crate) binary: ServerBinary,
     pub(crate) network_mode: NetworkMode,
     /// The round trips between the nodes, which need namespaces.
-    pub(crate) distance: Option<RoundTripTimes>,
+    pub(crate) distance: Option<InjectedRoundTrips>,
     /// Below which the data directories are; the system's temporary folder unless it is given.
     pub(crate) folder: Option<PathBuf>,
     /// Flags of `queue serve` beyond the harness's own.
@@ -44,7 +46,7 @@ pub(crate) struct ClusterConfig {
     pub(crate) is_encrypted: bool,
     /// Settings as variables of the environment, which flags override.
     pub(crate) variables: BTreeMap<&'static str, &'static str>,
-    pub(crate) sizes: ResourceSizes,
+    pub(crate) sizes: DiskAndMemorySizes,
     /// Whether every wait fails as soon as a node has stopped by itself.
     pub(crate) must_stay_up: bool,
 }
@@ -96,10 +98,10 @@ pub(crate) struct Cluster {
     /// The longest round trip between the nodes; zero on one network.
     pub(crate) round_trip: Duration,
     pub(crate) control: ControlClient,
-    pub(crate) sweeper: Arc<Sweeper>,
+    pub(crate) sweeper: Arc<CleanupProcess>,
     pub(crate) binary: ServerBinary,
     /// Dropped after the nodes, and before the directory.
-    pub(crate) limits: Option<ResourceLimits>,
+    pub(crate) limits: Option<ResourceLimitMounts>,
     pub(super) must_stay_up: bool,
     /// How often a node was started with a snapshot in its directory.
     pub(crate) starts_from_snapshots: u64,
@@ -117,7 +119,10 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Starts all nodes and waits until they are one settled cluster.
-    pub(crate) fn start(plan: &ClusterConfig, sweeper: &Arc<Sweeper>) -> Result<Self, RunError> {
+    pub(crate) fn start(
+        plan: &ClusterConfig,
+        sweeper: &Arc<CleanupProcess>,
+    ) -> Result<Self, RunError> {
         let mut builder = tempfile::Builder::new();
         let builder = builder.prefix("jepsen-like-");
         let folder = plan.folder.clone().unwrap_or_else(std::env::temp_dir);
@@ -134,11 +139,11 @@ impl Cluster {
             nodes,
             workers: vec![],
             network,
-            round_trip: plan.distance.map(RoundTripTimes::longest).unwrap_or_default(),
+            round_trip: plan.distance.map(InjectedRoundTrips::longest).unwrap_or_default(),
             control: ControlClient::new()?,
             sweeper: Arc::clone(sweeper),
             binary: plan.binary.clone(),
-            limits: ResourceLimits::set_up(directory.path(), &plan.sizes, sweeper)?,
+            limits: ResourceLimitMounts::set_up(directory.path(), &plan.sizes, sweeper)?,
             must_stay_up: plan.must_stay_up,
             starts_from_snapshots: 0,
             directory,

@@ -11,7 +11,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-use crate::{background::BackgroundThread, exit::RunError, sweeper::Sweeper};
+use crate::{background::BackgroundThread, exit::RunError, sweeper::CleanupProcess};
 
 /// The interval for polling the memory of a process with a limit.
 const MEMORY_EVERY: Duration = Duration::from_millis(20);
@@ -19,7 +19,7 @@ const MEMORY_EVERY: Duration = Duration::from_millis(20);
 /// A child in a process group of its own. Dropping it kills and reaps it.
 pub(crate) struct Process {
     child: Child,
-    sweeper: Arc<Sweeper>,
+    sweeper: Arc<CleanupProcess>,
     /// Whether the harness has ended it, or has made a fault that justifies its end.
     may_stop: Cell<bool>,
     /// Kills it above its memory limit, and then returns the bytes that it had.
@@ -27,7 +27,10 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) fn start(command: &mut Command, sweeper: &Arc<Sweeper>) -> Result<Self, RunError> {
+    pub(crate) fn start(
+        command: &mut Command,
+        sweeper: &Arc<CleanupProcess>,
+    ) -> Result<Self, RunError> {
         let program = command.get_program().to_string_lossy().into_owned();
         let child = command
             .process_group(0)
@@ -225,7 +228,8 @@ mod tests {
 
     #[test]
     fn a_process_can_be_stopped_and_killed() {
-        let sweeper = Arc::new(Sweeper::by(Command::new("cat").stdout(Stdio::null())).unwrap());
+        let sweeper =
+            Arc::new(CleanupProcess::by(Command::new("cat").stdout(Stdio::null())).unwrap());
         let mut process = Process::start(Command::new("sleep").arg("600"), &sweeper).unwrap();
         assert_eq!(process.state_without_proc(), Some('R'));
         for (signal, state) in [(Signal::STOP, Some('T')), (Signal::KILL, Some('Z'))] {
@@ -244,7 +248,8 @@ mod tests {
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn a_process_above_its_memory_limit_stops_without_excuse() {
-        let sweeper = Arc::new(Sweeper::by(Command::new("cat").stdout(Stdio::null())).unwrap());
+        let sweeper =
+            Arc::new(CleanupProcess::by(Command::new("cat").stdout(Stdio::null())).unwrap());
         let mut process = Process::start(Command::new("sleep").arg("600"), &sweeper).unwrap();
         process.limit_memory(1).unwrap();
         process.wait_exit(Duration::from_secs(10)).unwrap();

@@ -16,12 +16,12 @@ use crate::{
 #[derive(Debug, Serialize)]
 struct Report {
     machine: MachineInfo,
-    faults: Vec<Row>,
+    faults: Vec<FaultSupportRow>,
 }
 
 /// The classes of faults that need the same.
 #[derive(Debug, Serialize)]
-struct Row {
+struct FaultSupportRow {
     /// The names for `run --faults`.
     classes: Vec<String>,
     can: bool,
@@ -39,7 +39,7 @@ pub(crate) fn doctor(format: Format) -> Result<u8, RunError> {
     };
     let rows = nemesis::classes_by_capability().into_iter().map(|(capability, classes)| {
         let tried = capability.try_out(network_mode);
-        Row { classes, can: tried.is_ok(), because: tried.unwrap_or_else(|why| why) }
+        FaultSupportRow { classes, can: tried.is_ok(), because: tried.unwrap_or_else(|why| why) }
     });
     let report =
         Report { faults: rows.collect(), machine: MachineInfo::inspect(&std::env::temp_dir())? };

@@ -7,26 +7,26 @@ use std::{
 };
 
 use super::{
-    RoundTripTimes,
+    InjectedRoundTrips,
     impairment::{Impairment, PacketStats},
     isolation::run,
     rules::{Rule, packets, script},
-    switch::Switch,
+    switch::PacketDelaySwitch,
 };
 use crate::exit::RunError;
 
 /// This process's own network namespace, once [`super::enter`] has made it the hub.
-pub(crate) struct Hub {
+pub(crate) struct HubNamespace {
     rules: Vec<Rule>,
     legs: Vec<(String, String)>,
     /// Sends on what the rules drop, when links are impaired.
-    switch: Option<Switch>,
+    switch: Option<PacketDelaySwitch>,
     /// The links that are long for the whole run, and their switches. Their rules stand behind those of the faults.
     long_links: Vec<Rule>,
-    delays: Vec<Switch>,
+    delays: Vec<PacketDelaySwitch>,
 }
 
-impl Hub {
+impl HubNamespace {
     pub(crate) const fn new() -> Self {
         Self { rules: vec![], legs: vec![], switch: None, long_links: vec![], delays: vec![] }
     }
@@ -55,15 +55,15 @@ impl Hub {
     pub(crate) fn set_apart(
         &mut self,
         nodes: u8,
-        distance: RoundTripTimes,
+        distance: InjectedRoundTrips,
     ) -> Result<(), RunError> {
         let addresses: Vec<_> = (1..=nodes).map(address_of).collect();
         for (seed, (rules, delay)) in (0..).zip(distance.links(&addresses)) {
             self.long_links.extend(rules.iter().cloned());
-            self.delays.push(Switch::start(rules, delay, seed)?);
+            self.delays.push(PacketDelaySwitch::start(rules, delay, seed)?);
         }
         self.set(vec![])?;
-        self.delays.iter().for_each(Switch::turn_on);
+        self.delays.iter().for_each(PacketDelaySwitch::turn_on);
         Ok(())
     }
 
@@ -74,7 +74,7 @@ impl Hub {
         impairment: Impairment,
         seed: u64,
     ) -> Result<(), RunError> {
-        let switch = Switch::start(rules.clone(), impairment, seed)?;
+        let switch = PacketDelaySwitch::start(rules.clone(), impairment, seed)?;
         self.set(rules)?;
         switch.turn_on();
         self.switch = Some(switch);
@@ -83,7 +83,7 @@ impl Hub {
 
     /// The counts of packets on impaired links.
     pub(crate) fn handled(&self) -> PacketStats {
-        self.switch.as_ref().map(Switch::handled).unwrap_or_default()
+        self.switch.as_ref().map(PacketDelaySwitch::handled).unwrap_or_default()
     }
 
     /// Puts these rules, and no other, in force: all at once. No link is impaired any more.
@@ -129,7 +129,7 @@ impl Hub {
     }
 }
 
-impl Drop for Hub {
+impl Drop for HubNamespace {
     /// Frees the names for the next cluster of the run. What fails here ends with the run.
     fn drop(&mut self) {
         drop(self.heal());

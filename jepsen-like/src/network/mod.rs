@@ -45,7 +45,7 @@ mod switch;
 mod tap;
 
 pub(crate) use datagram::Datagram;
-pub(crate) use hub::Hub;
+pub(crate) use hub::HubNamespace;
 pub(crate) use impairment::{Impairment, PacketStats};
 pub(crate) use isolation::{
     enter, enter_mounts, has_own_mounts, inside, mount_obstacle, obstacle, run as run_tool,
@@ -53,6 +53,6 @@ pub(crate) use isolation::{
 pub(crate) use mode::{Network, NetworkMode};
 pub(crate) use proxies::Proxies;
 pub(crate) use raw::RawSocket;
-pub(crate) use round_trip::RoundTripTimes;
+pub(crate) use round_trip::InjectedRoundTrips;
 pub(crate) use rules::{Rule, RuleAction};
 pub(crate) use tap::Tap;

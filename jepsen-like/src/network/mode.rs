@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{Hub, Impairment, PacketStats, Proxies, Rule};
+use super::{HubNamespace, Impairment, PacketStats, Proxies, Rule};
 use crate::exit::RunError;
 
 /// How the nodes of a run are connected.
@@ -19,7 +19,7 @@ pub(crate) enum NetworkMode {
 /// The network of one cluster.
 pub(crate) enum Network {
     Loopback,
-    Hub(Hub),
+    Hub(HubNamespace),
     Proxies(Proxies),
 }
 
@@ -27,7 +27,7 @@ impl Network {
     pub(crate) fn new(network_mode: NetworkMode) -> Result<Self, RunError> {
         Ok(match network_mode {
             NetworkMode::Loopback => Self::Loopback,
-            NetworkMode::Namespaces => Self::Hub(Hub::new()),
+            NetworkMode::Namespaces => Self::Hub(HubNamespace::new()),
             NetworkMode::Proxies => Self::Proxies(Proxies::start()?),
         })
     }

@@ -9,14 +9,14 @@ const ROUND_TRIP_MS_MAX: u32 = 400;
 
 /// The round trips between the nodes. Each packet takes up to a fifth longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct RoundTripTimes {
+pub(crate) struct InjectedRoundTrips {
     /// Between all nodes but the last, ms.
     near_ms: u32,
     /// Between the last node and the others, ms.
     far_ms: u32,
 }
 
-impl RoundTripTimes {
+impl InjectedRoundTrips {
     /// The longest round trip.
     pub(crate) fn longest(self) -> Duration {
         Duration::from_millis(self.near_ms.max(self.far_ms).into())
@@ -37,7 +37,7 @@ impl RoundTripTimes {
     }
 }
 
-impl FromStr for RoundTripTimes {
+impl FromStr for InjectedRoundTrips {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -53,7 +53,7 @@ impl FromStr for RoundTripTimes {
     }
 }
 
-impl fmt::Display for RoundTripTimes {
+impl fmt::Display for InjectedRoundTrips {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "round trips of {} ms", self.near_ms)?;
         if self.far_ms != self.near_ms {
@@ -71,14 +71,16 @@ mod tests {
     fn the_second_number_is_for_the_links_of_the_last_node() {
         let nodes = [1, 2, 3].map(|number| Ipv4Addr::new(10, 77, number, 1));
         let [(near, short), (far, long)] =
-            "2,80ms".parse::<RoundTripTimes>().unwrap().links(&nodes);
+            "2,80ms".parse::<InjectedRoundTrips>().unwrap().links(&nodes);
         assert_eq!((near.len(), far.len()), (2, 4));
         assert!(far.iter().all(|rule| [rule.from, rule.to].contains(&nodes[2])));
         assert_eq!(short.late[0], Duration::from_millis(1));
         assert_eq!(long.late, [40, 48].map(Duration::from_millis));
-        assert_eq!("80".parse(), Ok(RoundTripTimes { near_ms: 80, far_ms: 80 }));
+        assert_eq!("80".parse(), Ok(InjectedRoundTrips { near_ms: 80, far_ms: 80 }));
         assert!(
-            ["", "-1", "401", "1,2,3"].iter().all(|text| text.parse::<RoundTripTimes>().is_err())
+            ["", "-1", "401", "1,2,3"]
+                .iter()
+                .all(|text| text.parse::<InjectedRoundTrips>().is_err())
         );
     }
 }

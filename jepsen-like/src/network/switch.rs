@@ -26,7 +26,7 @@ use crate::exit::RunError;
 const RECEIVE_BUFFER_BYTES: usize = 16 << 20;
 
 /// A running switch: one thread takes packets in, one sends them on when they are due.
-pub(super) struct Switch {
+pub(super) struct PacketDelaySwitch {
     shared: Arc<SharedState>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -59,7 +59,7 @@ struct DelayedPacket {
     packet: Packet,
 }
 
-impl Switch {
+impl PacketDelaySwitch {
     /// Starts a switch that doesn't take packets yet.
     pub(super) fn start(
         rules: Vec<Rule>,
@@ -105,7 +105,7 @@ impl Switch {
     }
 }
 
-impl Drop for Switch {
+impl Drop for PacketDelaySwitch {
     /// Forwards the held packets at once.
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Relaxed);

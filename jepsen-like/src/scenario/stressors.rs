@@ -6,7 +6,7 @@ use clap::ValueEnum;
 
 use super::RunArgs;
 use crate::{
-    cluster::{ClusterConfig, ResourceSizes},
+    cluster::{ClusterConfig, DiskAndMemorySizes},
     network,
     setup::print_progress,
 };
@@ -143,7 +143,7 @@ impl Stressors {
         let size = |node| self.disk_bytes().1 + growth + (seed % 5 + node) % 5 * DISK_STEP;
         let disks = (0..5).map(size).filter(|_| self.has(Stressor::DiskLimit)).collect();
         let memory = self.has(Stressor::MemoryLimit).then_some(MEMORY + growth);
-        plan.sizes = ResourceSizes { disks, memory };
+        plan.sizes = DiskAndMemorySizes { disks, memory };
     }
 }
 

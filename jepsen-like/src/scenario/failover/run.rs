@@ -18,7 +18,7 @@ use crate::{
         },
         command_workers,
     },
-    network::{NetworkMode, RoundTripTimes},
+    network::{InjectedRoundTrips, NetworkMode},
     report::Results,
     scenario::runner::{ScenarioContext, conclude, measure},
     setup::{RunSetup, print_progress},
@@ -56,7 +56,7 @@ pub(crate) fn matrix(arguments: &FailoverMatrixArgs) -> Result<u8, RunError> {
 
 fn matrix_apart(
     arguments: &FailoverMatrixArgs,
-    distance: Option<RoundTripTimes>,
+    distance: Option<InjectedRoundTrips>,
 ) -> Result<u8, RunError> {
     let FailoverMatrixArgs { cluster, load, trials, quick, gap_goal } = arguments;
     let row = |faults: &[_], target, load| TrialSeries::new(faults, target, load, *gap_goal);
@@ -73,7 +73,7 @@ fn matrix_apart(
 /// Measures each row on a cluster of its own, and reports all rows together.
 fn run(
     arguments: &ClusterArgs,
-    distance: Option<RoundTripTimes>,
+    distance: Option<InjectedRoundTrips>,
     rows: Vec<TrialSeries>,
     trials: u16,
 ) -> Result<u8, RunError> {

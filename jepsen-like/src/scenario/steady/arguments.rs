@@ -18,7 +18,7 @@ pub(crate) struct SoakArgs {
     pub(crate) load: u16,
     /// Round trip between the nodes in ms, with up to a fifth of jitter. With `2,80`, only the last node is 80 ms away
     #[arg(long, value_name = "MS[,MS]")]
-    pub(crate) round_trip: Option<crate::network::RoundTripTimes>,
+    pub(crate) round_trip: Option<crate::network::InjectedRoundTrips>,
     /// Number of extra processes that keep a core busy each
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u16).range(0..=256))]
     pub(crate) burn: u16,

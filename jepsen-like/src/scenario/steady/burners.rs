@@ -10,7 +10,7 @@ use crate::{
     cluster::{Process, cpu_ticks},
     exit::RunError,
     report::GoalCheck,
-    sweeper::Sweeper,
+    sweeper::CleanupProcess,
 };
 
 /// Clock ticks per second in `/proc` (`USER_HZ`), the same on every supported Linux.
@@ -25,7 +25,7 @@ pub(super) struct CpuBurners {
 }
 
 impl CpuBurners {
-    pub(super) fn start(count: u16, sweeper: &Arc<Sweeper>) -> Result<Self, RunError> {
+    pub(super) fn start(count: u16, sweeper: &Arc<CleanupProcess>) -> Result<Self, RunError> {
         let start = |_| {
             let mut command = Command::new("sh");
             command
