@@ -5,18 +5,18 @@ use std::{collections::BTreeMap, time::Duration};
 /// The samples of every node, weighted by their duration: a sample that times out covers more of the run than a quick
 /// one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct SampleCoverage(BTreeMap<String, NodeCoverage>);
+pub(crate) struct ConditionSamples(BTreeMap<String, NodeConditionSamples>);
 
 /// The samples of one node, and those that showed the condition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct NodeCoverage {
+struct NodeConditionSamples {
     looks: u64,
     hits: u64,
     looked: Duration,
     seen: Duration,
 }
 
-impl SampleCoverage {
+impl ConditionSamples {
     /// Adds a sample of a node that covers this much time, and whether it showed the expected state.
     pub(crate) fn on_sample(&mut self, node: &str, lasted: Duration, is_hit: bool) {
         let share = self.0.entry(node.to_owned()).or_default();
@@ -31,15 +31,17 @@ impl SampleCoverage {
     /// How many samples of each node showed the state, in words.
     pub(crate) fn summary(&self) -> String {
         let told = self.0.iter();
-        let told = told
-            .map(|(node, NodeCoverage { looks, hits, .. })| format!("{hits} of {looks} at {node}"));
+        let told = told.map(|(node, NodeConditionSamples { looks, hits, .. })| {
+            format!("{hits} of {looks} at {node}")
+        });
         told.collect::<Vec<_>>().join(", ")
     }
 
     /// Whether each of these nodes showed the state more than once, and for at least half of the time. Returns `false`
     /// without nodes.
     pub(crate) fn covers(&self, nodes: &[String]) -> bool {
-        let covers = |share: &NodeCoverage| share.hits > 1 && share.seen * 2 >= share.looked;
+        let covers =
+            |share: &NodeConditionSamples| share.hits > 1 && share.seen * 2 >= share.looked;
         !nodes.is_empty() && nodes.iter().all(|node| self.0.get(node).is_some_and(covers))
     }
 }
@@ -51,7 +53,7 @@ mod tests {
     const SOON: Duration = Duration::from_millis(100);
 
     fn covers(looks: &[(Duration, bool)]) -> bool {
-        let mut presence = SampleCoverage::default();
+        let mut presence = ConditionSamples::default();
         for (lasted, is_hit) in looks {
             presence.on_sample("n1", *lasted, *is_hit);
         }

@@ -28,9 +28,9 @@ mod sqs;
 mod time_limits;
 
 pub(crate) use pressure::{KeyAndShareTraffic, TrafficConfig};
-pub(crate) use processes::ProcessMonitor;
+pub(crate) use processes::ExitAndLogMonitor;
 pub(crate) use sampler::{Observations, StatusSampler, record_last_samples};
-pub(crate) use schedule::ScheduleMonitor;
+pub(crate) use schedule::JobScheduleMonitor;
 pub(crate) use sqs::SqsTraffic;
 pub(crate) use time_limits::TimeLimitMonitor;
 

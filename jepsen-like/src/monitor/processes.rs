@@ -27,12 +27,12 @@ const ERROR: &str = " ERROR ";
 
 /// The state of reading the logs.
 #[derive(Debug, Default)]
-pub(crate) struct ProcessMonitor {
+pub(crate) struct ExitAndLogMonitor {
     /// By log: how far it was read, and how many errors were reported.
     read: BTreeMap<String, (u64, usize)>,
 }
 
-impl ProcessMonitor {
+impl ExitAndLogMonitor {
     /// Records the nodes that have stopped by themselves. Each is
     /// started again, so that the rest of the run shows what it does to the others.
     pub(crate) fn inspect(

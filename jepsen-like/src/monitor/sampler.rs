@@ -19,7 +19,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{coverage::SampleCoverage, elections::ElectionTracker, members::MembershipTracker};
+use super::{coverage::ConditionSamples, elections::ElectionTracker, members::MembershipTracker};
 use crate::{
     background::BackgroundThread,
     cluster::{Cluster, Incarnation, Node},
@@ -49,9 +49,9 @@ pub(crate) struct Observations {
     /// The nodes' views of each other, if requested.
     pub(crate) members: MembershipTracker,
     /// The nodes that responded.
-    pub(crate) answered: SampleCoverage,
+    pub(crate) answered: ConditionSamples,
     /// The nodes that saw all nodes alive.
-    pub(crate) whole_views: SampleCoverage,
+    pub(crate) whole_views: ConditionSamples,
 }
 
 /// A node that is polled.

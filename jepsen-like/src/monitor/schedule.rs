@@ -32,7 +32,7 @@ const CATCHING_UP: Duration = Duration::from_secs(10);
 const NOT_FOUND: u16 = 404;
 
 /// Monitors a running schedule.
-pub(crate) struct ScheduleMonitor {
+pub(crate) struct JobScheduleMonitor {
     /// When it was first asked for, and its next time in the response. It may have had times between the two.
     asked_at: u64,
     first_ms: u64,
@@ -40,7 +40,7 @@ pub(crate) struct ScheduleMonitor {
     ahead_ms: BackgroundThread<u64>,
 }
 
-impl ScheduleMonitor {
+impl JobScheduleMonitor {
     /// Sets the schedule; `None` in a release without schedules.
     pub(crate) fn start(cluster: &Cluster) -> Result<Option<Self>, RunError> {
         let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.http).collect();

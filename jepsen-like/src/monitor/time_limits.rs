@@ -54,7 +54,7 @@ impl TimeLimitMonitor {
         })?;
         let work = move |is_over: Arc<AtomicBool>| {
             let mut rounds =
-                BusyWorker::new(FailoverClient::new(ControlClient::new().ok()?, nodes, 0));
+                TimeLimitWorker::new(FailoverClient::new(ControlClient::new().ok()?, nodes, 0));
             while !is_over.load(Ordering::Relaxed) {
                 rounds.round(true);
             }
@@ -91,7 +91,7 @@ struct TimedJob {
 }
 
 /// The state of the worker.
-struct BusyWorker {
+struct TimeLimitWorker {
     api: FailoverClient,
     made: u64,
     /// The small job that it holds, and its token.
@@ -102,7 +102,7 @@ struct BusyWorker {
     held_ms: Vec<u64>,
 }
 
-impl BusyWorker {
+impl TimeLimitWorker {
     fn new(api: FailoverClient) -> Self {
         Self {
             api,

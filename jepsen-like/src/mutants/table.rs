@@ -32,7 +32,7 @@ pub(crate) fn mutants(arguments: &MutantsArgs) -> Result<u8, RunError> {
     let share = arguments.budget / u32::try_from(chosen.len()).expect("they are few");
     let columns = ["mutant", "planted", "caught by", "seed", "seconds", "the seed without it"];
     let (mut table, mut code) = (Table::of(&columns), exit::VALID);
-    let mut controls = ControlRuns::new();
+    let mut controls = BaselineResults::new();
     for mutant in chosen {
         let row = MutantResult::of(mutant, arguments.seed, share, &test_build, &mut controls)?;
         print_progress(&format!(
@@ -75,7 +75,7 @@ fn chosen(arguments: &MutantsArgs) -> Result<Vec<&'static Mutant>, RunError> {
 }
 
 /// The results of runs without a bug, by faults, workload, flags, length and seed. Several bugs may share one.
-type ControlRuns =
+type BaselineResults =
     BTreeMap<(&'static str, &'static str, &'static [&'static str], u32, u64), RunResult>;
 
 /// The result for one bug.
@@ -96,7 +96,7 @@ impl MutantResult {
         first: u64,
         share: Duration,
         test_build: &Path,
-        controls: &mut ControlRuns,
+        controls: &mut BaselineResults,
     ) -> Result<Self, RunError> {
         let begun = Instant::now();
         let expected = i32::from(match mutant.host {

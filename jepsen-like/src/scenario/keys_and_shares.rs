@@ -16,7 +16,7 @@ use crate::{
     cluster::Cluster,
     exit::RunError,
     monitor::{
-        KeyAndShareTraffic, ProcessMonitor, StatusSampler, TrafficConfig, record_last_samples,
+        ExitAndLogMonitor, KeyAndShareTraffic, StatusSampler, TrafficConfig, record_last_samples,
     },
     nemesis::Nemesis,
     network::NetworkMode,
@@ -121,7 +121,7 @@ impl KeysAndSharesArgs {
         pressure.finish(cluster, recorder)?;
         sampler.finish();
         record_last_samples(cluster, recorder);
-        ProcessMonitor::default().inspect(cluster, recorder)?;
+        ExitAndLogMonitor::default().inspect(cluster, recorder)?;
         let terms_begun = cluster.greatest_term().saturating_sub(first_term);
         let killed = nemesis.happened.iter().filter(|fault| fault.in_force).count();
         let is_killed = killed == kills && terms_begun >= u64::from(self.kills);

@@ -23,7 +23,7 @@ use crate::{
     cluster::{Cluster, FaultTarget, Process},
     exit::{self, RunError},
     monitor::{
-        KeyAndShareTraffic, ProcessMonitor, ScheduleMonitor, SqsTraffic, StatusSampler,
+        ExitAndLogMonitor, JobScheduleMonitor, KeyAndShareTraffic, SqsTraffic, StatusSampler,
         TimeLimitMonitor, TrafficConfig, audit, record_last_samples, revocation,
     },
     nemesis::{self, FaultClass, FaultSelection, FaultSelector, Nemesis, damage_payloads},
@@ -78,7 +78,7 @@ pub(crate) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
             stressors: &stressors,
             seed: setup.seed,
             recorder,
-            processes: ProcessMonitor::default(),
+            processes: ExitAndLogMonitor::default(),
             conditions: CoverageCounts::default(),
             results: Results::default(),
         };
@@ -116,7 +116,7 @@ struct Run<'a> {
     stressors: &'a Stressors,
     seed: u64,
     recorder: &'a Arc<Recorder>,
-    processes: ProcessMonitor,
+    processes: ExitAndLogMonitor,
     conditions: CoverageCounts,
     results: Results,
 }
@@ -170,7 +170,7 @@ impl Run<'_> {
         let pool = ClientPool::start(&context, ClientPool::SIZE, self.arguments.rate)?;
         std::thread::sleep(BASELINE);
         // The responses so far have shown that the cluster is new (S14). From now on others may use it.
-        let timetable = ScheduleMonitor::start(cluster)?;
+        let timetable = JobScheduleMonitor::start(cluster)?;
         // Releases without schedules can't reserve a worker.
         let tenant = timetable.as_ref().map(|_| TimeLimitMonitor::start(cluster)).transpose()?;
         let mut pressure = self.press(cluster, context.work_token.clone())?;

@@ -20,13 +20,13 @@ const REPEAT_WITHIN_MS: u64 = 120_000;
 pub(super) type SentAdd = (String, DuplicateMode, KeyAdd);
 
 /// A producer that adds jobs with `unique` keys.
-pub(super) struct UniqueKeyProducer {
+pub(super) struct UniqueJobProducer {
     pub(super) api: FailoverClient,
     pub(super) random: SeededRng,
     pub(super) sent: Vec<SentAdd>,
 }
 
-impl UniqueKeyProducer {
+impl UniqueJobProducer {
     /// Sends the add with this number. The modes take turns, and each has `keys` keys of its own. Returns whether the
     /// add returned.
     pub(super) fn add(&mut self, number: usize, keys: u64) -> bool {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use jepsen_like::watch::{ShareGrant, ShareRecord};
 use serde_json::{Value, json};
 
-use super::{SHARES, TrafficConfig, worker::Grants};
+use super::{SHARES, TrafficConfig, worker::ShareGrantsByToken};
 
 /// The queue's `share_rate_period_ms`.
 pub(super) const PERIOD_MS: u64 = 1_000;
@@ -26,7 +26,7 @@ pub(super) fn burst(number: usize, config: &TrafficConfig) -> Value {
 pub(super) fn records(
     t: u64,
     config: &TrafficConfig,
-    mut noted: Grants,
+    mut noted: ShareGrantsByToken,
     jobs: &[Value],
 ) -> Vec<ShareRecord> {
     let mut shares = BTreeMap::<String, ShareRecord>::new();

@@ -15,9 +15,9 @@ use serde_json::{Value, json};
 
 use super::{
     KEYS, SHARES,
-    keys::{self, SentAdd, UniqueKeyProducer},
+    keys::{self, SentAdd, UniqueJobProducer},
     shares,
-    worker::{Grants, Worker},
+    worker::{ShareGrantsByToken, Worker},
 };
 use crate::{
     background::BackgroundThread,
@@ -73,10 +73,10 @@ impl TrafficConfig {
 pub(crate) struct KeyAndShareTraffic {
     shared: Arc<SharedState>,
     callers: Vec<BackgroundThread<Vec<SentAdd>>>,
-    workers: Vec<BackgroundThread<Grants>>,
+    workers: Vec<BackgroundThread<ShareGrantsByToken>>,
     /// What the threads that have ended noted.
     sent: Vec<SentAdd>,
-    grants: Grants,
+    grants: ShareGrantsByToken,
 }
 
 /// The state that all threads share.
@@ -131,7 +131,7 @@ impl KeyAndShareTraffic {
             let work = move |is_over: Arc<AtomicBool>| shared.work(worker, queue, &is_over);
             workers.push(BackgroundThread::start("presser", work)?);
         }
-        Ok(Some(Self { shared, callers, workers, sent: vec![], grants: Grants::new() }))
+        Ok(Some(Self { shared, callers, workers, sent: vec![], grants: ShareGrantsByToken::new() }))
     }
 
     /// Lets the callers send this many adds in all.
@@ -189,7 +189,7 @@ impl SharedState {
     }
 
     fn call(&self, api: FailoverClient, number: usize, is_over: &AtomicBool) -> Vec<SentAdd> {
-        let mut caller = UniqueKeyProducer {
+        let mut caller = UniqueJobProducer {
             api,
             random: SeededRng::of(self.seed ^ number as u64),
             sent: vec![],
@@ -203,7 +203,7 @@ impl SharedState {
     }
 
     /// A worker adds the bursts itself, so that it could always do more jobs than wait: only the limits hold them back.
-    fn work(&self, mut worker: Worker, queue: &str, is_over: &AtomicBool) -> Grants {
+    fn work(&self, mut worker: Worker, queue: &str, is_over: &AtomicBool) -> ShareGrantsByToken {
         while !is_over.load(Relaxed) {
             if queue == KEYS {
                 worker.round(KEYS, FEW);

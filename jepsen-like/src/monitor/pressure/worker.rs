@@ -17,7 +17,7 @@ const PAUSE_MS: [u64; 3] = [300, 700, 1_500];
 const PAUSE_ONE_IN: u64 = 16;
 
 /// The grants of jobs with a share, by token.
-pub(super) type Grants = BTreeMap<u64, GrantInfo>;
+pub(super) type ShareGrantsByToken = BTreeMap<u64, GrantInfo>;
 
 /// The worker's side of a grant. Times are ms since the Unix epoch.
 pub(super) struct GrantInfo {
@@ -31,7 +31,7 @@ pub(super) struct GrantInfo {
 /// A worker that claims jobs in batches.
 pub(super) struct Worker {
     pub(super) api: FailoverClient,
-    pub(super) grants: Grants,
+    pub(super) grants: ShareGrantsByToken,
     name: String,
     random: SeededRng,
     claims: u64,
@@ -39,7 +39,13 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn new(api: FailoverClient, number: usize, random: SeededRng) -> Self {
-        Self { api, grants: Grants::new(), name: format!("presser-{number}"), random, claims: 0 }
+        Self {
+            api,
+            grants: ShareGrantsByToken::new(),
+            name: format!("presser-{number}"),
+            random,
+            claims: 0,
+        }
     }
 
     /// Claims up to `max` jobs, holds them for a moment, and ends them. Returns their ids.

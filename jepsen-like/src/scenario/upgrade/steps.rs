@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::log_version::LogVersionStatus;
 use crate::{
-    cluster::Cluster, exit::RunError, monitor::ProcessMonitor, nemesis::Nemesis,
+    cluster::Cluster, exit::RunError, monitor::ExitAndLogMonitor, nemesis::Nemesis,
     recorder::Recorder, report::StepReport, setup::print_progress, verdict::Verdict,
 };
 use jepsen_like::random::SeededRng;
@@ -18,7 +18,7 @@ pub(super) struct UpgradeContext<'a> {
     pub(super) recorder: &'a Recorder,
     pub(super) begun: Instant,
     pub(super) nemesis: Nemesis<'a>,
-    pub(super) processes: ProcessMonitor,
+    pub(super) processes: ExitAndLogMonitor,
     /// Decides whether a fault comes during a change or after it.
     pub(super) random: SeededRng,
     /// Whether clients work.
