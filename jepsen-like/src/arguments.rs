@@ -6,7 +6,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::{
     mutants::MutantsArgs,
-    nemesis::MemberFault,
+    nemesis::NodeOrWorkerFault,
     scenario::{
         GapGoal, GarbageArgs, KeysAndSharesArgs, LossArgs, RefusePairArgs, RunArgs, SoakArgs,
         Target, UpgradeArgs,
@@ -187,23 +187,23 @@ pub(crate) enum FaultArg {
 
 impl FaultArg {
     /// The faults that trials take in turn, and whether they hit workers. `None`: the whole table.
-    pub(crate) fn faults(self) -> Option<(Vec<MemberFault>, bool)> {
-        let of_nodes = |faults: &[MemberFault]| Some((faults.to_vec(), false));
+    pub(crate) fn faults(self) -> Option<(Vec<NodeOrWorkerFault>, bool)> {
+        let of_nodes = |faults: &[NodeOrWorkerFault]| Some((faults.to_vec(), false));
         let of_workers = |fault| Some((vec![fault], true));
         match self {
-            Self::Kill => of_nodes(&[MemberFault::Kill]),
-            Self::Stop => of_nodes(&[MemberFault::Stop]),
-            Self::Partition => of_nodes(&[MemberFault::Partition]),
-            Self::Oneway => of_nodes(&[MemberFault::OneWayOut, MemberFault::OneWayIn]),
-            Self::OnewayOut => of_nodes(&[MemberFault::OneWayOut]),
-            Self::OnewayIn => of_nodes(&[MemberFault::OneWayIn]),
-            Self::TcpCut => of_nodes(&[MemberFault::TcpCut]),
-            Self::Term => of_nodes(&[MemberFault::Term]),
-            Self::WorkerKill => of_workers(MemberFault::Kill),
-            Self::WorkerStop => of_workers(MemberFault::Stop),
-            Self::WorkerCut => of_workers(MemberFault::Partition),
-            Self::WorkerRestart => of_workers(MemberFault::Restart),
-            Self::WorkerTwin => of_workers(MemberFault::Twin),
+            Self::Kill => of_nodes(&[NodeOrWorkerFault::Kill]),
+            Self::Stop => of_nodes(&[NodeOrWorkerFault::Stop]),
+            Self::Partition => of_nodes(&[NodeOrWorkerFault::Partition]),
+            Self::Oneway => of_nodes(&[NodeOrWorkerFault::OneWayOut, NodeOrWorkerFault::OneWayIn]),
+            Self::OnewayOut => of_nodes(&[NodeOrWorkerFault::OneWayOut]),
+            Self::OnewayIn => of_nodes(&[NodeOrWorkerFault::OneWayIn]),
+            Self::TcpCut => of_nodes(&[NodeOrWorkerFault::TcpCut]),
+            Self::Term => of_nodes(&[NodeOrWorkerFault::Term]),
+            Self::WorkerKill => of_workers(NodeOrWorkerFault::Kill),
+            Self::WorkerStop => of_workers(NodeOrWorkerFault::Stop),
+            Self::WorkerCut => of_workers(NodeOrWorkerFault::Partition),
+            Self::WorkerRestart => of_workers(NodeOrWorkerFault::Restart),
+            Self::WorkerTwin => of_workers(NodeOrWorkerFault::Twin),
             Self::All => None,
         }
     }
@@ -237,7 +237,7 @@ mod tests {
         let HarnessCommand::Failover(failover) = arguments.verb else { panic!("it is failover") };
         assert_eq!(
             failover.fault.faults(),
-            Some((vec![MemberFault::OneWayOut, MemberFault::OneWayIn], false))
+            Some((vec![NodeOrWorkerFault::OneWayOut, NodeOrWorkerFault::OneWayIn], false))
         );
         assert_eq!((failover.cluster.nodes, failover.load), (5, 64));
         assert_eq!(failover.gap_goal, GapGoal::None);

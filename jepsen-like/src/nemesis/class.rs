@@ -3,8 +3,8 @@
 use clap::ValueEnum;
 
 use super::{
-    FaultParams, MemberFault, StartedFault, bit_flip, clock, disk, full_disk, gossip, impaired,
-    loss, nodes, partitions, stale, voters, worker,
+    FaultParams, NodeOrWorkerFault, StartedFault, bit_flip, clock, disk, full_disk, gossip,
+    impaired, loss, nodes, partitions, stale, voters, worker,
 };
 use crate::{cluster::Cluster, doctor::Capability, exit::RunError};
 
@@ -138,14 +138,14 @@ impl FaultClass {
         params: &FaultParams,
     ) -> Result<StartedFault, RunError> {
         match self {
-            Self::Kill => nodes::one(cluster, params, MemberFault::Kill),
+            Self::Kill => nodes::one(cluster, params, NodeOrWorkerFault::Kill),
             Self::KillMany => nodes::kill_many(cluster, params),
-            Self::Pause => nodes::one(cluster, params, MemberFault::Stop),
+            Self::Pause => nodes::one(cluster, params, NodeOrWorkerFault::Stop),
             Self::Term => nodes::term(cluster, params),
-            Self::Partition => nodes::one(cluster, params, MemberFault::Partition),
-            Self::OnewayOut => nodes::one(cluster, params, MemberFault::OneWayOut),
-            Self::OnewayIn => nodes::one(cluster, params, MemberFault::OneWayIn),
-            Self::TcpCut => nodes::one(cluster, params, MemberFault::TcpCut),
+            Self::Partition => nodes::one(cluster, params, NodeOrWorkerFault::Partition),
+            Self::OnewayOut => nodes::one(cluster, params, NodeOrWorkerFault::OneWayOut),
+            Self::OnewayIn => nodes::one(cluster, params, NodeOrWorkerFault::OneWayIn),
+            Self::TcpCut => nodes::one(cluster, params, NodeOrWorkerFault::TcpCut),
             Self::GossipCut => partitions::gossip(cluster, params),
             Self::Split => partitions::split(cluster, params),
             Self::Bridge => partitions::bridge(cluster, params),

@@ -25,7 +25,7 @@ const SUPERSEDED: i32 = 4;
 /// A fault of a node or a command worker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum MemberFault {
+pub(crate) enum NodeOrWorkerFault {
     /// `kill -9`: the process is gone, the kernel alive.
     #[default]
     Kill,
@@ -50,7 +50,7 @@ pub(crate) enum MemberFault {
 /// A fault that was injected.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct InjectedFault {
-    pub(crate) fault: MemberFault,
+    pub(crate) fault: NodeOrWorkerFault,
     pub(crate) victim: FaultTarget,
     /// Just before it was made, since the run began.
     pub(crate) begun: Duration,
@@ -69,7 +69,7 @@ pub(crate) enum FaultEvidence {
     Misbehaved(String),
 }
 
-impl MemberFault {
+impl NodeOrWorkerFault {
     /// The name on the command line.
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -141,14 +141,14 @@ impl InjectedFault {
     /// Checks whether the fault is in force, at the end of the observation and before healing.
     pub(crate) fn evidence(&self, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         match self.fault {
-            MemberFault::Kill => {
+            NodeOrWorkerFault::Kill => {
                 let status = cluster.process_of(self.victim)?.wait_exit(SIGNAL_LIMIT);
                 Ok(match status {
                     Some(status) if ended_by(status, Signal::KILL) => FaultEvidence::InForce,
                     other => FaultEvidence::None(format!("the process {}", ending(other))),
                 })
             }
-            MemberFault::Stop => {
+            NodeOrWorkerFault::Stop => {
                 let state = cluster.process_of(self.victim)?.state();
                 Ok(match state {
                     Some('T') => FaultEvidence::InForce,
@@ -157,7 +157,7 @@ impl InjectedFault {
                     }
                 })
             }
-            MemberFault::Term => {
+            NodeOrWorkerFault::Term => {
                 let status = cluster.process_of(self.victim)?.wait_exit(LEAVE_LIMIT);
                 Ok(match status {
                     Some(status) if status.success() => FaultEvidence::InForce,
@@ -166,7 +166,7 @@ impl InjectedFault {
                     }
                 })
             }
-            MemberFault::Restart => {
+            NodeOrWorkerFault::Restart => {
                 let state = cluster.process_of(self.victim)?.state();
                 Ok(match state {
                     Some('R' | 'S' | 'D') => FaultEvidence::InForce,
@@ -175,34 +175,34 @@ impl InjectedFault {
                     )),
                 })
             }
-            MemberFault::Twin => {
+            NodeOrWorkerFault::Twin => {
                 let status = cluster.process_of(self.victim)?.wait_exit(LEAVE_LIMIT);
                 Ok(match status {
                     Some(status) if status.code() == Some(SUPERSEDED) => FaultEvidence::InForce,
                     other => FaultEvidence::Misbehaved(format!("with a twin it {}", ending(other))),
                 })
             }
-            MemberFault::Partition
-            | MemberFault::OneWayOut
-            | MemberFault::OneWayIn
-            | MemberFault::TcpCut => packets_lost(cluster),
+            NodeOrWorkerFault::Partition
+            | NodeOrWorkerFault::OneWayOut
+            | NodeOrWorkerFault::OneWayIn
+            | NodeOrWorkerFault::TcpCut => packets_lost(cluster),
         }
     }
 
     /// Undoes it.
     pub(crate) fn heal(&self, cluster: &mut Cluster) -> Result<(), RunError> {
         match self.fault {
-            MemberFault::Kill | MemberFault::Term => cluster.restart(self.victim),
-            MemberFault::Stop => cluster.process_of(self.victim)?.signal(Signal::CONT),
-            MemberFault::Restart => Ok(()),
-            MemberFault::Twin => {
+            NodeOrWorkerFault::Kill | NodeOrWorkerFault::Term => cluster.restart(self.victim),
+            NodeOrWorkerFault::Stop => cluster.process_of(self.victim)?.signal(Signal::CONT),
+            NodeOrWorkerFault::Restart => Ok(()),
+            NodeOrWorkerFault::Twin => {
                 cluster.keep_twin(self.victim);
                 Ok(())
             }
-            MemberFault::Partition
-            | MemberFault::OneWayOut
-            | MemberFault::OneWayIn
-            | MemberFault::TcpCut => cluster.network.heal(),
+            NodeOrWorkerFault::Partition
+            | NodeOrWorkerFault::OneWayOut
+            | NodeOrWorkerFault::OneWayIn
+            | NodeOrWorkerFault::TcpCut => cluster.network.heal(),
         }
     }
 }

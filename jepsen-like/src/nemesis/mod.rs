@@ -5,7 +5,7 @@
 //!             └─▶ FaultClass ─▶ begin(FaultParams) ─▶ StartedFault { its nodes, an ActiveFault } ─▶ end: evidence, and healed
 //! ```
 //! A new class is a variant of [`FaultClass`], an arm in its `begin`, and a file here that makes the fault, looks whether it
-//! is in force, and undoes it. [`MemberFault`] is what can happen to one node or command worker of choice.
+//! is in force, and undoes it. [`NodeOrWorkerFault`] is what can happen to one node or command worker of choice.
 
 mod bit_flip;
 mod class;
@@ -34,6 +34,8 @@ pub(crate) use damage::damage_payloads;
 pub(crate) use fault::{ActiveFault, FaultParams, StartedFault, leader};
 pub(crate) use flood::{DatagramFlood, FloodConfig, FloodStats};
 pub(crate) use forgery::ForgeryKind;
-pub(crate) use member::{FaultEvidence, InjectedFault, MemberFault};
+pub(crate) use member::{FaultEvidence, InjectedFault, NodeOrWorkerFault};
 pub(crate) use schedule::Nemesis;
-pub(crate) use selection::{FaultSelection, FaultSelector, classes_by_capability, network_mode};
+pub(crate) use selection::{
+    EnabledFaultClasses, FaultSelector, classes_by_capability, network_mode,
+};

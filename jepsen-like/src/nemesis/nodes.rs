@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::{ActiveFault, FaultEvidence, FaultParams, InjectedFault, MemberFault, StartedFault};
+use super::{
+    ActiveFault, FaultEvidence, FaultParams, InjectedFault, NodeOrWorkerFault, StartedFault,
+};
 use crate::{
     cluster::{Cluster, FaultSetting, FaultTarget, ended_by},
     exit::RunError,
@@ -18,7 +20,7 @@ const SIGNAL_LIMIT: Duration = Duration::from_secs(5);
 pub(super) fn one(
     cluster: &mut Cluster,
     params: &FaultParams,
-    fault: MemberFault,
+    fault: NodeOrWorkerFault,
 ) -> Result<StartedFault, RunError> {
     let victim = params.victim(cluster);
     let injected = fault.inject(cluster, FaultTarget::Node(victim), params.epoch)?;
@@ -33,7 +35,8 @@ pub(super) fn term(cluster: &mut Cluster, params: &FaultParams) -> Result<Starte
     cluster.eventually("a node is ready before it is told to leave", || {
         cluster.control.get(address, "/ready")
     })?;
-    let injected = MemberFault::Term.inject(cluster, FaultTarget::Node(victim), params.epoch)?;
+    let injected =
+        NodeOrWorkerFault::Term.inject(cluster, FaultTarget::Node(victim), params.epoch)?;
     Ok(StartedFault::new(cluster, &[victim], injected))
 }
 
@@ -76,7 +79,7 @@ fn kill(
     for victim in &victims {
         cluster.process_of(FaultTarget::Node(*victim))?.signal(Signal::KILL)?;
     }
-    Ok(StartedFault::new(cluster, &victims, KilledNodes(victims.clone())))
+    Ok(StartedFault::new(cluster, &victims, KillManyFault(victims.clone())))
 }
 
 impl ActiveFault for InjectedFault {
@@ -88,9 +91,9 @@ impl ActiveFault for InjectedFault {
 }
 
 /// Several nodes that were killed at once.
-struct KilledNodes(Vec<usize>);
+struct KillManyFault(Vec<usize>);
 
-impl ActiveFault for KilledNodes {
+impl ActiveFault for KillManyFault {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let mut alive = vec![];
         for victim in self.0.into_iter().map(FaultTarget::Node) {

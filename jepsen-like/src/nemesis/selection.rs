@@ -18,7 +18,7 @@ const TAKES: Duration = Duration::from_secs(5);
 
 /// The classes of a run, and those left out.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct FaultSelection {
+pub(crate) struct EnabledFaultClasses {
     pub(crate) classes: Vec<FaultClass>,
     /// Whether the user named these classes. Then the run is unknown unless it injects them all.
     pub(crate) are_named: bool,
@@ -109,14 +109,14 @@ impl FaultSelector {
     pub(crate) fn choose_named(
         &mut self,
         named: &[FaultClass],
-    ) -> Result<FaultSelection, RunError> {
+    ) -> Result<EnabledFaultClasses, RunError> {
         let refused = named.iter().find_map(|class| Some((class, self.obstacle(*class)?)));
         refused.map_or_else(
             || {
-                Ok(FaultSelection {
+                Ok(EnabledFaultClasses {
                     classes: named.to_vec(),
                     are_named: true,
-                    ..FaultSelection::default()
+                    ..EnabledFaultClasses::default()
                 })
             },
             |(class, why)| Err(RunError::Unable(format!("{}: {why}", class.name()))),
@@ -124,8 +124,8 @@ impl FaultSelector {
     }
 
     /// Chooses as many working classes as fit into the time.
-    pub(crate) fn choose(&mut self, time: Duration, seed: u64) -> FaultSelection {
-        let mut choice = FaultSelection::default();
+    pub(crate) fn choose(&mut self, time: Duration, seed: u64) -> EnabledFaultClasses {
+        let mut choice = EnabledFaultClasses::default();
         for class in FaultClass::value_variants() {
             match self.obstacle(*class) {
                 Some(why) => drop(choice.left_out.insert(class.name(), why)),
@@ -138,7 +138,7 @@ impl FaultSelector {
     }
 }
 
-impl FaultSelection {
+impl EnabledFaultClasses {
     /// Prints the classes that don't work here, and what they need.
     fn print_unavailable(&self) {
         let mut by_reason = BTreeMap::<&str, Vec<&str>>::new();
@@ -169,7 +169,8 @@ mod tests {
     fn a_short_run_makes_as_many_classes_as_it_has_time_for_and_tells_the_others() {
         let all = FaultClass::value_variants().to_vec();
         let kept = |seconds, seed| {
-            let mut choice = FaultSelection { classes: all.clone(), ..FaultSelection::default() };
+            let mut choice =
+                EnabledFaultClasses { classes: all.clone(), ..EnabledFaultClasses::default() };
             choice.keep(Duration::from_secs(seconds), &mut SeededRng::of(seed));
             assert_eq!(choice.classes.len() + choice.left_out.len(), all.len());
             choice.classes

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use super::{
-    ActiveFault, FaultEvidence, FaultParams, MemberFault, StartedFault, leader,
+    ActiveFault, FaultEvidence, FaultParams, NodeOrWorkerFault, StartedFault, leader,
     partitions::{self, PartitionFault},
 };
 use crate::{
@@ -33,7 +33,8 @@ struct StaleFollowerFault {
 impl ActiveFault for StaleFollowerFault {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let leads = leader(cluster).unwrap_or(self.leads);
-        let killed = MemberFault::Kill.inject(cluster, FaultTarget::Node(leads), self.epoch)?;
+        let killed =
+            NodeOrWorkerFault::Kill.inject(cluster, FaultTarget::Node(leads), self.epoch)?;
         let has_died = killed.evidence(cluster)?;
         let was_cut = Box::new(PartitionFault).end(cluster)?;
         // The old leader returns after the election, with all of its data.

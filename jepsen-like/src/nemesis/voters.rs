@@ -24,18 +24,18 @@ fn grow(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, Run
         cluster.add_node()?;
         slowest = slowest.max(add(cluster, index)?);
     }
-    let fault = AddedVoters { first, leads: params.hits_leader };
+    let fault = AddVotersFault { first, leads: params.hits_leader };
     Ok(StartedFault::new(cluster, &[first, first + 1], fault).after(slowest))
 }
 
-struct AddedVoters {
+struct AddVotersFault {
     /// The position of the first of the two.
     first: usize,
     /// Whether to remove the leader.
     leads: bool,
 }
 
-impl ActiveFault for AddedVoters {
+impl ActiveFault for AddVotersFault {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let count = cluster.voters(0)?.len();
         let last = self.first + 1;
@@ -59,12 +59,12 @@ fn remove_and_return(
     let victim = params.victim(cluster);
     let took = remove(cluster, victim)?;
     cluster.lose_directory(victim)?;
-    Ok(StartedFault::new(cluster, &[victim], RemovedVoter(victim)).after(took))
+    Ok(StartedFault::new(cluster, &[victim], RemoveVoterFault(victim)).after(took))
 }
 
-struct RemovedVoter(usize);
+struct RemoveVoterFault(usize);
 
-impl ActiveFault for RemovedVoter {
+impl ActiveFault for RemoveVoterFault {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let Self(victim) = *self;
         let count = cluster.voters(another(cluster, victim))?.len();
@@ -83,12 +83,12 @@ fn replace(cluster: &mut Cluster, params: &FaultParams) -> Result<StartedFault, 
     let body = json!({"node_id": cluster.nodes[victim].label});
     cluster.change("/cluster/replace", &body, another(cluster, victim))?;
     let took = begun.elapsed();
-    Ok(StartedFault::new(cluster, &[victim], ReplacedVoter(victim)).after(took))
+    Ok(StartedFault::new(cluster, &[victim], ReplaceVoterFault(victim)).after(took))
 }
 
-struct ReplacedVoter(usize);
+struct ReplaceVoterFault(usize);
 
-impl ActiveFault for ReplacedVoter {
+impl ActiveFault for ReplaceVoterFault {
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<FaultEvidence, RunError> {
         let Self(victim) = *self;
         let address = cluster.nodes[victim].http;

@@ -1,7 +1,7 @@
 //! Kills or stops command workers that hold a job. The job must move to another worker (L5).
 
 use super::{
-    ActiveFault, FaultEvidence, FaultParams, InjectedFault, MemberFault, StartedFault,
+    ActiveFault, FaultEvidence, FaultParams, InjectedFault, NodeOrWorkerFault, StartedFault,
     command_workers,
 };
 use crate::{
@@ -21,7 +21,7 @@ pub(super) fn begin(cluster: &mut Cluster, params: &FaultParams) -> Result<Start
         let holder = holder_of(&cluster.job(0, &job))?;
         cluster.workers.iter().position(|worker| worker.name == holder)
     })?;
-    let way = if params.hits_leader { MemberFault::Kill } else { MemberFault::Stop };
+    let way = if params.hits_leader { NodeOrWorkerFault::Kill } else { NodeOrWorkerFault::Stop };
     let injected = way.inject(cluster, FaultTarget::Worker(holder), params.epoch)?;
     let handed_on = command_workers::next_holder(cluster, 0, &job, params.epoch + injected.begun);
     let nodes = vec![cluster.workers[holder].name.clone()];

@@ -15,7 +15,7 @@ use super::check::GoalCheck;
 use crate::{
     exit::RunError,
     measure::as_number,
-    nemesis::{FaultEvidence, FaultSelection},
+    nemesis::{EnabledFaultClasses, FaultEvidence},
     recorder::Recorder,
     scenario::TrialSeries,
     setup::RunEnvironment,
@@ -188,7 +188,7 @@ impl Results {
     /// The results of a run that judges promises, without the counts that [`super::write`] reads from the history.
     pub(crate) fn judged_of(
         recorder: &Recorder,
-        choice: &FaultSelection,
+        choice: &EnabledFaultClasses,
         faults: Vec<FaultReport>,
     ) -> Result<Self, RunError> {
         let mut classes: BTreeMap<String, [u64; 2]> =

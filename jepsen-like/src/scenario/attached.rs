@@ -21,7 +21,7 @@ use crate::{
     client::{ClientContext, ClientPool, FinalReader},
     exit::RunError,
     measure::MachineInfo,
-    nemesis::FaultSelection,
+    nemesis::EnabledFaultClasses,
     recorder::Recorder,
     report::{FaultReport, Results},
     setup::{RunEnvironment, folder, fresh_seed, print_progress, reproduce},
@@ -86,7 +86,7 @@ pub(super) fn run(arguments: &RunArgs) -> Result<u8, RunError> {
         seconds,
         gaps: vec![],
         circumstances: Some(circumstances),
-        ..Results::judged_of(&recorder, &FaultSelection::default(), happened)?
+        ..Results::judged_of(&recorder, &EnabledFaultClasses::default(), happened)?
     };
     Ok(conclude(&keep(results, &folder)?, arguments.cluster.output))
 }

@@ -26,7 +26,7 @@ use crate::{
         ExitAndLogMonitor, JobScheduleMonitor, KeyAndShareTraffic, SqsTraffic, StatusSampler,
         TimeLimitMonitor, TrafficConfig, audit, record_last_samples, revocation,
     },
-    nemesis::{self, FaultClass, FaultSelection, FaultSelector, Nemesis, damage_payloads},
+    nemesis::{self, EnabledFaultClasses, FaultClass, FaultSelector, Nemesis, damage_payloads},
     network::{self, NetworkMode},
     recorder::Recorder,
     report::Results,
@@ -112,7 +112,7 @@ fn deadline(
 /// One run, and what it has found so far.
 struct Run<'a> {
     arguments: &'a RunArgs,
-    choice: &'a FaultSelection,
+    choice: &'a EnabledFaultClasses,
     stressors: &'a Stressors,
     seed: u64,
     recorder: &'a Arc<Recorder>,

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::Target;
-use crate::{measure::Distribution, nemesis::MemberFault};
+use crate::{measure::Distribution, nemesis::NodeOrWorkerFault};
 
 /// The value of `--gap-goal`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl GapGoal {
     /// The limits for these trials, if any.
     pub(crate) const fn of(
         self,
-        fault: MemberFault,
+        fault: NodeOrWorkerFault,
         target: Target,
         is_loaded: bool,
     ) -> Option<GapLimits> {
@@ -53,16 +53,16 @@ impl GapGoal {
 }
 
 /// The project's own limits, ms: median and maximum, idle and under load.
-const fn of_table(fault: MemberFault, target: Target, is_loaded: bool) -> GapLimits {
+const fn of_table(fault: NodeOrWorkerFault, target: Target, is_loaded: bool) -> GapLimits {
     let (idle, loaded) = match (target, fault) {
         (Target::Worker, _) => {
             let p99 = Some(Duration::from_secs(1));
             return GapLimits { median: None, p99, max: None };
         }
         (Target::Follower, _) => return GapLimits::at_most(if is_loaded { 100 } else { 50 }),
-        (Target::Leader, MemberFault::Kill) => ((50, 250), (100, 400)),
-        (Target::Leader, MemberFault::Stop) => ((200, 500), (250, 600)),
-        (Target::Leader, MemberFault::Term) => ((20, 100), (50, 150)),
+        (Target::Leader, NodeOrWorkerFault::Kill) => ((50, 250), (100, 400)),
+        (Target::Leader, NodeOrWorkerFault::Stop) => ((200, 500), (250, 600)),
+        (Target::Leader, NodeOrWorkerFault::Term) => ((20, 100), (50, 150)),
         (Target::Leader, _) => ((250, 600), (300, 800)),
     };
     let (median, max) = if is_loaded { loaded } else { idle };
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn median_and_maximum_are_both_asked() {
-        let goal = GapGoal::Table.of(MemberFault::Kill, Target::Leader, false).unwrap();
+        let goal = GapGoal::Table.of(NodeOrWorkerFault::Kill, Target::Leader, false).unwrap();
         assert_eq!(goal.to_string(), "≤ 50 / 250 ms");
         assert!(goal.is_met_by(&gaps(&[10, 50, 250])));
         assert!(!goal.is_met_by(&gaps(&[51, 51, 60])));
@@ -142,14 +142,14 @@ mod tests {
 
     #[test]
     fn a_followers_loss_has_one_bound() {
-        let goal = GapGoal::Table.of(MemberFault::Stop, Target::Follower, true).unwrap();
+        let goal = GapGoal::Table.of(NodeOrWorkerFault::Stop, Target::Follower, true).unwrap();
         assert_eq!(goal.to_string(), "≤ - / 100 ms");
         assert!(goal.is_met_by(&gaps(&[99, 100])));
     }
 
     #[test]
     fn a_handover_is_asked_of_99_in_100() {
-        let goal = GapGoal::Table.of(MemberFault::Stop, Target::Worker, false).unwrap();
+        let goal = GapGoal::Table.of(NodeOrWorkerFault::Stop, Target::Worker, false).unwrap();
         assert_eq!(goal.to_string(), "p99 ≤ 1000 ms");
         let hundred = |slow: usize| gaps(&[&[400; 100][slow..], &[1500; 100][..slow]].concat());
         assert!(goal.is_met_by(&hundred(1)));

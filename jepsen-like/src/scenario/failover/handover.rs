@@ -11,7 +11,7 @@ use crate::{
     cluster::{Cluster, FaultTarget, holder_of},
     exit::RunError,
     nemesis::{
-        FaultEvidence, MemberFault,
+        FaultEvidence, NodeOrWorkerFault,
         command_workers::{LIMIT, QUEUE, completions, ends_of, finish, next_holder},
     },
 };
@@ -27,7 +27,7 @@ const JITTER_MS: u64 = 250;
 pub(crate) fn run(
     cluster: &mut Cluster,
     setting: &TrialConfig<'_>,
-    fault: MemberFault,
+    fault: NodeOrWorkerFault,
     number: u16,
     random: &mut SeededRng,
 ) -> Result<TrialResult, RunError> {
@@ -43,7 +43,7 @@ pub(crate) fn run(
     let injected = fault.inject(cluster, FaultTarget::Worker(holder), recorder.begun())?;
     let begun = recorder.begun() + injected.begun;
     let handed_over = next_holder(cluster, asked, &job, begun);
-    if fault == MemberFault::Stop {
+    if fault == NodeOrWorkerFault::Stop {
         sleep(STOPPED_FOR.saturating_sub(begun.elapsed()));
     }
     let evidence = injected.evidence(cluster)?;
@@ -55,7 +55,8 @@ pub(crate) fn run(
     // When the command worker works again, it has already tried to use its old lease.
     let (last_look, lost) =
         if has_ended { is_back(cluster, setting, number, &job)? } else { (told, None) };
-    let comes_back = has_ended && matches!(fault, MemberFault::Stop | MemberFault::Partition);
+    let comes_back =
+        has_ended && matches!(fault, NodeOrWorkerFault::Stop | NodeOrWorkerFault::Partition);
     let has_kept = comes_back && !says_lost(cluster, holder, &job)?;
     let next_at = |took: Duration| recorder.at(begun + took);
     let gap = handed_over.as_ref().map(|(took, _)| next_at(*took) - next_at(Duration::ZERO));

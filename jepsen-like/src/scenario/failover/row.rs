@@ -6,7 +6,9 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use super::{GapGoal, Outcome, TrialResult, goal::GapLimits, table::target};
-use crate::{client::RequestCounts, measure::Distribution, nemesis::MemberFault, verdict::Verdict};
+use crate::{
+    client::RequestCounts, measure::Distribution, nemesis::NodeOrWorkerFault, verdict::Verdict,
+};
 
 /// Above this share of void trials, in percent, the result is unknown.
 pub(super) const VOID_PERCENT_MAX: usize = 10;
@@ -39,7 +41,7 @@ pub(super) fn voids(trials: &[TrialResult]) -> usize {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TrialSeries {
     /// The faults that the trials take in turn: one, or the two one-way cuts.
-    pub(crate) faults: Vec<MemberFault>,
+    pub(crate) faults: Vec<NodeOrWorkerFault>,
     pub(crate) target: Target,
     /// Clients of the load; 0: idle.
     pub(crate) load: u16,
@@ -52,7 +54,12 @@ pub(crate) struct TrialSeries {
 
 impl TrialSeries {
     /// A row without trials.
-    pub(super) fn new(faults: &[MemberFault], target: Target, load: u16, goal: GapGoal) -> Self {
+    pub(super) fn new(
+        faults: &[NodeOrWorkerFault],
+        target: Target,
+        load: u16,
+        goal: GapGoal,
+    ) -> Self {
         let goal = goal.of(faults[0], target, load > 0);
         let (faults, trials) = (faults.to_vec(), vec![]);
         Self { faults, target, load, trials, load_completed_twice: 0, goal }
@@ -66,10 +73,10 @@ impl TrialSeries {
     /// The name of the fault on the command line.
     pub(super) fn fault_name(&self) -> &'static str {
         match (self.target, &self.faults[..]) {
-            (Target::Worker, [MemberFault::Kill]) => "worker-kill",
-            (Target::Worker, [MemberFault::Stop]) => "worker-stop",
-            (Target::Worker, [MemberFault::Restart]) => "worker-restart",
-            (Target::Worker, [MemberFault::Twin]) => "worker-twin",
+            (Target::Worker, [NodeOrWorkerFault::Kill]) => "worker-kill",
+            (Target::Worker, [NodeOrWorkerFault::Stop]) => "worker-stop",
+            (Target::Worker, [NodeOrWorkerFault::Restart]) => "worker-restart",
+            (Target::Worker, [NodeOrWorkerFault::Twin]) => "worker-twin",
             (Target::Worker, _) => "worker-cut",
             (_, [fault]) => fault.name(),
             _ => "oneway",
@@ -155,7 +162,7 @@ mod tests {
     fn row(trials: Vec<TrialResult>) -> TrialSeries {
         TrialSeries {
             trials,
-            ..TrialSeries::new(&[MemberFault::Kill], Target::Leader, 0, GapGoal::Table)
+            ..TrialSeries::new(&[NodeOrWorkerFault::Kill], Target::Leader, 0, GapGoal::Table)
         }
     }
 

@@ -13,7 +13,7 @@ use crate::{
     cluster::Cluster,
     exit::RunError,
     nemesis::{
-        MemberFault::{
+        NodeOrWorkerFault::{
             self, Kill, OneWayIn, OneWayOut, Partition, Restart, Stop, TcpCut, Term, Twin,
         },
         command_workers,
@@ -26,9 +26,9 @@ use crate::{
 use jepsen_like::random::SeededRng;
 
 /// The faults of the table, with a row for each.
-const OF_NODES: [&[MemberFault]; 6] =
+const OF_NODES: [&[NodeOrWorkerFault]; 6] =
     [&[Kill], &[Stop], &[Partition], &[OneWayOut, OneWayIn], &[TcpCut], &[Term]];
-const OF_WORKERS: [MemberFault; 5] = [Kill, Stop, Partition, Restart, Twin];
+const OF_WORKERS: [NodeOrWorkerFault; 5] = [Kill, Stop, Partition, Restart, Twin];
 
 /// `failover`: the exit code.
 pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, RunError> {

@@ -13,7 +13,7 @@ use crate::{
     cluster::{Cluster, FaultTarget},
     exit::RunError,
     measure::in_ms,
-    nemesis::{FaultEvidence, InjectedFault, MemberFault},
+    nemesis::{FaultEvidence, InjectedFault, NodeOrWorkerFault},
     recorder::Recorder,
     scenario::runner::ScenarioContext,
 };
@@ -53,7 +53,7 @@ pub(crate) struct TrialConfig<'a> {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct TrialResult {
     pub(crate) number: u16,
-    pub(crate) fault: MemberFault,
+    pub(crate) fault: NodeOrWorkerFault,
     /// The node that was faulted.
     pub(crate) node: String,
     /// The surviving node that got the writes or requests.
@@ -125,7 +125,7 @@ impl TrialConfig<'_> {
 pub(super) fn run(
     cluster: &mut Cluster,
     setting: &TrialConfig<'_>,
-    (fault, target): (MemberFault, Target),
+    (fault, target): (NodeOrWorkerFault, Target),
     number: u16,
     random: &mut SeededRng,
 ) -> Result<TrialResult, RunError> {
@@ -156,7 +156,7 @@ pub(super) fn run(
     let (writer_at, written) = (writer.node.clone(), writer.finish());
     let calls = load.map(LoadGenerator::finish).unwrap_or_default();
     let node = cluster.nodes[node].label.clone();
-    let is_led_by_it = passed.successor.as_ref() == Some(&node) && fault != MemberFault::Term;
+    let is_led_by_it = passed.successor.as_ref() == Some(&node) && fault != NodeOrWorkerFault::Term;
     let has_moved = leads != Some(leader);
     record(recorder, &passed, (fault, &node), hits_leader);
     let trial =
@@ -169,7 +169,7 @@ fn pass(
     cluster: &mut Cluster,
     recorder: &Recorder,
     writer: &ProbeWriter,
-    (fault, node): (MemberFault, usize),
+    (fault, node): (NodeOrWorkerFault, usize),
     survivors: &[usize],
 ) -> Result<FaultTimeline, RunError> {
     let injected = fault.inject(cluster, FaultTarget::Node(node), recorder.begun())?;
@@ -212,7 +212,7 @@ fn observe(
 fn record(
     recorder: &Recorder,
     passed: &FaultTimeline,
-    hit: (MemberFault, &str),
+    hit: (NodeOrWorkerFault, &str),
     hits_leader: bool,
 ) {
     let fault = Fault {

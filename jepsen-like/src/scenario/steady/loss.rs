@@ -16,7 +16,7 @@ use crate::{
     cluster::{Cluster, CommandWorker, Process},
     exit::RunError,
     measure::{Distribution, as_number, percent},
-    nemesis::{MemberFault, command_workers},
+    nemesis::{NodeOrWorkerFault, command_workers},
     network::{NetworkMode, Rule, RuleAction},
     report::GoalCheck,
     scenario::{
@@ -108,7 +108,7 @@ fn kill_again_and_again(
     let mut random = SeededRng::of(stage.seed);
     let mut trials = vec![];
     for number in 1..=u16::MAX {
-        let trial = handover::run(cluster, &setting, MemberFault::Kill, number, &mut random)?;
+        let trial = handover::run(cluster, &setting, NodeOrWorkerFault::Kill, number, &mut random)?;
         if stage.is_verbose {
             print_progress(&format!(
                 "  handover {number}: {:?} ms, {:?}",

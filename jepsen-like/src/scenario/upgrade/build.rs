@@ -9,7 +9,7 @@ use super::steps::UpgradeContext;
 use crate::{
     cluster::{FaultTarget, Process, ServerBinary},
     exit::RunError,
-    nemesis::{self, FaultEvidence, InjectedFault, MemberFault},
+    nemesis::{self, FaultEvidence, InjectedFault, NodeOrWorkerFault},
     setup::print_progress,
 };
 
@@ -63,7 +63,7 @@ impl UpgradeContext<'_> {
         let leads = nemesis::leader(self.cluster) == Some(index);
         let told = self.recorder.now();
         let victim = FaultTarget::Node(index);
-        let stopped = MemberFault::Term.inject(self.cluster, victim, self.begun)?;
+        let stopped = NodeOrWorkerFault::Term.inject(self.cluster, victim, self.begun)?;
         let evidence = stopped.evidence(self.cluster)?;
         Ok(StoppedNode { index, leads, told, ended: self.recorder.now(), stopped, evidence })
     }

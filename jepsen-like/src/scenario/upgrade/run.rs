@@ -20,7 +20,7 @@ use crate::{
     cluster::{Cluster, ServerBinary},
     exit::RunError,
     monitor::{ExitAndLogMonitor, StatusSampler, record_last_samples},
-    nemesis::{FaultSelection, FaultSelector, Nemesis},
+    nemesis::{EnabledFaultClasses, FaultSelector, Nemesis},
     recorder::Recorder,
     report::Results,
     scenario::{
@@ -79,7 +79,7 @@ fn recommendation(results: &Results) -> String {
 fn work(
     cluster: &mut Cluster,
     recorder: &Arc<Recorder>,
-    (arguments, choice): (&UpgradeArgs, &FaultSelection),
+    (arguments, choice): (&UpgradeArgs, &EnabledFaultClasses),
     builds: (&Build, &Build),
     seed: u64,
 ) -> Result<Results, RunError> {
