@@ -7,7 +7,7 @@ use crate::{
     downstream::StoreWrite,
     final_read::{FinalEndRecord, FinalJobRecord, FinalRead},
     history::{Event, EventKind, EventPairer, HistoryError, HistoryLine, PairedEvent, read_lines},
-    replay::Replay,
+    replay::ReplayChecker,
     watch::{GapRow, Record, RecordCheckers, is_change},
 };
 
@@ -24,7 +24,7 @@ pub struct HistoryChecker {
     pairing: EventPairer,
     checkers: Vec<Box<dyn Checker>>,
     /// Checks the promises that concern the whole queue.
-    replay: Option<Replay>,
+    replay: Option<ReplayChecker>,
     nodes: BTreeSet<String>,
     read: FinalRead,
     watched: RecordCheckers,
@@ -63,7 +63,7 @@ impl OverallVerdict {
 impl Default for HistoryChecker {
     /// With every checker.
     fn default() -> Self {
-        Self { replay: Some(Replay::default()), ..Self::of(checker::all()) }
+        Self { replay: Some(ReplayChecker::default()), ..Self::of(checker::all()) }
     }
 }
 
@@ -226,7 +226,7 @@ fn show(checkers: &mut [Box<dyn Checker>], steps: &[PairedEvent]) {
 /// Finishes all checkers on two threads.
 fn finish(
     checkers: Vec<Box<dyn Checker>>,
-    replay: Option<Replay>,
+    replay: Option<ReplayChecker>,
     read: &FinalRead,
 ) -> Vec<CheckerResult> {
     // From the last on: the one that takes longest is among them.

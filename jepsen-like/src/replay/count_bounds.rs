@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use super::states::{NAMES, STATES, StateSet};
+use super::states::{NAMES, PossibleJobStates, STATES};
 
 /// The bounds for one set of jobs.
 #[derive(Debug, Clone, Default)]
-pub(super) struct CountBounds {
+pub(super) struct JobCountBounds {
     least: [u64; STATES],
     most: [u64; STATES],
     /// Jobs that there are, whatever their state.
@@ -14,25 +14,25 @@ pub(super) struct CountBounds {
     there_most: u64,
 }
 
-impl CountBounds {
-    pub(super) fn add(&mut self, states: StateSet) {
+impl JobCountBounds {
+    pub(super) fn add(&mut self, states: PossibleJobStates) {
         self.change(states, |count| *count += 1);
     }
 
-    pub(super) fn remove(&mut self, states: StateSet) {
+    pub(super) fn remove(&mut self, states: PossibleJobStates) {
         self.change(states, |count| *count -= 1);
     }
 
-    fn change(&mut self, states: StateSet, change: fn(&mut u64)) {
+    fn change(&mut self, states: PossibleJobStates, change: fn(&mut u64)) {
         let mut places = states.places();
         if let (Some(only), None) = (places.next(), places.next()) {
             change(&mut self.least[only]);
         }
         states.places().for_each(|place| change(&mut self.most[place]));
-        if states.is(StateSet::THERE) {
+        if states.is(PossibleJobStates::THERE) {
             change(&mut self.there_least);
         }
-        if states.may_be(StateSet::THERE) {
+        if states.may_be(PossibleJobStates::THERE) {
             change(&mut self.there_most);
         }
     }

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::states::StateSet;
+use super::states::PossibleJobStates;
 
 /// The revisions between which a job was added: after the first, and by the second. They are adjacent if it is known
 /// exactly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct AddRevisions {
+pub(super) struct AddRevisionRange {
     pub(super) after: u64,
     pub(super) by: u64,
 }
@@ -16,7 +16,7 @@ pub(super) struct AddRevisions {
 #[derive(Debug, Default)]
 pub(super) struct Group {
     /// When each was added.
-    members: BTreeMap<u32, AddRevisions>,
+    members: BTreeMap<u32, AddRevisionRange>,
     /// The jobs that may block later ones, by the revision after which they were added.
     in_the_way: BTreeSet<(u64, u32)>,
     /// The jobs that are certainly unfinished, by the revision by which they had been added.
@@ -28,14 +28,20 @@ pub(super) struct Group {
 impl Group {
     /// A member may now be one of these. What a purge cancelled is cleared some time later, and until then
     /// it holds back the others.
-    pub(super) fn set(&mut self, job: u32, added: AddRevisions, states: StateSet, is_purged: bool) {
+    pub(super) fn set(
+        &mut self,
+        job: u32,
+        added: AddRevisionRange,
+        states: PossibleJobStates,
+        is_purged: bool,
+    ) {
         self.members.insert(job, added);
-        let is_in_the_way =
-            states.may_be(StateSet::UNFINISHED) || is_purged && states.may_be(StateSet::CANCELLED);
+        let is_in_the_way = states.may_be(PossibleJobStates::UNFINISHED)
+            || is_purged && states.may_be(PossibleJobStates::CANCELLED);
         place(&mut self.in_the_way, (added.after, job), is_in_the_way);
-        place(&mut self.unfinished, (added.by, job), states.is(StateSet::UNFINISHED));
-        place(&mut self.perhaps_leased, job, states.may_be(StateSet::LEASED));
-        place(&mut self.leased, job, states.is(StateSet::LEASED));
+        place(&mut self.unfinished, (added.by, job), states.is(PossibleJobStates::UNFINISHED));
+        place(&mut self.perhaps_leased, job, states.may_be(PossibleJobStates::LEASED));
+        place(&mut self.leased, job, states.is(PossibleJobStates::LEASED));
     }
 
     /// The job that may be leased next, if that is certain.

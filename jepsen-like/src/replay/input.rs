@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{
     job::{JobFacts, JobSpec, NameTables},
     names::NameInterner,
-    pause_state::QueueCalls,
+    pause_state::QueueControlCalls,
     queue::ClaimFilter,
     replayer,
 };
@@ -22,7 +22,7 @@ const SET_UP_REVS: u64 = 8;
 
 /// Collects a history, and checks the promises that concern the whole queue: S7, S11 and S14.
 #[derive(Debug, Default)]
-pub(crate) struct Replay {
+pub(crate) struct ReplayChecker {
     pub(super) names: NameInterner,
     pub(super) labels: NameTables,
     /// By the number of the job's name.
@@ -30,11 +30,11 @@ pub(crate) struct Replay {
     /// Calls that are under way about a job whose add comes later.
     early: Vec<(String, OperationKind)>,
     /// By the number of the queue's name.
-    pub(super) queues: BTreeMap<u32, QueueCalls>,
+    pub(super) queues: BTreeMap<u32, QueueControlCalls>,
     /// The greatest revision that a call returned.
     latest: u64,
     pub(super) claims: Vec<Claim>,
-    pub(super) uses: Vec<LeaseUse>,
+    pub(super) uses: Vec<LeaseHolderCall>,
     /// The responses with the counts, and their revisions.
     pub(super) counts: Vec<(u64, Operation)>,
     /// How many changes the calls could have made when the first revision was returned.
@@ -56,14 +56,14 @@ pub(super) struct Claim {
 
 /// An accepted call of a holder.
 #[derive(Debug)]
-pub(super) struct LeaseUse {
+pub(super) struct LeaseHolderCall {
     pub(super) job: u32,
     pub(super) token: u64,
     pub(super) rev: u64,
     pub(super) operation: Operation,
 }
 
-impl Replay {
+impl ReplayChecker {
     /// Takes what has happened next.
     pub(crate) fn on_steps(&mut self, steps: &[PairedEvent]) {
         for step in steps {
@@ -166,7 +166,12 @@ impl Replay {
                     && let Some(job) = self.names.known(job)
                     && !completion.is_duplicate()
                 {
-                    self.uses.push(LeaseUse { job, token, rev, operation: operation.clone() });
+                    self.uses.push(LeaseHolderCall {
+                        job,
+                        token,
+                        rev,
+                        operation: operation.clone(),
+                    });
                 }
             }
         }

@@ -3,11 +3,11 @@
 use serde_json::Value;
 
 use super::{
-    groups::AddRevisions,
+    groups::AddRevisionRange,
     names::NameInterner,
     queue::JobAttributes,
-    ready::Needs,
-    states::{StateSet, UnobservedChanges},
+    ready::PlacementNeeds,
+    states::{PossibleJobStates, UnobservedChanges},
     timeline::{Observation, ObservationKind, StateSpan, spans},
 };
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
 pub(super) struct JobSpec {
     pub(super) traits: JobAttributes,
     /// Its first state.
-    made: StateSet,
+    made: PossibleJobStates,
     is_dependent: bool,
     does_expire: bool,
 }
@@ -67,9 +67,9 @@ impl JobSpec {
         let depends_on = content.get("depends_on").and_then(Value::as_array);
         let is_dependent = depends_on.is_some_and(|jobs| !jobs.is_empty());
         let delayed = match (number("delay_ms").unwrap_or(0), content.get("run_at_ms")) {
-            (0, None) => StateSet::PENDING,
-            (0, Some(_)) => StateSet::PENDING.or(StateSet::SCHEDULED),
-            _ => StateSet::SCHEDULED,
+            (0, None) => PossibleJobStates::PENDING,
+            (0, Some(_)) => PossibleJobStates::PENDING.or(PossibleJobStates::SCHEDULED),
+            _ => PossibleJobStates::SCHEDULED,
         };
         Self {
             traits: JobAttributes {
@@ -77,14 +77,14 @@ impl JobSpec {
                 work_type: labels.work_types.number(text("work_type").unwrap_or("default")),
                 priority: number("priority").unwrap_or(50),
                 group: text("group").map(|name| labels.groups.number(name)),
-                needs: Needs {
+                needs: PlacementNeeds {
                     zone: content["needs"]["zone"].as_str().map(|name| labels.zones.number(name)),
                     cores: content["needs"]["cores"].as_u64().unwrap_or(0),
                 },
                 share: text("share").map(|name| labels.shares.number(name)),
             },
             made: if is_dependent {
-                StateSet::BLOCKED.or(StateSet::FAILED).or(delayed)
+                PossibleJobStates::BLOCKED.or(PossibleJobStates::FAILED).or(delayed)
             } else {
                 delayed
             },
@@ -132,9 +132,9 @@ impl JobFacts {
         let completion = &operation.completion;
         if is_alone && !completion.is_duplicate() {
             let to = state_in(&completion.res).unwrap_or(content.made);
-            self.mark(completion, ObservationKind::Went { from: StateSet::ABSENT, to });
+            self.mark(completion, ObservationKind::Went { from: PossibleJobStates::ABSENT, to });
         } else {
-            self.mark(completion, ObservationKind::Seen(StateSet::THERE));
+            self.mark(completion, ObservationKind::Seen(PossibleJobStates::THERE));
         }
     }
 
@@ -161,28 +161,31 @@ impl JobFacts {
             return;
         }
         let asked = |field: &str| invoke.args.get(field).and_then(Value::as_u64).unwrap_or(0);
-        let ended = |to| ObservationKind::Went { from: StateSet::LEASED, to };
+        let ended = |to| ObservationKind::Went { from: PossibleJobStates::LEASED, to };
         let what = match invoke.f {
             OperationKind::Start | OperationKind::Heartbeat => {
-                ObservationKind::Seen(StateSet::RUNNING)
+                ObservationKind::Seen(PossibleJobStates::RUNNING)
             }
-            OperationKind::Complete if invoke.added_jobs().is_empty() => ended(StateSet::COMPLETED),
-            OperationKind::Complete => ObservationKind::Seen(StateSet::COMPLETED),
+            OperationKind::Complete if invoke.added_jobs().is_empty() => {
+                ended(PossibleJobStates::COMPLETED)
+            }
+            OperationKind::Complete => ObservationKind::Seen(PossibleJobStates::COMPLETED),
             OperationKind::Fail => {
                 ended(match completion.res.get("status").and_then(Value::as_str) {
-                    Some("retrying") => StateSet::SCHEDULED.or(StateSet::PENDING),
-                    Some("failed") => StateSet::FAILED,
+                    Some("retrying") => PossibleJobStates::SCHEDULED.or(PossibleJobStates::PENDING),
+                    Some("failed") => PossibleJobStates::FAILED,
                     _ => after_end(AttemptOutcome::Failed),
                 })
             }
-            OperationKind::Release if asked("delay_ms") > 0 => ended(StateSet::SCHEDULED),
-            OperationKind::Release => ended(StateSet::PENDING),
-            OperationKind::Cancel => {
-                ObservationKind::Went { from: StateSet::UNFINISHED, to: StateSet::CANCELLED }
-            }
+            OperationKind::Release if asked("delay_ms") > 0 => ended(PossibleJobStates::SCHEDULED),
+            OperationKind::Release => ended(PossibleJobStates::PENDING),
+            OperationKind::Cancel => ObservationKind::Went {
+                from: PossibleJobStates::UNFINISHED,
+                to: PossibleJobStates::CANCELLED,
+            },
             OperationKind::Retry if is_dry(invoke) => return,
             OperationKind::Retry => {
-                ObservationKind::Went { from: StateSet::ENDED, to: self.put_back() }
+                ObservationKind::Went { from: PossibleJobStates::ENDED, to: self.put_back() }
             }
             OperationKind::Get => match state_in(&completion.res) {
                 Some(states) => ObservationKind::Seen(states),
@@ -195,7 +198,7 @@ impl JobFacts {
 
     /// Notes that a repeated claim got the same grant again.
     pub(super) fn on_held(&mut self, completion: &Event) {
-        self.mark(completion, ObservationKind::Seen(StateSet::LEASED));
+        self.mark(completion, ObservationKind::Seen(PossibleJobStates::LEASED));
     }
 
     fn mark(&mut self, completion: &Event, what: ObservationKind) {
@@ -203,22 +206,22 @@ impl JobFacts {
     }
 
     /// The state after a retry.
-    fn put_back(&self) -> StateSet {
+    fn put_back(&self) -> PossibleJobStates {
         if self.content.is_dependent {
-            StateSet::PENDING.or(StateSet::BLOCKED)
+            PossibleJobStates::PENDING.or(PossibleJobStates::BLOCKED)
         } else {
-            StateSet::PENDING
+            PossibleJobStates::PENDING
         }
     }
 
     /// When it was added, as far as is known.
-    pub(super) fn added(&self) -> AddRevisions {
+    pub(super) fn added(&self) -> AddRevisionRange {
         let is_made = |mark: &&Observation| {
-            matches!(mark.what, ObservationKind::Went { from: StateSet::ABSENT, .. })
+            matches!(mark.what, ObservationKind::Went { from: PossibleJobStates::ABSENT, .. })
         };
         let made = self.marks.iter().find(is_made).map(|mark| mark.rev);
         let seen = || self.marks.iter().map(|mark| mark.rev).min();
-        AddRevisions {
+        AddRevisionRange {
             after: made.map_or(self.asked_after, |rev| rev.saturating_sub(1)),
             by: made.or_else(seen).unwrap_or(u64::MAX),
         }
@@ -244,20 +247,23 @@ impl JobFacts {
             what: ObservationKind::Granted { unleased: unleased(attempt) },
         }));
         self.marks.sort_unstable();
-        let is_told = self
-            .marks
-            .iter()
-            .any(|mark| matches!(mark.what, ObservationKind::Went { from: StateSet::ABSENT, .. }));
+        let is_told = self.marks.iter().any(|mark| {
+            matches!(mark.what, ObservationKind::Went { from: PossibleJobStates::ABSENT, .. })
+        });
         let unobserved = UnobservedChanges {
-            made: if is_told { StateSet::NONE } else { self.content.made },
-            put_back: if self.unobserved_retries > 0 { self.put_back() } else { StateSet::NONE },
+            made: if is_told { PossibleJobStates::NONE } else { self.content.made },
+            put_back: if self.unobserved_retries > 0 {
+                self.put_back()
+            } else {
+                PossibleJobStates::NONE
+            },
             is_called_off: self.unobserved_cancels > 0 || purges.is_unobserved,
             does_expire: self.content.does_expire,
-            unleased: StateSet::NONE,
+            unleased: PossibleJobStates::NONE,
         };
         let earlier = purges.told.partition_point(|purge| *purge <= self.asked_after);
         let mut marks = with_purges(&self.marks, &purges.told[earlier..], unobserved);
-        let last = StateSet::named(&log.state).unwrap_or(StateSet::THERE);
+        let last = PossibleJobStates::named(&log.state).unwrap_or(PossibleJobStates::THERE);
         marks.push(Observation { rev: u64::MAX, what: ObservationKind::Seen(last) });
         // A cancel that is missing from the history still appears in the log.
         let called_off = UnobservedChanges { is_called_off: true, ..unobserved };
@@ -301,10 +307,10 @@ fn with_purges(
         purges = later;
         // After an add or a retry at an unknown revision, each of them may be the one that finds the job.
         let count = match all.last().map(|mark| mark.what) {
-            None if unobserved.made == StateSet::NONE => 0,
+            None if unobserved.made == PossibleJobStates::NONE => 0,
             None => usize::MAX,
-            Some(_) if unobserved.put_back != StateSet::NONE => usize::MAX,
-            Some(ObservationKind::Went { to, .. }) if to.is(StateSet::ENDED) => 0,
+            Some(_) if unobserved.put_back != PossibleJobStates::NONE => usize::MAX,
+            Some(ObservationKind::Went { to, .. }) if to.is(PossibleJobStates::ENDED) => 0,
             Some(_) => 1,
         };
         all.extend(
@@ -323,25 +329,27 @@ fn is_dry(invoke: &Event) -> bool {
     invoke.args.get("dry_run").and_then(Value::as_bool).unwrap_or(false)
 }
 
-fn state_in(res: &Value) -> Option<StateSet> {
+fn state_in(res: &Value) -> Option<PossibleJobStates> {
     let is_archived = res.get("archived").and_then(Value::as_bool).unwrap_or(false);
-    StateSet::named(res.get("state").and_then(Value::as_str).filter(|_| !is_archived)?)
+    PossibleJobStates::named(res.get("state").and_then(Value::as_str).filter(|_| !is_archived)?)
 }
 
-fn unleased(attempt: &Attempt) -> StateSet {
-    attempt.end.map_or(StateSet::NONE, after_end)
+fn unleased(attempt: &Attempt) -> PossibleJobStates {
+    attempt.end.map_or(PossibleJobStates::NONE, after_end)
 }
 
 /// The possible states after an attempt with this end.
-fn after_end(end: AttemptOutcome) -> StateSet {
+fn after_end(end: AttemptOutcome) -> PossibleJobStates {
     match end {
-        AttemptOutcome::Completed => StateSet::COMPLETED,
-        AttemptOutcome::Failed => StateSet::SCHEDULED.or(StateSet::PENDING).or(StateSet::FAILED),
-        AttemptOutcome::Released => StateSet::SCHEDULED.or(StateSet::PENDING),
+        AttemptOutcome::Completed => PossibleJobStates::COMPLETED,
+        AttemptOutcome::Failed => PossibleJobStates::SCHEDULED
+            .or(PossibleJobStates::PENDING)
+            .or(PossibleJobStates::FAILED),
+        AttemptOutcome::Released => PossibleJobStates::SCHEDULED.or(PossibleJobStates::PENDING),
         AttemptOutcome::Expired | AttemptOutcome::WorkerDown => {
-            StateSet::PENDING.or(StateSet::FAILED)
+            PossibleJobStates::PENDING.or(PossibleJobStates::FAILED)
         }
-        AttemptOutcome::Cancelled => StateSet::CANCELLED,
+        AttemptOutcome::Cancelled => PossibleJobStates::CANCELLED,
     }
 }
 
@@ -353,9 +361,12 @@ mod tests {
     fn what_is_seen_at_the_revision_of_a_purge_comes_after_it() {
         let added = Observation {
             rev: 2,
-            what: ObservationKind::Went { from: StateSet::ABSENT, to: StateSet::PENDING },
+            what: ObservationKind::Went {
+                from: PossibleJobStates::ABSENT,
+                to: PossibleJobStates::PENDING,
+            },
         };
-        let seen = Observation { rev: 5, what: ObservationKind::Seen(StateSet::THERE) };
+        let seen = Observation { rev: 5, what: ObservationKind::Seen(PossibleJobStates::THERE) };
         let all = with_purges(&[added, seen], &[5], UnobservedChanges::NOTHING);
         let order: Vec<bool> =
             all.iter().map(|mark| matches!(mark.what, ObservationKind::Purged)).collect();

@@ -27,4 +27,4 @@ mod replayer;
 mod states;
 mod timeline;
 
-pub(crate) use input::Replay;
+pub(crate) use input::ReplayChecker;

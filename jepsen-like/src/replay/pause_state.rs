@@ -19,11 +19,11 @@ pub(super) enum PauseState {
 
 /// The calls on one queue.
 #[derive(Debug, Default)]
-pub(super) struct QueueCalls(Vec<QueueCall>);
+pub(super) struct QueueControlCalls(Vec<QueueControlCall>);
 
 /// All tries of one call.
 #[derive(Debug)]
-struct QueueCall {
+struct QueueControlCall {
     f: OperationKind,
     request: Option<String>,
     /// The greatest revision that had been returned when it was first requested.
@@ -36,7 +36,7 @@ struct QueueCall {
     by: Option<u64>,
 }
 
-impl QueueCall {
+impl QueueControlCall {
     /// From and up to which revision it may have taken effect, if that is not known exactly.
     fn blur(&self) -> Option<(u64, u64)> {
         let is_blurred = self.at.is_none() && (self.by.is_some() || self.open > 0);
@@ -44,13 +44,13 @@ impl QueueCall {
     }
 }
 
-impl QueueCalls {
+impl QueueControlCalls {
     pub(super) fn on_invoke(&mut self, invoke: &Event, latest: u64) {
-        let same = |call: &&mut QueueCall| call.f == invoke.f && call.request == invoke.req;
+        let same = |call: &&mut QueueControlCall| call.f == invoke.f && call.request == invoke.req;
         let known = self.0.iter_mut().rev().find(same).filter(|_| invoke.req.is_some());
         match known {
             Some(call) => call.open += 1,
-            None => self.0.push(QueueCall {
+            None => self.0.push(QueueControlCall {
                 f: invoke.f,
                 request: invoke.req.clone(),
                 asked_after: latest,
@@ -63,7 +63,7 @@ impl QueueCalls {
 
     pub(super) fn on_completion(&mut self, operation: &Operation) {
         let (invoke, completion) = (&operation.invoke, &operation.completion);
-        let same = |call: &&mut QueueCall| {
+        let same = |call: &&mut QueueControlCall| {
             call.f == invoke.f && call.request == invoke.req && call.open > 0
         };
         let Some(call) = self.0.iter_mut().rev().find(same) else { return };
@@ -95,7 +95,7 @@ impl QueueCalls {
     /// The states of the queue, with the revision at which each begins. It begins open.
     pub(super) fn changes(&self) -> Vec<(u64, PauseState)> {
         let calls = || self.0.iter().filter(|call| call.f != OperationKind::Purge);
-        let blurs: Vec<(u64, u64)> = calls().filter_map(QueueCall::blur).collect();
+        let blurs: Vec<(u64, u64)> = calls().filter_map(QueueControlCall::blur).collect();
         let told = calls().filter_map(|call| {
             let is_paused = call.f == OperationKind::Pause;
             Some((call.at?, if is_paused { PauseState::Paused } else { PauseState::Open }))
@@ -130,7 +130,7 @@ mod tests {
                 Arc::new(serde_json::from_value(event).unwrap())
             };
             let invoke = event("invoke", Value::Null);
-            let mut calls = QueueCalls::default();
+            let mut calls = QueueControlCalls::default();
             calls.on_invoke(&invoke, 0);
             calls.on_completion(&Operation {
                 invoke,

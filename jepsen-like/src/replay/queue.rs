@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::{
-    count_bounds::CountBounds,
-    groups::{AddRevisions, Group},
+    count_bounds::JobCountBounds,
+    groups::{AddRevisionRange, Group},
     last_grants::LastGrants,
     pause_state::PauseState,
-    ready::{ClaimOrder, JobClass, Needs, ReadyJobs},
-    states::StateSet,
+    ready::{ClaimOrderKey, JobClass, PlacementNeeds, ReadyJobs},
+    states::PossibleJobStates,
 };
 
 /// The properties that decide the order of claims. Names are numbers.
@@ -19,7 +19,7 @@ pub(super) struct JobAttributes {
     pub(super) work_type: u32,
     pub(super) priority: u64,
     pub(super) group: Option<u32>,
-    pub(super) needs: Needs,
+    pub(super) needs: PlacementNeeds,
     pub(super) share: Option<u32>,
 }
 
@@ -27,11 +27,11 @@ pub(super) struct JobAttributes {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Job {
     pub(super) traits: JobAttributes,
-    pub(super) added: AddRevisions,
+    pub(super) added: AddRevisionRange,
     /// Whether its queue was ever purged.
     pub(super) is_purged: bool,
     /// Its possible states now.
-    pub(super) states: StateSet,
+    pub(super) states: PossibleJobStates,
     /// Since which revision it is certainly ready, while it is.
     pub(super) ready_since: u64,
 }
@@ -50,7 +50,7 @@ pub(super) struct ClaimFilter {
 
 impl ClaimFilter {
     /// Whether its worker can take a job with these needs while its other jobs use this many cores.
-    pub(super) fn fits(&self, needs: Needs, taken: u64) -> bool {
+    pub(super) fn fits(&self, needs: PlacementNeeds, taken: u64) -> bool {
         needs.zone.is_none_or(|zone| self.zones.contains(&zone))
             && (needs.cores == 0 || taken.saturating_add(needs.cores) <= self.cores)
     }
@@ -66,11 +66,11 @@ pub(super) struct QueueModel {
     ready_heads: BTreeMap<u32, u32>,
     /// The queues that were ever paused or resumed.
     pause_state: BTreeMap<u32, PauseState>,
-    pub(super) all: CountBounds,
+    pub(super) all: JobCountBounds,
     /// By queue.
-    pub(super) by_name: BTreeMap<Option<u32>, CountBounds>,
+    pub(super) by_name: BTreeMap<Option<u32>, JobCountBounds>,
     /// By type of work.
-    pub(super) by_type: BTreeMap<u32, CountBounds>,
+    pub(super) by_type: BTreeMap<u32, JobCountBounds>,
     /// The revision that it shows.
     pub(super) now: u64,
     pub(super) line: LastGrants,
@@ -90,7 +90,7 @@ impl QueueModel {
     }
 
     /// From now on a job may be one of these.
-    pub(super) fn set_job(&mut self, number: u32, states: StateSet) {
+    pub(super) fn set_job(&mut self, number: u32, states: PossibleJobStates) {
         let job = &mut self.jobs[number as usize];
         let before = std::mem::replace(&mut job.states, states);
         if before == states {
@@ -104,11 +104,13 @@ impl QueueModel {
             tally.add(states);
         }
         let Some(group) = traits.group else {
-            if before == StateSet::PENDING {
-                self.ready.remove(lane(&traits), ClaimOrder::new(traits.priority, added, number));
-            } else if states == StateSet::PENDING {
+            if before == PossibleJobStates::PENDING {
+                self.ready
+                    .remove(lane(&traits), ClaimOrderKey::new(traits.priority, added, number));
+            } else if states == PossibleJobStates::PENDING {
                 job.ready_since = self.now;
-                self.ready.insert(lane(&traits), ClaimOrder::new(traits.priority, added, number));
+                self.ready
+                    .insert(lane(&traits), ClaimOrderKey::new(traits.priority, added, number));
             }
             return;
         };
@@ -118,7 +120,7 @@ impl QueueModel {
 
     /// Adds the first job of a group to the ready jobs, or removes it.
     fn set_head(&mut self, group: u32) {
-        let is_pending = |job: &u32| self.jobs[*job as usize].states == StateSet::PENDING;
+        let is_pending = |job: &u32| self.jobs[*job as usize].states == PossibleJobStates::PENDING;
         let head = self.groups.get(&group).and_then(Group::head).filter(is_pending);
         let before = match head {
             Some(head) => self.ready_heads.insert(group, head),
@@ -129,7 +131,7 @@ impl QueueModel {
         }
         let place = |number: u32| {
             let Job { traits, added, .. } = self.jobs[number as usize];
-            (lane(&traits), ClaimOrder::new(traits.priority, added, number))
+            (lane(&traits), ClaimOrderKey::new(traits.priority, added, number))
         };
         if let Some((lane, rank)) = before.map(place) {
             self.ready.remove(lane, rank);
@@ -153,7 +155,7 @@ impl QueueModel {
     pub(super) fn passed_over(&self, filter: &ClaimFilter, granted: u32) -> Option<u32> {
         let Job { traits, added, .. } = self.jobs[granted as usize];
         let place = |queue| filter.queues.iter().position(|listed| Some(*listed) == queue);
-        let comes_first = |(lane, rank): &(JobClass, ClaimOrder)| {
+        let comes_first = |(lane, rank): &(JobClass, ClaimOrderKey)| {
             let by_priority = rank.by_priority(traits.priority);
             if !filter.queues.is_empty() && lane.queue != traits.queue {
                 place(lane.queue) < place(traits.queue)
@@ -171,7 +173,7 @@ impl QueueModel {
     pub(super) fn ready_for<'a>(
         &'a self,
         filter: &'a ClaimFilter,
-    ) -> impl Iterator<Item = (JobClass, ClaimOrder)> + 'a {
+    ) -> impl Iterator<Item = (JobClass, ClaimOrderKey)> + 'a {
         let taken = self.taken_at_most(filter.worker);
         let is_open = |lane: &JobClass| match lane.queue {
             Some(queue) => self.pause_state(queue) == PauseState::Open,
@@ -188,7 +190,7 @@ impl QueueModel {
 
     /// Whether a claim's worker certainly can't run a job.
     pub(super) fn lacks_needs(&self, filter: &ClaimFilter, job: u32) -> bool {
-        let is_leased = |job: &Job| job.states.is(StateSet::LEASED);
+        let is_leased = |job: &Job| job.states.is(PossibleJobStates::LEASED);
         let taken = self.taken(filter.worker, is_leased);
         !filter.fits(self.jobs[job as usize].traits.needs, taken)
     }
@@ -200,8 +202,8 @@ impl QueueModel {
             return u64::MAX;
         }
         self.taken(worker, |job| {
-            job.states.may_be(StateSet::LEASED)
-                || job.is_purged && job.states.may_be(StateSet::CANCELLED)
+            job.states.may_be(PossibleJobStates::LEASED)
+                || job.is_purged && job.states.may_be(PossibleJobStates::CANCELLED)
         })
     }
 

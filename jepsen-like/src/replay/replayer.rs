@@ -8,12 +8,12 @@ use std::{
 use serde_json::Value;
 
 use super::{
-    input::{Claim, LeaseUse, Replay, claim_filter},
+    input::{Claim, LeaseHolderCall, ReplayChecker, claim_filter},
     job::{JobFacts, JobTimeline, PurgeRevisions},
     names::NameInterner,
     pause_state::PauseState,
     queue::{Job, JobAttributes, QueueModel},
-    states::StateSet,
+    states::PossibleJobStates,
 };
 use crate::{
     checker::{CheckerResult, CheckerResultBuilder, Promise},
@@ -24,7 +24,7 @@ use crate::{
 /// A change at some revision.
 #[derive(Debug, Clone, Copy)]
 enum Change {
-    Job(u32, StateSet),
+    Job(u32, PossibleJobStates),
     Queue(u32, PauseState),
 }
 
@@ -49,7 +49,7 @@ enum PendingCheck {
     Counts(usize),
 }
 
-pub(super) fn judge(mut replay: Replay, read: &FinalRead) -> Vec<CheckerResult> {
+pub(super) fn judge(mut replay: ReplayChecker, read: &FinalRead) -> Vec<CheckerResult> {
     // One of several equal reads is enough. S13 checks that they are equal.
     let logs: Vec<Option<&JobView>> = (0..replay.jobs.len())
         .map(|number| {
@@ -109,9 +109,13 @@ fn grants(claims: &[Claim], logs: &[Option<&JobView>], workers: &mut NameInterne
 }
 
 /// S7: no call was accepted under a token after the next grant of its job.
-fn judge_holders(uses: &[LeaseUse], grants: &[Grant], replay: &Replay) -> CheckerResult {
+fn judge_holders(
+    uses: &[LeaseHolderCall],
+    grants: &[Grant],
+    replay: &ReplayChecker,
+) -> CheckerResult {
     let mut finding = CheckerResultBuilder::default();
-    for LeaseUse { job, token, rev, operation } in uses {
+    for LeaseHolderCall { job, token, rev, operation } in uses {
         let next = grants.partition_point(|grant| (grant.job, grant.token) <= (*job, *token));
         let next = grants.get(next).filter(|grant| grant.job == *job);
         let Some(Grant { token: newer, claim, .. }) = next else { continue };
@@ -144,7 +148,7 @@ struct Uncertainties {
 
 /// All changes in the order of their revisions, the jobs, none of which exists yet, and the open facts.
 fn changes(
-    replay: &mut Replay,
+    replay: &mut ReplayChecker,
     logs: &[Option<&JobView>],
 ) -> (Vec<(u64, Change)>, Vec<Job>, Uncertainties) {
     let mut changes: Vec<(u64, Change)> = Vec::new();
@@ -171,7 +175,7 @@ fn changes(
             traits,
             added: notes.added(),
             is_purged: *is_unobserved || !told.is_empty(),
-            states: StateSet::ABSENT,
+            states: PossibleJobStates::ABSENT,
             ready_since: 0,
         });
         match notes.life(*log, &PurgeRevisions { told, is_unobserved: *is_unobserved }) {
@@ -179,12 +183,12 @@ fn changes(
                 .extend(spans.iter().map(|span| (span.from, Change::Job(number, span.states)))),
             JobTimeline::Unclear => {
                 is_unclear |= is_placed(&traits);
-                changes.push((0, Change::Job(number, StateSet::ANY)));
+                changes.push((0, Change::Job(number, PossibleJobStates::ANY)));
             }
             JobTimeline::Impossible => {
                 is_unclear |= is_placed(&traits);
                 impossible = impossible.or(Some(number));
-                changes.push((0, Change::Job(number, StateSet::ANY)));
+                changes.push((0, Change::Job(number, PossibleJobStates::ANY)));
             }
         }
     }
@@ -200,7 +204,7 @@ fn changes(
 
 /// The state of a running replay.
 struct Replayer {
-    replay: Replay,
+    replay: ReplayChecker,
     queue: QueueModel,
     order: CheckerResultBuilder,
     counts: CheckerResultBuilder,

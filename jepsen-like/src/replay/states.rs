@@ -2,9 +2,9 @@
 
 /// A set of possible states. It has one member if the state is certain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct StateSet(u16);
+pub(super) struct PossibleJobStates(u16);
 
-/// The number of states, including [`StateSet::ABSENT`].
+/// The number of states, including [`PossibleJobStates::ABSENT`].
 pub(super) const STATES: usize = 10;
 
 /// Their names on the wire, in the order of their bits, from the second on.
@@ -20,7 +20,7 @@ pub(super) const NAMES: [&str; STATES - 1] = [
     "expired",
 ];
 
-impl StateSet {
+impl PossibleJobStates {
     pub(super) const NONE: Self = Self(0);
     /// The job doesn't exist.
     pub(super) const ABSENT: Self = Self(1);
@@ -76,51 +76,58 @@ impl StateSet {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct UnobservedChanges {
     /// Its first state, if it may have been created.
-    pub(super) made: StateSet,
+    pub(super) made: PossibleJobStates,
     /// Its state after a retry, if there may have been one.
-    pub(super) put_back: StateSet,
+    pub(super) put_back: PossibleJobStates,
     /// Whether it may have been cancelled.
     pub(super) is_called_off: bool,
     /// Whether it can expire.
     pub(super) does_expire: bool,
     /// Its state after a lease.
-    pub(super) unleased: StateSet,
+    pub(super) unleased: PossibleJobStates,
 }
 
 impl UnobservedChanges {
     #[cfg(test)]
     pub(super) const NOTHING: Self = Self {
-        made: StateSet::NONE,
-        put_back: StateSet::NONE,
+        made: PossibleJobStates::NONE,
+        put_back: PossibleJobStates::NONE,
         is_called_off: false,
         does_expire: false,
-        unleased: StateSet::NONE,
+        unleased: PossibleJobStates::NONE,
     };
 
     /// The states that one step can reach from this one.
-    fn step(self, place: usize) -> StateSet {
-        let from = StateSet(1 << place);
-        let when = |is_so: bool, states: StateSet, to: StateSet| {
-            if is_so && from.is(states) { to } else { StateSet::NONE }
+    fn step(self, place: usize) -> PossibleJobStates {
+        let from = PossibleJobStates(1 << place);
+        let when = |is_so: bool, states: PossibleJobStates, to: PossibleJobStates| {
+            if is_so && from.is(states) { to } else { PossibleJobStates::NONE }
         };
         let next = match from {
-            StateSet::ABSENT => self.made,
-            StateSet::SCHEDULED => StateSet::PENDING,
-            StateSet::BLOCKED => StateSet::PENDING.or(StateSet::SCHEDULED).or(StateSet::FAILED),
-            StateSet::PENDING => StateSet::NONE,
-            StateSet::CLAIMED => StateSet::RUNNING.or(self.unleased),
-            StateSet::RUNNING => self.unleased,
+            PossibleJobStates::ABSENT => self.made,
+            PossibleJobStates::SCHEDULED => PossibleJobStates::PENDING,
+            PossibleJobStates::BLOCKED => PossibleJobStates::PENDING
+                .or(PossibleJobStates::SCHEDULED)
+                .or(PossibleJobStates::FAILED),
+            PossibleJobStates::PENDING => PossibleJobStates::NONE,
+            PossibleJobStates::CLAIMED => PossibleJobStates::RUNNING.or(self.unleased),
+            PossibleJobStates::RUNNING => self.unleased,
             _ => self.put_back,
         };
-        next.or(when(self.is_called_off, StateSet::UNFINISHED, StateSet::CANCELLED)).or(when(
+        next.or(when(
+            self.is_called_off,
+            PossibleJobStates::UNFINISHED,
+            PossibleJobStates::CANCELLED,
+        ))
+        .or(when(
             self.does_expire,
-            StateSet::WAITING,
-            StateSet::EXPIRED,
+            PossibleJobStates::WAITING,
+            PossibleJobStates::EXPIRED,
         ))
     }
 
     /// All states that are reachable from these.
-    pub(super) fn after(self, from: StateSet) -> StateSet {
+    pub(super) fn after(self, from: PossibleJobStates) -> PossibleJobStates {
         let mut all = from;
         loop {
             let next = all.places().fold(all, |next, place| next.or(self.step(place)));
@@ -132,13 +139,13 @@ impl UnobservedChanges {
     }
 
     /// All states from which one of these is reachable.
-    pub(super) fn before(self, to: StateSet) -> StateSet {
+    pub(super) fn before(self, to: PossibleJobStates) -> PossibleJobStates {
         let mut all = to;
         loop {
             let leads_there = |place: &usize| self.step(*place).may_be(all);
             let next = (0..STATES)
                 .filter(leads_there)
-                .fold(all, |next, place| next.or(StateSet(1 << place)));
+                .fold(all, |next, place| next.or(PossibleJobStates(1 << place)));
             if next == all {
                 return all;
             }
@@ -153,33 +160,43 @@ mod tests {
 
     #[test]
     fn a_delay_may_be_over_and_what_is_ready_stays_so() {
-        let due = UnobservedChanges::NOTHING.after(StateSet::SCHEDULED);
-        assert!(due.may_be(StateSet::PENDING) && !due.may_be(StateSet::CANCELLED));
-        assert_eq!(
-            UnobservedChanges::NOTHING.before(StateSet::PENDING).and(StateSet::LEASED),
-            StateSet::NONE
+        let due = UnobservedChanges::NOTHING.after(PossibleJobStates::SCHEDULED);
+        assert!(
+            due.may_be(PossibleJobStates::PENDING) && !due.may_be(PossibleJobStates::CANCELLED)
         );
-        assert!(UnobservedChanges::NOTHING.before(StateSet::PENDING).is(StateSet::WAITING));
+        assert_eq!(
+            UnobservedChanges::NOTHING
+                .before(PossibleJobStates::PENDING)
+                .and(PossibleJobStates::LEASED),
+            PossibleJobStates::NONE
+        );
+        assert!(
+            UnobservedChanges::NOTHING
+                .before(PossibleJobStates::PENDING)
+                .is(PossibleJobStates::WAITING)
+        );
     }
 
     #[test]
     fn a_lease_ends_as_the_log_says() {
         let expired = UnobservedChanges {
-            unleased: StateSet::PENDING.or(StateSet::FAILED),
+            unleased: PossibleJobStates::PENDING.or(PossibleJobStates::FAILED),
             ..UnobservedChanges::NOTHING
         };
-        assert!(expired.after(StateSet::CLAIMED).may_be(StateSet::PENDING));
-        assert!(!expired.after(StateSet::CLAIMED).may_be(StateSet::COMPLETED));
+        assert!(expired.after(PossibleJobStates::CLAIMED).may_be(PossibleJobStates::PENDING));
+        assert!(!expired.after(PossibleJobStates::CLAIMED).may_be(PossibleJobStates::COMPLETED));
         assert!(
-            UnobservedChanges::NOTHING.after(StateSet::CLAIMED).is(StateSet::LEASED),
+            UnobservedChanges::NOTHING
+                .after(PossibleJobStates::CLAIMED)
+                .is(PossibleJobStates::LEASED),
             "it lasts"
         );
     }
 
     #[test]
     fn names_are_those_of_the_wire() {
-        assert_eq!(StateSet::named("pending"), Some(StateSet::PENDING));
-        assert_eq!(StateSet::named("expired"), Some(StateSet::EXPIRED));
-        assert_eq!(StateSet::named("absent"), None);
+        assert_eq!(PossibleJobStates::named("pending"), Some(PossibleJobStates::PENDING));
+        assert_eq!(PossibleJobStates::named("expired"), Some(PossibleJobStates::EXPIRED));
+        assert_eq!(PossibleJobStates::named("absent"), None);
     }
 }
