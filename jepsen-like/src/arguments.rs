@@ -8,8 +8,8 @@ use crate::{
     mutants::MutantsArgs,
     nemesis::NodeOrWorkerFault,
     scenario::{
-        GapGoal, GarbageArgs, KeysAndSharesArgs, LossArgs, RefusePairArgs, RunArgs, SoakArgs,
-        Target, UpgradeArgs,
+        GarbageDatagramArgs, KeysAndSharesArgs, PacketLossArgs, RefusePairArgs, RunArgs, SoakArgs,
+        UpgradeArgs, VictimRole, WriteGapGoal,
     },
 };
 
@@ -59,11 +59,11 @@ pub(crate) enum HarnessCommand {
     /// Run full load for a long time: no node may start an election
     Soak(SoakArgs),
     /// Drop a percentage of all datagrams: no vote, no leadership and almost no lease may be lost
-    Loss(LossArgs),
+    Loss(PacketLossArgs),
     /// Make two voters reject each other's TCP connections: at most one election may follow
     RefusePair(RefusePairArgs),
     /// Flood every node with forged datagrams: no member's state may change, and memory must stay bounded
-    Garbage(GarbageArgs),
+    Garbage(GarbageDatagramArgs),
     /// Kill leaders while producers add the same unique keys and workers run into the limits of shares
     KeysAndShares(KeysAndSharesArgs),
     /// Clean up after the harness has exited; the harness starts this itself
@@ -118,8 +118,8 @@ pub(crate) struct FailoverArgs {
     #[arg(long, value_enum)]
     pub(crate) fault: FaultArg,
     /// Node to hit; the worker faults hit the worker with the job
-    #[arg(long, value_enum, default_value_t = Target::Leader)]
-    pub(crate) target: Target,
+    #[arg(long, value_enum, default_value_t = VictimRole::Leader)]
+    pub(crate) target: VictimRole,
     /// Number of clients that keep the cluster busy; 0: idle
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub(crate) load: u16,
@@ -131,7 +131,7 @@ pub(crate) struct FailoverArgs {
     pub(crate) trials: u16,
     /// Limits for the gaps: those of the table, `MEDIAN/MAX` in ms (`50/250`, `-/50`), or `none`
     #[arg(long, default_value = "table", value_name = "GOAL")]
-    pub(crate) gap_goal: GapGoal,
+    pub(crate) gap_goal: WriteGapGoal,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -149,7 +149,7 @@ pub(crate) struct FailoverMatrixArgs {
     pub(crate) quick: bool,
     /// Limits for the gaps: those of the table, `MEDIAN/MAX` in ms, or `none`
     #[arg(long, default_value = "table", value_name = "GOAL")]
-    pub(crate) gap_goal: GapGoal,
+    pub(crate) gap_goal: WriteGapGoal,
 }
 
 /// The value of `--fault`: one fault, or all.
@@ -240,7 +240,7 @@ mod tests {
             Some((vec![NodeOrWorkerFault::OneWayOut, NodeOrWorkerFault::OneWayIn], false))
         );
         assert_eq!((failover.cluster.nodes, failover.load), (5, 64));
-        assert_eq!(failover.gap_goal, GapGoal::None);
+        assert_eq!(failover.gap_goal, WriteGapGoal::None);
     }
 
     #[test]

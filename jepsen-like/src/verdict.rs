@@ -7,7 +7,7 @@ use crate::exit;
 /// Verdicts from good to bad.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Verdict {
+pub(crate) enum GoalVerdict {
     /// Every goal is met, or there was none.
     Met,
     /// It wasn't tested.
@@ -17,7 +17,7 @@ pub(crate) enum Verdict {
     Missed,
 }
 
-impl Verdict {
+impl GoalVerdict {
     /// `met`, or `missed`.
     pub(crate) const fn when(is_met: bool) -> Self {
         if is_met { Self::Met } else { Self::Missed }
@@ -48,8 +48,17 @@ mod tests {
 
     #[test]
     fn a_miss_outranks_what_is_unknown() {
-        assert_eq!([Verdict::Missed, Verdict::Unknown].into_iter().max(), Some(Verdict::Missed));
-        assert_eq!([Verdict::Unknown, Verdict::Met].into_iter().max(), Some(Verdict::Unknown));
-        assert_eq!([Verdict::Met, Verdict::Unknown, Verdict::Missed].map(Verdict::code), [0, 2, 1]);
+        assert_eq!(
+            [GoalVerdict::Missed, GoalVerdict::Unknown].into_iter().max(),
+            Some(GoalVerdict::Missed)
+        );
+        assert_eq!(
+            [GoalVerdict::Unknown, GoalVerdict::Met].into_iter().max(),
+            Some(GoalVerdict::Unknown)
+        );
+        assert_eq!(
+            [GoalVerdict::Met, GoalVerdict::Unknown, GoalVerdict::Missed].map(GoalVerdict::code),
+            [0, 2, 1]
+        );
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{measure::as_number, verdict::Verdict};
+use crate::{measure::as_number, verdict::GoalVerdict};
 
 /// A line of a scenario's table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -18,7 +18,7 @@ pub(crate) struct GoalCheck {
     /// The goal; absent for a mere measurement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) asked: Option<String>,
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: GoalVerdict,
 }
 
 impl GoalCheck {
@@ -55,13 +55,13 @@ impl GoalCheck {
         holds: bool,
     ) -> Self {
         let (what, seen, asked) = (what.into(), seen.to_string(), Some(asked.into()));
-        Self { what, value: None, seen, asked, verdict: Verdict::when(holds) }
+        Self { what, value: None, seen, asked, verdict: GoalVerdict::when(holds) }
     }
 
     /// Makes a met goal unknown if it wasn't tested.
     pub(crate) fn if_tested(mut self, is_tested: bool) -> Self {
         if !is_tested {
-            self.verdict = self.verdict.max(Verdict::Unknown);
+            self.verdict = self.verdict.max(GoalVerdict::Unknown);
         }
         self
     }
@@ -83,16 +83,16 @@ mod tests {
 
     #[test]
     fn a_bound_is_met_up_to_itself() {
-        assert_eq!(GoalCheck::at_most("elections", 1, 1).verdict, Verdict::Met);
-        assert_eq!(GoalCheck::at_most("elections", 2, 1).verdict, Verdict::Missed);
+        assert_eq!(GoalCheck::at_most("elections", 1, 1).verdict, GoalVerdict::Met);
+        assert_eq!(GoalCheck::at_most("elections", 2, 1).verdict, GoalVerdict::Missed);
     }
 
     #[test]
     fn what_was_not_put_to_the_test_is_unknown_unless_it_is_broken() {
-        assert_eq!(GoalCheck::evidence("packets", 0, "> 0", false).verdict, Verdict::Unknown);
+        assert_eq!(GoalCheck::evidence("packets", 0, "> 0", false).verdict, GoalVerdict::Unknown);
         let check = |count, is_tested| GoalCheck::at_most("changes", count, 0).if_tested(is_tested);
-        assert_eq!(check(0, true).verdict, Verdict::Met);
-        assert_eq!(check(0, false).verdict, Verdict::Unknown);
-        assert_eq!(check(1, false).verdict, Verdict::Missed);
+        assert_eq!(check(0, true).verdict, GoalVerdict::Met);
+        assert_eq!(check(0, false).verdict, GoalVerdict::Unknown);
+        assert_eq!(check(1, false).verdict, GoalVerdict::Missed);
     }
 }

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     exit::{self, RunError},
     setup::print_progress,
-    verdict::Verdict,
+    verdict::GoalVerdict,
 };
 
 /// The files in the folder of a run.
@@ -73,7 +73,7 @@ fn draw(
     trace: &HistorySummary,
     file: &Path,
 ) -> Result<(), RunError> {
-    let broken = results.promises.iter().filter(|promise| promise.verdict == Verdict::Missed);
+    let broken = results.promises.iter().filter(|promise| promise.verdict == GoalVerdict::Missed);
     let draw =
         |promise| violation::draw(promise, &results.faults, open(history)?).map_err(named(history));
     let violations = broken.map(draw).collect::<Result<Vec<_>, _>>()?;

@@ -130,7 +130,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::report::results::{LeaderTerm, StepReport, WriteGapStats};
+    use crate::report::results::{LeaderTerm, ScenarioStepReport, WriteGapStats};
 
     fn one(f: OperationKind, outcome: Outcome, sent: f64, ended: f64) -> Operation {
         Operation { f, outcome, sent, ended }
@@ -188,8 +188,12 @@ mod tests {
             one(OperationKind::Cancel, Outcome::Refused, 600.0, 610.0),
             one(OperationKind::Add, Outcome::Ok, 950.0, 960.0),
         ];
-        let step =
-            StepReport { from_ms: 100, until_ms: 900, has_clients: true, ..StepReport::default() };
+        let step = ScenarioStepReport {
+            from_ms: 100,
+            until_ms: 900,
+            has_clients: true,
+            ..ScenarioStepReport::default()
+        };
         let mut results = Results { steps: vec![step], ..Results::default() };
         add_to_steps(&mut results, &operations);
         let step = &results.steps[0];

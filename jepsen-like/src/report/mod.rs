@@ -23,5 +23,5 @@ mod violation;
 
 pub(crate) use check::GoalCheck;
 pub(crate) use command::{HISTORY, PAGE, report, write};
-pub(crate) use results::{COMMAND, ConditionCount, FaultReport, Results, StepReport};
+pub(crate) use results::{COMMAND, ConditionCount, FaultReport, Results, ScenarioStepReport};
 pub(crate) use text::text;

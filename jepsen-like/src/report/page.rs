@@ -9,7 +9,7 @@ use super::{
     timeline,
     trace::Operation,
 };
-use crate::{scenario, verdict::Verdict};
+use crate::{scenario, verdict::GoalVerdict};
 
 const STYLE: &str = include_str!("page.css");
 /// Nothing loads and nothing runs, whatever a cluster may have said.
@@ -45,7 +45,8 @@ pub(super) fn page(results: &Results, operations: &[Operation], violations: &[St
 
 /// The run in a line.
 pub(super) fn headline(results: &Results) -> String {
-    let valid = results.promises.iter().filter(|promise| promise.verdict == Verdict::Met).count();
+    let valid =
+        results.promises.iter().filter(|promise| promise.verdict == GoalVerdict::Met).count();
     let subject = if results.has_measurements() {
         results.name.clone()
     } else {
@@ -69,7 +70,7 @@ pub(super) fn headline(results: &Results) -> String {
 
 /// The reasons for the verdict, and the conditions of the run.
 fn head(results: &Results) -> String {
-    let reasons = [(Verdict::Missed, "Broken"), (Verdict::Unknown, "Unknown")];
+    let reasons = [(GoalVerdict::Missed, "Broken"), (GoalVerdict::Unknown, "Unknown")];
     let reasons = reasons.map(|(verdict, name)| (verdict.name(), name, results.because(verdict)));
     let reasons = reasons.iter().filter(|(_, _, reason)| !reason.is_empty());
     let reasons = each(reasons, |(class, name, reason)| {
@@ -82,7 +83,7 @@ fn head(results: &Results) -> String {
 }
 
 fn violations(results: &Results, pictures: &[String]) -> String {
-    let broken = results.promises.iter().filter(|promise| promise.verdict == Verdict::Missed);
+    let broken = results.promises.iter().filter(|promise| promise.verdict == GoalVerdict::Missed);
     each(broken.zip(pictures), |(PromiseReport { id, sentence, why, .. }, picture)| {
         let [id, sentence, why] = [id, sentence, why].map(escape);
         format!(
@@ -138,7 +139,7 @@ mod tests {
 
     use super::*;
     use crate::report::{
-        FaultReport, StepReport,
+        FaultReport, ScenarioStepReport,
         results::{LeaderTerm, OperationStats},
         trace::Outcome,
         violation,
@@ -156,7 +157,7 @@ mod tests {
         .to_string();
         let promise = PromiseReport {
             id: evil.clone(),
-            verdict: Verdict::Missed,
+            verdict: GoalVerdict::Missed,
             sentence: evil.clone(),
             why: evil.clone(),
             counts: [(evil.clone(), 1)].into(),
@@ -177,10 +178,10 @@ mod tests {
             name: evil.clone(),
             promises: vec![promise],
             faults,
-            steps: vec![StepReport {
+            steps: vec![ScenarioStepReport {
                 name: evil.clone(),
                 note: evil.clone(),
-                ..StepReport::default()
+                ..ScenarioStepReport::default()
             }],
             leaders: vec![LeaderTerm { term: 1, leader: evil.clone(), from_ms: 0, until_ms: 90 }],
             operations: [(evil.clone(), OperationStats::default())].into(),

@@ -19,7 +19,7 @@ use crate::{
     recorder::Recorder,
     scenario::TrialSeries,
     setup::RunEnvironment,
-    verdict::Verdict,
+    verdict::GoalVerdict,
 };
 
 /// The version of the file's format.
@@ -34,7 +34,7 @@ pub(crate) const COMMAND: &str = "command: ";
 pub(crate) struct Results {
     pub(crate) version: u32,
     /// The worst verdict of all.
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: GoalVerdict,
     /// The name, goals and trials of a scenario that measures.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) name: String,
@@ -57,7 +57,7 @@ pub(crate) struct Results {
     pub(crate) faults: Vec<FaultReport>,
     /// The steps of an upgrade, or of the filling in `run`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) steps: Vec<StepReport>,
+    pub(crate) steps: Vec<ScenarioStepReport>,
     /// The leaders that the samples show, by term.
     pub(crate) leaders: Vec<LeaderTerm>,
     /// How clients fared under each class of faults.
@@ -97,7 +97,7 @@ impl ConditionCount {
 #[serde(default)]
 pub(crate) struct PromiseReport {
     pub(crate) id: String,
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: GoalVerdict,
     /// Its public wording.
     pub(crate) sentence: String,
     /// The reason for a bad verdict.
@@ -158,11 +158,11 @@ pub(crate) struct FaultReport {
 /// One step of an upgrade or of the filling.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct StepReport {
+pub(crate) struct ScenarioStepReport {
     pub(crate) name: String,
     pub(crate) from_ms: u64,
     pub(crate) until_ms: u64,
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: GoalVerdict,
     /// The result in words.
     pub(crate) note: String,
     /// Whether clients worked during the step. Without them the fields below are 0.
@@ -219,19 +219,19 @@ impl Results {
     }
 
     /// The worst verdict of all. Without any, the run proves nothing.
-    pub(crate) fn judged(&self) -> Verdict {
+    pub(crate) fn judged(&self) -> GoalVerdict {
         let verdicts = self.verdicts().into_iter().map(|(verdict, _)| verdict);
-        verdicts.max().unwrap_or(Verdict::Unknown)
+        verdicts.max().unwrap_or(GoalVerdict::Unknown)
     }
 
     /// Everything with this verdict, in words.
-    pub(super) fn because(&self, verdict: Verdict) -> String {
+    pub(super) fn because(&self, verdict: GoalVerdict) -> String {
         let reasons = self.verdicts().into_iter().filter(|(given, _)| *given == verdict);
         reasons.map(|(_, reason)| reason).collect::<Vec<_>>().join(", ")
     }
 
     /// Everything that has a verdict, with the reason for a bad one.
-    fn verdicts(&self) -> Vec<(Verdict, String)> {
+    fn verdicts(&self) -> Vec<(GoalVerdict, String)> {
         let promises = self.promises.iter().map(|promise| (promise.verdict, promise.id.clone()));
         let steps = self.steps.iter();
         let steps = steps.map(|step| (step.verdict, format!("{}: {}", step.name, step.note)));
@@ -239,14 +239,14 @@ impl Results {
         let checks = checks.map(|check| (check.verdict, format!("{}: {}", check.what, check.seen)));
         let rows = self.rows.iter().map(|row| (row.verdict(), row.name()));
         let classes = self.classes.iter().map(|(class, [_, in_force])| {
-            let verdict = if *in_force > 0 { Verdict::Met } else { Verdict::Unknown };
+            let verdict = if *in_force > 0 { GoalVerdict::Met } else { GoalVerdict::Unknown };
             (verdict, format!("{class} was never in force"))
         });
         let faults = self.faults.iter();
-        let faults = faults.map(|fault| (Verdict::when(!fault.misbehaved), fault.to_string()));
+        let faults = faults.map(|fault| (GoalVerdict::when(!fault.misbehaved), fault.to_string()));
         let missing =
             self.conditions.iter().filter(|it| self.requires_conditions && it.is_missing());
-        let missing = missing.map(|it| (Verdict::Unknown, format!("never met: {}", it.name)));
+        let missing = missing.map(|it| (GoalVerdict::Unknown, format!("never met: {}", it.name)));
         let all = promises.chain(steps).chain(checks).chain(rows).chain(classes).chain(faults);
         all.chain(missing).collect()
     }
@@ -298,11 +298,11 @@ impl From<GapRow> for WriteGapStats {
 impl From<&CheckerResult> for PromiseReport {
     fn from(finding: &CheckerResult) -> Self {
         let (verdict, why, witness) = match &finding.verdict {
-            Judged::Valid => (Verdict::Met, String::new(), vec![]),
-            Judged::Unknown { why } => (Verdict::Unknown, why.clone(), vec![]),
+            Judged::Valid => (GoalVerdict::Met, String::new(), vec![]),
+            Judged::Unknown { why } => (GoalVerdict::Unknown, why.clone(), vec![]),
             Judged::Violated(witness) => {
                 let events = witness.events.iter().map(|event| serde_json::json!(event));
-                (Verdict::Missed, witness.sentence.clone(), events.collect())
+                (GoalVerdict::Missed, witness.sentence.clone(), events.collect())
             }
         };
         Self {
@@ -325,16 +325,16 @@ mod tests {
     fn a_class_that_was_never_in_force_leaves_a_run_unknown_and_a_miss_outranks_it() {
         let promise = |verdict| PromiseReport { verdict, ..PromiseReport::default() };
         let mut results = Results {
-            promises: vec![promise(Verdict::Met)],
+            promises: vec![promise(GoalVerdict::Met)],
             classes: [("kill".to_owned(), [1, 1])].into(),
             ..Results::default()
         };
-        assert_eq!(results.judged(), Verdict::Met);
+        assert_eq!(results.judged(), GoalVerdict::Met);
         results.classes.insert("loss".to_owned(), [2, 0]);
-        assert_eq!(results.judged(), Verdict::Unknown);
+        assert_eq!(results.judged(), GoalVerdict::Unknown);
         results.faults.push(FaultReport { misbehaved: true, ..FaultReport::default() });
-        assert_eq!(results.judged(), Verdict::Missed);
-        assert_eq!(Results::default().judged(), Verdict::Unknown);
+        assert_eq!(results.judged(), GoalVerdict::Missed);
+        assert_eq!(Results::default().judged(), GoalVerdict::Unknown);
     }
 
     #[test]
@@ -343,13 +343,13 @@ mod tests {
             let left_out = left_out.map(str::to_owned);
             let conditions = vec![ConditionCount { count, left_out, ..ConditionCount::default() }];
             let promises =
-                vec![PromiseReport { verdict: Verdict::Met, ..PromiseReport::default() }];
+                vec![PromiseReport { verdict: GoalVerdict::Met, ..PromiseReport::default() }];
             Results { promises, conditions, requires_conditions, ..Results::default() }.judged()
         };
-        assert_eq!(judged(true, 0, None), Verdict::Unknown);
-        assert_eq!(judged(true, 1, None), Verdict::Met);
-        assert_eq!(judged(true, 0, Some("needs root")), Verdict::Met);
-        assert_eq!(judged(false, 0, None), Verdict::Met);
+        assert_eq!(judged(true, 0, None), GoalVerdict::Unknown);
+        assert_eq!(judged(true, 1, None), GoalVerdict::Met);
+        assert_eq!(judged(true, 0, Some("needs root")), GoalVerdict::Met);
+        assert_eq!(judged(false, 0, None), GoalVerdict::Met);
     }
 
     // A page is made again from files that an older harness wrote, or that lack a field.

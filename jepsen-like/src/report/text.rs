@@ -1,7 +1,7 @@
 //! Results for a terminal.
 
 use super::{html::each, results::Results, tables};
-use crate::{scenario, verdict::Verdict};
+use crate::{scenario, verdict::GoalVerdict};
 
 /// Promises or measurements, the tables, and the conditions of the run.
 pub(crate) fn text(results: &Results) -> String {
@@ -48,10 +48,10 @@ fn summary(results: &Results) -> String {
 }
 
 /// A verdict as it stands above a report.
-pub(super) const fn word(verdict: Verdict) -> &'static str {
+pub(super) const fn word(verdict: GoalVerdict) -> &'static str {
     match verdict {
-        Verdict::Met => "VALID",
-        Verdict::Missed => "VIOLATED",
-        Verdict::Unknown => "UNKNOWN",
+        GoalVerdict::Met => "VALID",
+        GoalVerdict::Missed => "VIOLATED",
+        GoalVerdict::Unknown => "UNKNOWN",
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn draw(results: &Results, operations: &[Operation]) -> String {
     let classes: BTreeSet<&str> = results.faults.iter().map(|fault| &*fault.class).collect();
     let lanes = LANE * as_number(1 + classes.len() as u64);
     let longest = operations.iter().map(Operation::took).fold(10.0, f64::max);
-    let latency = Plot { top: lanes + SPACE, height: LATENCY, greatest: longest };
+    let latency = LogScalePlot { top: lanes + SPACE, height: LATENCY, greatest: longest };
     let top = latency.top + LATENCY + SPACE;
     let bottom = top + RATE;
     let points = points(operations, time, &latency);
@@ -98,13 +98,13 @@ impl TimeAxis {
 }
 
 /// A plot with a logarithmic scale, whose foot is 0.1.
-struct Plot {
+struct LogScalePlot {
     top: f64,
     height: f64,
     greatest: f64,
 }
 
-impl Plot {
+impl LogScalePlot {
     fn y(&self, value: f64) -> f64 {
         let decades = self.greatest.log10().ceil();
         self.top + self.height * (decades - value.max(0.1).log10()) / (decades + 1.0)
@@ -156,7 +156,7 @@ fn band(fault: &FaultReport, time: TimeAxis, y: f64, (top, bottom): (f64, f64)) 
 fn points(
     operations: &[Operation],
     time: TimeAxis,
-    plot: &Plot,
+    plot: &LogScalePlot,
 ) -> BTreeMap<(Outcome, String), BTreeSet<String>> {
     let mut points: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
     for operation in operations {
@@ -195,7 +195,7 @@ fn rates(operations: &[Operation], time: TimeAxis, top: f64) -> String {
         steps.iter().map(rate).collect::<Vec<f64>>()
     });
     let greatest = curves.iter().flatten().copied().fold(10.0, f64::max);
-    let plot = Plot { top, height: RATE, greatest };
+    let plot = LogScalePlot { top, height: RATE, greatest };
     let curves = each(Outcome::ALL.iter().zip(&curves), |(outcome, rates)| {
         let path = each(steps.iter().zip(rates), |(from, rate)| {
             format!("V{:.1}H{:.1}", plot.y(*rate), time.x((from + step).min(time.total)))

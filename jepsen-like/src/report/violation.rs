@@ -39,7 +39,7 @@ struct Operation {
 }
 
 /// The events of a picture by time, ns. Each is a line of the grid.
-struct Columns(Vec<u64>);
+struct DiagramEventTimes(Vec<u64>);
 
 /// Looks in the history for the jobs of a broken promise, and draws what happened to them.
 ///
@@ -112,7 +112,7 @@ fn nearest(operations: &mut Vec<Operation>, proof: &BTreeSet<u64>) -> usize {
 fn lanes(operations: &[Operation], proof: &BTreeSet<u64>, faults: &[FaultReport]) -> String {
     let times: BTreeSet<u64> =
         operations.iter().flat_map(Operation::events).map(|event| event.t).collect();
-    let columns = Columns(times.into_iter().collect());
+    let columns = DiagramEventTimes(times.into_iter().collect());
     let mut processes: Vec<u64> = vec![];
     for operation in operations {
         if !processes.contains(&operation.invoke.process) {
@@ -146,7 +146,7 @@ impl Operation {
     }
 
     /// Its bar between two columns, with the call above and the response below.
-    fn draw(&self, row: usize, proof: &BTreeSet<u64>, columns: &Columns) -> String {
+    fn draw(&self, row: usize, proof: &BTreeSet<u64>, columns: &DiagramEventTimes) -> String {
         let outcome = self.completion.as_deref().map_or(Outcome::Unknown, Outcome::of);
         let is_proof = self.events().any(|event| proof.contains(&event.i));
         let is_last = self.events().any(|event| proof.last() == Some(&event.i));
@@ -194,7 +194,7 @@ impl Operation {
     }
 }
 
-impl Columns {
+impl DiagramEventTimes {
     /// The column of the first event at this time or after it. The first column has the names.
     fn at(&self, t: u64) -> usize {
         self.0.partition_point(|event| *event < t) + 2
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_period_covers_the_columns_that_it_touches() {
-        let columns = Columns(vec![10, 20, 30]);
+        let columns = DiagramEventTimes(vec![10, 20, 30]);
         assert_eq!(columns.overlap(12, 25), Some((2, 4)));
         assert_eq!(columns.overlap(12, 13), Some((2, 3)));
         assert_eq!(columns.overlap(0, 99), Some((2, 5)));

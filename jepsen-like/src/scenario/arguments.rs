@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 
-use super::{attach::AttachArgs, stressors::Stressor};
+use super::{attach::ExternalClusterArgs, stressors::Stressor};
 use crate::{arguments::ClusterArgs, cluster::ServerBinary, exit::RunError, nemesis::FaultClass};
 use jepsen_like::workload::Workload;
 
@@ -13,7 +13,7 @@ pub(crate) struct RunArgs {
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
     #[command(flatten)]
-    pub(crate) attach: AttachArgs,
+    pub(crate) attach: ExternalClusterArgs,
     /// Seconds during which faults are injected; filling the cluster comes after that
     #[arg(long, default_value = "60", value_parser = seconds)]
     pub(crate) time: Duration,

@@ -11,7 +11,7 @@ use clap::Args;
 use crate::exit::RunError;
 
 #[derive(Debug, Clone, Args)]
-pub(crate) struct AttachArgs {
+pub(crate) struct ExternalClusterArgs {
     /// Test this running cluster: the URLs of its nodes, such as `http://h1:8770`, comma-separated
     #[arg(
         long,
@@ -40,7 +40,7 @@ pub(crate) struct BaseUrl {
     pub(crate) address: SocketAddr,
 }
 
-impl AttachArgs {
+impl ExternalClusterArgs {
     pub(super) fn token(&self) -> Result<Option<String>, RunError> {
         let Some(file) = &self.token_file else { return Ok(None) };
         let text =

@@ -27,10 +27,10 @@ mod stressors;
 mod upgrade;
 
 pub(crate) use arguments::RunArgs;
-pub(crate) use failover::{GapGoal, Target, TrialSeries, failover, matrix, notes, tables};
+pub(crate) use failover::{TrialSeries, VictimRole, WriteGapGoal, failover, matrix, notes, tables};
 pub(crate) use keys_and_shares::{KeysAndSharesArgs, keys_and_shares};
 pub(crate) use run::run;
 pub(crate) use steady::{
-    GarbageArgs, LossArgs, RefusePairArgs, SoakArgs, garbage, loss, refuse_pair, soak,
+    GarbageDatagramArgs, PacketLossArgs, RefusePairArgs, SoakArgs, garbage, loss, refuse_pair, soak,
 };
 pub(crate) use upgrade::{UpgradeArgs, upgrade};

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::{
     RunArgs, attached,
     conditions::{CoverageCondition, CoverageCounts},
-    filling::Filler,
+    filling::FillingClient,
     runner::{conclude, run_scenario},
     stressors::{Stressor, Stressors},
 };
@@ -277,7 +277,8 @@ impl Run<'_> {
     fn fill(&mut self, cluster: &mut Cluster, work_token: Option<String>) -> Result<(), RunError> {
         print_progress("filling the cluster until it refuses, and emptying it again");
         let counted = (self.stressors, &mut self.conditions);
-        let mut filler = Filler::new(cluster, self.recorder, counted, work_token, self.seed)?;
+        let mut filler =
+            FillingClient::new(cluster, self.recorder, counted, work_token, self.seed)?;
         let played = filler.play(&self.choice.classes, self.arguments.time / 8);
         self.results.faults.append(&mut filler.faults);
         self.results.steps = filler.steps;

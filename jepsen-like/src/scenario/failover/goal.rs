@@ -4,34 +4,34 @@ use std::{fmt, str::FromStr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::Target;
+use super::VictimRole;
 use crate::{measure::Distribution, nemesis::NodeOrWorkerFault};
 
 /// The value of `--gap-goal`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GapGoal {
+pub(crate) enum WriteGapGoal {
     /// The project's own limits, by fault.
     Table,
     /// The same limits for every fault.
-    Given(GapLimits),
+    Given(WriteGapLimits),
     /// No limits, only measurements.
     None,
 }
 
 /// Limits for the gaps of one row; `None`: no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct GapLimits {
+pub(crate) struct WriteGapLimits {
     pub(crate) median: Option<Duration>,
     pub(crate) p99: Option<Duration>,
     pub(crate) max: Option<Duration>,
 }
 
-impl GapGoal {
+impl WriteGapGoal {
     /// The goal for nodes with this longest round trip: the table's limits are for one network.
     pub(crate) const fn at(self, round_trip: Duration) -> Self {
         match (self, round_trip.as_millis()) {
-            (Self::Table, ..=80) => Self::Given(GapLimits::at_most(1_000)),
-            (Self::Table, ..=160) => Self::Given(GapLimits::at_most(2_000)),
+            (Self::Table, ..=80) => Self::Given(WriteGapLimits::at_most(1_000)),
+            (Self::Table, ..=160) => Self::Given(WriteGapLimits::at_most(2_000)),
             (Self::Table, _) => Self::None,
             (given, _) => given,
         }
@@ -41,9 +41,9 @@ impl GapGoal {
     pub(crate) const fn of(
         self,
         fault: NodeOrWorkerFault,
-        target: Target,
+        target: VictimRole,
         is_loaded: bool,
-    ) -> Option<GapLimits> {
+    ) -> Option<WriteGapLimits> {
         match self {
             Self::Table => Some(of_table(fault, target, is_loaded)),
             Self::Given(goal) => Some(goal),
@@ -53,24 +53,26 @@ impl GapGoal {
 }
 
 /// The project's own limits, ms: median and maximum, idle and under load.
-const fn of_table(fault: NodeOrWorkerFault, target: Target, is_loaded: bool) -> GapLimits {
+const fn of_table(fault: NodeOrWorkerFault, target: VictimRole, is_loaded: bool) -> WriteGapLimits {
     let (idle, loaded) = match (target, fault) {
-        (Target::Worker, _) => {
+        (VictimRole::Worker, _) => {
             let p99 = Some(Duration::from_secs(1));
-            return GapLimits { median: None, p99, max: None };
+            return WriteGapLimits { median: None, p99, max: None };
         }
-        (Target::Follower, _) => return GapLimits::at_most(if is_loaded { 100 } else { 50 }),
-        (Target::Leader, NodeOrWorkerFault::Kill) => ((50, 250), (100, 400)),
-        (Target::Leader, NodeOrWorkerFault::Stop) => ((200, 500), (250, 600)),
-        (Target::Leader, NodeOrWorkerFault::Term) => ((20, 100), (50, 150)),
-        (Target::Leader, _) => ((250, 600), (300, 800)),
+        (VictimRole::Follower, _) => {
+            return WriteGapLimits::at_most(if is_loaded { 100 } else { 50 });
+        }
+        (VictimRole::Leader, NodeOrWorkerFault::Kill) => ((50, 250), (100, 400)),
+        (VictimRole::Leader, NodeOrWorkerFault::Stop) => ((200, 500), (250, 600)),
+        (VictimRole::Leader, NodeOrWorkerFault::Term) => ((20, 100), (50, 150)),
+        (VictimRole::Leader, _) => ((250, 600), (300, 800)),
     };
     let (median, max) = if is_loaded { loaded } else { idle };
     let [median, max] = [Some(Duration::from_millis(median)), Some(Duration::from_millis(max))];
-    GapLimits { median, p99: None, max }
+    WriteGapLimits { median, p99: None, max }
 }
 
-impl GapLimits {
+impl WriteGapLimits {
     const fn at_most(max_ms: u64) -> Self {
         Self { median: None, p99: None, max: Some(Duration::from_millis(max_ms)) }
     }
@@ -86,7 +88,7 @@ impl GapLimits {
     }
 }
 
-impl fmt::Display for GapLimits {
+impl fmt::Display for WriteGapLimits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bound = |bound: Option<Duration>| {
             bound.map_or("-".to_owned(), |bound| bound.as_millis().to_string())
@@ -100,7 +102,7 @@ impl fmt::Display for GapLimits {
     }
 }
 
-impl FromStr for GapGoal {
+impl FromStr for WriteGapGoal {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -115,7 +117,7 @@ impl FromStr for GapGoal {
                 .split_once('/')
                 .and_then(|(median, max)| {
                     let (median, max) = (bound(median).ok()?, bound(max).ok()?);
-                    Some(Self::Given(GapLimits { median, p99: None, max }))
+                    Some(Self::Given(WriteGapLimits { median, p99: None, max }))
                 })
                 .ok_or_else(|| "`table`, `none`, or `MEDIAN/MAX` in ms, `-` for no bound".into()),
         }
@@ -132,7 +134,8 @@ mod tests {
 
     #[test]
     fn median_and_maximum_are_both_asked() {
-        let goal = GapGoal::Table.of(NodeOrWorkerFault::Kill, Target::Leader, false).unwrap();
+        let goal =
+            WriteGapGoal::Table.of(NodeOrWorkerFault::Kill, VictimRole::Leader, false).unwrap();
         assert_eq!(goal.to_string(), "≤ 50 / 250 ms");
         assert!(goal.is_met_by(&gaps(&[10, 50, 250])));
         assert!(!goal.is_met_by(&gaps(&[51, 51, 60])));
@@ -142,14 +145,16 @@ mod tests {
 
     #[test]
     fn a_followers_loss_has_one_bound() {
-        let goal = GapGoal::Table.of(NodeOrWorkerFault::Stop, Target::Follower, true).unwrap();
+        let goal =
+            WriteGapGoal::Table.of(NodeOrWorkerFault::Stop, VictimRole::Follower, true).unwrap();
         assert_eq!(goal.to_string(), "≤ - / 100 ms");
         assert!(goal.is_met_by(&gaps(&[99, 100])));
     }
 
     #[test]
     fn a_handover_is_asked_of_99_in_100() {
-        let goal = GapGoal::Table.of(NodeOrWorkerFault::Stop, Target::Worker, false).unwrap();
+        let goal =
+            WriteGapGoal::Table.of(NodeOrWorkerFault::Stop, VictimRole::Worker, false).unwrap();
         assert_eq!(goal.to_string(), "p99 ≤ 1000 ms");
         let hundred = |slow: usize| gaps(&[&[400; 100][slow..], &[1500; 100][..slow]].concat());
         assert!(goal.is_met_by(&hundred(1)));
@@ -158,11 +163,11 @@ mod tests {
 
     #[test]
     fn goals_are_read_as_they_are_written() {
-        assert_eq!("table".parse(), Ok(GapGoal::Table));
-        assert_eq!("none".parse(), Ok(GapGoal::None));
-        assert_eq!("-/50".parse(), Ok(GapGoal::Given(GapLimits::at_most(50))));
+        assert_eq!("table".parse(), Ok(WriteGapGoal::Table));
+        assert_eq!("none".parse(), Ok(WriteGapGoal::None));
+        assert_eq!("-/50".parse(), Ok(WriteGapGoal::Given(WriteGapLimits::at_most(50))));
         for wrong in ["", "50", "50/", "a/b", "50/60/70"] {
-            assert!(wrong.parse::<GapGoal>().is_err(), "{wrong}");
+            assert!(wrong.parse::<WriteGapGoal>().is_err(), "{wrong}");
         }
     }
 }

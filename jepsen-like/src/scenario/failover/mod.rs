@@ -16,8 +16,8 @@ mod run;
 mod table;
 mod trial;
 
-pub(crate) use goal::GapGoal;
-pub(crate) use row::{Target, TrialSeries, prove_nothing};
+pub(crate) use goal::WriteGapGoal;
+pub(crate) use row::{TrialSeries, VictimRole, prove_nothing};
 pub(crate) use run::{failover, matrix};
 pub(crate) use table::{notes, tables};
 pub(crate) use trial::{Outcome, TrialConfig, TrialResult};

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use super::{GapGoal, Outcome, TrialResult, goal::GapLimits, table::target};
+use super::{Outcome, TrialResult, WriteGapGoal, goal::WriteGapLimits, table::target};
 use crate::{
-    client::RequestCounts, measure::Distribution, nemesis::NodeOrWorkerFault, verdict::Verdict,
+    client::RequestCounts, measure::Distribution, nemesis::NodeOrWorkerFault, verdict::GoalVerdict,
 };
 
 /// Above this share of void trials, in percent, the result is unknown.
@@ -18,7 +18,7 @@ const AFTER_HEAL_MAX: Duration = Duration::from_secs(1);
 /// The victim of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Target {
+pub(crate) enum VictimRole {
     /// The leader.
     Leader,
     /// A random follower.
@@ -42,23 +42,23 @@ pub(super) fn voids(trials: &[TrialResult]) -> usize {
 pub(crate) struct TrialSeries {
     /// The faults that the trials take in turn: one, or the two one-way cuts.
     pub(crate) faults: Vec<NodeOrWorkerFault>,
-    pub(crate) target: Target,
+    pub(crate) target: VictimRole,
     /// Clients of the load; 0: idle.
     pub(crate) load: u16,
     pub(crate) trials: Vec<TrialResult>,
     /// How many jobs of the load were completed twice.
     pub(crate) load_completed_twice: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) goal: Option<GapLimits>,
+    pub(crate) goal: Option<WriteGapLimits>,
 }
 
 impl TrialSeries {
     /// A row without trials.
     pub(super) fn new(
         faults: &[NodeOrWorkerFault],
-        target: Target,
+        target: VictimRole,
         load: u16,
-        goal: GapGoal,
+        goal: WriteGapGoal,
     ) -> Self {
         let goal = goal.of(faults[0], target, load > 0);
         let (faults, trials) = (faults.to_vec(), vec![]);
@@ -73,11 +73,11 @@ impl TrialSeries {
     /// The name of the fault on the command line.
     pub(super) fn fault_name(&self) -> &'static str {
         match (self.target, &self.faults[..]) {
-            (Target::Worker, [NodeOrWorkerFault::Kill]) => "worker-kill",
-            (Target::Worker, [NodeOrWorkerFault::Stop]) => "worker-stop",
-            (Target::Worker, [NodeOrWorkerFault::Restart]) => "worker-restart",
-            (Target::Worker, [NodeOrWorkerFault::Twin]) => "worker-twin",
-            (Target::Worker, _) => "worker-cut",
+            (VictimRole::Worker, [NodeOrWorkerFault::Kill]) => "worker-kill",
+            (VictimRole::Worker, [NodeOrWorkerFault::Stop]) => "worker-stop",
+            (VictimRole::Worker, [NodeOrWorkerFault::Restart]) => "worker-restart",
+            (VictimRole::Worker, [NodeOrWorkerFault::Twin]) => "worker-twin",
+            (VictimRole::Worker, _) => "worker-cut",
             (_, [fault]) => fault.name(),
             _ => "oneway",
         }
@@ -134,18 +134,18 @@ impl TrialSeries {
 
     /// Missed when a gap exceeds its limit, a request or a trial failed, or a job was completed twice. Unknown when too
     /// many trials are void.
-    pub(crate) fn verdict(&self) -> Verdict {
+    pub(crate) fn verdict(&self) -> GoalVerdict {
         let misses_goal = self.goal.is_some_and(|goal| {
             let is_measured = self.measured().next().is_some();
             let is_late = !goal.is_met_by(&self.gaps()) || self.late_after_heal().is_some();
             is_measured && is_late || self.calls().failures() > 0
         });
         if self.failed_trials() > 0 || self.completed_twice() > 0 || misses_goal {
-            Verdict::Missed
+            GoalVerdict::Missed
         } else if prove_nothing(&self.trials) {
-            Verdict::Unknown
+            GoalVerdict::Unknown
         } else {
-            Verdict::Met
+            GoalVerdict::Met
         }
     }
 }
@@ -162,7 +162,12 @@ mod tests {
     fn row(trials: Vec<TrialResult>) -> TrialSeries {
         TrialSeries {
             trials,
-            ..TrialSeries::new(&[NodeOrWorkerFault::Kill], Target::Leader, 0, GapGoal::Table)
+            ..TrialSeries::new(
+                &[NodeOrWorkerFault::Kill],
+                VictimRole::Leader,
+                0,
+                WriteGapGoal::Table,
+            )
         }
     }
 
@@ -177,38 +182,38 @@ mod tests {
         let tenth = row(trials.clone());
         assert_eq!(tenth.gaps().max(), Some(Duration::from_millis(20)));
         assert_eq!(tenth.calls().ok, 100, "a request is one whatever came of the fault");
-        assert_eq!(tenth.verdict(), Verdict::Met);
+        assert_eq!(tenth.verdict(), GoalVerdict::Met);
         trials.push(void());
-        assert_eq!(row(trials).verdict(), Verdict::Unknown);
-        assert_eq!(row(vec![void()]).verdict(), Verdict::Unknown);
+        assert_eq!(row(trials).verdict(), GoalVerdict::Unknown);
+        assert_eq!(row(vec![void()]).verdict(), GoalVerdict::Unknown);
     }
 
     #[test]
     fn a_miss_outranks_what_is_unknown() {
         let slow = trial(Outcome::Measured, 300.0);
-        assert_eq!(row(vec![void(), slow.clone()]).verdict(), Verdict::Missed);
+        assert_eq!(row(vec![void(), slow.clone()]).verdict(), GoalVerdict::Missed);
         let stalled = trial(Outcome::Failed("stalled".to_owned()), 30_000.0);
-        assert_eq!(row(vec![void(), stalled]).verdict(), Verdict::Missed);
+        assert_eq!(row(vec![void(), stalled]).verdict(), GoalVerdict::Missed);
         let mut without_goal = TrialSeries { goal: None, ..row(vec![slow]) };
-        assert_eq!(without_goal.verdict(), Verdict::Met);
+        assert_eq!(without_goal.verdict(), GoalVerdict::Met);
         without_goal.load_completed_twice = 1;
-        assert_eq!(without_goal.verdict(), Verdict::Missed);
+        assert_eq!(without_goal.verdict(), GoalVerdict::Missed);
     }
 
     #[test]
     fn one_failed_request_misses_the_goal_in_a_void_trial_too() {
         let mut trials = vec![trial(Outcome::Measured, 20.0); 19];
         trials.push(void());
-        assert_eq!(row(trials.clone()).verdict(), Verdict::Met);
+        assert_eq!(row(trials.clone()).verdict(), GoalVerdict::Met);
         trials[19].calls.count(Some("503 no_leader".to_owned()));
-        assert_eq!(row(trials).verdict(), Verdict::Missed);
+        assert_eq!(row(trials).verdict(), GoalVerdict::Missed);
     }
 
     #[test]
     fn writes_flow_within_a_second_of_the_healing() {
         let healed =
             |ms| TrialResult { gap_after_heal_ms: Some(ms), ..trial(Outcome::Measured, 20.0) };
-        assert_eq!(row(vec![healed(1000.0)]).verdict(), Verdict::Met);
-        assert_eq!(row(vec![healed(1001.0)]).verdict(), Verdict::Missed);
+        assert_eq!(row(vec![healed(1000.0)]).verdict(), GoalVerdict::Met);
+        assert_eq!(row(vec![healed(1001.0)]).verdict(), GoalVerdict::Missed);
     }
 }

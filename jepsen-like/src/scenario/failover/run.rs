@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use super::{
-    Outcome, Target, TrialConfig, TrialResult, TrialSeries, handover,
+    Outcome, TrialConfig, TrialResult, TrialSeries, VictimRole, handover,
     row::{VOID_PERCENT_MAX, voids},
     table::{line, target},
     trial,
@@ -45,7 +45,7 @@ pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, RunError> {
         };
         return matrix_apart(&all, *round_trip);
     };
-    let target = if is_of_workers { Target::Worker } else { *target };
+    let target = if is_of_workers { VictimRole::Worker } else { *target };
     run(cluster, *round_trip, vec![TrialSeries::new(&faults, target, *load, gap_goal)], *trials)
 }
 
@@ -60,11 +60,11 @@ fn matrix_apart(
 ) -> Result<u8, RunError> {
     let FailoverMatrixArgs { cluster, load, trials, quick, gap_goal } = arguments;
     let row = |faults: &[_], target, load| TrialSeries::new(faults, target, load, *gap_goal);
-    let of_nodes = [Target::Leader, Target::Follower].into_iter().flat_map(|target| {
+    let of_nodes = [VictimRole::Leader, VictimRole::Follower].into_iter().flat_map(|target| {
         OF_NODES.into_iter().flat_map(move |faults| [0, *load].map(|load| (faults, target, load)))
     });
     let of_nodes = of_nodes.map(|(faults, target, load)| row(faults, target, load));
-    let of_workers = OF_WORKERS.iter().map(|fault| row(&[*fault], Target::Worker, 0));
+    let of_workers = OF_WORKERS.iter().map(|fault| row(&[*fault], VictimRole::Worker, 0));
     // All rows use the same network, so that their measurements are comparable.
     let cluster = ClusterArgs { netns: true, ..cluster.clone() };
     run(&cluster, distance, of_nodes.chain(of_workers).collect(), if *quick { 3 } else { *trials })
@@ -118,7 +118,7 @@ fn run_trials(
     (row, asked): (&TrialSeries, u16),
 ) -> Result<Vec<TrialResult>, RunError> {
     let mut random = SeededRng::of(setting.stage.seed);
-    if row.target == Target::Worker {
+    if row.target == VictimRole::Worker {
         command_workers::start(cluster)?;
     }
     let mut trials: Vec<TrialResult> = vec![];
@@ -132,7 +132,7 @@ fn run_trials(
         let next = if number <= asked { faults.next() } else { again.pop_front() };
         let Some(fault) = next else { break };
         let trial = match row.target {
-            Target::Worker => handover::run(cluster, setting, fault, number, &mut random)?,
+            VictimRole::Worker => handover::run(cluster, setting, fault, number, &mut random)?,
             target => trial::run(cluster, setting, (fault, target), number, &mut random)?,
         };
         if setting.stage.is_verbose {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Outcome, Target, TrialResult, TrialSeries, row::voids};
-use crate::{table::Table, verdict::Verdict};
+use super::{Outcome, TrialResult, TrialSeries, VictimRole, row::voids};
+use crate::{table::Table, verdict::GoalVerdict};
 
 /// All measurements, and for several rows a second table by goal.
 pub(crate) fn tables(rows: &[TrialSeries]) -> Vec<Table> {
@@ -66,7 +66,7 @@ fn goals(rows: &[TrialSeries]) -> Table {
         "goal",
         "failed requests of clients on surviving nodes",
     ]);
-    let mut named: Vec<(&str, Target)> = vec![];
+    let mut named: Vec<(&str, VictimRole)> = vec![];
     for row in rows {
         let name = (row.fault_name(), row.target);
         if named.contains(&name) {
@@ -95,7 +95,7 @@ fn goal(row: Option<&TrialSeries>) -> String {
 
 /// The causes and gaps of new leaders that the cluster itself reported.
 fn reported_as(row: &TrialSeries) -> String {
-    if row.target == Target::Follower {
+    if row.target == VictimRole::Follower {
         return "-".to_owned(); // The leader stays.
     }
     let causes = row.causes().into_iter().map(|(cause, count)| format!("{count} {cause}"));
@@ -181,17 +181,17 @@ fn load(row: &TrialSeries) -> String {
     }
 }
 
-pub(super) const fn target(target: Target) -> &'static str {
+pub(super) const fn target(target: VictimRole) -> &'static str {
     match target {
-        Target::Leader => "leader",
-        Target::Follower => "follower",
-        Target::Worker => "worker",
+        VictimRole::Leader => "leader",
+        VictimRole::Follower => "follower",
+        VictimRole::Worker => "worker",
     }
 }
 
 fn verdict(row: &TrialSeries) -> &'static str {
     match (row.verdict(), row.goal) {
-        (Verdict::Met, None) => "",
+        (GoalVerdict::Met, None) => "",
         (verdict, _) => verdict.name(),
     }
 }

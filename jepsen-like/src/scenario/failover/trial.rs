@@ -5,7 +5,7 @@ use std::{sync::Arc, thread::sleep, time::Duration};
 use jepsen_like::watch::{Fault, Record, TimeSpan};
 use serde::{Deserialize, Serialize};
 
-use super::Target;
+use super::VictimRole;
 use crate::{
     client::{
         CompletedJobs, LoadGenerator, ProbeWrite, ProbeWriter, RequestCounts, first_after, pauses,
@@ -125,7 +125,7 @@ impl TrialConfig<'_> {
 pub(super) fn run(
     cluster: &mut Cluster,
     setting: &TrialConfig<'_>,
-    (fault, target): (NodeOrWorkerFault, Target),
+    (fault, target): (NodeOrWorkerFault, VictimRole),
     number: u16,
     random: &mut SeededRng,
 ) -> Result<TrialResult, RunError> {
@@ -133,7 +133,7 @@ pub(super) fn run(
     let but = |node: usize| -> Vec<usize> {
         (0..cluster.nodes.len()).filter(|other| *other != node).collect()
     };
-    let hits_leader = target == Target::Leader;
+    let hits_leader = target == VictimRole::Leader;
     let node = if hits_leader { leader } else { *random.one_of(&but(leader)) };
     let survivors = but(node);
     let writer_at = *random.one_of(&survivors);

@@ -5,15 +5,15 @@ use serde_json::json;
 
 use super::{
     commands::{GrowthMethod, LeasedJob, QUEUES, TIMED, WORK, WORKER},
-    filler::Filler,
+    filler::FillingClient,
     ledger::ExpectedState,
 };
 use crate::{exit::RunError, scenario::conditions::CoverageCondition, texts};
 
-/// How many held jobs [`Filler::end_jobs`] needs.
+/// How many held jobs [`FillingClient::end_jobs`] needs.
 pub(super) const JOBS_TO_END: usize = 4;
 
-impl Filler<'_> {
+impl FillingClient<'_> {
     /// Creates the queues. They are private, so that no other worker gets their jobs.
     pub(super) fn set_queues(&mut self) -> Result<(), RunError> {
         for queue in QUEUES.into_iter().chain([TIMED]) {
@@ -79,7 +79,7 @@ impl Filler<'_> {
         Ok(())
     }
 
-    /// Like [`Filler::end_jobs`], on a cluster that refuses adds.
+    /// Like [`FillingClient::end_jobs`], on a cluster that refuses adds.
     pub(super) fn end_jobs_while_full(&mut self, held: &[LeasedJob]) -> Result<(), RunError> {
         self.end_jobs(held)?;
         self.conditions.met(CoverageCondition::ResultWhileFull, 1);

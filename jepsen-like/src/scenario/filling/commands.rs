@@ -5,7 +5,7 @@ use jepsen_like::random::SeededRng;
 use serde_json::{Map, Value, json};
 
 use super::{
-    filler::{Filler, Reply},
+    filler::{FillingClient, Reply},
     ledger::ExpectedState,
 };
 use crate::{
@@ -94,7 +94,7 @@ impl GrowthMethod {
     }
 }
 
-impl Filler<'_> {
+impl FillingClient<'_> {
     /// Adds up to about a MiB in one way, with texts of this length. Returns whether the cluster accepted that.
     pub(super) fn grow(&mut self, growth: GrowthMethod, len: usize) -> Result<bool, RunError> {
         let count = (STEP_BYTES / len).clamp(1, 100);

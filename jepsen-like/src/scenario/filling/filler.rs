@@ -16,7 +16,7 @@ use crate::{
     exit::RunError,
     http::HttpResponse,
     recorder::Recorder,
-    report::{FaultReport, StepReport},
+    report::{FaultReport, ScenarioStepReport},
     scenario::{
         conditions::{CoverageCondition, CoverageCounts},
         stressors::Stressors,
@@ -30,7 +30,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(15);
 const UNCLEAR: [u16; 3] = [429, 503, 504];
 
 /// The client that fills the cluster.
-pub(in crate::scenario) struct Filler<'a> {
+pub(in crate::scenario) struct FillingClient<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) recorder: &'a Recorder,
     pub(super) stressors: &'a Stressors,
@@ -42,7 +42,7 @@ pub(in crate::scenario) struct Filler<'a> {
     /// How many bytes the accepted calls have added to the cluster, roughly.
     pub(super) added_bytes: u64,
     /// The steps and faults so far, for the report.
-    pub(in crate::scenario) steps: Vec<StepReport>,
+    pub(in crate::scenario) steps: Vec<ScenarioStepReport>,
     pub(in crate::scenario) faults: Vec<FaultReport>,
     /// Makes the calls that need only the `work` token.
     worker: ControlClient,
@@ -61,7 +61,7 @@ pub(super) enum Reply {
     Refused(Value),
 }
 
-impl<'a> Filler<'a> {
+impl<'a> FillingClient<'a> {
     pub(in crate::scenario) fn new(
         cluster: &'a mut Cluster,
         recorder: &'a Recorder,
@@ -92,7 +92,7 @@ impl<'a> Filler<'a> {
         format!("fill-{}", self.names)
     }
 
-    /// Like [`Filler::call`] with `POST`.
+    /// Like [`FillingClient::call`] with `POST`.
     pub(super) fn post(
         &mut self,
         kind: &'static str,

@@ -13,4 +13,4 @@ mod filler;
 mod ledger;
 mod rounds;
 
-pub(super) use filler::Filler;
+pub(super) use filler::FillingClient;

@@ -9,19 +9,19 @@ use serde_json::json;
 use super::{
     all_commands::JOBS_TO_END,
     commands::{BULK, GrowthMethod, LARGE, LeasedJob, QUEUES, SHORT, SMALL, TIMED, WORK},
-    filler::{Filler, Reply},
+    filler::{FillingClient, Reply},
 };
 use crate::{
     cluster::FaultTarget,
     exit::RunError,
     nemesis::{FaultClass, FaultParams, StartedFault, damage_payloads},
-    report::{FaultReport, StepReport},
+    report::{FaultReport, ScenarioStepReport},
     scenario::{
         conditions::CoverageCondition,
         stressors::{MIB, Stressor},
     },
     texts::{PAYLOAD_MAX, PROGRESS_MAX},
-    verdict::Verdict,
+    verdict::GoalVerdict,
 };
 
 /// The classes of faults that may hit one node while the filler works with the others.
@@ -47,7 +47,7 @@ const COMPACTION_LIMIT: Duration = Duration::from_secs(20);
 /// The pause before a refused add is sent again.
 const PAUSE: Duration = Duration::from_millis(100);
 
-impl Filler<'_> {
+impl FillingClient<'_> {
     /// Fills the disks until `time` is over, at least once, and then the memory. `classes` are the run's faults.
     pub(in crate::scenario) fn play(
         &mut self,
@@ -126,17 +126,17 @@ impl Filler<'_> {
         let from_ms = self.now_ms();
         let result = act(self);
         let (verdict, note) = match &result {
-            Ok(note) => (Verdict::Met, note.clone()),
-            Err(failure) => (Verdict::Missed, failure.first_line()),
+            Ok(note) => (GoalVerdict::Met, note.clone()),
+            Err(failure) => (GoalVerdict::Missed, failure.first_line()),
         };
         let (name, until_ms) = (name.to_owned(), self.now_ms());
-        self.steps.push(StepReport {
+        self.steps.push(ScenarioStepReport {
             name,
             from_ms,
             until_ms,
             verdict,
             note,
-            ..StepReport::default()
+            ..ScenarioStepReport::default()
         });
         result.map(|_| self.held(Expectation::Serves))
     }

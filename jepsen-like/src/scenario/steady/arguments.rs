@@ -25,7 +25,7 @@ pub(crate) struct SoakArgs {
 }
 
 #[derive(Debug, Clone, Args)]
-pub(crate) struct LossArgs {
+pub(crate) struct PacketLossArgs {
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
     /// Percentage of datagrams to drop
@@ -50,8 +50,8 @@ pub(crate) struct RefusePairArgs {
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
     /// Voters that refuse each other's TCP
-    #[arg(long, value_enum, default_value_t = Pair::Followers)]
-    pub(crate) pair: Pair,
+    #[arg(long, value_enum, default_value_t = VoterPairKind::Followers)]
+    pub(crate) pair: VoterPairKind,
     /// Length of the run in minutes, such as 10 or 0.5
     #[arg(long, default_value = "10", value_parser = minutes)]
     pub(crate) minutes: Duration,
@@ -62,7 +62,7 @@ pub(crate) struct RefusePairArgs {
 
 /// Two voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Pair {
+pub(crate) enum VoterPairKind {
     /// The leader and a follower.
     Leader,
     /// Two followers.
@@ -70,7 +70,7 @@ pub(crate) enum Pair {
 }
 
 #[derive(Debug, Clone, Args)]
-pub(crate) struct GarbageArgs {
+pub(crate) struct GarbageDatagramArgs {
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
     /// Datagrams per second to each node

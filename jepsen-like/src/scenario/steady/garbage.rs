@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    GarbageArgs,
+    GarbageDatagramArgs,
     memory::MemoryUsage,
     runner::{ScenarioResult, run_steady},
     traffic::{Traffic, TrafficResults},
@@ -39,7 +39,7 @@ const ARRIVED_MIN: f64 = 90.0;
 const RATE_MIN: f64 = 90.0;
 
 /// The exit code.
-pub(crate) fn garbage(arguments: &GarbageArgs) -> Result<u8, RunError> {
+pub(crate) fn garbage(arguments: &GarbageDatagramArgs) -> Result<u8, RunError> {
     run_steady("garbage", &arguments.cluster, NetworkMode::Namespaces, |cluster, stage| {
         run(cluster, stage, arguments)
     })
@@ -48,7 +48,7 @@ pub(crate) fn garbage(arguments: &GarbageArgs) -> Result<u8, RunError> {
 fn run(
     cluster: &mut Cluster,
     stage: &ScenarioContext,
-    arguments: &GarbageArgs,
+    arguments: &GarbageDatagramArgs,
 ) -> Result<ScenarioResult, RunError> {
     let nodes: Vec<SocketAddrV4> = (0..cluster.nodes.len())
         .map(|index| {
@@ -231,7 +231,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::verdict::Verdict;
+    use crate::verdict::GoalVerdict;
 
     #[test]
     fn counts_of_udp_are_found_by_name() {
@@ -259,12 +259,12 @@ mod tests {
 
     #[test]
     fn no_change_in_no_view_is_unknown_and_a_change_is_a_miss() {
-        assert_eq!(changes(&observed(&["n1"], &["n1"])).verdict, Verdict::Met);
+        assert_eq!(changes(&observed(&["n1"], &["n1"])).verdict, GoalVerdict::Met);
         let mut unseen = observed(&["n1"], &[]);
-        assert_eq!(changes(&unseen).verdict, Verdict::Unknown);
+        assert_eq!(changes(&unseen).verdict, GoalVerdict::Unknown);
         unseen.seen.members.on_peers("n1", &json!({"peers": []}), &[]);
         let check = changes(&unseen);
-        assert_eq!((check.verdict, &*check.seen), (Verdict::Missed, "1 × n1: alive → nothing"));
+        assert_eq!((check.verdict, &*check.seen), (GoalVerdict::Missed, "1 × n1: alive → nothing"));
     }
 
     #[test]
@@ -272,9 +272,9 @@ mod tests {
         let verdict = |members: &[&str], whole_at: &[&str]| {
             strangers(&observed(members, whole_at), "stranger").verdict
         };
-        assert_eq!(verdict(&["n1"], &["n1"]), Verdict::Met);
-        assert_eq!(verdict(&["n1"], &[]), Verdict::Unknown);
-        assert_eq!(verdict(&["n1", "stranger"], &[]), Verdict::Missed);
+        assert_eq!(verdict(&["n1"], &["n1"]), GoalVerdict::Met);
+        assert_eq!(verdict(&["n1"], &[]), GoalVerdict::Unknown);
+        assert_eq!(verdict(&["n1", "stranger"], &[]), GoalVerdict::Missed);
     }
 
     #[test]
@@ -285,10 +285,14 @@ mod tests {
             fates: BTreeMap::from([("copies", copies)]),
         };
         let check = |sent, after| arrival("n1", sent, &DatagramCounts::default(), &after).verdict;
-        assert_eq!(check(1000, after(800, 150, 800)), Verdict::Met);
-        assert_eq!(check(1000, after(800, 0, 800)), Verdict::Unknown);
-        assert_eq!(check(0, after(800, 0, 800)), Verdict::Unknown);
-        assert_eq!(check(1000, after(800, 150, 10)), Verdict::Unknown, "nobody looked at the rest");
+        assert_eq!(check(1000, after(800, 150, 800)), GoalVerdict::Met);
+        assert_eq!(check(1000, after(800, 0, 800)), GoalVerdict::Unknown);
+        assert_eq!(check(0, after(800, 0, 800)), GoalVerdict::Unknown);
+        assert_eq!(
+            check(1000, after(800, 150, 10)),
+            GoalVerdict::Unknown,
+            "nobody looked at the rest"
+        );
     }
 
     #[test]
@@ -299,10 +303,10 @@ mod tests {
             by_node: BTreeMap::from([([10, 77, 1, 1].into(), 600)]),
             refused: 0,
         };
-        assert_eq!(rate(&sent, 1, 600, 1.0).verdict, Verdict::Met);
-        assert_eq!(rate(&sent, 1, 1000, 1.0).verdict, Verdict::Unknown);
-        assert_eq!(kinds(&sent).verdict, Verdict::Met);
+        assert_eq!(rate(&sent, 1, 600, 1.0).verdict, GoalVerdict::Met);
+        assert_eq!(rate(&sent, 1, 1000, 1.0).verdict, GoalVerdict::Unknown);
+        assert_eq!(kinds(&sent).verdict, GoalVerdict::Met);
         sent.by_kind.remove(&ForgeryKind::WrongKey);
-        assert_eq!(kinds(&sent).verdict, Verdict::Unknown);
+        assert_eq!(kinds(&sent).verdict, GoalVerdict::Unknown);
     }
 }

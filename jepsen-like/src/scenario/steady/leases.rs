@@ -128,7 +128,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::verdict::Verdict;
+    use crate::verdict::GoalVerdict;
 
     fn job(attempts: &Value) -> JobView {
         serde_json::from_value(json!({"work_id": "j", "state": "completed", "attempts": attempts}))
@@ -152,9 +152,9 @@ mod tests {
             &living,
         );
         assert_eq!((tally.leases, tally.lost(), tally.completed), (2, 1, 1));
-        assert_eq!(tally.lost_check(Some(1.0)).verdict, Verdict::Missed);
-        assert_eq!(tally.lost_check(None).verdict, Verdict::Unknown, "two are few");
-        assert_eq!(tally.completed_twice_check().verdict, Verdict::Met);
+        assert_eq!(tally.lost_check(Some(1.0)).verdict, GoalVerdict::Missed);
+        assert_eq!(tally.lost_check(None).verdict, GoalVerdict::Unknown, "two are few");
+        assert_eq!(tally.completed_twice_check().verdict, GoalVerdict::Met);
     }
 
     #[test]
@@ -162,19 +162,19 @@ mod tests {
         let mut tally = LeaseOutcomes::default();
         let twice = json!([attempt(1, "w1", "completed"), attempt(2, "w2", "completed")]);
         tally.add(&job(&twice), &BTreeSet::from(["w1".to_owned()]));
-        assert_eq!(tally.completed_twice_check().verdict, Verdict::Missed);
+        assert_eq!(tally.completed_twice_check().verdict, GoalVerdict::Missed);
     }
 
     #[test]
     fn few_leases_say_nothing_of_one_in_a_hundred() {
         let tally = |leases, expired| LeaseOutcomes { leases, expired, ..LeaseOutcomes::default() };
         let verdict = |leases, expired| tally(leases, expired).lost_check(Some(1.0)).verdict;
-        assert_eq!(verdict(0, 0), Verdict::Unknown);
-        assert_eq!(verdict(99, 0), Verdict::Unknown);
-        assert_eq!(verdict(100, 0), Verdict::Met);
-        assert_eq!(verdict(100, 1), Verdict::Missed);
-        assert_eq!(verdict(101, 1), Verdict::Met);
-        assert_eq!(verdict(99, 1), Verdict::Missed, "that is more than one in a hundred");
-        assert_eq!(LeaseOutcomes::default().completed_twice_check().verdict, Verdict::Unknown);
+        assert_eq!(verdict(0, 0), GoalVerdict::Unknown);
+        assert_eq!(verdict(99, 0), GoalVerdict::Unknown);
+        assert_eq!(verdict(100, 0), GoalVerdict::Met);
+        assert_eq!(verdict(100, 1), GoalVerdict::Missed);
+        assert_eq!(verdict(101, 1), GoalVerdict::Met);
+        assert_eq!(verdict(99, 1), GoalVerdict::Missed, "that is more than one in a hundred");
+        assert_eq!(LeaseOutcomes::default().completed_twice_check().verdict, GoalVerdict::Unknown);
     }
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    LossArgs,
+    PacketLossArgs,
     leases::LeaseHolders,
     runner::{ScenarioResult, run_steady},
     traffic::Traffic,
@@ -39,7 +39,7 @@ const DATAGRAMS_MIN: u64 = 300;
 const SHARE_OFF_MAX: f64 = 4.0;
 
 /// The exit code.
-pub(crate) fn loss(arguments: &LossArgs) -> Result<u8, RunError> {
+pub(crate) fn loss(arguments: &PacketLossArgs) -> Result<u8, RunError> {
     run_steady("loss", &arguments.cluster, NetworkMode::Namespaces, |cluster, stage| {
         run(cluster, stage, arguments)
     })
@@ -48,9 +48,9 @@ pub(crate) fn loss(arguments: &LossArgs) -> Result<u8, RunError> {
 fn run(
     cluster: &mut Cluster,
     stage: &ScenarioContext,
-    arguments: &LossArgs,
+    arguments: &PacketLossArgs,
 ) -> Result<ScenarioResult, RunError> {
-    let LossArgs { udp, minutes, load, agents: living, slots, .. } = arguments;
+    let PacketLossArgs { udp, minutes, load, agents: living, slots, .. } = arguments;
     let leader = cluster.wait_settled("the cluster is settled before the run")?;
     command_workers::start(cluster)?;
     let first_living = cluster.workers.len();
@@ -181,7 +181,7 @@ fn detection(trials: &[TrialResult], is_bounded: bool) -> GoalCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::Verdict;
+    use crate::verdict::GoalVerdict;
 
     fn trial(outcome: Outcome, cause: &str) -> TrialResult {
         TrialResult {
@@ -195,29 +195,29 @@ mod tests {
     #[test]
     fn a_lease_that_had_to_run_out_was_not_detected() {
         let trials = [trial(Outcome::Measured, "worker_down"), trial(Outcome::Measured, "expired")];
-        assert_eq!(detection(&trials, true).verdict, Verdict::Missed);
-        assert_eq!(detection(&trials, false).verdict, Verdict::Met);
-        assert_eq!(detection(&trials[..1], true).verdict, Verdict::Met);
+        assert_eq!(detection(&trials, true).verdict, GoalVerdict::Missed);
+        assert_eq!(detection(&trials, false).verdict, GoalVerdict::Met);
+        assert_eq!(detection(&trials[..1], true).verdict, GoalVerdict::Met);
     }
 
     #[test]
     fn a_job_that_nobody_got_is_a_miss_and_no_kill_is_unknown() {
         let failed = trial(Outcome::Failed("nobody".to_owned()), "worker_down");
-        assert_eq!(detection(&[failed], false).verdict, Verdict::Missed);
-        assert_eq!(detection(&[], true).verdict, Verdict::Unknown);
+        assert_eq!(detection(&[failed], false).verdict, GoalVerdict::Missed);
+        assert_eq!(detection(&[], true).verdict, GoalVerdict::Unknown);
         let void = trial(Outcome::Void("it lives".to_owned()), "worker_down");
         let mut trials = vec![void.clone()];
-        assert_eq!(detection(&trials, true).verdict, Verdict::Unknown);
+        assert_eq!(detection(&trials, true).verdict, GoalVerdict::Unknown);
         trials.extend(vec![trial(Outcome::Measured, "worker_down"); 9]);
-        assert_eq!(detection(&trials, true).verdict, Verdict::Met, "one of ten is borne");
+        assert_eq!(detection(&trials, true).verdict, GoalVerdict::Met, "one of ten is borne");
         trials.push(void);
-        assert_eq!(detection(&trials, true).verdict, Verdict::Unknown, "two of eleven are not");
+        assert_eq!(detection(&trials, true).verdict, GoalVerdict::Unknown, "two of eleven are not");
     }
 
     #[test]
     fn the_share_that_was_lost_is_to_be_the_one_asked_for() {
-        assert_eq!(loss_check(1000, 620, 60).verdict, Verdict::Met);
-        assert_eq!(loss_check(1000, 500, 60).verdict, Verdict::Unknown);
-        assert_eq!(loss_check(10, 6, 60).verdict, Verdict::Unknown);
+        assert_eq!(loss_check(1000, 620, 60).verdict, GoalVerdict::Met);
+        assert_eq!(loss_check(1000, 500, 60).verdict, GoalVerdict::Unknown);
+        assert_eq!(loss_check(10, 6, 60).verdict, GoalVerdict::Unknown);
     }
 }

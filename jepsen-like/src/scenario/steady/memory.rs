@@ -46,7 +46,7 @@ impl MemoryUsage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::Verdict;
+    use crate::verdict::GoalVerdict;
 
     const BASE: u64 = 50 << 20;
 
@@ -61,15 +61,15 @@ mod tests {
     #[test]
     fn memory_may_grow_by_the_bound_and_no_more() {
         let verdict = |after| check(Some(BASE), &[Some(after)]).verdict;
-        assert_eq!(verdict(BASE + GROWTH_MAX_BYTES), Verdict::Met);
-        assert_eq!(verdict(BASE + GROWTH_MAX_BYTES + 1), Verdict::Missed);
-        assert_eq!(verdict(BASE - 1), Verdict::Met);
+        assert_eq!(verdict(BASE + GROWTH_MAX_BYTES), GoalVerdict::Met);
+        assert_eq!(verdict(BASE + GROWTH_MAX_BYTES + 1), GoalVerdict::Missed);
+        assert_eq!(verdict(BASE - 1), GoalVerdict::Met);
     }
 
     #[test]
     fn memory_that_was_given_back_was_taken_all_the_same() {
         let check = check(Some(BASE), &[Some(BASE + (20 << 20)), Some(BASE)]);
-        assert_eq!(check.verdict, Verdict::Missed);
+        assert_eq!(check.verdict, GoalVerdict::Missed);
         assert_eq!(check.seen, "50.0 → 50.0 MiB, at most 70.0");
         assert!((check.value.unwrap() - 20.0).abs() < 1e-9);
     }
@@ -77,13 +77,13 @@ mod tests {
     #[test]
     fn a_node_that_died_under_the_flood_is_a_miss() {
         let check = check(Some(BASE), &[Some(BASE), None]);
-        assert_eq!(check.verdict, Verdict::Missed);
+        assert_eq!(check.verdict, GoalVerdict::Missed);
         assert_eq!(check.seen, "50.0 → can be read no more, at most 50.0");
     }
 
     #[test]
     fn what_could_not_be_read_before_is_unknown() {
-        assert_eq!(check(None, &[Some(BASE)]).verdict, Verdict::Unknown);
-        assert_eq!(check(None, &[None]).verdict, Verdict::Unknown);
+        assert_eq!(check(None, &[Some(BASE)]).verdict, GoalVerdict::Unknown);
+        assert_eq!(check(None, &[None]).verdict, GoalVerdict::Unknown);
     }
 }

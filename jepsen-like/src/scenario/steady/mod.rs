@@ -17,7 +17,7 @@ mod runner;
 mod soak;
 mod traffic;
 
-pub(crate) use arguments::{GarbageArgs, LossArgs, RefusePairArgs, SoakArgs};
+pub(crate) use arguments::{GarbageDatagramArgs, PacketLossArgs, RefusePairArgs, SoakArgs};
 pub(crate) use garbage::garbage;
 pub(crate) use loss::loss;
 pub(crate) use refuse_pair::refuse_pair;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     RefusePairArgs,
-    arguments::Pair,
+    arguments::VoterPairKind,
     runner::{ScenarioResult, run_steady},
     traffic::Traffic,
 };
@@ -58,8 +58,8 @@ pub(crate) fn refuse_pair(arguments: &RefusePairArgs) -> Result<u8, RunError> {
         checks.extend(observed.load(*load));
         let nodes = pair.map(|index| cluster.nodes[index].label.clone());
         let of = match of {
-            Pair::Leader => "the leader and a follower",
-            Pair::Followers => "two followers",
+            VoterPairKind::Leader => "the leader and a follower",
+            VoterPairKind::Followers => "two followers",
         };
         let name = format!("refuse-pair, {of}: {}", nodes.join(" and "));
         Ok(ScenarioResult { name, nodes: nodes.to_vec(), from, until, checks })
@@ -67,11 +67,11 @@ pub(crate) fn refuse_pair(arguments: &RefusePairArgs) -> Result<u8, RunError> {
 }
 
 /// The two voters, by their index.
-fn chosen(leader: usize, nodes: usize, pair: Pair) -> [usize; 2] {
+fn chosen(leader: usize, nodes: usize, pair: VoterPairKind) -> [usize; 2] {
     let follower = |number: usize| (leader + number) % nodes;
     match pair {
-        Pair::Leader => [leader, follower(1)],
-        Pair::Followers => [follower(1), follower(2)],
+        VoterPairKind::Leader => [leader, follower(1)],
+        VoterPairKind::Followers => [follower(1), follower(2)],
     }
 }
 
@@ -90,8 +90,8 @@ mod tests {
 
     #[test]
     fn the_pair_is_with_or_without_the_leader() {
-        assert_eq!(chosen(2, 3, Pair::Leader), [2, 0]);
-        assert_eq!(chosen(2, 3, Pair::Followers), [0, 1]);
-        assert_eq!(chosen(0, 5, Pair::Followers), [1, 2]);
+        assert_eq!(chosen(2, 3, VoterPairKind::Leader), [2, 0]);
+        assert_eq!(chosen(2, 3, VoterPairKind::Followers), [0, 1]);
+        assert_eq!(chosen(0, 5, VoterPairKind::Followers), [1, 2]);
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     report::{GoalCheck, Results},
     scenario::runner::{ScenarioContext, conclude, measure},
     setup::{RunSetup, print_progress},
-    verdict::Verdict,
+    verdict::GoalVerdict,
 };
 
 /// The intervals for polling the cluster and for printing progress.
@@ -60,7 +60,7 @@ pub(super) fn run_steady_in(
                 nodes,
                 hits_leader: true,
                 has_majority: true,
-                in_force: checks.iter().all(|check| check.verdict != Verdict::Unknown),
+                in_force: checks.iter().all(|check| check.verdict != GoalVerdict::Unknown),
                 took: None,
             };
             stage.recorder.watch(|_| Some(Record::Fault(fault)));

@@ -179,7 +179,7 @@ impl TrafficResults {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::Verdict;
+    use crate::verdict::GoalVerdict;
 
     fn write(due: u64, ended: u64, failure: Option<&str>) -> ProbeWrite {
         let [due, ended] = [due, ended].map(|ms| ms * 1_000_000);
@@ -200,12 +200,16 @@ mod tests {
     fn failures_count_by_whom_was_asked() {
         let observed = observed();
         assert_eq!(observed.failed_writes(&["n1"]).seen, "0 of 2");
-        assert_eq!(observed.failed_writes(&["n1"]).verdict, Verdict::Met);
-        assert_eq!(observed.failed_writes(&["n2"]).verdict, Verdict::Missed);
+        assert_eq!(observed.failed_writes(&["n1"]).verdict, GoalVerdict::Met);
+        assert_eq!(observed.failed_writes(&["n2"]).verdict, GoalVerdict::Missed);
         let all = observed.failed_requests();
         assert_eq!(all.seen, "1 of 10 (10.00 %): 1 × 503 no_leader");
-        assert_eq!((all.value, all.verdict), (Some(1.0), Verdict::Missed));
-        assert_eq!(observed.failed_writes(&["n3"]).verdict, Verdict::Unknown, "nothing was asked");
+        assert_eq!((all.value, all.verdict), (Some(1.0), GoalVerdict::Missed));
+        assert_eq!(
+            observed.failed_writes(&["n3"]).verdict,
+            GoalVerdict::Unknown,
+            "nothing was asked"
+        );
     }
 
     #[test]
@@ -219,22 +223,25 @@ mod tests {
     fn one_voter_fewer_for_a_moment_is_a_miss() {
         let all = ["n1", "n2"].map(str::to_owned).to_vec();
         let mut observed = TrafficResults { labels: all.clone(), ..observed() };
-        assert_eq!(observed.voters().verdict, Verdict::Missed, "nobody named them");
+        assert_eq!(observed.voters().verdict, GoalVerdict::Missed, "nobody named them");
         observed.seen.elections.voters.insert(all);
-        assert_eq!(observed.voters().verdict, Verdict::Met);
+        assert_eq!(observed.voters().verdict, GoalVerdict::Met);
         observed.seen.elections.voters.insert(vec!["n1".to_owned()]);
-        assert_eq!(observed.voters().verdict, Verdict::Missed);
+        assert_eq!(observed.voters().verdict, GoalVerdict::Missed);
     }
 
     #[test]
     fn a_load_that_got_nothing_done_was_none() {
-        let verdicts = |observed: &TrafficResults| -> Vec<Verdict> {
+        let verdicts = |observed: &TrafficResults| -> Vec<GoalVerdict> {
             observed.load(8).iter().map(|check| check.verdict).collect()
         };
-        assert_eq!(verdicts(&observed()), [Verdict::Met, Verdict::Met]);
-        assert_eq!(verdicts(&TrafficResults::default()), [Verdict::Unknown, Verdict::Unknown]);
+        assert_eq!(verdicts(&observed()), [GoalVerdict::Met, GoalVerdict::Met]);
+        assert_eq!(
+            verdicts(&TrafficResults::default()),
+            [GoalVerdict::Unknown, GoalVerdict::Unknown]
+        );
         assert_eq!(observed().load(0), [], "none was asked for");
         let twice = TrafficResults { completed: (2, 1), ..observed() };
-        assert_eq!(verdicts(&twice), [Verdict::Missed, Verdict::Met]);
+        assert_eq!(verdicts(&twice), [GoalVerdict::Missed, GoalVerdict::Met]);
     }
 }

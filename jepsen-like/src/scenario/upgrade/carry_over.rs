@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{
     fill::{PURGE, add, ask, done, set_queue},
-    fixture::{FixtureState, LONG_MS},
+    fixture::{FixtureJobState, LONG_MS},
 };
 use crate::{cluster::Cluster, exit::RunError, recorder::Recorder};
 
@@ -63,7 +63,7 @@ fn jobs() -> Vec<Value> {
         json!({"work_id": ANYWAY, "queue": heirs, "payload": 1, "depends_on": [OFF], "on_dependency_failure": "run"}),
         json!({"work_id": "stock-paused", "queue": paused, "payload": 1}),
         json!({"work_id": "stock-full", "queue": full, "payload": 1}),
-        json!({"work_id": LATER, "queue": FixtureState::Cancelled.queue(), "payload": 1}),
+        json!({"work_id": LATER, "queue": FixtureJobState::Cancelled.queue(), "payload": 1}),
     ]
 }
 
@@ -136,7 +136,7 @@ fn trials(held: &Value, patient: &Value) -> Vec<CarryOverCheck> {
         post(
             "a drained worker is granted nothing",
             "claim",
-            claim(DRAINED, FixtureState::Pending.queue()),
+            claim(DRAINED, FixtureJobState::Pending.queue()),
             is_nothing,
         ),
         post("a paused queue hands out nothing", "claim", claim(WORKER, paused), is_nothing),
@@ -146,7 +146,7 @@ fn trials(held: &Value, patient: &Value) -> Vec<CarryOverCheck> {
 
 /// The purge must not happen again: what came after it stays.
 fn repeated_purge() -> [CarryOverCheck; 2] {
-    let path = format!("/queues/{}/purge", FixtureState::Cancelled.queue());
+    let path = format!("/queues/{}/purge", FixtureJobState::Cancelled.queue());
     let body = json!({"request_id": PURGE});
     let is_right: fn(u16, &Value) -> bool = |_, said| said["duplicate"] == true;
     let what = "a purge is known by its request id";

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{
     carry_over,
-    fixture::{self, FixtureState, LONG_MS, SOON_MS},
+    fixture::{self, FixtureJobState, LONG_MS, SOON_MS},
     steps::StepResult,
 };
 use crate::{cluster::Cluster, exit::RunError, http::HttpResponse};
@@ -29,42 +29,47 @@ pub(super) const PURGE: &str = "stock-purge";
 
 /// Adds this many jobs, and brings each into its state.
 pub(super) fn fill(cluster: &Cluster, jobs: u32) -> Result<StepResult, RunError> {
-    for fixture_state in FixtureState::ALL {
+    for fixture_state in FixtureJobState::ALL {
         set_queue(cluster, fixture_state.queue(), &fixture::settings())?;
     }
-    let is_due = |number: &u32| FixtureState::of(*number) == FixtureState::Due;
+    let is_due = |number: &u32| FixtureJobState::of(*number) == FixtureJobState::Due;
     add(cluster, (0..jobs).filter(|number| !is_due(number)).map(fixture::job))?;
     done(cluster, "/queues/stock-cancelled/purge", &json!({"request_id": PURGE}))?;
-    let worn = claim(cluster, FixtureState::Pending.queue(), WORKER, LONG_MS, FEW)?;
+    let worn = claim(cluster, FixtureJobState::Pending.queue(), WORKER, LONG_MS, FEW)?;
     for job in worn {
         report(cluster, job, &json!({"error": "it has a past", "retry_in_ms": 0}))?;
     }
-    claim_all(cluster, FixtureState::Claimed, WORKER, LONG_MS)?;
-    for items in claim_all(cluster, FixtureState::Running, WORKER, LONG_MS)?.chunks(BATCH) {
+    claim_all(cluster, FixtureJobState::Claimed, WORKER, LONG_MS)?;
+    for items in claim_all(cluster, FixtureJobState::Running, WORKER, LONG_MS)?.chunks(BATCH) {
         let beats = with(items, &json!({"lease_ms": LONG_MS, "progress": {"percent": 40}}));
         done(cluster, "/work/heartbeat", &json!({"node_id": WORKER, "items": beats}))?;
     }
-    for items in claim_all(cluster, FixtureState::Completed, WORKER, LONG_MS)?.chunks(BATCH) {
+    for items in claim_all(cluster, FixtureJobState::Completed, WORKER, LONG_MS)?.chunks(BATCH) {
         let ends = with(items, &json!({"result": {"pages": 3}}));
         done(cluster, "/work/complete_batch", &json!({"items": ends}))?;
     }
-    for job in claim_all(cluster, FixtureState::Failed, WORKER, SHORT_MS)?.into_iter().take(FEW) {
+    for job in claim_all(cluster, FixtureJobState::Failed, WORKER, SHORT_MS)?.into_iter().take(FEW)
+    {
         report(cluster, job, &json!({"error": "no such customer", "retry": false}))?;
     }
     carry_over::prepare(cluster)?;
     // Last, so that their time comes while nodes change.
     add(cluster, (0..jobs).filter(is_due).map(fixture::job))?;
-    claim_all(cluster, FixtureState::Lost, LOSER, SOON_MS)?;
+    claim_all(cluster, FixtureJobState::Lost, LOSER, SOON_MS)?;
     cluster.eventually("the jobs of the stock have failed and expired", || {
         let status = cluster.control.get(cluster.nodes[0].http, "/work/status")?;
-        let is_whole = |fixture_state: FixtureState, state: &str| {
+        let is_whole = |fixture_state: FixtureJobState, state: &str| {
             status["queues"][fixture_state.queue()][state].as_u64()
                 == Some(fixture_state.count(jobs))
         };
-        (is_whole(FixtureState::Failed, "failed") && is_whole(FixtureState::Expired, "expired"))
-            .then_some(())
+        (is_whole(FixtureJobState::Failed, "failed")
+            && is_whole(FixtureJobState::Expired, "expired"))
+        .then_some(())
     })?;
-    Ok(StepResult::Done(format!("{jobs} jobs in every state, {} queues", FixtureState::ALL.len())))
+    Ok(StepResult::Done(format!(
+        "{jobs} jobs in every state, {} queues",
+        FixtureJobState::ALL.len()
+    )))
 }
 
 /// Sets what a queue is held to.
@@ -85,7 +90,7 @@ pub(super) fn add(cluster: &Cluster, jobs: impl Iterator<Item = Value>) -> Resul
 
 fn claim_all(
     cluster: &Cluster,
-    fixture_state: FixtureState,
+    fixture_state: FixtureJobState,
     worker: &str,
     lease_ms: u64,
 ) -> Result<Vec<Value>, RunError> {

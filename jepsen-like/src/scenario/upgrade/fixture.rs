@@ -14,7 +14,7 @@ const LARGE: (u32, usize) = (487, 20_000);
 
 /// The final state of a job of the fixture. Each has a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FixtureState {
+pub(super) enum FixtureJobState {
     Pending,
     Scheduled,
     Blocked,
@@ -31,30 +31,30 @@ pub(super) enum FixtureState {
 }
 
 /// The states of jobs in a row. The first job is scheduled, and the blocked jobs of the row depend on it.
-const ROW: [FixtureState; 20] = [
-    FixtureState::Scheduled,
-    FixtureState::Pending,
-    FixtureState::Completed,
-    FixtureState::Claimed,
-    FixtureState::Blocked,
-    FixtureState::Pending,
-    FixtureState::Failed,
-    FixtureState::Running,
-    FixtureState::Completed,
-    FixtureState::Pending,
-    FixtureState::Cancelled,
-    FixtureState::Scheduled,
-    FixtureState::Blocked,
-    FixtureState::Pending,
-    FixtureState::Expired,
-    FixtureState::Completed,
-    FixtureState::Due,
-    FixtureState::Pending,
-    FixtureState::Lost,
-    FixtureState::Scheduled,
+const ROW: [FixtureJobState; 20] = [
+    FixtureJobState::Scheduled,
+    FixtureJobState::Pending,
+    FixtureJobState::Completed,
+    FixtureJobState::Claimed,
+    FixtureJobState::Blocked,
+    FixtureJobState::Pending,
+    FixtureJobState::Failed,
+    FixtureJobState::Running,
+    FixtureJobState::Completed,
+    FixtureJobState::Pending,
+    FixtureJobState::Cancelled,
+    FixtureJobState::Scheduled,
+    FixtureJobState::Blocked,
+    FixtureJobState::Pending,
+    FixtureJobState::Expired,
+    FixtureJobState::Completed,
+    FixtureJobState::Due,
+    FixtureJobState::Pending,
+    FixtureJobState::Lost,
+    FixtureJobState::Scheduled,
 ];
 
-impl FixtureState {
+impl FixtureJobState {
     pub(super) const ALL: [Self; 11] = [
         Self::Pending,
         Self::Scheduled,
@@ -112,7 +112,7 @@ pub(super) fn id(number: u32) -> String {
 
 /// The content of a job.
 pub(super) fn job(number: u32) -> Value {
-    let fixture_state = FixtureState::of(number);
+    let fixture_state = FixtureJobState::of(number);
     let (every, bytes) = LARGE;
     let text = if number % every == every - 1 {
         "x".repeat(bytes)
@@ -128,16 +128,18 @@ pub(super) fn job(number: u32) -> Value {
         "tags": {"number": number.to_string(), "of": "stock"},
     });
     match fixture_state {
-        FixtureState::Pending if number.is_multiple_of(3) => {
+        FixtureJobState::Pending if number.is_multiple_of(3) => {
             job["group"] = format!("{PREFIX}{}", number % 50).into();
         }
         // A job with its own settings doesn't need those of the queue.
-        FixtureState::Pending => (job["max_attempts"], job["lease_ms"]) = (3.into(), 60_000.into()),
-        FixtureState::Scheduled => job["delay_ms"] = LONG_MS.into(),
-        FixtureState::Blocked => job["depends_on"] = json!([id(number - number % 20)]),
-        FixtureState::Failed => job["max_attempts"] = 1.into(),
-        FixtureState::Expired => job["expires_in_ms"] = 1.into(),
-        FixtureState::Due => job["delay_ms"] = SOON_MS.into(),
+        FixtureJobState::Pending => {
+            (job["max_attempts"], job["lease_ms"]) = (3.into(), 60_000.into())
+        }
+        FixtureJobState::Scheduled => job["delay_ms"] = LONG_MS.into(),
+        FixtureJobState::Blocked => job["depends_on"] = json!([id(number - number % 20)]),
+        FixtureJobState::Failed => job["max_attempts"] = 1.into(),
+        FixtureJobState::Expired => job["expires_in_ms"] = 1.into(),
+        FixtureJobState::Due => job["delay_ms"] = SOON_MS.into(),
         _ => {}
     }
     job
@@ -152,20 +154,21 @@ mod tests {
     #[test]
     fn twenty_jobs_have_every_state_and_a_blocked_one_waits_for_an_earlier_one() {
         let queues: BTreeSet<&str> =
-            (0..20).map(|number| FixtureState::of(number).queue()).collect();
-        assert_eq!(queues.len(), FixtureState::ALL.len());
+            (0..20).map(|number| FixtureJobState::of(number).queue()).collect();
+        assert_eq!(queues.len(), FixtureJobState::ALL.len());
         assert!(queues.iter().all(|queue| queue.starts_with(PREFIX)));
-        for number in (0..1_000).filter(|number| FixtureState::of(*number) == FixtureState::Blocked)
+        for number in
+            (0..1_000).filter(|number| FixtureJobState::of(*number) == FixtureJobState::Blocked)
         {
             let first = number - number % 20;
             assert_eq!(job(number)["depends_on"], json!([id(first)]));
-            assert_eq!(FixtureState::of(first), FixtureState::Scheduled);
+            assert_eq!(FixtureJobState::of(first), FixtureJobState::Scheduled);
         }
     }
 
     #[test]
     fn every_job_stands_somewhere() {
-        let counts = FixtureState::ALL.map(|fixture_state| fixture_state.count(2_000));
+        let counts = FixtureJobState::ALL.map(|fixture_state| fixture_state.count(2_000));
         assert_eq!(counts.iter().sum::<u64>(), 2_000);
         assert!(counts.iter().all(|count| *count >= 100));
     }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{
     carry_over,
     fill::{LOSER, WORKER},
-    fixture::FixtureState,
+    fixture::FixtureJobState,
 };
 use crate::{client::FinalReader, exit::RunError, recorder::Recorder};
 
@@ -33,7 +33,7 @@ pub(super) fn take(
             .watch(|t| Some(Record::Stock(FixtureRecord { t, node, is_after, kind, name, value })));
     };
     let mut names = JobIds::new();
-    let queues = FixtureState::ALL.map(FixtureState::queue);
+    let queues = FixtureJobState::ALL.map(FixtureJobState::queue);
     for queue in queues.iter().chain(&carry_over::QUEUES) {
         let mut after = Some(String::new());
         while let Some(from) = after {

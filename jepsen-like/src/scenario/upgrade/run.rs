@@ -28,7 +28,7 @@ use crate::{
         runner::{conclude, run_scenario},
     },
     setup::{RunEnvironment, RunSetup, print_progress},
-    verdict::Verdict,
+    verdict::GoalVerdict,
 };
 use jepsen_like::random::SeededRng;
 
@@ -64,9 +64,9 @@ pub(crate) fn upgrade(arguments: &UpgradeArgs) -> Result<u8, RunError> {
 fn recommendation(results: &Results) -> String {
     let verdict = results.verdict;
     let told = match verdict {
-        Verdict::Met => return "the upgrade works".to_owned(),
-        Verdict::Unknown => "nothing was broken, but not everything was tested",
-        Verdict::Missed => "do not make this upgrade yet",
+        GoalVerdict::Met => return "the upgrade works".to_owned(),
+        GoalVerdict::Unknown => "nothing was broken, but not everything was tested",
+        GoalVerdict::Missed => "do not make this upgrade yet",
     };
     let promises = results.promises.iter().filter(|promise| promise.verdict == verdict);
     let promises = promises.map(|promise| format!("{}: {}", promise.sentence, promise.why));
@@ -171,7 +171,7 @@ fn change(
         stage.step_if_sound(release, |stage| stage.release(held, newest, is_away))?;
     } else {
         let why = format!("NEW knows no later rules than OLD, which follows {held}");
-        stage.leave_out(release, &why, Verdict::Met);
+        stage.leave_out(release, &why, GoalVerdict::Met);
     }
     stage.step_if_sound("go on with NEW", |stage| {
         for _ in 0..AFTERWARDS {
@@ -214,7 +214,7 @@ mod tests {
         let expected = "do not make this upgrade yet\n  \
                         everything from before the upgrade is still there: n2 has stock-7 no more";
         assert_eq!(recommendation(&results), expected);
-        let results = Results { verdict: Verdict::Met, ..results };
+        let results = Results { verdict: GoalVerdict::Met, ..results };
         assert_eq!(recommendation(&results), "the upgrade works");
     }
 }

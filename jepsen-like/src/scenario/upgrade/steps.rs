@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::log_version::LogVersionStatus;
 use crate::{
     cluster::Cluster, exit::RunError, monitor::ExitAndLogMonitor, nemesis::Nemesis,
-    recorder::Recorder, report::StepReport, setup::print_progress, verdict::Verdict,
+    recorder::Recorder, report::ScenarioStepReport, setup::print_progress, verdict::GoalVerdict,
 };
 use jepsen_like::random::SeededRng;
 
@@ -23,7 +23,7 @@ pub(super) struct UpgradeContext<'a> {
     pub(super) random: SeededRng,
     /// Whether clients work.
     pub(super) has_clients: bool,
-    pub(super) steps: Vec<StepReport>,
+    pub(super) steps: Vec<ScenarioStepReport>,
 }
 
 /// The result of a step.
@@ -43,7 +43,7 @@ impl UpgradeContext<'_> {
         act: impl FnOnce(&mut Self) -> Result<StepResult, RunError>,
     ) -> Result<(), RunError> {
         if self.recorder.is_violated() {
-            self.leave_out(name, "a promise is already broken", Verdict::Unknown);
+            self.leave_out(name, "a promise is already broken", GoalVerdict::Unknown);
             return Ok(());
         }
         self.step(name, act)
@@ -59,42 +59,42 @@ impl UpgradeContext<'_> {
         let (from, has_clients) = (self.begun.elapsed(), self.has_clients);
         let result = act(self);
         let (verdict, note) = match &result {
-            Ok(StepResult::Done(what)) => (Verdict::Met, what.clone()),
-            Ok(StepResult::Wrong(what)) => (Verdict::Missed, what.clone()),
+            Ok(StepResult::Done(what)) => (GoalVerdict::Met, what.clone()),
+            Ok(StepResult::Wrong(what)) => (GoalVerdict::Missed, what.clone()),
             // The lines after the first are the ends of the logs.
             Err(failure) => {
                 let failure = failure.to_string();
-                (Verdict::Missed, failure.lines().next().unwrap_or_default().to_owned())
+                (GoalVerdict::Missed, failure.lines().next().unwrap_or_default().to_owned())
             }
         };
         let until = self.begun.elapsed();
         print_progress(&format!("   {:.1} s: {note}", until.saturating_sub(from).as_secs_f64()));
         let (name, from_ms, until_ms) = (name.to_owned(), in_ms(from), in_ms(until));
-        let step = StepReport {
+        let step = ScenarioStepReport {
             name,
             from_ms,
             until_ms,
             verdict,
             note,
             has_clients,
-            ..StepReport::default()
+            ..ScenarioStepReport::default()
         };
         self.steps.push(step);
         result.map(drop)
     }
 
     /// Adds a step to the report that isn't needed or possible.
-    pub(super) fn leave_out(&mut self, name: &str, why: &str, verdict: Verdict) {
+    pub(super) fn leave_out(&mut self, name: &str, why: &str, verdict: GoalVerdict) {
         print_progress(&format!("{}. {name}\n   left out: {why}", self.steps.len() + 1));
         let (name, note, now) =
             (name.to_owned(), format!("left out: {why}"), in_ms(self.begun.elapsed()));
-        let step = StepReport {
+        let step = ScenarioStepReport {
             name,
             note,
             verdict,
             from_ms: now,
             until_ms: now,
-            ..StepReport::default()
+            ..ScenarioStepReport::default()
         };
         self.steps.push(step);
     }
