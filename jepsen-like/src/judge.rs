@@ -8,7 +8,7 @@ use crate::{
     final_read::{FinalEndRecord, FinalJobRecord, FinalRead},
     history::{Event, EventKind, EventPairer, HistoryError, HistoryLine, PairedEvent, read_lines},
     replay::ReplayChecker,
-    watch::{GapRow, Record, RecordCheckers, is_change},
+    watch::{Record, RecordCheckers, WriteGapsByFaultRow, is_change},
 };
 
 /// From here on the share of `info` is judged; below it says little.
@@ -175,7 +175,7 @@ impl HistoryChecker {
     }
 
     /// For how long no write was acknowledged, by fault.
-    pub fn gaps(&self) -> Vec<GapRow> {
+    pub fn gaps(&self) -> Vec<WriteGapsByFaultRow> {
         self.watched.gaps()
     }
 

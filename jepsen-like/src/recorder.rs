@@ -14,7 +14,7 @@ use jepsen_like::{
     downstream::StoreWrite,
     final_read::{FinalEndRecord, FinalJobRecord},
     history::{Event, HistoryError, write_line},
-    watch::{GapRow, Record},
+    watch::{Record, WriteGapsByFaultRow},
 };
 use serde_json::Value;
 
@@ -112,7 +112,7 @@ impl Recorder {
     }
 
     /// The times without an acknowledged write, by fault.
-    pub(crate) fn gaps(&self) -> Vec<GapRow> {
+    pub(crate) fn gaps(&self) -> Vec<WriteGapsByFaultRow> {
         self.inner().judge.gaps()
     }
 

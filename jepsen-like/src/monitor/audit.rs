@@ -1,7 +1,7 @@
 //! The audit before and after the faults: no node may lose or repeat a call in it (S24).
 
 use hyper::Method;
-use jepsen_like::watch::{AuditRecord, Record};
+use jepsen_like::watch::{AuditRetentionRecord, Record};
 use serde_json::Value;
 
 use crate::{cluster::Cluster, exit::RunError, recorder::Recorder};
@@ -43,7 +43,7 @@ pub(crate) fn finish(
         let times = |call: &Value| found.iter().filter(|it| *it == call).count();
         let kept = expected.clone().filter(|call| times(call) == 1).count();
         let (node, calls) = (node.label.clone(), expected.count());
-        recorder.watch(|t| Some(Record::Audited(AuditRecord { t, node, calls, kept })));
+        recorder.watch(|t| Some(Record::Audited(AuditRetentionRecord { t, node, calls, kept })));
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Access tokens that are revoked before and after the faults, and the check that no node accepts them (S23).
 
 use hyper::Method;
-use jepsen_like::watch::{Record, RevocationRecord};
+use jepsen_like::watch::{Record, RevokedTokenRecord};
 use serde_json::json;
 
 use crate::{cluster::Cluster, exit::RunError, recorder::Recorder};
@@ -41,8 +41,9 @@ pub(crate) fn finish(cluster: &Cluster, recorder: &Recorder) -> Result<(), RunEr
             })?;
             let (node, token) = (node.label.clone(), name.to_owned());
             let is_refused = status == REFUSED;
-            recorder
-                .watch(|t| Some(Record::Revoked(RevocationRecord { t, node, token, is_refused })));
+            recorder.watch(|t| {
+                Some(Record::Revoked(RevokedTokenRecord { t, node, token, is_refused }))
+            });
         }
     }
     Ok(())

@@ -14,7 +14,7 @@ use std::{
 
 use jepsen_like::{
     random::SeededRng,
-    watch::{Message, MessageCall, Record, SenderRecord},
+    watch::{Message, ReceiveOrDeleteCall, Record, SqsSenderRecord},
 };
 use serde_json::{Value, json};
 
@@ -133,7 +133,7 @@ impl SqsTraffic {
             let is_group = queue == FIFO;
             self.last
                 .recorder
-                .watch(|t| Some(Record::Messages(SenderRecord { t, is_group, messages })));
+                .watch(|t| Some(Record::Messages(SqsSenderRecord { t, is_group, messages })));
         }
     }
 }
@@ -246,10 +246,10 @@ impl SqsClient {
         message: &Value,
         asked: u64,
         is_ok: bool,
-    ) -> (&mut Message, MessageCall) {
+    ) -> (&mut Message, ReceiveOrDeleteCall) {
         let [body, id] =
             ["Body", "MessageId"].map(|name| message[name].as_str().unwrap_or_default().to_owned());
-        let call = MessageCall {
+        let call = ReceiveOrDeleteCall {
             queue: queue.to_owned(),
             id,
             asked,

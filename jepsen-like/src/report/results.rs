@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt};
 
 use jepsen_like::{
     checker::{CheckerResult, Verdict as Judged},
-    watch::{Fault, GapRow, is_change},
+    watch::{Fault, WriteGapsByFaultRow, is_change},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -127,7 +127,7 @@ pub(crate) struct OperationStats {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct WriteGapStats {
     #[serde(flatten)]
-    pub(crate) row: GapRow,
+    pub(crate) row: WriteGapsByFaultRow,
     /// How many operations clients sent under these faults.
     #[serde(default)]
     pub(crate) operations: u64,
@@ -288,9 +288,9 @@ impl From<&Fault> for FaultReport {
     }
 }
 
-impl From<GapRow> for WriteGapStats {
+impl From<WriteGapsByFaultRow> for WriteGapStats {
     /// [`super::write`] adds the counts.
-    fn from(row: GapRow) -> Self {
+    fn from(row: WriteGapsByFaultRow) -> Self {
         Self { row, operations: 0, failed_percent: 0.0, indeterminate_percent: 0.0 }
     }
 }

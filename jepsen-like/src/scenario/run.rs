@@ -7,7 +7,7 @@ use std::{
 
 use jepsen_like::{
     random::SeededRng,
-    watch::{Expectation, ExpectationRecord, LeaseDrainRecord, Record},
+    watch::{LeaseDrainRecord, Record, StaysUpExpectation, StaysUpRecord},
 };
 use serde_json::{Value, json};
 
@@ -298,8 +298,8 @@ impl Run<'_> {
                 print_progress("a node stops again after its next start");
             }
         }
-        let (what, failure) = (Expectation::Serves, Some(failure.first_line()));
-        self.recorder.watch(|t| Some(Record::Expected(ExpectationRecord { t, what, failure })));
+        let (what, failure) = (StaysUpExpectation::Serves, Some(failure.first_line()));
+        self.recorder.watch(|t| Some(Record::Expected(StaysUpRecord { t, what, failure })));
         Ok(())
     }
 }

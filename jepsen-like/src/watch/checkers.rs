@@ -1,14 +1,15 @@
 //! The checkers of all records besides the clients' calls.
 
 use super::{
-    GapRow, Record, l4_failover_errors::FailoverErrorChecker, liveness::LivenessChecker,
-    s16_replicas_agree::ReplicaAgreementChecker, s17_one_leader::SingleLeaderChecker,
-    s18_no_panic::PanicChecker, s21_schedule_runs::ScheduleChecker,
-    s22_time_limits::TimeLimitChecker, s23_revocation::RevocationChecker,
-    s24_audit_log::AuditLogChecker, s25_stays_up::StaysUpChecker,
-    s27_unique_keys::UniqueKeyChecker, s28_within_share_limits::ShareLimitChecker,
-    s31_messages_arrive::SqsDeliveryChecker, u1_data_preserved::DataPreservedChecker,
-    u2_carry_over::CarryOverChecker, u3_no_failed_requests::FailedRequestChecker,
+    Record, WriteGapsByFaultRow, l4_failover_errors::FailoverErrorChecker,
+    liveness::LivenessChecker, s16_replicas_agree::ReplicaAgreementChecker,
+    s17_one_leader::SingleLeaderChecker, s18_no_panic::PanicChecker,
+    s21_schedule_runs::ScheduleRunsChecker, s22_time_limits::TimeLimitChecker,
+    s23_revocation::RevokedTokenChecker, s24_audit_log::AuditLogChecker,
+    s25_stays_up::StaysUpChecker, s27_unique_keys::UniqueKeyChecker,
+    s28_within_share_limits::ShareLimitChecker, s31_messages_arrive::SqsDeliveryChecker,
+    u1_data_preserved::DataPreservedChecker, u2_carry_over::CarryOverChecker,
+    u3_no_failed_requests::FailedRequestChecker,
 };
 use crate::{
     checker::CheckerResult,
@@ -27,9 +28,9 @@ pub(crate) struct RecordCheckers {
     stock: DataPreservedChecker,
     heirs: CarryOverChecker,
     requests: FailedRequestChecker,
-    times: ScheduleChecker,
+    times: ScheduleRunsChecker,
     waits: TimeLimitChecker,
-    revoked: RevocationChecker,
+    revoked: RevokedTokenChecker,
     audit: AuditLogChecker,
     up: StaysUpChecker,
     keys: UniqueKeyChecker,
@@ -85,7 +86,7 @@ impl RecordCheckers {
         self.leader.is_violated() || self.panics.is_violated() || self.up.is_violated()
     }
 
-    pub(crate) fn gaps(&self) -> Vec<GapRow> {
+    pub(crate) fn gaps(&self) -> Vec<WriteGapsByFaultRow> {
         self.liveness.table()
     }
 

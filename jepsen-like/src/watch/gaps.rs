@@ -20,7 +20,7 @@ const NS_PER_MS: f64 = 1e6;
 
 /// How writes fared under one class of faults, on the leader or on others.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct GapRow {
+pub struct WriteGapsByFaultRow {
     /// The class, as the command line says it.
     pub fault: String,
     /// Whether they hit the leader.
@@ -181,7 +181,7 @@ pub(super) fn longest(faults: &[Fault], pauses: &WriteGaps, end: u64) -> Option<
 }
 
 /// The table, by class, the leader's first.
-pub(super) fn table(passed: &[FaultImpact<'_>]) -> Vec<GapRow> {
+pub(super) fn table(passed: &[FaultImpact<'_>]) -> Vec<WriteGapsByFaultRow> {
     let key = |passed: &FaultImpact<'_>| (passed.fault.class.clone(), !passed.fault.hits_leader);
     let mut keys: Vec<_> = passed.iter().map(key).collect();
     keys.sort_unstable();
@@ -191,7 +191,7 @@ pub(super) fn table(passed: &[FaultImpact<'_>]) -> Vec<GapRow> {
             let all: Vec<_> = passed.iter().filter(|passed| key(passed) == group).collect();
             let mut gaps: Vec<u64> = all.iter().filter_map(|one| Some(one.gap?.length())).collect();
             gaps.sort_unstable();
-            GapRow {
+            WriteGapsByFaultRow {
                 times: all.len(),
                 gap_p50_ms: median(&gaps).map(as_ms),
                 gap_max_ms: gaps.last().copied().map(as_ms),

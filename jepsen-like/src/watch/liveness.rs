@@ -4,7 +4,7 @@
 //! measures them. Only a standstill of the cluster is a violation.
 
 use super::{
-    Fault, GapRow, LeaseDrainRecord,
+    Fault, LeaseDrainRecord, WriteGapsByFaultRow,
     gaps::{self, FaultImpact, TimeSpan, WriteGaps, median},
 };
 use crate::{
@@ -36,8 +36,8 @@ impl LivenessChecker {
         stopped.or(self.pauses.last()).unwrap_or(0)
     }
 
-    /// See [`GapRow`].
-    pub(super) fn table(&self) -> Vec<GapRow> {
+    /// See [`WriteGapsByFaultRow`].
+    pub(super) fn table(&self) -> Vec<WriteGapsByFaultRow> {
         gaps::table(&gaps::fault_impacts(&self.faults, &self.pauses, self.end()))
     }
 

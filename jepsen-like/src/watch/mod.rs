@@ -40,12 +40,12 @@ mod u2_carry_over;
 mod u3_no_failed_requests;
 
 pub(crate) use checkers::RecordCheckers;
-pub use gaps::{GapRow, TimeSpan, WriteGaps};
+pub use gaps::{TimeSpan, WriteGaps, WriteGapsByFaultRow};
 pub use record::{
-    AuditRecord, CarryOverRecord, ExitRecord, Expectation, ExpectationRecord, Fault, FixtureKind,
-    FixtureRecord, LeaseDrainRecord, LogErrorRecord, Record, RevocationRecord, ScheduleRecord,
-    StatusSample, TimeLimitRecord, is_change,
+    AuditRetentionRecord, ExitRecord, Fault, FixtureEntityKind, LeaseDrainRecord, LogErrorRecord,
+    Record, RevokedTokenRecord, ScheduleRecord, StatusSample, StaysUpExpectation, StaysUpRecord,
+    TimeLimitRecord, UpgradeCarryOverRecord, UpgradeFixtureRecord, is_change,
 };
 pub use s27_unique_keys::{DuplicateMode, KeyAdd, KeyJob, UniqueKeyRecord};
 pub use s28_within_share_limits::{ShareGrant, ShareRecord};
-pub use s31_messages_arrive::{Message, MessageCall, SenderRecord};
+pub use s31_messages_arrive::{Message, ReceiveOrDeleteCall, SqsSenderRecord};

@@ -9,7 +9,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{SenderRecord, ShareRecord, UniqueKeyRecord};
+use super::{ShareRecord, SqsSenderRecord, UniqueKeyRecord};
 
 /// A record of the history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,25 +26,25 @@ pub enum Record {
     /// Whether the leases ended after all clients had stopped.
     Drained(LeaseDrainRecord),
     /// Something that was there before an upgrade, as a node showed it.
-    Stock(FixtureRecord),
+    Stock(UpgradeFixtureRecord),
     /// The result of a call about work from before an upgrade.
-    Heir(CarryOverRecord),
+    Heir(UpgradeCarryOverRecord),
     /// The jobs that a schedule has added.
     Times(ScheduleRecord),
     /// The time limits of a queue, and the times that they took.
     Waits(TimeLimitRecord),
     /// Whether a node refused a revoked access token.
-    Revoked(RevocationRecord),
+    Revoked(RevokedTokenRecord),
     /// How much of the audit a node has kept.
-    Audited(AuditRecord),
+    Audited(AuditRetentionRecord),
     /// Whether the cluster did what S25 promises.
-    Expected(ExpectationRecord),
+    Expected(StaysUpRecord),
     /// The adds and jobs of one `unique` key.
     Key(UniqueKeyRecord),
     /// The grants of one share with limits.
     Share(ShareRecord),
     /// The messages of one sender to the SQS API.
-    Messages(SenderRecord),
+    Messages(SqsSenderRecord),
 }
 
 impl Record {
@@ -178,7 +178,7 @@ pub struct LeaseDrainRecord {
 
 /// A job, a queue or a worker that was there before an upgrade, as a node showed it before or after that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FixtureRecord {
+pub struct UpgradeFixtureRecord {
     /// When the response was there.
     pub t: u64,
     /// The node that responded.
@@ -187,7 +187,7 @@ pub struct FixtureRecord {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_after: bool,
     /// `job`, `queue` or `worker`.
-    pub kind: FixtureKind,
+    pub kind: FixtureEntityKind,
     /// Its name.
     pub name: String,
     /// The response; `None` if there is nothing with this name.
@@ -198,7 +198,7 @@ pub struct FixtureRecord {
 /// The kinds of things in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum FixtureKind {
+pub enum FixtureEntityKind {
     /// A job from `GET /work/get`.
     Job,
     /// A queue from `GET /queues/{name}`.
@@ -210,7 +210,7 @@ pub enum FixtureKind {
 /// The result of a call that carries work over an upgrade: it uses a token, repeats a call or tests a limit from
 /// before.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CarryOverRecord {
+pub struct UpgradeCarryOverRecord {
     /// When the response was there.
     pub t: u64,
     /// The node that responded.
@@ -259,7 +259,7 @@ pub struct TimeLimitRecord {
 
 /// A node's response to a revoked access token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RevocationRecord {
+pub struct RevokedTokenRecord {
     /// When the response was there.
     pub t: u64,
     /// The node that responded.
@@ -272,7 +272,7 @@ pub struct RevocationRecord {
 
 /// How much of the audit a node has kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuditRecord {
+pub struct AuditRetentionRecord {
     /// When the response was there.
     pub t: u64,
     /// The node that responded.
@@ -285,11 +285,11 @@ pub struct AuditRecord {
 
 /// Whether the cluster did what S25 promises.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExpectationRecord {
+pub struct StaysUpRecord {
     /// When that was known.
     pub t: u64,
     /// The part of the promise.
-    pub what: Expectation,
+    pub what: StaysUpExpectation,
     /// What happened instead; `None` if it held.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
@@ -298,7 +298,7 @@ pub struct ExpectationRecord {
 /// The parts of S25.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Expectation {
+pub enum StaysUpExpectation {
     /// The cluster responds to every valid call of one step of the run, in time and correctly.
     Serves,
     /// All nodes start again after they were killed.

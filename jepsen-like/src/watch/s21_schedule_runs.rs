@@ -13,12 +13,12 @@ const LATE_MS: u64 = 3_000;
 
 /// Checks S21.
 #[derive(Debug, Default)]
-pub(super) struct ScheduleChecker {
+pub(super) struct ScheduleRunsChecker {
     finding: CheckerResultBuilder,
     is_shown: bool,
 }
 
-impl ScheduleChecker {
+impl ScheduleRunsChecker {
     pub(super) fn on_times(&mut self, times: &ScheduleRecord) {
         let ScheduleRecord { schedule, period_ms, first_ms, until_ms, ahead_ms, jobs, .. } = times;
         self.is_shown = true;

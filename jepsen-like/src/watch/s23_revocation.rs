@@ -2,18 +2,18 @@
 //!
 //! One token is revoked before the faults, and one after them. Then each node is asked with both.
 
-use super::RevocationRecord;
+use super::RevokedTokenRecord;
 use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// Checks S23.
 #[derive(Debug, Default)]
-pub(super) struct RevocationChecker {
+pub(super) struct RevokedTokenChecker {
     finding: CheckerResultBuilder,
 }
 
-impl RevocationChecker {
-    pub(super) fn on_revoked(&mut self, revoked: &RevocationRecord) {
-        let RevocationRecord { node, token, is_refused, .. } = revoked;
+impl RevokedTokenChecker {
+    pub(super) fn on_revoked(&mut self, revoked: &RevokedTokenRecord) {
+        let RevokedTokenRecord { node, token, is_refused, .. } = revoked;
         self.finding.counts.add("tried");
         if !is_refused {
             self.finding.violate(&[], format!("{node} accepts the revoked token {token}"));
@@ -35,9 +35,9 @@ mod tests {
     #[test]
     fn a_node_that_accepts_a_revoked_token_is_named() {
         let judged = |is_refused| {
-            let mut judge = RevocationChecker::default();
+            let mut judge = RevokedTokenChecker::default();
             let (node, token) = ("n2".to_owned(), "late".to_owned());
-            judge.on_revoked(&RevocationRecord { t: 1, node, token, is_refused });
+            judge.on_revoked(&RevokedTokenRecord { t: 1, node, token, is_refused });
             judge.finish().unwrap().verdict
         };
         assert_eq!(judged(true), Verdict::Valid);

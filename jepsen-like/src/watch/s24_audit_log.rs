@@ -2,7 +2,7 @@
 //!
 //! The calls that the audit had before the faults are looked for on each node after them.
 
-use super::AuditRecord;
+use super::AuditRetentionRecord;
 use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// Checks S24.
@@ -12,8 +12,8 @@ pub(super) struct AuditLogChecker {
 }
 
 impl AuditLogChecker {
-    pub(super) fn on_audited(&mut self, audited: &AuditRecord) {
-        let AuditRecord { node, calls, kept, .. } = audited;
+    pub(super) fn on_audited(&mut self, audited: &AuditRetentionRecord) {
+        let AuditRetentionRecord { node, calls, kept, .. } = audited;
         self.finding.counts.add("looked at");
         if kept < calls {
             let said = format!("{node} has {kept} of the {calls} calls that were in the audit");
@@ -37,7 +37,7 @@ mod tests {
     fn a_node_that_loses_a_call_is_named() {
         let judged = |kept| {
             let mut judge = AuditLogChecker::default();
-            judge.on_audited(&AuditRecord { t: 1, node: "n2".to_owned(), calls: 3, kept });
+            judge.on_audited(&AuditRetentionRecord { t: 1, node: "n2".to_owned(), calls: 3, kept });
             judge.finish().unwrap().verdict
         };
         assert_eq!(judged(3), Verdict::Valid);

@@ -3,7 +3,7 @@
 //!
 //! The harness records no end of a process that one of its faults justifies, so each recorded end is a violation.
 
-use super::{ExitRecord, Expectation, ExpectationRecord};
+use super::{ExitRecord, StaysUpExpectation, StaysUpRecord};
 use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// Checks S25.
@@ -23,19 +23,16 @@ impl StaysUpChecker {
         self.finding.violate(&[], format!("{node} stopped, and no fault justifies it: {how}"));
     }
 
-    pub(super) fn on_expected(
-        &mut self,
-        ExpectationRecord { what, failure, .. }: ExpectationRecord,
-    ) {
+    pub(super) fn on_expected(&mut self, StaysUpRecord { what, failure, .. }: StaysUpRecord) {
         self.is_shown = true;
         match failure {
             Some(failure) => self.finding.violate(&[], failure),
             None => self.finding.counts.add(match what {
-                Expectation::Serves => "steps",
-                Expectation::Starts => "restarts of all",
-                Expectation::Passes => "calls that must pass",
-                Expectation::TakesJobs => "adds after a purge",
-                Expectation::KeepsJobs => "reads of all jobs",
+                StaysUpExpectation::Serves => "steps",
+                StaysUpExpectation::Starts => "restarts of all",
+                StaysUpExpectation::Passes => "calls that must pass",
+                StaysUpExpectation::TakesJobs => "adds after a purge",
+                StaysUpExpectation::KeepsJobs => "reads of all jobs",
             }),
         }
     }

@@ -97,14 +97,14 @@ impl DuplicateMode {
 }
 
 /// The adds and jobs of a key by their ids.
-struct KeyIndex<'a> {
+struct AddsAndJobsById<'a> {
     adds: BTreeMap<&'a str, &'a KeyAdd>,
     jobs: BTreeMap<&'a str, &'a KeyJob>,
     /// For each job: the add that was sent last, of those whose response names it.
     last_adds: BTreeMap<&'a str, &'a KeyAdd>,
 }
 
-impl<'a> KeyIndex<'a> {
+impl<'a> AddsAndJobsById<'a> {
     fn of(key: &'a UniqueKeyRecord) -> Self {
         let mut adds: Vec<&KeyAdd> = key.adds.iter().collect();
         adds.sort_by_key(|add| add.sent_ms);
@@ -131,7 +131,7 @@ impl UniqueKeyChecker {
     pub(super) fn on_key(&mut self, key: &UniqueKeyRecord) {
         self.is_shown = true;
         self.finding.counts.add("keys");
-        let lookup = KeyIndex::of(key);
+        let lookup = AddsAndJobsById::of(key);
         key.adds.iter().for_each(|add| self.on_add(key, &lookup, add));
         key.jobs.iter().for_each(|job| self.on_job(key, &lookup, job));
         for (older, newer) in key.jobs.iter().zip(key.jobs.iter().skip(1)) {
@@ -147,7 +147,7 @@ impl UniqueKeyChecker {
     fn on_add(
         &mut self,
         key: &UniqueKeyRecord,
-        lookup: &KeyIndex<'_>,
+        lookup: &AddsAndJobsById<'_>,
         KeyAdd { id, sent_ms, answers, .. }: &KeyAdd,
     ) {
         let Some((response, repeats)) = answers.split_first() else {
@@ -181,7 +181,7 @@ impl UniqueKeyChecker {
     fn on_job(
         &mut self,
         key: &UniqueKeyRecord,
-        lookup: &KeyIndex<'_>,
+        lookup: &AddsAndJobsById<'_>,
         KeyJob { id, payload, .. }: &KeyJob,
     ) {
         self.finding.counts.add(key.mode.counts().1);

@@ -12,7 +12,7 @@ const IN_TURN: &str = "waited for their turn";
 
 /// The messages of one sender, after receivers have deleted all that they could get.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SenderRecord {
+pub struct SqsSenderRecord {
     /// When the queues were empty.
     pub t: u64,
     /// Whether they are one group of a FIFO queue.
@@ -30,15 +30,15 @@ pub struct Message {
     pub id: Option<String>,
     /// The receives that got it.
     #[serde(default)]
-    pub receives: Vec<MessageCall>,
+    pub receives: Vec<ReceiveOrDeleteCall>,
     /// The deletes that were sent.
     #[serde(default)]
-    pub deletes: Vec<MessageCall>,
+    pub deletes: Vec<ReceiveOrDeleteCall>,
 }
 
 /// A receive or a delete, with its retries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MessageCall {
+pub struct ReceiveOrDeleteCall {
     /// The queue that it named.
     pub queue: String,
     /// The id of the message, as it was received.
@@ -57,7 +57,7 @@ pub(super) struct SqsDeliveryChecker {
 }
 
 impl SqsDeliveryChecker {
-    pub(super) fn on_messages(&mut self, sent: &SenderRecord) {
+    pub(super) fn on_messages(&mut self, sent: &SqsSenderRecord) {
         self.is_shown = true;
         sent.messages.iter().for_each(|message| self.judge(message));
         for pair in sent.messages.windows(2).filter(|_| sent.is_group) {
@@ -77,9 +77,9 @@ impl SqsDeliveryChecker {
         if receives.iter().any(|receive| receive.id != *id.as_ref().unwrap_or(&first.id)) {
             self.violate(message, "it has two ids, so a retry added it again");
         }
-        let is_deleted = |receive: &MessageCall| {
+        let is_deleted = |receive: &ReceiveOrDeleteCall| {
             let is_before =
-                |delete: &MessageCall| delete.answered.is_some_and(|at| at < receive.asked);
+                |delete: &ReceiveOrDeleteCall| delete.answered.is_some_and(|at| at < receive.asked);
             deletes.iter().any(|delete| delete.queue == receive.queue && is_before(delete))
         };
         if receives.iter().any(is_deleted) {

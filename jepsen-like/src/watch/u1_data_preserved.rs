@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::{FixtureKind, FixtureRecord};
+use super::{FixtureEntityKind, UpgradeFixtureRecord};
 use crate::{
     bounds::ms,
     checker::{CheckerResult, CheckerResultBuilder, Promise},
@@ -43,20 +43,20 @@ const SHOWN_MAX: usize = 60;
 #[derive(Debug, Default)]
 pub(super) struct DataPreservedChecker {
     /// When each was shown, ns, and how: as text, for there may be very many.
-    before: BTreeMap<(FixtureKind, String), (u64, String)>,
+    before: BTreeMap<(FixtureEntityKind, String), (u64, String)>,
     /// By node: how many of them it was asked for after the upgrade.
     after: BTreeMap<String, usize>,
     finding: CheckerResultBuilder,
 }
 
 impl DataPreservedChecker {
-    pub(super) fn on_fixture(&mut self, stock: FixtureRecord) {
-        let FixtureRecord { t, node, is_after, kind, name, value } = stock;
+    pub(super) fn on_fixture(&mut self, stock: UpgradeFixtureRecord) {
+        let UpgradeFixtureRecord { t, node, is_after, kind, name, value } = stock;
         if !is_after {
             self.finding.counts.add(match kind {
-                FixtureKind::Job => "jobs",
-                FixtureKind::Queue => "queues",
-                FixtureKind::Worker => "workers",
+                FixtureEntityKind::Job => "jobs",
+                FixtureEntityKind::Queue => "queues",
+                FixtureEntityKind::Worker => "workers",
             });
             self.before.insert((kind, name), (t, value.unwrap_or_default().to_string()));
             return;

@@ -3,7 +3,7 @@
 //! The harness uses tokens from the older build, repeats calls that it acknowledged, and tests its limits. This covers
 //! properties that no response shows.
 
-use super::CarryOverRecord;
+use super::UpgradeCarryOverRecord;
 use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
 
 /// Checks U2.
@@ -15,7 +15,7 @@ pub(super) struct CarryOverChecker {
 impl CarryOverChecker {
     pub(super) fn on_carry_over(
         &mut self,
-        CarryOverRecord { node, what, is_right, answer, .. }: &CarryOverRecord,
+        UpgradeCarryOverRecord { node, what, is_right, answer, .. }: &UpgradeCarryOverRecord,
     ) {
         self.finding.counts.add("tried");
         if !is_right {

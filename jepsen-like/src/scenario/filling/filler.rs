@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hyper::Method;
 use jepsen_like::{
     random::SeededRng,
-    watch::{Expectation, ExpectationRecord, Record},
+    watch::{Record, StaysUpExpectation, StaysUpRecord},
 };
 use serde_json::Value;
 
@@ -155,14 +155,13 @@ impl<'a> FillingClient<'a> {
         if !matches!(reply, Reply::Done(_)) {
             return Err(RunError::Cluster(format!("{what} must always pass, but got {reply:?}")));
         }
-        self.held(Expectation::Passes);
+        self.held(StaysUpExpectation::Passes);
         Ok(())
     }
 
     /// Records that an expectation held.
-    pub(super) fn held(&self, what: Expectation) {
-        self.recorder
-            .watch(|t| Some(Record::Expected(ExpectationRecord { t, what, failure: None })));
+    pub(super) fn held(&self, what: StaysUpExpectation) {
+        self.recorder.watch(|t| Some(Record::Expected(StaysUpRecord { t, what, failure: None })));
     }
 
     /// Lists all jobs at each node with these further parameters, and compares them with the ledger. Returns how many
@@ -195,7 +194,7 @@ impl<'a> FillingClient<'a> {
                 }
             }
             self.ledger.check_all_listed(&listed).map_err(wrong)?;
-            self.held(Expectation::KeepsJobs);
+            self.held(StaysUpExpectation::KeepsJobs);
         }
         Ok(listed.len())
     }

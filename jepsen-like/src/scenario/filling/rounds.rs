@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use jepsen_like::watch::Expectation;
+use jepsen_like::watch::StaysUpExpectation;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -138,7 +138,7 @@ impl FillingClient<'_> {
             note,
             ..ScenarioStepReport::default()
         });
-        result.map(|_| self.held(Expectation::Serves))
+        result.map(|_| self.held(StaysUpExpectation::Serves))
     }
 
     fn now_ms(&self) -> u64 {
@@ -186,7 +186,7 @@ impl FillingClient<'_> {
         queues.iter().try_for_each(|queue| self.purge(queue))?;
         let begun = Instant::now();
         self.await_free_space()?;
-        self.held(Expectation::TakesJobs);
+        self.held(StaysUpExpectation::TakesJobs);
         self.conditions.met(CoverageCondition::AddAfterPurge, 1);
         Ok(format!("an add was accepted after {:.1} s", begun.elapsed().as_secs_f64()))
     }
@@ -360,7 +360,7 @@ impl FillingClient<'_> {
         meanwhile(self)?;
         nodes.clone().try_for_each(|node| self.cluster.restart(node))?;
         self.cluster.wait_ready("all nodes start again")?;
-        self.held(Expectation::Starts);
+        self.held(StaysUpExpectation::Starts);
         Ok(())
     }
 

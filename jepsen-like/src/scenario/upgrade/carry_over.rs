@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hyper::Method;
-use jepsen_like::watch::{CarryOverRecord, Record};
+use jepsen_like::watch::{Record, UpgradeCarryOverRecord};
 use serde_json::{Value, json};
 
 use super::{
@@ -88,7 +88,9 @@ pub(super) fn try_all(
         let (status, said) = (answer.status, answer.json());
         let (node, what) = (cluster.nodes[node].label.clone(), what.to_owned());
         let (is_right, answer) = (is_right(status, &said), format!("{status} {said}"));
-        recorder.watch(|t| Some(Record::Heir(CarryOverRecord { t, node, what, is_right, answer })));
+        recorder.watch(|t| {
+            Some(Record::Heir(UpgradeCarryOverRecord { t, node, what, is_right, answer }))
+        });
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jepsen_like::watch::{FixtureKind, FixtureRecord, Record};
+use jepsen_like::watch::{FixtureEntityKind, Record, UpgradeFixtureRecord};
 use serde_json::Value;
 
 use super::{
@@ -27,10 +27,11 @@ pub(super) fn take(
     (node, label): (usize, &str),
     known: Option<&JobIds>,
 ) -> Result<JobIds, RunError> {
-    let keep = |kind: FixtureKind, name: &str, value: Option<Value>| {
+    let keep = |kind: FixtureEntityKind, name: &str, value: Option<Value>| {
         let (node, name, is_after) = (label.to_owned(), name.to_owned(), known.is_some());
-        recorder
-            .watch(|t| Some(Record::Stock(FixtureRecord { t, node, is_after, kind, name, value })));
+        recorder.watch(|t| {
+            Some(Record::Stock(UpgradeFixtureRecord { t, node, is_after, kind, name, value }))
+        });
     };
     let mut names = JobIds::new();
     let queues = FixtureJobState::ALL.map(FixtureJobState::queue);
@@ -42,17 +43,17 @@ pub(super) fn take(
             after = page["next"].as_str().map(|next| format!("&after={next}"));
             for job in page["items"].as_array_mut().into_iter().flatten() {
                 let name = job["work_id"].as_str().unwrap_or_default().to_owned();
-                keep(FixtureKind::Job, &name, Some(job.take()));
+                keep(FixtureEntityKind::Job, &name, Some(job.take()));
                 names.insert(name);
             }
         }
-        keep(FixtureKind::Queue, queue, reader.find(node, &format!("/queues/{queue}"))?);
+        keep(FixtureEntityKind::Queue, queue, reader.find(node, &format!("/queues/{queue}"))?);
     }
     for name in known.into_iter().flat_map(|known| known.difference(&names)) {
-        keep(FixtureKind::Job, name, reader.find(node, &format!("/work/get/{name}"))?);
+        keep(FixtureEntityKind::Job, name, reader.find(node, &format!("/work/get/{name}"))?);
     }
     for worker in WORKERS {
-        keep(FixtureKind::Worker, worker, reader.find(node, &format!("/workers/{worker}"))?);
+        keep(FixtureEntityKind::Worker, worker, reader.find(node, &format!("/workers/{worker}"))?);
     }
     Ok(names)
 }
