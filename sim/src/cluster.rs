@@ -22,7 +22,7 @@ use turmoil::Sim;
 
 use crate::{
     clock::{EPOCH_MS, SimClock},
-    datagrams::{DatagramFaults, SimDatagrams},
+    datagrams::{DatagramFaultInjector, SimSocketFactory},
     evicted::EvictedJobs,
     host::{HostContext, PhaseProgress, RunPhase, peer},
     net::{DeliveryCounter, Reachability, SimNet},
@@ -165,7 +165,7 @@ pub struct Cluster<'a> {
     /// A host whose disk was lost, and the replica that was on it: until another has its vote.
     lost: Option<(HostIndex, PeerId)>,
     deliveries: DeliveryCounter,
-    datagram_faults: DatagramFaults,
+    datagram_faults: DatagramFaultInjector,
     evicted: Arc<EvictedJobs>,
     /// Until when datagrams are lost, duplicated and reordered.
     bad_until: Option<Duration>,
@@ -195,7 +195,8 @@ impl Cluster<'_> {
             .enable_random_order()
             .build();
         let (size, reach) = (schedule::size(seed), Reachability::default());
-        let (deliveries, datagram_faults) = (DeliveryCounter::default(), DatagramFaults::default());
+        let (deliveries, datagram_faults) =
+            (DeliveryCounter::default(), DatagramFaultInjector::default());
         let (orders, ordered) = watch::channel(None);
         let is_upgrade_held = Arc::new(AtomicBool::new(true));
         let key = schedule::is_closed(seed).then(|| Arc::new(ClusterKey::derive(&rng.random())));
@@ -218,7 +219,7 @@ impl Cluster<'_> {
                     recorder: recorder.clone(),
                 },
                 key: key.clone(),
-                datagrams: SimDatagrams {
+                datagrams: SimSocketFactory {
                     datagram_faults: datagram_faults.clone(),
                     seed: rng.random(),
                 },

@@ -23,7 +23,7 @@ const OVERTAKEN: u32 = 15;
 
 /// The fault injector that the datagrams of all hosts pass through.
 #[derive(Debug, Clone, Default)]
-pub struct DatagramFaults(Arc<DatagramFaultState>);
+pub struct DatagramFaultInjector(Arc<DatagramFaultState>);
 
 #[derive(Debug, Default)]
 struct DatagramFaultState {
@@ -40,7 +40,7 @@ enum DatagramFault {
     Overtaken,
 }
 
-impl DatagramFaults {
+impl DatagramFaultInjector {
     /// Turns the faults on or off.
     pub fn set_bad(&self, is_bad: bool) {
         self.0.is_bad.store(is_bad, Ordering::Relaxed);
@@ -73,14 +73,14 @@ impl DatagramFaults {
 
 /// Creates the sockets of one host.
 #[derive(Debug, Clone)]
-pub struct SimDatagrams {
+pub struct SimSocketFactory {
     /// The shared fault injector.
-    pub datagram_faults: DatagramFaults,
+    pub datagram_faults: DatagramFaultInjector,
     /// The seed that decides the fault of each datagram.
     pub seed: u64,
 }
 
-impl DatagramNet for SimDatagrams {
+impl DatagramNet for SimSocketFactory {
     fn bind(&self, listen: SocketAddr) -> io::Result<Arc<dyn DatagramSocket>> {
         let mut binding = Box::pin(UdpSocket::bind(listen));
         // It binds at the first poll: its signature is that of a real socket.
@@ -106,7 +106,7 @@ impl DatagramNet for SimDatagrams {
 
 struct SimSocket {
     socket: Arc<UdpSocket>,
-    datagram_faults: DatagramFaults,
+    datagram_faults: DatagramFaultInjector,
     sending: Mutex<SendState>,
     /// Until something has come.
     waiting: Mutex<Option<ReadableFuture>>,

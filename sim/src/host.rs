@@ -30,15 +30,15 @@ use tokio::sync::watch;
 use crate::{
     clock::SimClock,
     conditions::{STARTS_FROM_SNAPSHOTS, STARTS_WHILE_FULL},
-    datagrams::SimDatagrams,
+    datagrams::SimSocketFactory,
     evicted::EvictedJobs,
     net::SimNet,
     recorder::Recorder,
-    resources::{RESERVE_BYTES, SimMemory, SimSpace},
+    resources::{RESERVE_BYTES, SimDiskSpace, SimMemory},
     schedule::{HOSTS, HostIndex},
     view::job_view,
     voters::{self, VoterChangeRequest},
-    workload::{self, Clients, FillRounds, HANDED_ON},
+    workload::{self, FillRounds, HANDED_ON, HostClientContext},
 };
 
 /// What is counted of logs that were found to be corrupt.
@@ -100,7 +100,7 @@ pub struct HostContext {
     /// The cluster key, if the cluster is closed.
     pub key: Option<Arc<ClusterKey>>,
     /// Its gossip's network.
-    pub datagrams: SimDatagrams,
+    pub datagrams: SimSocketFactory,
     /// Whether it gossips, and has workers that do.
     pub has_gossip: bool,
     /// Its disk, which outlives it.
@@ -162,7 +162,7 @@ impl HostContext {
         *self.handle.lock().expect("nobody panics with a handle") = Some(handle.clone());
         tokio::task::spawn_local(self.clone().watch(handle.clone(), memory));
         self.count_start(has_snapshot);
-        let clients = Clients {
+        let clients = HostClientContext {
             host: self.name,
             life,
             handle: handle.clone(),
@@ -343,7 +343,7 @@ impl HostContext {
             raft: raft::Environment { disk, net: self.net(&options.is_closed), seed },
             datagrams: Arc::new(self.datagrams.clone()),
             clock: Arc::new(self.clock.clone()),
-            space: Arc::new(SimSpace(Arc::clone(&self.disk))),
+            space: Arc::new(SimDiskSpace(Arc::clone(&self.disk))),
             memory,
             archive: Arc::clone(&self.evicted) as _,
         };

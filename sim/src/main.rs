@@ -72,7 +72,7 @@ const USAGE: &str = "usage: sim --seed N [--without I,J,…] [--trace FILE] | --
                      | --mutants M2,M5,…|all [--seeds N]";
 
 enum Arguments {
-    One(SingleRun),
+    One(SingleRunArgs),
     Shrink { seed: u64 },
     Many(BatchConfig),
     Mutants { names: Vec<String>, seeds: u64 },
@@ -80,7 +80,7 @@ enum Arguments {
 
 /// The arguments of a single run.
 #[derive(Default)]
-struct SingleRun {
+struct SingleRunArgs {
     seed: u64,
     /// The faults to leave out, by their indexes in the seed's plan.
     without: BTreeSet<usize>,
@@ -139,7 +139,7 @@ fn parse(arguments: &[String]) -> Option<Arguments> {
         }
         ["--seed", seed, "--shrink"] => Some(Arguments::Shrink { seed: seed.parse().ok()? }),
         ["--seed", seed, ref more @ ..] => {
-            let mut order = SingleRun { seed: seed.parse().ok()?, ..SingleRun::default() };
+            let mut order = SingleRunArgs { seed: seed.parse().ok()?, ..SingleRunArgs::default() };
             let more = match more {
                 [rest @ .., "--size"] => {
                     order.prints_stats = true;
@@ -164,7 +164,7 @@ fn parse(arguments: &[String]) -> Option<Arguments> {
 }
 
 /// Does one run in this process.
-fn one(order: &SingleRun) -> u8 {
+fn one(order: &SingleRunArgs) -> u8 {
     let begun = Instant::now();
     match judge(order) {
         Ok((outcome, findings)) => {
@@ -188,7 +188,7 @@ fn one(order: &SingleRun) -> u8 {
     }
 }
 
-fn judge(order: &SingleRun) -> Result<(Outcome, Vec<CheckerResult>), RecorderError> {
+fn judge(order: &SingleRunArgs) -> Result<(Outcome, Vec<CheckerResult>), RecorderError> {
     let trace: Option<Box<dyn io::Write + Send>> = match &order.trace {
         Some(file) => Some(Box::new(BufWriter::new(File::create(file)?))),
         None => None,
@@ -207,7 +207,7 @@ fn verdict(outcome: &Outcome, findings: &[CheckerResult]) -> u8 {
 }
 
 fn report(
-    order: &SingleRun,
+    order: &SingleRunArgs,
     code: u8,
     (outcome, took): (&Outcome, Duration),
     findings: &[CheckerResult],
@@ -266,7 +266,7 @@ fn shrink(seed: u64) -> u8 {
         Ok(Some(without))
     };
     match shrunk() {
-        Ok(Some(without)) => one(&SingleRun { seed, without, ..SingleRun::default() }),
+        Ok(Some(without)) => one(&SingleRunArgs { seed, without, ..SingleRunArgs::default() }),
         Ok(None) => {
             say(
                 &mut io::stdout(),

@@ -41,9 +41,9 @@ pub fn memory_limit_bytes(rng: &mut StdRng) -> u64 {
 
 /// Reports the free space of a simulated disk.
 #[derive(Debug)]
-pub struct SimSpace(pub Arc<MemoryDisk>);
+pub struct SimDiskSpace(pub Arc<MemoryDisk>);
 
-impl DiskMeter for SimSpace {
+impl DiskMeter for SimDiskSpace {
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
         Ok(self.0.free())
     }

@@ -175,10 +175,10 @@ struct Run<'a> {
     phase: watch::Sender<RunPhase>,
     progress: PhaseProgress,
     /// What every host that is up does, and in which term.
-    roles: Roles,
+    roles: RaftRolesByHost,
 }
 
-type Roles = [Option<(Role, u64)>; HOSTS.len()];
+type RaftRolesByHost = [Option<(Role, u64)>; HOSTS.len()];
 
 impl Run<'_> {
     fn new(seed: u64, without: &BTreeSet<usize>, recorder: &Recorder) -> Self {
@@ -188,7 +188,7 @@ impl Run<'_> {
         let (phase, phases) = watch::channel(RunPhase::Run);
         let progress = PhaseProgress::default();
         let cluster = Cluster::new(seed, rng, recorder, &phases, &progress);
-        let roles = Roles::default();
+        let roles = RaftRolesByHost::default();
         let oracle = Oracle::new((!schedule::has_changes(seed)).then(|| schedule::size(seed)));
         let (upgrade_at, is_closed) = (schedule::upgrade_at(seed), schedule::is_closed(seed));
         Self { cluster, fault_plan, oracle, upgrade_at, is_closed, phase, progress, roles }
@@ -303,7 +303,7 @@ impl Run<'_> {
     /// One tick of the simulation, and the checks after it.
     fn step(&mut self) -> Result<(), String> {
         self.cluster.step()?;
-        let mut roles = Roles::default();
+        let mut roles = RaftRolesByHost::default();
         for (place, stands) in roles.iter_mut().enumerate().take(self.cluster.size()) {
             let disk =
                 if self.cluster.is_dying(place) { DiskHealth::Dead } else { DiskHealth::Works };
@@ -397,7 +397,7 @@ impl Run<'_> {
 }
 
 /// `n1=Leader@3 n2=Follower@3`.
-fn described(roles: &Roles) -> String {
+fn described(roles: &RaftRolesByHost) -> String {
     let hosts = HOSTS.iter().zip(roles);
     let up = hosts.filter_map(|(host, roles)| Some((host, (*roles)?)));
     up.map(|(host, (role, term))| format!("{host}={role:?}@{term}")).collect::<Vec<_>>().join(" ")

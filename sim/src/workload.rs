@@ -100,7 +100,7 @@ struct Client {
 
 /// The context that the clients of one process of a host share.
 #[derive(Clone)]
-pub struct Clients {
+pub struct HostClientContext {
     /// The host's name.
     pub host: &'static str,
     /// How often it was started before, so that no name is used twice.
@@ -119,7 +119,7 @@ pub struct Clients {
     pub rounds: Arc<FillRounds>,
 }
 
-impl Clients {
+impl HostClientContext {
     fn client(&self, number: u64) -> Client {
         Client {
             handle: self.handle.clone(),

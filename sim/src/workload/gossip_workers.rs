@@ -12,7 +12,7 @@ use quorate::node::{Gossip, MemberEnvironment, MemberOptions};
 use rand::RngExt;
 use tokio::{sync::watch, time};
 
-use super::{Client, Clients, workload};
+use super::{Client, HostClientContext, workload};
 use crate::host::{RunPhase, gossip_addresses};
 
 /// How often a worker has crashed.
@@ -30,7 +30,10 @@ const LEASE: Duration = Duration::from_mins(5);
 const SESSION: u64 = 1;
 
 /// Runs one worker after the other, each with its own name, while the phase is [`RunPhase::Run`].
-pub async fn run(clients: Clients, (environment, keyring): (MemberEnvironment, Option<Keyring>)) {
+pub async fn run(
+    clients: HostClientContext,
+    (environment, keyring): (MemberEnvironment, Option<Keyring>),
+) {
     for number in 0.. {
         let client = clients.client((FIRST + number).into());
         let (mut rng, mut phase) = (clients.rng((FIRST + number).into()), client.phase.clone());

@@ -16,7 +16,7 @@ use quorate::{
 use rand::RngExt;
 use tokio::time;
 
-use self::rounds::{FillStage, FillTarget};
+use self::rounds::{FillStage, ResourceToFill};
 use super::{Client, CommandError, HOLD, name, new_job};
 use crate::{
     conditions::{ADDS_AFTER_PURGES, LONGEST_PAYLOADS},
@@ -47,7 +47,7 @@ pub(super) fn has_queue(queue: &QueueName) -> bool {
 
 /// How long the texts of a command are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TextLength {
+enum TextLengthMode {
     /// Of any length, but mostly short.
     Mixed,
     /// From a sixteenth of their limit up to the limit.
@@ -80,42 +80,43 @@ impl Client {
     async fn do_anything(&mut self) {
         match self.rng.random_range(0..24) {
             0..=2 => {
-                let jobs = (0..self.rng.random_range(1..4)).map(|_| self.job(TextLength::Mixed));
+                let jobs =
+                    (0..self.rng.random_range(1..4)).map(|_| self.job(TextLengthMode::Mixed));
                 let jobs = jobs.collect();
                 _ = self.add(jobs).await;
             }
-            3..=5 => self.work_on_jobs(TextLength::Mixed).await,
+            3..=5 => self.work_on_jobs(TextLengthMode::Mixed).await,
             6 => self.keep_a_job().await,
             7 => self.borrow_kept_jobs().await,
             8 => self.read_payloads().await,
-            9 | 10 => self.change(TextLength::Mixed).await,
-            11 => self.change_tags(TextLength::Mixed).await,
+            9 | 10 => self.change(TextLengthMode::Mixed).await,
+            11 => self.change_tags(TextLengthMode::Mixed).await,
             12 => self.end_or_retry().await,
-            13 => self.schedule(TextLength::Mixed).await,
+            13 => self.schedule(TextLengthMode::Mixed).await,
             14 => self.administer().await,
             _ => {}
         }
     }
 
-    async fn fill(&mut self, target: FillTarget) {
+    async fn fill(&mut self, target: ResourceToFill) {
         let jobs = match target {
-            FillTarget::Disk => {
-                (0..self.rng.random_range(1..3)).map(|_| self.job(TextLength::Long)).collect()
+            ResourceToFill::Disk => {
+                (0..self.rng.random_range(1..3)).map(|_| self.job(TextLengthMode::Long)).collect()
             }
-            FillTarget::Memory => (0..16).map(|_| self.tagged_job()).collect(),
+            ResourceToFill::Memory => (0..16).map(|_| self.tagged_job()).collect(),
         };
         if self.add(jobs).await == Err(CommandError::Full) {
             self.rounds.on_refused();
         }
     }
 
-    async fn press_on(&mut self, target: FillTarget) {
+    async fn press_on(&mut self, target: ResourceToFill) {
         match self.rng.random_range(0..12) {
             0 => self.fill(target).await,
-            1..=5 => self.work_on_jobs(TextLength::Long).await,
-            6 | 7 => self.change(TextLength::Long).await,
-            8 => self.change_tags(TextLength::Long).await,
-            9 => self.schedule(TextLength::Long).await,
+            1..=5 => self.work_on_jobs(TextLengthMode::Long).await,
+            6 | 7 => self.change(TextLengthMode::Long).await,
+            8 => self.change_tags(TextLengthMode::Long).await,
+            9 => self.schedule(TextLengthMode::Long).await,
             10 => self.end_or_retry().await,
             _ => self.read_payloads().await,
         }
@@ -187,14 +188,14 @@ impl Client {
         name(FILLED[usize::from(self.rng.random_range(0..3) == 0)], QueueName::parse)
     }
 
-    fn job(&mut self, texts: TextLength) -> NewJob {
+    fn job(&mut self, texts: TextLengthMode) -> NewJob {
         let (queue, len) = (self.filled(), self.length(texts, self.longest_payload()));
         self.job_with(queue.as_str(), len)
     }
 
     fn tagged_job(&mut self) -> NewJob {
         let queue = self.filled();
-        NewJob { tags: self.tags(TextLength::Long), ..self.job_with(queue.as_str(), 0) }
+        NewJob { tags: self.tags(TextLengthMode::Long), ..self.job_with(queue.as_str(), 0) }
     }
 
     fn job_with(&mut self, queue: &str, payload_bytes: usize) -> NewJob {
@@ -203,10 +204,12 @@ impl Client {
         NewJob { payload, ..new_job(queue, name(&id, JobId::parse)) }
     }
 
-    fn tags(&mut self, texts: TextLength) -> BTreeMap<String, String> {
+    fn tags(&mut self, texts: TextLengthMode) -> BTreeMap<String, String> {
         let (count, len) = match texts {
-            TextLength::Mixed => (self.rng.random_range(1..4), self.length(texts, TAG_BYTES_MAX)),
-            TextLength::Long => (TAGS_MAX - 1, TAG_BYTES_MAX),
+            TextLengthMode::Mixed => {
+                (self.rng.random_range(1..4), self.length(texts, TAG_BYTES_MAX))
+            }
+            TextLengthMode::Long => (TAGS_MAX - 1, TAG_BYTES_MAX),
         };
         let value = format!("{:0>len$}", self.rng.random_range(0..10));
         (0..count).map(|tag| (format!("{tag:0>TAG_BYTES_MAX$}"), value.clone())).collect()
@@ -219,13 +222,13 @@ impl Client {
     }
 
     /// Draws the length of a text, bytes.
-    fn length(&mut self, texts: TextLength, limit: usize) -> usize {
+    fn length(&mut self, texts: TextLengthMode, limit: usize) -> usize {
         let halvings = match texts {
-            TextLength::Mixed if self.rng.random_range(0..8) > 0 => {
+            TextLengthMode::Mixed if self.rng.random_range(0..8) > 0 => {
                 return self.rng.random_range(1..=limit.min(2_000));
             }
-            TextLength::Mixed => self.rng.random_range(0..10),
-            TextLength::Long => self.rng.random_range(0..5),
+            TextLengthMode::Mixed => self.rng.random_range(0..10),
+            TextLengthMode::Long => self.rng.random_range(0..5),
         };
         let least = (limit >> halvings).max(1);
         self.rng.random_range(least..=limit.min(least * 2))

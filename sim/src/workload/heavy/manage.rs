@@ -15,7 +15,7 @@ use quorate::{
 use rand::RngExt;
 use tokio::time;
 
-use super::{TextLength, payload};
+use super::{TextLengthMode, payload};
 use crate::{
     conditions::CATCH_UPS,
     workload::{Client, HOLD, name},
@@ -31,13 +31,13 @@ const TAGGED_MAX: usize = 32;
 
 impl Client {
     /// Gives one job or many another payload.
-    pub(super) async fn change(&mut self, texts: TextLength) {
+    pub(super) async fn change(&mut self, texts: TextLengthMode) {
         let len = self.length(texts, PAYLOAD_BYTES_MAX);
         let payload = Some(payload(&self.fresh_name(), len));
         let change = JobChange { payload, ..JobChange::default() };
         if self.rng.random_range(0..3) > 0 {
             let bytes =
-                if texts == TextLength::Long { CHANGE_BYTES_MAX } else { PAYLOAD_BYTES_MAX };
+                if texts == TextLengthMode::Long { CHANGE_BYTES_MAX } else { PAYLOAD_BYTES_MAX };
             self.in_bulk(BulkAction::Change(change), JobState::Pending, bytes / len).await;
         } else if let Some((_, job)) = self.find(JobState::Pending, 1).await.pop() {
             self.try_to(Action::ChangeJob(Box::new(ChangeJob { job, change, by: None }))).await;
@@ -45,7 +45,7 @@ impl Client {
     }
 
     /// Sets the tags of many jobs.
-    pub(super) async fn change_tags(&mut self, texts: TextLength) {
+    pub(super) async fn change_tags(&mut self, texts: TextLengthMode) {
         let tags = self.tags(texts).into_iter().map(|(tag, value)| (tag, Some(value))).collect();
         let change = JobChange { tags, ..JobChange::default() };
         self.in_bulk(BulkAction::Change(change), JobState::Pending, TAGGED_MAX).await;
@@ -91,9 +91,10 @@ impl Client {
 
     /// Sets a schedule that has missed many times, as after a long stop, and lets it catch up. With long texts, its jobs may
     /// be larger than any disk.
-    pub(super) async fn schedule(&mut self, texts: TextLength) {
+    pub(super) async fn schedule(&mut self, texts: TextLengthMode) {
         let schedule = name(SCHEDULE, ScheduleName::parse);
-        let missed: u32 = self.rng.random_range(2..if texts == TextLength::Long { 100 } else { 6 });
+        let missed: u32 =
+            self.rng.random_range(2..if texts == TextLengthMode::Long { 100 } else { 6 });
         let now_ms = self.handle.agreed_wall_ms();
         let set = SetSchedule {
             schedule: schedule.clone(),

@@ -25,7 +25,7 @@ const NOTICING: Duration = Duration::from_secs(5);
 
 /// The part of the cluster that a round fills.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FillTarget {
+pub enum ResourceToFill {
     /// The disks, with payloads.
     Disk,
     /// The memory, with tags. They take space in snapshots, too.
@@ -38,9 +38,9 @@ pub enum FillStage {
     /// They send every kind of command, mostly with short texts.
     Calm,
     /// They add jobs until one is refused.
-    Filling(FillTarget),
+    Filling(ResourceToFill),
     /// They try to get more in by all other means.
-    Full(FillTarget),
+    Full(ResourceToFill),
     /// They purge until an add is taken.
     Emptying,
 }
@@ -74,8 +74,11 @@ impl FillRounds {
         let lasted = now().saturating_sub(inner.since);
         match inner.stage {
             FillStage::Calm if lasted >= CALM => {
-                let target =
-                    if inner.round % 3 == 2 { FillTarget::Memory } else { FillTarget::Disk };
+                let target = if inner.round % 3 == 2 {
+                    ResourceToFill::Memory
+                } else {
+                    ResourceToFill::Disk
+                };
                 inner.round += 1;
                 inner.enter(FillStage::Filling(target));
             }

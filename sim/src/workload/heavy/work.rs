@@ -12,7 +12,7 @@ use quorate::{
 use rand::RngExt;
 use tokio::time;
 
-use super::{FILLED, KEPT, TextLength};
+use super::{FILLED, KEPT, TextLengthMode};
 use crate::{
     conditions::{
         LONGEST_ERRORS, LONGEST_PROGRESS, LONGEST_RESULTS, RESULTS_SHORTENED, RESULTS_WHILE_FULL,
@@ -26,7 +26,7 @@ const LEASE_MS: u64 = 3_000;
 
 impl Client {
     /// Claims a few jobs, and ends each in one way or another.
-    pub(super) async fn work_on_jobs(&mut self, texts: TextLength) {
+    pub(super) async fn work_on_jobs(&mut self, texts: TextLengthMode) {
         for holding in self.claim_from(&FILLED, 3).await {
             if self.rng.random_range(0..3) == 0 {
                 self.report_progress(holding.clone(), texts).await;
@@ -70,7 +70,7 @@ impl Client {
         held.collect()
     }
 
-    async fn report_progress(&mut self, holding: LeaseRef, texts: TextLength) {
+    async fn report_progress(&mut self, holding: LeaseRef, texts: TextLengthMode) {
         let len = self.length(texts, RESULT_BYTES_MAX);
         let beat = HeartbeatItem { holding, lease_ms: None, progress: Some(text("progress", len)) };
         let heartbeat = Command::Heartbeat(Heartbeat { worker: None, items: vec![beat] });
@@ -80,9 +80,9 @@ impl Client {
     }
 
     /// Completes a job, with this many jobs to follow. If the cluster is too full for that, completes it with a short result.
-    async fn complete(&mut self, holding: LeaseRef, texts: TextLength, following: usize) {
-        let len =
-            self.length(if following == 0 { texts } else { TextLength::Mixed }, RESULT_BYTES_MAX);
+    async fn complete(&mut self, holding: LeaseRef, texts: TextLengthMode, following: usize) {
+        let len = self
+            .length(if following == 0 { texts } else { TextLengthMode::Mixed }, RESULT_BYTES_MAX);
         let then = (0..following).map(|_| self.job(texts)).collect();
         let complete =
             Complete { holding: holding.clone(), result: Some(text("result", len)), then };
@@ -108,7 +108,7 @@ impl Client {
         }
     }
 
-    async fn fail(&mut self, holding: LeaseRef, texts: TextLength) {
+    async fn fail(&mut self, holding: LeaseRef, texts: TextLengthMode) {
         let len = self.length(texts, ERROR_BYTES_MAX);
         let retry = if self.rng.random() { Retry::Never } else { Retry::After(100) };
         // Characters of two bytes, after one of one byte: a cut at an even length would split one.
