@@ -53,7 +53,7 @@ impl Checker for AttemptCountChecker {
         }
         match (invoke.f, &invoke.job, invoke.tok) {
             (OperationKind::Claim, ..) => {
-                *self.unanswered.entry(worker_of(invoke)).or_default() += 1
+                *self.unanswered.entry(worker_of(invoke)).or_default() += 1;
             }
             (OperationKind::Retry, Some(id), _) => {
                 self.retried.insert(id.clone());

@@ -70,7 +70,7 @@ impl QueueControlCalls {
         match (completion.kind, completion.rev) {
             // It found no job, so its revision is that of the change before it.
             (EventKind::Ok, _) if completion.res.get("count") == Some(&Value::from(0)) => {
-                call.open -= 1
+                call.open -= 1;
             }
             (EventKind::Ok, Some(rev)) if !completion.is_duplicate() => call.at = Some(rev),
             (EventKind::Ok, rev) => call.by = Some(rev.unwrap_or(u64::MAX)),

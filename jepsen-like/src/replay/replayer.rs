@@ -228,7 +228,7 @@ impl Replayer {
                 match *change {
                     Change::Job(job, states) => self.queue.set_job(job, states),
                     Change::Queue(queue, pause_state) => {
-                        self.queue.set_pause_state(queue, pause_state)
+                        self.queue.set_pause_state(queue, pause_state);
                     }
                 }
             }

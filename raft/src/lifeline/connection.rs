@@ -95,7 +95,7 @@ fn note(lifelines: &Lifelines, peer: &Peer, error: &DialError) {
             lifelines.wake.notify_one();
         }
         DialError::Refused(RefusalReason::NoLifeline) => {
-            lifelines.detector().on_no_lifeline(peer.id)
+            lifelines.detector().on_no_lifeline(peer.id);
         }
         _ => {}
     }

@@ -137,7 +137,7 @@ impl FailureDetector {
     /// suspicion. A later sign of life cancels it.
     pub(crate) fn on_witness(&mut self, against: PeerId) {
         self.with(against, |liveness| {
-            liveness.witnessed_ticks = liveness.witnessed_ticks.or(Some(0))
+            liveness.witnessed_ticks = liveness.witnessed_ticks.or(Some(0));
         });
     }
 

@@ -203,7 +203,7 @@ impl Writer {
                 self.index_updates.push(IndexUpdate::Insert(entry.index, location));
             }
             Record::TruncateFrom(index) => {
-                self.index_updates.push(IndexUpdate::TruncateFrom(*index))
+                self.index_updates.push(IndexUpdate::TruncateFrom(*index));
             }
             Record::Purge { upto, .. } => {
                 self.index_updates.push(IndexUpdate::Purge(*upto));

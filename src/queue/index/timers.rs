@@ -103,7 +103,7 @@ impl Timers {
         match times.next {
             Some(PhaseDeadline::LeaseEnd(at)) => self.leases.insert(at, number),
             Some(PhaseDeadline::Wake(at)) => {
-                _ = self.promises.insert((at, number, TimerKind::Wake))
+                _ = self.promises.insert((at, number, TimerKind::Wake));
             }
             Some(PhaseDeadline::Wall(at)) => _ = self.wall.insert((at, number)),
             Some(PhaseDeadline::Reap(at)) => self.reaps.insert(at, number),
@@ -119,7 +119,7 @@ impl Timers {
         match times.next {
             Some(PhaseDeadline::LeaseEnd(at)) => self.leases.remove(at, number),
             Some(PhaseDeadline::Wake(at)) => {
-                _ = self.promises.remove(&(at, number, TimerKind::Wake))
+                _ = self.promises.remove(&(at, number, TimerKind::Wake));
             }
             Some(PhaseDeadline::Wall(at)) => _ = self.wall.remove(&(at, number)),
             Some(PhaseDeadline::Reap(at)) => self.reaps.remove(at, number),

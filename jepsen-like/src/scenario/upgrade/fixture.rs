@@ -133,7 +133,7 @@ pub(super) fn job(number: u32) -> Value {
         }
         // A job with its own settings doesn't need those of the queue.
         FixtureJobState::Pending => {
-            (job["max_attempts"], job["lease_ms"]) = (3.into(), 60_000.into())
+            (job["max_attempts"], job["lease_ms"]) = (3.into(), 60_000.into());
         }
         FixtureJobState::Scheduled => job["delay_ms"] = LONG_MS.into(),
         FixtureJobState::Blocked => job["depends_on"] = json!([id(number - number % 20)]),

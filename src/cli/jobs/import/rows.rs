@@ -88,7 +88,7 @@ impl<R: BufRead> RowReader<R> {
                 }
                 (CellParseState::Start | CellParseState::Quote, b' ' | b'\t') => {}
                 (CellParseState::Start, b'"') => {
-                    (at, quoted_since) = (CellParseState::Quoted, self.line)
+                    (at, quoted_since) = (CellParseState::Quoted, self.line);
                 }
                 (CellParseState::Quote, _) => {
                     let reason = "a quote in the middle of a cell: write it twice, `\"\"`, and put the \
