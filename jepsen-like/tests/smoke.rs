@@ -52,6 +52,7 @@ fn verdict<'a>(report: &'a Value, what: &str) -> &'a str {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_is_killed_twice_and_both_times_there_is_another() {
     let folder = tempfile::tempdir().unwrap();
     let arguments = ["failover", "--fault", "kill", "--trials", "2", "--gap-goal", "none"];
@@ -71,6 +72,7 @@ fn a_leader_is_killed_twice_and_both_times_there_is_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pair_of_followers_is_refused_and_both_went_on_trying() {
     let folder = tempfile::tempdir().unwrap();
     let output = run(folder.path(), &["refuse-pair", "--pair", "followers", "--minutes", "0.05"]);
@@ -88,6 +90,7 @@ fn a_pair_of_followers_is_refused_and_both_went_on_trying() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_and_shares_are_judged_after_a_kill() {
     let folder = tempfile::tempdir().unwrap();
     let arguments = "keys-and-shares --kills 1 --callers 4 --keys 3 --adds 40 --key-workers 0 --shares 8 \

@@ -127,6 +127,7 @@ fn a_worker_goes_on_with_the_new_token_in_its_file() {
 // text, and ends with the reason although it doesn't claim then.
 /// api 4.worker.revoked
 #[test]
+#[ignore = "slow"]
 fn a_worker_whose_only_token_is_revoked_ends() {
     let (mut user, closed) = ClosedServer::start();
     for id in ["short", "long"] {

@@ -24,6 +24,7 @@ const SEEDS: u64 = 4;
 const CALLS: usize = 250;
 
 #[test]
+#[ignore = "slow"]
 fn each_side_gets_the_answers_that_it_gets_alone() {
     let server = Fixture::start();
     // The cluster's very first share ties with the jobs that have none, and later ones come after them. No world may get that turn.
@@ -207,6 +208,7 @@ fn jobs_that_others_have_linked_show_nothing_of_the_other_side() {
 
 // Situation: finished jobs of both sides leave early, because the disk is short.
 #[test]
+#[ignore = "slow"]
 fn a_tombstone_belongs_to_the_side_of_its_job() {
     let mut site = Fixture::start();
     let ends = ["a", "b"].map(|side| {

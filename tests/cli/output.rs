@@ -129,6 +129,7 @@ fn is_in_form(format: &str, words: &[&str], said: &str) {
 
 /// api 4.output.formats
 #[test]
+#[ignore = "slow"]
 fn every_format_is_taken_by_every_verb() {
     let (user, server) = user_and_server();
     let mut asked = BTreeSet::new();

@@ -233,6 +233,7 @@ fn retry_after_gives_the_job_back_and_pauses_its_share() {
 // Situation: the receiver dies during one request, and later comes back. Claim: only that request uses an attempt.
 /// api 4.worker.post.unreachable
 #[test]
+#[ignore = "slow"]
 fn only_requests_under_way_use_an_attempt_while_the_receiver_is_down() {
     let ((user, _server), port) = (user_and_server(), two_ports());
     let receiver = Receiver::start(port, None, |request| match request.id() {

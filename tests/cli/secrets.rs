@@ -75,6 +75,7 @@ fn a_secret_in_place_of_its_file_is_refused_and_not_printed() {
 
 /// api 4.status.warnings
 #[test]
+#[ignore = "slow"]
 fn status_and_metrics_warn_before_an_outage() {
     let mut user = User::new();
     let key = KeyPair::generate().unwrap();

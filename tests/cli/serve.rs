@@ -138,6 +138,7 @@ fn a_corrupt_log_is_refused_loudly() {
 // Situation: a new server is told to join another at the port for clients, and a client calls the port for servers.
 // Claim: the logs and the status name the right port.
 #[test]
+#[ignore = "slow"]
 fn a_port_that_was_taken_for_the_other_is_named() {
     let user = User::new();
     let first = Server::start(&user, &user.path("n1"));

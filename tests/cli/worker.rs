@@ -361,6 +361,7 @@ fn stalled() -> (PipeReader, PipeWriter) {
 // Situation: nobody reads what the worker and its commands print, as when a terminal is stopped. Claim: it claims,
 // keeps its leases, and finds the results.
 #[test]
+#[ignore = "slow"]
 fn a_worker_whose_output_nobody_reads_goes_on() {
     let site = Fixture::start();
     for id in ["a", "b"] {
@@ -383,6 +384,7 @@ fn a_worker_whose_output_nobody_reads_goes_on() {
 
 /// api 4.worker.slots
 #[test]
+#[ignore = "slow"]
 fn a_worker_runs_as_many_jobs_at_once_as_it_has_slots_and_keeps_their_leases() {
     let site = Fixture::start();
     for id in ["a", "b", "c"] {
@@ -469,6 +471,7 @@ fn a_terminal_that_closes_lets_what_runs_finish_however_often_it_says_so() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_can_be_stopped_while_no_server_answers() {
     let site = Fixture::start();
     site.add("a", &["--lease", "1h"]);
@@ -565,6 +568,7 @@ fn the_job_of_a_killed_worker_that_did_not_gossip_is_handed_on_when_its_connecti
 
 /// api 4.worker.drained
 #[test]
+#[ignore = "slow"]
 fn a_worker_that_is_told_to_drain_claims_nothing_until_it_is_told_otherwise() {
     let site = Fixture::start();
     site.add("a", &["--lease", "3s"]);

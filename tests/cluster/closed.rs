@@ -214,6 +214,7 @@ const OF_SINGLE_JOBS: &str = "/aws-key /openapi.json /work/add /work/add_batch /
 // The scopes of each call are those that the server publishes; `tests/http/tokens.rs` compares them with a table.
 /// api 1.tokens.scopes, 1.tokens.closed
 #[test]
+#[ignore = "slow"]
 fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
     let (closed, key) = (ClosedCluster::start(), key(FIRST));
     let (address, operator) = (&closed.cluster.voters[1].http, key.operator_token());

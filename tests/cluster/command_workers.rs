@@ -175,6 +175,7 @@ fn a_worker_that_was_taken_for_dead_loses_its_job_ends_its_command_and_goes_on()
 // Situation: five of six workers are suspended at once, and the sixth worker later. Claim: the five count as a network
 // failure, so they keep their jobs until their leases end. The job of the sixth worker is handed on at once.
 #[test]
+#[ignore = "slow"]
 fn command_workers_that_fall_together_keep_their_leases() {
     const TOGETHER: [&str; 5] = ["h1", "h2", "h3", "h4", "h5"];
     let cluster = Cluster::steady();
@@ -238,6 +239,7 @@ fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
 // Situation: a worker that gossips runs a job with the default lease, and all voters are killed. Claim: it has asked for
 // a long lease, so it keeps the job during the outage. It gossips at the port that was given.
 #[test]
+#[ignore = "slow"]
 fn a_worker_that_gossips_holds_its_job_through_an_outage() {
     let mut cluster = Cluster::of_three_with(Timers::Steady, PATIENT_GOSSIP);
     Caller::to(&cluster.addresses()).add_new(&json!({"work_id": "a", "payload": 1}));

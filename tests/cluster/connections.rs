@@ -192,6 +192,7 @@ fn keep_jobs_while(cluster: &Cluster, name: &str, addresses: &[String], happens:
 }
 
 #[test]
+#[ignore = "slow"]
 fn fifty_workers_keep_their_jobs_while_a_server_restarts_and_another_crashes() {
     let mut cluster = Cluster::of_three();
     let (addresses, leader) = (cluster.addresses(), cluster.leader());

@@ -9,6 +9,7 @@ use crate::support::{Caller, Cluster, Timers};
 // Situation: one bit in the middle of a stopped voter's log is flipped. Claim: the voter refuses to start,
 // names the file and the place, and the other two go on.
 #[test]
+#[ignore = "slow"]
 fn a_flipped_bit_in_the_log_is_refused_at_the_start() {
     // The test reads whole segments, so they are small.
     let mut cluster = Cluster::of_three_with(Timers::Steady, &[("QUEUE_SEGMENT_BYTES", "1048576")]);

@@ -124,6 +124,7 @@ fn of_four_candidates_three_found_one_cluster_and_the_fourth_joins_gossip_alone(
 /// Situation: a cluster runs, and three fresh nodes that want to be one are told of each other, and one of
 /// them of the cluster. Claim: they found nothing.
 #[test]
+#[ignore = "slow"]
 fn nodes_that_hear_of_a_cluster_by_gossip_found_none() {
     let mut cluster = fresh(&[&[0, 1, 2], &[0], &[0], &[1], &[3], &[4]]);
     for index in 0..3 {

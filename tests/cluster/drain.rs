@@ -29,6 +29,7 @@ const DRAIN_MAX: Duration = Duration::from_mins(5);
 // out and comes back with the stale token. Claim: every job is completed exactly once in the record, no
 // acknowledged add is missing, no token is issued twice, no stale token succeeds.
 #[test]
+#[ignore = "slow"]
 fn every_job_survives_the_death_of_each_voter_twice_over() {
     let seed = seed();
     let mut cluster = Cluster::of_three();
@@ -177,6 +178,7 @@ fn each_job_is_completed(addresses: &[String]) {
 // Situation: a voter is away past the point to which the others have purged their logs, while writes
 // flow. Claim: it comes back by a snapshot, and holds what they hold.
 #[test]
+#[ignore = "slow"]
 fn a_voter_that_was_away_past_the_purge_comes_back_by_snapshot_while_writes_flow() {
     let binary = Path::new(env!("CARGO_BIN_EXE_queue"));
     let flags =

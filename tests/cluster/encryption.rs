@@ -29,6 +29,7 @@ const JOBS: usize = 50;
 // Situation: a cluster without the key gets it one server at a time, and a server loses it again. Claim: after each step, all
 // three are ready, and a job that one server takes is done through another.
 #[test]
+#[ignore = "slow"]
 fn a_cluster_gets_its_key_one_server_at_a_time() {
     let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
     let key = cluster.directory.path().join("servers.key");
@@ -63,6 +64,7 @@ fn a_cluster_gets_its_key_one_server_at_a_time() {
 // `OLD_QUEUE`, that build founds the cluster.
 /// api 1.closed.load
 #[test]
+#[ignore = "slow"]
 fn a_cluster_is_closed_and_gets_a_new_key_without_a_failed_request() {
     let old = std::env::var_os("OLD_QUEUE").unwrap_or_else(|| QUEUE.into());
     let mut cluster =

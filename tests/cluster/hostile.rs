@@ -118,6 +118,7 @@ fn round(cluster: &Cluster, chance: &mut TestRunner) {
 // deep, heads of 64 KiB, and clients that send one byte and no more; somebody adds jobs all the while.
 // Claim: each of those jobs is added at the first call, all voters live, and none has grown.
 #[test]
+#[ignore = "slow"]
 fn who_means_ill_costs_nobody_a_request_and_no_memory_that_stays() {
     let mut cluster = Cluster::of_three_with(Timers::Steady, &EXACT_MEMORY.map(|name| (name, "0")));
     let addresses = cluster.addresses();

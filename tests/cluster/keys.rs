@@ -27,6 +27,7 @@ fn trouble(closed: &ClosedCluster, server: usize, code: &str) -> Option<String> 
 
 /// api 1.closed.repin
 #[test]
+#[ignore = "slow"]
 fn a_client_gets_the_new_pin_itself_and_status_says_who_has_not() {
     let closed = ClosedCluster::start();
     let reload = |keys: &[u8], with: &str| {
@@ -59,6 +60,7 @@ fn a_client_gets_the_new_pin_itself_and_status_says_who_has_not() {
 // neither the old secrets under the new pin nor the stolen server get in, and no job is lost.
 /// api 1.closed.theft
 #[test]
+#[ignore = "slow"]
 fn after_a_theft_no_old_secret_works() {
     let mut closed =
         ClosedCluster::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
@@ -127,6 +129,7 @@ fn the_list_says_which_tokens_are_used_and_which_are_exposed() {
 // Claim: the old key opens nothing after a minute, and the worker with a valid token keeps its job all the time.
 /// api 1.gossip.revoked
 #[test]
+#[ignore = "slow"]
 fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
     // With the default profile, a worker that a busy machine holds up for half a second is down. A wrong key lasts longer.
     let mut cluster =
@@ -202,6 +205,7 @@ fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
 // Claim: only clients that dial this name get it, and the new one is served without a restart.
 /// api 1.closed.certificate
 #[test]
+#[ignore = "slow"]
 fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -278,6 +282,7 @@ fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
 // Situation: mistakes of an operator, one after the other, in one cluster. Claim: each is either harmless or named with its remedy.
 /// api 1.closed.mistakes
 #[test]
+#[ignore = "slow"]
 fn a_copy_stays_apart_and_another_key_is_named() {
     let mut closed =
         ClosedCluster::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));

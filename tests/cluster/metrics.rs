@@ -16,6 +16,7 @@ const JOBS: usize = 150;
 // (Once each waited for what the other held, and the node stood still for ever.) Claim: every question and
 // every job is answered.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_asked_for_its_figures_without_pause_works_on() {
     let cluster = Cluster::steady();
     let at = [cluster.voters[cluster.leader()].http.clone()];

@@ -34,6 +34,7 @@ type Record = Mutex<BTreeMap<String, Acknowledged>>;
 // Claim: after each restart every add, claim and completion that was acknowledged since the last one is there, and in
 // the end all of them are.
 #[test]
+#[ignore = "slow"]
 fn nothing_acknowledged_is_lost_when_all_voters_are_killed_at_once() {
     let binary = Path::new(env!("CARGO_BIN_EXE_queue"));
     kill_all_again_and_again(|_| Cluster::stopped(binary, &[], &[]));

@@ -296,6 +296,7 @@ fn unseen(mut cluster: Cluster, steps: impl FnOnce(&mut Cluster, &Load)) {
 // and each is completed once.
 /// api 1.stop.unseen
 #[test]
+#[ignore = "slow"]
 fn a_rolling_restart_is_seen_by_no_client() {
     unseen(Cluster::steady(), |cluster, load| {
         for node in [0, 1, 2, 0, 1, 2] {
@@ -330,6 +331,7 @@ fn a_killed_leader_is_missed_by_no_client_of_another_node() {
 // Claim: as above.
 /// api 1.hold.frozen
 #[test]
+#[ignore = "slow"]
 fn a_frozen_leader_is_missed_by_no_client_of_another_node() {
     unseen(Cluster::of_three(), |cluster, load| {
         for _ in 0..3 {

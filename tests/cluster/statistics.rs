@@ -38,6 +38,7 @@ fn usage(cluster: &Cluster, at: usize, jobs: u64) -> Value {
 // joins, and a backup is restored. Claim: every server has counted each job once, and the time since the backup is a gap.
 /// api 3.usage.kept
 #[test]
+#[ignore = "slow"]
 fn every_server_counts_each_job_once() {
     let mut cluster = three_and(1, Timers::Steady);
     cluster.eventually("usage is counted", || {

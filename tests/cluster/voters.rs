@@ -177,6 +177,7 @@ fn voter_says(cluster: &Cluster, at: usize) -> Value {
 // Situation: a voter dies with its directory, and a node of its name starts with an empty one. Claim: it
 // is refused as a new voter, takes the dead one's place when the command line says so, and has every job.
 #[test]
+#[ignore = "slow"]
 fn a_dead_voters_place_is_taken_by_a_fresh_directory() {
     let mut cluster = three_and(0, Timers::Wide);
     let mut caller = Caller::to(&cluster.addresses());
@@ -211,6 +212,7 @@ fn a_dead_voters_place_is_taken_by_a_fresh_directory() {
 // vote, and the others go on under the same leader and term.
 /// api 4.remove-voter, 4.transfer, 4.add-voter
 #[test]
+#[ignore = "slow"]
 fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
     let mut cluster = Cluster::steady();
     let leader = cluster.leader();
@@ -279,6 +281,7 @@ fn a_voter_that_is_told_to_start_leads() {
 // Situation: one of three voters is alone, knows no leader and is told to start; then another is there.
 // Claim: alone it says that nobody leads and does not lead; told again it does, and the cluster works on.
 #[test]
+#[ignore = "slow"]
 fn a_voter_that_is_told_to_start_while_nobody_leads_does_so_once_it_has_a_quorum() {
     let mut cluster = three_and(0, Timers::Wide);
     let leader = cluster.leader();
@@ -304,6 +307,7 @@ fn a_voter_that_is_told_to_start_while_nobody_leads_does_so_once_it_has_a_quorum
 // Situation: a voter comes back at another address, and a name is mistyped. Claims: the log of every node has the
 // command that mends it, and that command does; a removal of nobody says so.
 #[test]
+#[ignore = "slow"]
 fn a_voter_at_another_address_is_told_of_with_the_command_that_mends_it() {
     let mut cluster = three_and(0, Timers::Wide);
     let moved = (cluster.leader() + 1) % 3;

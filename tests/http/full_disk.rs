@@ -60,6 +60,7 @@ fn holding(job: &Value, more: Value) -> String {
 // Situation: producers fill the cluster and workers drain it, three times. Claim: the smallest disk limits the backlog, no disk
 // overflows, and the room comes back.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_smallest_disk_limits_the_backlog_and_its_room_comes_back() {
     let (sites, disks) = small_cluster().await;
     let mut rounds = Vec::new();
@@ -84,6 +85,7 @@ async fn the_smallest_disk_limits_the_backlog_and_its_room_comes_back() {
 // Situation: adds are refused, and a worker goes on bringing bytes. Claim: its long results are refused in time, it keeps its lease,
 // and its other texts are shortened. A producer that repeats an add still gets its answer.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn workers_can_end_their_jobs_but_not_fill_the_disk() {
     let (sites, disks) = small_cluster().await;
     let site = &sites[2];

@@ -209,6 +209,7 @@ fn resolved<'document>(reference: &Value, document: &'document Value) -> &'docum
 /// The parsers of requests are written by hand, and the schemas are derived. This test compares them: required fields
 /// must be required, and all documented fields must be accepted.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_schemas_of_requests_are_what_the_server_reads() {
     let site = TestNode::start().await;
     let document = document(&site).await;

@@ -107,6 +107,7 @@ async fn the_status_has_the_scopes_that_allow_the_callers_calls() {
 
 /// api 3.peers.free-bytes, 3.lease.of-leader, 2.workers.capacity, 3.status.summary
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn every_node_knows_the_disks_the_logs_and_the_busy_workers() {
     let mut setups = Setup::three();
     let seeds: Vec<_> = setups.iter().map(|setup| setup.peer.to_string()).collect();

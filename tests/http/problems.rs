@@ -141,6 +141,7 @@ async fn a_leader_that_is_short_of_disk_hands_over_and_no_add_is_refused() {
 // Situation: disks fill up in turn, so that a node leads again soon after it handed over. Claim: it refuses adds for
 // some seconds, instead of costing another election.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_that_handed_over_moments_ago_refuses_adds_at_first() {
     let (sites, gauges) = with_disks(ROOMY).await;
     // On a busy machine, an election may come between.

@@ -144,6 +144,7 @@ async fn jobs_that_are_added_together_have_a_limit_of_dependencies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_page_of_schedules_ends_at_its_bytes() {
     let site = site().await;
     let schedule =

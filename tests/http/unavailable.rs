@@ -273,6 +273,7 @@ async fn a_voter_short_of_memory_refuses_adds_everywhere_and_nothing_else() {
 // Situation: others fill the disks of three voters, one after the other. Claim: adds fail at all nodes only once no majority has
 // room, and claims go on.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_disk_that_others_filled_holds_up_nobody_while_a_majority_has_room() {
     let mut setups = Setup::three();
     let gauges: Vec<_> = setups.iter().map(|_| Arc::new(FakeDiskSpace::with(ROOMY))).collect();
@@ -311,6 +312,7 @@ async fn a_disk_that_others_filled_holds_up_nobody_while_a_majority_has_room() {
 // Situation: a voter was removed, but its process still runs. Claim: it refuses requests at once instead of waiting for a
 // leader, so that clients use another node.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_removed_voter_refuses_requests_at_once() {
     let sites = cluster(Setup::three()).await;
     let leader = leader_of(&sites).await;

@@ -198,6 +198,7 @@ async fn read_reply_within(stream: &mut TcpStream, wait: Duration) -> Option<Val
 // leases expire, and the job of the single worker moves at once.
 /// api 2.heartbeat.wait.storm
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn workers_that_go_together_keep_their_leases() {
     const APART: Duration = Duration::from_secs(6);
     let site = TestNode::start().await;

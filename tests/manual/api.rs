@@ -28,18 +28,21 @@ enum Access {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_examples_of_the_rules_answer_what_the_page_says() {
     assert_eq!(run_examples("docs/api.md", Access::Open), 4);
     assert_eq!(run_examples("docs/api.md", Access::Closed), 4);
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_examples_of_the_reference_answer_what_the_page_says() {
     let run = run_examples("docs/reference.md", Access::Open);
     assert!(run > 30, "{run} examples");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_closed_cluster_answers_the_examples_of_the_reference() {
     let run = run_examples("docs/reference.md", Access::Closed);
     assert!(run > 30, "{run} examples");

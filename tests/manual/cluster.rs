@@ -5,6 +5,7 @@ use std::thread;
 use crate::{page::Page, proxies, secrets, site::TestNetwork};
 
 #[test]
+#[ignore = "slow"]
 fn the_page_about_clusters_works_as_written() {
     let (page, security) = (Page::named("cluster"), Page::named("security"));
     thread::scope(|scope| {

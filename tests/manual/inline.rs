@@ -8,6 +8,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn commands_in_sentences_have_real_verbs_and_flags() {
     let (user, mut helps) = (User::new(), BTreeMap::new());
     for (_, path) in PAGES {

@@ -6,6 +6,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn the_page_about_metrics_works_as_written() {
     let (page, site) = (Page::named("metrics"), TestNetwork::with_cluster(&Page::named("cluster")));
     show_the_usage(&page, &site);

@@ -21,6 +21,7 @@ fn every_block_about_packages_runs_as_root_or_is_marked() {
 // Situation: three servers start with the manifest's arguments and variables. Claim: they found a closed cluster, and `curl` accepts
 // their certificates under each name that Kubernetes gives the Service and the pod. KEDA's call and the workers' command work, too.
 #[test]
+#[ignore = "slow"]
 fn the_pods_have_certificates_for_all_their_names_and_workers_do_a_job() {
     let site = TestNetwork::new();
     let (pods, client) = (site.servers(), site.client());

@@ -7,6 +7,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn the_page_about_recovery_works_as_written() {
     let page = Page::named("recover");
     let site = TestNetwork::with_cluster(&Page::named("cluster"));

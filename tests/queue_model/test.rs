@@ -5,9 +5,7 @@
 //! A failure prints its seed and the shortest run that a search found to fail as well.
 //!
 //! `mutants.sh` beside this file tests these tests: it breaks the rules one place at a time and shows
-//! which breaks neither they nor the rules' own tests notice. Only a small sample was run so far, of
-//! `by_name` and `counts` for the most part: of 17 mutants that compile 16 were caught, and the other one
-//! is equal (the first bytes of a name make a look-up quick and change no reply).
+//! which breaks neither they nor the rules' own tests notice. It has been run on only a small part of the rules.
 
 #![expect(clippy::unwrap_used, reason = "in a test an unwrap is an assertion")]
 
@@ -21,6 +19,7 @@ mod tally;
 use std::{
     collections::BTreeMap,
     convert::Infallible,
+    ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     thread,
 };
@@ -72,26 +71,38 @@ impl Stored {
 
 const ENTRIES_PER_SEED: usize = 260;
 const SEEDS: u64 = 300;
-/// The environment variable that has each half run so many seeds instead, for whoever runs the tests
-/// many times over. Then it is neither asserted that all was seen, nor is a failure made shorter.
+/// The environment variable that sets how many seeds of each version the sample has. With it, a failure isn't shrunk.
 const SEEDS_VARIABLE: &str = "QUORATE_MODEL_SEEDS";
+/// The released log versions: versions 2 and 3 were in no release.
+const VERSIONS: [u32; 4] = [1, 4, 5, 6];
 
-fn run_seeds(first: u64, version: u32) {
-    let asked = std::env::var(SEEDS_VARIABLE).ok();
-    let asked: Option<u64> = asked.map(|text| text.parse().expect("a number of seeds"));
-    let usual = match version {
-        // These rules have more that happens seldom.
-        4 | 5 => 3 * SEEDS,
-        6 => 4 * SEEDS / 5,
-        _ => SEEDS,
+/// The seeds of a version's full run. Versions 4 and 5 have more rules that apply only rarely.
+fn seeds_of(version: u32) -> Range<u64> {
+    let (first, count) = match version {
+        1 => (0, SEEDS),
+        4 => (6_000, 3 * SEEDS),
+        5 => (11_000, 3 * SEEDS),
+        6 => (16_000, 4 * SEEDS / 5),
+        _ => panic!("choose seeds for version {version}"),
     };
-    let seeds = asked.unwrap_or(usual);
+    first..first + count
+}
+
+/// Runs all seeds of a version, and checks that they covered every rule.
+fn run_in_full(version: u32) {
+    let (commands, tally) = run_seeds(seeds_of(version), version, true);
+    assert!(commands > 500_000, "{commands} commands are too few");
+    tally::assert_has_seen_everything(&tally, version);
+}
+
+/// Runs seeds on all cores. Returns the number of commands, and what they covered.
+fn run_seeds(seeds: Range<u64>, version: u32, shortens: bool) -> (usize, Tally) {
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let (mut commands, mut tally) = (0, Tally::new());
     thread::scope(|scope| {
         let run = |thread| {
-            let seeds = (first..first + seeds).skip(thread).step_by(threads);
-            scope.spawn(move || run_each(seeds, version, asked.is_none()))
+            let seeds = seeds.clone().skip(thread).step_by(threads);
+            scope.spawn(move || run_each(seeds, version, shortens))
         };
         let running: Vec<_> = (0..threads).map(run).collect();
         for running in running {
@@ -102,10 +113,7 @@ fn run_seeds(first: u64, version: u32) {
             }
         }
     });
-    if asked.is_none() {
-        assert!(commands > 500_000, "{commands} commands are too few");
-        tally::assert_has_seen_everything(&tally, version);
-    }
+    (commands, tally)
 }
 
 /// How many commands that took, and what they have seen.
@@ -290,26 +298,39 @@ fn same<T: PartialEq + std::fmt::Debug>(what: &str, left: &T, right: &T) -> Resu
     Err(format!("{what}: the rules say\n{left:#?}\nand the model says\n{right:#?}"))
 }
 
-// Each version of the rules, side by side.
+#[test]
+fn rules_agree_with_the_model_on_a_sample_of_seeds() {
+    assert_eq!(VERSIONS.last(), Some(&queue::VERSION));
+    let asked = std::env::var(SEEDS_VARIABLE).ok();
+    let asked: Option<u64> = asked.map(|text| text.parse().expect("a number of seeds"));
+    for version in VERSIONS {
+        let Range { start, end } = seeds_of(version);
+        let count = asked.unwrap_or((end - start) / 20);
+        run_seeds(start..start + count, version, asked.is_none());
+    }
+}
 
 /// api 1.token.unique, 2.status.kept
 #[test]
+#[ignore = "slow"]
 fn rules_agree_with_the_model_over_random_commands_in_version_1() {
-    run_seeds(0, 1);
+    run_in_full(1);
 }
 
-// Versions 2 and 3 were in no release.
 #[test]
+#[ignore = "slow"]
 fn rules_agree_with_the_model_over_random_commands_in_version_4() {
-    run_seeds(6_000, 4);
+    run_in_full(4);
 }
 
 #[test]
+#[ignore = "slow"]
 fn rules_agree_with_the_model_over_random_commands_in_version_5() {
-    run_seeds(11_000, 5);
+    run_in_full(5);
 }
 
 #[test]
+#[ignore = "slow"]
 fn rules_agree_with_the_model_over_random_commands_in_version_6() {
-    run_seeds(16_000, 6);
+    run_in_full(6);
 }

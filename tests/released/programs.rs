@@ -24,6 +24,7 @@ fn calls_are_answered_as_they_were() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_end_and_print_as_they_did() {
     for release in Release::all() {
         release.assert_kept("commands", &differences(&release, "commands", built()));

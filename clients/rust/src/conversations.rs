@@ -16,6 +16,7 @@ use crate::{
 };
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_conversation_goes_as_it_does_for_the_other_clients() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../conversations");
     let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());

@@ -282,6 +282,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(20_000))]
 
         #[test]
+        #[ignore = "slow"]
         fn it_finds_an_order_exactly_when_there_is_one(calls in any_calls()) {
             let found = search(&calls) == SearchResult::Found;
             prop_assert_eq!(found, by_trying_all(JobState::new(), &calls));

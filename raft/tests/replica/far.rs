@@ -97,6 +97,7 @@ const fn ms(count: u64) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_far_leader_stays_known_and_answers_every_read_and_write() {
     for round_trip in ROUND_TRIPS {
         let wired = apart(3, round_trip).await;
@@ -120,6 +121,7 @@ async fn a_far_leader_stays_known_and_answers_every_read_and_write() {
 // the first entry and the write, and less than one more for the new leader's connections. That holds with a long log,
 // too, and with a voter that lacks its end.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_far_leader_that_fails_is_replaced_in_a_few_round_trips() {
     for round_trip in ROUND_TRIPS {
         for (voters, fault) in [(3, LinkState::Held), (3, LinkState::Refused), (5, LinkState::Cut)]

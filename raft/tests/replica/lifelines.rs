@@ -118,6 +118,7 @@ async fn a_leader_that_was_started_anew_is_replaced_without_its_timers() {
 // Situation: for ten minutes, TCP connections between the leader and one follower are refused in both
 // directions. Claim: the leader stays, because the other follower hears it.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn one_pair_of_voters_that_refuse_each_other_elect_nobody() {
     let wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
     let at = wired.leader().await;
@@ -140,6 +141,7 @@ async fn one_pair_of_voters_that_refuse_each_other_elect_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_follower_that_is_cut_off_elects_nobody() {
     for link in [LinkState::Held, LinkState::Cut, LinkState::Refused] {
         let wired = MemoryCluster::start(3, with_lifeline(LAN)).await;

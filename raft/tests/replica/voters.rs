@@ -103,6 +103,7 @@ async fn a_waiting_node_becomes_a_voter_that_has_everything() {
 // Situation: the log is purged, and the new node's link takes 13 s per MiB of the snapshot. The whole snapshot
 // takes longer than the limit for a node that makes no progress. Claim: the node still becomes a voter.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_newcomer_has_as_long_as_it_goes_on_taking_its_snapshot() {
     let mut wired = MemoryCluster::start(3, |options| options.kept_entries = 0).await;
     let large = write(&wired.nodes, &"x".repeat(8 << 20)).await;
@@ -200,6 +201,7 @@ async fn a_leader_that_is_removed_hands_over_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_dead_voter_is_replaced_by_a_fresh_directory_and_a_live_one_is_not() {
     let mut nodes = steady_three().await;
     let dead = (leader(&nodes).await + 1) % 3;

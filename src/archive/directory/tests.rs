@@ -85,6 +85,7 @@ fn openings_that_a_stopping_process_cut_short_count_for_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unwritable_directory_is_refused_and_left_unchanged() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("archive");

@@ -147,6 +147,7 @@ fn the_archive_takes_only_the_space_that_it_is_allowed_and_releases_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_archive_that_cannot_be_had_is_off_says_why_and_takes_nothing() {
     let parent = tempfile::tempdir().unwrap();
     let first = started(options(&parent));

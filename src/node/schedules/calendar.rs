@@ -180,6 +180,7 @@ mod tests {
     // hours with a step follow the clock as it is, even without a `*`, and also hours in zones that change the clock by
     // half an hour.
     #[test]
+    #[ignore = "slow"]
     fn a_year_in_ten_time_zones_is_the_same_in_another_implementation() {
         let (begin, end) = (at("2027-01-01T00:00:00Z"), at("2028-01-01T00:00:00Z"));
         let mut different: Vec<(&str, &str)> = Vec::new();

@@ -280,6 +280,7 @@ async fn play(side: &mut Tenant, own: &str, handles: &[(String, Value)], seed: u
 
 // Both sides use the same groups and ids, name each other's queues, and know each other's handles (S26).
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn each_side_gets_the_answers_that_it_gets_alone() {
     let sites = [start().await, start().await, start().await];
     let side = async |site, own: &str| {

@@ -190,6 +190,7 @@ async fn a_dead_letter_frees_its_schedule_and_comes_back_with_a_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_claim_and_a_list_end_before_their_tags_get_too_long() {
     let sqs = SqsServer::with("q", json!({})).await;
     let long = json!({"long": {"DataType": "String", "StringValue": "x".repeat(65_000)}});

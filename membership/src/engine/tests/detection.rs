@@ -111,6 +111,7 @@ fn a_living_member_that_is_held_down_is_counted_before_and_after_a_death() {
 // A probe of the dead member fails at most two periods after the death if it is next in turn. 300 ms later
 // it is declared down, and a few rounds of gossip later all know.
 #[test]
+#[ignore = "slow"]
 fn five_members_know_of_a_death_within_a_second() {
     for loss_percent in [0, 5, 30] {
         let seeds = 0..40;
@@ -129,6 +130,7 @@ fn three_members_know_of_a_death_within_a_second() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hundred_members_know_of_a_death_within_one_and_a_half_seconds() {
     for loss_percent in [0, 5, 30] {
         let seeds = 0..3;
@@ -146,18 +148,19 @@ fn a_thousand_members(loss_percent: u32) {
 }
 
 #[test]
-#[ignore = "a minute of a processor: `just nightly` runs it"]
+#[ignore = "nightly"]
 fn a_thousand_members_know_of_a_death_within_eleven_seconds() {
     a_thousand_members(0);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_members_know_of_a_death_within_eleven_seconds_at_five_percent_loss() {
     a_thousand_members(5);
 }
 
 #[test]
-#[ignore = "a minute of a processor: `just nightly` runs it"]
+#[ignore = "nightly"]
 fn a_thousand_members_know_of_a_death_within_eleven_seconds_at_thirty_percent_loss() {
     a_thousand_members(30);
 }
@@ -180,6 +183,7 @@ fn the_local_profile_is_twice_as_fast_and_the_wide_one_takes_seconds() {
 // This loss is beyond the promised range. At 90 %, members are declared down and come back all the time;
 // once the loss ends, all are back within seconds.
 #[test]
+#[ignore = "slow"]
 fn sixty_percent_loss_holds_nobody_down_and_ninety_ends_well() {
     let mut downs = 0;
     for seed in 0..5 {
@@ -198,6 +202,7 @@ fn sixty_percent_loss_holds_nobody_down_and_ninety_ends_well() {
 
 // Ten minutes of virtual time in total, on a clean network, a lossy one and a very lossy one.
 #[test]
+#[ignore = "slow"]
 fn twenty_members_live_through_ten_lossy_minutes() {
     for (loss_percent, minutes) in [(5, 2), (30, 6), (60, 2)] {
         let mut world = SimulatedCluster::of(20, TimingProfile::Lan, 7);
@@ -210,7 +215,7 @@ fn twenty_members_live_through_ten_lossy_minutes() {
     }
 }
 
-// On a clean network each member sends about 20 datagrams a second, each of them twice.
+// On a clean network each member sends about 20 datagrams per second, each of them twice.
 #[test]
 fn a_quiet_cluster_is_quiet() {
     let mut world = SimulatedCluster::of(50, TimingProfile::Lan, 1);

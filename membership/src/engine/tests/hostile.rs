@@ -101,6 +101,7 @@ fn recorded(world: &mut SimulatedCluster) -> Vec<Vec<u8>> {
 
 // For 30 s, the sequence number reveals a repeated datagram; after that, its send time does.
 #[test]
+#[ignore = "slow"]
 fn a_recorded_datagram_is_dropped_however_much_later_it_comes() {
     let mut world = sealed_world();
     let recorded = recorded(&mut world);
@@ -121,6 +122,7 @@ fn a_recorded_datagram_is_dropped_however_much_later_it_comes() {
 // Situation: the key changes, and the last member keeps the old one. The others still open its datagrams, but one after the
 // other seals with the new key. Claim: none of the deaths that it assumes meanwhile reaches them.
 #[test]
+#[ignore = "slow"]
 fn a_member_that_keeps_the_old_key_has_nobody_declared_down() {
     let both = Keyring::new(vec![[2; 32], [1; 32]]);
     for seed in 0..50 {

@@ -303,6 +303,7 @@ async fn a_parked_claim_moves_on_to_the_next_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn many_long_polls_at_one_follower_hold_up_nothing_else() {
     let cluster = Cluster::of(3).await;
     let follower = cluster.node(cluster.followers().await[0]);

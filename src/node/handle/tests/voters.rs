@@ -11,6 +11,7 @@ const WAIT: Duration = Duration::from_secs(5);
 // Situation: the leader of two nodes looks for a new node, and dies. Claim: a caller that asked the other node isn't
 // told that nothing was done.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_change_whose_leader_dies_has_an_unknown_outcome() {
     let mut cluster = Cluster::of(2).await;
     let leader = cluster.leader().await;
