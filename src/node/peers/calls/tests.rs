@@ -317,6 +317,62 @@ fn requests_keep_the_bytes_of_their_format() {
     }
 }
 
+/// The responses that log version 2 and later ones added.
+fn responses_since_2() -> Vec<(&'static str, Response)> {
+    let heard = [WorkerLiveness::Nothing, WorkerLiveness::Waits, WorkerLiveness::Something];
+    let address = [10, 0, 0, 1].into();
+    let caller = InsecureCaller { address, has_token: true, is_encrypted: false, ms_ago: 5 };
+    let disk = VoterDiskSpace {
+        free_bytes: 1,
+        total_bytes: 2,
+        reserve_bytes: 3,
+        lacks_files: Some(InodesOrDescriptors::Descriptors),
+        is_stalled: true,
+    };
+    vec![
+        ("readiness", Response::Readiness(UpgradeReadiness { newest: 2, is_held: false })),
+        ("operated_since_2", Response::Submitted(vec![Ok(outcomes_since_2())])),
+        ("askers", Response::Pollers(vec![samples::poller()])),
+        ("operated_since_4", Response::Submitted(vec![Ok(outcomes_since_4())])),
+        ("hearing", Response::Hearing(WorkerLivenessReport { heard: heard.into(), present: 7 })),
+        (
+            "callers",
+            Response::Callers(InsecureAccess { has_cluster_key: true, callers: vec![caller] }),
+        ),
+        ("contact", Response::Contact(contact())),
+        (
+            "room",
+            Response::Room(
+                health(),
+                VoterDiskAndMemory { disk: Some(disk), is_memory_spent: true },
+            ),
+        ),
+        ("payload", Response::Payload(PayloadFetchResult::Here(Bytes::from_static(b"abc")))),
+        ("payload_lacking", Response::Payload(PayloadFetchResult::Lacking)),
+        ("payload_unknown", Response::Payload(PayloadFetchResult::Unknown)),
+        (
+            "callers_since",
+            Response::CallersSince {
+                open_to: InsecureAccess { has_cluster_key: true, callers: vec![] },
+                known_for_ms: Some(7),
+            },
+        ),
+        (
+            "share_paused",
+            Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::SharePaused))])]),
+        ),
+        (
+            "added_to",
+            Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::AddedTo {
+                job: id("j"),
+                number: Some(JobNumber(3)),
+                once: CallEffect::First,
+            }))])]),
+        ),
+        ("lease_set", Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::LeaseSet))])])),
+    ]
+}
+
 #[test]
 fn responses_keep_the_bytes_of_their_format() {
     let refusals = [
@@ -365,60 +421,8 @@ fn responses_keep_the_bytes_of_their_format() {
         ("not_down", Response::WorkerDown(SessionDownVote::NotDown)),
         ("condition", Response::Health(health())),
     ];
-    let heard = [WorkerLiveness::Nothing, WorkerLiveness::Waits, WorkerLiveness::Something];
-    let address = [10, 0, 0, 1].into();
-    let caller = InsecureCaller { address, has_token: true, is_encrypted: false, ms_ago: 5 };
-    let disk = VoterDiskSpace {
-        free_bytes: 1,
-        total_bytes: 2,
-        reserve_bytes: 3,
-        lacks_files: Some(InodesOrDescriptors::Descriptors),
-        is_stalled: true,
-    };
-    let since_2 = [
-        ("readiness", Response::Readiness(UpgradeReadiness { newest: 2, is_held: false })),
-        ("operated_since_2", Response::Submitted(vec![Ok(outcomes_since_2())])),
-        ("askers", Response::Pollers(vec![samples::poller()])),
-        ("operated_since_4", Response::Submitted(vec![Ok(outcomes_since_4())])),
-        ("hearing", Response::Hearing(WorkerLivenessReport { heard: heard.into(), present: 7 })),
-        (
-            "callers",
-            Response::Callers(InsecureAccess { has_cluster_key: true, callers: vec![caller] }),
-        ),
-        ("contact", Response::Contact(contact())),
-        (
-            "room",
-            Response::Room(
-                health(),
-                VoterDiskAndMemory { disk: Some(disk), is_memory_spent: true },
-            ),
-        ),
-        ("payload", Response::Payload(PayloadFetchResult::Here(Bytes::from_static(b"abc")))),
-        ("payload_lacking", Response::Payload(PayloadFetchResult::Lacking)),
-        ("payload_unknown", Response::Payload(PayloadFetchResult::Unknown)),
-        (
-            "callers_since",
-            Response::CallersSince {
-                open_to: InsecureAccess { has_cluster_key: true, callers: vec![] },
-                known_for_ms: Some(7),
-            },
-        ),
-        (
-            "share_paused",
-            Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::SharePaused))])]),
-        ),
-        (
-            "added_to",
-            Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::AddedTo {
-                job: id("j"),
-                number: Some(JobNumber(3)),
-                once: CallEffect::First,
-            }))])]),
-        ),
-        ("lease_set", Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::LeaseSet))])])),
-    ];
 
-    let responses = responses.into_iter().chain(causes).chain(ended).chain(since_2);
+    let responses = responses.into_iter().chain(causes).chain(ended).chain(responses_since_2());
     let responses: Vec<_> = responses.collect();
     let encoded: Vec<_> =
         responses.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();
