@@ -9,8 +9,8 @@ use super::{
     claim::ResponseByteBudget,
     parts::Node,
     peers::{
-        AttemptError, CommandBatch, ForwardedRankedClaim, QuorumContact, Request, RequestHandler,
-        Response,
+        AttemptError, CommandBatch, ForwardedClaimWithCapacity, QuorumContact, Request,
+        RequestHandler, Response,
     },
 };
 use crate::queue::Outcome;
@@ -31,7 +31,9 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
         Request::Submit(submitted) => {
             Response::Submitted(on_submit(node, submitted, remaining).await)
         }
-        Request::Claim(claim) => on_claim(node, from, ForwardedRankedClaim::plain(claim)).await,
+        Request::Claim(claim) => {
+            on_claim(node, from, ForwardedClaimWithCapacity::plain(claim)).await
+        }
         Request::ClaimWith(claim) => on_claim(node, from, claim).await,
         Request::Settle(settlement) => node.claims.sent().on_settle(settlement),
         Request::Forget(withdrawal) => node.claims.received().on_forget(from, withdrawal),
@@ -84,7 +86,7 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
     }
 }
 
-async fn on_claim(node: &Node, from: PeerId, claim: ForwardedRankedClaim) -> Response {
+async fn on_claim(node: &Node, from: PeerId, claim: ForwardedClaimWithCapacity) -> Response {
     let response = node.claims.received().on_claim(from, claim).await;
     response.unwrap_or_else(|refusal| Response::Claimed(Err(refusal)))
 }

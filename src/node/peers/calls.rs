@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
+    AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedClaimWithCapacity,
     InsecureAccess, LeaderChangeCause, LowMemory, PayloadFetchResult, PollingWorker, QuorumContact,
     SessionDownVote, UpgradeReadiness, VoterDiskAndClock, VoterDiskAndMemory, WorkerLivenessReport,
 };
@@ -77,7 +77,7 @@ pub(crate) enum Request {
     /// The sender's readiness for a later version of the log. The receiver responds with its own.
     Readiness(UpgradeReadiness),
     /// Like [`Request::Claim`], with the fields that version 3 of the log added.
-    ClaimWith(ForwardedRankedClaim),
+    ClaimWith(ForwardedClaimWithCapacity),
     /// Requests the workers that currently ask for jobs.
     Pollers,
     /// These workers may be gone: the receiver notes their calls from now on, and ends their waiting heartbeats.

@@ -74,7 +74,7 @@ pub(crate) struct ForwardedClaim {
 
 /// A forwarded claim with the fields that a newer version added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ForwardedRankedClaim {
+pub(crate) struct ForwardedClaimWithCapacity {
     /// The fields that every claim has.
     pub(crate) forwarded: ForwardedClaim,
     /// The resources that the claim's worker has.
@@ -83,7 +83,7 @@ pub(crate) struct ForwardedRankedClaim {
     pub(crate) rank: u8,
 }
 
-impl ForwardedRankedClaim {
+impl ForwardedClaimWithCapacity {
     /// A claim without a capacity or a rank.
     pub(crate) fn plain(forwarded: ForwardedClaim) -> Self {
         Self { forwarded, capacity: Capacity::new(), rank: 0 }

@@ -10,7 +10,7 @@ pub(crate) use calls::{CommandBatch, Request, Response};
 pub(crate) use client::{NoResponse, PeerClient};
 pub(crate) use inbox::{Inbox, RequestHandler};
 pub(crate) use messages::{
-    AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
+    AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedClaimWithCapacity,
     InodesOrDescriptors, InsecureAccess, LowMemory, MemorySeverity, PayloadFetchResult,
     SessionDownVote, UpgradeReadiness, VoterDiskAndClock, VoterDiskAndMemory, VoterDiskSpace,
     WorkerLiveness, WorkerLivenessReport,

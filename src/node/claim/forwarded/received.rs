@@ -24,8 +24,8 @@ use crate::{
             WaitingWorkers,
         },
         peers::{
-            AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
-            NoResponse, PeerClient, Request, Response,
+            AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim,
+            ForwardedClaimWithCapacity, NoResponse, PeerClient, Request, Response,
         },
         request::{EncodedCommands, Permit, RequestExecutor},
         shared::Shared,
@@ -72,7 +72,7 @@ impl ReceivedClaims {
     pub(crate) async fn on_claim(
         self: &Arc<Self>,
         from: PeerId,
-        ForwardedRankedClaim { forwarded, capacity, rank }: ForwardedRankedClaim,
+        ForwardedClaimWithCapacity { forwarded, capacity, rank }: ForwardedClaimWithCapacity,
     ) -> Result<Response, AttemptError> {
         if !self.at_leader.leads() {
             return Err(AttemptError::NotProposed);

@@ -19,8 +19,8 @@ use crate::{
         basics::{Lifecycle, Phase, Unavailable, whole_ms},
         claim::PendingClaim,
         peers::{
-            AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
-            Request, Response,
+            AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim,
+            ForwardedClaimWithCapacity, Request, Response,
         },
         request::ATTEMPT_TIMEOUT,
         routing::{Route, Routing},
@@ -81,7 +81,7 @@ impl SentClaims {
             Request::Claim(forwarded)
         } else {
             let (capacity, rank) = (capacity.clone(), *rank);
-            Request::ClaimWith(ForwardedRankedClaim { forwarded, capacity, rank })
+            Request::ClaimWith(ForwardedClaimWithCapacity { forwarded, capacity, rank })
         };
         let timeout = claimant.hold.max(ATTEMPT_TIMEOUT).min(remaining);
         match self.routing.ask(route, &request, timeout).await? {

@@ -268,7 +268,7 @@ fn requests_keep_the_bytes_of_their_format() {
         ticket: 3,
         may_come_again: false,
     };
-    let with = ForwardedRankedClaim {
+    let with = ForwardedClaimWithCapacity {
         forwarded: claiming.clone(),
         capacity: [("cores".into(), Resource::Amount(8))].into(),
         rank: 70,
