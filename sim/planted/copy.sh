@@ -12,8 +12,9 @@ rm -rf "$copy"
 mkdir -p "$copy"
 git ls-files -z --cached --others --exclude-standard |
   tar --create --null --files-from=- --ignore-failed-read 2>/dev/null | tar --extract --directory "$copy"
+# With fuzz, a patch whose context has changed could plant its bug in another function.
 for bug in sim/planted/*.patch; do
-  patch --directory "$copy" --strip=1 --silent --no-backup-if-mismatch <"$bug" ||
+  patch --directory "$copy" --strip=1 --fuzz=0 --silent --no-backup-if-mismatch <"$bug" ||
     { echo "$bug no longer fits" >&2; exit 1; }
 done
 echo "$copy"
