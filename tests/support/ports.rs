@@ -22,7 +22,7 @@ use tokio::net::TcpSocket;
 
 use crate::wait_for;
 
-/// The ports of the Rust tests. The dashboard tests use 9000 to 9999; the other suites and `queue` itself use 12000 and up.
+/// The ports of the Rust tests. `jepsen-like` uses 2000 to 5899 and the dashboard tests 9000 to 9999; the other suites and `queue` itself use 12000 and up.
 pub const PORTS: Range<u16> = 10_000..12_000;
 const LOCK_OFFSET: u16 = 4_000;
 /// The lock port of [`lock_default_ports`], just below the other lock ports.

@@ -3,11 +3,11 @@
 use std::{
     collections::BTreeMap,
     fs,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU16, AtomicU32, Ordering},
+        atomic::{AtomicU32, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use super::{
     CommandWorker, ControlClient, DiskAndMemorySizes, Process, ResourceLimitMounts, ServerBinary,
+    free_port,
 };
 use crate::{
     exit::RunError,
@@ -360,16 +361,4 @@ pub(super) fn place(network: &mut Network, number: u8) -> Result<Node, RunError>
     };
     let (program, process, lives) = (None, None, Arc::default());
     Ok(Node { label, address, http, peer, listen, program, process, lives, is_founder: true })
-}
-
-/// A port below the ephemeral range on which nothing listens, given out once by this process.
-pub(crate) fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let base = 14_000 + u16::try_from(std::process::id() % 800).expect("below 800") * 20;
-    loop {
-        let port = base + NEXT.fetch_add(1, Ordering::Relaxed) % 2_000;
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return port;
-        }
-    }
 }
