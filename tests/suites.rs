@@ -46,7 +46,12 @@ fn ci_runs_the_tests_of_every_crate() {
                 let is_set = read(manifest).lines().any(|line| line.starts_with(setting));
                 assert!(!is_set, "with `{setting}`, README's command skips tests of {folder:?}");
             }
-        } else if rust_files(folder).any(|file| read(file).contains("#[test]")) {
+        } else if rust_files(folder).any(|file| has_tests(&read(file))) {
+            let is_ignored = rust_files(folder).any(|file| read(file).contains("#[ignore"));
+            assert!(
+                !is_ignored,
+                ".ci/slow runs only the ignored tests of the workspace, not of {folder}"
+            );
             let command = format!("/{folder}\"\ncargo test --locked\n");
             assert!(script(".ci/untimed").contains(&command), "nothing tests {folder}");
         }
@@ -57,11 +62,16 @@ fn ci_runs_the_tests_of_every_crate() {
 #[test]
 fn every_folder_of_tests_is_a_target() {
     let manifests = [read("Cargo.toml"), read("src/queue/Cargo.toml")].concat();
-    for file in rust_files("tests").filter(|file| file.components().count() > 2) {
-        let folder: PathBuf = file.components().take(2).collect();
-        let is_target = root().join(&folder).join("main.rs").exists()
-            || manifests.contains(folder.to_str().unwrap());
-        assert!(is_target, "nothing runs {}", file.display());
+    for manifest in files("").iter().filter(|file| file.ends_with("Cargo.toml")) {
+        let tests = manifest.with_file_name("tests");
+        let found = if root().join(&tests).is_dir() { files(&tests) } else { Vec::new() };
+        for file in found.iter().filter(|file| file.extension().is_some_and(|it| it == "rs")) {
+            let entry: PathBuf = file.components().take(tests.components().count() + 1).collect();
+            let is_target = entry == *file
+                || root().join(&entry).join("main.rs").exists()
+                || manifests.contains(entry.to_str().unwrap());
+            assert!(is_target, "nothing runs {}", file.display());
+        }
     }
 }
 
@@ -76,6 +86,10 @@ fn ci_runs_the_tests_of_every_python_and_npm_package() {
             assert!(subshell.contains(command), ".ci/run doesn't test {folder}");
         }
     }
+}
+
+fn has_tests(source: &str) -> bool {
+    source.contains("#[test]") || source.contains("#[tokio::test")
 }
 
 /// The name and the reason of each ignored test.

@@ -327,7 +327,7 @@ fn no_name_uses_a_retired_word() {
 
 #[test]
 fn a_retired_word_is_found_in_each_spelling() {
-    for line in ["const CALL_PATIENCE: u8 = 1;", "pub struct KeyKeeper {", "fn last_setback() {"] {
+    for line in ["const CALL_PATIENCE: u8 = 1;", "pub struct KeyKeeper {", "fn last_setbacks() {"] {
         assert_eq!(retired_words(line).len(), 1, "{line}");
     }
     for line in ["struct CallHistory;", "fn discard() {", "pub const DEFAULT_PATIENCE: u8 = 1;"] {
@@ -337,13 +337,17 @@ fn a_retired_word_is_found_in_each_spelling() {
 
 #[test]
 fn no_file_is_left_out_of_its_module() {
-    for folder in SOURCE_FOLDERS {
+    let test_folders =
+        ["tests", "raft/tests", "membership/tests", "jepsen-like/tests", "sim/tests"];
+    for folder in SOURCE_FOLDERS.into_iter().chain(test_folders) {
         for file in rust_files(&root().join(folder)) {
             let stem =
                 file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_owned();
             let parent = file.parent().expect("a file is in a folder");
             let (module, holders) = match stem.as_str() {
-                "lib" | "main" => continue,
+                "lib" | "main" | "test" => continue,
+                // Cargo makes a test target of each of these files.
+                _ if test_folders.contains(&folder) && parent == root().join(folder) => continue,
                 "mod" => {
                     (folder_name(parent), module_files(parent.parent().expect("below a crate")))
                 }
@@ -418,7 +422,10 @@ fn retired_words(line: &str) -> Vec<String> {
             is_after_lowercase = letter.is_lowercase();
         }
         for (word, term) in RETIRED_WORDS {
-            if snake_case.split('_').any(|part| part == *word) {
+            if snake_case
+                .split('_')
+                .any(|part| part == *word || part.strip_suffix('s') == Some(word))
+            {
                 advice.push(format!("in `{name}`, write \"{term}\" instead of \"{word}\""));
             }
         }
@@ -429,7 +436,11 @@ fn retired_words(line: &str) -> Vec<String> {
 /// The files that may name the modules of a folder.
 fn module_files(folder: &Path) -> Vec<PathBuf> {
     let beside = folder.with_extension("rs");
-    ["mod.rs", "lib.rs", "main.rs"].iter().map(|name| folder.join(name)).chain([beside]).collect()
+    ["mod.rs", "lib.rs", "main.rs", "test.rs"]
+        .iter()
+        .map(|name| folder.join(name))
+        .chain([beside])
+        .collect()
 }
 
 fn folder_name(folder: &Path) -> String {
@@ -463,9 +474,10 @@ fn code_lines(file: &Path) -> Vec<(usize, String)> {
         return Vec::new();
     }
     let text = fs::read_to_string(file).expect("a readable file");
+    // A `#[cfg(test)]` above `mod samples;` or an import is followed by more code.
+    let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     text.lines()
         .enumerate()
-        .take_while(|(_, line)| !line.starts_with("#[cfg(test)]"))
         .map(|(number, line)| (number + 1, line.split("//").next().unwrap_or_default().to_owned()))
         .filter(|(_, line)| !line.trim().is_empty())
         .collect()
