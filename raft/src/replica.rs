@@ -259,7 +259,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Sets further addresses (`host:port`) of possible nodes, replacing those from earlier calls. A fresh
-    /// replica with [`crate::Bootstrap::Expect`] also asks these addresses for candidates and clusters. A wrong
+    /// replica with [`crate::BootstrapMode::Expect`] also asks these addresses for candidates and clusters. A wrong
     /// address only costs a connection attempt. Once this replica is in a cluster, or barred from founding one,
     /// this has no effect.
     pub fn learn_seeds(&self, seeds: Vec<String>) {

@@ -380,7 +380,7 @@ impl Handle {
 
     /// Reads Raft's status, and the last applied index with the queue's hash chain there. That index may be ahead of
     /// the status. Cheap enough for a thousand calls each second (simulation).
-    pub fn glance<T>(&self, view: impl FnOnce(&raft::Status, (raft::LogIndex, u128)) -> T) -> T {
+    pub fn inspect<T>(&self, view: impl FnOnce(&raft::Status, (raft::LogIndex, u128)) -> T) -> T {
         let hash = self.shared().replica.look_at_index(Machine::hash);
         view(&self.shared().replica.status_now(), hash)
     }

@@ -23,7 +23,7 @@ use crate::{
 
 /// Makes [`Options::data_dir`] the directory of the only voter of a new cluster. The voter's machine starts with the
 /// state that `write` writes in the format of [`crate::StateMachine::write`]. A replica that is opened there leads at
-/// once, regardless of [`crate::Bootstrap`] in its options, and other voters can be added to it. Blocks until the disk
+/// once, regardless of [`crate::BootstrapMode`] in its options, and other voters can be added to it. Blocks until the disk
 /// is done.
 ///
 /// # Errors
