@@ -483,7 +483,7 @@ fn a_worker_can_be_stopped_while_no_server_answers() {
     worker.signal(Signal::TERM);
     worker.ended().with_code(0);
     assert!(has_ended(&pid));
-    says(&said, "job a was not given back in time");
+    says(&said, "job a was not released in time");
 }
 
 /// api 4.worker.cancel

@@ -73,7 +73,7 @@ struct CreateArgs {
     /// Limit the token to jobs of this queue, or of all that match `mail*`; comma-separated or repeated.
     #[arg(long, value_delimiter = ',', value_name = "QUEUE", value_parser = QueuePattern::parse)]
     queue: Vec<QueuePattern>,
-    /// Rate-limit the token to this many requests per second on each server. Heartbeats and job results are exempt.
+    /// Rate-limit the token to this many requests per second on each server. Heartbeats and calls that end a job are exempt.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     requests_per_second: Option<u32>,
     /// Rate-limit the token to this many bytes per second on each server.

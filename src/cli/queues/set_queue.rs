@@ -75,7 +75,7 @@ pub(crate) struct SetQueueArgs {
     /// Instead of counting attempts, try jobs until they are this old; then they expire.
     #[arg(long, value_name = "DURATION|none", value_parser = age)]
     max_age: Option<ClearableValue<u64>>,
-    /// Move jobs to this dead-letter queue instead of failing them. It is private, and is created if needed.
+    /// Move jobs to this dead-letter queue instead of failing them. It must be private, and is created if needed.
     #[arg(long, value_name = "QUEUE|none", value_parser = target)]
     dead_letters_to: Option<ClearableValue<QueueName>>,
     /// Move jobs to the dead-letter queue after this many attempts, even if they have attempts left.

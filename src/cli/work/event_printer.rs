@@ -80,7 +80,7 @@ impl Observer for EventPrinter {
                 format!("job {id} has {how}, but no server has accepted that yet: {error}; trying again\n")
             }
             WorkerEvent::GivenUp { work, how: "released" } => {
-                format!("job {} was not given back in time\n", work.work_id)
+                format!("job {} was not released in time\n", work.work_id)
             }
             WorkerEvent::GivenUp { work, how } => {
                 format!("job {} has {how}, but no server accepted that in time\n", work.work_id)
@@ -89,7 +89,7 @@ impl Observer for EventPrinter {
                 let pause = for_people(input::milliseconds(*pause));
                 let what = if self.is_posting { "" } else { "this machine cannot run the command: " };
                 format!(
-                    "{what}{why}. The job is given back without using up an attempt; taking no new jobs for {pause}\n"
+                    "{what}{why}. The job is released without using up an attempt; taking no new jobs for {pause}\n"
                 )
             }
             WorkerEvent::NotSettled { work, how, error } => {
@@ -99,7 +99,7 @@ impl Observer for EventPrinter {
                 let why = match why {
                     Lost::Cancelled => "was cancelled",
                     Lost::Taken => "lost its lease",
-                    Lost::Expired => "could not extend its lease",
+                    Lost::Expired => "could not extend its lease (time limit reached, or no server responded)",
                 };
                 let what = if self.is_posting { "request was dropped" } else { "command was stopped" };
                 format!("job {} {why}; its {what}\n", work.work_id)

@@ -114,7 +114,7 @@ impl GossipState {
             | Event::Down(member) => {
                 let member = self.seen(member);
                 let (name, state) = (&member.name, member.state.as_str());
-                tracing::info!(name, state, address = %member.address, "a member");
+                tracing::info!(name, state, address = %member.address, "a member joined or changed its state");
                 self.publish_worker_event(member.clone());
                 self.report(member);
             }
