@@ -9,9 +9,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::support::{
-    Setup, TIMEOUT, TestNode, cluster, eventually, pause, read_reply, with_stall,
-};
+use crate::support::{Setup, TIMEOUT, TestNode, cluster, pause, read_reply, with_stall};
 
 /// Longer than [`TIMEOUT`], so no answer that a test gets is due to the end of a wait.
 const WAIT_MS: u64 = 60_000;
@@ -243,7 +241,7 @@ async fn the_machine_of_a_waiting_worker_is_probed() {
         // proc(5): the socket's active timer; 2 means keepalive.
         socket[5].starts_with("02:")
     };
-    eventually("it is probed", async || probed(&waiting)).await;
+    crate::support::eventually("it is probed", async || probed(&waiting)).await;
     assert!(!probed(&reader));
 }
 
