@@ -94,7 +94,7 @@ def test_conversation(file, play):
                 assert isinstance(error, quorate.OutcomeUnknown)
             else:
                 assert (error.code, str(error)) == (wanted["code"], wanted["message"])
-                assert error.details["field"] == wanted["field"]
+                assert error.details.get("field") == wanted["field"]
         else:
             came = do(client, script["does"])
             assert {name: getattr(came, name) for name in script["comes_to"]} == script["comes_to"]

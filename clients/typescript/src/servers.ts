@@ -21,6 +21,8 @@ const HEALTH_CHECK_TIMEOUT = 500;
 /** The pauses between two attempts, ms: the first, and the longest. */
 const BACKOFF_MIN = 20;
 const BACKOFF_MAX = 1000;
+/** Error codes that may concern only the server that returns them, so the next attempt goes to another server. */
+const SERVER_UNAVAILABLE: readonly string[] = ["shutting_down", "not_ready", "no_leader"];
 
 interface Server {
   url: string;
@@ -90,10 +92,13 @@ export class ServerPool {
     let [wasSent, wasReached, wait] = [false, false, BACKOFF_MIN];
     const wrongServers = new Set<Server>();
     let last: unknown;
+    // Each server's last refusal if it names a cause, such as `disk_full`. That says more than another server's `no_leader`.
+    const causes = new Map<Server, ApiError>();
     for (;;) {
       signal?.throwIfAborted();
       const server = this.#next();
-      let isStopping = false;
+      let isUnavailable = false;
+      causes.delete(server);
       try {
         const response = await this.#sendRequest(server, method, path, body, deadline, signal);
         wasReached = true;
@@ -110,8 +115,9 @@ export class ServerPool {
         if (!error.retryable) throw error;
         last = error;
         wasSent ||= error.applied === "unknown";
-        isStopping = error.code === "shutting_down" || error.code === "not_ready";
-        if (isStopping) server.failedAt = performance.now();
+        isUnavailable = SERVER_UNAVAILABLE.includes(error.code);
+        if (isUnavailable) server.failedAt = performance.now();
+        else causes.set(server, error);
         wait = Math.max(wait, Number(error.details["retry_after_ms"] ?? 0));
       } catch (error) {
         if (error instanceof NotSentError) signal?.throwIfAborted();
@@ -123,8 +129,8 @@ export class ServerPool {
       }
       const limit = wasReached ? deadline : Math.min(deadline, begun + this.#patienceMs);
       const isHopeless = wrongServers.size === this.#servers.length;
-      if (isHopeless || performance.now() + wait > limit) throw this.#failure(last, wasSent);
-      if (!isStopping || !this.#hasAnother(server)) await pause(wait);
+      if (isHopeless || performance.now() + wait > limit) throw this.#failure(wasSent ? last : ([...causes.values()].at(-1) ?? last), wasSent);
+      if (!isUnavailable || !this.#hasAnother(server)) await pause(wait);
       wait = Math.min(wait * 2, BACKOFF_MAX);
     }
   }

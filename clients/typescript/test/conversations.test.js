@@ -66,7 +66,7 @@ for (const file of files) {
       } else {
         await assert.rejects(make(client, script.does), (error) => {
           if (wanted.code === "unknown") return error instanceof OutcomeUnknown;
-          assert.deepEqual([error.code, error.message, error.details.field], [wanted.code, wanted.message, wanted.field]);
+          assert.deepEqual([error.code, error.message, error.details.field ?? null], [wanted.code, wanted.message, wanted.field]);
           return true;
         });
       }

@@ -43,6 +43,8 @@ _HEALTH_CHECK_TIMEOUT = 0.5
 _BACKOFF_MIN, _BACKOFF_MAX = 0.02, 1.0
 #: Statuses with which a proxy says that it didn't reach the server, or had no time for the call.
 _PROXY_STATUSES = (408, 429, 502, 503, 504)
+#: Error codes that may concern only the server that returns them, so the next attempt goes to another server.
+_SERVER_UNAVAILABLE = ("shutting_down", "not_ready", "no_leader")
 
 
 @dataclass
@@ -262,7 +264,7 @@ class ServerPool:
         last: Exception | None = None
         while True:
             server, token = self._next(time.monotonic()), access.current
-            is_stopping = False
+            is_unavailable = False
             handshake = _CONNECT_TIMEOUT if self._has_another(server) else _HANDSHAKE_TIMEOUT
             try:
                 connection = await server.connect(
@@ -303,8 +305,8 @@ class ServerPool:
                     was_sent |= refusal.applied == "unknown"
                     if not refusal.retryable:
                         raise refusal
-                    is_stopping = refusal.code in ("shutting_down", "not_ready")
-                    if is_stopping:
+                    is_unavailable = refusal.code in _SERVER_UNAVAILABLE
+                    if is_unavailable:
                         server.failed_at = time.monotonic()
                     backoff = max(backoff, float(refusal.details.get("retry_after_ms", 0)) / 1000)
             # A server cuts the calls of a revoked token, and the new token may name another CA.
@@ -313,7 +315,7 @@ class ServerPool:
             limit = deadline if was_reached else min(deadline, begun + self._settings.patience)
             if time.monotonic() + backoff > limit or len(wrong) == len(self._servers):
                 raise self._failure(last, was_sent)
-            await self._io.sleep(0 if is_stopping and self._has_another(server) else backoff)
+            await self._io.sleep(0 if is_unavailable and self._has_another(server) else backoff)
             backoff = min(backoff * 2, _BACKOFF_MAX)
 
     def _failure(self, last: Exception | None, was_sent: bool) -> Exception:
