@@ -87,6 +87,8 @@ pub enum Promise {
     U2,
     /// No request fails while nodes are changed one after the other.
     U3,
+    /// No node raises an alarm without a fault that causes it.
+    A1,
 }
 
 impl Promise {
@@ -133,6 +135,7 @@ impl Promise {
             Self::U1 => "everything from before the upgrade is still there",
             Self::U2 => "work from before the upgrade can be ended after it",
             Self::U3 => "no request fails while nodes are changed",
+            Self::A1 => "no node raises a false alarm",
         }
     }
 }

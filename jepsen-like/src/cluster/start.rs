@@ -87,7 +87,8 @@ impl Cluster {
             .args(self.gossip_key_flags())
             .args(&self.flags)
             .envs(&self.variables)
-            // Only a test build looks there.
+            .envs(Some(("LD_PRELOAD", self.preload_library())).filter(|(_, file)| file.exists()))
+            // Only a test build and that library look there.
             .env("QUORATE_FAULTS", orders)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

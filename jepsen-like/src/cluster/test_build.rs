@@ -19,6 +19,8 @@ pub(crate) enum FaultSetting {
     FreeBytes,
     /// The next fsync fails, and the node removes the setting.
     FailSync,
+    /// Each fsync blocks. The preloaded library reads this setting, not the test build.
+    HangSync,
 }
 
 impl FaultSetting {
@@ -29,14 +31,20 @@ impl FaultSetting {
             Self::SyncDelay => "sync-delay-ms",
             Self::FreeBytes => "free-bytes",
             Self::FailSync => "fail-sync",
+            Self::HangSync => "hang-sync",
         }
     }
 }
 
 impl Cluster {
     /// The directory of a node's fault settings.
-    pub(super) fn fault_folder_of(&self, node: usize) -> PathBuf {
+    pub(crate) fn fault_folder_of(&self, node: usize) -> PathBuf {
         self.directory().join(format!("{}.orders", self.nodes[node].label))
+    }
+
+    /// The library that nodes load at their start, once a fault has built it.
+    pub(crate) fn preload_library(&self) -> PathBuf {
+        self.directory().join("preload.so")
     }
 
     /// Applies a fault setting to a node, until it is withdrawn.

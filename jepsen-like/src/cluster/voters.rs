@@ -3,6 +3,7 @@
 use std::{
     fs, io,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream},
+    path::Path,
     sync::atomic::Ordering,
     time::Duration,
 };
@@ -12,7 +13,11 @@ use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 use serde_json::Value;
 
 use super::{Cluster, nodes::place};
-use crate::{exit::RunError, http::HttpResponse, network::inside};
+use crate::{
+    exit::RunError,
+    http::HttpResponse,
+    network::{inside, run_tool},
+};
 
 /// How long one request waits for a change of voters.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -32,11 +37,27 @@ impl Cluster {
         drop(self.nodes.pop());
     }
 
+    /// Kills a node, and waits until it has ended.
+    pub(crate) fn kill_node(&mut self, index: usize) -> Result<(), RunError> {
+        self.check_stays_up(&self.nodes[index])?;
+        self.nodes[index].process = None;
+        Ok(())
+    }
+
+    /// Kills a node and replaces its directory by an older copy.
+    pub(crate) fn roll_back_directory(
+        &mut self,
+        index: usize,
+        copy: &Path,
+    ) -> Result<(), RunError> {
+        self.lose_directory(index)?;
+        run_tool("cp", &["-a", &copy.to_string_lossy(), &self.data_dir(index).to_string_lossy()])
+    }
+
     /// Kills a node and deletes its directory. Under its name it can start again as an unknown node.
     pub(crate) fn lose_directory(&mut self, index: usize) -> Result<(), RunError> {
-        self.check_stays_up(&self.nodes[index])?;
+        self.kill_node(index)?;
         let node = &mut self.nodes[index];
-        node.process = None;
         node.is_founder = false;
         node.lives.home.fetch_add(1, Ordering::SeqCst);
         let directory = self.data_dir(index);

@@ -1,5 +1,7 @@
 //! The capabilities that the classes of faults require.
 
+use std::process::Command;
+
 use super::testbed::NetworkTestbed;
 use crate::{
     exit::RunError,
@@ -15,6 +17,8 @@ pub(crate) enum Capability {
     TestBuild,
     /// Small disks in a mount namespace of the harness. The test build can stand in for them.
     Mounts,
+    /// A C compiler builds a library that the nodes load with `LD_PRELOAD`.
+    Preload,
     /// Links are cut.
     Rules,
     /// Datagrams are dropped at random.
@@ -26,7 +30,7 @@ pub(crate) enum Capability {
 impl Capability {
     /// Whether the harness must be between the nodes.
     pub(crate) fn is_of_the_network(self) -> bool {
-        !matches!(self, Self::Signals | Self::TestBuild | Self::Mounts)
+        !matches!(self, Self::Signals | Self::TestBuild | Self::Mounts | Self::Preload)
     }
 
     /// Tries the capability. Returns the evidence that it works, or the reason why it doesn't. To test namespaces, this
@@ -41,6 +45,14 @@ impl Capability {
                 return network::mount_obstacle()
                     .map_or_else(|| Ok("mounted a tmpfs".to_owned()), Err);
             }
+            Self::Preload => {
+                let has_compiler = Command::new("cc").arg("--version").output().is_ok();
+                return if cfg!(target_os = "linux") && has_compiler {
+                    Ok("found the C compiler `cc`".to_owned())
+                } else {
+                    Err("needs Linux and the C compiler `cc`".to_owned())
+                };
+            }
             Self::Switch if network_mode != NetworkMode::Namespaces => {
                 let why = "proxies pass bytes, not packets";
                 return Err(network::obstacle().unwrap_or_else(|| why.to_owned()));
@@ -48,7 +60,9 @@ impl Capability {
             Self::Rules | Self::PacketLoss | Self::Switch => {}
         }
         let tried = NetworkTestbed::set_up(network_mode).and_then(|mut bench| match self {
-            Self::Signals | Self::TestBuild | Self::Mounts | Self::Rules => bench.cut(),
+            Self::Signals | Self::TestBuild | Self::Mounts | Self::Preload | Self::Rules => {
+                bench.cut()
+            }
             Self::PacketLoss => bench.lose(),
             Self::Switch => bench.delay(),
         });

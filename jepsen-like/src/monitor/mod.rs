@@ -1,7 +1,7 @@
 //! Monitors a cluster, independently of its clients' requests.
 //!
 //! ```text
-//!   GET /status of every node ─▶ sampler ─┬─▶ the history (S16, S17)
+//!   GET /status of every node ─▶ sampler ─┬─▶ the history (S16, S17, A1)
 //!   GET /peers, where it matters ─────────┴─▶ elections, members, and whether the nodes responded (coverage)
 //!   a schedule beside the clients ─▶ the history (S21)
 //!   a worker that is never empty ─▶ the history (S22)
@@ -9,7 +9,7 @@
 //!   the audit of the harness's own calls ─▶ the history (S24)
 //!   pressure on unique keys and on the limits of shares ─▶ the history (S27, S28)
 //!   clients of the SQS API ─▶ the history (S31)
-//!   processes and logs ─▶ the history (S18)          metrics, memory: single measurements of a node
+//!   processes and logs ─▶ the history (S18, A1)      metrics, memory: single measurements of a node
 //! ```
 
 pub(crate) mod audit;
@@ -29,13 +29,14 @@ mod time_limits;
 
 pub(crate) use pressure::{KeyAndShareTraffic, TrafficConfig};
 pub(crate) use processes::ExitAndLogMonitor;
-pub(crate) use sampler::{Observations, StatusSampler, record_last_samples};
+pub(crate) use sampler::{Observations, StatusSampler, alarms_of, record_last_samples};
 pub(crate) use schedule::JobScheduleMonitor;
 pub(crate) use sqs::SqsTraffic;
 pub(crate) use time_limits::TimeLimitMonitor;
 
 /// Queues that no client of a run uses. The history doesn't have their jobs.
-pub(crate) const QUEUES: [&str; 7] = [
+pub(crate) const QUEUES: [&str; 8] = [
+    crate::nemesis::scripted::QUEUE,
     time_limits::QUEUE,
     schedule::QUEUE,
     pressure::KEYS,

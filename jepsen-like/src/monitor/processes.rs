@@ -8,7 +8,9 @@ use std::{
     time::Duration,
 };
 
-use jepsen_like::watch::{ExitRecord, LogErrorRecord, Record};
+use jepsen_like::watch::{
+    AlarmCode, AlarmRecord, DATA_LOST_TEXT, ExitRecord, LogErrorRecord, Record,
+};
 
 use crate::{
     cluster::{Cluster, FaultTarget},
@@ -72,6 +74,10 @@ impl ExitAndLogMonitor {
         let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         *at += whole as u64;
         let text = String::from_utf8_lossy(&text[..whole]);
+        if text.contains(DATA_LOST_TEXT) {
+            let (node, code, subject) = (node.to_owned(), AlarmCode::DataLost, node.to_owned());
+            recorder.watch(|t| Some(Record::Alarm(AlarmRecord { t, node, code, subject })));
+        }
         for (line, is_panic) in error_lines(&text) {
             *told += 1;
             if is_panic || *told <= ERRORS_REPORTED_MAX {

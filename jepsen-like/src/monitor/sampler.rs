@@ -11,7 +11,8 @@ use std::{
 
 use bytes::Bytes;
 use hyper::Method;
-use jepsen_like::watch::{Record, StatusSample};
+use jepsen_like::watch::{AlarmCode, AlarmRecord, Record, StatusSample};
+use serde::Deserialize as _;
 use serde_json::Value;
 use tokio::{
     sync::mpsc::{UnboundedSender, unbounded_channel},
@@ -143,6 +144,10 @@ async fn poll_node(
         if let Some(status) = status.as_ref().filter(|_| life == lives.now()) {
             recorder.watch(|t| sample(status, t, &label, life).map(Record::Sample));
         }
+        for (code, subject) in status.iter().flat_map(alarms_of) {
+            let (node, subject) = (label.clone(), subject.to_owned());
+            recorder.watch(|t| Some(Record::Alarm(AlarmRecord { t, node, code, subject })));
+        }
         let peers = if members.is_empty() { None } else { get(&mut kept, address, "/peers").await };
         let lasted = begun.elapsed() + POLL_INTERVAL;
         {
@@ -170,6 +175,14 @@ async fn get(kept: &mut Option<Connection>, address: SocketAddr, path: &str) -> 
         response.is_ok().then(|| response.json())
     };
     timeout(LIMIT, asked).await.ok().flatten()
+}
+
+/// The alarms in a response of `GET /status`, each with its subject.
+pub(crate) fn alarms_of(status: &Value) -> impl Iterator<Item = (AlarmCode, &str)> {
+    status["troubles"].as_array().into_iter().flatten().filter_map(|problem| {
+        let code = AlarmCode::deserialize(&problem["code"]).ok()?;
+        Some((code, problem["subject"].as_str().unwrap_or_default()))
+    })
 }
 
 /// Reads a response of `GET /status`; `None` if a field is missing.

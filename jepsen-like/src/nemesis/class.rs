@@ -4,7 +4,7 @@ use clap::ValueEnum;
 
 use super::{
     FaultParams, NodeOrWorkerFault, StartedFault, bit_flip, clock, disk, full_disk, gossip,
-    impaired, loss, nodes, partitions, stale, voters, worker,
+    impaired, loss, lost_data, nodes, partitions, stale, stall, voters, worker,
 };
 use crate::{cluster::Cluster, doctor::Capability, exit::RunError};
 
@@ -68,6 +68,17 @@ pub(crate) enum FaultClass {
     Power,
     /// A bit changes in the log of a node that is down.
     BitFlip,
+
+    /// A node loses the end of its log while others are down. Only when named.
+    LostLogTail,
+    /// A node loses log files while others are down. Only when named.
+    DeletedLog,
+    /// A node returns with an older copy of its data directory while others are down. Only when named.
+    Rollback,
+    /// The leader's fsyncs don't return. Only when named.
+    HungFsync,
+    /// The leader's packets over 1400 bytes are lost. Only when named.
+    LargePacketLoss,
 }
 
 impl FaultClass {
@@ -76,12 +87,22 @@ impl FaultClass {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
+    /// Whether the fault follows a script and checks its own outcome. These take long, so a run has them only when named.
+    pub(crate) const fn is_scripted(self) -> bool {
+        self.loses_data() || matches!(self, Self::HungFsync | Self::LargePacketLoss)
+    }
+
+    /// Whether a node returns with less than it had synced.
+    pub(crate) const fn loses_data(self) -> bool {
+        matches!(self, Self::LostLogTail | Self::DeletedLog | Self::Rollback)
+    }
+
     /// Whether the fault leaves a majority of this many voters that runs at normal speed and is connected.
     pub(crate) const fn leaves_majority(self, nodes: usize) -> bool {
         match self {
             Self::KillMany | Self::Ring | Self::DiskSlow | Self::DiskFull | Self::Power => false,
             Self::Split => nodes % 2 == 1,
-            _ => true,
+            _ => !self.is_scripted(),
         }
     }
 
@@ -94,7 +115,11 @@ impl FaultClass {
             | Self::Term
             | Self::Membership
             | Self::Worker
-            | Self::BitFlip => Capability::Signals,
+            | Self::BitFlip
+            | Self::LostLogTail
+            | Self::DeletedLog
+            | Self::Rollback => Capability::Signals,
+            Self::HungFsync => Capability::Preload,
             Self::Clock | Self::DiskSlow | Self::DiskError | Self::Power => Capability::TestBuild,
             Self::DiskFull => Capability::Mounts,
             Self::Partition
@@ -108,7 +133,9 @@ impl FaultClass {
             | Self::Flap
             | Self::Stale => Capability::Rules,
             Self::Loss => Capability::PacketLoss,
-            Self::Delay | Self::Jumble | Self::Slow | Self::Gossip => Capability::Switch,
+            Self::Delay | Self::Jumble | Self::Slow | Self::Gossip | Self::LargePacketLoss => {
+                Capability::Switch
+            }
         }
     }
 
@@ -123,8 +150,15 @@ impl FaultClass {
             | Self::DiskError
             | Self::DiskFull
             | Self::Power
-            | Self::BitFlip => 1,
-            Self::Bridge | Self::Membership | Self::Stale => 3,
+            | Self::BitFlip
+            | Self::HungFsync => 1,
+            Self::Bridge
+            | Self::Membership
+            | Self::Stale
+            | Self::LostLogTail
+            | Self::DeletedLog
+            | Self::Rollback
+            | Self::LargePacketLoss => 3,
             // With three nodes, one would have to reach all.
             Self::Ring => 4,
             _ => 2,
@@ -165,6 +199,11 @@ impl FaultClass {
             Self::DiskFull => full_disk::begin(cluster, params),
             Self::Power => nodes::cut_power(cluster, params),
             Self::BitFlip => bit_flip::begin(cluster, params),
+            Self::LostLogTail => lost_data::lose_tail(cluster, params),
+            Self::DeletedLog => lost_data::delete_log(cluster, params),
+            Self::Rollback => lost_data::roll_back(cluster, params),
+            Self::HungFsync => stall::hang_fsync(cluster, params),
+            Self::LargePacketLoss => stall::lose_large_packets(cluster, params),
         }
     }
 }

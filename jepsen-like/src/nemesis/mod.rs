@@ -20,12 +20,15 @@ mod full_disk;
 mod gossip;
 mod impaired;
 mod loss;
+mod lost_data;
 mod member;
 mod nodes;
 mod partitions;
 mod schedule;
+pub(crate) mod scripted;
 mod selection;
 mod stale;
+mod stall;
 mod voters;
 mod worker;
 
@@ -34,6 +37,7 @@ pub(crate) use damage::damage_payloads;
 pub(crate) use fault::{ActiveFault, FaultParams, StartedFault, leader};
 pub(crate) use flood::{DatagramFlood, FloodConfig, FloodStats};
 pub(crate) use forgery::ForgeryKind;
+pub(crate) use lost_data::ROLLBACKS;
 pub(crate) use member::{FaultEvidence, InjectedFault, NodeOrWorkerFault};
 pub(crate) use schedule::Nemesis;
 pub(crate) use selection::{

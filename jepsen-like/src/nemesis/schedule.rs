@@ -111,9 +111,19 @@ impl<'a> Nemesis<'a> {
         cluster: &mut Cluster,
         lasts: Duration,
     ) -> Result<(), RunError> {
-        let params = FaultParams { hits_leader: true, number: 0, epoch: self.recorder.begun() };
-        self.again =
-            Some(PlannedFault { class: FaultClass::Kill, params, lasts, rest: Duration::ZERO });
+        self.inject(cluster, FaultClass::Kill, 0, lasts)
+    }
+
+    /// Injects this fault out of turn, at the leader if it has a choice. `number` selects its variant.
+    pub(crate) fn inject(
+        &mut self,
+        cluster: &mut Cluster,
+        class: FaultClass,
+        number: u64,
+        lasts: Duration,
+    ) -> Result<(), RunError> {
+        let params = FaultParams { hits_leader: true, number, epoch: self.recorder.begun() };
+        self.again = Some(PlannedFault { class, params, lasts, rest: Duration::ZERO });
         self.next(cluster, None).map(drop)
     }
 

@@ -91,6 +91,9 @@ impl FaultSelector {
         if self.nodes < least {
             return Some(format!("needs {least} nodes"));
         }
+        if class.loses_data() && self.nodes.is_multiple_of(2) {
+            return Some("needs an odd number of nodes".to_owned());
+        }
         let (capability, network_mode) = (class.capability(), self.network_mode);
         if capability == Capability::TestBuild && !self.has_test_build {
             return Some("needs the server's test build: --test-build".to_owned());
@@ -123,10 +126,10 @@ impl FaultSelector {
         )
     }
 
-    /// Chooses as many working classes as fit into the time.
+    /// Chooses as many working classes as fit into the time, except the scripted ones.
     pub(crate) fn choose(&mut self, time: Duration, seed: u64) -> EnabledFaultClasses {
         let mut choice = EnabledFaultClasses::default();
-        for class in FaultClass::value_variants() {
+        for class in FaultClass::value_variants().iter().filter(|class| !class.is_scripted()) {
             match self.obstacle(*class) {
                 Some(why) => drop(choice.left_out.insert(class.name(), why)),
                 None => choice.classes.push(*class),

@@ -26,6 +26,8 @@ pub(crate) struct Impairment {
     pub(crate) corrupted: u8,
     /// Bytes per second that pass; `None`: as many as there are.
     pub(crate) rate: Option<u32>,
+    /// Larger packets are lost.
+    pub(crate) bytes_max: Option<usize>,
 }
 
 /// The counts of packets on impaired links.
@@ -38,6 +40,8 @@ pub(crate) struct PacketStats {
     pub(crate) corrupted: u64,
     /// Lost because the link was slow.
     pub(crate) overflowed: u64,
+    /// Lost because they were too large.
+    pub(crate) oversized: u64,
     /// For how long each packet that went on was really held.
     pub(crate) held: Vec<Duration>,
 }
@@ -79,7 +83,7 @@ impl ImpairedLinks {
         now: Instant,
         handled: &mut PacketStats,
     ) -> Vec<(Instant, Packet)> {
-        let Impairment { late: [least, most], overtaking, doubled, corrupted, rate } =
+        let Impairment { late: [least, most], overtaking, doubled, corrupted, rate, bytes_max } =
             self.impairment;
         let mut hits = |percent: u8| self.random.below(100) < u64::from(percent);
         let (overtakes, is_doubled, is_corrupted) =
@@ -89,6 +93,10 @@ impl ImpairedLinks {
             .entry((packet.from, packet.to))
             .or_insert(LinkState { last: now, free: now });
         handled.taken += 1;
+        if bytes_max.is_some_and(|bytes_max| packet.bytes.len() > bytes_max) {
+            handled.oversized += 1;
+            return vec![];
+        }
         let mut passed = now;
         if let Some(rate) = rate {
             if line.free > now + BACKLOG {
@@ -165,7 +173,7 @@ mod tests {
             overtaking: 20,
             doubled: 10,
             corrupted: 2,
-            rate: None,
+            ..Impairment::default()
         };
         let (all, handled) = play(impairment);
         let count = |is: &dyn Fn(&Decided) -> bool| all.iter().filter(|one| is(one)).count() as u64;

@@ -26,7 +26,9 @@ use crate::{
         ExitAndLogMonitor, JobScheduleMonitor, KeyAndShareTraffic, SqsTraffic, StatusSampler,
         TimeLimitMonitor, TrafficConfig, audit, record_last_samples, revocation,
     },
-    nemesis::{self, EnabledFaultClasses, FaultClass, FaultSelector, Nemesis, damage_payloads},
+    nemesis::{
+        self, EnabledFaultClasses, FaultClass, FaultSelector, Nemesis, ROLLBACKS, damage_payloads,
+    },
     network::{self, NetworkMode},
     recorder::Recorder,
     report::Results,
@@ -129,8 +131,11 @@ impl Run<'_> {
         let work_token = work_token.transpose()?;
         let sampler = StatusSampler::start(cluster, recorder)?;
         let mut played = self.work(cluster, work_token.clone());
+        if played.is_ok() && self.choice.classes.contains(&FaultClass::Rollback) {
+            played = self.roll_back(cluster);
+        }
         let is_filled =
-            played.is_ok() && !recorder.is_violated() && self.stressors.has(Stressor::Filling);
+            played.is_ok() && !self.has_failed() && self.stressors.has(Stressor::Filling);
         if is_filled {
             played = self.fill(cluster, work_token);
         }
@@ -181,9 +186,9 @@ impl Run<'_> {
         let has_tokens = revocation::begin(cluster)?;
         let audit = has_tokens.then(|| audit::begin(cluster, revocation::NAMES[0])).transpose()?;
         let first_term = cluster.greatest_term();
-        // A full disk makes finished jobs leave early, so that fault comes after the final read.
+        // A full disk makes finished jobs leave early, and a rollback loses jobs, so they come after the final read.
         let mut classes = self.choice.classes.clone();
-        classes.retain(|class| *class != FaultClass::DiskFull);
+        classes.retain(|class| !matches!(class, FaultClass::DiskFull | FaultClass::Rollback));
         let mut nemesis =
             Nemesis::new(&classes, self.seed, recorder, self.arguments.cluster.verbose);
         let gone_wrong = self.inject_faults(cluster, &mut nemesis);
@@ -256,7 +261,7 @@ impl Run<'_> {
         let end = self.recorder.begun() + BASELINE + self.arguments.time;
         let mut random = SeededRng::of(self.seed.wrapping_add(1));
         while Instant::now() < end || nemesis.repeats() {
-            if self.recorder.is_violated() {
+            if self.recorder.is_violated() || nemesis.happened.iter().any(|it| it.misbehaved) {
                 print_progress("a promise is broken: no more faults");
                 break;
             }
@@ -271,6 +276,28 @@ impl Run<'_> {
             self.processes.inspect(cluster, self.recorder)?;
         }
         Ok(())
+    }
+
+    /// Injects each variant of a rollback. Only the script writes meanwhile, so no checker of the clients' calls has to
+    /// excuse a lost write.
+    fn roll_back(&mut self, cluster: &mut Cluster) -> Result<(), RunError> {
+        let mut nemesis =
+            Nemesis::new(&[], self.seed, self.recorder, self.arguments.cluster.verbose);
+        for turn in 0..ROLLBACKS.len() as u64 {
+            if self.has_failed() {
+                break;
+            }
+            let variant = self.seed % ROLLBACKS.len() as u64 + turn;
+            nemesis.inject(cluster, FaultClass::Rollback, variant, Duration::ZERO)?;
+            self.results.faults.append(&mut nemesis.happened);
+            self.processes.inspect(cluster, self.recorder)?;
+        }
+        Ok(())
+    }
+
+    /// Whether a promise is already broken, or a node has misbehaved under a fault.
+    fn has_failed(&self) -> bool {
+        self.recorder.is_violated() || self.results.faults.iter().any(|fault| fault.misbehaved)
     }
 
     /// The second part: one client fills the cluster. A long run does that several times.

@@ -1,15 +1,15 @@
 //! The checkers of all records besides the clients' calls.
 
 use super::{
-    Record, WriteGapsByFaultRow, l4_failover_errors::FailoverErrorChecker,
-    liveness::LivenessChecker, s16_replicas_agree::ReplicaAgreementChecker,
-    s17_one_leader::SingleLeaderChecker, s18_no_panic::PanicChecker,
-    s21_schedule_runs::ScheduleRunsChecker, s22_time_limits::TimeLimitChecker,
-    s23_revocation::RevokedTokenChecker, s24_audit_log::AuditLogChecker,
-    s25_stays_up::StaysUpChecker, s27_unique_keys::UniqueKeyChecker,
-    s28_within_share_limits::ShareLimitChecker, s31_messages_arrive::SqsDeliveryChecker,
-    u1_data_preserved::DataPreservedChecker, u2_carry_over::CarryOverChecker,
-    u3_no_failed_requests::FailedRequestChecker,
+    Record, WriteGapsByFaultRow, a1_no_false_alarm::FalseAlarmChecker,
+    l4_failover_errors::FailoverErrorChecker, liveness::LivenessChecker,
+    s16_replicas_agree::ReplicaAgreementChecker, s17_one_leader::SingleLeaderChecker,
+    s18_no_panic::PanicChecker, s21_schedule_runs::ScheduleRunsChecker,
+    s22_time_limits::TimeLimitChecker, s23_revocation::RevokedTokenChecker,
+    s24_audit_log::AuditLogChecker, s25_stays_up::StaysUpChecker,
+    s27_unique_keys::UniqueKeyChecker, s28_within_share_limits::ShareLimitChecker,
+    s31_messages_arrive::SqsDeliveryChecker, u1_data_preserved::DataPreservedChecker,
+    u2_carry_over::CarryOverChecker, u3_no_failed_requests::FailedRequestChecker,
 };
 use crate::{
     checker::CheckerResult,
@@ -36,6 +36,7 @@ pub(crate) struct RecordCheckers {
     keys: UniqueKeyChecker,
     shares: ShareLimitChecker,
     messages: SqsDeliveryChecker,
+    alarms: FalseAlarmChecker,
 }
 
 impl RecordCheckers {
@@ -47,7 +48,14 @@ impl RecordCheckers {
                 self.leader.on_sample(&sample);
                 self.panics.on_sample(&sample);
             }
-            Record::Fault(fault) => self.liveness.faults.push(fault),
+            Record::Fault(fault) => {
+                if self.alarms.is_detected_rollback(&fault) {
+                    self.agree.excuse_since(fault.t);
+                    self.leader.excuse_since(fault.t);
+                }
+                self.liveness.faults.push(fault);
+            }
+            Record::Alarm(alarm) => self.alarms.alarms.push(alarm),
             Record::Ended(ended) => {
                 self.panics.on_end(&ended);
                 self.up.on_end(&ended);
@@ -113,6 +121,7 @@ impl RecordCheckers {
             .chain(self.messages.finish())
             .chain(liveness)
             .chain(upgrade.into_iter().flatten())
+            .chain([self.alarms.finish(&self.liveness)])
             .collect()
     }
 }

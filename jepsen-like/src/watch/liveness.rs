@@ -31,7 +31,7 @@ pub(super) struct LivenessChecker {
 
 impl LivenessChecker {
     /// Until when clients wrote.
-    fn end(&self) -> u64 {
+    pub(super) fn end(&self) -> u64 {
         let stopped = self.drained.as_ref().map(|drained| drained.asked);
         stopped.or(self.pauses.last()).unwrap_or(0)
     }

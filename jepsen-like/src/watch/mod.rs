@@ -3,6 +3,7 @@
 //! ```text
 //!   GET /status of every node ──▶ samples ──▶ S16 replicas agree, S17 one leader a term
 //!   processes and their logs ───▶ exits, errors ──▶ S18 no node panics or exits by itself
+//!   statuses and logs ──────────▶ alarms ──▶ A1 every alarm has a cause
 //!   the faults ─────────────────▶ faults ┐
 //!   the clients' acknowledged writes ────┼──▶ gaps ──▶ L1 to L3, L6, L7; a table by fault
 //!   their requests that failed ──────────┴──▶ L4 slow and not failed, U3 none fails in an upgrade
@@ -19,6 +20,7 @@
 //! All these records are lines of the history, so that `check` can check them again. A history without such lines is
 //! checked without these promises.
 
+mod a1_no_false_alarm;
 mod checkers;
 mod gaps;
 mod l4_failover_errors;
@@ -39,6 +41,7 @@ mod u1_data_preserved;
 mod u2_carry_over;
 mod u3_no_failed_requests;
 
+pub use a1_no_false_alarm::{AlarmCode, AlarmRecord, DATA_LOST_TEXT};
 pub(crate) use checkers::RecordCheckers;
 pub use gaps::{TimeSpan, WriteGaps, WriteGapsByFaultRow};
 pub use record::{

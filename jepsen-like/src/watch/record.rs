@@ -9,7 +9,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{ShareRecord, SqsSenderRecord, UniqueKeyRecord};
+use super::{AlarmRecord, ShareRecord, SqsSenderRecord, UniqueKeyRecord};
 
 /// A record of the history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +45,8 @@ pub enum Record {
     Share(ShareRecord),
     /// The messages of one sender to the SQS API.
     Messages(SqsSenderRecord),
+    /// An alarm in a node's status or log.
+    Alarm(AlarmRecord),
 }
 
 impl Record {
@@ -66,6 +68,7 @@ impl Record {
             "key",
             "share",
             "messages",
+            "alarm",
         ];
         watched.contains(&name)
     }

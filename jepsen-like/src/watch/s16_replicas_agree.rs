@@ -20,7 +20,8 @@ const KEPT: usize = 200_000;
 pub(super) struct ReplicaAgreementChecker {
     /// By applied index: the first node that reached it, and its hash.
     seen: BTreeMap<u64, (String, String)>,
-    parted: Option<String>,
+    /// The time and the description of the first difference.
+    parted: Option<(u64, String)>,
     last: Vec<StatusSample>,
     finding: CheckerResultBuilder,
 }
@@ -42,17 +43,27 @@ impl ReplicaAgreementChecker {
             self.finding.counts.add("differences");
             self.parted.get_or_insert_with(|| {
                 let t = ms(sample.t);
-                format!("{first} and {node} differ at applied index {applied}, seen at {t} ms")
+                (
+                    sample.t,
+                    format!("{first} and {node} differ at applied index {applied}, seen at {t} ms"),
+                )
             });
         } else if first != node {
             self.finding.counts.add("equal states of two nodes");
         }
     }
 
+    /// Forgets the differences since a rollback began, and the hashes of the history that it replaced.
+    pub(super) fn excuse_since(&mut self, t: u64) {
+        self.parted.take_if(|(seen_at, _)| *seen_at >= t);
+        self.seen.clear();
+    }
+
     pub(super) fn finish(mut self) -> CheckerResult {
+        let parted = self.parted.map(|(_, description)| description);
         let Some(first) = self.last.first() else {
             let why = "no node was asked at the end".to_owned();
-            return self.finding.close(Promise::S16, Some(self.parted.unwrap_or(why)));
+            return self.finding.close(Promise::S16, Some(parted.unwrap_or(why)));
         };
         let other = self
             .last
@@ -61,12 +72,12 @@ impl ReplicaAgreementChecker {
         if let Some(other) = other {
             let place =
                 |last: &StatusSample| format!("{} at {} {}", last.node, last.applied, last.hash);
-            let parted = self.parted.map(|parted| format!("{parted}; ")).unwrap_or_default();
+            let parted = parted.map(|parted| format!("{parted}; ")).unwrap_or_default();
             let ends = format!("{parted}at the end {}, {}", place(first), place(other));
             self.finding.violate(&[], ends);
             return self.finding.close(Promise::S16, None);
         }
-        let untested = match self.parted {
+        let untested = match parted {
             Some(parted) => Some(format!("{parted}, and all are the same at the end")),
             None if self.last.len() < 2 => Some("there was one replica at the end".to_owned()),
             None => None,

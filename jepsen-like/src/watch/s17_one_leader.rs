@@ -18,12 +18,20 @@ pub(super) struct SingleLeaderChecker {
     leaders: BTreeMap<u64, (String, String)>,
     /// By node and data directory: its last sample.
     last: BTreeMap<(String, u32), StatusSample>,
+    /// The time and the description of the first term with two leaders.
+    conflict: Option<(u64, String)>,
     finding: CheckerResultBuilder,
 }
 
 impl SingleLeaderChecker {
     pub(super) fn is_violated(&self) -> bool {
-        self.finding.is_violated()
+        self.finding.is_violated() || self.conflict.is_some()
+    }
+
+    /// Forgets the leaders so far, and their conflicts since a rollback began: a rolled-back node votes twice in a term.
+    pub(super) fn excuse_since(&mut self, t: u64) {
+        self.conflict.take_if(|(seen_at, _)| *seen_at >= t);
+        self.leaders.clear();
     }
 
     pub(super) fn on_sample(&mut self, sample: &StatusSample) {
@@ -59,11 +67,14 @@ impl SingleLeaderChecker {
             let StatusSample { node, term, .. } = sample;
             let sentence =
                 format!("{witness} says that {first} leads term {term}, {node} {leader}");
-            self.finding.violate(&[], sentence);
+            self.conflict.get_or_insert((sample.t, sentence));
         }
     }
 
-    pub(super) fn finish(self) -> CheckerResult {
+    pub(super) fn finish(mut self) -> CheckerResult {
+        if let Some((_, sentence)) = self.conflict {
+            self.finding.violate(&[], sentence);
+        }
         let untested =
             self.leaders.is_empty().then(|| "no node reported itself as the leader".to_owned());
         self.finding.close(Promise::S17, untested)

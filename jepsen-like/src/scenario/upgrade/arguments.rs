@@ -86,7 +86,7 @@ impl UpgradeArgs {
         if self.no_faults {
             return Ok(vec![]);
         }
-        match self.faults.iter().find(|class| UNFIT.contains(class)) {
+        match self.faults.iter().find(|class| UNFIT.contains(class) || class.is_scripted()) {
             Some(class) => {
                 let name = class.name();
                 Err(RunError::Unable(format!("`upgrade` can't inject {name}; use `run`")))
