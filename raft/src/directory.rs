@@ -4,6 +4,8 @@
 //!   <data dir>/lock        locked while the process runs
 //!              identity    a cell: the peer and the cluster that the directory belongs to
 //!              machine     a cell: the version that the log has reached
+//!              fenced      a cell that exists if a majority has outvoted the machine's hash
+//!              log-end     how far the log is durable
 //!              log/        see [`crate::log`]
 //!              snapshots/  see [`crate::snapshots`]
 //! ```
@@ -27,6 +29,8 @@ use bytes::Bytes;
 use crate::{
     Disk, OpenError, PeerId,
     disk::{DirectoryLock, read_exact_at},
+    fence::FENCED_CELL,
+    log::END_FILE,
 };
 
 /// The maximum length of a cell's body, bytes.
@@ -204,6 +208,13 @@ impl DataDirectory {
                 let reason =
                     format!("{} contains files, but its identity file is missing", dir.display());
                 return Err(self.wrong(reason));
+            }
+        }
+        // These describe the data of an earlier identity, whose other files were deleted.
+        let failed = |source| io_error(format!("cannot write to {}", self.path.display()), source);
+        for file in self.disk.list(&self.path).map_err(failed)? {
+            if file.ends_with(END_FILE) || file.ends_with(FENCED_CELL) {
+                self.disk.remove(&file).map_err(failed)?;
             }
         }
         self.write_identity(&self.identity)

@@ -27,10 +27,12 @@ use tokio::{
 
 use crate::{
     ENTRY_BYTES_MAX, LogIndex, Options, ReadError,
+    catch_up::Transfers,
     consensus::{
         Raft,
         log_store::LogStore,
         machine_store::{DiskUsage, MachineStore},
+        types::LogId,
     },
     log::{BACKLOG_BYTES_MAX, Log},
 };
@@ -52,6 +54,7 @@ pub(crate) const GAIN_BYTES_MIN: u64 = 512 << 10;
 pub(crate) struct SpaceManager {
     log: Log,
     machine: MachineStore,
+    transfers: Arc<Transfers>,
     /// [`Options::snapshot_log_bytes`].
     log_bytes: u64,
     /// [`Options::kept_entries`].
@@ -105,10 +108,16 @@ struct SpaceEstimate {
 }
 
 impl SpaceManager {
-    pub(crate) fn new(log: Log, machine: MachineStore, options: &Options) -> Self {
+    pub(crate) fn new(
+        log: Log,
+        machine: MachineStore,
+        transfers: Arc<Transfers>,
+        options: &Options,
+    ) -> Self {
         Self {
             log,
             machine,
+            transfers,
             log_bytes: options.snapshot_log_bytes,
             kept_entries: options.kept_entries,
             purge_asked: std::sync::Mutex::default(),
@@ -187,9 +196,11 @@ impl SpaceManager {
         let untaken_bytes = self.log.bytes_since(taken);
         // A peer that gets a copy of the snapshot needs the log after it. One that waits for space needs a smaller snapshot
         // instead.
-        let is_needed =
-            usage.is_copied && !usage.is_wanted && headroom_bytes > space.reserve_bytes / 2;
-        let can_purge = is_short && !is_needed;
+        let is_needed = || {
+            let may_keep = !usage.is_wanted && headroom_bytes > space.reserve_bytes / 2;
+            may_keep && (usage.is_copied || self.transfers.is_any_active())
+        };
+        let can_purge = is_short && !is_needed();
         let has_taken_log = self.log.first_index() <= taken;
         let is_late =
             |(index, at): (LogIndex, Instant)| index == taken && at.elapsed() >= PURGE_TIMEOUT;
@@ -241,7 +252,7 @@ impl SpaceManager {
             }
             let entries = log_store.committed_after(self.machine.last_applied()).await?;
             if entries.is_empty() {
-                return Ok(());
+                return log_store.load_history(self.machine.last_applied()).await;
             }
             self.machine.apply_again(entries).await?;
         }
@@ -318,6 +329,7 @@ impl SpaceManager {
         }
         let own_bytes = self.machine.own_files().needed_bytes;
         let kept_bytes = self.machine.snapshot_bytes().max(self.log_bytes) + own_bytes / 4;
+        let limit = self.purge_limit(raft).unwrap_or(taken);
         let index = match self.estimate(None) {
             Some(estimate) if estimate.purge_helps => {
                 let mut asked = self.purge_asked();
@@ -329,7 +341,7 @@ impl SpaceManager {
                 let by_count = taken
                     .checked_sub(self.kept_entries)
                     .filter(|_| self.machine.snapshot_bytes() > 0);
-                last_to_purge(&self.log, taken, kept_bytes).max(by_count)
+                last_to_purge(&self.log, taken, kept_bytes).max(by_count).min(Some(limit))
             }
         };
         // A leader purges only when it no longer sends these entries to a follower.
@@ -337,6 +349,21 @@ impl SpaceManager {
             raft.trigger().purge_log(index).await.ok()?;
         }
         Some(())
+    }
+
+    /// See [`Transfers::purge_limit`].
+    fn purge_limit(&self, raft: &Raft) -> Option<LogIndex> {
+        let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
+        let (matched, committed) = {
+            let metrics = raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let matched = metrics.replication.iter().flatten();
+            (
+                matched.map(|(peer, id)| (*peer, index(*id))).collect(),
+                index(metrics.local_committed),
+            )
+        };
+        self.transfers.purge_limit(&matched, committed, |index| self.log.bytes_since(index))
     }
 }
 

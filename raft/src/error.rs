@@ -4,10 +4,6 @@ use std::{net::SocketAddr, path::PathBuf};
 
 use crate::Peer;
 
-/// The advice for a node whose data is damaged.
-pub(crate) const REMEDY: &str = "If other voters have the data, start this node with an empty directory and add it \
-                                 again. If it is the only voter, restore a backup";
-
 /// The reason why an entry has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
@@ -89,6 +85,14 @@ pub enum OpenError {
         /// The position of the damage, in bytes.
         offset: u64,
         /// What is wrong with the file.
+        reason: String,
+    },
+    /// Data that had been synced is missing, so this replica must neither vote nor lead.
+    #[error("data directory {dir} has lost data: {reason}")]
+    DataLost {
+        /// The data directory.
+        dir: PathBuf,
+        /// What is missing.
         reason: String,
     },
     /// The address can't be bound.

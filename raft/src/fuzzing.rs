@@ -87,6 +87,7 @@ fn check_body(frame: &Frame) {
         FrameKind::SnapshotReceived => exact::<u64>(body),
         FrameKind::SnapshotInstalled => exact::<layout::SnapshotResponse>(body),
         FrameKind::Bootstrap => exact::<Message>(body),
+        FrameKind::LogTerms => exact::<crate::history::LogTerms>(body),
         FrameKind::Pong => exact::<Pong>(body),
         FrameKind::AskLeader => exact::<LeaderQuery>(body),
         FrameKind::SnapshotChunk | FrameKind::Expired | FrameKind::Ping => {}

@@ -29,6 +29,7 @@ use crate::{
         frame::FrameKind,
         hello::{ConnectionPurpose, RefusalReason},
         link::{DialError, Dialer},
+        moved_peers,
         rpc_client::RpcClient,
     },
 };
@@ -70,6 +71,12 @@ pub enum LagReason {
         /// The label of that node.
         label: String,
     },
+    /// A node of another cluster with the same name responds at the voter's address.
+    #[error("{label} of another cluster answers there")]
+    OtherCluster {
+        /// The label of that node.
+        label: String,
+    },
     /// This replica listens at another address than the configured one, so the others can't find it.
     #[error("it listens on {address}")]
     Moved {
@@ -89,12 +96,13 @@ pub enum LagReason {
     Voteless,
 }
 
-/// Checks the voters repeatedly until the task is aborted.
+/// Checks the voters repeatedly until the task is aborted. `seeds` are searched for voters that have moved.
 pub(crate) fn watch(
     raft: Raft,
     rpc_client: Arc<RpcClient>,
     dialer: Arc<Dialer>,
     heard: watch::Receiver<Option<(PeerId, Instant)>>,
+    seeds: Vec<String>,
 ) -> (watch::Receiver<Vec<VoterLag>>, JoinHandle<()>) {
     let (sender, receiver) = watch::channel(vec![]);
     let task = spawn(async move {
@@ -131,7 +139,13 @@ pub(crate) fn watch(
             let now = Instant::now();
             let mut lagging = seen.judge(&voters, me, own, &ends, now);
             lagging.extend(seen.voteless(&learners, &ends, now));
-            sender.send_replace(lagging);
+            let is_missing = |it: &&VoterLag| it.voter.id != me.id && ends[&it.voter.id].is_err();
+            let missing: Vec<_> = lagging.iter().filter(is_missing).map(|it| &it.voter).collect();
+            sender.send_replace(lagging.clone());
+            // With a leader, `add-voter` gives a voter another address. But a move of the whole cluster is finished unaided.
+            if !missing.is_empty() && (!own.is_reached || !dialer.moved.is_empty()) {
+                moved_peers::search(&dialer, &seeds, &missing).await;
+            }
         }
     });
     (receiver, task)
@@ -158,7 +172,15 @@ pub(crate) async fn last_index_of(
     let reason = match dialer.dial(voter, ConnectionPurpose::Control).await {
         Ok(_) => "it doesn't answer in time".to_owned(),
         Err(DialError::Refused(RefusalReason::AnotherNode { label, .. })) => {
-            return Err(LagReason::Replaced { label });
+            let anybody = Peer { address: voter.address.clone(), ..Peer::default() };
+            let link = dialer.dial(&anybody, ConnectionPurpose::Bootstrap).await;
+            let ours = [0, dialer.identity.cluster_id()];
+            return Err(match link.map(|link| link.welcome) {
+                Ok(other) if !ours.contains(&other.cluster_id) => {
+                    LagReason::OtherCluster { label: other.me.label }
+                }
+                _ => LagReason::Replaced { label },
+            });
         }
         Err(error) => match error.distrust() {
             Some(distrust) => return Err(LagReason::Distrusted(distrust)),

@@ -5,7 +5,7 @@ use std::{any::Any, io};
 
 use bytes::Bytes;
 
-use crate::consensus::types::ApplyOutcome;
+use crate::{consensus::types::ApplyOutcome, history::MachineState};
 
 /// A position in the replicated log. The first entry has index 1 (openraft's 0 is the initial
 /// configuration); 0 means "nothing applied yet".
@@ -17,6 +17,9 @@ pub trait StateMachine: Send + Sync + 'static {
     /// differently than the build before. Each build also knows all earlier versions.
     const VERSION: u32;
 
+    /// The first version of the log in which replicas compare the terms of their logs. Builds from before it can't read the frames
+    /// and snapshots that this takes.
+    const HISTORY_SINCE: u32 = 0;
     /// A decoded entry.
     type Entry: Send + 'static;
     /// The outcome of an entry. Only the caller that proposed the entry on this replica receives it.
@@ -101,6 +104,12 @@ pub trait StateMachine: Send + Sync + 'static {
         Self::VERSION
     }
 
+    /// Returns a hash of all that the machine has applied, which is the same on every replica. It must be O(1). A replica whose hash
+    /// differs from that of a majority is fenced.
+    fn state_hash(&self) -> u64 {
+        0
+    }
+
     /// Called after this machine was restored from a snapshot and has replaced the previous one. Tasks that wait for
     /// the effect of an entry must check again, because the snapshot may include the entry.
     fn installed(&self) {}
@@ -135,7 +144,9 @@ pub struct ExternalFileUsage {
 /// each machine.
 pub(crate) trait AnyMachine: Send + Sync {
     fn newest_version(&self) -> u32;
+    fn history_since(&self) -> u32;
     fn version(&self) -> u32;
+    fn state(&self) -> MachineState;
     fn decoder(&self) -> EntryDecoder;
     /// Applies an entry that the machine's decoder returned.
     fn apply(&mut self, entry: AnyEntry) -> ApplyOutcome;
@@ -182,6 +193,14 @@ impl<S: StateMachine> AnyMachine for S {
 
     fn version(&self) -> u32 {
         StateMachine::version(self)
+    }
+
+    fn history_since(&self) -> u32 {
+        S::HISTORY_SINCE
+    }
+
+    fn state(&self) -> MachineState {
+        MachineState { version: StateMachine::version(self), hash: self.state_hash() }
     }
 
     fn decoder(&self) -> EntryDecoder {

@@ -1,12 +1,13 @@
 //! Starts a replica: first the disk, then its identity, then openraft, and last the port for peers.
 
 use std::{
+    path::Path,
     sync::{Arc, Mutex, atomic::AtomicU64},
     time::Duration,
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use openraft::Config;
+
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::{Semaphore, watch},
@@ -17,14 +18,18 @@ use crate::{
     CallHandler, Disk, EarlyElection, Environment, Listener, LogIndex, Net, OpenError, Options,
     Peer, PeerId,
     bootstrap::Bootstrapper,
+    catch_up::Transfers,
     change::{self, ChangeRunner, ChangeTracker},
+    codec,
     consensus::{
         Raft, blocking::BlockingExecutor, config, log_hints::VoterLogHints, log_store::LogStore,
         machine_store::MachineStore, network::PeerClientFactory, seeded, spawn, timer_scale,
     },
     directory::{self, DataDirectory},
     disk_space::SpaceManager,
+    fence::{FENCED_CELL, Fence},
     lagging,
+    layout::SnapshotMeta,
     lifeline::{self, Lifelines},
     log::{Log, LogOptions, RecoveredState},
     log_version::{self, LogFormatVersions},
@@ -39,9 +44,7 @@ use crate::{
         link::{Dialer, LocalIdentity},
         rpc_client::RpcClient,
         server::{self, Server},
-        snapshot_client::SnapshotProgressByPeer,
         snapshot_server::SnapshotServer,
-        spares::SpareConnections,
     },
 };
 
@@ -85,24 +88,23 @@ async fn begin(
     let identity = Arc::new(identity(&options, directory.identity().peer_id, log_version));
     let (failure, failed) = watch::channel(None);
     let machine = MachineStore::new(machine, snapshots, blocking, failure.clone());
-    let network = network(&options, net, identity.clone(), machine.clone(), blocking);
+    let is_fenced = directory.read_cell(FENCED_CELL)?.is_some();
+    let fence = Fence::new(identity.me.id, machine.history(), is_fenced);
+    let network = network(&options, net, (identity.clone(), fence), machine.clone(), blocking);
     let (rpc_client, dialer) = (network.rpc_client.clone(), network.dialer.clone());
     let (vote_tally, taken) = (network.vote_tally.clone(), network.taken.clone());
     let how = options.bootstrap.clone();
     let bootstrapper =
         Bootstrapper::new(identity.clone(), directory, blocking, how, failure.clone())?;
 
-    let log_store = LogStore::new(log.clone(), &recovered, blocking);
+    let log_store = LogStore::new(log.clone(), &recovered, machine.history(), blocking);
     let mut log_store = log_store.map_err(|source| cannot("read the log", source))?;
-    let space_manager = Arc::new(SpaceManager::new(log.clone(), machine.clone(), &options));
+    let space_manager =
+        Arc::new(SpaceManager::new(log.clone(), machine.clone(), taken.clone(), &options));
     space_manager.replay(&mut log_store).await.map_err(|source| cannot("recover", source))?;
     let opened_in = log_store.voted_term();
     let tail = last_index(&recovered);
-    // If a voter's disk was set back to an older copy, the leader no longer counts the entries that the voter
-    // lost, and sends them again. No simulated disk is ever set back, so in simulation this would be a bug,
-    // and openraft panics.
-    let allow_log_reversion = Some(cfg!(not(feature = "simulation")));
-    let config = Arc::new(Config { allow_log_reversion, ..(*config(&options)?).clone() });
+    let config = config(&options)?;
     let raft = Raft::new(identity.me.id, config, network, log_store.clone(), machine.clone());
     let raft = timer_scale::following(dialer.distance.clone(), Box::pin(raft)).await;
     let stopped = |fatal| cannot("recover", std::io::Error::other(format!("{fatal}")));
@@ -167,7 +169,7 @@ struct ReplicaParts {
     raft: Raft,
     rpc_client: Arc<RpcClient>,
     dialer: Arc<Dialer>,
-    taken: Arc<SnapshotProgressByPeer>,
+    taken: Arc<Transfers>,
     bootstrapper: Arc<Bootstrapper>,
     log: Log,
     recovery: tasks::RestartCatchUpTracker,
@@ -197,7 +199,7 @@ impl ReplicaParts {
         let Self { identity, raft, rpc_client, bootstrapper, log, recovery, space_manager, .. } =
             self;
         let (dialer, taken, changes) = (self.dialer, self.taken, ChangeTracker::default());
-        let (failure, failed) = (self.failure, self.failed);
+        let (failure, failed, log_store) = (self.failure, self.failed, self.log_store);
         let me = identity.me.clone();
         let directory = bootstrapper.directory();
         let (stop, stops) = watch::channel(());
@@ -218,8 +220,15 @@ impl ReplicaParts {
             raft: raft.clone(),
             bootstrapper: bootstrapper.clone(),
             calls,
-            log: self.log_store.clone(),
-            snapshots: SnapshotServer::new(raft.clone(), machine.clone(), self.log_store, blocking),
+            log: log_store.clone(),
+            fence: dialer.fence.clone(),
+            snapshots: SnapshotServer::new(
+                raft.clone(),
+                machine.clone(),
+                log_store.clone(),
+                dialer.fence.clone(),
+                blocking,
+            ),
             space_manager: space_manager.clone(),
             slots: ConnectionSlots::default(),
             lifelines: lifelines.clone(),
@@ -227,12 +236,14 @@ impl ReplicaParts {
             refusal_logged_at: Mutex::default(),
         };
         let server = server::listen(Arc::new(server), listener, stops);
-        let seed = rng.random();
+        let seed = (rng.random(), options.listen_before_founding);
         let mut tasks = vec![
             observer,
             self.noting,
             tasks::bootstrap(bootstrapper.clone(), raft.clone(), rpc_client.clone(), seed, failure),
             spawn(space_manager.clone().run(raft.clone())),
+            spawn(log_store.clone().keep_writing_committed()),
+            spawn(sync_log_end(log_store.clone(), machine.clone())),
         ];
         let finisher = ChangeRunner {
             raft: raft.clone(),
@@ -243,8 +254,9 @@ impl ReplicaParts {
         };
         tasks.push(change::finish_interrupted(finisher, changes.clone()));
         tasks.extend(listening);
+        let seeds = options.bootstrap.seeds().to_vec();
         let (lagging, looking) =
-            lagging::watch(raft.clone(), rpc_client.clone(), dialer.clone(), heard.latest());
+            lagging::watch(raft.clone(), rpc_client.clone(), dialer.clone(), heard.latest(), seeds);
         tasks.push(looking);
         let applied = machine.applied();
         let capacity = Arc::new(Semaphore::new(in_flight_kib(options)));
@@ -263,6 +275,7 @@ impl ReplicaParts {
             applied,
             lagging,
             log,
+            log_store,
             space_manager,
             capacity,
             bootstrapper,
@@ -271,6 +284,13 @@ impl ReplicaParts {
             seeds: AtomicU64::new(rng.random()),
             running,
         }
+    }
+}
+
+/// Runs [`LogStore::keep_syncing_end`], and stops the replica if that fails.
+async fn sync_log_end(log_store: LogStore, machine: MachineStore) {
+    if let Err(error) = log_store.keep_syncing_end().await {
+        machine.fail(format!("cannot sync the log: {error}"));
     }
 }
 
@@ -330,13 +350,38 @@ impl OpenedStorage {
         // Opening the log and the snapshots reads all of their bytes, which takes seconds for a large state.
         let snapshots = {
             let disk = Arc::clone(&disk);
-            blocking.run(move || Ok(SnapshotStore::open(disk, &snapshots_dir)))
+            blocking.run(move || Ok(SnapshotStore::inspect(disk, &snapshots_dir)))
         };
-        let log = blocking.run(move || Ok(Log::open(disk, &log_dir, log_options)));
+        // A directory gets its cluster id only after its log was created.
+        let must_exist = directory.identity().cluster_id != 0;
+        let log =
+            blocking.run(move || Ok(Log::open_or_create(disk, &log_dir, log_options, must_exist)));
         let (snapshots, log) = tokio::join!(snapshots, log);
         let snapshots = snapshots.map_err(cannot_open)??;
         let (log, recovered) = log.map_err(cannot_open)??;
+        check_snapshot(&options.data_dir, &snapshots, &recovered)?;
+        let store = snapshots.clone();
+        blocking.run(move || Ok(store.remove_leftovers())).await.map_err(cannot_open)??;
         Ok(Self { directory, log, recovered, snapshots, log_version })
+    }
+}
+
+/// Fails if the log has purged entries that no snapshot includes.
+fn check_snapshot(
+    dir: &Path,
+    snapshots: &SnapshotStore,
+    log: &RecoveredState,
+) -> Result<(), OpenError> {
+    let meta = snapshots.latest().and_then(|it| codec::decode::<SnapshotMeta>(&it.meta).ok());
+    let taken = meta.and_then(|meta| meta.last_log_id).map(|id| id.index);
+    match log.purged {
+        Some((purged, _)) if Some(purged) > taken => Err(OpenError::DataLost {
+            dir: dir.to_owned(),
+            reason: format!(
+                "the snapshot with the entries up to {purged} is missing from its folder `snapshots`"
+            ),
+        }),
+        _ => Ok(()),
     }
 }
 
@@ -347,7 +392,7 @@ fn cannot_open(source: std::io::Error) -> OpenError {
 fn network(
     options: &Options,
     net: Arc<dyn Net>,
-    identity: Arc<LocalIdentity>,
+    (identity, fence): (Arc<LocalIdentity>, Fence),
     machine: MachineStore,
     blocking: BlockingExecutor,
 ) -> PeerClientFactory {
@@ -357,8 +402,11 @@ fn network(
     let deadline = (2 * election).max(Duration::from_millis(250));
     let distance =
         Arc::new(RoundTripTimes::new(Duration::from_millis(options.timing.heartbeat_ms)));
-    let dialer =
-        Arc::new(Dialer { net, identity, deadline, distance, spares: SpareConnections::default() });
+    let dialer = Arc::new(Dialer {
+        distance,
+        fence: Arc::new(fence),
+        ..Dialer::new(net, identity, deadline)
+    });
     let rpc_client = Arc::new(RpcClient::new(dialer.clone()));
     let (stall, vote_tally, taken) = (stall(options), Arc::default(), Arc::default());
     let fresh_for = Duration::from_millis(options.timing.election_max_ms / 4);

@@ -1,6 +1,6 @@
 //! The options of a replica, and the environment that it runs in.
 
-use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, sync::Arc};
+use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use crate::{Disk, Net, OpenError, log::BACKLOG_BYTES_MAX};
 
@@ -61,6 +61,9 @@ pub struct Options {
     pub advertise: String,
     /// The way in which a fresh directory becomes part of a cluster. It has no effect on a directory that isn't fresh.
     pub bootstrap: BootstrapMode,
+    /// How long a fresh directory with [`BootstrapMode::Alone`] waits before it founds a cluster. If a cluster calls it by its label
+    /// meanwhile, it is a voter that has lost its data, and founds none.
+    pub listen_before_founding: Duration,
     /// The timers for heartbeats and elections.
     pub timing: Timing,
     /// The lifeline, which makes a failover faster than the election timers. `None` switches it off. It only works
@@ -76,6 +79,9 @@ pub struct Options {
     /// How many bytes of proposed entries may be unanswered at a time, and how many bytes of the newest entries stay in memory.
     /// A machine with little memory needs less than [`IN_FLIGHT_BYTES`].
     pub in_flight_bytes: usize,
+    /// Whether a leader sends entries again that a follower has lost after acknowledging them. Otherwise it panics, which suits
+    /// simulations in which no disk loses synced data.
+    pub allows_log_reversion: bool,
 }
 
 /// The usual [`Options::in_flight_bytes`]: several times the amount in flight to a follower.
@@ -175,6 +181,14 @@ impl Options {
 }
 
 impl BootstrapMode {
+    /// The addresses of other nodes.
+    pub(crate) fn seeds(&self) -> &[String] {
+        match self {
+            Self::Alone => &[],
+            Self::Join { seeds } | Self::Expect { seeds, .. } => seeds,
+        }
+    }
+
     fn problem(&self) -> Option<String> {
         let Self::Expect { voters, only, .. } = self else { return None };
         let only = only.as_ref().map_or(usize::MAX, BTreeSet::len);

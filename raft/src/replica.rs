@@ -28,21 +28,24 @@ use tokio::{
 };
 
 use crate::{
-    CallError, CallHandler, ChangeError, ChangeState, Environment, LogIndex, Obstacle, OpenError,
-    Options, Peer, PeerId, ProposeError, ReadError, ReplicationStatus, Role, StateMachine, Status,
-    VoterChange, VoterLag,
+    CallError, CallHandler, ChangeError, ChangeState, Divergence, Environment, LogIndex, Obstacle,
+    OpenError, Options, Peer, PeerId, Progress, ProposeError, ReadError, ReplicaSummary,
+    ReplicationStatus, Role, SnapshotTransfer, StateMachine, Status, VoterChange, VoterLag,
     bootstrap::Bootstrapper,
+    catch_up::Transfers,
     change::{ChangePermit, ChangeRunner, ChangeTracker},
     codec,
     consensus::{
         Raft,
         blocking::BlockingExecutor,
+        log_store::LogStore,
         machine_store::MachineStore,
         observe, seeded,
         types::{Command, TypeConfig},
     },
     directory::DataDirectory,
     disk_space::{EntrySource, SpaceManager, SpaceReservation},
+    fence::FENCED_CELL,
     lagging,
     lifeline::Lifelines,
     log::{Log, LogMetrics},
@@ -53,7 +56,6 @@ use crate::{
         leader_contact::LeaderContacts,
         link::Dialer,
         rpc_client::{RpcClient, call_body},
-        snapshot_client::SnapshotProgressByPeer,
     },
 };
 
@@ -84,7 +86,7 @@ pub(crate) struct Inner {
     pub(crate) machine: MachineStore,
     pub(crate) rpc_client: Arc<RpcClient>,
     pub(crate) dialer: Arc<Dialer>,
-    pub(crate) taken: Arc<SnapshotProgressByPeer>,
+    pub(crate) taken: Arc<Transfers>,
     /// The change of the voters that is in progress on this replica.
     pub(crate) changes: ChangeTracker,
     /// The lifelines, or `None` if they are switched off.
@@ -95,6 +97,7 @@ pub(crate) struct Inner {
     pub(crate) applied: watch::Receiver<LogIndex>,
     pub(crate) lagging: watch::Receiver<Vec<VoterLag>>,
     pub(crate) log: Log,
+    pub(crate) log_store: LogStore,
     pub(crate) space_manager: Arc<SpaceManager>,
     /// The remaining capacity for proposed entries, KiB. Further proposals wait for it.
     pub(crate) capacity: Arc<Semaphore>,
@@ -305,6 +308,59 @@ impl<S: StateMachine> Replica<S> {
         self.inner.bootstrapper.namesake()
     }
 
+    /// Returns a node of another cluster with the same name that has taken this node for one of its own in the last seconds.
+    pub fn other_cluster(&self) -> Option<Peer> {
+        self.inner.bootstrapper.other_cluster()
+    }
+
+    /// Returns a summary of this replica's data for a peer's [`Replica::compare`], with the machine's hash after the entry `index`.
+    /// That should be one of the last [`crate::HASHES_MAX`] entries, and one that all replicas have applied.
+    pub fn summary(&self, index: LogIndex) -> ReplicaSummary {
+        self.inner.dialer.fence.summary(index)
+    }
+
+    /// Compares this replica with peers' summaries for the same index. It refuses peers whose logs differ from then on. If a majority
+    /// of the voters agree on another hash, it is fenced for good. The owner should do this about once a second.
+    pub async fn compare(&self, summaries: Vec<(PeerId, ReplicaSummary)>) {
+        let voters = self.inner.status.borrow().voters.clone();
+        if !self.inner.dialer.fence.compare(summaries, &voters) {
+            return;
+        }
+        let directory = Arc::clone(&self.inner.directory);
+        let store = move || {
+            let directory = directory.lock().expect("held for moments only");
+            directory.as_ref().map_or(Ok(()), |directory| directory.write_cell(FENCED_CELL, &[]))
+        };
+        if let Err(error) = self.inner.blocking.run(store).await {
+            self.fail(format!("cannot record that this server is fenced: {error}"));
+        }
+    }
+
+    /// Returns the members of the current configuration whose data is known to differ.
+    pub fn divergence(&self) -> Divergence {
+        let status = self.inner.status.borrow();
+        self.inner.dialer.fence.divergence(&status.voters, &status.learners)
+    }
+
+    /// Returns the progress of syncing, committing and applying. It never blocks.
+    pub fn progress(&self) -> Progress {
+        self.inner.progress()
+    }
+
+    /// Returns the followers of this leader that are catching up from a snapshot.
+    pub fn transfers(&self) -> Vec<SnapshotTransfer> {
+        self.inner.taken.active()
+    }
+
+    /// Stops acting as the leader for long enough that the other voters elect another, and returns that time. If they can't, this
+    /// replica leads on afterwards. Unlike [`Replica::hand_over`], it needs nothing from openraft, the disk or the network.
+    pub fn resign(&self) -> Duration {
+        let dialer = &self.inner.dialer;
+        let time = 4 * dialer.deadline * dialer.distance.stretch();
+        dialer.fence.stay_silent_for(time);
+        time
+    }
+
     /// Returns the reason why this replica isn't in a cluster yet. `None` if it is, or if it has only just started.
     pub fn obstacle(&self) -> Option<Obstacle> {
         self.inner.bootstrapper.obstacle()
@@ -458,6 +514,7 @@ impl<S: StateMachine> Replica<S> {
         if let Err(error) = self.inner.in_scope(self.inner.raft.shutdown()).await {
             tracing::error!(%error, "openraft failed while shutting down");
         }
+        self.inner.log_store.write_committed();
         let log = self.inner.log.clone();
         if let Err(error) = self.inner.blocking.run(move || log.close()).await {
             tracing::error!(%error, "cannot close the log cleanly");

@@ -102,7 +102,6 @@ impl RoundTripTimes {
     }
 }
 
-#[cfg(test)]
 impl Default for RoundTripTimes {
     fn default() -> Self {
         Self::new(Duration::from_millis(50))

@@ -172,11 +172,11 @@ pub(crate) fn bootstrap(
     bootstrapper: Arc<Bootstrapper>,
     raft: Raft,
     rpc_client: Arc<RpcClient>,
-    seed: u64,
+    (seed, listen_first): (u64, Duration),
     failure: watch::Sender<Option<String>>,
 ) -> JoinHandle<()> {
     spawn(async move {
-        let founded = match bootstrapper.run(&rpc_client, seed).await {
+        let founded = match bootstrapper.run(&rpc_client, seed, listen_first).await {
             Ok(BootstrapOutcome::Founder(set)) => set,
             Ok(BootstrapOutcome::Follower) => return stand_if_alone(&raft).await,
             // The bootstrapper has already reported why this replica must stop.

@@ -34,7 +34,7 @@ use crate::{
     directory::DataDirectory,
     transport::{
         frame::FrameKind,
-        hello::{ConnectionPurpose, RefusalReason},
+        hello::{ConnectionPurpose, Hello, RefusalReason},
         link::LocalIdentity,
         rpc_client::RpcClient,
     },
@@ -56,6 +56,8 @@ const PEER_TTL: Duration = Duration::from_secs(30);
 const BARRED_PAUSE: Duration = Duration::from_secs(1);
 /// How long a node with the same name is reported after its last message.
 const NAME_CONFLICT_TTL: Duration = Duration::from_mins(1);
+/// How long a node of another cluster is reported after its last call. It calls every second.
+const OTHER_CLUSTER_TTL: Duration = Duration::from_secs(5);
 /// The most nodes and addresses that are remembered, so that unknown peers can't use up memory.
 const KNOWN_MAX: usize = 64;
 
@@ -74,6 +76,8 @@ pub(crate) struct Bootstrapper {
     has_greeted: AtomicBool,
     /// The last other node that used this node's label, and when it was last seen.
     namesake: std::sync::Mutex<Option<(Peer, Instant)>>,
+    /// The last node of another cluster that has called this one, and when.
+    other_cluster: std::sync::Mutex<Option<(Peer, Instant)>>,
     /// The last node whose set doesn't suit this node's options, or the other way round, and when that was noticed.
     disagrees: std::sync::Mutex<Option<(Peer, Instant)>>,
     /// See [`crate::Replica::obstacle`].
@@ -147,6 +151,7 @@ impl Bootstrapper {
             heard: std::sync::Mutex::default(),
             has_greeted: AtomicBool::new(false),
             namesake: std::sync::Mutex::default(),
+            other_cluster: std::sync::Mutex::default(),
             disagrees: std::sync::Mutex::default(),
             obstacle: std::sync::Mutex::default(),
             failure,
@@ -165,6 +170,35 @@ impl Bootstrapper {
         let namesake = self.namesake.lock().expect("no holder of this lock panics");
         let lately = namesake.as_ref().filter(|(_, at)| at.elapsed() < NAME_CONFLICT_TTL);
         lately.map(|(peer, _)| peer.clone())
+    }
+
+    /// See [`crate::Replica::other_cluster`].
+    pub(crate) fn other_cluster(&self) -> Option<Peer> {
+        let caller = self.other_cluster.lock().expect("no holder of this lock panics");
+        let lately = caller.as_ref().filter(|(_, at)| at.elapsed() < OTHER_CLUSTER_TTL);
+        lately.map(|(peer, _)| peer.clone())
+    }
+
+    /// Notices a cluster that takes this node for one of its own: it calls it by its label or, if the network has `is_proved` that
+    /// they share a key, by any. A node that would found a cluster alone is barred from that.
+    pub(crate) async fn on_hello(&self, hello: &Hello, is_proved: bool) {
+        let LocalIdentity { cluster, me, .. } = &*self.identity;
+        let is_named = hello.to_label == me.label;
+        let is_stranger = hello.cluster == *cluster
+            && hello.channel != ConnectionPurpose::Bootstrap
+            && ![0, self.identity.cluster_id()].contains(&hello.cluster_id)
+            && hello.to != me.id;
+        if !is_stranger || !(is_named || is_proved) {
+            return;
+        }
+        if self.identity.cluster_id() != 0 {
+            let mut caller = self.other_cluster.lock().expect("no holder of this lock panics");
+            *caller = Some((hello.from.clone(), Instant::now()));
+        } else if is_named && self.how == BootstrapMode::Alone {
+            let (me, availability) = (hello.from.clone(), JoinAvailability::InCluster);
+            // A failure to write stops this node.
+            drop(self.hear(Greeting { me, availability, known: vec![], machine: 0 }).await);
+        }
     }
 
     /// See [`crate::Replica::obstacle`].
@@ -200,8 +234,10 @@ impl Bootstrapper {
         let heard = self.heard();
         match (state, &self.how) {
             (BootstrapState::Barred, _) => {
-                let in_cluster =
-                    |heard: &&KnownPeer| heard.availability == JoinAvailability::InCluster;
+                let in_cluster = |heard: &&KnownPeer| {
+                    heard.availability == JoinAvailability::InCluster
+                        && heard.at.elapsed() < PEER_TTL
+                };
                 let member = heard.values().find(in_cluster).map(|heard| heard.peer.clone());
                 member.map_or(Obstacle::ClusterGone, Obstacle::ClusterExists)
             }
@@ -269,7 +305,7 @@ impl Bootstrapper {
         self.directory.clone()
     }
 
-    /// Takes part until this node is in a cluster or barred from founding one.
+    /// Takes part until this node is in a cluster. A node that would found one alone listens for `listen_first` before.
     ///
     /// # Errors
     /// If a promise can't be written. This node must stop then.
@@ -277,7 +313,12 @@ impl Bootstrapper {
         &self,
         rpc_client: &RpcClient,
         seed: u64,
+        listen_first: Duration,
     ) -> io::Result<BootstrapOutcome> {
+        let is_free = self.record.lock().await.state == BootstrapState::Free;
+        if is_free && self.how == BootstrapMode::Alone && !listen_first.is_zero() {
+            sleep(listen_first).await;
+        }
         let mut rng = StdRng::seed_from_u64(seed);
         let mut open_since = Instant::now();
         let mut reminder = StuckPromiseWarning::default();
@@ -497,11 +538,10 @@ impl Bootstrapper {
     }
 
     fn addresses(&self) -> Vec<Peer> {
-        let seeds = match &self.how {
-            BootstrapMode::Alone => return vec![],
-            BootstrapMode::Join { seeds } | BootstrapMode::Expect { seeds, .. } => seeds,
-        };
-        let mut addresses: BTreeSet<String> = seeds.iter().cloned().collect();
+        if self.how == BootstrapMode::Alone {
+            return vec![];
+        }
+        let mut addresses: BTreeSet<String> = self.how.seeds().iter().cloned().collect();
         addresses.extend(self.learned.lock().expect("no holder of this lock panics").clone());
         addresses.extend(self.heard().values().map(|heard| heard.peer.address.clone()));
         addresses.remove(&self.identity.me.address);

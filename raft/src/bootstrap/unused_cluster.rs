@@ -33,7 +33,7 @@ const UNUSED_LOG_BYTES: u64 = 1 << 20;
 /// The directory is locked meanwhile, so no other process can accept a client's command.
 ///
 /// # Errors
-/// [`OpenError::Locked`], [`OpenError::Corrupt`] and [`OpenError::Io`].
+/// [`OpenError::Locked`], [`OpenError::Corrupt`], [`OpenError::DataLost`] and [`OpenError::Io`].
 pub fn leave_unused_cluster(
     options: &Options,
     disk: &Arc<dyn Disk>,
@@ -73,7 +73,8 @@ fn is_alone_and_unused(
         return Ok(false);
     }
     let log_options = LogOptions::of(options);
-    let (log, recovered) = Log::open(Arc::clone(disk), &dir.join("log"), log_options)?;
+    let (log, recovered) =
+        Log::open_or_create(Arc::clone(disk), &dir.join("log"), log_options, true)?;
     let failed = |source| OpenError::Io { action: "cannot read the log".to_owned(), source };
     let is_short = recovered.purged.is_none() && log.bytes_since(0) <= UNUSED_LOG_BYTES;
     let entries = if is_short { log.read(0..u64::MAX, 2 * UNUSED_LOG_BYTES) } else { Ok(vec![]) };

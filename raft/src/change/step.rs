@@ -22,6 +22,7 @@ use super::{
 };
 use crate::{
     Peer, PeerId, PeerProgress,
+    catch_up::Transfers,
     consensus::{Raft, observe, spawn},
     lagging::last_index_of,
     options::VOTERS_MAX,
@@ -30,7 +31,6 @@ use crate::{
         hello::{ConnectionPurpose, RefusalReason},
         link::{DialError, Dialer},
         rpc_client::RpcClient,
-        snapshot_client::SnapshotProgressByPeer,
     },
 };
 
@@ -72,7 +72,7 @@ pub(crate) struct ChangeRunner {
     pub(crate) me: Peer,
     pub(crate) rpc_client: Arc<RpcClient>,
     pub(crate) dialer: Arc<Dialer>,
-    pub(crate) taken: Arc<SnapshotProgressByPeer>,
+    pub(crate) taken: Arc<Transfers>,
 }
 
 impl ChangeRunner {
@@ -538,6 +538,19 @@ impl ChangeRunner {
         }
     }
 
+    /// Records in the configuration where the voters are that this leader has found at other addresses.
+    async fn record_moved_peers(&self) {
+        let peers = self.peers().unwrap_or_default().into_iter().map(|known| known.peer);
+        let moved = |peer| Some(Peer { address: self.dialer.moved.address_of(&peer)?, ..peer });
+        let moved: BTreeMap<_, _> = peers.filter_map(moved).map(|peer| (peer.id, peer)).collect();
+        if !moved.is_empty()
+            && let Err(error) = self.commit(MembershipStep::SetNodes(moved)).await
+        {
+            tracing::warn!(%error, "cannot record the new addresses of voters");
+            sleep(LIVENESS_WINDOW).await;
+        }
+    }
+
     /// Finishes a joint configuration that an earlier change left behind.
     async fn settle(&self) -> Result<(), ChangeError> {
         let is_joint = is_joint(&self.raft);
@@ -608,7 +621,7 @@ fn is_joint(raft: &Raft) -> bool {
 }
 
 /// Watches for this replica to become leader. It then finishes a joint configuration that an earlier leader left
-/// behind, and records its own address, which may have changed since.
+/// behind, and records the addresses that have changed since.
 pub(crate) fn finish_interrupted(steps: ChangeRunner, changes: ChangeTracker) -> JoinHandle<()> {
     spawn(async move {
         let mut metrics = steps.raft.metrics();
@@ -628,6 +641,9 @@ pub(crate) fn finish_interrupted(steps: ChangeRunner, changes: ChangeTracker) ->
             }
             if leads && !led && !changes.is_busy() {
                 steps.correct_address().await;
+            }
+            if leads && !steps.dialer.moved.is_empty() && !changes.is_busy() {
+                steps.record_moved_peers().await;
             }
             led = leads;
             // The metrics change with every entry, and this work isn't urgent.

@@ -35,6 +35,7 @@ pub(crate) fn config(options: &Options) -> Result<Arc<Config>, OpenError> {
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: options.kept_entries.max(1),
         install_snapshot_timeout: 60_000,
+        allow_log_reversion: Some(options.allows_log_reversion),
         ..Config::default()
     };
     let config = config.validate().map_err(|error| OpenError::Options(error.to_string()))?;

@@ -5,6 +5,7 @@ use std::{
     io, mem,
     ops::{Bound, Range, RangeBounds},
     sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -15,14 +16,15 @@ use openraft::{
     storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage},
 };
 use serde::de::DeserializeOwned;
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::sleep};
 
 use crate::{
     codec,
     consensus::{
         blocking::BlockingExecutor,
-        types::{Entry, LogId, TypeConfig, Vote},
+        types::{Entry, LogId, TypeConfig, Vote, command_of},
     },
+    history::History,
     layout::{self, StableEncoding},
     log::{Log, Record, RecoveredState, StoredEntry},
 };
@@ -34,11 +36,18 @@ const REPLICATION_BYTES: u64 = 4 << 20;
 /// The format version written before each stored entry, so that a later version can recognise it.
 const ENTRY_FORMAT: u8 = 1;
 
+/// How soon a commit is written if no entries follow that it can be written with.
+const COMMIT_DELAY: Duration = Duration::from_millis(50);
+/// The time between two fsyncs of `log-end` while the log is written, and after how many such pauses an idle disk is probed.
+const END_SYNC_PAUSE: Duration = Duration::from_secs(1);
+const PROBE_AFTER_PAUSES: u32 = 9;
+
 /// The log. Clones share it.
 #[derive(Debug, Clone)]
 pub(crate) struct LogStore {
     log: Log,
     marks: Arc<Mutex<LogMetadata>>,
+    history: Arc<History>,
     blocking: BlockingExecutor,
 }
 
@@ -57,6 +66,15 @@ struct LogMetadata {
     last: Option<LogId>,
 }
 
+impl LogMetadata {
+    /// Returns a record of the last commit if the log doesn't have it yet.
+    fn committed_news(&mut self) -> Option<Record> {
+        let is_news = mem::take(&mut self.is_committed_news);
+        let committed = self.committed.filter(|_| is_news)?;
+        Some(Record::Committed(codec::encode(&layout::LogId::from(committed)).into()))
+    }
+}
+
 impl LogStore {
     /// Continues a recovered log.
     ///
@@ -65,6 +83,7 @@ impl LogStore {
     pub(crate) fn new(
         log: Log,
         recovered: &RecoveredState,
+        history: Arc<History>,
         blocking: BlockingExecutor,
     ) -> io::Result<Self> {
         let purged = recovered.purged.as_ref().map(|(_, bytes)| bytes);
@@ -77,7 +96,62 @@ impl LogStore {
             last: last.map(|entry| entry.log_id()).or(purged),
             purged,
         };
-        Ok(Self { log, marks: Arc::new(Mutex::new(marks)), blocking })
+        history.on_vote(marks.vote.map_or(0, |vote| vote.leader_id.term));
+        Ok(Self { log, marks: Arc::new(Mutex::new(marks)), history, blocking })
+    }
+
+    /// Adds the entries after `applied` to the history. Only for the time before openraft starts.
+    pub(crate) async fn load_history(&self, applied: Option<LogId>) -> io::Result<()> {
+        let mut next = applied.map_or(0, |id| id.index + 1);
+        loop {
+            let entries = self.read(next, u64::MAX, REPLICATION_BYTES).await?;
+            let Some(last) = entries.last() else { return Ok(()) };
+            next = last.log_id.index + 1;
+            entries.iter().for_each(|entry| self.add_to_history(entry));
+        }
+    }
+
+    fn add_to_history(&self, entry: &Entry) {
+        if let Some(command) = command_of(entry) {
+            self.history.on_append(entry.log_id.into(), command);
+        }
+    }
+
+    /// Writes the last commit, without an fsync, unless the log has it. After a restart, only entries that are known to be
+    /// committed are protected from a leader that lacks them.
+    pub(crate) fn write_committed(&self) {
+        // The lock keeps an append from writing a later commit first.
+        let mut marks = self.marks();
+        if let Some(record) = marks.committed_news() {
+            self.log.write(vec![record], drop);
+        }
+    }
+
+    /// Calls [`LogStore::write_committed`] again and again, until the future is dropped.
+    pub(crate) async fn keep_writing_committed(self) {
+        loop {
+            sleep(COMMIT_DELAY).await;
+            self.write_committed();
+        }
+    }
+
+    /// Syncs `log-end` every second while the log is written. An idle log is probed every ten seconds: that syncs the last
+    /// commit, and shows a disk that hangs before the next write needs it. Returns the disk's first error.
+    pub(crate) async fn keep_syncing_end(self) -> io::Result<()> {
+        let mut idle_pauses = 0;
+        loop {
+            sleep(END_SYNC_PAUSE).await;
+            if self.log.is_end_synced() {
+                idle_pauses += 1;
+                if idle_pauses <= PROBE_AFTER_PAUSES {
+                    continue;
+                }
+                self.write_durably(Vec::new()).await?;
+            }
+            idle_pauses = 0;
+            let log = self.log.clone();
+            self.blocking.run(move || log.sync_end()).await?;
+        }
     }
 
     /// Returns the term of the last vote, or 0 if there is none.
@@ -107,14 +181,6 @@ impl LogStore {
             Some(taken) => self.purge(taken).await,
             None => Ok(()),
         }
-    }
-
-    /// Returns a record of the last commit if the log doesn't have it yet.
-    fn committed_news(&self) -> Option<Record> {
-        let mut marks = self.marks();
-        let is_news = mem::take(&mut marks.is_committed_news);
-        let committed = marks.committed.filter(|_| is_news)?;
-        Some(Record::Committed(codec::encode(&layout::LogId::from(committed)).into()))
     }
 
     fn marks(&self) -> MutexGuard<'_, LogMetadata> {
@@ -200,6 +266,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // The vote is readable before it is durable, because readers that belong to a former leader must stop at
         // once.
         self.marks().vote = Some(*vote);
+        self.history.on_vote(vote.leader_id.term);
         // Raft §5.1: a vote is on disk before its response is sent.
         let vote = codec::encode(&layout::Vote::from(*vote));
         self.write_durably(vec![Record::Vote(vote.into())]).await
@@ -207,8 +274,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let Some(committed) = committed else { return Ok(()) };
-        // This is only a hint for a restart and is written with the next entries, because writing it separately
-        // would cost as much as writing an entry. If it is lost, the next leader provides it again.
+        // It is written with the next entries, or after `COMMIT_DELAY`, because writing each commit would cost as much as
+        // writing an entry. If it is lost, the next leader provides it again.
         let mut marks = self.marks();
         marks.committed = Some(committed);
         marks.is_committed_news = true;
@@ -227,9 +294,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut last = None;
         let entries = entries.into_iter().map(|entry| {
             last = Some(entry.log_id());
+            self.add_to_history(&entry);
             Record::Append(encode_entry(&entry))
         });
-        let records = self.committed_news().into_iter().chain(entries).collect();
+        let committed = self.marks().committed_news();
+        let records = committed.into_iter().chain(entries).collect();
         if last.is_some() {
             self.marks().last = last;
         }
@@ -239,6 +308,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.index + 1);
+        self.history.on_truncate(from);
         {
             let mut marks = self.marks();
             marks.last = marks.last.min(last).max(marks.purged);

@@ -25,9 +25,10 @@ use crate::{
         blocking::BlockingExecutor,
         types::{
             ApplyOutcome, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
-            command_bytes,
+            command_bytes, command_of,
         },
     },
+    history::History,
     machine::{AnyEntry, AnyMachine, EntryDecoder, ExternalFileUsage},
     snapshots::{SnapshotFile, SnapshotStore},
 };
@@ -40,6 +41,7 @@ pub(crate) struct MachineStore {
     index: Arc<watch::Sender<LogIndex>>,
     /// [`crate::StateMachine::version`].
     version: Arc<watch::Sender<u32>>,
+    history: Arc<History>,
     snapshots: Arc<SnapshotManager>,
     blocking: BlockingExecutor,
     /// Receives the reason when the machine panics, which openraft would notice only at its next use of the
@@ -84,11 +86,17 @@ impl MachineStore {
         failure: watch::Sender<Option<String>>,
     ) -> Self {
         let version = Arc::new(watch::Sender::new(machine.version()));
+        let history = Arc::new(History::since(machine.history_since()));
         let applied = AppliedState { machine, last: None, membership: StoredMembership::default() };
         let applied = Arc::new(RwLock::new(applied));
         let snapshots = Arc::new(SnapshotManager::new(snapshots));
         let index = Arc::new(watch::Sender::new(0));
-        Self { applied, index, version, snapshots, blocking, failure }
+        Self { applied, index, version, history, snapshots, blocking, failure }
+    }
+
+    /// Returns the history, which this store keeps up to date with the applied entries.
+    pub(crate) fn history(&self) -> Arc<History> {
+        Arc::clone(&self.history)
     }
 
     /// Subscribes to the index of the last applied entry.
@@ -175,7 +183,8 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
         let (decoder, blocking) = (self.read().machine.decoder(), self.blocking);
         let entries = entries.map(|next| {
             let read = next.map(|(entry, responder)| {
-                (entry.log_id, change_of(entry, decoder, blocking), responder)
+                let command = command_of(&entry).cloned();
+                ((entry.log_id, command), change_of(entry, decoder, blocking), responder)
             });
             async {
                 let (id, change, responder) = read?;
@@ -185,14 +194,14 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
         // Decode one entry ahead while the current one is applied.
         let mut entries = pin!(entries.buffered(2));
         while let Some(next) = entries.next().await {
-            let (id, change, responder) = next?;
+            let ((id, command), change, responder) = next?;
             self.wait_for_files().await?;
             let response = {
                 let _watch =
                     MachinePanicReporter { failure: &self.failure, doing: "apply an entry" };
                 let mut applied = self.write();
                 applied.last = Some(id);
-                match change {
+                let response = match change {
                     DecodedEntry::None => ApplyOutcome::default(),
                     DecodedEntry::Machine(entry) => {
                         let before = applied.machine.version();
@@ -207,7 +216,9 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
                         applied.membership = membership;
                         ApplyOutcome::default()
                     }
-                }
+                };
+                self.history.on_apply(id.into(), command.as_deref(), applied.machine.state());
+                response
             };
             self.index.send_replace(id.index);
             if let Some(responder) = responder {

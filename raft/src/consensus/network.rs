@@ -23,7 +23,9 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    CallError, Peer, PeerId, codec,
+    CallError, Peer, PeerId,
+    catch_up::Transfers,
+    codec,
     consensus::{
         blocking::BlockingExecutor,
         clock,
@@ -41,10 +43,10 @@ use crate::{
         append_client::{AppendClient, AppendError},
         frame::FrameKind,
         hello::ConnectionPurpose,
-        link::Dialer,
+        link::{DialError, Dialer},
         piggybacked_commits::CommitCoalescingStream,
         rpc_client::RpcClient,
-        snapshot_client::{self, SendError, SnapshotProgressByPeer},
+        snapshot_client::{self, SendError},
     },
 };
 
@@ -65,7 +67,7 @@ pub(crate) struct PeerClientFactory {
     pub(crate) rpc_client: Arc<RpcClient>,
     /// The longest time that a stream of appends may go without a response or progress.
     pub(crate) stall: Duration,
-    pub(crate) taken: Arc<SnapshotProgressByPeer>,
+    pub(crate) taken: Arc<Transfers>,
     /// Provides the snapshots to send.
     pub(crate) machine: MachineStore,
     pub(crate) blocking: BlockingExecutor,
@@ -127,6 +129,10 @@ impl Client {
         request: &Q,
         option: &RPCOption,
     ) -> Result<A, RpcError> {
+        let fence = &self.network.dialer.fence;
+        if !fence.may_send() || fence.refuses(self.target.id) {
+            return Err(RPCError::Unreachable(Unreachable::new(&CallError::Unreachable)));
+        }
         let body = Bytes::from(codec::encode(request));
         let deadline = Instant::now() + option.hard_ttl() * self.network.dialer.distance.stretch();
         let rpc_client = &self.network.rpc_client;
@@ -223,6 +229,7 @@ impl NetStreamAppend<TypeConfig> for Client {
             let to_rpc_error = move |error: AppendError| match error {
                 AppendError::Unreachable(error) => RPCError::Unreachable(Unreachable::new(&error)),
                 AppendError::Lost(error) => RPCError::Unreachable(Unreachable::new(&error)),
+                AppendError::Withheld => RPCError::Unreachable(Unreachable::new(&error)),
                 AppendError::Stalled => RPCError::Timeout(Timeout {
                     action: RPCTypes::AppendEntries,
                     id: me,
@@ -279,16 +286,21 @@ impl NetSnapshot<TypeConfig> for Client {
         let Snapshot { meta, snapshot: file } = snapshot;
         let sending = async {
             let sent = async {
+                if !dialer.fence.may_send() || dialer.fence.refuses(target.id) {
+                    return Err(DialError::Unreached.into());
+                }
+                let index = meta.last_log_id.map_or(0, |id| id.index);
                 let kept = exported.take().filter(|it| it.file.of.path() == file.path());
                 let export = if let Some(export) = kept {
                     export
                 } else {
                     // An unreachable peer needs no copy.
                     drop(dialer.dial(target, ConnectionPurpose::Snapshot).await?);
+                    taken.begin(target.id, index, file.len + machine.own_files().needed_bytes);
                     machine.export(file.clone()).await?
                 };
-                let snapshot = (&meta, &*exported.insert(export));
-                snapshot_client::send(dialer, target, taken, *blocking, vote, snapshot).await
+                let export = exported.insert(export);
+                snapshot_client::send(dialer, target, taken, *blocking, vote, export).await
             };
             let sent = sent.await;
             // A copy keeps the machine's old files on the disk, so it only stays for a peer that is expected to go on.

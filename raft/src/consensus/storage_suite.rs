@@ -96,7 +96,11 @@ impl StoreBuilder<TypeConfig, LogStore, MachineStore, Arc<dyn Disk>> for TestSto
         let (snapshots, failure) = (snapshots.expect("a good disk"), watch::Sender::new(None));
         let machine =
             MachineStore::new(Box::new(CountingMachine::default()), snapshots, blocking, failure);
-        Ok((disk, LogStore::new(log, &recovered, blocking).expect("an empty log"), machine))
+        Ok((
+            disk,
+            LogStore::new(log, &recovered, Arc::default(), blocking).expect("an empty log"),
+            machine,
+        ))
     }
 }
 
@@ -122,7 +126,7 @@ async fn a_read_for_a_follower_that_a_purge_overtook_gives_nothing_rather_than_a
     log.write(entries.collect(), |result| result.unwrap());
     let bytes = crate::codec::encode(&crate::layout::LogId::from(id(4))).into();
     log.write(vec![Record::Purge { upto: 4, bytes }], |result| result.unwrap());
-    let mut store = LogStore::new(log, &recovered, blocking).unwrap();
+    let mut store = LogStore::new(log, &recovered, Arc::default(), blocking).unwrap();
     assert!(store.limited_get_log_entries(2, 9).await.unwrap().is_empty());
     assert_eq!(store.limited_get_log_entries(5, 9).await.unwrap().len(), 4);
 }

@@ -78,8 +78,13 @@ impl fmt::Debug for ApplyOutcome {
 
 /// Returns the length of the machine's command in an entry, bytes; 0 for other entries.
 pub(crate) fn command_bytes(entry: &Entry) -> usize {
+    command_of(entry).map_or(0, Bytes::len)
+}
+
+/// Returns the machine's command in an entry, if it has one.
+pub(crate) fn command_of(entry: &Entry) -> Option<&Bytes> {
     match &entry.payload {
-        openraft::EntryPayload::Normal(command) => command.0.len(),
-        openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => 0,
+        openraft::EntryPayload::Normal(command) => Some(&command.0),
+        openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => None,
     }
 }

@@ -5,6 +5,7 @@
 //! | disk | purpose |
 //! |---|---|
 //! | [`OsDisk`] | the machine's file system |
+//! | `ReadOnlyDisk` | the machine's file system, without any change |
 //! | `HangingDisk` (feature `faults`) | the machine's file system, but a test can block or delay its fsyncs |
 //! | `PowerLossDisk` (feature `faults`) | any other disk, but `kill -9` of the process has the effect of a power cut |
 //! | `MemoryDisk` (feature `faults`) | a `PowerLossDisk` over plain memory, whose power a test can cut |
@@ -15,6 +16,7 @@ mod hanging;
 #[cfg(feature = "faults")]
 mod memory;
 mod os;
+mod read_only;
 #[cfg(feature = "faults")]
 mod staged;
 
@@ -24,5 +26,6 @@ pub use hanging::HangingDisk;
 #[cfg(feature = "faults")]
 pub use memory::MemoryDisk;
 pub use os::OsDisk;
+pub(crate) use read_only::ReadOnlyDisk;
 #[cfg(feature = "faults")]
 pub use staged::{PowerLossDisk, PowerLossMode};

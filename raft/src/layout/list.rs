@@ -12,6 +12,7 @@ use crate::{
         promise::BootstrapRecord,
     },
     directory::Identity,
+    history::LogTerms,
     lifeline::message::{LeaderQuery, LeaderQueryReply, Pong},
     transport::{
         hello::{Hello, HelloReply},
@@ -41,6 +42,7 @@ impl StableEncoding for Hello {}
 impl StableEncoding for HelloReply {}
 
 // Raft messages between peers.
+impl StableEncoding for LogTerms {}
 impl StableEncoding for AppendRequest {}
 impl StableEncoding for AppendRequest<BorrowedEntries<'_>> {}
 impl StableEncoding for AppendResult {}

@@ -1,7 +1,7 @@
 //! The metadata of a snapshot, stored in its file and sent to the peer that receives it, and the peer's response.
 //!
 //! ```text
-//!   SnapshotMeta       last: Option<LogId> │ StoredMembership │ [name], empty
+//!   SnapshotMeta       last: Option<LogId> │ StoredMembership │ [TermSpan]
 //!   StoredMembership   Option<LogId> │ Membership
 //!   SnapshotResponse   Vote
 //! ```
@@ -9,18 +9,19 @@
 use serde::{Deserialize, Serialize};
 
 use super::{LogId, Vote, entries::Membership};
-use crate::{codec::DecodeError, consensus::types};
+use crate::{codec::DecodeError, consensus::types, history::TermSpan};
 
 /// The metadata of a snapshot: the last entry that it includes, and the configuration at that
 /// point.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotMeta {
     /// The last entry that the snapshot includes.
-    last_log_id: Option<LogId>,
+    pub(crate) last_log_id: Option<LogId>,
     /// The configuration at that point.
     last_membership: StoredMembership,
-    /// The snapshot's name in openraft 0.9. It is always empty, and no version reads it.
-    name: String,
+    /// The terms up to that entry. Builds from before [`crate::StateMachine::HISTORY_SINCE`] have an empty string here, which has the
+    /// same bytes as an empty list.
+    pub(crate) terms: Vec<TermSpan>,
 }
 
 /// A configuration and the entry that it comes from. The entry is `None` before there is any.
@@ -38,7 +39,7 @@ impl From<&types::SnapshotMeta> for SnapshotMeta {
             log_id: last_membership.log_id().map(Into::into),
             membership: last_membership.membership().into(),
         };
-        Self { last_log_id: last_log_id.map(Into::into), last_membership, name: String::new() }
+        Self { last_log_id: last_log_id.map(Into::into), last_membership, terms: Vec::new() }
     }
 }
 
@@ -47,7 +48,7 @@ impl TryFrom<SnapshotMeta> for types::SnapshotMeta {
 
     /// Fails if the configuration is invalid.
     fn try_from(meta: SnapshotMeta) -> Result<Self, DecodeError> {
-        let SnapshotMeta { last_log_id, last_membership, name: _ } = meta;
+        let SnapshotMeta { last_log_id, last_membership, terms: _ } = meta;
         let StoredMembership { log_id, membership } = last_membership;
         let log_id = log_id.map(Into::into);
         Ok(Self {

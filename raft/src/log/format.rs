@@ -43,7 +43,7 @@ impl RecordTag {
 }
 
 /// The position of a record's first byte.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RecordPosition {
     pub(super) segment: u32,
     pub(super) offset: u64,

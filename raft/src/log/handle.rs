@@ -11,11 +11,13 @@ use std::{
 use bytes::Bytes;
 
 use super::{
+    end::EndFile,
+    format::RecordPosition,
     recovery,
     shared::{ReadSource, Shared, WriteCallback},
     writer::{SEGMENT_BYTES_MAX, Writer},
 };
-use crate::{Disk, HistogramSnapshot, OpenError, Options};
+use crate::{Disk, HistogramSnapshot, OpenError, Options, StageProgress};
 
 /// The maximum length of a record's body, bytes. It is four times the largest entry that a queue proposes, and the
 /// most memory that recovery uses for one record.
@@ -121,20 +123,33 @@ impl Log {
     /// durable when this returns.
     ///
     /// # Errors
-    /// [`OpenError::Corrupt`] if the disk lost data that it had confirmed; nothing was changed then. Also
-    /// [`OpenError::Options`] and [`OpenError::Io`].
+    /// [`OpenError::Corrupt`] or [`OpenError::DataLost`] if the disk lost data that it had confirmed; nothing was changed then.
+    /// Also [`OpenError::Options`] and [`OpenError::Io`].
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
         options: LogOptions,
+    ) -> Result<(Self, RecoveredState), OpenError> {
+        Self::open_or_create(disk, dir, options, false)
+    }
+
+    /// Like [`Log::open`]. If the log `must_exist`, it isn't created, and its absence is [`OpenError::DataLost`].
+    pub(crate) fn open_or_create(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        options: LogOptions,
+        must_exist: bool,
     ) -> Result<(Self, RecoveredState), OpenError> {
         if options.segment_bytes > SEGMENT_BYTES_MAX {
             let reason = format!("a log segment of {} bytes exceeds 1 GiB", options.segment_bytes);
             return Err(OpenError::Options(reason));
         }
         let is_threaded = disk.is_threaded();
-        let mut opened = recovery::open(disk.as_ref(), dir)?;
-        let shared = Arc::new(Shared::new(&mut opened, options.cache_bytes));
+        let mut opened = recovery::open(disk.as_ref(), dir, must_exist)?;
+        let segment = opened.segments.last().map_or(0, |segment| segment.sequence);
+        let end_file = EndFile::open(&*disk, dir, RecordPosition { segment, offset: opened.end })
+            .map_err(|source| io_error("cannot write the log's end", source))?;
+        let shared = Arc::new(Shared::new(&mut opened, end_file, options.cache_bytes));
         let recovered = recovered(&shared, &opened)?;
         let writer = Writer::new(Arc::clone(&disk), dir, options, opened, Arc::clone(&shared));
         let drive = if is_threaded {
@@ -219,6 +234,21 @@ impl Log {
     /// Returns the last index that is durable or was purged, or 0 if there is none.
     pub fn synced_index(&self) -> u64 {
         self.inner.shared.synced_index()
+    }
+
+    /// Returns whether writes wait for the disk, and a number that changes when the disk completes one.
+    pub(crate) fn sync_progress(&self) -> StageProgress {
+        self.inner.shared.sync_progress()
+    }
+
+    /// Returns whether `log-end` has durably recorded the log's last fsync.
+    pub(crate) fn is_end_synced(&self) -> bool {
+        self.inner.shared.end_file.is_synced()
+    }
+
+    /// Syncs `log-end`. It blocks on the disk, but doesn't delay the log's writes.
+    pub(crate) fn sync_end(&self) -> io::Result<()> {
+        self.inner.shared.sync_end()
     }
 
     /// Returns the log's disk usage.

@@ -33,11 +33,13 @@
 //! > exists, or if any valid mark after `b` says "durable up to `d`" with `d > b`. Otherwise the log
 //! > ends at `b`.
 //!
-//! A mark is synced with the next batch, or by [`Log::close`]. So a loss looks like an interrupted
-//! write in only one case: the disk damages the very last batch *and* the power fails before the
-//! kernel has written the mark after it. Removing the invalid tail is made durable before anything
-//! new is written; otherwise records of the interrupted batch could reappear after new ones.
+//! Marks are lost with the tail of their segment, so the file `log-end` (`end.rs`) also says how far the
+//! log was durable, and a log that ends earlier is refused. A loss looks like an interrupted write only
+//! if the disk loses the marks after it *and* the last second of `log-end`. Removing the invalid tail
+//! is made durable before anything new is written; otherwise records of the interrupted batch could
+//! reappear after new ones.
 
+mod end;
 mod entry_index;
 mod format;
 #[cfg(any(test, fuzzing))]
@@ -45,12 +47,15 @@ pub(crate) mod fuzzing;
 mod handle;
 mod index_range;
 mod recovery;
+mod salvage;
 mod shared;
 mod writer;
 
+pub(crate) use end::END_FILE;
 pub use handle::{
     BACKLOG_BYTES_MAX, Log, LogMetrics, LogOptions, RECORD_BYTES_MAX, Record, RecoveredState,
     StoredEntry,
 };
 #[cfg(feature = "faults")]
 pub use recovery::notices_damage;
+pub(crate) use salvage::SalvagedLog;

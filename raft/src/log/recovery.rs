@@ -9,11 +9,12 @@ use std::{
 };
 
 use super::{
+    end::EndFile,
     entry_index::{EntryIndex, EntryLocation, IndexUpdate, Segment},
     format::{self, LogStateCheckpoint, ParsedRecord, RecordPosition, RecordTag, SegmentHeader},
     handle::io_error,
 };
-use crate::{Disk, File, OpenError, disk::read_exact_at, error::REMEDY};
+use crate::{Disk, File, OpenError, disk::read_exact_at};
 
 /// An open log, ready for writing.
 #[derive(Debug)]
@@ -30,8 +31,8 @@ pub(super) struct OpenedLog {
     pub(super) is_marked: bool,
 }
 
-/// Opens the log in `dir`, or creates it if it doesn't exist.
-pub(super) fn open(disk: &dyn Disk, dir: &Path) -> Result<OpenedLog, OpenError> {
+/// Opens the log in `dir`. If there is none, it is created, unless it `must_exist`.
+pub(super) fn open(disk: &dyn Disk, dir: &Path, must_exist: bool) -> Result<OpenedLog, OpenError> {
     let in_dir = |source| io_error(format!("cannot open the log in {}", dir.display()), source);
     disk.create_dir_all(dir).map_err(in_dir)?;
     let mut files = Vec::new();
@@ -43,6 +44,8 @@ pub(super) fn open(disk: &dyn Disk, dir: &Path) -> Result<OpenedLog, OpenError> 
     check_sequences(&files)?;
     let torn = take_torn_creation(&mut files)?;
     let replayed = replay(&files)?;
+    let end = files.last().zip(replayed.as_ref()).map(|(last, it)| last.position(it.end));
+    check_end(dir, end, EndFile::read(disk, dir), must_exist)?;
     if let Some(torn) = torn {
         disk.remove(&torn).map_err(in_dir)?;
     }
@@ -50,6 +53,31 @@ pub(super) fn open(disk: &dyn Disk, dir: &Path) -> Result<OpenedLog, OpenError> 
         Some(replayed) => settle(disk, dir, files, replayed),
         None => create(disk, dir).map_err(in_dir),
     }
+}
+
+/// Fails if the log ends before the position that was `durable`. `end` is `None` if there is no segment.
+fn check_end(
+    dir: &Path,
+    end: Option<RecordPosition>,
+    durable: Option<RecordPosition>,
+    must_exist: bool,
+) -> Result<(), OpenError> {
+    let path = |position: RecordPosition| segment_path(dir, position.segment).display().to_string();
+    let reason = match (end, durable) {
+        (None, None) if !must_exist => return Ok(()),
+        (None, _) => format!("the files of its log are missing from {}", dir.display()),
+        (Some(end), Some(durable)) if end.segment < durable.segment => {
+            format!("{} is missing", path(durable))
+        }
+        (Some(end), Some(durable)) if end < durable => format!(
+            "the valid records of {} end at byte {}, but {} bytes had been synced",
+            path(end),
+            end.offset,
+            durable.offset
+        ),
+        (Some(_), _) => return Ok(()),
+    };
+    Err(OpenError::DataLost { dir: dir.parent().unwrap_or(dir).to_owned(), reason })
 }
 
 /// Returns the path of the segment with this number.
@@ -128,7 +156,7 @@ impl SegmentFile {
             file: self.path.clone(),
             offset: offset as u64,
             reason: format!(
-                "{}; the disk lost or changed data that it had acknowledged. Don't repair this by hand. {REMEDY}",
+                "{}; the disk lost or changed data that it had acknowledged",
                 reason.into()
             ),
         }

@@ -18,13 +18,14 @@ use std::{
 };
 
 use super::{
+    end::EndFile,
     entry_index::{EntryIndex, EntryLocation, IndexUpdate, Segment},
     format::{self, RECORD_OVERHEAD},
     handle::{BACKLOG_BYTES_MAX, LogMetrics, RECORD_BYTES_MAX, Record, StoredEntry},
     index_range::IndexRange,
     recovery::OpenedLog,
 };
-use crate::Histogram;
+use crate::{Histogram, StageProgress};
 
 /// A callback that gets the result of a write, once.
 pub(super) type WriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -34,6 +35,7 @@ const SYNC_BOUNDS_MS: [u64; 10] = [1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000,
 
 /// One call of `Log::write` that waits in the queue.
 pub(super) struct QueuedWrite {
+    /// Without records, the write is a probe: it syncs whatever isn't durable yet.
     pub(super) records: Vec<Record>,
     pub(super) durable: WriteCallback,
 }
@@ -46,6 +48,7 @@ struct CachedEntry {
 
 /// The shared state; see the module's documentation.
 pub(super) struct Shared {
+    pub(super) end_file: EndFile,
     state: Mutex<State>,
     wake: Condvar,
     cache_bytes: u64,
@@ -67,6 +70,8 @@ struct State {
     /// The number of accepted `write` calls, and how many of them have been written.
     writes: u64,
     written: u64,
+    /// How many times an fsync of `log-end` has begun or ended. It is odd during one.
+    end_sync_edges: u64,
     failure: Option<(io::ErrorKind, String)>,
     is_closing: bool,
 }
@@ -87,7 +92,7 @@ impl ReadSource {
 }
 
 impl Shared {
-    pub(super) fn new(opened: &mut OpenedLog, cache_bytes: u64) -> Self {
+    pub(super) fn new(opened: &mut OpenedLog, end_file: EndFile, cache_bytes: u64) -> Self {
         let segments: BTreeMap<u32, Arc<Segment>> =
             opened.segments.iter().map(|segment| (segment.sequence, Arc::clone(segment))).collect();
         let base = opened.segments.last().map_or(0, |segment| segment.base);
@@ -102,11 +107,13 @@ impl Shared {
             backlog_bytes: 0,
             writes: 0,
             written: 0,
+            end_sync_edges: 0,
             failure: None,
             is_closing: false,
         };
         let (syncs, written_bytes) = (Histogram::new(SYNC_BOUNDS_MS), AtomicU64::new(0));
-        Self { state: Mutex::new(state), wake: Condvar::new(), cache_bytes, syncs, written_bytes }
+        let (state, wake) = (Mutex::new(state), Condvar::new());
+        Self { end_file, state, wake, cache_bytes, syncs, written_bytes }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -205,6 +212,22 @@ impl Shared {
         let state = self.lock();
         let purged = state.extent.first.saturating_sub(1);
         state.entry_index.range().map_or(purged, |range| range.end - 1)
+    }
+
+    pub(super) fn sync_progress(&self) -> StageProgress {
+        let state = self.lock();
+        let waits = state.writes > state.written || state.end_sync_edges % 2 == 1;
+        let steps = state.written + state.end_sync_edges;
+        let done = steps + self.written_bytes.load(Ordering::Relaxed);
+        StageProgress { waiting_bytes: waits.then_some(state.backlog_bytes), done }
+    }
+
+    /// Syncs `log-end`, on another thread than the writer's.
+    pub(super) fn sync_end(&self) -> io::Result<()> {
+        self.lock().end_sync_edges += 1;
+        let synced = self.end_file.sync();
+        self.lock().end_sync_edges += 1;
+        synced
     }
 
     pub(super) fn metrics(&self) -> LogMetrics {

@@ -140,6 +140,7 @@ impl Writer {
     pub(super) fn finish(&mut self) {
         self.attempt(Self::mark);
         self.attempt(Self::sync);
+        self.attempt(|writer| writer.shared.end_file.sync());
     }
 
     fn settle(&mut self, batch: Vec<QueuedWrite>) -> WriteCompletions {
@@ -180,8 +181,12 @@ impl Writer {
             has_promises |= !matches!(record, Record::Committed(_));
         }
         self.flush()?;
-        if has_promises {
+        let is_probe = batch.iter().any(|queued| queued.records.is_empty());
+        if has_promises || is_probe && self.synced < self.end {
             self.sync()?;
+        } else if is_probe {
+            // A disk may skip the fsync of a file that hasn't changed.
+            self.note_end()?;
         }
         let end = self.segment.base + self.end;
         self.shared.note_written(&self.index_updates, batch.len() as u64, bytes, end);
@@ -249,7 +254,8 @@ impl Writer {
         self.synced = begin;
         self.filled = begin;
         self.marked = 0;
-        Ok(())
+        self.note_end()?;
+        self.shared.end_file.sync()
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -275,7 +281,12 @@ impl Writer {
         self.shared.count_sync(began.elapsed());
         synced?;
         self.synced = self.end;
-        Ok(())
+        self.note_end()
+    }
+
+    fn note_end(&self) -> io::Result<()> {
+        let position = RecordPosition { segment: self.segment.sequence, offset: self.synced };
+        self.shared.end_file.note(position)
     }
 
     fn tidy(&mut self) -> io::Result<()> {

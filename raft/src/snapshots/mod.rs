@@ -20,6 +20,7 @@ pub(crate) mod fuzzing;
 mod outgoing;
 mod reader;
 mod receiver;
+mod salvage;
 mod split_file;
 mod store;
 mod writer;

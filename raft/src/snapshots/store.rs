@@ -13,7 +13,7 @@ use super::{
     format::META_BYTES_MAX, reader::SnapshotReader, receiver::SnapshotReceiver,
     split_file::SplitFile, writer::SnapshotWriter,
 };
-use crate::{Disk, DiskSpace, File, OpenError, disk::read_exact_at, error::REMEDY};
+use crate::{Disk, DiskSpace, File, OpenError, disk::read_exact_at};
 
 /// The snapshots of one replica. Clones share them.
 #[derive(Debug, Clone)]
@@ -138,10 +138,13 @@ impl SnapshotStore {
     /// [`OpenError::Corrupt`] if the newest snapshot is damaged; nothing was changed then. Also
     /// [`OpenError::Io`].
     pub fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, OpenError> {
-        let failed = |source| OpenError::Io {
-            action: format!("cannot open the snapshots in {}", dir.display()),
-            source,
-        };
+        let store = Self::inspect(disk, dir)?;
+        store.remove_leftovers().map(|()| store)
+    }
+
+    /// Like [`SnapshotStore::open`], but removes nothing.
+    pub(crate) fn inspect(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, OpenError> {
+        let failed = |source| cannot_open(dir, source);
         disk.create_dir_all(dir).map_err(failed)?;
         let files = disk.list(dir).map_err(failed)?;
         let newest = files.iter().filter_map(|path| Some((number_of(path)?, path))).max();
@@ -151,9 +154,14 @@ impl SnapshotStore {
         };
         let next = newest.map_or(1, |(number, _)| number + 1);
         let state = Mutex::new(State { latest, next });
-        let store = Self { inner: Arc::new(Inner { disk, dir: dir.to_owned(), state }) };
-        store.inner.remove_others(&files).map_err(failed)?;
-        Ok(store)
+        Ok(Self { inner: Arc::new(Inner { disk, dir: dir.to_owned(), state }) })
+    }
+
+    /// Removes older and unfinished snapshots. Only for the time before the first new one.
+    pub(crate) fn remove_leftovers(&self) -> Result<(), OpenError> {
+        let Inner { disk, dir, .. } = &*self.inner;
+        let removed = disk.list(dir).and_then(|files| self.inner.remove_others(&files));
+        removed.map_err(|source| cannot_open(dir, source))
     }
 
     /// Returns the newest complete snapshot.
@@ -274,7 +282,7 @@ fn verify(disk: &Arc<dyn Disk>, path: &Path) -> Result<SnapshotFile, OpenError> 
             offset,
             reason: format!(
                 "{error}; the disk lost or changed a complete snapshot, and older snapshots may lack entries that the \
-                 log no longer has. {REMEDY}"
+                 log no longer has"
             ),
         },
         _ => OpenError::Io { action: format!("cannot read {}", path.display()), source: error },
@@ -287,6 +295,10 @@ fn verify(disk: &Arc<dyn Disk>, path: &Path) -> Result<SnapshotFile, OpenError> 
     let location = Mutex::new(BackingPath::Kept(path.to_owned()));
     let stored = BackingFile { disk: Arc::clone(disk), file, pieces: None, location };
     Ok(SnapshotFile { meta, len, stored: Arc::new(stored) })
+}
+
+fn cannot_open(dir: &Path, source: io::Error) -> OpenError {
+    OpenError::Io { action: format!("cannot open the snapshots in {}", dir.display()), source }
 }
 
 fn number_of(path: &Path) -> Option<u64> {

@@ -7,7 +7,12 @@
 //! that heartbeat was sent*, and linearizable reads rely on it. Within a stream, openraft matches responses by log
 //! ids instead, and two requests may share a log id: see [`clock`].
 
-use std::{collections::VecDeque, future::poll_fn, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures_util::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
 use tokio::time::{Instant, sleep_until};
@@ -46,6 +51,9 @@ pub(crate) enum AppendError {
     /// The peer didn't respond for too long, and received no more bytes of the request that it has to answer next.
     #[error("no answer in time")]
     Stalled,
+    /// This replica is fenced, or is giving up its leadership.
+    #[error("this replica doesn't act as the leader")]
+    Withheld,
 }
 
 /// One connection for appends or heartbeats to one peer. It is opened when needed and then kept.
@@ -75,6 +83,8 @@ pub(crate) struct AppendClient {
     /// to answer next. Later requests don't count, because the connection to a dead peer may still accept many of
     /// them.
     heard: Instant,
+    /// Since when the request that the peer has to answer next is the oldest in flight.
+    oldest_since: Instant,
 }
 
 impl std::fmt::Debug for AppendClient {
@@ -104,6 +114,7 @@ impl AppendClient {
             sizes: VecDeque::new(),
             first: 1,
             same_end_since: heard,
+            oldest_since: heard,
             heard,
         }
     }
@@ -111,6 +122,9 @@ impl AppendClient {
     /// Makes sure that there is a connection. If this is cancelled, the next call continues the same
     /// attempt.
     pub(crate) async fn connect(&mut self) -> Result<(), AppendError> {
+        if !self.dialer.fence.may_send() {
+            return Err(AppendError::Withheld);
+        }
         if self.link.is_some() && self.is_stalled() {
             self.link = None;
         }
@@ -231,6 +245,7 @@ impl AppendClient {
                     self.answered = frame.id;
                     self.sizes.pop_front();
                     self.heard = Instant::now();
+                    self.oldest_since = self.heard;
                     if frame.id >= self.first {
                         let result: layout::AppendResult =
                             codec::decode(&frame.body).map_err(FrameError::from)?;
@@ -242,6 +257,7 @@ impl AppendClient {
                         if !owes_this_stream || !request.entries.is_empty() {
                             self.same_end_since = Instant::now();
                         }
+                        introduce(&self.dialer, link, &request, self.sent == 0)?;
                         let queued = link.writer.queued_bytes();
                         let request = layout::AppendRequest::from(&request);
                         link.writer.queue(FrameKind::Append, self.sent + 1, &request)?;
@@ -249,6 +265,7 @@ impl AppendClient {
                         self.sent += 1;
                         if in_flight == 0 {
                             self.heard = Instant::now();
+                            self.oldest_since = self.heard;
                         }
                     }
                 }
@@ -256,12 +273,33 @@ impl AppendClient {
                     flushed?;
                     if sends_next {
                         self.heard = Instant::now();
+                        // The first pieces prove nothing: they only fill the socket's buffer.
+                        let is_slow = self.heard > self.oldest_since + self.stall;
+                        self.dialer.slow_sends.fetch_add(is_slow.into(), Ordering::Relaxed);
                     }
                 }
                 () = sleep_until(stalls_at), if in_flight > 0 => return Err(AppendError::Stalled),
             }
         }
     }
+}
+
+/// Checks that a request may be sent. Before the first of a connection, it queues the terms of this leader's log.
+fn introduce(
+    dialer: &Dialer,
+    link: &mut PeerConnection,
+    request: &AppendRequest,
+    is_first: bool,
+) -> Result<(), AppendError> {
+    let history = &dialer.fence.history;
+    if !dialer.fence.may_send() {
+        return Err(AppendError::Withheld);
+    }
+    if is_first && history.is_sent_at(dialer.identity.log_version.announced()) {
+        let terms = history.terms_as_leader(request.vote.leader_id.term);
+        link.writer.queue(FrameKind::LogTerms, 0, &terms.ok_or(AppendError::Withheld)?)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -310,13 +348,7 @@ mod tests {
             me: Peer::default(),
             cluster_id: watch::Sender::new(0),
         };
-        let dialer = Dialer {
-            net: Arc::new(OsNet),
-            identity: Arc::new(identity),
-            deadline: STALL,
-            distance: Arc::default(),
-            spares: crate::transport::spares::SpareConnections::default(),
-        };
+        let dialer = Dialer::new(Arc::new(OsNet), Arc::new(identity), STALL);
         let mut lane =
             AppendClient::new(Arc::new(dialer), Peer::default(), ConnectionPurpose::Append, STALL);
         lane.link = Some(PeerConnection { reader, writer: FrameWriter::new(sink), welcome });

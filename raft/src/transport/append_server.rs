@@ -9,14 +9,19 @@ use std::{
     collections::{BTreeMap, VecDeque},
     pin::{Pin, pin},
     sync::Arc,
+    time::Duration,
 };
 
 use futures_util::{Stream, StreamExt, stream};
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::sleep,
+};
 
 use crate::{
     PeerId, codec,
     consensus::types::{AppendRequest, AppendResult},
+    history::LogTerms,
     layout,
     transport::{
         append_client::WINDOW,
@@ -24,6 +29,9 @@ use crate::{
         hello::ConnectionPurpose,
     },
 };
+
+/// How long the connection of a refused leader stays open, so that it doesn't dial again at once.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// The current connection for each peer and purpose. There is only one at a time.
 #[derive(Debug, Default)]
@@ -70,10 +78,13 @@ impl ConnectionSlots {
 /// Serves one connection until it ends, a newer connection replaces it, or an append is rejected.
 /// After a rejection, the sender starts again on a new connection, so that its requests in flight
 /// aren't misinterpreted. Returns when Raft has answered all requests that it received.
+///
+/// Raft only gets a request if `admits` agrees. That gets the request's term, and the terms of the leader's log if they came before it.
 pub(crate) async fn serve<F, R>(
     reader: FrameReader,
     writer: FrameWriter,
     ticket: SlotTicket,
+    admits: impl Fn(u64, Option<LogTerms>) -> bool,
     append: F,
 ) -> Result<(), FrameError>
 where
@@ -91,7 +102,7 @@ where
         pin!(append(stream::poll_fn(move |context| taken.poll_recv(context)).boxed()).fuse());
     let ended = tokio::select! { biased;
         _ = &mut superseded => Err(FrameError::Closed),
-        ended = exchange(reader, writer, requests, results.as_mut()) => ended,
+        ended = exchange(reader, writer, admits, requests, results.as_mut()) => ended,
     };
     // The next connection's turn starts once Raft has no request of this one in memory.
     while results.next().await.is_some() {}
@@ -102,6 +113,7 @@ where
 async fn exchange<R>(
     mut reader: FrameReader,
     mut writer: FrameWriter,
+    admits: impl Fn(u64, Option<LogTerms>) -> bool,
     requests: mpsc::Sender<AppendRequest>,
     mut results: Pin<&mut R>,
 ) -> Result<(), FrameError>
@@ -110,6 +122,7 @@ where
 {
     let capacity = requests.max_capacity();
     let mut unanswered = VecDeque::with_capacity(capacity);
+    let mut terms = None;
     loop {
         let has_queued = writer.has_queued();
         let is_full = writer.queued_bytes() >= WRITE_BYTES;
@@ -128,12 +141,21 @@ where
             }
             frame = reader.next(), if unanswered.len() < capacity && !is_full => {
                 let Frame { kind, id, body } = frame?;
+                if kind == FrameKind::LogTerms {
+                    terms = Some(codec::decode(&body)?);
+                    continue;
+                }
                 if kind != FrameKind::Append {
                     return Err(FrameError::UnknownKind(kind as u8));
                 }
                 unanswered.push_back(id);
                 let request: layout::AppendRequest = codec::decode(&body)?;
-                requests.send(request.try_into()?).await.map_err(|_| FrameError::Closed)?;
+                let request = AppendRequest::try_from(request)?;
+                if !admits(request.vote.leader_id.term, terms.take()) {
+                    sleep(REFUSAL_PAUSE).await;
+                    return Ok(());
+                }
+                requests.send(request).await.map_err(|_| FrameError::Closed)?;
             }
         }
     }
@@ -191,7 +213,7 @@ mod tests {
         let ticket = slots.enter(1, ConnectionPurpose::Append);
         let (reached, hangs) = (reached.clone(), hangs.clone());
         let append = |requests| hung(requests, reached, hangs);
-        let served = tokio::spawn(serve(reader, writer, ticket, append));
+        let served = tokio::spawn(serve(reader, writer, ticket, |_, _| true, append));
         let (reader, mut writer) = split(ours);
         let vote = Vote::new(1, 1);
         let request =

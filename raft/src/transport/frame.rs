@@ -66,6 +66,8 @@ pub(crate) enum FrameKind {
     Pong = 17,
     /// Asks whether the receiver hears from the leader. The response is a `Reply` frame.
     AskLeader = 18,
+    /// The terms of a leader's log, before the first append of a connection. It has no response.
+    LogTerms = 19,
 }
 
 impl FrameKind {
@@ -89,6 +91,7 @@ impl FrameKind {
             16 => Self::Ping,
             17 => Self::Pong,
             18 => Self::AskLeader,
+            19 => Self::LogTerms,
             _ => return None,
         })
     }
@@ -404,7 +407,7 @@ mod tests {
         for byte in 0..=u8::MAX {
             assert!(FrameKind::from_byte(byte).is_none_or(|kind| kind as u8 == byte));
         }
-        assert_eq!((0..=u8::MAX).filter_map(FrameKind::from_byte).count(), 18);
+        assert_eq!((0..=u8::MAX).filter_map(FrameKind::from_byte).count(), 19);
     }
 
     #[tokio::test]

@@ -1,6 +1,10 @@
 //! A connection on which both sides have identified themselves.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use tokio::{
@@ -11,6 +15,7 @@ use tokio::{
 
 use crate::{
     Connection, Net, Peer,
+    fence::Fence,
     log_version::LogFormatVersions,
     net::TrustError,
     rtt::RoundTripTimes,
@@ -21,6 +26,7 @@ use crate::{
             ConnectionPurpose, HELLO_BYTES_MAX, Hello, HelloError, HelloReply, RefusalReason,
             ResponderIdentity, check_label,
         },
+        moved_peers::MovedPeers,
         spares::SpareConnections,
     },
 };
@@ -88,6 +94,10 @@ pub(crate) struct Dialer {
     pub(crate) deadline: Duration,
     pub(crate) distance: Arc<RoundTripTimes>,
     pub(crate) spares: SpareConnections,
+    pub(crate) moved: MovedPeers,
+    pub(crate) fence: Arc<Fence>,
+    /// Counts the pieces that peers have accepted of appends that take long to send.
+    pub(crate) slow_sends: AtomicU64,
 }
 
 /// The identity of this replica. The cluster's id is set by the bootstrap.
@@ -108,6 +118,12 @@ impl LocalIdentity {
 }
 
 impl Dialer {
+    /// Creates a dialer whose connection attempts time out after `deadline`.
+    pub(crate) fn new(net: Arc<dyn Net>, identity: Arc<LocalIdentity>, deadline: Duration) -> Self {
+        let (distance, spares, moved, fence, slow_sends) = Default::default();
+        Self { net, identity, deadline, distance, spares, moved, fence, slow_sends }
+    }
+
     /// Connects to `peer` for one purpose. If the peer's id is 0, it is identified only by its address, and by its
     /// label if that isn't empty.
     pub(crate) async fn dial(
@@ -164,8 +180,9 @@ impl Dialer {
         on_connected: impl Fn() + Send,
     ) -> Result<PeerConnection, DialError> {
         let began = Instant::now();
+        let address = self.address_of(peer);
         let reach = async {
-            let mut ways = ConnectRace::to(&*self.net, &peer.address).await?;
+            let mut ways = ConnectRace::to(&*self.net, &address).await?;
             let connection = ways.next().await?;
             Ok::<_, io::Error>((ways, connection))
         };
@@ -209,7 +226,11 @@ impl Dialer {
 
     /// Connects to the machine of `peer` without sending anything. The caller sets the deadline.
     pub(crate) async fn connect(&self, peer: &Peer) -> io::Result<Box<dyn Connection>> {
-        ConnectRace::to(&*self.net, &peer.address).await?.next().await
+        ConnectRace::to(&*self.net, &self.address_of(peer)).await?.next().await
+    }
+
+    fn address_of(&self, peer: &Peer) -> String {
+        self.moved.address_of(peer).unwrap_or_else(|| peer.address.clone())
     }
 
     /// Sends a hello on a connection to `peer` and checks the response. The caller sets the deadline.

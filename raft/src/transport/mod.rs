@@ -13,7 +13,7 @@
 //! ```
 //!
 //! Lifelines open separate connections (`lifeline`). `redial` decides when to dial a peer again, `connect_attempts` tries the
-//! addresses of a name, and `spares` keeps connections that were opened ahead.
+//! addresses of a name, `spares` keeps connections that were opened ahead, and `moved_peers` finds voters at new addresses.
 //!
 //! Heartbeats never wait for log entries, votes never wait for proxied requests, and nothing waits for a snapshot.
 //! Every wait has a timeout, and every received length is checked before it is used.
@@ -25,6 +25,7 @@ pub(crate) mod frame;
 pub(crate) mod hello;
 pub(crate) mod leader_contact;
 pub(crate) mod link;
+pub(crate) mod moved_peers;
 pub(crate) mod os_net;
 pub(crate) mod piggybacked_commits;
 pub(crate) mod redial;

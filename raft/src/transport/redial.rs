@@ -127,13 +127,7 @@ mod tests {
             cluster_id: watch::Sender::new(0),
         };
         let deadline = Duration::from_millis(500);
-        let dialer = Dialer {
-            net: Arc::new(OsNet),
-            identity: Arc::new(identity),
-            deadline,
-            distance: Arc::default(),
-            spares: crate::transport::spares::SpareConnections::default(),
-        };
+        let dialer = Dialer::new(Arc::new(OsNet), Arc::new(identity), deadline);
         ReconnectBackoff::new(&dialer, &Peer::default(), channel)
     }
 

@@ -29,6 +29,8 @@ use crate::{
         types::{AppendRequest, AppendResult, command_bytes},
     },
     disk_space::{EntrySource, SpaceManager},
+    fence::Fence,
+    history::{LogTerms, TermSpan},
     layout::{self, StableEncoding},
     lifeline::Lifelines,
     transport::{
@@ -73,6 +75,7 @@ pub(crate) struct Server {
     pub(crate) snapshots: SnapshotServer,
     pub(crate) space_manager: Arc<SpaceManager>,
     pub(crate) log: LogStore,
+    pub(crate) fence: Arc<Fence>,
     pub(crate) slots: ConnectionSlots,
     /// The lifelines, or `None` if they are switched off.
     pub(crate) lifelines: Option<Arc<Lifelines>>,
@@ -125,12 +128,13 @@ pub(crate) fn listen(
             let server = server.clone();
             connections.spawn(in_scope(async move {
                 let _place = place;
+                let applied = server.fence.history.last_applied();
                 let Some((hello, reader, writer)) = server.greet(connection, address).await
                 else {
                     return;
                 };
                 drop(stranger);
-                let ended = server.serve(&hello, reader, writer).await;
+                let ended = server.serve(&hello, applied, reader, writer).await;
                 tracing::debug!(peer = %hello.from.label, channel = ?hello.channel, ?ended, "connection ended");
             }));
         }
@@ -215,6 +219,7 @@ impl Server {
         let judged = match Hello::from_body(&frame.body) {
             Ok((hello, machine)) => {
                 check_label(&hello.from, proved.get())?;
+                self.bootstrapper.on_hello(&hello, proved.get().is_some()).await;
                 self.admit(&hello, machine).await.map(|()| hello)
             }
             Err(HelloError::Version(yours)) => Err(RefusalReason::Version { ours: VERSION, yours }),
@@ -270,9 +275,11 @@ impl Server {
         Ok(())
     }
 
+    /// `applied` is the last command that was applied before the hello.
     async fn serve(
         &self,
         hello: &Hello,
+        applied: Option<TermSpan>,
         mut reader: FrameReader,
         mut writer: FrameWriter,
     ) -> Result<(), FrameError> {
@@ -280,7 +287,13 @@ impl Server {
             ConnectionPurpose::Append | ConnectionPurpose::Heartbeat => {
                 let place = self.slots.enter(hello.from.id, hello.channel);
                 let (from, heard) = (hello.from.id, self.heard.clone());
-                append_server::serve(reader, writer, place, |requests| {
+                let admits = |term, terms: Option<LogTerms>| {
+                    if let Some(terms) = terms {
+                        self.fence.check_leader(from, (&terms, term), applied);
+                    }
+                    !self.fence.refuses(from)
+                };
+                append_server::serve(reader, writer, place, admits, |requests| {
                     let requests = requests.inspect(move |_| {
                         heard.note(from, Instant::now());
                     });
@@ -397,6 +410,12 @@ impl Server {
         body: &Bytes,
     ) -> Result<futures_util::future::BoxFuture<'static, Option<Bytes>>, FrameError> {
         let raft = self.raft.clone();
+        // A pre-vote for term 0 only asks where the log ends.
+        let is_question =
+            || codec::decode(body).is_ok_and(|it: layout::VoteRequest| it.vote.term == 0);
+        if channel == ConnectionPurpose::Control && self.fence.refuses(from) && !is_question() {
+            return Ok(Box::pin(ready(None)));
+        }
         Ok(match (channel, kind) {
             (ConnectionPurpose::Control, FrameKind::Vote) => {
                 let request: layout::VoteRequest = codec::decode(body)?;

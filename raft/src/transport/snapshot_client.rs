@@ -14,23 +14,20 @@
 //!     │◀─────────────────────────────────────────────┤
 //! ```
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
-    LogIndex, Peer, PeerId, codec,
+    Peer,
+    catch_up::{Transfers, install_timeout},
+    codec,
     consensus::{
         blocking::BlockingExecutor,
         machine_store::SnapshotExport,
-        types::{SnapshotMeta, SnapshotResponse, Vote},
+        types::{SnapshotResponse, Vote},
     },
     layout,
     transport::{
@@ -47,10 +44,6 @@ const CHUNK: usize = 64 << 10;
 const WINDOW: u64 = 4 << 20;
 /// The timeout for the receiver to write a piece, and for the sender to send the next one.
 pub(crate) const CHUNK_DEADLINE: Duration = Duration::from_secs(10);
-/// The timeout for the receiver to install a small snapshot.
-const INSTALL_DEADLINE: Duration = Duration::from_mins(1);
-/// The least number of bytes of a snapshot that a receiver installs in a ms.
-const INSTALLED_BYTES_PER_MS: u64 = 10_000;
 
 /// The announcement of a snapshot to the peer that will receive it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,58 +71,34 @@ pub(crate) enum SendError {
     Disk(#[from] io::Error),
 }
 
-/// The progress of each peer's last snapshot: the snapshot's last index, and the number of bytes
-/// that the peer has received.
-#[derive(Debug, Default)]
-pub(crate) struct SnapshotProgressByPeer(Mutex<BTreeMap<PeerId, (LogIndex, u64)>>);
-
-impl SnapshotProgressByPeer {
-    /// Returns how much this peer has received of the last snapshot that was sent to it.
-    pub(crate) fn by(&self, peer: PeerId) -> (LogIndex, u64) {
-        self.lock().get(&peer).copied().unwrap_or_default()
-    }
-
-    /// Forgets how much this peer has received.
-    pub(crate) fn forget(&self, peer: PeerId) {
-        self.lock().remove(&peer);
-    }
-
-    fn note(&self, peer: PeerId, taken: (LogIndex, u64)) {
-        self.lock().insert(peer, taken);
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<PeerId, (LogIndex, u64)>> {
-        self.0.lock().expect("no holder of this lock panics")
-    }
-}
-
 /// Sends a snapshot and waits until it is installed, or refused because of a higher vote.
 pub(crate) async fn send(
     dialer: &Dialer,
     target: &Peer,
-    taken: &SnapshotProgressByPeer,
+    taken: &Transfers,
     blocking: BlockingExecutor,
     vote: Vote,
-    (meta, export): (&SnapshotMeta, &Arc<SnapshotExport>),
+    export: &Arc<SnapshotExport>,
 ) -> Result<SnapshotResponse, SendError> {
     let length = export.file.len;
-    let index = meta.last_log_id.map_or(0, |id| id.index);
+    let meta = codec::decode(&export.file.of.meta).map_err(FrameError::from)?;
     let mut link = dialer.dial(target, ConnectionPurpose::Snapshot).await?;
-    let begin = SnapshotBegin { vote: vote.into(), meta: meta.into(), length };
+    let begin = SnapshotBegin { vote: vote.into(), meta, length };
     link.writer.queue(FrameKind::SnapshotBegin, 0, &begin)?;
     link.writer.flush().await?;
     let mut progress = SendProgress { sent: None, received: 0, length };
     let mut heard = Instant::now();
-    let install_deadline =
-        INSTALL_DEADLINE + Duration::from_millis(length / INSTALLED_BYTES_PER_MS);
     loop {
+        if !dialer.fence.may_send() {
+            return Err(FrameError::Closed.into());
+        }
         if let Some(offset) = progress.next_chunk() {
             let chunk = read_chunk(export, blocking, offset).await?;
             progress.sent = Some(offset + chunk.len() as u64);
             link.writer.queue_raw(FrameKind::SnapshotChunk, offset, &chunk)?;
         }
         let is_complete = progress.received == length;
-        let timeout = if is_complete { install_deadline } else { CHUNK_DEADLINE };
+        let timeout = if is_complete { install_timeout(length) } else { CHUNK_DEADLINE };
         let has_queued = link.writer.has_queued();
         let PeerConnection { reader, writer, .. } = &mut link;
         tokio::select! { biased;
@@ -143,7 +112,7 @@ pub(crate) async fn send(
                 if let Some(response) = progress.take(&frame)? {
                     return Ok(response);
                 }
-                taken.note(target.id, (index, progress.received));
+                taken.note(target.id, progress.received, length);
             }
             flushed = writer.flush(), if has_queued => flushed?,
             () = sleep_until(heard + timeout) => return Err(FrameError::Stalled.into()),

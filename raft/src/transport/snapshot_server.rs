@@ -1,7 +1,7 @@
 //! Receives a snapshot and passes it to openraft for installation. [`super::snapshot_client`] has a
 //! diagram of the protocol.
 
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use tokio::{sync::Mutex, time::sleep};
 
@@ -14,11 +14,12 @@ use crate::{
         machine_store::MachineStore,
         types::{Snapshot, SnapshotMeta},
     },
+    fence::Fence,
     layout,
     snapshots::SnapshotReceiver,
     transport::{
         frame::{Frame, FrameError, FrameKind, FrameReader, FrameWriter},
-        snapshot_client::SnapshotBegin,
+        snapshot_client::{CHUNK_DEADLINE, SnapshotBegin},
     },
 };
 
@@ -30,6 +31,7 @@ pub(crate) struct SnapshotServer {
     raft: Raft,
     machine: MachineStore,
     log: LogStore,
+    fence: Arc<Fence>,
     blocking: BlockingExecutor,
     /// The received part of a snapshot whose connection broke.
     partial: Mutex<Option<PartialSnapshot>>,
@@ -55,9 +57,10 @@ impl SnapshotServer {
         raft: Raft,
         machine: MachineStore,
         log: LogStore,
+        fence: Arc<Fence>,
         blocking: BlockingExecutor,
     ) -> Self {
-        Self { raft, machine, log, blocking, partial: Mutex::new(None) }
+        Self { raft, machine, log, fence, blocking, partial: Mutex::new(None) }
     }
 
     /// Serves one connection, which transfers one snapshot.
@@ -95,6 +98,12 @@ impl SnapshotServer {
             return Err(FrameError::UnknownKind(frame.kind as u8));
         }
         let begin: SnapshotBegin = codec::decode(&frame.body)?;
+        // Before any space is freed for it.
+        if !self.fence.admits_snapshot(from, &begin.meta) {
+            // A sender that is declined at once would purge its log, to send a smaller snapshot.
+            sleep(CHUNK_DEADLINE).await;
+            return Ok(());
+        }
         let mut partial = self.partial.lock().await;
         if !partial.as_ref().is_some_and(|partial| partial.is_of(from, &begin)) {
             *partial = None;
@@ -118,7 +127,7 @@ impl SnapshotServer {
             let Some(at) = partial.take() else { return Err(FrameError::Closed) };
             match frame {
                 Some(frame) => *partial = Some(self.write(at, frame).await?),
-                None => return self.install(begin, at.incoming, writer).await,
+                None => return self.install(from, begin, at.incoming, writer).await,
             }
         }
     }
@@ -142,12 +151,13 @@ impl SnapshotServer {
 
     async fn install(
         &self,
+        from: PeerId,
         begin: SnapshotBegin,
         incoming: SnapshotReceiver,
         writer: &mut FrameWriter,
     ) -> Result<(), FrameError> {
         let SnapshotBegin { vote, meta, .. } = begin;
-        let meta = meta.try_into()?;
+
         // A snapshot that arrived damaged is requested again. openraft isn't notified, because it would
         // treat that as a failed disk. The snapshot becomes the newest only when openraft installs
         // it, because an old leader's snapshot must not replace a newer one.
@@ -155,7 +165,11 @@ impl SnapshotServer {
         if !self.machine.can_install(snapshot.len) {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
-        let snapshot = Snapshot { meta, snapshot };
+        // Another leader's entries may have been applied while it arrived.
+        if !self.fence.admits_snapshot(from, &meta) {
+            return Ok(());
+        }
+        let snapshot = Snapshot { meta: meta.try_into()?, snapshot };
         let installed = self.raft.install_full_snapshot(vote.into(), snapshot).await;
         let response = installed.map_err(|fatal| io::Error::other(fatal.to_string()))?;
         writer.queue(FrameKind::SnapshotInstalled, 0, &layout::SnapshotResponse::from(response))?;

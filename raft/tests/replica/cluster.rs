@@ -97,6 +97,8 @@ impl Node {
             snapshot_log_bytes: 64 << 20,
             kept_entries: 1_000_000,
             in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
+            allows_log_reversion: true,
+            listen_before_founding: Duration::ZERO,
         };
         let (disk, net) = (Arc::new(OsDisk), Arc::new(OsNet));
         Self { options, calls: Arc::default(), disk, net, _directory: directory, replica: None }

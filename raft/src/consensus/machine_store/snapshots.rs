@@ -69,11 +69,10 @@ impl SnapshotManager {
     fn write(
         &self,
         mut image: Box<dyn AnyFrozenState>,
-        meta: &SnapshotMeta,
+        meta: &layout::SnapshotMeta,
         rate: Option<NonZeroU64>,
     ) -> io::Result<()> {
-        let announced = codec::encode(&layout::SnapshotMeta::from(meta));
-        let mut writer = self.store.begin(announced.into(), rate)?;
+        let mut writer = self.store.begin(codec::encode(meta).into(), rate)?;
         image.write(&mut writer)?;
         let file = writer.finish()?;
         // Whether the old or the new snapshot is the newest is unknown after a failure here, so it is never tried again.
@@ -93,6 +92,11 @@ impl MachineStore {
         Ok(newest.and_then(|newest| newest.meta.last_log_id))
     }
 
+    /// Returns whether a snapshot is being written or installed.
+    pub(crate) fn is_busy_with_snapshot(&self) -> bool {
+        self.snapshots.turn.try_lock().is_err()
+    }
+
     /// Writes a snapshot of the current state. Returns `false` if the disk has no space for it.
     ///
     /// # Errors
@@ -106,7 +110,9 @@ impl MachineStore {
             let _watch = MachinePanicReporter { failure: &self.failure, doing: "freeze" };
             let applied = self.read();
             let (last_log_id, last_membership) = (applied.last, applied.membership.clone());
-            let meta = SnapshotMeta { last_log_id, last_membership };
+            let mut meta =
+                layout::SnapshotMeta::from(&SnapshotMeta { last_log_id, last_membership });
+            meta.terms = self.history.applied();
             (applied.machine.freeze(), meta, applied.machine.own_files())
         };
         let (store, rate) = (self.clone(), self.rate());
@@ -161,6 +167,7 @@ impl MachineStore {
         let _watch = MachinePanicReporter { failure: &self.failure, doing: "read a snapshot" };
         let (index, bytes) = (meta.last_log_id.map_or(0, |id| id.index), file.len);
         let is_newest = self.snapshots.newest().is_some_and(|it| it.path() == file.path());
+        let stored: layout::SnapshotMeta = codec::decode(&file.meta).map_err(invalid)?;
         self.drop_state();
         // Other readers share this lock, and no entry is applied while openraft installs a snapshot. If the snapshot
         // can't be read, the replica stops, and its files are still those of the old state.
@@ -169,8 +176,9 @@ impl MachineStore {
         if is_newest {
             self.snapshots.notes().taken = (index, bytes);
         } else {
-            self.snapshots.write(machine.freeze(), &meta, None)?;
+            self.snapshots.write(machine.freeze(), &stored, None)?;
         }
+        self.history.on_restore(stored.last_log_id, &stored.terms, machine.state());
         *self.write() =
             AppliedState { machine, last: meta.last_log_id, membership: meta.last_membership };
         self.snapshots.notes().left_bytes = 0;

@@ -267,6 +267,8 @@ fn options(
         snapshot_log_bytes: 64 << 20,
         kept_entries: 1_000_000,
         in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
+        allows_log_reversion: true,
+        listen_before_founding: Duration::ZERO,
     }
 }
 

@@ -1,0 +1,288 @@
+//! Keeps replicas with different data apart, so that neither overwrites the other.
+//!
+//! | finding | found by | effect | ends |
+//! |---|---|---|---|
+//! | a peer lacks a command that this replica has applied | the terms before its appends and in its snapshot, or its summary | the two refuse each other's appends, snapshots and votes | when the logs match again; it isn't stored |
+//! | the hashes differ, and a majority of the voters agree | the summaries | the outvoted replica refuses all peers | never; it is stored |
+//! | the hashes differ otherwise | the summaries | none: the hash is cumulative, so a bug would stop the cluster for good | when the hashes match again |
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::{
+    LogIndex, Peer, PeerId,
+    history::{History, LogTerms, TermSpan},
+    layout::SnapshotMeta,
+};
+
+/// The cell whose existence says that a majority has outvoted this replica's hash.
+pub(crate) const FENCED_CELL: &str = "fenced";
+/// For this long after a peer was refused as a leader, its summary can't end the refusal: it doesn't show the unapplied entries.
+const REFUSAL_HOLD: Duration = Duration::from_secs(10);
+
+/// What a replica tells another, so that they can compare their data. See [`crate::Replica::summary`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaSummary {
+    last_applied: Option<TermSpan>,
+    /// An index, and the machine's hash after that entry.
+    hash: Option<(LogIndex, u64)>,
+    /// The peers whose logs this replica has itself found to differ from its own.
+    differs_from: Vec<PeerId>,
+    is_fenced: bool,
+}
+
+/// The replicas whose data is known to differ.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Divergence {
+    /// All replicas that differ from another.
+    pub differing: Vec<Peer>,
+    /// Those among them that differ from a majority of the voters that agree. They take no part in the cluster.
+    pub outvoted: Vec<Peer>,
+    /// Whether the logs differ. Otherwise the replicas got different results from the same entries.
+    pub logs_differ: bool,
+}
+
+/// Decides which peers this replica exchanges Raft's messages with.
+#[derive(Debug, Default)]
+pub(crate) struct Fence {
+    pub(crate) history: Arc<History>,
+    state: Mutex<FenceState>,
+}
+
+#[derive(Debug, Default)]
+struct FenceState {
+    /// This replica's id.
+    me: PeerId,
+    is_fenced: bool,
+    silent_until: Option<Instant>,
+    /// The peers whose logs differ from this one's, and until when each stays here at least.
+    other_logs: BTreeMap<PeerId, Instant>,
+    /// The peers whose hashes differ from this one's, and the first index at which that was seen.
+    other_hashes: BTreeMap<PeerId, LogIndex>,
+    summaries: BTreeMap<PeerId, ReplicaSummary>,
+}
+
+impl Fence {
+    /// Creates the fence of the replica `me`. `is_fenced` says whether its directory has the [`FENCED_CELL`].
+    pub(crate) fn new(me: PeerId, history: Arc<History>, is_fenced: bool) -> Self {
+        Self { history, state: Mutex::new(FenceState { me, is_fenced, ..FenceState::default() }) }
+    }
+
+    /// Whether this replica refuses the appends, snapshots and vote requests of `peer`.
+    pub(crate) fn refuses(&self, peer: PeerId) -> bool {
+        let state = self.lock();
+        state.is_fenced || state.logs_differ(state.me, peer)
+    }
+
+    /// Whether this replica may send appends, snapshots and vote requests.
+    pub(crate) fn may_send(&self) -> bool {
+        let state = self.lock();
+        !state.is_fenced && state.silent_until.is_none_or(|until| until <= Instant::now())
+    }
+
+    /// Sends none of these for a while.
+    pub(crate) fn stay_silent_for(&self, time: Duration) {
+        self.lock().silent_until = Some(Instant::now() + time);
+    }
+
+    /// Checks the terms that a leader has sent; see [`History::is_kept_by`].
+    pub(crate) fn check_leader(
+        &self,
+        leader: PeerId,
+        (terms, term): (&LogTerms, u64),
+        before: Option<TermSpan>,
+    ) {
+        match self.history.is_kept_by(terms, term, before) {
+            Some(true) => drop(self.lock().other_logs.remove(&leader)),
+            Some(false) => self.refuse(leader),
+            None => {}
+        }
+    }
+
+    /// Whether a snapshot from `leader` may be installed.
+    pub(crate) fn admits_snapshot(&self, leader: PeerId, meta: &SnapshotMeta) -> bool {
+        if !self.history.is_kept_by_snapshot(meta.last_log_id, &meta.terms) {
+            self.refuse(leader);
+        }
+        !self.refuses(leader)
+    }
+
+    fn refuse(&self, leader: PeerId) {
+        self.lock().other_logs.insert(leader, Instant::now() + REFUSAL_HOLD);
+    }
+
+    /// See [`crate::Replica::summary`].
+    pub(crate) fn summary(&self, index: LogIndex) -> ReplicaSummary {
+        let (last_applied, hash) = (self.history.last_applied(), self.history.hash_up_to(index));
+        let state = self.lock();
+        let differs_from = state.other_logs.keys().copied().collect();
+        ReplicaSummary { last_applied, hash, differs_from, is_fenced: state.is_fenced }
+    }
+
+    /// Compares this replica with the summaries of its peers. Returns whether it is fenced because of them.
+    pub(crate) fn compare(
+        &self,
+        summaries: Vec<(PeerId, ReplicaSummary)>,
+        voters: &[Peer],
+    ) -> bool {
+        let ((terms, applied), now) = (self.history.terms(), Instant::now());
+        let mut state = self.lock();
+        // The voters that have another hash than this replica, by that hash and its index.
+        let mut opponents = BTreeMap::<(LogIndex, u64), usize>::new();
+        for (peer, summary) in summaries {
+            // Of two replicas that differ, only the one that has applied more can tell.
+            match summary.last_applied.filter(|span| !terms.contains(*span)) {
+                Some(span) if span.last <= applied => {
+                    _ = state.other_logs.entry(peer).or_insert(now)
+                }
+                Some(_) => {}
+                None => state.other_logs.retain(|id, until| *id != peer || *until > now),
+            }
+            let (theirs, is_fenced) = (summary.hash, summary.is_fenced);
+            state.summaries.insert(peer, summary);
+            let ours = theirs.and_then(|(index, _)| self.history.hash_up_to(index));
+            let pair = theirs.zip(ours).filter(|(theirs, ours)| theirs.0 == ours.0);
+            match pair.filter(|_| !state.logs_differ(state.me, peer)) {
+                Some((theirs, ours)) if theirs == ours => {
+                    state.other_hashes.retain(|id, index| *id != peer || *index > ours.0);
+                }
+                Some((theirs, _)) => {
+                    state.other_hashes.entry(peer).or_insert(theirs.0);
+                    let has_vote = !is_fenced && voters.iter().any(|voter| voter.id == peer);
+                    *opponents.entry(theirs).or_default() += usize::from(has_vote);
+                }
+                None => {}
+            }
+        }
+        let is_outvoted = opponents.values().any(|count| 2 * count > voters.len());
+        is_outvoted && !std::mem::replace(&mut state.is_fenced, true)
+    }
+
+    /// See [`crate::Replica::divergence`].
+    pub(crate) fn divergence(&self, voters: &[Peer], learners: &[Peer]) -> Divergence {
+        let state = self.lock();
+        let members = || voters.iter().chain(learners);
+        let is_fenced = |id| match state.summaries.get(&id) {
+            Some(summary) => summary.is_fenced,
+            None => id == state.me && state.is_fenced,
+        };
+        let is_outvoted = |id| {
+            let others = voters.iter().map(|voter| voter.id);
+            let others: BTreeSet<_> =
+                others.filter(|other| state.logs_differ(id, *other)).collect();
+            let allies =
+                |one| others.iter().filter(|other| !state.logs_differ(one, **other)).count();
+            is_fenced(id) || others.iter().any(|other| 2 * allies(*other) > voters.len())
+        };
+        let has_other_log = |id| members().any(|other| state.logs_differ(id, other.id));
+        let has_other_hash = |id| {
+            let differs = |peer: PeerId| state.other_hashes.contains_key(&peer);
+            differs(id) || id == state.me && members().any(|other| differs(other.id))
+        };
+        let those =
+            |is: &dyn Fn(PeerId) -> bool| members().filter(|it| is(it.id)).cloned().collect();
+        Divergence {
+            differing: those(&|id| is_fenced(id) || has_other_log(id) || has_other_hash(id)),
+            outvoted: those(&is_outvoted),
+            logs_differ: members().any(|member| has_other_log(member.id)),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, FenceState> {
+        self.state.lock().expect("nothing panics while it holds this lock")
+    }
+}
+
+impl FenceState {
+    /// Whether one of two replicas has found that their logs differ.
+    fn logs_differ(&self, one: PeerId, other: PeerId) -> bool {
+        let has_found = |finder, peer| match self.summaries.get(&finder) {
+            Some(summary) => summary.differs_from.contains(&peer),
+            None => finder == self.me && self.other_logs.contains_key(&peer),
+        };
+        has_found(one, other) || has_found(other, one)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::tests::history;
+
+    fn voters(count: PeerId) -> Vec<Peer> {
+        (1..=count).map(|id| Peer { id, ..Peer::default() }).collect()
+    }
+
+    /// Replicas with the ids 1, 2, … that have applied these logs, after all have compared themselves twice.
+    fn compared(logs: &[&[(u64, &str)]], voters: &[Peer]) -> Vec<Fence> {
+        let fence = |(id, log): (_, &&[_])| Fence::new(id, history(log, log.len()).into(), false);
+        let fences: Vec<_> = (1..).zip(logs).map(fence).collect();
+        for (me, fence) in (1..).zip(&fences).cycle().take(2 * logs.len()) {
+            let others = (1..).zip(&fences).filter(|(id, _)| *id != me);
+            fence.compare(others.map(|(id, other)| (id, other.summary(3))).collect(), voters);
+        }
+        fences
+    }
+
+    fn ids(peers: &[Peer]) -> Vec<PeerId> {
+        peers.iter().map(|peer| peer.id).collect()
+    }
+
+    const OLD: &[(u64, &str)] = &[(1, "switch"), (1, "a"), (1, "b"), (1, "c")];
+    const NEW: &[(u64, &str)] = &[(1, "switch"), (1, "a"), (2, "x")];
+
+    #[test]
+    fn replicas_that_are_only_behind_agree() {
+        for fence in compared(&[OLD, &OLD[..2], &[]], &voters(3)) {
+            assert_eq!(fence.divergence(&voters(3), &[]), Divergence::default());
+        }
+    }
+
+    #[test]
+    fn a_log_that_differs_from_a_majority_is_refused_and_outvoted_everywhere() {
+        let fences = compared(&[OLD, NEW, NEW], &voters(3));
+        assert!(fences[0].refuses(2) && fences[1].refuses(1) && !fences[1].refuses(3));
+        for fence in &fences {
+            let found = fence.divergence(&voters(3), &[]);
+            assert!(found.logs_differ && fence.may_send());
+            assert_eq!(ids(&found.outvoted), [1]);
+        }
+    }
+
+    #[test]
+    fn nobody_is_outvoted_without_a_majority_that_agrees() {
+        let third: &[_] = &[(1, "switch"), (1, "a"), (3, "y")];
+        for logs in [&[OLD, NEW][..], &[OLD, NEW, third]] {
+            let found = compared(logs, &voters(3))[0].divergence(&voters(3), &[]);
+            assert_eq!((found.differing.len(), found.outvoted.len()), (logs.len(), 0));
+        }
+    }
+
+    #[test]
+    fn a_refusal_ends_when_the_logs_match_again() {
+        let fences = compared(&[OLD, NEW], &voters(3));
+        let reset = Fence::new(2, history(OLD, 2).into(), false);
+        fences[0].compare(vec![(2, reset.summary(3))], &voters(3));
+        assert!(!fences[0].refuses(2));
+    }
+
+    #[test]
+    fn a_hash_fences_only_against_a_majority_that_agrees() {
+        let with = |command| [(1, "switch"), (1, command), (1, "b")];
+        let fences = compared(&[&with("x"), &with("a"), &with("a")], &voters(3));
+        assert!(!fences[0].may_send() && fences[0].refuses(2) && fences[1].may_send());
+        assert_eq!(ids(&fences[2].divergence(&voters(3), &[]).outvoted), [1]);
+
+        for fence in compared(&[&with("x"), &with("y"), &with("z")], &voters(3)) {
+            let found = fence.divergence(&voters(3), &[]);
+            assert!(fence.may_send() && !found.logs_differ);
+            assert_eq!((found.differing.len(), found.outvoted.len()), (3, 0));
+        }
+    }
+}
