@@ -124,7 +124,7 @@ impl Node {
             payloads: Arc::new(PayloadRepair::new(&shared)),
             queues: Arc::new(QueueMonitor::new(clock(), replica())),
             sessions: Arc::new(WorkerSessions::new(clock(), replica(), gossip.clone())),
-            lagging: LaggingVoterDetector::new(replica(), gossip.clone()),
+            lagging: LaggingVoterDetector::new(replica(), Arc::clone(&health), gossip.clone()),
             upgrade: Arc::new(UpgradeTracker::new(&shared, options.hold_upgrade)),
             suspect_workers: Arc::new(SuspectWorkers::new(&shared, claims.workers())),
             voter_changes: VoterChanger::new(&shared, &routing, &hand_over),

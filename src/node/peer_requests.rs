@@ -81,6 +81,7 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
             open_to: node.open_callers.open_to(),
             known_for_ms: node.open_callers.known_for_ms(),
         },
+        Request::Condition { index } => Response::Condition(node.health.replicas().own(index)),
         Request::Contact => Response::Contact(QuorumContact::of(node)),
         Request::WallClock => Response::WallClock { wall_ms: node.shared.clock.wall_ms() },
     }

@@ -7,9 +7,9 @@ use crate::{Action, CallEffect, Command, CommandReply, State};
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
 /// earlier versions. `tests/queue_model/golden.rs` checks a long history against each version.
-pub const VERSION: u32 = 6;
+pub const VERSION: u32 = 7;
 /// The released versions before the newest.
-const RELEASED: [u32; 3] = [1, 4, 5];
+const RELEASED: [u32; 4] = [1, 4, 5, 6];
 
 /// A version of the rules. A state starts with the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -26,6 +26,8 @@ impl Version {
     /// another queue has taken its own. There are unique jobs, limits and pauses for shares, and queues that give up on
     /// jobs by their age or move them as dead letters.
     pub const SIXTH: Self = Self(6);
+    /// The replicas keep the terms of their logs, and compare them.
+    pub const SEVENTH: Self = Self(7);
 
     /// Checks that this build can follow this version.
     ///

@@ -187,6 +187,8 @@ impl Setup {
             snapshot_log_bytes: 64 << 20,
             kept_entries: 1000,
             in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
+            allows_log_reversion: true,
+            listen_before_founding: Duration::ZERO,
         };
         // The replica's id depends on the seed.
         let seed = u64::from(self.peer.port());

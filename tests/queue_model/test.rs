@@ -73,8 +73,8 @@ const ENTRIES_PER_SEED: usize = 260;
 const SEEDS: u64 = 300;
 /// The environment variable that sets how many seeds of each version the sample has. With it, a failure isn't shrunk.
 const SEEDS_VARIABLE: &str = "QUORATE_MODEL_SEEDS";
-/// The released log versions: versions 2 and 3 were in no release.
-const VERSIONS: [u32; 4] = [1, 4, 5, 6];
+/// The released log versions, and the newest. Versions 2 and 3 were in no release.
+const VERSIONS: [u32; 5] = [1, 4, 5, 6, 7];
 
 /// The seeds of a version's full run. Versions 4 and 5 have more rules that apply only rarely.
 fn seeds_of(version: u32) -> Range<u64> {
@@ -83,6 +83,7 @@ fn seeds_of(version: u32) -> Range<u64> {
         4 => (6_000, 3 * SEEDS),
         5 => (11_000, 3 * SEEDS),
         6 => (16_000, 4 * SEEDS / 5),
+        7 => (21_000, 4 * SEEDS / 5),
         _ => panic!("choose seeds for version {version}"),
     };
     first..first + count

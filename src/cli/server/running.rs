@@ -31,6 +31,8 @@ use crate::{
     queue::GossipKeys,
 };
 
+/// How long a fresh server with a cluster key and without `join` listens for an existing cluster. Its voters call every second.
+const FOUNDING_DELAY: Duration = Duration::from_secs(2);
 /// How long to wait for the archive when stopping; it is written a little later than the log.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -73,6 +75,9 @@ impl Server {
         let mut options = node_options(config, gossip, control);
         let has_cluster_key = tls.is_some();
         options.has_cluster_key = has_cluster_key;
+        if has_cluster_key {
+            options.raft.listen_before_founding = FOUNDING_DELAY;
+        }
         let is_closed = Arc::clone(&options.is_closed);
         options.limits.lane_bytes = platform.in_flight_bytes(options.limits.lane_bytes);
         options.raft.in_flight_bytes = platform.in_flight_bytes(options.raft.in_flight_bytes);
@@ -96,7 +101,7 @@ impl Server {
         // The future of opening is large, so it is boxed instead of being part of every caller's future.
         let opening = Node::open(options, environment, RaftRuntimeChoice::Own);
         let opened = Box::pin(opening).await;
-        let handle = opened.map_err(|error| of_open_error(&error, &config.data_dir))?;
+        let handle = opened.map_err(|error| of_start_error(&error, config))?;
         if !has_cluster_key && stays_closed(&handle).await {
             handle.stop().await;
             return Err(lacks_key(config));
@@ -296,6 +301,8 @@ pub(crate) fn raft_options(config: &Config) -> raft::Options {
         snapshot_log_bytes: config.snapshot_log_bytes,
         kept_entries: config.kept_entries,
         in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
+        allows_log_reversion: true,
+        listen_before_founding: Duration::ZERO,
     }
 }
 
@@ -374,6 +381,7 @@ pub(crate) fn of_open_error(error: &OpenError, data_dir: &Path) -> Failure {
             raft::OpenError::Listen { .. } => (Exit::USAGE, "address_unavailable"),
             raft::OpenError::Options(_) => (Exit::USAGE, "invalid_configuration"),
             raft::OpenError::Corrupt { .. } => (Exit::FAILED, "corrupt"),
+            raft::OpenError::DataLost { .. } => (Exit::FAILED, "data_lost"),
             raft::OpenError::Io { source, .. } if is_bad_location(source.kind()) => {
                 (Exit::USAGE, "directory_unusable")
             }
@@ -395,6 +403,22 @@ pub(crate) fn of_open_error(error: &OpenError, data_dir: &Path) -> Failure {
         _ => return failure,
     };
     failure.map_message(|reason| format!("{reason}: {advice}"))
+}
+
+/// Like [`of_open_error`], with the way out for a server whose data is damaged.
+fn of_start_error(error: &OpenError, config: &Config) -> Failure {
+    use raft::OpenError::{Corrupt, DataLost};
+    let failure = of_open_error(error, &config.data_dir);
+    let OpenError::Raft(Corrupt { .. } | DataLost { .. }) = error else { return failure };
+    let (name, address, dir) = (&config.node_id, &config.peer_advertise, config.data_dir.display());
+    failure.map_message(|reason| {
+        format!(
+            "{reason}. This server could lose acknowledged jobs, so it doesn't start. Don't repair its files by hand. \
+             If a majority of the voters still have their data, move the directory away, start this server again, and run \
+             `queue replace-voter {name} --peer-addr {address}`. Otherwise, save what is left with \
+             `queue backup --data-dir {dir} FILE`, move the directory away, and run `queue restore FILE`"
+        )
+    })
 }
 
 /// Whether the directory's location or owner is the cause, and not the disk.

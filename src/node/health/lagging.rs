@@ -1,9 +1,14 @@
 //! Finds the voters that don't keep up, with a reason and a fix for each. Every node logs each change of that list,
 //! and returns the list on request.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use raft::{LagReason, Peer, PeerId, Replica, VoterLag};
+use raft::{LagReason, Peer, PeerId, Replica, SnapshotTransfer, VoterLag};
+
+use super::HealthMonitor;
 
 use crate::node::{
     members::{Gossip, MemberState},
@@ -27,24 +32,31 @@ pub struct LaggingVoter {
     pub mend: String,
     /// Whether the voter runs, but has another cluster key than this node, or none.
     pub has_other_key: bool,
+    /// The snapshot that the voter is catching up from.
+    pub transfer: Option<SnapshotTransfer>,
 }
 
 /// Finds the voters that don't keep up.
 #[derive(Debug, Clone)]
 pub(crate) struct LaggingVoterDetector {
     replica: Replica<Machine>,
+    health: Arc<HealthMonitor>,
     gossip: Option<Gossip>,
 }
 
 impl LaggingVoterDetector {
-    pub(crate) fn new(replica: Replica<Machine>, gossip: Option<Gossip>) -> Self {
-        Self { replica, gossip }
+    pub(crate) fn new(
+        replica: Replica<Machine>,
+        health: Arc<HealthMonitor>,
+        gossip: Option<Gossip>,
+    ) -> Self {
+        Self { replica, health, gossip }
     }
 
     /// The voters that haven't kept up for some seconds, possibly including this node. Each node finds them by itself,
     /// whether or not it leads. Sends no requests.
     pub(crate) fn voters(&self) -> Vec<LaggingVoter> {
-        let lagging = self.lagging();
+        let lagging = self.unexplained();
         let namesake = self.replica.namesake().map(|namesake| a_namesake(&namesake));
         lagging.iter().map(|lagging| self.explain(lagging)).chain(namesake).collect()
     }
@@ -52,9 +64,11 @@ impl LaggingVoterDetector {
     /// How many more voters may fail before writes stop, as this node sees it. 0 means that the next failure stops them;
     /// `None` means that there is no majority now, or that this node isn't in a cluster.
     pub(crate) fn to_spare(&self) -> Option<usize> {
-        let voters = self.replica.status().borrow().voters.len();
-        let lagging = self.lagging().iter().filter(|it| it.lag != LagReason::Voteless).count();
-        to_spare(voters, voters.saturating_sub(lagging))
+        let voters = self.replica.status().borrow().voters.clone();
+        let lagging = self.lagging().into_iter().map(|it| it.voter);
+        let out: BTreeSet<_> =
+            lagging.chain(self.health.replicas().unfit()).map(|it| it.id).collect();
+        to_spare(voters.len(), voters.iter().filter(|voter| !out.contains(&voter.id)).count())
     }
 
     /// Logs each voter that stops keeping up, whose fix changes, or that keeps up again, until the future is
@@ -64,7 +78,7 @@ impl LaggingVoterDetector {
         let mut told: BTreeMap<PeerId, LaggingVoter> = BTreeMap::new();
         loop {
             looks.borrow_and_update();
-            let lagging = self.lagging();
+            let lagging = self.unexplained();
             let now: BTreeMap<_, _> =
                 lagging.iter().map(|it| (it.voter.id, self.explain(it))).collect();
             for (id, LaggingVoter { label, reason, mend, .. }) in &now {
@@ -81,6 +95,20 @@ impl LaggingVoterDetector {
                 return;
             }
         }
+    }
+
+    /// The voters that don't keep up, except those with a problem of its own: the usual remedies would do harm there.
+    fn unexplained(&self) -> Vec<VoterLag> {
+        let (mut lagging, divergence) = (self.lagging(), self.replica.divergence());
+        let mut explained = self.health.replicas().unfit();
+        if explained.is_empty() && divergence.logs_differ {
+            explained = divergence.differing;
+        }
+        lagging.retain(|it| {
+            !matches!(it.lag, LagReason::OtherCluster { .. })
+                && explained.iter().all(|peer| peer.id != it.voter.id)
+        });
+        lagging
     }
 
     /// The voters that don't keep up, limited to the current configuration. The last check may have seen an earlier
@@ -101,12 +129,20 @@ impl LaggingVoterDetector {
             LagReason::Unreached { .. } | LagReason::Replaced { .. } => {
                 self.advertised_address(voter)
             }
-            LagReason::Distrusted(_) | LagReason::Behind { .. } | LagReason::Voteless => None,
+            LagReason::Distrusted(_)
+            | LagReason::OtherCluster { .. }
+            | LagReason::Behind { .. }
+            | LagReason::Voteless => None,
         };
-        let (reason, mend) = explained(voter, lag, said.as_deref());
+        let transfer = self.health.replicas().transfer_to(voter.id);
+        let transfer = transfer.filter(|_| matches!(lag, LagReason::Behind { .. }));
+        let (reason, mut mend) = explained(voter, lag, said.as_deref());
+        if transfer.is_some() {
+            "wait until it has caught up".clone_into(&mut mend);
+        }
         let Peer { label, address, .. } = voter.clone();
         let has_other_key = matches!(lag, LagReason::Distrusted(_));
-        LaggingVoter { label, address, reason, mend, has_other_key }
+        LaggingVoter { label, address, reason, mend, has_other_key, transfer }
     }
 
     /// The address that the voter publishes by gossip, if it differs from the configured address.
@@ -166,7 +202,10 @@ fn explained(voter: &Peer, lag: &LagReason, said: Option<&str>) -> (String, Stri
                 "`queue add-voter {label} --peer-addr {address}`, or `queue remove-voter {label}`"
             ),
         ),
-        (LagReason::Unreached { .. } | LagReason::Moved { .. }, None) => (
+        (
+            LagReason::Unreached { .. } | LagReason::Moved { .. } | LagReason::OtherCluster { .. },
+            None,
+        ) => (
             format!("{label} doesn't answer at {address}: {lag}"),
             format!(
                 "start it; if its data is lost, start it with an empty directory and run `queue replace-voter {label}`"
@@ -179,7 +218,7 @@ fn a_namesake(namesake: &Peer) -> LaggingVoter {
     let Peer { label, address, .. } = namesake.clone();
     let reason = format!("two nodes are named {label}: this node and the node at {address}");
     let mend = "give each node its own name with `--node-id NAME`".to_owned();
-    LaggingVoter { label, address, reason, mend, has_other_key: false }
+    LaggingVoter { label, address, reason, mend, has_other_key: false, transfer: None }
 }
 
 #[cfg(test)]

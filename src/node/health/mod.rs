@@ -1,4 +1,4 @@
-//! The health of this node and of the other voters: their disks, payloads, memory, gossip and wall clocks, whether they keep up, the
+//! The health of this node and of the other voters: their disks, payloads, memory, gossip and wall clocks, whether they keep up and have the same data, the
 //! log versions that their builds support, and the clients that call without a token or TLS. This module never changes the queue:
 //! the leader acts on it.
 
@@ -9,7 +9,9 @@ mod insecure_callers;
 mod lagging;
 mod memory;
 mod payload_repair;
+mod replicas;
 mod slow_disk;
+mod stall;
 mod upgrade;
 mod voters;
 mod wall_clock;

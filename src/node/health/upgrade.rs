@@ -73,7 +73,7 @@ impl UpgradeTracker {
     /// The current version, and the reason why the next one waits.
     pub(crate) fn log_version(&self) -> LogUpgradeStatus {
         let in_force = self.in_force();
-        let next = || self.builds.next(in_force, &self.peers.all()).err();
+        let next = || self.next_from(in_force).err();
         let waits_for = if in_force < queue::VERSION { next() } else { None };
         LogUpgradeStatus { in_force, known: queue::VERSION, waits_for }
     }
@@ -106,9 +106,15 @@ impl UpgradeTracker {
     /// The version to switch to; `None` if there is no later version, or if a replica isn't known to support it.
     pub(crate) fn next(&self) -> Option<u32> {
         let in_force = self.in_force();
-        let next =
-            (in_force < queue::VERSION).then(|| self.builds.next(in_force, &self.peers.all()));
-        next?.ok()
+        (in_force < queue::VERSION).then(|| self.next_from(in_force))?.ok()
+    }
+
+    fn next_from(&self, in_force: u32) -> Result<u32, String> {
+        // The switch ends the way back, and makes the servers take their current logs to be the same.
+        if !self.replica.divergence().differing.is_empty() {
+            return Err("the servers to have the same data".to_owned());
+        }
+        self.builds.next(in_force, &self.peers.all())
     }
 
     /// Sends this node's readiness to the others, and records their responses.

@@ -22,6 +22,7 @@ use super::{
     budget::{DiskBudget, Pressure},
     disk::{self, DiskMonitor},
     memory::{self, MemoryMonitor},
+    replicas::{self, ReplicaMonitor},
     slow_disk,
     wall_clock::{self, ClockSkew, ClockSkewMonitor},
 };
@@ -135,6 +136,7 @@ pub(crate) struct HealthMonitor {
     pub(super) peers: PeerClient,
     observers: Arc<Observers>,
     disk: Arc<DiskMonitor>,
+    replicas: ReplicaMonitor,
     /// The disks that limit the queue, as of the last measurements and reports.
     budget: Mutex<DiskBudget>,
     memory: MemoryMonitor,
@@ -158,6 +160,7 @@ impl HealthMonitor {
             peers: shared.peers.clone(),
             observers: Arc::clone(&shared.observers),
             disk,
+            replicas: ReplicaMonitor::new(shared),
             budget: Mutex::default(),
             memory,
             is_memory_spent: AtomicBool::default(),
@@ -177,6 +180,8 @@ impl HealthMonitor {
         lifecycle.spawn_until_stopped(disk::watch(Arc::clone(self), shared.replica.clone()));
         lifecycle.spawn_until_stopped(ClockSkewMonitor::new(shared, Arc::clone(self)).watch());
         lifecycle.spawn_until_stopped(watch(Arc::clone(self)));
+        lifecycle.spawn_until_stopped(replicas::watch(Arc::clone(self)));
+        lifecycle.spawn_until_stopped(replicas::watch_progress(Arc::clone(self)));
         let replica = shared.replica.clone();
         lifecycle.spawn_until_stopped(slow_disk::watch(Arc::clone(self), replica));
         lifecycle.spawn_until_stopped(memory::watch(Arc::clone(self), shared.replica.clone()));
@@ -185,6 +190,19 @@ impl HealthMonitor {
     /// This node's disk.
     pub(crate) fn disk(&self) -> &Arc<DiskMonitor> {
         &self.disk
+    }
+
+    /// The condition of this replica and of the others.
+    pub(crate) fn replicas(&self) -> &ReplicaMonitor {
+        &self.replicas
+    }
+
+    /// Whether the other voters could go on without this node: a majority of all responds, and isn't stalled or outvoted.
+    pub(crate) fn has_majority_without_me(&self) -> bool {
+        let (others, unfit) = (self.peers.voters(), self.replicas.unfit());
+        let responds = |voter: &Peer| self.of(voter.id).is_some_and(|it| !it.is_silent());
+        let fit = others.iter().filter(|it| responds(it) && !unfit.contains(it));
+        2 * fit.count() > others.len() + 1
     }
 
     /// This node's memory.

@@ -35,6 +35,8 @@ impl LeaderDuties {
                 biased;
                 _ = view.wait_for(|view| !view.leads(term)) => {}
                 () = self.lead(term) => {}
+                // A leader can stall before its term has started.
+                () = self.step_down.watch_stall() => {}
             }
         }
     }

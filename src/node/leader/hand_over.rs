@@ -3,6 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
 use raft::{ChangeError, Replica};
+use tokio::time::sleep;
 
 use crate::node::{
     health::HealthMonitor,
@@ -63,6 +64,13 @@ impl LeaderTransfer {
     /// Whether there is a voter for [`LeaderTransfer::to_voter_with_disk_space`].
     pub(crate) fn knows_voter_with_disk_space(&self) -> bool {
         self.candidates(&[]).iter().any(|candidate| candidate.has_room == Some(true))
+    }
+
+    /// Lets the other voters elect a leader by themselves. A transfer would need this node's disk, and its log on a successor.
+    pub(crate) async fn resign(&self) {
+        self.announce().await;
+        sleep(self.replica.resign()).await;
+        self.lead_on();
     }
 
     /// Hands over to the voter of this name.

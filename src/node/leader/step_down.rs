@@ -1,4 +1,4 @@
-//! Hands the leadership over when this node shouldn't lead, because its disk is nearly full or its wall clock is wrong.
+//! Hands the leadership over when this node shouldn't lead, because its disk is nearly full, its wall clock is wrong or it is stalled.
 
 use std::{
     collections::BTreeSet,
@@ -20,6 +20,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// disks that fill up in turn must not cost an election each second.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
 
+/// The pause after a stalled leader's first resignation. It doubles up to the second, in case every leader stalls.
+const RESIGN_PAUSES: (Duration, Duration) = (Duration::from_mins(1), Duration::from_mins(10));
+
 /// Hands over while this node leads but shouldn't. Remembers its attempts beyond a term, because a failed attempt also
 /// ends the term.
 #[derive(Debug)]
@@ -30,6 +33,8 @@ pub(in crate::node) struct StepDown {
     tried_at: Mutex<Option<Instant>>,
     /// The voters that were to take over from this node since its wall clock is wrong.
     tried: AsyncMutex<BTreeSet<String>>,
+    /// The last time that a stall was the reason, and the pause until the next.
+    resigned: Mutex<Option<(Instant, Duration)>>,
 }
 
 impl StepDown {
@@ -39,6 +44,7 @@ impl StepDown {
             hand_over: hand_over.clone(),
             tried_at: Mutex::default(),
             tried: AsyncMutex::default(),
+            resigned: Mutex::default(),
         }
     }
 
@@ -77,6 +83,34 @@ impl StepDown {
     fn note_try(&self) {
         *self.tried_at.lock().expect("nothing panics while the time is locked") =
             Some(Instant::now());
+    }
+
+    /// Resigns while this node is stalled and the others can go on without it, until the future is dropped.
+    pub(super) async fn watch_stall(&self) {
+        let mut was_stalled = false;
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            // The other nodes learn of the stall during the pause.
+            let is_stalled = self.health.replicas().own_stall().is_some();
+            let lasts = std::mem::replace(&mut was_stalled, is_stalled) && is_stalled;
+            if lasts && self.health.has_majority_without_me() && self.may_resign() {
+                tracing::warn!("this server is stalled: letting the other voters elect a leader");
+                self.hand_over.resign().await;
+            }
+        }
+    }
+
+    /// Whether the pause since the last resignation is over. If so, the next pause begins.
+    fn may_resign(&self) -> bool {
+        let (first, longest) = RESIGN_PAUSES;
+        let mut resigned = self.resigned.lock().expect("nothing panics while the time is locked");
+        let pause = match resigned.map(|(at, pause)| (at.elapsed(), pause)) {
+            Some((elapsed, pause)) if elapsed < pause => return false,
+            Some((elapsed, pause)) if elapsed < 2 * longest => (2 * pause).min(longest),
+            _ => first,
+        };
+        *resigned = Some((Instant::now(), pause));
+        true
     }
 
     /// Hands over to any other voter while this node's wall clock is wrong, until the future is dropped.

@@ -96,7 +96,7 @@ impl TermStart {
     /// Switches to a later version of the log when every replica knows it, until the future is dropped.
     pub(super) async fn keep_up_to_date(self: Arc<Self>) {
         while self.upgrade.in_force() < queue::VERSION {
-            if let Some(next) = self.upgrade.next() {
+            if let Some(next) = self.next_version().await {
                 tracing::info!(
                     to = next,
                     "all servers support a later version of the log: switching"
@@ -111,6 +111,13 @@ impl TermStart {
             }
             sleep(SWITCH_EVERY).await;
         }
+    }
+
+    /// The version to switch to, once the replicas have been compared. One may only just have got the build that can do that.
+    async fn next_version(&self) -> Option<u32> {
+        self.upgrade.next()?;
+        self.health.replicas().compare().await;
+        self.upgrade.next()
     }
 
     fn clock(&self) -> &ClusterClock {
@@ -140,7 +147,9 @@ impl TermStart {
         if is_new && self.founds_closed {
             version = founding_version(self.upgrade.next());
             self.found_closed(term, version).await;
-        } else if let Some(next) = self.upgrade.next() {
+        } else if let Some(next) =
+            if is_new { self.upgrade.next() } else { self.next_version().await }
+        {
             version = next;
             self.append(term, &[Command::Switch(Version(next))]).await;
         }

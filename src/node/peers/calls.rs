@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::{
     AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedClaimWithCapacity,
     InsecureAccess, LeaderChangeCause, LowMemory, PayloadFetchResult, PollingWorker, QuorumContact,
-    SessionDownVote, UpgradeReadiness, VoterDiskAndClock, VoterDiskAndMemory, WorkerLivenessReport,
+    ReplicaCondition, SessionDownVote, UpgradeReadiness, VoterDiskAndClock, VoterDiskAndMemory,
+    WorkerLivenessReport,
 };
 use crate::{
     node::basics::codec::{self, CodecError, GROUP},
@@ -107,6 +108,11 @@ pub(crate) enum Request {
     Payload(StoredPayload),
     /// Like [`Request::Callers`], and asks how far back the receiver knows them.
     CallersSince,
+    /// Requests the condition of the receiver's replica.
+    Condition {
+        /// The log index at which the hashes are compared.
+        index: u64,
+    },
 }
 
 /// The commands of one caller.
@@ -179,6 +185,8 @@ pub(crate) enum Response {
         /// How far back the receiver knows them, ms, if it may have forgotten some in a restart.
         known_for_ms: Option<u64>,
     },
+    /// The response to [`Request::Condition`].
+    Condition(ReplicaCondition),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -303,6 +303,43 @@ impl fmt::Display for LowMemory {
     }
 }
 
+/// The condition of a node's replica.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplicaCondition {
+    /// What the receiver compares its own data with.
+    pub(crate) summary: raft::ReplicaSummary,
+    /// The stage in which the node is stalled.
+    pub(crate) stall: Option<Stage>,
+    /// A node of another cluster that the node has met in the last seconds.
+    pub(crate) other_cluster: Option<raft::Peer>,
+    /// The snapshots that the node sends, if it leads.
+    pub(crate) transfers: Vec<raft::SnapshotTransfer>,
+}
+
+/// A stage that every change passes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    /// It is written to the node's log.
+    Sync,
+    /// The leader copies it to a majority.
+    Commit,
+    /// The node applies it to the queue.
+    Apply,
+}
+
+impl Stage {
+    /// What a stall in this stage looks like, for people.
+    pub(crate) const fn symptom(self) -> &'static str {
+        match self {
+            Self::Sync => "its disk hasn't completed a write for ten seconds",
+            Self::Commit => {
+                "the voters answer, but no change has reached a majority for ten seconds"
+            }
+            Self::Apply => "it hasn't applied a committed change for ten seconds",
+        }
+    }
+}
+
 /// A node's readiness for a later version of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UpgradeReadiness {

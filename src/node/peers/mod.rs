@@ -12,8 +12,8 @@ pub(crate) use inbox::{Inbox, RequestHandler};
 pub(crate) use messages::{
     AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedClaimWithCapacity,
     InodesOrDescriptors, InsecureAccess, LowMemory, MemorySeverity, PayloadFetchResult,
-    SessionDownVote, UpgradeReadiness, VoterDiskAndClock, VoterDiskAndMemory, VoterDiskSpace,
-    WorkerLiveness, WorkerLivenessReport,
+    ReplicaCondition, SessionDownVote, Stage, UpgradeReadiness, VoterDiskAndClock,
+    VoterDiskAndMemory, VoterDiskSpace, WorkerLiveness, WorkerLivenessReport,
 };
 pub use messages::{
     InsecureCaller, LeaderChangeCause, PeerProgress, PollingWorker, QuorumContact,

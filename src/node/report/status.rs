@@ -8,7 +8,7 @@ use crate::{
     node::{
         health::{ClockSkew, SAME_KEY},
         parts::Node,
-        peers::LowMemory,
+        peers::{LowMemory, Stage},
         routing::LeaderChange,
     },
     queue::Rev,
@@ -49,7 +49,7 @@ pub struct Status {
 /// One condition for a node to be ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadinessCheck {
-    /// The condition's name: `bootstrapped`, `leader_known`, `caught_up`, `disk`, `memory`, `wall_clock`.
+    /// The condition's name: `bootstrapped`, `leader_known`, `caught_up`, `disk`, `memory`, `wall_clock`, `progress`.
     pub name: &'static str,
     /// Whether the condition is met.
     pub is_ok: bool,
@@ -69,11 +69,12 @@ impl Status {
         raft.commit_index = raft.commit_index.max(applied_index);
         let checks = vec![
             bootstrapped(&raft, replica.namesake().as_ref(), replica.obstacle()),
-            leader_known(&raft),
+            leader_known(&raft, replica.divergence().outvoted.iter().any(|it| it.id == raft.me.id)),
             caught_up(&raft, node.routing.has_caught_up(), is_whole),
             disk(&raft, DiskShortage::of_own(node, &raft.me.label).as_ref()),
             memory(node.health.memory().lack(), node.health.memory().is_blind()),
             wall_clock(node.health.wall_clock()),
+            progress(node.health.replicas().own_stall()),
         ];
         let lacks_room_alone = raft.failure.is_none();
         let is_ready = checks.iter().all(|check| {
@@ -148,8 +149,11 @@ pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
     }
 }
 
-fn leader_known(raft: &raft::Status) -> ReadinessCheck {
+fn leader_known(raft: &raft::Status, is_outvoted: bool) -> ReadinessCheck {
     let detail = match (&raft.leader, raft.role) {
+        _ if is_outvoted => {
+            "this node is fenced, because its data differs from the majority's".to_owned()
+        }
         (Some(leader), _) => format!("{} leads term {}", leader.label, raft.term),
         (None, Role::Learner) => {
             "this node isn't a voter and hears no leader: it was removed, or is about to be added"
@@ -157,7 +161,7 @@ fn leader_known(raft: &raft::Status) -> ReadinessCheck {
         }
         (None, _) => format!("no leader is known in term {}", raft.term),
     };
-    ReadinessCheck { name: "leader_known", is_ok: raft.leader.is_some(), detail }
+    ReadinessCheck { name: "leader_known", is_ok: raft.leader.is_some() && !is_outvoted, detail }
 }
 
 fn caught_up(raft: &raft::Status, has_caught_up: bool, is_whole: bool) -> ReadinessCheck {
@@ -171,6 +175,11 @@ fn caught_up(raft: &raft::Status, has_caught_up: bool, is_whole: bool) -> Readin
         "still applying entries that were committed before this node started".to_owned()
     };
     ReadinessCheck { name: "caught_up", is_ok: is_whole && has_caught_up && lag <= LAG_MAX, detail }
+}
+
+fn progress(stall: Option<Stage>) -> ReadinessCheck {
+    let detail = stall.map_or("nothing is stalled", Stage::symptom).to_owned();
+    ReadinessCheck { name: "progress", is_ok: stall.is_none(), detail }
 }
 
 fn disk(raft: &raft::Status, lack: Option<&DiskShortage>) -> ReadinessCheck {

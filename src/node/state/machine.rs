@@ -119,6 +119,7 @@ pub(crate) struct StateMachineSnapshot {
 impl StateMachine for Machine {
     const VERSION: u32 = queue::VERSION;
 
+    const HISTORY_SINCE: u32 = queue::Version::SEVENTH.0;
     type Entry = Entry;
     type Outcome = Vec<Outcome>;
     type Image = StateMachineSnapshot;
@@ -137,6 +138,10 @@ impl StateMachine for Machine {
 
     fn version(&self) -> u32 {
         self.replaced.map_or(self.state.version(), |old| old.version)
+    }
+
+    fn state_hash(&self) -> u64 {
+        u64::try_from(self.hash() >> 64).expect("half of the bits are left")
     }
 
     fn apply(&mut self, entry: Entry) -> Vec<Outcome> {

@@ -309,6 +309,7 @@ fn requests_keep_the_bytes_of_their_format() {
         ("room", Request::Room),
         ("payload", Request::Payload(StoredPayload { rev: Rev(7), len: 300, hash: 9 })),
         ("callers_since", Request::CallersSince),
+        ("condition", Request::Condition { index: 7 }),
     ];
     let encoded = requests.each_ref().map(|(name, it)| ((*name).to_owned(), it.encode()));
     assert_golden("peers/calls/golden_requests.txt", &encoded);
@@ -370,6 +371,19 @@ fn responses_since_2() -> Vec<(&'static str, Response)> {
             }))])]),
         ),
         ("lease_set", Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::LeaseSet))])])),
+        (
+            "condition",
+            Response::Condition(ReplicaCondition {
+                stall: Some(crate::node::peers::Stage::Commit),
+                transfers: vec![raft::SnapshotTransfer {
+                    peer: 1,
+                    received_bytes: 2,
+                    total_bytes: 3,
+                    bytes_per_second: 4,
+                }],
+                ..ReplicaCondition::default()
+            }),
+        ),
     ]
 }
 

@@ -2,9 +2,9 @@
 //! metrics only show the results of this module; they don't look for problems themselves.
 //!
 //! ```text
-//!   the node ──▶ Observations ──▶ voters · machines · gossip · tokens · work ──▶ Problem, most severe first
+//!   the node ──▶ Observations ──▶ voters · replicas · machines · gossip · tokens · work ──▶ Problem, most severe first
 //! ```
-//! Each of the five modules is a pure function of [`Observations`](observations::Observations), with tests for its cases. [`ProblemStartTimes`] remembers
+//! Each of the six modules is a pure function of [`Observations`](observations::Observations), with tests for its cases. [`ProblemStartTimes`] remembers
 //! since when the node sees each problem, and [`Overview`] has the summary that the dashboard and the CLI show first.
 
 mod gossip;
@@ -12,6 +12,7 @@ mod machines;
 mod observations;
 mod overview;
 mod problem;
+mod replicas;
 mod start_times;
 pub(super) mod text;
 mod tokens;

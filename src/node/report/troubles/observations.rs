@@ -1,13 +1,13 @@
 //! A snapshot of a node's knowledge about itself, the other voters and the queues.
 
-use raft::{Obstacle, Peer, Role};
+use raft::{Divergence, Obstacle, Peer, Role};
 
 use super::{TokenExpiry, problem::DiskShortage};
 use crate::{
     node::{
         health::{GossipMonitor, GossipProblems, LaggingVoter},
         parts::Node,
-        peers::{LowMemory, VoterDiskAndClock},
+        peers::{LowMemory, Stage, VoterDiskAndClock},
         routing::LeaderChange,
         state::{ArchiveStatus, QueueActivity, QueueAttemptFailureStreak},
     },
@@ -40,6 +40,12 @@ pub(super) struct Observations {
     pub(super) voters: Vec<VoterStatus>,
     /// The voters that don't keep up.
     pub(super) lagging: Vec<LaggingVoter>,
+    /// The nodes whose data differs.
+    pub(super) divergence: Divergence,
+    /// The nodes that are stalled, and the stage of each.
+    pub(super) stalled: Vec<(Peer, Stage)>,
+    /// A node of a second cluster.
+    pub(super) other_cluster: Option<Peer>,
     /// How many more voters may fail before writes stop; `None` if there is no majority now.
     pub(super) to_spare: Option<usize>,
     /// The problems of this node's gossip.
@@ -148,6 +154,9 @@ impl Observations {
             me: status.me,
             voters,
             lagging: lagging.voters(),
+            divergence: shared.replica.divergence(),
+            stalled: health.replicas().stalled(),
+            other_cluster: health.replicas().other_cluster(),
             to_spare: lagging.to_spare(),
             gossip: node.gossip_watch.as_deref().map(GossipMonitor::problems).unwrap_or_default(),
             changes: node.leader_changes.last(),

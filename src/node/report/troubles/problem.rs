@@ -3,6 +3,7 @@
 use super::{
     gossip, machines,
     observations::Observations,
+    replicas,
     text::{bytes, compared_bytes, within},
     tokens, voters, work,
 };
@@ -67,12 +68,16 @@ macro_rules! codes {
 
 codes! {
     LogFailed "log_failed" "This server can't write its log, so it stops.";
+    ReplicasDiffer "replicas_differ" "Servers have different data, because one of them lost changes or applied them differently.";
+    TwoClusters "two_clusters" "A server of another cluster with the same name calls this one, or runs at a voter's address.";
+    Stalled "stalled" "Work waits on a server, and nothing has progressed for ten seconds.";
     NoCluster "no_cluster" "This server isn't in a cluster.";
     AloneByMistake "alone_by_mistake" "This server is a cluster of its own, but its settings name others.";
     NoVote "no_vote" "This server isn't a voter and hears no leader.";
     NoLeader "no_leader" "There is no leader.";
     DiskShort "disk_short" "A voter's disk is nearly full.";
     MemoryShort "memory_short" "A voter is short of memory, so new jobs are refused.";
+    ConnectionsFull "connections_full" "This server has as many connections as `max_connections` allows, so it refuses new ones.";
     PayloadDamaged "payload_damaged" "A job's payload is damaged on this server, and no voter that answers has a good copy.";
     VoterLagging "voter_lagging" "A voter is down, unreachable or behind.";
     DiskSlow "disk_slow" "A voter's disk syncs the log slowly.";
@@ -155,6 +160,7 @@ pub(super) fn in_order(mut troubles: Vec<Problem>, now: WallMs) -> Vec<Problem> 
 pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let all = [voters::troubles(seen), machines::troubles(seen), work::troubles(seen)];
     let mut troubles = all.concat();
+    troubles.extend(replicas::troubles(seen));
     troubles.extend(gossip::troubles(seen));
     troubles.extend(tokens::troubles(seen));
     troubles.sort_by_key(|problem| (problem.severity, problem.code));

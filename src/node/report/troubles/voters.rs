@@ -5,7 +5,7 @@ use raft::{Obstacle, Role};
 use super::{
     observations::{Observations, VoterStatus},
     problem::{Problem, ProblemCode, Severity},
-    text::{count, names, short},
+    text::{bytes, count, names, short},
 };
 use crate::{
     node::{
@@ -87,7 +87,13 @@ fn no_leader(seen: &Observations) -> Option<Problem> {
         ));
     }
     let away = names(seen.lagging.iter().map(|voter| voter.label.as_str()));
-    let (text, mend) = if seen.to_spare.is_some() {
+    let is_explained = !seen.divergence.differing.is_empty()
+        || !seen.stalled.is_empty()
+        || seen.other_cluster.is_some();
+    let (text, mend) = if is_explained {
+        let text = format!("{me} hears no leader, so its requests wait.");
+        (text, "Fix the other critical problems.".to_owned())
+    } else if seen.to_spare.is_some() {
         let text = "There is no leader, so all requests wait. A majority of the voters answers and should elect a \
                     leader within seconds.";
         let mend = "If this lasts, check the voters' logs and the network between them.";
@@ -117,14 +123,20 @@ fn no_leader(seen: &Observations) -> Option<Problem> {
 
 /// Reports a voter that doesn't keep up, and whether the loss of another voter would stop the writes.
 fn of_voter(seen: &Observations, voter: &LaggingVoter) -> Problem {
-    let LaggingVoter { label, reason, mend, has_other_key, .. } = voter;
+    let LaggingVoter { label, reason, mend, has_other_key, transfer, .. } = voter;
     // Without a leader, the writes have already stopped, and another problem reports that.
     let is_last = seen.leader.is_some() && seen.to_spare == Some(0);
     let margin = if is_last { " If another voter fails, all requests will wait." } else { "" };
-    let text = format!("{reason}.{margin}");
+    let progress = transfer.map(|it| {
+        let [received, total, rate] =
+            [it.received_bytes, it.total_bytes, it.bytes_per_second].map(bytes);
+        format!(" It has received {received} of a snapshot of {total}, at {rate}/s.")
+    });
+    let text = format!("{reason}.{}{margin}", progress.unwrap_or_default());
     let is_silent = seen.voters.iter().any(|voter| voter.label == *label && voter.is_silent);
     let fault = match (has_other_key, is_silent) {
         (true, _) => "doesn't have the same cluster key",
+        (false, false) if transfer.is_some() => "is catching up",
         (false, true) => "doesn't answer",
         (false, false) => "doesn't keep up with the cluster",
     };
@@ -202,6 +214,7 @@ mod tests {
             reason: format!("{label} does not answer"),
             mend: format!("`queue replace-voter {label}`"),
             has_other_key: false,
+            transfer: None,
         }
     }
 

@@ -1,0 +1,84 @@
+//! Finds problems of the replicas: different data, stalls, and a second cluster.
+
+use raft::Peer;
+
+use super::{
+    observations::Observations,
+    problem::{Problem, ProblemCode, Severity},
+    text::{names, short},
+};
+use crate::node::peers::Stage;
+
+/// The section of the manual with the recovery steps.
+const MANUAL: &str = "\"Servers have different data\" in docs/recover.md";
+
+pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
+    let stalled = seen.stalled.iter().map(|(peer, stage)| stalled(seen, &peer.label, *stage));
+    let outvoted = seen.divergence.outvoted.iter().map(|peer| outvoted(seen, peer));
+    let clusters = seen.other_cluster.as_ref().map(two_clusters);
+    outvoted.chain(undecided(seen)).chain(clusters).chain(stalled).collect()
+}
+
+fn outvoted(seen: &Observations, Peer { label, address, .. }: &Peer) -> Problem {
+    let cause = if seen.divergence.logs_differ {
+        "A majority of the voters went on without changes that it had applied, because one of them came back with older data. Jobs \
+         that were acknowledged may now exist only there"
+    } else {
+        "It got another result from the same changes than a majority of the voters, because of a bug or faulty hardware"
+    };
+    let text =
+        format!("The data of {label} differs, so it is fenced and keeps that data. {cause}.");
+    let mend = format!(
+        "Stop {label}, and save its jobs with `queue backup --data-dir DIR FILE`. Move its data directory away, start it, and run \
+         `queue replace-voter {label} --peer-addr {address}`. To add the missing jobs again, see {MANUAL}."
+    );
+    let headline = format!("{} has other data than the majority", short(label));
+    Problem::new(ProblemCode::ReplicasDiffer, Severity::Critical, label, &headline, text, mend)
+}
+
+/// Reports servers that differ while no majority is known to agree.
+fn undecided(seen: &Observations) -> Option<Problem> {
+    let divergence = Some(&seen.divergence).filter(|it| it.outvoted.is_empty())?;
+    divergence.differing.first()?;
+    let servers = names(divergence.differing.iter().map(|peer| peer.label.as_str()));
+    let so = if divergence.logs_differ {
+        "One of them came back with older data. They refuse each other, and keep what they have"
+    } else {
+        "They got different results from the same changes, and go on with them"
+    };
+    let text = format!("{servers} have different data, and no majority is known to agree. {so}.");
+    let mend = format!(
+        "Start the voters that are down. If that doesn't decide it, stop all servers, save each with \
+         `queue backup --data-dir DIR FILE`, and restore the best backup: see {MANUAL}."
+    );
+    let headline = "The servers have different data";
+    Some(Problem::new(ProblemCode::ReplicasDiffer, Severity::Critical, "", headline, text, mend))
+}
+
+fn two_clusters(Peer { label, address, .. }: &Peer) -> Problem {
+    let text = format!(
+        "{label} at {address} belongs to another cluster of the same name, and one of the two takes a server of the other for its \
+         own. Clients may reach either, and each has its own jobs."
+    );
+    let mend = "Decide which cluster to keep, and stop all servers of the other. Save their jobs with \
+                `queue backup --data-dir DIR FILE`. To use one of them again, move its data directory away and set `join`.";
+    let headline = format!("{} belongs to a second cluster", short(label));
+    Problem::new(ProblemCode::TwoClusters, Severity::Critical, "", &headline, text, mend.to_owned())
+}
+
+fn stalled(seen: &Observations, label: &str, stage: Stage) -> Problem {
+    let is_last = seen.leader.is_some() && seen.to_spare == Some(0);
+    let margin = if is_last { " If another voter fails, all requests will wait." } else { "" };
+    let text = format!("{label} is stalled: {}.{margin}", stage.symptom());
+    let mend = match stage {
+        Stage::Sync => format!(
+            "Check the disk of {label} and the kernel's log. It goes on when the disk responds."
+        ),
+        Stage::Commit => format!(
+            "Check that large packets get from {label} to the other voters (the MTU, VPNs, firewalls), and check their disks."
+        ),
+        Stage::Apply => format!("Check the disk of {label}. If this lasts, restart {label}."),
+    };
+    let headline = format!("{} is stalled", short(label));
+    Problem::new(ProblemCode::Stalled, Severity::Critical, label, &headline, text, mend)
+}
