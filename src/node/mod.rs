@@ -74,8 +74,9 @@ pub use request::{LaneLoad, Limits};
 pub use routing::LeaderChange;
 pub use schedules::{Calendar, InvalidRecurrence};
 pub use state::{
-    Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupError, BackupVerifier,
-    DurationHistogram, JobEventCounts, JobMetrics, JobRunTotals, JobThroughput, NoArchive,
-    RemovedJob, RestoreError, RestoreSummary, STATISTICS_LOG_VERSION, Series, Statistics,
-    TimeBucket, TimeCoverage, UsageDimension, Window, restore,
+    Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupContents, BackupError,
+    BackupVerifier, DamagedPayloads, DurationHistogram, JobEventCounts, JobMetrics, JobRunTotals,
+    JobThroughput, NoArchive, OfflineQueue, RemovedJob, RestoreError, RestoreSummary,
+    STATISTICS_LOG_VERSION, Series, Statistics, TimeBucket, TimeCoverage, UsageDimension, Window,
+    restore, verify_backup,
 };

@@ -95,6 +95,32 @@ impl GetQuery {
     }
 }
 
+/// The query of `GET /admin/backup`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, JsonSchema)]
+#[non_exhaustive]
+pub struct BackupQuery {
+    /// Whether the answer includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
+    /// `linearizable`.
+    #[schemars(rename = "consistency", default)]
+    pub freshness: Freshness,
+    /// Whether to leave out damaged payloads that have no good copy, instead of refusing the backup. A restore fails their jobs,
+    /// unless they have finished. Default: `false`.
+    #[schemars(default)]
+    pub skip_damaged: bool,
+}
+
+impl BackupQuery {
+    /// Reads the query.
+    pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
+        let parameters =
+            query::parameters(query.unwrap_or_default(), query::NonStringParameters::default())?;
+        let mut fields = Fields::of_parameters(&parameters)?;
+        let freshness = freshness(&mut fields)?;
+        let skip_damaged = query::flag(&mut fields, "skip_damaged")?;
+        fields.finish_of::<Self>().map(|()| Self { freshness, skip_damaged })
+    }
+}
+
 pub(super) fn freshness(fields: &mut Fields<'_>) -> Result<Freshness, ApiError> {
     let wanted = "\"linearizable\" or \"stale\"";
     match fields.value::<String>("consistency", wanted)?.as_deref() {

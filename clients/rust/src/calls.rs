@@ -233,6 +233,15 @@ impl Client {
         self.transport.open(&path).await
     }
 
+    /// Like [`Client::backup`], but leaves out damaged payloads that have no good copy. Servers up to 0.4 refuse the call.
+    pub async fn backup_skipping_damaged(
+        &self,
+        freshness: Freshness,
+    ) -> Result<Download, ClientError> {
+        let path = format!("/admin/backup?consistency={}&skip_damaged=true", freshness.as_str());
+        self.transport.open(&path).await
+    }
+
     /// Releases a job to its queue. Its attempt doesn't count. Treats `pause_share_ms` like [`Client::fail`].
     pub async fn release(
         &self,

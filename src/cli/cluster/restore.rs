@@ -31,7 +31,9 @@ use crate::{
         },
     },
     config::{Audience, Config, ProcessEnvironment, RawConfig},
-    node::{self, BackupError, BackupVerifier, OpenError, RestoreError, RestoreSummary},
+    node::{
+        self, BackupContents, BackupError, BackupVerifier, OpenError, RestoreError, RestoreSummary,
+    },
     queue::WallMs,
 };
 
@@ -106,6 +108,13 @@ impl RestoreArgs {
         if let Some(note) = note_on_key(&config, restored) {
             print_stderr(&format!("note: {note}\n"));
         }
+        if restored.without_payload > 0 {
+            print_stderr(&format!(
+                "note: jobs without a payload, which was damaged: {}. Those that hadn't finished are now failed. `queue backup \
+                 --verify` lists them.\n",
+                restored.without_payload
+            ));
+        }
         let printed = report(&config, restored).print(style);
         printed.map(|()| Exit::OK).map_err(|error| cannot_print(&error))
     }
@@ -127,16 +136,19 @@ fn check_free_space(backup_bytes: u64, free_bytes: u64, reserve_bytes: u64) -> R
     Err(Failure::new(Exit::FAILED, "io", message))
 }
 
+/// Checks that a backup can be restored at `now`, without writing anything.
+pub(super) fn verify(name: &Path, now: WallMs) -> Result<BackupContents, Failure> {
+    let source = open_input(name).and_then(decompressed);
+    let verified = source.and_then(|source| match node::verify_backup(source, now) {
+        Err(RestoreError::Unreadable(error)) => Err(of_source(error)),
+        verified => verified,
+    });
+    verified.map_err(|error| of_error(name, Path::new(""), error))
+}
+
 /// Opens a backup so that it can be read several times.
 fn open(name: &Path, data_dir: &Path) -> Result<File, RestoreError> {
-    let mut file = if name == Path::new("-") {
-        File::from(io::stdin().as_fd().try_clone_to_owned()?)
-    } else {
-        File::open(name)?
-    };
-    if file.is_terminal() {
-        return Err(io::Error::other("it is a terminal: name a file, or pipe one in").into());
-    }
+    let mut file = open_input(name)?;
     if file.metadata()?.is_file() && file.stream_position()? == 0 {
         let mut first = Vec::new();
         (&file).take(8).read_to_end(&mut first)?;
@@ -145,12 +157,38 @@ fn open(name: &Path, data_dir: &Path) -> Result<File, RestoreError> {
             return Ok(file);
         }
     }
+    copy(decompressed(file)?, &files::nearest(data_dir))
+}
+
+/// Opens a file, or stdin for `-`.
+fn open_input(name: &Path) -> Result<File, RestoreError> {
+    let file = if name == Path::new("-") {
+        File::from(io::stdin().as_fd().try_clone_to_owned()?)
+    } else {
+        File::open(name)?
+    };
+    if file.is_terminal() {
+        return Err(io::Error::other("it is a terminal: name a file, or pipe one in").into());
+    }
+    Ok(file)
+}
+
+/// Returns the bytes of a backup that may be compressed with gzip.
+fn decompressed(file: File) -> Result<Source, RestoreError> {
     let (first, source) = unpacked(Box::new(file)).map_err(of_source)?;
     match other_compression(&first) {
         Some(advice) => Err(RestoreError::Refused(advice.to_owned())),
-        None if BackupVerifier::may_begin_with(&first) => copy(source, &files::nearest(data_dir)),
+        None if BackupVerifier::may_begin_with(&first) => Ok(source),
         None => Err(BackupError::NotABackup.into()),
     }
+}
+
+/// Creates a file without a name in `folder`. It disappears however the process ends.
+pub(super) fn scratch_file(folder: &Path) -> io::Result<File> {
+    let path = folder.join(format!("scratch.{}.partial", Ulid::generate()));
+    let file =
+        OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+    fs::remove_file(&path).map(|()| file)
 }
 
 /// Copies a backup to a file without a name in `folder`. The folder for temporary files is often too small for that.
@@ -159,10 +197,7 @@ fn copy(mut source: Source, folder: &Path) -> Result<File, RestoreError> {
         let action = format!("cannot copy the backup to {}", folder.display());
         RestoreError::Directory(raft::OpenError::Io { action, source })
     };
-    let path = folder.join(format!("restore.{}.partial", Ulid::generate()));
-    let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path);
-    let mut file = file.map_err(cannot_write)?;
-    fs::remove_file(&path).map_err(cannot_write)?;
+    let mut file = scratch_file(folder).map_err(cannot_write)?;
     let mut piece = vec![0; PIECE_BYTES];
     loop {
         match source.read(&mut piece).map_err(of_source)? {

@@ -21,10 +21,11 @@ use crate::{
         answer::{self, Failure, Reply, Response},
         call::{OperatorCall, consistency},
     },
-    node::{Backup, Unavailable},
+    node::{Backup, DamagedPayloads, Unavailable},
     queue::{JobId, Rev},
     wire::{
-        ApiError, Code, ConfigChange, ConfigResponse, Freshness, ShutdownResponse, SnapshotResponse,
+        ApiError, BackupQuery, Code, ConfigChange, ConfigResponse, Freshness, ShutdownResponse,
+        SnapshotResponse,
     },
 };
 
@@ -76,17 +77,20 @@ pub(super) async fn snapshot(call: OperatorCall) -> Result<Reply, Failure> {
 
 pub(super) async fn backup(call: OperatorCall) -> Result<Response, Failure> {
     let call = call.0;
-    let freshness = Freshness::parse(call.query.as_deref())?;
-    if let (count @ 1.., jobs) = call.server.handle.unrepaired_payloads(1).await
+    let BackupQuery { freshness, skip_damaged, .. } = BackupQuery::parse(call.query.as_deref())?;
+    if !skip_damaged
+        && let (count @ 1.., jobs) = call.server.handle.unrepaired_payloads(1).await
         && let Some(job) = jobs.first().map(JobId::as_str)
     {
         let error = format!(
             "No backup: the payload of job {job} is damaged, and no server that answers has a good copy. Give it its payload \
-             again (`queue change {job} --payload @FILE`), or discard it once it has failed. Jobs like this: {count}."
+             again (`queue change {job} --payload @FILE`), or discard it once it has failed. Jobs like this: {count}. To back up \
+             everything else, use `queue backup --skip-damaged`."
         );
         return Err(ApiError::new(Code::WrongState, error).with("work_id", job).into());
     }
-    let backup = call.server.handle.backup(consistency(freshness), call.hold).await?;
+    let damaged = if skip_damaged { DamagedPayloads::Skip } else { DamagedPayloads::Refuse };
+    let backup = call.server.handle.backup(consistency(freshness), call.hold, damaged).await?;
     let Rev(rev) = backup.rev();
     let disposition = format!("attachment; filename=\"queue-{rev}.backup\"");
     let disposition = HeaderValue::from_str(&disposition).expect("it is ASCII");

@@ -24,9 +24,9 @@ use crate::{
     queue::{JobId, QueueName, ScheduleName, Scope, TokenName, WorkerId},
     wire::{
         AccessResponse, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse,
-        AddVoterRequest, ApiError, AuditQuery, AuditResponse, AwsKeyResponse, BulkRequest,
-        BulkResponse, CancelRequest, ChangeRequest, ChangeResponse, ClaimBatchResponse,
-        ClaimRequest, ClaimResponse, CloseRequest, Code, CompleteBatchRequest,
+        AddVoterRequest, ApiError, AuditQuery, AuditResponse, AwsKeyResponse, BackupQuery,
+        BulkRequest, BulkResponse, CancelRequest, ChangeRequest, ChangeResponse,
+        ClaimBatchResponse, ClaimRequest, ClaimResponse, CloseRequest, Code, CompleteBatchRequest,
         CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse, CountQuery,
         CountResponse, CreateTokenRequest, CreateTokenResponse, DeadLettersResponse,
         DiscardRequest, DiscardResponse, ElectionStatus, ErrorsResponse, Event, EventsQuery,
@@ -654,7 +654,7 @@ fn admin() -> Vec<Route> {
             .audits(&[])
             .fails(&[Code::RateLimited, Code::WrongState])
             .with_summary("Downloads a copy of the whole queue.")
-            .query::<ReadQuery>(&["consistency"])
+            .query::<BackupQuery>(&["consistency", "skip_damaged"])
             .returns_media(admin::OCTETS),
     ]
 }

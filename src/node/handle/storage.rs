@@ -6,7 +6,10 @@ use super::{Consistency, Handle, ValueAtRevision};
 use crate::{
     node::{
         basics::{NotAppliedReason, Unavailable},
-        state::{ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, Machine, Statistics},
+        state::{
+            ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, DamagedPayloads, Machine,
+            Statistics,
+        },
     },
     queue::{Filter, JobId, JobNumber, JobView, PayloadBytes, State, StoredPayload},
 };
@@ -109,6 +112,7 @@ impl Handle {
         &self,
         consistency: Consistency,
         hold: Duration,
+        on_damage: DamagedPayloads,
     ) -> Result<Backup, Unavailable> {
         let slot = self.node().backups.enter().map_err(Unavailable::NotApplied)?;
         let freeze = |machine: &Machine| (machine.state().freeze(), machine.statistics().clone());
@@ -118,6 +122,6 @@ impl Handle {
         let (store, damaged) = (payloads.store(), payloads.store());
         let repair =
             move |payload: &StoredPayload| mending.block_on(payloads.read(&damaged, *payload)).ok();
-        Ok(Backup::of(frozen.value, store, repair, frozen.rev, slot, runtime))
+        Ok(Backup::of(frozen.value, store, repair, on_damage, slot, runtime))
     }
 }

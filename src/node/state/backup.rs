@@ -22,7 +22,7 @@ use tokio::{
 
 use super::{
     PayloadStore, Statistics,
-    snapshot::{self, PayloadSource},
+    snapshot::{self, BackupContents, PayloadSource, Scanner},
 };
 use crate::{
     node::basics::NotAppliedReason,
@@ -42,6 +42,15 @@ const PIECES_MAX: usize = 4;
 /// How long a client should wait while another backup runs, ms.
 const RETRY_AFTER_MS: u64 = 5_000;
 
+/// What a backup does about a payload that has no good copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DamagedPayloads {
+    /// The backup fails.
+    Refuse,
+    /// The backup has the job without its payload. A restore fails the job, unless it has finished.
+    Skip,
+}
+
 /// A running backup. Dropping it ends the backup.
 #[derive(Debug)]
 pub struct Backup {
@@ -55,22 +64,30 @@ impl Backup {
         (image, statistics): (StateImage, Statistics),
         payloads: Arc<PayloadStore>,
         repair: impl Fn(&StoredPayload) -> Option<Bytes> + Send + 'static,
-        rev: Rev,
+        damaged: DamagedPayloads,
         slot: OwnedSemaphorePermit,
         runtime: &Handle,
     ) -> Self {
-        let (sender, pieces) = mpsc::channel(PIECES_MAX);
+        let (backup, writer) = Self::channel(image.header().rev);
         runtime.spawn_blocking(move || {
-            if let Err(error) =
-                write(&image, &statistics, &payloads, repair, BackupWriter::new(sender.clone()))
-            {
-                // A client that still reads must learn that the backup is incomplete. Nobody receives the error if
-                // the client is gone.
-                drop(sender.blocking_send(Err(error)));
+            match payloads.flush() {
+                Ok(()) => {
+                    let stored = payloads.reader();
+                    let read = |it: &StoredPayload| Ok(stored(it).ok().or_else(|| repair(it)));
+                    writer.write_queue(&image, &statistics, damaged, read);
+                }
+                Err(error) => writer.fail(error),
             }
             drop(slot);
         });
-        Self { rev, pieces }
+        backup
+    }
+
+    /// Creates a backup, and the writer that provides its pieces.
+    pub(super) fn channel(rev: Rev) -> (Self, BackupWriter) {
+        let (sender, pieces) = mpsc::channel(PIECES_MAX);
+        let checksum = crc32fast::Hasher::new();
+        (Self { rev, pieces }, BackupWriter { pieces: sender, length: 0, checksum })
     }
 
     /// The revision of the queue in the backup.
@@ -103,44 +120,47 @@ impl BackupPermits {
     }
 }
 
-fn write(
-    image: &StateImage,
-    statistics: &Statistics,
-    payloads: &Arc<PayloadStore>,
-    repair: impl Fn(&StoredPayload) -> Option<Bytes>,
-    mut out: BackupWriter,
-) -> io::Result<()> {
-    payloads.flush()?;
-    let bytes_of = payloads.reader();
-    out.write_all(MAGIC)?;
-    out.write_all(&BACKUP_FORMAT.to_le_bytes())?;
-    snapshot::write(
-        image,
-        statistics,
-        PayloadSource::Inside(&mut |payload| {
-            bytes_of(payload).or_else(|error| repair(payload).ok_or(error))
-        }),
-        &mut out,
-    )?;
-    out.seal()
-}
-
 /// Writes a backup in pieces, and computes its length and checksum.
-struct BackupWriter {
+pub(super) struct BackupWriter {
     pieces: mpsc::Sender<io::Result<Bytes>>,
     length: u64,
     checksum: crc32fast::Hasher,
 }
 
 impl BackupWriter {
-    fn new(pieces: mpsc::Sender<io::Result<Bytes>>) -> Self {
-        Self { pieces, length: 0, checksum: crc32fast::Hasher::new() }
+    /// Writes the whole backup, or ends it with an error. `read` returns the bytes of a payload, or `None` if it has no good copy.
+    /// Blocks until the client has taken the pieces or is gone.
+    pub(super) fn write_queue(
+        mut self,
+        image: &StateImage,
+        statistics: &Statistics,
+        damaged: DamagedPayloads,
+        read: impl Fn(&StoredPayload) -> io::Result<Option<Bytes>>,
+    ) {
+        let mut bytes_of = |payload: &StoredPayload| {
+            let bytes = read(payload)?.or((damaged == DamagedPayloads::Skip).then(Bytes::new));
+            bytes.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a payload is damaged"))
+        };
+        let mut write = || {
+            self.write_all(MAGIC)?;
+            self.write_all(&BACKUP_FORMAT.to_le_bytes())?;
+            snapshot::write(image, statistics, PayloadSource::Inside(&mut bytes_of), &mut self)?;
+            self.seal()
+        };
+        if let Err(error) = write() {
+            self.fail(error);
+        }
     }
 
-    fn seal(self) -> io::Result<()> {
+    /// Tells a client that still reads that the backup is incomplete.
+    fn fail(self, error: io::Error) {
+        drop(self.pieces.blocking_send(Err(error)));
+    }
+
+    fn seal(&self) -> io::Result<()> {
         let mut trailer = Vec::with_capacity(TRAILER_BYTES);
         trailer.extend(self.length.to_le_bytes());
-        trailer.extend(self.checksum.finalize().to_le_bytes());
+        trailer.extend(self.checksum.clone().finalize().to_le_bytes());
         trailer.extend(END);
         send(&self.pieces, trailer.into())
     }
@@ -185,13 +205,21 @@ pub enum BackupError {
 }
 
 /// Checks a backup while its bytes are read or received.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct BackupVerifier {
     head: Vec<u8>,
     /// The last bytes so far, which may be the trailer. Never longer than the trailer between two calls.
     tail: Vec<u8>,
     length: u64,
     checksum: crc32fast::Hasher,
+    scanner: Scanner,
+}
+
+impl Default for BackupVerifier {
+    fn default() -> Self {
+        let (head, tail, length, checksum) = Default::default();
+        Self { head, tail, length, checksum, scanner: Scanner::starting_at(HEAD_BYTES) }
+    }
 }
 
 impl BackupVerifier {
@@ -202,6 +230,7 @@ impl BackupVerifier {
 
     /// Takes the next bytes.
     pub fn take(&mut self, bytes: &[u8]) {
+        self.scanner.take(bytes);
         let head_bytes = bytes.len().min(HEAD_BYTES - self.head.len());
         self.head.extend(&bytes[..head_bytes]);
         self.tail.extend(bytes);
@@ -209,6 +238,11 @@ impl BackupVerifier {
         self.checksum.update(&self.tail[..known]);
         self.length += known as u64;
         self.tail.drain(..known);
+    }
+
+    /// What the backup contains. It only counts if [`BackupVerifier::finish`] succeeds.
+    pub fn contents(&self) -> BackupContents {
+        self.scanner.contents.clone()
     }
 
     /// Checks the backup as a whole. Returns its total length, bytes.
@@ -233,24 +267,29 @@ impl BackupVerifier {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::state::payloads::tests::empty_store;
-    use crate::queue::State;
+    use crate::{
+        node::samples::{self, claim, entry},
+        queue::{
+            Add, Cancel, Command, JobOrTombstone, JobState, NewJob, State, Version, invariants,
+        },
+    };
+
+    /// A backup in which every long payload is damaged.
+    fn backup_of(state: &State, damaged: DamagedPayloads) -> io::Result<Vec<u8>> {
+        let (mut backup, writer) = Backup::channel(state.rev());
+        let image = state.freeze();
+        std::thread::spawn(move || {
+            writer.write_queue(&image, &Statistics::default(), damaged, |_| Ok(None));
+        });
+        let mut bytes = Vec::new();
+        while let Some(piece) = backup.pieces.blocking_recv() {
+            bytes.extend(piece?);
+        }
+        Ok(bytes)
+    }
 
     fn backup() -> Vec<u8> {
-        let (sender, mut pieces) = mpsc::channel(64);
-        write(
-            &State::default().freeze(),
-            &Statistics::default(),
-            &empty_store(),
-            |_| None,
-            BackupWriter::new(sender),
-        )
-        .unwrap();
-        let mut bytes = Vec::new();
-        while let Some(piece) = pieces.blocking_recv() {
-            bytes.extend(piece.unwrap());
-        }
-        bytes
+        backup_of(&State::default(), DamagedPayloads::Refuse).unwrap()
     }
 
     fn judged(bytes: &[u8], piece_bytes: usize) -> Result<u64, BackupError> {
@@ -300,15 +339,59 @@ mod tests {
 
     #[test]
     fn a_backup_that_nobody_takes_ends() {
-        let (sender, pieces) = mpsc::channel(1);
-        drop(pieces);
-        let ended = write(
-            &State::default().freeze(),
-            &Statistics::default(),
-            &empty_store(),
-            |_| None,
-            BackupWriter::new(sender),
-        );
-        assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
+        let (backup, mut writer) = Backup::channel(Rev(0));
+        drop(backup);
+        assert_eq!(writer.write_all(MAGIC).unwrap_err().kind(), io::ErrorKind::BrokenPipe);
+    }
+
+    #[test]
+    fn jobs_without_payload_are_listed_and_fail_like_any_other_job() {
+        let job = |id: &str, payload_bytes: usize, edit: fn(&mut NewJob)| {
+            let Command::Add(Add { mut jobs }) = samples::add(id) else { unreachable!() };
+            let job = &mut jobs[0];
+            job.payload.bytes = vec![b'1'; payload_bytes].into();
+            edit(job);
+            Command::Add(Add { jobs })
+        };
+        let grouped = |job: &mut NewJob| job.group = queue::GroupName::parse("g").ok();
+        let dependent = |job: &mut NewJob| job.depends_on = vec![samples::id("pending")];
+        let mut state = State::default();
+        let commands = vec![
+            Command::Switch(Version::SIXTH),
+            job("leased", 300, grouped),
+            Command::Claim(claim("w", "r")),
+            job("next", 1, grouped),
+            job("pending", 300, |_| {}),
+            job("blocked", 300, dependent),
+            job("dependent", 1, dependent),
+            job("cancelled", 300, |_| {}),
+            Command::Cancel(Cancel { job: samples::id("cancelled") }),
+        ];
+        let outcomes = state.apply(entry(5, commands)).outcomes;
+        assert!(outcomes.iter().all(|outcome| outcome.result.is_ok()), "{outcomes:?}");
+        assert!(backup_of(&state, DamagedPayloads::Refuse).is_err());
+
+        let bytes = backup_of(&state, DamagedPayloads::Skip).unwrap();
+        let without_payload = ["leased", "pending", "blocked", "cancelled"].map(samples::id).into();
+        let expected = BackupContents { rev: state.rev(), jobs: 6, without_payload };
+        for piece_bytes in [1, 7, bytes.len()] {
+            let mut check = BackupVerifier::default();
+            bytes.chunks(piece_bytes).for_each(|piece| check.take(piece));
+            assert_eq!(check.contents(), expected);
+        }
+
+        let (mut state, _) = snapshot::read(&mut &bytes[HEAD_BYTES..], None).unwrap();
+        state.fail_jobs_without_payload();
+        let records = state.freeze().records().map(Ok::<_, io::Error>).collect::<Vec<_>>();
+        let mut state = State::restore(records).unwrap();
+        invariants::check(&state).unwrap();
+        state.apply(entry(6, vec![Command::Claim(claim("w", "again"))]));
+        let state_of = |id| match state.job(&samples::id(id)) {
+            Some(JobOrTombstone::Job(job)) => job.state,
+            other => panic!("{other:?}"),
+        };
+        let failed = ["leased", "pending", "blocked", "dependent"];
+        assert_eq!(failed.map(state_of), [JobState::Failed; 4]);
+        assert_eq!(["next", "cancelled"].map(state_of), [JobState::Claimed, JobState::Cancelled]);
     }
 }

@@ -9,6 +9,7 @@ mod job_ends;
 mod lease_losses;
 mod machine;
 mod observers;
+mod offline;
 mod payloads;
 mod queue_monitor;
 mod restore;
@@ -21,17 +22,19 @@ pub use archive::{
     Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, NoArchive, RemovedJob,
 };
 pub(crate) use backup::BackupPermits;
-pub use backup::{Backup, BackupError, BackupVerifier};
+pub use backup::{Backup, BackupError, BackupVerifier, DamagedPayloads};
 pub(crate) use failures::QueueAttemptFailureStreak;
 pub use job_counters::{JobEventCounts, JobMetrics};
 pub(crate) use lease_losses::{LeaseLossNotifier, LeaseLossWatch, WORKER_GONE};
 pub(crate) use machine::Machine;
 pub(crate) use observers::{DiskFootprint, EventListeners, Observers, WaitingClaimNotifier};
+pub use offline::OfflineQueue;
 pub(crate) use payloads::{
     PayloadFolder, PayloadStore, RESPONSE_BYTES, fitting, granted, response_bytes,
 };
 pub(crate) use queue_monitor::{QueueActivity, QueueMonitor};
-pub use restore::{RestoreError, RestoreSummary, restore};
+pub use restore::{RestoreError, RestoreSummary, restore, verify_backup};
+pub use snapshot::BackupContents;
 pub use statistics::{
     DurationHistogram, JobRunTotals, JobThroughput, STATISTICS_LOG_VERSION, Series, Statistics,
     TimeBucket, TimeCoverage, UsageDimension, Window,

@@ -9,6 +9,7 @@
 //! ```
 //! When a snapshot is written, files that the state needs no longer are deleted, and payloads in files that are mostly outdated are
 //! copied to new files (`compaction.rs`). A payload that can't be read is noted (`damage.rs`) until another voter has sent its copy.
+//! A payload that a backup left out is stored with no bytes. It is no damage, but can't be read, so no worker gets its job.
 
 mod compaction;
 mod damage;
@@ -32,7 +33,7 @@ use tokio::runtime::Handle;
 pub(crate) use self::{
     compaction::CompactedFiles,
     file::FileManifestEntry,
-    folder::PayloadFolder,
+    folder::{FOLDER_NAME, PayloadFolder},
     granted::{RESPONSE_BYTES, fitting, granted, response_bytes},
 };
 use self::{damage::DamageRecord, file::PayloadFile, recent::RecentPayloads};

@@ -1,4 +1,4 @@
-//! Starts a new cluster from a backup, for `queue restore`.
+//! Starts a new cluster from a backup, for `queue restore`, and checks that this would work, for `queue backup --verify`.
 
 use std::{
     fs::File,
@@ -8,11 +8,11 @@ use std::{
 };
 
 use super::{
-    PayloadFolder, PayloadStore,
+    BackupContents, PayloadFolder, PayloadStore, Statistics,
     backup::{BackupError, BackupVerifier, HEAD_BYTES},
     snapshot::{self, PayloadSource, SnapshotError},
 };
-use crate::queue::{self, Rev, WallMs};
+use crate::queue::{self, Rev, State, WallMs};
 
 /// How many bytes are read at a time.
 const PIECE_BYTES: usize = 1 << 20;
@@ -47,6 +47,8 @@ pub struct RestoreSummary {
     pub is_closed: bool,
     /// The number of access tokens.
     pub access_tokens: usize,
+    /// The number of jobs whose payload the backup has left out.
+    pub without_payload: usize,
 }
 
 /// Creates a new cluster from `backup`, with this node as its only voter, in the data directory that `options` names.
@@ -61,21 +63,13 @@ pub fn restore(
     environment: raft::Environment,
     now: WallMs,
 ) -> Result<RestoreSummary, RestoreError> {
-    check(&mut backup)?;
+    let without_payload = CheckedReader::of(&backup).finish()?.without_payload.len();
     backup.seek(SeekFrom::Start(HEAD_BYTES as u64))?;
-    let refused =
-        |error: queue::RestoreError<SnapshotError>| RestoreError::Refused(error.to_string());
-    let (state, mut statistics) = snapshot::read(&mut &backup, None).map_err(refused)?;
-    statistics.note_gap(state.wall(), now);
-    let state = state.succeeded(now).ok_or_else(|| {
-        RestoreError::Refused(
-            "no revision is left, or this machine's clock is decades ahead".to_owned(),
-        )
-    })?;
+    let (state, statistics) = successor(&mut &backup, now)?;
     let image = state.freeze();
     let (is_closed, access_tokens) = (state.access().is_closed, state.access().tokens().count());
-    let restored =
-        RestoreSummary { rev: state.rev(), jobs: image.header().jobs, is_closed, access_tokens };
+    let (rev, jobs) = (state.rev(), image.header().jobs);
+    let restored = RestoreSummary { rev, jobs, is_closed, access_tokens, without_payload };
     (&backup).seek(SeekFrom::Start(HEAD_BYTES as u64))?;
     let mut payloads = snapshot::payloads(&mut backup)
         .map_err(|error| RestoreError::Refused(error.to_string()))?
@@ -96,13 +90,68 @@ pub fn restore(
     Ok(restored)
 }
 
-fn check(backup: &mut File) -> Result<(), RestoreError> {
-    let mut check = BackupVerifier::default();
-    let mut piece = vec![0; PIECE_BYTES];
-    loop {
-        match backup.read(&mut piece)? {
-            0 => return Ok(check.finish().map(drop)?),
-            bytes => check.take(&piece[..bytes]),
+/// Checks every byte of a backup, and that [`restore`] accepts it at `now`. Reads it once, holds its queue in memory, and writes
+/// nothing. Blocks.
+///
+/// # Errors
+/// [`RestoreError`].
+pub fn verify_backup(backup: impl Read, now: WallMs) -> Result<BackupContents, RestoreError> {
+    let mut backup = CheckedReader::of(backup);
+    let head = backup.read_exact(&mut [0; HEAD_BYTES]).map_err(RestoreError::from);
+    let restored = head.and_then(|()| successor(&mut backup, now).map(drop));
+    // Damage explains a refusal better than the record at which it showed.
+    let contents = backup.finish()?;
+    restored.map(|()| contents)
+}
+
+/// Reads the snapshot in a backup, and makes it the first state of a new cluster.
+fn successor(source: &mut dyn Read, now: WallMs) -> Result<(State, Statistics), RestoreError> {
+    let refused =
+        |error: queue::RestoreError<SnapshotError>| RestoreError::Refused(error.to_string());
+    let (mut state, mut statistics) = snapshot::read(source, None).map_err(refused)?;
+    statistics.note_gap(state.wall(), now);
+    state.fail_jobs_without_payload();
+    let state = state.succeeded(now).ok_or_else(|| {
+        RestoreError::Refused(
+            "no revision is left, or this machine's clock is decades ahead".to_owned(),
+        )
+    })?;
+    Ok((state, statistics))
+}
+
+/// Passes all bytes that are read to a [`BackupVerifier`].
+struct CheckedReader<R> {
+    source: R,
+    check: BackupVerifier,
+    /// The source's first error. The caller of `read` gets only its kind.
+    error: Option<io::Error>,
+}
+
+impl<R: Read> CheckedReader<R> {
+    fn of(source: R) -> Self {
+        Self { source, check: BackupVerifier::default(), error: None }
+    }
+
+    /// Reads the rest, and checks the backup as a whole.
+    fn finish(mut self) -> Result<BackupContents, RestoreError> {
+        let mut piece = vec![0; PIECE_BYTES];
+        while self.error.is_none() && !matches!(self.read(&mut piece), Ok(0)) {}
+        self.error.map_or(Ok(()), Err)?;
+        let contents = self.check.contents();
+        self.check.finish()?;
+        Ok(contents)
+    }
+}
+
+impl<R: Read> Read for CheckedReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.source.read(buffer) {
+            Ok(bytes) => {
+                self.check.take(&buffer[..bytes]);
+                Ok(bytes)
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Err(error),
+            Err(error) => Err(self.error.get_or_insert(error).kind().into()),
         }
     }
 }

@@ -11,9 +11,13 @@
 //! for other nodes have this format. In format 2, the payloads are in files of this node. The snapshot lists them before the other
 //! records: each as a record `FileManifestEntry`, with a zero at the end.
 //!
+//! A payload that `queue backup --skip-damaged` left out has the length 0 in its `StoredPayload`, and an empty record. Releases up to
+//! 0.4 refuse it, because its hash is wrong.
+//!
 //! From version 5 of the log on, the statistics follow the last zero: records of their own, and another zero.
 
 mod export;
+mod scan;
 
 use std::{
     io::{self, Read, Write},
@@ -25,7 +29,11 @@ use std::{
 
 use bytes::Bytes;
 
-pub(crate) use self::export::{Exporter, lists_files};
+pub use self::scan::BackupContents;
+pub(crate) use self::{
+    export::{Exporter, lists_files},
+    scan::Scanner,
+};
 use super::{
     Statistics,
     payloads::{FileManifestEntry, PayloadStore},
@@ -43,6 +51,10 @@ const LISTING_FORMAT: u16 = 2;
 const STATISTICS_SINCE: u32 = 9;
 /// The size limit of a record, bytes: a job with the largest payload, result, progress and history, and some reserve.
 const RECORD_BYTES_MAX: usize = 32 << 20;
+/// The most bytes of a record about a stored payload.
+const STORED_PAYLOAD_BYTES_MAX: usize = 32;
+/// The size of the format and the group, bytes.
+const HEAD_BYTES: usize = size_of::<u16>() + size_of::<u32>();
 /// How many bytes are collected before a write to the file.
 const BUFFER_BYTES: usize = 256 << 10;
 /// How many records are passed between the threads at a time, and how many such batches may wait.
@@ -72,7 +84,7 @@ pub(crate) enum SnapshotError {
 pub(crate) enum PayloadSource<'a> {
     /// It lists the files of this node that have them.
     Listed(&'a [FileManifestEntry]),
-    /// It has them itself. The function returns the bytes of each.
+    /// It has them itself. The function returns the bytes of each, or no bytes to leave it out.
     Inside(&'a mut dyn FnMut(&StoredPayload) -> io::Result<Bytes>),
 }
 
@@ -95,11 +107,15 @@ pub(crate) fn write(
         _ => write_head(&mut out, SNAPSHOT_FORMAT)?,
     }
     for record in image.records() {
-        write_record(&mut out, &codec::encode_bare(&record))?;
         if let (Record::StoredPayload(payload), PayloadSource::Inside(bytes_of)) =
             (&record, &mut payloads)
         {
-            write_record(&mut out, &bytes_of(payload)?)?;
+            let bytes = bytes_of(payload)?;
+            let payload = if bytes.is_empty() { payload.to_lost() } else { *payload };
+            write_record(&mut out, &codec::encode_bare(&Record::StoredPayload(payload)))?;
+            write_record(&mut out, &bytes)?;
+        } else {
+            write_record(&mut out, &codec::encode_bare(&record))?;
         }
     }
     out.write_all(&END)?;
@@ -169,6 +185,11 @@ fn read_statistics(
     Ok(())
 }
 
+/// Reads only the list of files of a snapshot. It is empty if the snapshot has the payloads itself.
+pub(crate) fn files(source: &mut dyn Read) -> Result<Vec<FileManifestEntry>, SnapshotError> {
+    Ok(RecordReader::open(source)?.files)
+}
+
 /// Reads only the payloads of a snapshot that has them, in the order of its records.
 pub(crate) fn payloads(
     source: &mut dyn Read,
@@ -224,7 +245,8 @@ impl<R: Read> RecordReader<R> {
             && self.has_payloads
         {
             let bytes = read_bytes(&mut self.source)?.unwrap_or_default();
-            if !payload.is_of(&bytes) {
+            let is_right = if payload.is_lost() { bytes.is_empty() } else { payload.is_of(&bytes) };
+            if !is_right {
                 return Err(SnapshotError::WrongPayload(payload.rev.0));
             }
             self.payload_bytes += bytes.len();

@@ -11,6 +11,7 @@ pub(crate) mod eviction;
 pub(crate) mod expiry;
 pub(crate) mod idempotency;
 pub(crate) mod leaderless_time;
+mod lost_payloads;
 pub(crate) mod removed;
 pub(crate) mod retry;
 pub(crate) mod settle;

@@ -210,6 +210,11 @@ pub(crate) struct ClaimOrderKey(pub(crate) u64);
 const NUMBER_BITS: u32 = 56;
 
 impl Job {
+    /// The job's id.
+    pub fn id(&self) -> &JobId {
+        &self.id
+    }
+
     pub(crate) fn state(&self) -> JobState {
         self.phase.state()
     }

@@ -68,6 +68,17 @@ impl StoredPayload {
     pub fn is_of(&self, bytes: &[u8]) -> bool {
         self.len as usize == bytes.len() && self.hash == chain::payload_hash(bytes)
     }
+
+    /// What stands for this payload in a backup that leaves it out. No bytes match it.
+    #[must_use]
+    pub fn to_lost(self) -> Self {
+        Self { len: 0, ..self }
+    }
+
+    /// Whether a backup has left this payload out. All other stored payloads have at least [`STORED_MIN`] bytes.
+    pub fn is_lost(&self) -> bool {
+        self.len == 0
+    }
 }
 
 impl PayloadBytes {

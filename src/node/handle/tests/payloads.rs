@@ -98,7 +98,9 @@ async fn a_search_finds_text_in_long_payloads() {
 async fn a_backup_has_the_payloads() {
     let mut cluster = Cluster::of(1).await;
     add_jobs(&cluster).await;
-    let mut backup = cluster.node(0).backup(Consistency::Stale, HOLD).await.unwrap();
+    let backup =
+        cluster.node(0).backup(Consistency::Stale, HOLD, crate::node::DamagedPayloads::Refuse);
+    let mut backup = backup.await.unwrap();
     let mut bytes = Vec::new();
     while let Some(piece) = future::poll_fn(|context| backup.poll_piece(context)).await {
         bytes.extend(piece.unwrap());

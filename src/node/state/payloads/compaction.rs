@@ -143,7 +143,7 @@ impl PayloadStore {
                 && bytes < COPY_BYTES.min(self.folder.file_bytes_beside(0))
             {
                 payloads = rest;
-                match is_outdated[*place].then(|| self.read(next)) {
+                match is_outdated[*place].then(|| self.read_from(&self.files(), next)) {
                     Some(Ok(read)) => {
                         batch.push((next.rev, read));
                         bytes += u64::from(next.len);

@@ -45,6 +45,14 @@ struct PayloadOffsets {
     len: u32,
 }
 
+impl FileManifestEntry {
+    /// The path of the file in `dir` and the offset of the payload, if the file has it.
+    pub(crate) fn locate(&self, dir: &Path, payload: &StoredPayload) -> Option<(PathBuf, u64)> {
+        let offset = self.places.offset_of(payload.rev)?;
+        Some((path_of(dir, self.number), offset.into()))
+    }
+}
+
 impl PayloadFile {
     /// Creates an empty file with this number in `dir`.
     pub(super) fn create(disk: &dyn Disk, dir: &Path, number: u64) -> io::Result<Self> {

@@ -14,6 +14,8 @@ use super::{
     file::{self, PayloadFile},
 };
 
+/// The name of the folder in the data directory.
+pub(crate) const FOLDER_NAME: &str = "payloads";
 /// How many batches a file has. One batch is written at once.
 const FILE_BATCHES: u64 = 256;
 /// How many batches of written payloads stay in memory at most, because most jobs are claimed soon.
@@ -54,7 +56,7 @@ impl fmt::Debug for PayloadFolder {
 impl PayloadFolder {
     /// The folder of a replica with these options. It is created with its first file.
     pub(crate) fn of(disk: Arc<dyn Disk>, options: &raft::Options) -> Arc<Self> {
-        let dir = options.data_dir.join("payloads");
+        let dir = options.data_dir.join(FOLDER_NAME);
         Self::new(disk, dir, 4 * options.segment_bytes, options.in_flight_bytes)
     }
 

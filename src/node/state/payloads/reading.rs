@@ -28,12 +28,19 @@ impl PayloadStore {
     ///
     /// # Errors
     /// `NotFound` if no job needs the payload any more, `InvalidData` if its bytes are wrong or gone, and the disk's own errors.
-    /// All but the first are noted as damage.
+    /// All but the first are noted as damage, unless a backup has left the payload out.
     pub(crate) fn read(&self, payload: &StoredPayload) -> io::Result<Bytes> {
+        if payload.is_lost() {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a payload is lost"));
+        }
         self.read_from(&self.files(), payload)
     }
 
-    fn read_from(&self, files: &Files, payload: &StoredPayload) -> io::Result<Bytes> {
+    /// Like [`PayloadStore::read`], but a payload that a backup has left out is empty, so that it can be copied.
+    pub(super) fn read_from(&self, files: &Files, payload: &StoredPayload) -> io::Result<Bytes> {
+        if payload.is_lost() {
+            return Ok(Bytes::new());
+        }
         if let Some(bytes) = self.recent().get(payload.rev) {
             return Ok(bytes);
         }
@@ -129,7 +136,7 @@ impl PayloadStore {
         let search = move |store: &Self| {
             let (mut searched, mut damaged) = (BTreeMap::new(), Vec::new());
             for payload in payloads {
-                let read = store.read(&payload);
+                let read = store.read_from(&store.files(), &payload);
                 searched.insert(payload.rev, read.as_ref().is_ok_and(|bytes| filter.is_in(bytes)));
                 if read.is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
                     damaged.push(payload);

@@ -8,16 +8,13 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    BUFFER_BYTES, END, LISTING_FORMAT, RECORD_BYTES_MAX, SNAPSHOT_FORMAT, SnapshotError,
-    read_bytes, read_head, write_head, write_record,
+    BUFFER_BYTES, END, LISTING_FORMAT, RECORD_BYTES_MAX, SNAPSHOT_FORMAT, STORED_PAYLOAD_BYTES_MAX,
+    SnapshotError, read_bytes, read_head, write_head, write_record,
 };
 use crate::{
     node::basics::codec,
     queue::{JobId, Record, StoredPayload},
 };
-
-/// The most bytes of a record about a stored payload.
-const STORED_PAYLOAD_BYTES_MAX: usize = 32;
 
 /// Returns the bytes of a payload.
 type PayloadLoader = Arc<dyn Fn(&StoredPayload) -> io::Result<Bytes> + Send + Sync>;
