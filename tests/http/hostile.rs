@@ -211,18 +211,6 @@ async fn a_client_that_reads_nothing_is_cut_off() {
     timeout(TIMEOUT, asking).await.expect("the server closes");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn connections_beyond_the_bound_wait_for_a_place() {
-    let site = TestNode::with(Limits { connections_max: 2, ..Limits::default() }).await;
-    let (first, _second) = (site.connect().await, site.connect().await);
-    let mut third = site.connect().await;
-    third.write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
-    let early = timeout(Duration::from_millis(200), third.read_u8()).await;
-    assert!(early.is_err(), "no place is free yet");
-    drop(first);
-    assert_eq!(read_reply(&mut third).await.unwrap().status, 200);
-}
-
 /// api 1.http.versions
 #[tokio::test(flavor = "multi_thread")]
 async fn http2_is_spoken_on_the_same_port() {

@@ -11,6 +11,7 @@ mod bulk;
 mod claim;
 mod clients;
 mod closed;
+mod connection_limit;
 mod dashboard;
 mod dead_letters;
 mod disks;

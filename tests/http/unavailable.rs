@@ -110,6 +110,38 @@ async fn an_add_whose_disk_hangs_has_an_unknown_outcome_and_may_be_repeated() {
     assert_eq!(site.get("/work/status").await.json()["total_items"], 1);
 }
 
+// Situation: a single server's disk hangs while nobody writes. Claim: it notices, isn't ready, stays alive, and recovers.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_single_server_whose_disk_hangs_is_stalled() {
+    let disk = HangingDisk::default();
+    let site = Setup { disk: Arc::new(disk.clone()), ..Setup::default() }.start().await;
+    site.until_ready().await;
+    disk.set_hanging(true);
+    let is_stalled = async || site.get("/status").await.json()["troubles"][0]["code"] == "stalled";
+    // The probe comes within ten seconds, and must hang for ten more.
+    test_support::wait_for_async("it is stalled", Duration::from_secs(55), is_stalled).await;
+    assert_eq!((site.get("/ready").await.status, site.get("/health").await.status), (503, 200));
+    disk.set_hanging(false);
+    site.until_ready().await;
+    assert!(!is_stalled().await);
+}
+
+// Situation: each fsync takes three seconds, and writes wait all the time. Claim: that is no stall.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_slow_disk_is_no_stall() {
+    let disk = HangingDisk::default();
+    let site = Setup { disk: Arc::new(disk.clone()), ..Setup::default() }.start().await;
+    site.until_ready().await;
+    disk.slow_down(3_000);
+    for number in 0..30 {
+        add_held(&site, &format!("j{number}"), "500").await;
+        assert_eq!(site.get("/ready").await.status, 200);
+    }
+    disk.slow_down(0);
+}
+
 async fn leader_of(sites: &[TestNode]) -> usize {
     let leads = |site: &TestNode| site.handle.status().raft.role == Role::Leader;
     eventually("there is a leader", async || sites.iter().position(leads)).await

@@ -2,6 +2,10 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::http::Limits;
+
+/// File descriptors for connections above `max_connections`: the reserved ones, and one that waits for a slot.
+const ABOVE_LIMIT: u64 = Limits::RESERVED_CONNECTIONS as u64 + 1;
 /// File descriptors reserved for files, peers and gossip.
 const RESERVE: u64 = 256;
 /// The part of them that the files of the data directory leave: for peers, gossip, the archive, and a snapshot that arrives.
@@ -37,7 +41,7 @@ pub(super) fn connections_max(asked: u64) -> u64 {
 
 /// Returns how many files of the data directory may be open beside this many connections.
 pub(super) fn files_max(connections: u64) -> u64 {
-    let left = |limit: u64| limit.saturating_sub(connections);
+    let left = |limit: u64| limit.saturating_sub(connections + ABOVE_LIMIT);
     getrlimit(Resource::Nofile)
         .current
         .map(left)
@@ -46,7 +50,9 @@ pub(super) fn files_max(connections: u64) -> u64 {
 
 fn within(asked: u64, limit: Option<u64>) -> u64 {
     // Connections get at least half of a very low limit.
-    limit.map_or(asked, |limit| asked.min(limit.saturating_sub(RESERVE).max(limit / 2)))
+    let for_connections = |limit: u64| limit.saturating_sub(RESERVE).max(limit / 2);
+    limit
+        .map_or(asked, |limit| asked.min(for_connections(limit).saturating_sub(ABOVE_LIMIT).max(1)))
 }
 
 #[cfg(test)]
@@ -57,8 +63,9 @@ mod tests {
     fn connections_leave_descriptors_for_files() {
         assert_eq!(within(8192, None), 8192);
         assert_eq!(within(8192, Some(1 << 20)), 8192);
-        assert_eq!(within(8192, Some(1024)), 768);
-        assert_eq!(within(8192, Some(256)), 128);
+        assert_eq!(within(8192, Some(1024)), 768 - 17);
+        assert_eq!(within(8192, Some(256)), 128 - 17);
+        assert_eq!(within(8192, Some(32)), 1);
         assert_eq!(within(10, Some(1024)), 10);
     }
 

@@ -420,6 +420,29 @@ fn bounded(queues: BTreeMap<QueueName, QueueTotals>) -> BTreeMap<String, QueueTo
 mod tests {
     use super::*;
 
+    // Claim: the catch-all rule excludes exactly the codes that another rule selects, and no rule names an unknown code.
+    #[test]
+    fn every_problem_is_covered_by_exactly_one_alert() {
+        let alerts = include_str!("../../../monitoring/alerts.yml");
+        let selectors = alerts.split("queue_troubles{").skip(1);
+        let selectors = selectors.map(|rest| rest.split_once('}').unwrap().0);
+        let rules: Vec<(bool, Vec<&str>)> = selectors
+            .map(|selector| {
+                let codes = selector.split('"').skip(1).step_by(2).flat_map(|it| it.split('|'));
+                (selector.contains("code!~"), codes.collect())
+            })
+            .collect();
+        let known: Vec<&str> = ProblemCode::ALL.iter().map(|code| code.as_str()).collect();
+        for code in &known {
+            let covering =
+                rules.iter().filter(|(excludes, codes)| codes.contains(code) != *excludes);
+            assert_eq!(covering.count(), 1, "{code}");
+        }
+        for code in rules.iter().flat_map(|(_, codes)| codes) {
+            assert!(known.contains(code), "{code}");
+        }
+    }
+
     #[test]
     fn queues_beyond_the_bound_are_summed_and_none_is_lost() {
         let totals = |added| QueueTotals {

@@ -35,7 +35,8 @@ pub struct Limits {
     pub answer_bytes_per_second_min: u32,
     /// The longest time that a connection may be open without a request; 2 min.
     pub idle_timeout: Duration,
-    /// The most connections at once; 8192. Further connections wait in the listener's backlog.
+    /// The most connections at once; 8192. Further connections only serve probes; see
+    /// [`Limits::RESERVED_CONNECTIONS`].
     pub connections_max: usize,
     /// The most HTTP/2 streams of one connection; 128.
     pub streams_max: u32,
@@ -49,6 +50,12 @@ pub struct Limits {
     pub drain_timeout: Duration,
     /// How often a stream of events sends a heartbeat while there are no events; 15 s.
     pub event_heartbeat: Duration,
+}
+
+impl Limits {
+    /// The number of short-lived connections above [`Limits::connections_max`]. They serve health checks, metrics and the
+    /// status, and refuse other requests with `not_ready`.
+    pub const RESERVED_CONNECTIONS: usize = 16;
 }
 
 impl Default for Limits {

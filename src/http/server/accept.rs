@@ -2,6 +2,7 @@
 
 use std::{
     convert::Infallible,
+    future::pending,
     io,
     net::{Ipv4Addr, SocketAddr},
     sync::{Arc, atomic::AtomicUsize},
@@ -15,7 +16,7 @@ use hyper_util::{
 };
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    sync::watch,
     task::{JoinHandle, JoinSet},
     time::{sleep, timeout},
 };
@@ -23,13 +24,17 @@ use tokio::{
 use super::{
     dispatch::Dispatcher,
     options::{HttpOptions, ServeError},
+    slots::{ReservedConnection, Slot, Slots},
     socket::ClientSocket,
     stream::Stream,
 };
 use crate::{
     http::{
         connection::{Activity, ConnectionAddresses, Exposure, Limits},
-        shared::{BodyMemoryBudget, HttpMetrics, ServerState, TokenRateLimiter, TokenUseReporter},
+        shared::{
+            BodyMemoryBudget, ConnectionLimitMonitor, HttpMetrics, ServerState, TokenRateLimiter,
+            TokenUseReporter,
+        },
     },
     node::{DisconnectReason, Handle},
     queue::WallMs,
@@ -116,6 +121,7 @@ pub fn serve_on(
     let server = ServerState {
         handle,
         budget: BodyMemoryBudget::new(limits.bodies_bytes_max),
+        connection_limit: ConnectionLimitMonitor::new(limits.connections_max),
         limits,
         bound: local_addr,
         exposure: options.exposure,
@@ -188,7 +194,7 @@ impl ConnectionContext {
             tokio::select! {
                 () = &mut shutdown => break,
                 Some(_) = connections.open.join_next() => {}
-                accepted = accept(&listener, &connections.slots) => {
+                accepted = admit(&listener, &mut connections.waiting, &connections.slots) => {
                     connections.start(&self, accepted);
                 }
             }
@@ -200,7 +206,7 @@ impl ConnectionContext {
             tokio::select! {
                 () = &mut shutdown_grace => break,
                 Some(_) = connections.open.join_next() => {}
-                accepted = accept(&listener, &connections.slots) => {
+                accepted = admit(&listener, &mut connections.waiting, &connections.slots) => {
                     connections.start(&self, accepted);
                 }
             }
@@ -211,10 +217,29 @@ impl ConnectionContext {
         self.dispatcher.server.audit.finish().await;
     }
 
+    /// Serves a connection until it ends or loses its slot.
+    async fn serve_in_slot(
+        self: Arc<Self>,
+        stream: TcpStream,
+        slot: Slot,
+        closing: watch::Receiver<bool>,
+    ) {
+        if let Some(reserved) = &slot.reserved {
+            self.dispatcher.server.connection_limit.note_excess();
+            tokio::select! {
+                biased;
+                () = self.serve(stream, Some(reserved), closing) => {}
+                () = reserved.expired() => tracing::debug!("closed a connection above the connection limit"),
+            }
+        } else {
+            self.serve(stream, None, closing).await;
+        }
+    }
+
     async fn serve(
         self: Arc<Self>,
         stream: TcpStream,
-        slot: OwnedSemaphorePermit,
+        reserved: Option<&Arc<ReservedConnection>>,
         mut closing: watch::Receiver<bool>,
     ) {
         let ServerState { handle, limits, http_metrics, tls, .. } = &*self.dispatcher.server;
@@ -247,11 +272,19 @@ impl ConnectionContext {
             ConnectionAddresses { from, to, is_encrypted: matches!(socket, ClientSocket::Tls(_)) };
         let stream = TokioIo::new(Stream::new(socket, Arc::clone(&activity)));
         let (context, own_activity) = (Arc::clone(&self), Arc::clone(&activity));
+        let (own_reserved, is_reserved) = (reserved.cloned(), reserved.is_some());
         let service = service_fn(move |request: hyper::Request<Incoming>| {
+            if let Some(reserved) = &own_reserved {
+                reserved.on_request(&request);
+            }
             let (context, activity) = (Arc::clone(&context), Arc::clone(&own_activity));
             // Not in the future, because hyper looks for the end before it polls that.
             activity.withhold_end(request.version());
-            async move { Ok::<_, Infallible>(context.dispatcher.respond(activity, peer, request).await) }
+            async move {
+                let response =
+                    context.dispatcher.respond(activity, peer, is_reserved, request).await;
+                Ok::<_, Infallible>(response)
+            }
         });
         let connection = self.builder.serve_connection(stream, service).into_owned();
         tokio::pin!(connection);
@@ -260,11 +293,19 @@ impl ConnectionContext {
             _ = closing.wait_for(|is_closing| *is_closing).await;
             activity.may_close(limits.shutdown_grace).await;
         };
+        let is_used_up = async {
+            match reserved {
+                Some(reserved) => reserved.requested().await,
+                None => pending().await,
+            }
+        };
         let served = async {
             tokio::select! {
                 ended = connection.as_mut() => return ended,
-                () = may_close => connection.as_mut().graceful_shutdown(),
+                () = may_close => {}
+                () = is_used_up => {}
             }
+            connection.as_mut().graceful_shutdown();
             connection.await
         };
         tokio::select! {
@@ -279,14 +320,15 @@ impl ConnectionContext {
             }
             overdue = activity.overdue() => tracing::debug!(?overdue, "closed a connection that missed a deadline"),
         }
-        drop(slot);
     }
 }
 
 /// The open connections, and the signal for them to close when the server stops.
 struct Connections {
     open: JoinSet<()>,
-    slots: Arc<Semaphore>,
+    slots: Slots,
+    /// A connection that is accepted, but has no slot yet.
+    waiting: Option<TcpStream>,
     closing: watch::Sender<bool>,
 }
 
@@ -294,24 +336,25 @@ impl Connections {
     fn new(limits: &Limits) -> Self {
         Self {
             open: JoinSet::new(),
-            slots: Arc::new(Semaphore::new(limits.connections_max)),
+            slots: Slots::new(limits.connections_max),
+            waiting: None,
             closing: watch::Sender::new(false),
         }
     }
 
-    fn start(
-        &mut self,
-        context: &Arc<ConnectionContext>,
-        (stream, slot): (TcpStream, OwnedSemaphorePermit),
-    ) {
-        self.open.spawn(Arc::clone(context).serve(stream, slot, self.closing.subscribe()));
+    fn start(&mut self, context: &Arc<ConnectionContext>, (stream, slot): (TcpStream, Slot)) {
+        self.open.spawn(Arc::clone(context).serve_in_slot(stream, slot, self.closing.subscribe()));
     }
 
-    /// Accepts the connections in the listener's backlog, up to the connection limit, and stops listening. Closing the
+    /// Accepts the connections in the listener's backlog, while there are free slots, and stops listening. Closing the
     /// listener resets the connections that are left in its backlog.
     fn accept_backlog(&mut self, context: &Arc<ConnectionContext>, listener: TcpListener) {
         let Ok(listener) = listener.into_std() else { return };
-        while let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
+        while let Some(slot) = self.slots.try_take() {
+            if let Some(stream) = self.waiting.take() {
+                self.start(context, (stream, slot));
+                continue;
+            }
             let stream = match listener.accept() {
                 Ok((stream, _)) => stream,
                 // This client disconnected before it was accepted. Others may be behind it in the backlog.
@@ -354,18 +397,26 @@ fn prepare(stream: &TcpStream) {
     }
 }
 
-/// Returns the next connection and its slot. Waits for a free slot first, so that further connections stay in the
-/// listener's backlog. Safe to drop between two polls, because an accepted connection is returned at once.
-async fn accept(
+/// Returns the next connection and its slot. Further connections stay in the listener's backlog meanwhile. Safe to drop
+/// between two polls, because `waiting` keeps the accepted connection.
+async fn admit(
     listener: &TcpListener,
-    slots: &Arc<Semaphore>,
-) -> (TcpStream, OwnedSemaphorePermit) {
-    let slot = Arc::clone(slots).acquire_owned().await.expect("it is never closed");
+    waiting: &mut Option<TcpStream>,
+    slots: &Slots,
+) -> (TcpStream, Slot) {
+    if waiting.is_none() {
+        *waiting = Some(accept(listener).await);
+    }
+    let slot = slots.take().await;
+    (waiting.take().expect("it was set above"), slot)
+}
+
+async fn accept(listener: &TcpListener) -> TcpStream {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
                 prepare(&stream);
-                return (stream, slot);
+                return stream;
             }
             // No file descriptors are left, or the client disconnected before it was accepted. Other connections go
             // on.
@@ -424,7 +475,7 @@ mod tests {
     async fn the_kernel_gives_up_a_client_that_takes_nothing_for_half_a_minute() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (stream, _slot) = accept(&listener, &Arc::new(Semaphore::new(1))).await;
+        let stream = accept(&listener).await;
         assert_eq!(rustix::net::sockopt::tcp_user_timeout(&stream), Ok(30_000));
         assert!(stream.nodelay().unwrap());
     }

@@ -15,7 +15,7 @@ use hyper::{
 };
 use tokio::time::Instant;
 
-use super::{audit_guard::AuditGuard, auth::check, signature::signer};
+use super::{audit_guard::AuditGuard, auth::check, signature::signer, slots::is_probe};
 use crate::{
     http::{
         answer::{self, Failure, Response, X_QUEUE_REV},
@@ -70,16 +70,19 @@ impl Dispatcher {
         self.server.handle.end_waits();
     }
 
-    /// Handles one request of a connection. Never fails: an error becomes a response, too.
+    /// Handles one request of a connection. Never fails: an error becomes a response, too. `is_reserved` says whether
+    /// the connection is above the connection limit.
     pub(super) async fn respond(
         &self,
         activity: Arc<Activity>,
         peer: ConnectionAddresses,
+        is_reserved: bool,
         request: Request<Incoming>,
     ) -> hyper::Response<TrackedBody> {
         let (method, came_at) = (request.method().clone(), Instant::now());
         let version = request.version();
         let request_bytes = request.body().size_hint().lower();
+        let is_over_limit = is_reserved && !is_probe(&request);
         let mut request = request.map(|body| RequestBody::new(body, version, &self.server.limits));
         let in_flight = activity.begin(version);
         let id = request_id(request.headers(), &self.server.handle);
@@ -88,7 +91,8 @@ impl Dispatcher {
         let refuse = |failure: Failure| {
             Box::new(if sqs_route.is_some() { sqs::refusal(failure) } else { failure.into() })
         };
-        let mut admitted = admitted(&request, &self.server).map(|()| None).map_err(Failure::from);
+        let mut admitted =
+            admitted(&request, &self.server, is_over_limit).map(|()| None).map_err(Failure::from);
         if admitted.is_ok() && sqs_route.is_some_and(|route| !route.scopes.is_empty()) {
             // Boxed, so that other calls don't carry its state.
             admitted = Box::pin(signer(&self.server, peer, &mut request)).await;
@@ -158,7 +162,7 @@ impl Dispatcher {
         }
         self.server.http_metrics.answered(&method, route, &response, came_at.elapsed());
         // HTTP/2 announces the end of a connection in a frame, not in a header.
-        if version < Version::HTTP_2 && self.is_closing.load(Ordering::Relaxed) {
+        if version < Version::HTTP_2 && (is_reserved || self.is_closing.load(Ordering::Relaxed)) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if sqs_route.is_some() {
@@ -218,7 +222,14 @@ fn whole_bytes(response: &Response) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-fn admitted<B>(request: &Request<B>, server: &ServerState) -> Result<(), ApiError> {
+fn admitted<B>(
+    request: &Request<B>,
+    server: &ServerState,
+    is_over_limit: bool,
+) -> Result<(), ApiError> {
+    if is_over_limit {
+        return Err(server.connection_limit.refusal());
+    }
     let bytes = head_bytes(request.uri(), request.headers());
     if bytes > server.limits.header_bytes_max {
         return Err(ApiError::too_large("header", bytes, server.limits.header_bytes_max));

@@ -6,6 +6,7 @@ mod auth;
 mod dispatch;
 mod options;
 mod signature;
+mod slots;
 mod socket;
 mod stream;
 

@@ -4,6 +4,7 @@
 mod access_file;
 mod budget;
 mod caller;
+mod connection_limit;
 mod http_metrics;
 mod process_control;
 mod rate_limits;
@@ -17,6 +18,7 @@ pub use access_file::FileTokens;
 pub(super) use access_file::hash;
 pub(crate) use budget::{BodyMemoryBudget, BudgetPermit};
 pub(crate) use caller::{AllowedAdminOrigin, Caller};
+pub(crate) use connection_limit::ConnectionLimitMonitor;
 pub(crate) use http_metrics::HttpMetrics;
 pub use process_control::ProcessControl;
 pub(crate) use rate_limits::TokenRateLimiter;

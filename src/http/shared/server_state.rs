@@ -3,9 +3,9 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use super::{
-    access_file::FileTokens, budget::BodyMemoryBudget, http_metrics::HttpMetrics,
-    process_control::ProcessControl, rate_limits::TokenRateLimiter, recorder::AuditRecorder,
-    tls::Tls, token_use::TokenUseReporter,
+    access_file::FileTokens, budget::BodyMemoryBudget, connection_limit::ConnectionLimitMonitor,
+    http_metrics::HttpMetrics, process_control::ProcessControl, rate_limits::TokenRateLimiter,
+    recorder::AuditRecorder, tls::Tls, token_use::TokenUseReporter,
 };
 use crate::{
     http::connection::{ConnectionAddresses, Exposure, Limits},
@@ -19,6 +19,7 @@ pub(crate) struct ServerState {
     pub(crate) handle: Handle,
     pub(crate) limits: Limits,
     pub(crate) budget: BodyMemoryBudget,
+    pub(crate) connection_limit: ConnectionLimitMonitor,
     pub(crate) bound: SocketAddr,
     pub(crate) exposure: Exposure,
     pub(crate) access: Option<FileTokens>,
@@ -33,11 +34,13 @@ pub(crate) struct ServerState {
 }
 
 impl ServerState {
-    /// The node's overview, with the problems of its certificates and settings.
+    /// The node's overview, with the problems of its certificates, settings and connections.
     pub(crate) fn overview(&self) -> Overview {
         let of_tls = self.tls.iter().flat_map(|tls| tls.troubles(&self.handle));
         let of_files = self.operator.iter().flat_map(|operator| operator.troubles());
-        self.handle.overview().with(of_tls.chain(of_files), WallMs(self.handle.agreed_wall_ms()))
+        let now = WallMs(self.handle.agreed_wall_ms());
+        let of_limit = self.connection_limit.problem(|| self.handle.status().raft.me.label, now);
+        self.handle.overview().with(of_tls.chain(of_files).chain(of_limit), now)
     }
 
     /// Whether a request from there needs TLS and an access token: the cluster is closed, or other machines can reach this

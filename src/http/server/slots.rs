@@ -1,0 +1,187 @@
+//! Limits the number of open connections, and keeps a reserve so that probes get a response at the limit.
+//!
+//! A connection in the reserve serves one request. The dispatcher refuses that request unless it is a probe. While the
+//! reserve is full and another connection waits, connections in the reserve are closed early. So the listener's backlog
+//! keeps moving, whatever the clients in it do.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use hyper::{Method, Request, body::Body};
+use tokio::{
+    sync::{Notify, OwnedSemaphorePermit, Semaphore, watch},
+    time::{Instant, sleep_until, timeout},
+};
+
+use crate::http::connection::Limits;
+
+/// The probes that are answered at once.
+const HEALTH_CHECKS: [&str; 2] = ["/health", "/ready"];
+/// The probes whose responses take longer to compute and to send. `queue status` and `queue can-stop` need the last two.
+const REPORTS: [&str; 3] = ["/metrics", "/status", "/lease/status"];
+
+/// The longest life of a connection in the reserve. Prometheus's default timeout for a scrape is the same.
+const LIFETIME: Duration = Duration::from_secs(10);
+/// The same while another connection waits. A backlog of 1024 idle connections is cleared in 3.2 s, which is within the
+/// timeout of the liveness probe in the Kubernetes manifest.
+const CROWDED_LIFETIME: Duration = Duration::from_millis(50);
+/// The same for a connection that has requested one of [`REPORTS`].
+const CROWDED_REPORT_LIFETIME: Duration = Duration::from_secs(1);
+
+/// Whether a connection in the reserve may make this request.
+pub(super) fn is_probe(request: &Request<impl Body>) -> bool {
+    let path = request.uri().path();
+    matches!(*request.method(), Method::GET | Method::HEAD)
+        && request.body().is_end_stream()
+        && (HEALTH_CHECKS.contains(&path) || REPORTS.contains(&path))
+}
+
+/// The slots for connections.
+#[derive(Debug)]
+pub(super) struct Slots {
+    regular: Arc<Semaphore>,
+    reserve: Arc<Semaphore>,
+    /// Whether a connection waits for a slot.
+    is_crowded: watch::Sender<bool>,
+}
+
+/// The right to keep one connection open.
+#[derive(Debug)]
+pub(super) struct Slot {
+    _permit: OwnedSemaphorePermit,
+    /// `None` for a regular slot.
+    pub(super) reserved: Option<Arc<ReservedConnection>>,
+}
+
+impl Slots {
+    pub(super) fn new(connections_max: usize) -> Self {
+        Self {
+            regular: Arc::new(Semaphore::new(connections_max)),
+            reserve: Arc::new(Semaphore::new(Limits::RESERVED_CONNECTIONS)),
+            is_crowded: watch::Sender::new(false),
+        }
+    }
+
+    /// Takes a free slot, from the reserve if no regular slot is free.
+    pub(super) fn try_take(&self) -> Option<Slot> {
+        if let Ok(permit) = Arc::clone(&self.regular).try_acquire_owned() {
+            return Some(Slot { _permit: permit, reserved: None });
+        }
+        Arc::clone(&self.reserve).try_acquire_owned().ok().map(|permit| self.of_reserve(permit))
+    }
+
+    /// Takes a slot, and frees one in the reserve if necessary. If the future is dropped, call this again.
+    pub(super) async fn take(&self) -> Slot {
+        let slot = if let Some(slot) = self.try_take() {
+            slot
+        } else {
+            self.is_crowded.send_replace(true);
+            tokio::select! {
+                biased;
+                permit = Arc::clone(&self.regular).acquire_owned() => {
+                    Slot { _permit: permit.expect("it is never closed"), reserved: None }
+                }
+                permit = Arc::clone(&self.reserve).acquire_owned() => {
+                    self.of_reserve(permit.expect("it is never closed"))
+                }
+            }
+        };
+        self.is_crowded.send_if_modified(std::mem::take);
+        slot
+    }
+
+    fn of_reserve(&self, permit: OwnedSemaphorePermit) -> Slot {
+        let reserved = ReservedConnection {
+            opened_at: Instant::now(),
+            is_crowded: self.is_crowded.subscribe(),
+            wants_report: AtomicBool::new(false),
+            requested: Notify::new(),
+        };
+        Slot { _permit: permit, reserved: Some(Arc::new(reserved)) }
+    }
+}
+
+/// The state of a connection in the reserve.
+#[derive(Debug)]
+pub(super) struct ReservedConnection {
+    opened_at: Instant,
+    is_crowded: watch::Receiver<bool>,
+    wants_report: AtomicBool,
+    requested: Notify,
+}
+
+impl ReservedConnection {
+    /// Notes that the head of a request has arrived.
+    pub(super) fn on_request(&self, request: &Request<impl Body>) {
+        if is_probe(request) && REPORTS.contains(&request.uri().path()) {
+            self.wants_report.store(true, Ordering::Relaxed);
+        }
+        self.requested.notify_one();
+    }
+
+    /// Waits for the first request.
+    pub(super) async fn requested(&self) {
+        self.requested.notified().await;
+    }
+
+    /// Waits until the connection must be closed.
+    pub(super) async fn expired(&self) {
+        let evicted = async {
+            self.crowded_after(CROWDED_LIFETIME).await;
+            if self.wants_report.load(Ordering::Relaxed) {
+                self.crowded_after(CROWDED_REPORT_LIFETIME).await;
+            }
+        };
+        _ = timeout(LIFETIME, evicted).await;
+    }
+
+    /// Waits until the connection has this age, and then until another connection waits for a slot.
+    async fn crowded_after(&self, age: Duration) {
+        sleep_until(self.opened_at + age).await;
+        // An error means that the server has ended.
+        _ = self.is_crowded.clone().wait_for(|is_crowded| *is_crowded).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::Empty;
+
+    use super::*;
+
+    /// Keeps a slot of the reserve for as long as it may. Returns how long that was.
+    fn occupy(slot: Slot) -> tokio::task::JoinHandle<Duration> {
+        tokio::spawn(async move {
+            let reserved = slot.reserved.as_ref().unwrap();
+            reserved.expired().await;
+            let lifetime = reserved.opened_at.elapsed();
+            drop(slot);
+            lifetime
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backlog_of_idle_connections_is_cleared_within_seconds_and_spares_a_scrape() {
+        let (slots, start) = (Slots::new(1), Instant::now());
+        let regular = slots.take().await;
+        assert!(regular.reserved.is_none());
+        let scrape = slots.take().await;
+        let request = Request::get("/metrics").body(Empty::<bytes::Bytes>::new()).unwrap();
+        scrape.reserved.as_ref().unwrap().on_request(&request);
+        let scrape = occupy(scrape);
+        for _ in 0..1024 {
+            occupy(slots.take().await);
+        }
+        let last = occupy(slots.take().await);
+        assert!(start.elapsed() < Duration::from_secs(4), "{:?}", start.elapsed());
+        assert!((CROWDED_REPORT_LIFETIME..LIFETIME).contains(&scrape.await.unwrap()));
+        assert!(last.await.unwrap() >= LIFETIME, "no other connection waits");
+        drop(regular);
+        assert!(slots.take().await.reserved.is_none());
+    }
+}
