@@ -8,8 +8,8 @@ use super::{completions, help, man_pages};
 use crate::cli::{
     access::{ca, close, keygen, token},
     cluster::{
-        audit, backup, bench, dashboard, dev, events, leader, members, reload, restore, serve,
-        setup, status, top, transfer, voters,
+        audit, backup, bench, can_stop, dashboard, dev, events, leader, members, reload, restore,
+        serve, setup, status, top, transfer, voters,
     },
     input::setting_args::ClientArgs,
     jobs::{
@@ -124,6 +124,8 @@ pub(super) enum Command {
     Events(events::EventsArgs),
     /// Transfer leadership to another server.
     Transfer(transfer::TransferArgs),
+    /// Check whether a server can be stopped without an outage.
+    CanStop(can_stop::CanStopArgs),
     /// Add a voter to the cluster.
     AddVoter(voters::AddVoterArgs),
     /// Remove a voter from the cluster.

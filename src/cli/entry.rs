@@ -83,6 +83,9 @@ fn run(
     let command = match cli.command {
         Command::Serve(args) => return args.run(file, environment, style, platform),
         Command::Restore(args) => return args.run(file, environment, style, platform),
+        Command::Backup(args) if args.is_local() => {
+            return block_on(args.run_locally(style, platform));
+        }
         Command::Ca(args) => return args.run(file, environment, style),
         Command::Keygen(args) => return args.run(style),
         command => command,
@@ -132,6 +135,7 @@ fn run(
             Command::Members(args) => interruptible(args.run(&session)).await,
             Command::Events(args) => interruptible(args.run(&session)).await,
             Command::Transfer(args) => interruptible(args.run(&session)).await,
+            Command::CanStop(args) => interruptible(args.run(&session)).await,
             Command::AddVoter(args) => interruptible(args.run(&session)).await,
             Command::RemoveVoter(args) => interruptible(args.run(&session)).await,
             Command::ReplaceVoter(args) => interruptible(args.run(&session)).await,

@@ -42,6 +42,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "dashboard",
             "leader",
             "transfer",
+            "can-stop",
             "members",
             "events",
             "add-voter",

@@ -191,6 +191,17 @@ fn a_node_without_a_leader_is_passed_over_for_one_that_knows() {
     let both = format!("{},{}", alone.address, server.address);
     assert_eq!(user.queue(&["leader", "--addr", &both]).with_code(0), "n1");
     assert!(user.queue(&["status", "--addr", &both]).with_code(0).contains("leader n1"));
+
+    // `--check` doesn't pass over it, wherever it is in the list.
+    let check =
+        |addresses: &[&str]| user.queue(&["status", "--check", "--addr", &addresses.join(",")]);
+    let failed = check(&[&server.address, &alone.address]);
+    assert!(failed.stderr.starts_with("error: n2 reports no_cluster: "), "{failed:?}");
+    assert!(failed.with_code(1).starts_with("node n2"));
+    let passed = check(&[&nobody, &server.address]);
+    assert!(passed.stderr.starts_with("warning: no server answers"), "{passed:?}");
+    assert!(passed.with_code(0).starts_with("node n1"));
+    check(&[&nobody, &nobody]).complaint(5);
 }
 
 /// api 4.precedence.client

@@ -229,7 +229,9 @@ fn a_drained_worker_is_granted_nothing_more_and_keeps_what_it_holds() {
     add(&user, "mail", &["a", "b"]);
     let claim = ["claim", "--worker", "w"];
     let held = user.queue(&claim).with_code(0);
-    assert_eq!(user.queue(&["drain", "w"]).with_code(0), "draining");
+    let drained = user.queue(&["drain", "w"]);
+    assert_eq!(drained.stderr, "");
+    assert_eq!(drained.with_code(0), "draining");
     user.queue(&claim).with_code(8);
     assert_eq!(user.queue(&["workers"]).with_code(0), "w");
     assert_eq!(user.queue(&["workers", "w"]).with_code(0), "w 1 draining");
@@ -239,6 +241,9 @@ fn a_drained_worker_is_granted_nothing_more_and_keeps_what_it_holds() {
     user.queue(&["complete", id, "--token", token]).with_code(0);
     assert_eq!(user.queue(&["undrain", "w"]).with_code(0), "resumed");
     assert!(user.queue(&claim).with_code(0).starts_with("b "));
+    let of_server = user.queue(&["drain", "n1"]);
+    assert!(of_server.stderr.contains("`queue can-stop n1`"), "{of_server:?}");
+    assert_eq!(of_server.with_code(0), "draining");
 }
 
 /// api 4.completions

@@ -192,6 +192,11 @@ fn every_format_is_taken_by_every_verb() {
         let (id, token) = dead.split_once(' ').unwrap();
         user.queue(&["fail", id, "--token", token, "--error", "boom"]).with_code(0);
         ask(&["errors"]);
+        is_in_form(
+            format,
+            &["can-stop"],
+            &user.queue(&["can-stop", "n1", "-o", format]).with_code(4),
+        );
         let is_kept = until(TIMEOUT, || !user.queue(&["history"]).with_code(0).is_empty());
         assert!(is_kept, "the archive has it");
         let key = user.write("servers.key", &"5e".repeat(32));
@@ -225,8 +230,8 @@ fn every_format_is_taken_by_every_verb() {
             ask(words);
         }
     }
-    // A node, two that run somebody else's command and print what it prints, text for a shell, and `events` above.
-    let others = ["serve", "run", "worker", "completions", "events"];
+    // A node, two that run somebody else's command and print what it prints, text for a shell, and two that are checked above.
+    let others = ["serve", "run", "worker", "completions", "events", "can-stop"];
     // They need a second node or a cluster key, and print as `remove-voter` and `open` do.
     let of_clusters = ["add-voter", "replace-voter", "close"];
     // They run until they are told to end: `tests/cli/dev.rs`, `tests/cli/dashboard.rs`.

@@ -1,31 +1,117 @@
 //! `queue status`: shows problems and how to fix them, the server that responds, and job counts.
 
 use clap::Args;
+use tokio::task::JoinSet;
 
 use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
-            report::{Cell, CommandOutput, Table, for_people, state_name},
+            report::{Cell, CommandOutput, Table, for_people, print_stderr, readable, state_name},
             times::{dated, now_ms},
         },
         session::Session,
     },
-    client::{Answer, Client},
+    client::{Answer, Client, ClientError},
     queue::JobState,
     wire::{NodeStatus, Trouble},
 };
 
 /// Show problems and how to fix them, the state of the server that responds, and job counts.
 #[derive(Debug, Args)]
-pub(crate) struct StatusArgs {}
+pub(crate) struct StatusArgs {
+    /// Ask every server in --addr; exit code 1 if any of them has a critical problem, 5 if none responds.
+    #[arg(long)]
+    check: bool,
+}
 
 impl StatusArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        if self.check {
+            return check(session).await;
+        }
         let knows = |status: &NodeStatus| status.leader_id.is_some();
         let ask = async |client: &Client| client.status().await;
         let response = session.ask_server_with_leader(ask, knows).await?;
         session.end(&report(&response), Exit::OK)
+    }
+}
+
+/// Asks all servers, and shows the status of the first that has a critical problem, or else of the first that responded.
+async fn check(session: &Session) -> Result<Exit, Failure> {
+    let (responses, failures) =
+        ask_each(session, |client| async move { client.status().await }).await?;
+    let shown = responses.iter().find(|response| !critical_problems(&response.value).is_empty());
+    if let Some(shown) = shown.or(responses.first()) {
+        session.end(&report(shown), Exit::OK)?;
+    }
+    let (denials, others): (Vec<_>, Vec<_>) =
+        failures.into_iter().partition(|failure| failure.exit == Exit::DENIED);
+    if !session.style.is_json() {
+        for failure in others {
+            print_stderr(&format!("warning: {}\n", failure.message()));
+        }
+    }
+    let problems: Vec<String> =
+        responses.iter().flat_map(|response| critical_problems(&response.value)).collect();
+    if !problems.is_empty() {
+        return Err(Failure::new(Exit::FAILED, "critical_problem", problems.join("\n")));
+    }
+    // A server that rejects the token may have any problem, or belong to another cluster.
+    denials.into_iter().next().map_or(Ok(Exit::OK), Err)
+}
+
+/// One line for each critical problem that a server reports. A server too old to report problems must know a leader.
+fn critical_problems(status: &NodeStatus) -> Vec<String> {
+    let server = &status.node_id;
+    if status.troubles.is_none() && status.leader_id.is_none() {
+        return vec![format!("{server} knows no leader")];
+    }
+    let critical = troubles(status).iter().filter(|problem| problem.severity == "critical");
+    critical.map(|it| readable(&format!("{server} reports {}: {}", it.code, it.text))).collect()
+}
+
+/// Asks all servers in `--addr` at the same time. Returns their responses and the failures, both in the order of the
+/// addresses.
+///
+/// # Errors
+/// If no server responds. A denial is preferred to other failures, because a retry doesn't fix it.
+pub(super) async fn ask_each<T, F>(
+    session: &Session,
+    ask: impl Fn(Client) -> F,
+) -> Result<(Vec<T>, Vec<Failure>), Failure>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, ClientError>> + Send + 'static,
+{
+    if session.each.is_empty() {
+        return Ok((vec![ask(session.client.clone()).await?], vec![]));
+    }
+    let mut asking = JoinSet::new();
+    for (index, client) in session.each.iter().enumerate() {
+        let response = ask(client.clone());
+        asking.spawn(async move { (index, response.await) });
+    }
+    let mut results = asking.join_all().await;
+    results.sort_by_key(|(index, _)| *index);
+    let (mut responses, mut failures) = (Vec::new(), Vec::new());
+    for (address, (_, result)) in session.addresses.iter().zip(results) {
+        match result {
+            Ok(response) => responses.push(response),
+            Err(error @ ClientError::Unreachable { .. }) => failures.push(Failure::from(error)),
+            Err(error) => {
+                failures
+                    .push(Failure::from(error).map_message(|text| format!("{address}: {text}")));
+            }
+        }
+    }
+    let worst = failures.iter().find(|it| it.exit == Exit::DENIED).or(failures.first());
+    match worst.filter(|_| responses.is_empty()) {
+        Some(worst) => {
+            let messages: Vec<&str> = failures.iter().map(Failure::message).collect();
+            Err(worst.clone().map_message(|_| messages.join("\n")))
+        }
+        None => Ok((responses, failures)),
     }
 }
 

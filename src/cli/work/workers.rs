@@ -1,14 +1,20 @@
 //! `queue workers`, `drain` and `undrain`: show recent workers, and decide whether one gets new jobs.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde_json::json;
+use tokio::time::timeout;
 
 use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
             pages::{PagePrinter, items_of},
-            report::{Cell, CommandOutput, StdoutState, Table, for_people, serde_name, shortened},
+            report::{
+                Cell, CommandOutput, StdoutState, Table, for_people, print_stderr, serde_name,
+                shortened,
+            },
         },
         session::Session,
     },
@@ -144,7 +150,11 @@ struct WorkerArg {
 }
 
 const DRAIN_NOTES: &str = "\
-The worker finishes the jobs that it has; `queue workers WORKER` shows how many are left.";
+The worker finishes the jobs that it has; `queue workers WORKER` shows how many are left.
+This command doesn't affect servers: before you stop a server, run `queue can-stop NAME`.";
+
+/// How long `drain` waits for the names of the servers.
+const SERVER_NAMES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Stop giving a worker new jobs; it is notified at its next heartbeat.
 #[derive(Debug, Args)]
@@ -157,8 +167,23 @@ pub(crate) struct DrainArgs {
 impl DrainArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let response = session.client.drain_worker(&self.of.worker).await?;
+        let name = self.of.worker.as_str();
+        if is_server(session, name).await {
+            print_stderr(&format!(
+                "warning: {name} is the name of a server, but `drain` only affects a worker with that name. Before you stop the \
+                 server, run `queue can-stop {name}`.\n"
+            ));
+        }
         session.end(&operated(&response), Exit::OK)
     }
+}
+
+/// Whether a voter or learner has this name. `false` if that is unknown, as with a token that can't read the status.
+async fn is_server(session: &Session, name: &str) -> bool {
+    let Ok(Ok(status)) = timeout(SERVER_NAMES_TIMEOUT, session.client.status()).await else {
+        return false;
+    };
+    status.value.voters.iter().chain(&status.value.learners).any(|server| server == name)
 }
 
 /// Give a drained worker new jobs again.

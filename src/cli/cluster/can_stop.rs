@@ -1,0 +1,374 @@
+//! `queue can-stop`: says whether the cluster keeps working if a server is stopped now.
+//!
+//! Problems such as `voter_lagging` have a grace period, so their absence proves nothing. A voter only counts if it has
+//! acknowledged a request that the leader sent after the check began. The check uses only routes that release 0.3 has,
+//! because it runs during upgrades.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use bytes::Bytes;
+use clap::Args;
+use http_body_util::{BodyExt as _, Limited};
+use hyper::{Request, Uri};
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::status::ask_each;
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input::milliseconds,
+        output::report::{Cell, CommandOutput, Table, for_people, readable},
+        session::Session,
+    },
+    client::{Client, ClientError},
+    config,
+    node::ProblemCode,
+    wire::{Follower, LeaseStatus, Trouble},
+};
+
+/// How long the voters may take to acknowledge a new request of the leader, and to copy the committed entries.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between two requests for the leader's contact with its voters.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause between two checks with `--wait`.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The limits for the body of a response to `GET /lease/status`.
+const BODY_TIMEOUT: Duration = Duration::from_secs(2);
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// A voter with one of these problems can't be relied on.
+const DISQUALIFYING: [ProblemCode; 4] = [
+    ProblemCode::LogFailed,
+    ProblemCode::ReplicasDiffer,
+    ProblemCode::Stalled,
+    ProblemCode::DiskShort,
+];
+
+const NOTES: &str = "\
+The answer is yes if there is a leader, and the other voters that are healthy right now form a
+majority. Exit codes: 0 yes, 4 no, 3 no such server, 5 no server responds.
+
+Example:
+  queue can-stop n2 --wait 10m && ssh n2 sudo reboot";
+
+/// Check whether a server can be stopped without an outage; prints `yes` or `no`, and the reason.
+#[derive(Debug, Args)]
+#[command(after_help = NOTES)]
+pub(crate) struct CanStopArgs {
+    /// Name of the server.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Wait up to this long for the answer to become yes.
+    #[arg(long, value_name = "DURATION", value_parser = config::duration)]
+    wait: Option<Duration>,
+}
+
+/// Whether the server can be stopped, and the reason.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Yes(String),
+    NotNow(String),
+    /// Waiting doesn't help, because the cluster has too few voters.
+    Never(String),
+}
+
+impl CanStopArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let start = Instant::now();
+        let verdict = loop {
+            let verdict = check(session, &self.name).await;
+            let may_change = match &verdict {
+                Ok(verdict) => matches!(verdict, Verdict::NotNow(_)),
+                Err(failure) => failure.exit == Exit::UNAVAILABLE || failure.is("bad_answer"),
+            };
+            if !may_change || start.elapsed() >= self.wait.unwrap_or_default() {
+                break verdict?;
+            }
+            sleep(RETRY_INTERVAL).await;
+        };
+        let (word, exit, reason) = match verdict {
+            Verdict::Yes(reason) => ("yes", Exit::OK, reason),
+            Verdict::NotNow(reason) | Verdict::Never(reason) => ("no", Exit::CONFLICT, reason),
+        };
+        let can_stop = exit == Exit::OK;
+        let cell = if can_stop { Cell::good(word.into()) } else { Cell::bad(word.into()) };
+        let json = json!({"node_id": self.name, "can_stop": can_stop, "reason": reason});
+        let report = CommandOutput {
+            json: json.to_string().into(),
+            items: None,
+            plain: vec![format!("{word} {}", readable(&reason))],
+            table: Table { header: vec![], rows: vec![vec![cell, reason.into()]] },
+        };
+        session.end(&report, exit)
+    }
+}
+
+/// The view of one server in `--addr`.
+#[derive(Debug)]
+struct ServerView {
+    name: String,
+    /// The names of the voters and learners.
+    members: Vec<String>,
+    problems: Vec<Trouble>,
+    is_ready: bool,
+}
+
+impl ServerView {
+    async fn of(client: &Client) -> Result<Self, ClientError> {
+        let status = client.status().await?.value;
+        Ok(Self {
+            name: status.node_id,
+            members: [status.voters, status.learners].concat(),
+            problems: status.troubles.unwrap_or_default(),
+            is_ready: client.ready().await.is_ok(),
+        })
+    }
+}
+
+async fn check(session: &Session, name: &str) -> Result<Verdict, Failure> {
+    let start = Instant::now();
+    let responses = ask_each(session, |client| async move {
+        let contact = contact_of_leader(&client).await?;
+        let view = ServerView::of(&client).await?;
+        Ok((view, (client, contact)))
+    });
+    let (views, contacts): (Vec<_>, Vec<_>) = responses.await?.0.into_iter().unzip();
+    let of_leaders = contacts.into_iter().filter(|(_, contact)| contact.is_leader);
+    let Some((client, first)) = of_leaders.max_by_key(|(_, contact)| contact.term) else {
+        check_name(name, views.iter().flat_map(|view| &view.members))?;
+        return Ok(no_leader());
+    };
+    check_name(name, first.followers.iter().map(|follower| &follower.node_id))?;
+    let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+    loop {
+        let required =
+            Required { commit_index: first.commit_index, within_ms: milliseconds(start.elapsed()) };
+        let contact = contact_of_leader(&client).await?;
+        let verdict = judge(name, &contact, required, &views);
+        if !matches!(verdict, Verdict::NotNow(_)) || Instant::now() >= deadline {
+            return Ok(verdict);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Asks for the leader's contact with its voters. Without a leader, `is_leader` is false in the response.
+async fn contact_of_leader(client: &Client) -> Result<LeaseStatus, ClientError> {
+    let mut request = Request::new(Bytes::new());
+    *request.uri_mut() = Uri::from_static("/lease/status?of=leader");
+    let response = client.forward(&request).await?;
+    let status = response.status();
+    let body = timeout(BODY_TIMEOUT, Limited::new(response.into_body(), BODY_BYTES_MAX).collect());
+    let Ok(Ok(body)) = body.await else {
+        return Err(ClientError::Unknown { reason: "the server's response is incomplete".into() });
+    };
+    let body = body.to_bytes();
+    serde_json::from_slice(&body).map_err(|_| match serde_json::from_slice(&body) {
+        Ok(error) => ClientError::Api(error),
+        Err(_) => ClientError::BadAnswer {
+            address: "the server".to_owned(),
+            reason: format!("HTTP status {status}"),
+        },
+    })
+}
+
+/// Fails if the members are known, and none has this name.
+fn check_name<'a>(name: &str, members: impl Iterator<Item = &'a String>) -> Result<(), Failure> {
+    let members: BTreeSet<&str> = members.map(String::as_str).collect();
+    if members.is_empty() || members.contains(name) {
+        return Ok(());
+    }
+    let members = Vec::from_iter(members);
+    let message =
+        format!("no voter or learner is named {name}; the servers are {}", members.join(", "));
+    Err(Failure::new(Exit::NOT_FOUND, "not_found", message).with("servers", members))
+}
+
+fn no_leader() -> Verdict {
+    Verdict::NotNow("The cluster has no leader. `queue status` says why.".to_owned())
+}
+
+/// The conditions for a voter to count.
+#[derive(Debug, Clone, Copy)]
+struct Required {
+    /// The voter has the log up to here.
+    commit_index: u64,
+    /// The voter has acknowledged a request that is younger than this, ms.
+    within_ms: u64,
+}
+
+impl Required {
+    fn responds(self, voter: &Follower) -> bool {
+        voter.acknowledged_ms_ago.is_some_and(|ms| ms < self.within_ms)
+    }
+}
+
+fn judge(name: &str, contact: &LeaseStatus, required: Required, views: &[ServerView]) -> Verdict {
+    if !contact.is_leader {
+        return no_leader();
+    }
+    let mut voters: Vec<_> = contact.followers.iter().filter(|it| it.is_voter).collect();
+    voters.sort_by_key(|voter| &voter.node_id);
+    let (count, majority) = (voters.len(), voters.len() / 2 + 1);
+    let target = voters.iter().position(|voter| voter.node_id == name).map(|at| voters.remove(at));
+    if voters.len() < majority {
+        let role = if count == 1 { "the only voter" } else { "one of only two voters" };
+        return Verdict::Never(format!(
+            "{name} is {role}, so the queue is unavailable while {name} is stopped. It takes three voters to avoid that."
+        ));
+    }
+    let stays_in_contact = |view: &ServerView| {
+        voters.iter().any(|it| it.node_id == view.name && required.responds(it))
+    };
+    let (mut healthy, mut obstacles) = (Vec::new(), Vec::new());
+    for voter in &voters {
+        match obstacle(voter, required, views, stays_in_contact) {
+            Some(obstacle) => obstacles.push(format!("{} {obstacle}", voter.node_id)),
+            None => healthy.push(voter.node_id.as_str()),
+        }
+    }
+    if healthy.len() < majority {
+        return Verdict::NotNow(format!(
+            "Without {name}, fewer than {majority} of the {count} voters would be healthy: {}.",
+            obstacles.join("; ")
+        ));
+    }
+    let silent_ms = target.and_then(|it| it.acknowledged_ms_ago);
+    let note = match silent_ms {
+        _ if target.is_none() => format!(" {name} is a learner, and has no vote."),
+        _ if contact.node_id == name => format!(" {name} leads, and hands over when it stops."),
+        None => format!(" {name} hasn't responded to this leader, so it may be down already."),
+        Some(ms) if ms >= milliseconds(CONFIRMATION_TIMEOUT) => {
+            format!(" {name} hasn't responded for {}, so it may be down already.", for_people(ms))
+        }
+        Some(_) => String::new(),
+    };
+    Verdict::Yes(format!("A majority remains without {name}: {}.{note}", healthy.join(", ")))
+}
+
+/// The reason why a voter doesn't count, as the rest of a sentence after its name.
+fn obstacle(
+    voter: &Follower,
+    required: Required,
+    views: &[ServerView],
+    stays_in_contact: impl Fn(&ServerView) -> bool,
+) -> Option<String> {
+    let name = &voter.node_id;
+    if !required.responds(voter) {
+        return Some("doesn't respond to the leader".to_owned());
+    }
+    if voter.match_index < required.commit_index {
+        let entries = required.commit_index - voter.match_index;
+        return Some(format!("is still catching up (log entries missing: {entries})"));
+    }
+    let problem = views.iter().find_map(|view| {
+        view.problems.iter().find(|Trouble { code, subject, .. }| {
+            let is = |known: ProblemCode| code == known.as_str();
+            // The remaining voters must also reach each other, and agree. A server that is cut off can't judge that.
+            let is_between_voters = (is(ProblemCode::VoterLagging) && subject == name)
+                || (is(ProblemCode::ReplicasDiffer) && subject.is_empty());
+            (DISQUALIFYING.into_iter().any(is) && subject == name)
+                || (is_between_voters && stays_in_contact(view))
+        })
+    });
+    if let Some(problem) = problem {
+        return Some(format!("has the problem `{}`", problem.code));
+    }
+    views.iter().any(|view| view.name == *name && !view.is_ready).then(|| "isn't ready".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::Reads;
+
+    const REQUIRED: Required = Required { commit_index: 10, within_ms: 100 };
+
+    /// The contact of the leader `n1` with this many healthy voters.
+    fn cluster(voters: usize) -> LeaseStatus {
+        let follower = |number| Follower {
+            node_id: format!("n{number}"),
+            is_voter: true,
+            match_index: 10,
+            acknowledged_ms_ago: Some(99),
+        };
+        LeaseStatus {
+            node_id: "n1".to_owned(),
+            leader_id: Some("n1".to_owned()),
+            is_leader: true,
+            term: 1,
+            quorum_acknowledged_ms_ago: Some(0),
+            commit_index: 10,
+            followers: (1..=voters).map(follower).collect(),
+            reads: Reads::ReadIndex,
+        }
+    }
+
+    fn view(name: &str, problem: Option<(&str, &str)>) -> ServerView {
+        let problems = problem.map(|(code, subject)| {
+            let json =
+                json!({"code": code, "subject": subject, "severity": "", "text": "", "mend": ""});
+            serde_json::from_value(json).unwrap()
+        });
+        let problems = problems.into_iter().collect();
+        ServerView { name: name.to_owned(), members: vec![], problems, is_ready: true }
+    }
+
+    fn said(name: &str, contact: &LeaseStatus, views: &[ServerView]) -> String {
+        format!("{:?}", judge(name, contact, REQUIRED, views))
+    }
+
+    #[track_caller]
+    fn assert_is(said: &str, verdict: &str, reason: &str) {
+        assert!(said.starts_with(verdict) && said.contains(reason), "{said}");
+    }
+
+    #[test]
+    fn a_voter_counts_only_if_it_responds_now_and_has_caught_up() {
+        let mut three = cluster(3);
+        assert_is(&said("n1", &three, &[]), "Yes", "without n1: n2, n3. n1 leads");
+        three.followers[2].match_index = 9;
+        assert_is(&said("n2", &three, &[]), "NotNow", "n3 is still catching up");
+        for ms in [Some(100), Some(5_000), None] {
+            three.followers[2] =
+                Follower { match_index: 10, acknowledged_ms_ago: ms, ..three.followers[2].clone() };
+            assert_is(&said("n2", &three, &[]), "NotNow", "n3 doesn't respond");
+        }
+        assert_is(&said("n3", &three, &[]), "Yes", "may be down already");
+        let mut five = cluster(5);
+        five.followers[4].acknowledged_ms_ago = None;
+        assert_is(&said("n2", &five, &[]), "Yes", "n1, n3, n4.");
+        five.is_leader = false;
+        assert_is(&said("n2", &five, &[]), "NotNow", "no leader");
+    }
+
+    #[test]
+    fn a_voter_with_a_problem_does_not_count() {
+        let three = cluster(3);
+        for code in ["stalled", "replicas_differ", "disk_short", "voter_lagging"] {
+            let views = [view("n2", Some((code, "n3")))];
+            assert_is(
+                &said("n1", &three, &views),
+                "NotNow",
+                &format!("n3 has the problem `{code}`"),
+            );
+            assert_is(&said("n3", &three, &views), "Yes", "n1, n2");
+        }
+        let undecided = [view("n2", Some(("replicas_differ", "")))];
+        assert_is(&said("n3", &three, &undecided), "NotNow", "replicas_differ");
+        let cut_off = [view("n2", Some(("voter_lagging", "n3")))];
+        assert_is(&said("n2", &three, &cut_off), "Yes", "n1, n3");
+        let replaying = [ServerView { is_ready: false, ..view("n3", None) }];
+        assert_is(&said("n1", &three, &replaying), "NotNow", "n3 isn't ready");
+    }
+
+    #[test]
+    fn a_learner_can_be_stopped_but_does_not_count_for_a_majority() {
+        let mut contact = cluster(3);
+        contact.followers[2].is_voter = false;
+        assert_is(&said("n3", &contact, &[]), "Yes", "n3 is a learner");
+        assert_is(&said("n2", &contact, &[]), "Never", "one of only two voters");
+        assert_is(&said("n1", &cluster(1), &[]), "Never", "the only voter");
+    }
+}
