@@ -56,7 +56,7 @@ async fn play(name: &str, script: &Value) {
             assert!(is_unknown, "{name}: {error}");
         }
         (Err(ClientError::Api(error)), wanted) => {
-            let told = json!({"code": error.code, "message": error.error, "field": error.details["field"]});
+            let told = json!({"code": error.code, "message": error.error, "field": error.details.get("field")});
             assert_eq!(&told, wanted, "{name}");
         }
         (came, wanted) => panic!("{name}: {came:?} instead of {wanted}"),

@@ -131,6 +131,9 @@ struct CallHistory {
     /// The longest pause that a server requested in the last round.
     retry_after: Duration,
     last_refusal: Option<Box<ApiError>>,
+    /// The last refusal that names a cause, such as `disk_full`, and the index of its server. It says more than another
+    /// server's `no_leader`, and is kept until its own server does something else.
+    cause: Option<(usize, Box<ApiError>)>,
     last_reason: String,
     /// The proxy that responded last, if no server has responded since.
     proxy: Option<Uri>,
@@ -216,6 +219,7 @@ impl Transport {
         };
         while let Some(ended) = race.next(begin).await {
             let address = self.servers.address(ended.server_index);
+            history.cause.take_if(|(server_index, _)| *server_index == ended.server_index);
             if matches!(ended.outcome, AttemptOutcome::Answered(_) | AttemptOutcome::Refused(_)) {
                 ended
                     .late
@@ -227,7 +231,9 @@ impl Transport {
                     self.servers.prefer(ended.server_index);
                     return Some(Ok(RawResponse { address, body }));
                 }
-                AttemptOutcome::Refused(error) if error.retryable => history.on_refusal(error),
+                AttemptOutcome::Refused(error) if error.retryable => {
+                    history.on_refusal(ended.server_index, error);
+                }
                 // Some calls are only accepted on a node's own machine, and the server that was asked first may be
                 // on it.
                 AttemptOutcome::Refused(error) if is_denial(&error) && race.is_under_way() => {
@@ -370,7 +376,9 @@ impl Transport {
                     self.servers.prefer(ended.server_index);
                     return Ok(download);
                 }
-                Err(AttemptOutcome::Refused(error)) if error.retryable => history.on_refusal(error),
+                Err(AttemptOutcome::Refused(error)) if error.retryable => {
+                    history.on_refusal(ended.server_index, error);
+                }
                 Err(AttemptOutcome::Refused(error)) if is_denial(&error) && race.is_under_way() => {
                     denial = Some(error);
                 }
@@ -596,6 +604,9 @@ impl Transport {
             CallHistory { proxy: Some(proxy), last_reason: reason, .. } => {
                 ClientError::BadAnswer { address: proxy.to_string(), reason }
             }
+            CallHistory { cause: Some((_, error)), may_be_applied: false, .. } => {
+                ClientError::Api(error)
+            }
             CallHistory { last_refusal: Some(error), may_be_applied, .. }
                 if !may_be_applied || is_unknown(&error) =>
             {
@@ -633,11 +644,14 @@ impl DownloadSource {
 }
 
 impl CallHistory {
-    fn on_refusal(&mut self, error: Box<ApiError>) {
+    fn on_refusal(&mut self, server_index: usize, error: Box<ApiError>) {
         let retry_after = Duration::from_millis(error.retry_after_ms().unwrap_or(0));
         self.retry_after = self.retry_after.max(retry_after);
         self.may_be_applied |= is_unknown(&error);
         self.last_reason.clone_from(&error.error);
+        if !matches!(error.code, Code::NoLeader | Code::NotReady | Code::ShuttingDown) {
+            self.cause = Some((server_index, error.clone()));
+        }
         self.last_refusal = Some(error);
         self.proxy = None;
     }
