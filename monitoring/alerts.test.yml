@@ -51,3 +51,45 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: '{alertname="QuorateNoLeader"}', value: 1}
+  - name: a critical problem fires its own alert once, and not the catch-all
+    interval: 1m
+    input_series:
+      - {series: 'queue_raft_is_leader{job="quorate"}', values: 1x20}
+      - {series: 'queue_troubles{job="quorate", instance="n1", code="replicas_differ"}', values: 1x20}
+      - {series: 'queue_troubles{job="quorate", instance="n1", code="two_clusters"}', values: 1x20}
+      - {series: 'queue_troubles{job="quorate", instance="n1", code="stalled"}', values: 1x20}
+      - {series: 'queue_troubles{job="quorate", instance="n1", code="payload_damaged"}', values: 1x20}
+      - {series: 'queue_troubles{job="quorate", instance="n1", code="connections_full"}', values: 1x20}
+      - {series: 'queue_troubles{job="quorate", instance="n2", code="stalled"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, severity, code) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="QuorateReplicasDiffer", severity="critical"}', value: 1}
+          - {labels: '{alertname="QuorateTwoClusters", severity="critical"}', value: 1}
+          - {labels: '{alertname="QuorateStalled", severity="critical"}', value: 1}
+      - expr: count by (alertname, severity, code) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="QuorateReplicasDiffer", severity="critical"}', value: 1}
+          - {labels: '{alertname="QuorateTwoClusters", severity="critical"}', value: 1}
+          - {labels: '{alertname="QuorateStalled", severity="critical"}', value: 1}
+          - {labels: '{alertname="QuoratePayloadDamaged", severity="critical"}', value: 1}
+          - {labels: '{alertname="QuorateConnectionsFull", severity="critical"}', value: 1}
+  - name: a lasting problem without a rule of its own fires the catch-all
+    interval: 1m
+    input_series:
+      - {series: 'queue_raft_is_leader{job="quorate"}', values: 1x20}
+      - {series: 'queue_troubles{job="quorate", instance="n1", code="clock_off"}', values: 1x20}
+      - {series: 'queue_troubles{job="quorate", instance="n1", code="of_a_later_release"}', values: 1x20}
+      - {series: 'queue_troubles{job="quorate", instance="n1", code="no_leader"}', values: 0 1 1 0x17}
+      - {series: 'queue_troubles{job="quorate", instance="n1", code="stalled"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, severity, code) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: count by (alertname, severity, code) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="QuorateProblem", severity="warning", code="clock_off"}', value: 1}
+          - {labels: '{alertname="QuorateProblem", severity="warning", code="of_a_later_release"}', value: 1}

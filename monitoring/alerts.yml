@@ -1,5 +1,5 @@
 # Alerts for Prometheus, for faults that a person should fix at once, or within a day (`warning`).
-# docs/metrics.md says how to use this file, and `monitoring/try` makes each fault and checks that its alert fires.
+# docs/metrics.md says how to use this file, and `monitoring/try` checks the alerts against a real cluster.
 groups:
   - name: quorate
     rules:
@@ -19,6 +19,53 @@ groups:
           description: >-
             Start the servers that are down, with their data directories. If they run, `queue status --addr` each of them
             says what is wrong. If nothing is, Prometheus can't scrape them: check its token and its CA file.
+      - alert: QuorateReplicasDiffer
+        expr: max by (job) (queue_troubles{code="replicas_differ"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Servers of the queue have different data, and acknowledged jobs may be missing.
+          description: >-
+            Don't delete any data directory, because it may have the only copy of those jobs. `queue status` names the server and
+            the recovery steps.
+      - alert: QuorateTwoClusters
+        expr: max by (job) (queue_troubles{code="two_clusters"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Two clusters run with the same name and key, so clients may see different jobs.
+          description: >-
+            `queue status` names the servers. Decide which cluster has the right data, and stop the other cluster.
+      - alert: QuorateStalled
+        expr: max by (job) (queue_troubles{code="stalled"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: A server of the queue has waiting work, but makes no progress.
+          description: >-
+            `queue status` names the server and the stage that is stalled. Check its disk, and whether the network between the
+            servers loses large packets.
+      - alert: QuoratePayloadDamaged
+        expr: max by (job, instance) (queue_troubles{code="payload_damaged"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: A job's payload is damaged on {{ $labels.instance }}, so the job can't run and backups fail.
+          description: >-
+            `queue status --addr {{ $labels.instance }}` names the job and the fix.
+      - alert: QuorateConnectionsFull
+        expr: max by (job, instance) (queue_troubles{code="connections_full"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The server {{ $labels.instance }} is at its connection limit, and refuses requests on new connections.
+          description: >-
+            Raise its `max_connections` and its limit of open files, or run fewer clients.
       - alert: QuorateVoterDown
         expr: max by (job) (queue_troubles{code="voter_lagging"}) > 0
         for: 5m
@@ -93,3 +140,17 @@ groups:
           summary: The server {{ $labels.instance }} can't use its settings, keys or certificate as they are now.
           description: >-
             Don't restart it yet. `queue status --addr {{ $labels.instance }}` names the file and its fault.
+      - alert: QuorateProblem
+        # Every code that no rule above selects, including those of later releases.
+        expr: >-
+          max by (job, code) (queue_troubles{
+          code!~"replicas_differ|two_clusters|stalled|payload_damaged|connections_full|voter_lagging|queue_unattended",
+          code!~"disk_short|disk_slow|memory_short|token_expiring|certificate_expiring|settings_unusable|certificate_unusable"
+          }) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A server of the queue reports the problem {{ $labels.code }}.
+          description: >-
+            `queue status` describes the problem and the fix. If it doesn't, ask each server with `queue status --addr`.
