@@ -9,7 +9,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use quorate::node::{Handle, VoterChange};
+use quorate::node::{Handle, ProblemCode, VoterChange};
 use raft::{
     LogIndex, Peer, PeerId, Role, Status,
     disk::{Disk as _, MemoryDisk, PowerLossMode},
@@ -20,6 +20,7 @@ use tls::ClusterKey;
 use tokio::sync::watch;
 use turmoil::Sim;
 
+use self::alarms::BlockedTime;
 use crate::{
     clock::{EPOCH_MS, SimClock},
     datagrams::{DatagramFaultInjector, SimSocketFactory},
@@ -28,12 +29,16 @@ use crate::{
     net::{DeliveryCounter, Reachability, SimNet},
     recorder::Recorder,
     resources,
-    schedule::{self, CutLinks, Fault, FaultTarget, HOSTS, HostIndex, PlannedFault},
+    schedule::{self, ClusterConfig, CutLinks, Fault, FaultTarget, HOSTS, HostIndex, PlannedFault},
     voters::{CHANGES, VoterChangeRequest},
     workload::FillRounds,
 };
 
+mod alarms;
 mod disks;
+mod scripted;
+
+pub use scripted::DiskImage;
 
 /// The simulated time between two checks of the hosts.
 const STEP: Duration = Duration::from_millis(1);
@@ -82,6 +87,8 @@ struct Host {
     may_stop: bool,
     /// A bit of its log that was flipped.
     flipped: Option<BitFlip>,
+    /// How long faults have blocked its progress.
+    blocked: BlockedTime,
 }
 
 impl Host {
@@ -99,6 +106,7 @@ impl Host {
             refused_writes: 0,
             may_stop: false,
             flipped: None,
+            blocked: BlockedTime::default(),
         }
     }
 }
@@ -169,6 +177,8 @@ pub struct Cluster<'a> {
     evicted: Arc<EvictedJobs>,
     /// Until when datagrams are lost, duplicated and reordered.
     bad_until: Option<Duration>,
+    /// The alarm that a scenario's fault justifies.
+    expected_alarm: Option<ProblemCode>,
     recorder: Recorder,
     /// See [`FaultCounts`].
     pub counts: FaultCounts,
@@ -178,12 +188,13 @@ impl Cluster<'_> {
     /// The hosts of a seed with empty disks. `phase` and `progress` are [`HostContext`]'s.
     pub fn new(
         seed: u64,
+        config: ClusterConfig,
         mut rng: StdRng,
         recorder: &Recorder,
         phase: &watch::Receiver<RunPhase>,
         progress: &PhaseProgress,
     ) -> Self {
-        let one_way = schedule::round_trip(seed) / 2;
+        let one_way = config.round_trip / 2;
         let mut sim = turmoil::Builder::new()
             .epoch(UNIX_EPOCH + Duration::from_millis(EPOCH_MS))
             .rng_seed(rng.random())
@@ -194,22 +205,21 @@ impl Cluster<'_> {
             .tcp_capacity(SOCKET_PACKETS)
             .enable_random_order()
             .build();
-        let (size, reach) = (schedule::size(seed), Reachability::default());
+        let reach = Reachability::default();
         let (deliveries, datagram_faults) =
             (DeliveryCounter::default(), DatagramFaultInjector::default());
         let (orders, ordered) = watch::channel(None);
         let is_upgrade_held = Arc::new(AtomicBool::new(true));
-        let key = schedule::is_closed(seed).then(|| Arc::new(ClusterKey::derive(&rng.random())));
+        let key = config.is_closed.then(|| Arc::new(ClusterKey::derive(&rng.random())));
         let (evicted, rounds) = (Arc::new(EvictedJobs::default()), Arc::new(FillRounds::new(seed)));
         let memory_limit_bytes = resources::memory_limit_bytes(&mut rng);
         let mut hosts = Vec::new();
-        for (place, name) in HOSTS.into_iter().take(size).enumerate() {
+        for (place, name) in HOSTS.into_iter().take(config.size).enumerate() {
             let loss = [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear]
                 [rng.random_range(0..3)];
             let body = HostContext {
                 place,
-                founders: &HOSTS[..schedule::founders(seed)],
-                timers: schedule::timers(seed),
+                config,
                 is_upgrade_held: Arc::clone(&is_upgrade_held),
                 name,
                 net: SimNet {
@@ -223,7 +233,6 @@ impl Cluster<'_> {
                     datagram_faults: datagram_faults.clone(),
                     seed: rng.random(),
                 },
-                has_gossip: schedule::has_gossip(seed),
                 disk: Arc::new(MemoryDisk::new(loss, rng.random())),
                 clock: SimClock::new(&mut rng),
                 seed: rng.random(),
@@ -233,7 +242,10 @@ impl Cluster<'_> {
                 evicted: Arc::clone(&evicted),
                 rounds: Arc::clone(&rounds),
                 is_flipped: Arc::new(AtomicBool::new(false)),
+                has_lost_data: Arc::default(),
                 handle: Arc::new(Mutex::new(None)),
+                calls: Arc::default(),
+                alarms: Arc::default(),
                 recorder: recorder.clone(),
                 orders: ordered.clone(),
                 phase: phase.clone(),
@@ -243,7 +255,7 @@ impl Cluster<'_> {
             sim.host(name, move || software.clone().live());
             hosts.push(Host::new(body, resources::disk_bytes(&mut rng)));
         }
-        if schedule::has_near_pair(seed) {
+        if config.has_near_pair {
             sim.set_link_latency(HOSTS[0], HOSTS[1], STEP);
         }
         Self {
@@ -258,7 +270,7 @@ impl Cluster<'_> {
             leader_dies_at: None,
             slow_until: None,
             one_way,
-            has_changes: schedule::has_changes(seed),
+            has_changes: config.has_changes(),
             is_upgrade_held,
             orders,
             lost: None,
@@ -266,6 +278,7 @@ impl Cluster<'_> {
             datagram_faults,
             evicted,
             bad_until: None,
+            expected_alarm: None,
             recorder: recorder.clone(),
             counts: FaultCounts::default(),
         }
@@ -274,7 +287,7 @@ impl Cluster<'_> {
     /// Ends and begins what is due, and lets one tick pass.
     ///
     /// # Errors
-    /// A host's software ended, a server stopped without a reason, or a client saw a promise broken.
+    /// A host's software ended, a server stopped or raised an alarm without a reason, or a client saw a promise broken.
     pub fn step(&mut self) -> Result<(), String> {
         for place in 0..self.size() {
             self.crash_or_start(place)?;
@@ -284,6 +297,7 @@ impl Cluster<'_> {
         self.crash_leader_if_due();
         self.sim.step().map_err(|error| format!("a host stopped: {error}"))?;
         self.hosts.iter_mut().try_for_each(Host::check_free_space)?;
+        self.check_alarms()?;
         self.recorder.violation().map_or(Ok(()), Err)
     }
 
@@ -327,7 +341,7 @@ impl Cluster<'_> {
 
     /// Whether its hosts gossip.
     pub fn gossips(&self) -> bool {
-        self.hosts.iter().all(|host| host.body.has_gossip)
+        self.hosts.iter().all(|host| host.body.config.has_gossip)
     }
 
     /// How many of gossip's datagrams were lost, came twice, and were overtaken.

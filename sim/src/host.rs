@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
+    pin::Pin,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -16,16 +17,19 @@ use membership::{Keyring, TimingProfile};
 use quorate::{
     node::{
         Consistency, Environment, GossipOptions, Handle, Limits, MemberEnvironment, Node,
-        NodeOptions, OpenError, RaftRuntimeChoice, TlsNet,
+        NodeOptions, OpenError, Problem, ProblemCode, RaftRuntimeChoice, TlsNet,
     },
     queue::{self, AttemptEnd, Filter, State},
 };
 use raft::{
-    BootstrapMode, LifelineTiming, Net, Timing,
+    BootstrapMode, Net,
     disk::{Disk as _, MemoryDisk},
 };
 use tls::{ClusterKey, ServerIdentity};
-use tokio::sync::watch;
+use tokio::{
+    sync::{mpsc, watch},
+    time,
+};
 
 use crate::{
     clock::SimClock,
@@ -35,7 +39,7 @@ use crate::{
     net::SimNet,
     recorder::Recorder,
     resources::{RESERVE_BYTES, SimDiskSpace, SimMemory},
-    schedule::{HOSTS, HostIndex},
+    schedule::{ClusterConfig, HOSTS, HostIndex},
     view::job_view,
     voters::{self, VoterChangeRequest},
     workload::{self, FillRounds, HANDED_ON, HostClientContext},
@@ -43,6 +47,18 @@ use crate::{
 
 /// What is counted of logs that were found to be corrupt.
 pub const FLIPS_REFUSED: &str = "flipped bits refused";
+
+/// What is counted of servers that refused to start because a scenario had destroyed synced data.
+pub const LOSSES_REFUSED: &str = "starts refused after a loss";
+
+/// The problems that stop a server or page an operator. Each one needs a fault that justifies it.
+const ALARMS: [ProblemCode; 3] =
+    [ProblemCode::ReplicasDiffer, ProblemCode::TwoClusters, ProblemCode::Stalled];
+/// The time between two samples of a node's problems. The node itself updates them as often.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A call that a scenario makes to a node. It runs on the node's host, because it needs that host's clocks.
+pub type HostCall = Box<dyn FnOnce(Handle) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// The peers' port, on every host.
 const PEER_PORT: u16 = 8771;
@@ -87,10 +103,8 @@ impl PhaseProgress {
 pub struct HostContext {
     /// Its index among the hosts.
     pub place: HostIndex,
-    /// The names of those that found the cluster.
-    pub founders: &'static [&'static str],
-    /// Raft's timers, and how it pings the others, if it does.
-    pub timers: (Timing, Option<LifelineTiming>),
+    /// The settings that all hosts share.
+    pub config: ClusterConfig,
     /// Whether the cluster is to stay with the log's first version for now: the same for all.
     pub is_upgrade_held: Arc<AtomicBool>,
     /// Its name.
@@ -101,8 +115,6 @@ pub struct HostContext {
     pub key: Option<Arc<ClusterKey>>,
     /// Its gossip's network.
     pub datagrams: SimSocketFactory,
-    /// Whether it gossips, and has workers that do.
-    pub has_gossip: bool,
     /// Its disk, which outlives it.
     pub disk: Arc<MemoryDisk>,
     /// The memory limit of its process, bytes.
@@ -121,8 +133,14 @@ pub struct HostContext {
     pub exit: Arc<Mutex<Option<String>>>,
     /// Whether a bit of its log is not what it was.
     pub is_flipped: Arc<AtomicBool>,
+    /// Whether a scenario has destroyed data that it had synced.
+    pub has_lost_data: Arc<AtomicBool>,
     /// The handle of its running node.
     pub handle: Arc<Mutex<Option<Handle>>>,
+    /// Takes a scenario's calls to its running node.
+    pub calls: Arc<Mutex<Option<mpsc::UnboundedSender<HostCall>>>>,
+    /// The alarms that its node has listed and that weren't checked yet.
+    pub alarms: Arc<Mutex<Vec<Problem>>>,
     /// Where its clients record.
     pub recorder: Recorder,
     /// What changes of voters are asked for.
@@ -146,6 +164,14 @@ impl HostContext {
                 self.end(format!("{} does not start: {error}", self.name));
                 return std::future::pending().await;
             }
+            Err(OpenError::Raft(error @ raft::OpenError::DataLost { .. }))
+                if self.has_lost_data.load(Ordering::Relaxed) =>
+            {
+                self.recorder.count(LOSSES_REFUSED);
+                let now = turmoil::sim_elapsed().unwrap_or_default();
+                self.recorder.note(now, &format!("{} does not start: {error}", self.name));
+                return std::future::pending().await;
+            }
             Err(OpenError::Raft(error @ raft::OpenError::Corrupt { .. }))
                 if self.is_flipped.load(Ordering::Relaxed) =>
             {
@@ -153,7 +179,7 @@ impl HostContext {
                 self.end(format!("{} does not start: {error}", self.name));
                 return std::future::pending().await;
             }
-            // A disk that only lost what was not fsynced must not look corrupt.
+            // A disk that only lost what was not fsynced must look neither corrupt nor shortened.
             Err(error) => return Err(error.into()),
         };
         if self.is_flipped.load(Ordering::Relaxed) {
@@ -162,6 +188,10 @@ impl HostContext {
         *self.handle.lock().expect("nobody panics with a handle") = Some(handle.clone());
         tokio::task::spawn_local(self.clone().watch(handle.clone(), memory));
         self.count_start(has_snapshot);
+        if !self.config.has_clients {
+            self.serve_calls(&handle).await;
+            return Ok(());
+        }
         let clients = HostClientContext {
             host: self.name,
             life,
@@ -179,7 +209,7 @@ impl HostContext {
             orders,
             recorder,
         ));
-        clients.run(self.has_gossip.then(|| (self.member(seed), self.keyring()))).await;
+        clients.run(self.config.has_gossip.then(|| (self.member(seed), self.keyring()))).await;
         clients.clean_up().await;
         for phase in [RunPhase::Core, RunPhase::Barrier] {
             self.phase.wait_for(|now| *now >= phase).await?;
@@ -194,7 +224,7 @@ impl HostContext {
 }
 
 impl HostContext {
-    /// Waits until the node can't go on, or the system would kill its process.
+    /// Waits until the node can't go on, or the system would kill its process. Samples its alarms meanwhile.
     async fn watch(self, handle: Handle, memory: Arc<SimMemory>) {
         let name = self.name;
         tokio::select! {
@@ -203,6 +233,24 @@ impl HostContext {
             reason = memory.exceeded(&handle) => {
                 self.recorder.violate(format!("{name} is killed: {reason}"));
             }
+            () = self.sample_alarms(&handle) => {}
+        }
+    }
+
+    async fn sample_alarms(&self, handle: &Handle) {
+        loop {
+            time::sleep(SAMPLE_INTERVAL).await;
+            let alarms = handle.troubles().into_iter().filter(|it| ALARMS.contains(&it.code));
+            self.alarms.lock().expect("nothing panics in here").extend(alarms);
+        }
+    }
+
+    /// Runs the calls of a scenario until the power is cut.
+    async fn serve_calls(&self, handle: &Handle) {
+        let (sender, mut calls) = mpsc::unbounded_channel();
+        *self.calls.lock().expect("nothing panics in here") = Some(sender);
+        while let Some(call) = calls.recv().await {
+            tokio::task::spawn_local(call(handle.clone()));
         }
     }
 
@@ -296,10 +344,11 @@ impl HostContext {
     }
 
     fn bootstrap(&self) -> BootstrapMode {
-        if self.founders.contains(&self.name) {
+        let founders = &HOSTS[..self.config.founders];
+        if founders.contains(&self.name) {
             BootstrapMode::Expect {
-                voters: self.founders.len(),
-                seeds: self.founders.iter().map(|host| peer(host)).collect(),
+                voters: founders.len(),
+                seeds: founders.iter().map(|host| peer(host)).collect(),
                 only: None,
             }
         } else {
@@ -308,7 +357,7 @@ impl HostContext {
     }
 
     async fn open(&self, seed: u64, memory: Arc<SimMemory>) -> Result<Handle, OpenError> {
-        let (timing, lifeline) = self.timers;
+        let (timing, lifeline) = self.config.timers;
         let options = NodeOptions {
             raft: raft::Options {
                 cluster: "sim".to_owned(),
@@ -323,6 +372,8 @@ impl HostContext {
                 snapshot_log_bytes: SNAPSHOT_LOG_BYTES,
                 kept_entries: KEPT_ENTRIES,
                 in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
+                allows_log_reversion: self.config.allows_log_reversion,
+                listen_before_founding: Duration::ZERO,
             },
             limits: Limits::default(),
             disk_reserve_bytes: RESERVE_BYTES,
@@ -330,7 +381,7 @@ impl HostContext {
             hold_upgrade: Arc::clone(&self.is_upgrade_held),
             has_cluster_key: self.key.is_some(),
             is_closed: Arc::default(),
-            gossip: self.has_gossip.then(|| GossipOptions {
+            gossip: self.config.has_gossip.then(|| GossipOptions {
                 profile: TimingProfile::Lan,
                 keyring: self.keyring(),
                 seeds: gossip_addresses(),

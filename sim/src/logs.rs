@@ -17,8 +17,12 @@ use crate::{
     schedule::HOSTS,
 };
 
+/// What is counted of a leader's warnings that it refills a follower.
+pub const REFILLS: &str = "followers refilled";
+
 /// The beginnings of log lines, and the conditions that they show.
-const COUNTED: [(&str, &str); 4] = [
+const COUNTED: [(&str, &str); 5] = [
+    ("a voter has lost log entries", REFILLS),
     ("wrote a snapshot", SNAPSHOTS_WRITTEN),
     ("installed a snapshot", SNAPSHOTS_INSTALLED),
     ("compacted files of payloads", COMPACTIONS),

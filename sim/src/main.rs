@@ -13,6 +13,9 @@
 //! prints the remaining faults. `--mutants all` plants one bug after the other, and shows which seed and which check
 //! catch it. Every decision comes from the seed: two runs of a seed have identical traces (`tests/repeat.rs`). Run it
 //! from this directory, because cargo finds the flag in `.cargo/config.toml` only there.
+//!
+//! `--fault NAME` runs a short scripted scenario instead of a random plan: lost data, diverged replicas or a stall.
+//! `scenario.rs` lists the names, and `tests/faults.rs` runs them all.
 
 mod clock;
 mod cluster;
@@ -27,6 +30,7 @@ mod oracle;
 mod recorder;
 mod resources;
 mod run;
+mod scenario;
 mod schedule;
 mod seeds;
 mod texts;
@@ -38,7 +42,7 @@ use std::{
     collections::BTreeSet,
     fs::File,
     io::{self, BufWriter},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::ExitCode,
     time::{Duration, Instant},
 };
@@ -50,6 +54,7 @@ use jepsen_like::{
 use mimalloc::MiMalloc;
 use recorder::{Recorder, RecorderError};
 use run::Outcome;
+use scenario::Scenario;
 use seeds::{BatchConfig, RunStats, StopCondition, has_panicked, replay, start};
 use serde_json::json;
 
@@ -69,12 +74,15 @@ const HARNESS_ERROR: u8 = 255;
 
 const USAGE: &str = "usage: sim --seed N [--without I,J,…] [--trace FILE] | --seed N --shrink \
                      | (--seeds N | --hours H) [--from M] [--require-conditions] \
+                     | --fault NAME [--seed N] [--trace FILE] | --faults \
                      | --mutants M2,M5,…|all [--seeds N]";
 
 enum Arguments {
     One(SingleRunArgs),
     Shrink { seed: u64 },
     Many(BatchConfig),
+    Scenario(&'static Scenario, SingleRunArgs),
+    ListScenarios,
     Mutants { names: Vec<String>, seeds: u64 },
 }
 
@@ -105,6 +113,11 @@ fn main() -> ExitCode {
         Some(Arguments::One(order)) => one(&order),
         Some(Arguments::Shrink { seed }) => shrink(seed),
         Some(Arguments::Many(order)) => seeds::run(order),
+        Some(Arguments::Scenario(scenario, order)) => scripted(scenario, &order),
+        Some(Arguments::ListScenarios) => {
+            scenario::ALL.iter().for_each(|scenario| say(&mut io::stdout(), scenario.name));
+            VALID
+        }
         Some(Arguments::Mutants { names, seeds }) => mutants::table(&names, seeds),
     };
     ExitCode::from(code)
@@ -130,6 +143,18 @@ fn parse(arguments: &[String]) -> Option<Arguments> {
                 enough,
                 requires_conditions: without_flag.is_some(),
             }))
+        }
+        ["--faults"] => Some(Arguments::ListScenarios),
+        ["--fault", name, ref more @ ..] => {
+            let mut order = SingleRunArgs { seed: 1, ..SingleRunArgs::default() };
+            for flag in more.chunks(2) {
+                match *flag {
+                    ["--seed", seed] => order.seed = seed.parse().ok()?,
+                    ["--trace", file] => order.trace = Some(file.into()),
+                    _ => return None,
+                }
+            }
+            Some(Arguments::Scenario(scenario::ALL.iter().find(|it| it.name == name)?, order))
         }
         ["--mutants", names] => {
             Some(Arguments::Mutants { names: mutants::names(names)?, seeds: 20 })
@@ -188,12 +213,34 @@ fn one(order: &SingleRunArgs) -> u8 {
     }
 }
 
-fn judge(order: &SingleRunArgs) -> Result<(Outcome, Vec<CheckerResult>), RecorderError> {
-    let trace: Option<Box<dyn io::Write + Send>> = match &order.trace {
-        Some(file) => Some(Box::new(BufWriter::new(File::create(file)?))),
-        None => None,
+/// Runs one scenario in this process.
+fn scripted(scenario: &Scenario, order: &SingleRunArgs) -> u8 {
+    let begun = Instant::now();
+    let outcome = recorder(order.trace.as_deref()).and_then(|recorder| {
+        let outcome = scenario.run(order.seed, &recorder);
+        recorder.finish().map(|_| outcome)
+    });
+    let (code, text) = match outcome {
+        Ok(Ok(())) => (VALID, "VALID".to_owned()),
+        Ok(Err(fault)) => (VIOLATED, format!("inside violated: {fault}\nVIOLATED")),
+        Err(error) => {
+            say(&mut io::stderr(), &error.to_string());
+            return HARNESS_ERROR;
+        }
     };
-    let recorder = Recorder::new(trace);
+    let (name, seed, took) = (scenario.name, order.seed, begun.elapsed().as_secs_f64());
+    let replay = format!("replay: (cd sim && cargo run -- --fault {name} --seed {seed})");
+    say(&mut io::stdout(), &format!("{text} {name} in {took:.1} s · {replay}"));
+    code
+}
+
+fn recorder(trace: Option<&Path>) -> Result<Recorder, RecorderError> {
+    let file = trace.map(File::create).transpose()?;
+    Ok(Recorder::new(file.map(|file| Box::new(BufWriter::new(file)) as _)))
+}
+
+fn judge(order: &SingleRunArgs) -> Result<(Outcome, Vec<CheckerResult>), RecorderError> {
+    let recorder = recorder(order.trace.as_deref())?;
     let outcome = run::run(order.seed, &order.without, &recorder);
     Ok((outcome, recorder.finish()?))
 }

@@ -1,6 +1,12 @@
 //! Tests the simulation itself: it plants bugs, and each must be caught.
 
-use std::{io, process::Command, thread, time::Instant};
+use std::{
+    io, iter,
+    process::{Child, Command},
+    sync::mpsc,
+    thread,
+    time::Instant,
+};
 
 use crate::{HARNESS_ERROR, VALID, VIOLATED, say, seeds::has_panicked};
 
@@ -8,7 +14,7 @@ use crate::{HARNESS_ERROR, VALID, VIOLATED, say, seeds::has_panicked};
 const IS_PLANTED: bool = false;
 
 /// What is planted.
-const MUTANTS: [(&str, &str); 18] = [
+const MUTANTS: [(&str, &str); 25] = [
     ("M2", "the log is not synced"),
     ("M3", "a vote is not written"),
     ("M4", "a read asks nobody whether it is the present"),
@@ -27,6 +33,24 @@ const MUTANTS: [(&str, &str); 18] = [
     ("M33", "a damaged payload stops the server"),
     ("M34", "a full cluster refuses only adds"),
     ("M35", "purged jobs keep their room"),
+    ("M36", "a log may end before `log-end`"),
+    ("M37", "a voter without log segments starts a new log"),
+    ("M38", "appends aren't checked against the term history"),
+    ("M39", "snapshots aren't checked against the term history"),
+    ("M40", "state hashes aren't compared"),
+    ("M41", "a stall isn't detected"),
+    ("M42", "a stalled leader keeps the leadership"),
+];
+
+/// The bugs that only a scripted fault exposes, and their scenarios.
+const SCENARIOS: [(&str, &str); 7] = [
+    ("M36", "lose-tail"),
+    ("M37", "delete-log-alone"),
+    ("M38", "rollback"),
+    ("M39", "rollback-after-purge"),
+    ("M40", "leader-hash-differs"),
+    ("M41", "hang-sync-alone"),
+    ("M42", "drop-large"),
 ];
 
 /// The names that are asked for; `None` when one is not known.
@@ -39,8 +63,7 @@ pub fn names(asked: &str) -> Option<Vec<String>> {
     names.iter().all(|name| known.contains(name)).then_some(names)
 }
 
-/// Plants each and runs the seeds from 1 on until one is violated; prints a row for each. Valid when all
-/// were caught.
+/// Plants one bug after the other, tries to catch it, and prints a row for it. Valid when all were caught.
 pub fn table(names: &[String], seeds: u64) -> u8 {
     if !IS_PLANTED {
         say(
@@ -50,7 +73,10 @@ pub fn table(names: &[String], seeds: u64) -> u8 {
         return HARNESS_ERROR;
     }
     let out = &mut io::stdout();
-    say(out, "| mutant | planted | caught by | seed | seconds |\n|---|---|---|---|---|");
+    say(
+        out,
+        "| mutant | planted | caught by | seed or scenario | seconds |\n|---|---|---|---|---|",
+    );
     let mut survivors = 0;
     for (name, planted) in MUTANTS.into_iter().filter(|(name, _)| names.iter().any(|it| it == name))
     {
@@ -64,47 +90,67 @@ pub fn table(names: &[String], seeds: u64) -> u8 {
         };
         survivors += u64::from(caught.is_none());
         let seconds = begun.elapsed().as_secs();
-        let (by, seed) = caught.map_or_else(
-            || ("nothing".to_owned(), format!("1 to {seeds}")),
-            |(seed, by)| (by, seed.to_string()),
-        );
+        let (seed, by) = caught.unwrap_or_else(|| (String::new(), "nothing".to_owned()));
         say(out, &format!("| {name} | {planted} | {by} | {seed} | {seconds} |"));
     }
     if survivors == 0 { VALID } else { VIOLATED }
 }
 
-/// The first seed that is violated with this bug, and by what. Runs as many at a time as there are cores.
-fn catch(mutant: &str, seeds: u64) -> io::Result<Option<(u64, String)>> {
+/// Runs the bug's scenario, or else seeds until one is violated. Returns that run's name and what it violated.
+///
+/// The first seed catches most bugs, so it runs alone. The others run on all cores.
+fn catch(mutant: &str, seeds: u64) -> io::Result<Option<(String, String)>> {
+    if let Some((_, scenario)) = SCENARIOS.iter().find(|(name, _)| *name == mutant) {
+        return first_violation(mutant, "--fault", &[(*scenario).to_owned()]);
+    }
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    let all: Vec<u64> = (1..=seeds).collect();
-    for some in all.chunks(cores) {
-        let verdicts: Vec<io::Result<Option<String>>> = thread::scope(|scope| {
-            let runs: Vec<_> =
-                some.iter().map(|seed| scope.spawn(move || violation_of(mutant, *seed))).collect();
-            let panicked = |_| Err(io::Error::other("its thread panicked"));
-            runs.into_iter().map(|run| run.join().unwrap_or_else(panicked)).collect()
-        });
-        for (seed, verdict) in some.iter().zip(verdicts) {
-            if let Some(by) = verdict? {
-                return Ok(Some((*seed, by)));
-            }
+    let all: Vec<String> = (1..=seeds).map(|seed| seed.to_string()).collect();
+    let (first, others) = all.split_at(all.len().min(1));
+    for some in iter::once(first).chain(others.chunks(cores)) {
+        if let Some(caught) = first_violation(mutant, "--seed", some)? {
+            return Ok(Some(caught));
         }
     }
     Ok(None)
 }
 
-/// What a seed is violated by with this bug, if it is.
-fn violation_of(mutant: &str, seed: u64) -> io::Result<Option<String>> {
-    let output = Command::new(std::env::current_exe()?)
-        .args(["--seed", &seed.to_string()])
-        .env("MUTANT", mutant)
-        .output()?;
-    let (said, complained) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    if has_panicked(output.status) {
-        return Ok(Some(panic_in(&complained)));
+/// Starts a run for each value of the flag, all at once. When one is violated, it ends the others.
+fn first_violation(
+    mutant: &str,
+    flag: &str,
+    values: &[String],
+) -> io::Result<Option<(String, String)>> {
+    let (ended, reports) = mpsc::channel();
+    let mut runs = Vec::new();
+    for (place, value) in values.iter().enumerate() {
+        let (output, input) = io::pipe()?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args([flag, value]).env("MUTANT", mutant).stdout(input.try_clone()?).stderr(input);
+        runs.push(KillOnDrop(command.spawn()?));
+        let ended = ended.clone();
+        thread::spawn(move || ended.send((place, io::read_to_string(output))));
     }
-    Ok((output.status.code() == Some(i32::from(VIOLATED))).then(|| violated_promises(&said)))
+    drop(ended);
+    for (place, report) in reports {
+        let (status, report) = (runs[place].0.wait()?, report?);
+        if has_panicked(status) {
+            return Ok(Some((values[place].clone(), panic_in(&report))));
+        }
+        if status.code() == Some(i32::from(VIOLATED)) {
+            return Ok(Some((values[place].clone(), violated_promises(&report))));
+        }
+    }
+    Ok(None)
+}
+
+/// A run that ends when its result is no longer needed.
+struct KillOnDrop(Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        // An error means that it has ended already.
+        _ = self.0.kill().and_then(|()| self.0.wait());
+    }
 }
 
 /// What a process complained of that a panic of a replica ended before it could report.

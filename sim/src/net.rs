@@ -5,7 +5,7 @@
 //! refuses, and a cut link stays silent until the caller's deadline, as in a real network.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     net::SocketAddr,
     pin::Pin,
@@ -36,6 +36,12 @@ const REFUSAL: Duration = Duration::from_millis(1);
 /// The first bytes of a TLS handshake.
 const HANDSHAKE: [u8; 3] = [0x16, 3, 1];
 
+/// The longest write that passes a link that drops large packets, bytes.
+const PACKET_BYTES_MAX: usize = 1_400;
+
+/// A text that changes on its way over a corrupting link.
+pub const CORRUPTIBLE: &[u8] = b"corruptible";
+
 /// Which hosts can reach each other.
 #[derive(Debug, Clone, Default)]
 pub struct Reachability(Arc<Mutex<LinkStates>>);
@@ -46,6 +52,10 @@ struct LinkStates {
     is_down: [bool; HOSTS.len()],
     /// Until when the responses of one host to another are under way, in simulated time.
     late: BTreeMap<(HostIndex, HostIndex), Duration>,
+    /// The host whose large packets are lost.
+    drops_large: Option<HostIndex>,
+    /// The links on which [`CORRUPTIBLE`] changes: (from, to).
+    corrupting: BTreeSet<(HostIndex, HostIndex)>,
 }
 
 /// The outcome of a connection attempt.
@@ -69,6 +79,17 @@ impl Reachability {
     /// Delays one host's responses to another until this time.
     pub fn delay_responses(&self, from: HostIndex, to: HostIndex, until: Duration) {
         self.0.lock().expect("nothing panics in here").late.insert((from, to), until);
+    }
+
+    /// Drops the large packets that this host sends, as a wrong MTU does. TCP delivers nothing behind a lost packet, so a
+    /// connection freezes at its first large write.
+    pub fn drop_large_packets(&self, from: Option<HostIndex>) {
+        self.0.lock().expect("nothing panics in here").drops_large = from;
+    }
+
+    /// Flips a bit of [`CORRUPTIBLE`] in the requests of one host to another.
+    pub fn corrupt(&self, from: HostIndex, to: HostIndex) {
+        self.0.lock().expect("nothing panics in here").corrupting.insert((from, to));
     }
 
     /// How long the responses of one host to another are still under way.
@@ -126,7 +147,7 @@ impl Net for SimNet {
                         ends: (to, self.place),
                         arrival: None,
                     };
-                    Ok(counted(stream, &self.deliveries, Some((responses, self.recorder.clone()))))
+                    Ok(self.connection(stream, Some(responses)))
                 }
             }
         })
@@ -135,22 +156,21 @@ impl Net for SimNet {
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let listener = TcpListener::bind(address).await?;
-            let deliveries = Arc::clone(&self.deliveries);
-            Ok(Box::new(SimListener { listener, deliveries }) as Box<dyn Listener>)
+            Ok(Box::new(SimListener { listener, net: self.clone() }) as Box<dyn Listener>)
         })
     }
 }
 
 struct SimListener {
     listener: TcpListener,
-    deliveries: DeliveryCounter,
+    net: SimNet,
 }
 
 impl Listener for SimListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Connection>, SocketAddr)>> {
         Box::pin(async move {
             let (stream, from) = self.listener.accept().await?;
-            Ok((counted(stream, &self.deliveries, None), from))
+            Ok((self.net.connection(stream, None), from))
         })
     }
 
@@ -159,13 +179,16 @@ impl Listener for SimListener {
     }
 }
 
-fn counted(
-    stream: TcpStream,
-    deliveries: &DeliveryCounter,
-    dialled: Option<(ResponseDelay, Recorder)>,
-) -> Box<dyn Connection> {
-    let (answers, first_write) = dialled.unzip();
-    Box::new(CountingStream { stream, deliveries: Arc::clone(deliveries), answers, first_write })
+impl SimNet {
+    /// Wraps a stream. `responses` is `None` if this host accepted it.
+    fn connection(
+        &self,
+        stream: TcpStream,
+        responses: Option<ResponseDelay>,
+    ) -> Box<dyn Connection> {
+        let (net, is_first_request) = (self.clone(), responses.is_some());
+        Box::new(SimStream { stream, net, responses, is_first_request, is_frozen: false })
+    }
 }
 
 /// Delays the responses on a connection to the host that opened it.
@@ -188,44 +211,62 @@ impl ResponseDelay {
     }
 }
 
-/// A connection whose deliveries are counted.
-struct CountingStream {
+/// A connection that counts its deliveries and suffers the faults of its link.
+struct SimStream {
     stream: TcpStream,
-    deliveries: DeliveryCounter,
+    net: SimNet,
     /// `None` where it was accepted.
-    answers: Option<ResponseDelay>,
-    /// Counts a handshake. `None` where it was accepted, and after the first write.
-    first_write: Option<Recorder>,
+    responses: Option<ResponseDelay>,
+    /// Whether this host opened it and hasn't written yet.
+    is_first_request: bool,
+    /// Whether a packet was lost, so that no later write arrives.
+    is_frozen: bool,
 }
 
-impl AsyncRead for CountingStream {
+impl AsyncRead for SimStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Some(responses) = &mut self.answers {
+        if let Some(responses) = &mut self.responses {
             ready!(responses.poll_arrived(context));
         }
         let before = into.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, into);
         if into.filled().len() > before {
-            self.deliveries.fetch_add(1, Ordering::Relaxed);
+            self.net.deliveries.fetch_add(1, Ordering::Relaxed);
         }
         read
     }
 }
 
-impl AsyncWrite for CountingStream {
+impl AsyncWrite for SimStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if let Some(recorder) = self.first_write.take()
-            && bytes.starts_with(&HANDSHAKE)
+        if std::mem::take(&mut self.is_first_request) && bytes.starts_with(&HANDSHAKE) {
+            self.net.recorder.count(TLS_CONNECTIONS);
+        }
+        let (drops_large, corrupts) = {
+            let (links, from) = (self.net.reach.0.lock(), self.net.place);
+            let links = links.expect("nothing panics in here");
+            let to = self.responses.as_ref().map(|responses| responses.ends.0);
+            let corrupts = to.is_some_and(|to| links.corrupting.contains(&(from, to)));
+            (links.drops_large == Some(from), corrupts)
+        };
+        self.is_frozen |= drops_large && bytes.len() > PACKET_BYTES_MAX;
+        if self.is_frozen {
+            return Poll::Ready(Ok(bytes.len()));
+        }
+        if corrupts
+            && let Some(at) = bytes.windows(CORRUPTIBLE.len()).position(|it| it == CORRUPTIBLE)
         {
-            recorder.count(TLS_CONNECTIONS);
+            let mut corrupted = bytes.to_vec();
+            corrupted[at] ^= 1;
+            return Pin::new(&mut self.stream).poll_write(context, &corrupted);
         }
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }

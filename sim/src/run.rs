@@ -10,6 +10,7 @@ use std::{
 use raft::{Role, Status};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::sync::watch;
+use tracing::subscriber::DefaultGuard;
 
 use crate::{
     cluster::Cluster,
@@ -18,7 +19,7 @@ use crate::{
     logs::LogSubscriber,
     oracle::{DiskHealth, Oracle},
     recorder::Recorder,
-    schedule::{self, HOSTS, HostIndex},
+    schedule::{self, ClusterConfig, HOSTS, HostIndex},
     voters::CHANGES,
     workload::{DEATHS, HANDED_ON, OPERATIONS, PLACED, READS},
 };
@@ -127,15 +128,10 @@ impl Outcome {
 /// Runs one seed to its end, without these faults of its plan. Only the seed and the omitted faults decide what
 /// happens.
 pub fn run(seed: u64, without: &BTreeSet<usize>, recorder: &Recorder) -> Outcome {
-    let panicked = note_panics();
-    let _logs = tracing::subscriber::set_default(LogSubscriber::new(recorder));
+    let monitor = Monitor::start(recorder);
     let mut run = Run::new(seed, without, recorder);
     let fault_plan = run.fault_plan.clone();
-    let mut inside = run.play();
-    // A task that panics ends alone, and may be missed by nobody.
-    if let (Ok(()), Some(message)) = (&inside, panicked.lock().expect(NOTED).take()) {
-        inside = Err(message);
-    }
+    let inside = run.play().and_then(|()| monitor.check_no_panic());
     let (coverage, simulated) = (run.coverage(recorder), run.cluster.elapsed());
     let events = run.cluster.events() + recorder.recorded();
     Outcome { inside, coverage, simulated, events, fault_plan }
@@ -153,16 +149,29 @@ fn plan_of(rng: &mut StdRng, seed: u64) -> Vec<schedule::PlannedFault> {
 
 const NOTED: &str = "no panic while a panic is noted";
 
-/// Keeps the first panic of any task.
-fn note_panics() -> Arc<Mutex<Option<String>>> {
-    let first = Arc::new(Mutex::new(None));
-    let noted = Arc::clone(&first);
-    let report = panic::take_hook();
-    panic::set_hook(Box::new(move |panic| {
-        noted.lock().expect(NOTED).get_or_insert_with(|| panic.to_string());
-        report(panic);
-    }));
-    first
+/// Records the log lines of all hosts, and the first panic of any task.
+pub struct Monitor {
+    first_panic: Arc<Mutex<Option<String>>>,
+    _logs: DefaultGuard,
+}
+
+impl Monitor {
+    /// Starts recording.
+    pub fn start(recorder: &Recorder) -> Self {
+        let first_panic = Arc::new(Mutex::new(None));
+        let noted = Arc::clone(&first_panic);
+        let report = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            noted.lock().expect(NOTED).get_or_insert_with(|| panic.to_string());
+            report(panic);
+        }));
+        Self { first_panic, _logs: tracing::subscriber::set_default(LogSubscriber::new(recorder)) }
+    }
+
+    /// Fails if a task has panicked. Such a task ends alone, so nothing else may notice.
+    pub fn check_no_panic(&self) -> Result<(), String> {
+        self.first_panic.lock().expect(NOTED).take().map_or(Ok(()), Err)
+    }
 }
 
 struct Run<'a> {
@@ -178,7 +187,8 @@ struct Run<'a> {
     roles: RaftRolesByHost,
 }
 
-type RaftRolesByHost = [Option<(Role, u64)>; HOSTS.len()];
+/// The role and term of every host that is up.
+pub type RaftRolesByHost = [Option<(Role, u64)>; HOSTS.len()];
 
 impl Run<'_> {
     fn new(seed: u64, without: &BTreeSet<usize>, recorder: &Recorder) -> Self {
@@ -187,7 +197,8 @@ impl Run<'_> {
         let fault_plan: Vec<_> = plan.filter(|(place, _)| !without.contains(place)).collect();
         let (phase, phases) = watch::channel(RunPhase::Run);
         let progress = PhaseProgress::default();
-        let cluster = Cluster::new(seed, rng, recorder, &phases, &progress);
+        let cluster =
+            Cluster::new(seed, ClusterConfig::of_seed(seed), rng, recorder, &phases, &progress);
         let roles = RaftRolesByHost::default();
         let oracle = Oracle::new((!schedule::has_changes(seed)).then(|| schedule::size(seed)));
         let (upgrade_at, is_closed) = (schedule::upgrade_at(seed), schedule::is_closed(seed));
@@ -303,22 +314,7 @@ impl Run<'_> {
     /// One tick of the simulation, and the checks after it.
     fn step(&mut self) -> Result<(), String> {
         self.cluster.step()?;
-        let mut roles = RaftRolesByHost::default();
-        for (place, stands) in roles.iter_mut().enumerate().take(self.cluster.size()) {
-            let disk =
-                if self.cluster.is_dying(place) { DiskHealth::Dead } else { DiskHealth::Works };
-            let (life, oracle) = (self.cluster.life(place), &mut self.oracle);
-            let checked = self.cluster.inspect(place, |raft, (applied_index, hash)| {
-                oracle.on_status(place, life, raft, disk)?;
-                oracle.on_hash(place, applied_index, hash)?;
-                Ok::<_, String>((raft.role, raft.term))
-            });
-            *stands = checked.transpose()?;
-            if let Some(index) = self.cluster.synced_index(place) {
-                self.oracle.on_synced(place, index);
-            }
-        }
-        self.oracle.check_committed()?;
+        let roles = check_replicas(&self.cluster, &mut self.oracle)?;
         if self.cluster.elapsed().subsec_nanos() == 0 {
             self.note_applied();
         }
@@ -396,8 +392,27 @@ impl Run<'_> {
     }
 }
 
+/// Shows every running replica to the oracle, and returns their roles.
+pub fn check_replicas(cluster: &Cluster, oracle: &mut Oracle) -> Result<RaftRolesByHost, String> {
+    let mut roles = RaftRolesByHost::default();
+    for (place, role) in roles.iter_mut().enumerate().take(cluster.size()) {
+        let disk = if cluster.is_dying(place) { DiskHealth::Dead } else { DiskHealth::Works };
+        let life = cluster.life(place);
+        let checked = cluster.inspect(place, |raft, (applied_index, hash)| {
+            oracle.on_status(place, life, raft, disk)?;
+            oracle.on_hash(place, applied_index, hash)?;
+            Ok::<_, String>((raft.role, raft.term))
+        });
+        *role = checked.transpose()?;
+        if let Some(index) = cluster.synced_index(place) {
+            oracle.on_synced(place, index);
+        }
+    }
+    oracle.check_committed().map(|()| roles)
+}
+
 /// `n1=Leader@3 n2=Follower@3`.
-fn described(roles: &RaftRolesByHost) -> String {
+pub fn described(roles: &RaftRolesByHost) -> String {
     let hosts = HOSTS.iter().zip(roles);
     let up = hosts.filter_map(|(host, roles)| Some((host, (*roles)?)));
     up.map(|(host, (role, term))| format!("{host}={role:?}@{term}")).collect::<Vec<_>>().join(" ")

@@ -10,6 +10,67 @@ use crate::resources::RESERVE_BYTES;
 /// The names of hosts, by index. A run has the first three, or four, or all five.
 pub const HOSTS: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
+/// The layout and the settings of a run's cluster.
+#[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
+pub struct ClusterConfig {
+    /// The number of hosts.
+    pub size: usize,
+    /// The number of hosts that found the cluster. The others are added later.
+    pub founders: usize,
+    /// The timers of Raft and of the lifeline.
+    pub timers: (Timing, Option<LifelineTiming>),
+    /// The round trip between the hosts, beyond that of one network.
+    pub round_trip: Duration,
+    /// Whether the first two hosts are near each other all the same.
+    pub has_near_pair: bool,
+    /// Whether the hosts have the cluster key.
+    pub is_closed: bool,
+    /// Whether the hosts gossip.
+    pub has_gossip: bool,
+    /// Whether the hosts run the random clients. Otherwise a scenario makes all calls.
+    pub has_clients: bool,
+    /// Whether a leader refills a follower that has lost entries. Otherwise it panics, which exposes a missing fsync.
+    pub allows_log_reversion: bool,
+}
+
+impl ClusterConfig {
+    /// The cluster of an ordinary seed.
+    pub fn of_seed(seed: u64) -> Self {
+        Self {
+            size: size(seed),
+            founders: founders(seed),
+            timers: timers(seed),
+            round_trip: round_trip(seed),
+            has_near_pair: has_near_pair(seed),
+            is_closed: is_closed(seed),
+            has_gossip: has_gossip(seed),
+            has_clients: true,
+            allows_log_reversion: false,
+        }
+    }
+
+    /// The cluster of a scenario, with the server's default timers.
+    pub fn scripted(size: usize, allows_log_reversion: bool) -> Self {
+        Self {
+            size,
+            founders: size,
+            timers: (Timing::lan_beside_lifeline(), Some(LifelineTiming::lan())),
+            round_trip: Duration::ZERO,
+            has_near_pair: false,
+            is_closed: false,
+            has_gossip: false,
+            has_clients: false,
+            allows_log_reversion,
+        }
+    }
+
+    /// Whether the voters change.
+    pub fn has_changes(self) -> bool {
+        self.founders < self.size
+    }
+}
+
 /// How many hosts the run of a seed has.
 pub fn size(seed: u64) -> usize {
     match (seed.is_multiple_of(3), has_changes(seed)) {
@@ -20,7 +81,7 @@ pub fn size(seed: u64) -> usize {
 }
 
 /// How many of them found the cluster: where the voters change, the last one comes later.
-pub fn founders(seed: u64) -> usize {
+fn founders(seed: u64) -> usize {
     size(seed) - usize::from(has_changes(seed))
 }
 
@@ -46,7 +107,7 @@ fn has_lifelines(seed: u64) -> bool {
 }
 
 /// The timers of a seed's hosts: of a third of the seeds those for voters in several regions.
-pub fn timers(seed: u64) -> (Timing, Option<LifelineTiming>) {
+fn timers(seed: u64) -> (Timing, Option<LifelineTiming>) {
     let is_wide = seed % 4 == 3 || seed.is_multiple_of(12);
     let near = Timing { heartbeat_ms: 30, election_min_ms: 150, election_max_ms: 300 };
     let (timing, lifeline) = if is_wide {
@@ -58,18 +119,18 @@ pub fn timers(seed: u64) -> (Timing, Option<LifelineTiming>) {
 }
 
 /// The round trip between the hosts of a seed, beyond that of one network. Only hosts with lifelines follow a distance.
-pub fn round_trip(seed: u64) -> Duration {
+fn round_trip(seed: u64) -> Duration {
     let is_far = seed.is_multiple_of(11) && has_lifelines(seed);
     Duration::from_millis(if is_far { [160, 30, 80][(seed / 11 % 3) as usize] } else { 0 })
 }
 
 /// Whether the first two hosts of a seed are near each other although the rest is far away.
-pub fn has_near_pair(seed: u64) -> bool {
+fn has_near_pair(seed: u64) -> bool {
     seed.is_multiple_of(2) && !round_trip(seed).is_zero()
 }
 
 /// Whether the hosts of a seed gossip, and have command workers; of four seeds one has neither.
-pub fn has_gossip(seed: u64) -> bool {
+fn has_gossip(seed: u64) -> bool {
     seed % 4 != 1
 }
 

@@ -4,6 +4,7 @@
 #![cfg(target_os = "linux")]
 #![expect(clippy::print_stderr, reason = "seeds, figures and the logs of failed runs")]
 
+mod can_stop;
 mod closed;
 mod command_workers;
 mod connections;
@@ -15,6 +16,7 @@ mod events;
 mod history;
 mod hostile;
 mod keys;
+mod lost_data;
 mod metrics;
 mod power;
 mod restore;

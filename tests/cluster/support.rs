@@ -63,6 +63,8 @@ pub(crate) struct Voter {
     pub(crate) peer: String,
     /// The addresses that it is told to join.
     pub(crate) join: Vec<String>,
+    /// Whether it starts without settings for other servers, like the first server of a cluster that grew.
+    pub(crate) is_founder: bool,
     child: Option<Child>,
 }
 
@@ -106,6 +108,7 @@ impl Cluster {
                 http: format!("127.0.0.1:{}", free_port()),
                 peer: format!("127.0.0.1:{}", free_port()),
                 join: vec![],
+                is_founder: false,
                 child: None,
             })
             .collect();
@@ -170,13 +173,14 @@ impl Cluster {
             .open(self.directory.path().join(format!("{}.log", voter.label)))
             .expect("a log file");
         let expected = if index < self.waiting_from { "3" } else { "0" };
+        let joins = ["--bootstrap-expect", expected, "--join", &voter.join.join(",")];
         let mut command = Command::new(&self.binary);
         command
             .args(["serve", "--node-id", &voter.label])
             .arg("--data-dir")
             .arg(self.data_dir(index))
             .args(["--listen", &voter.http, "--peer-listen", &voter.peer])
-            .args(["--bootstrap-expect", expected, "--join", &voter.join.join(",")])
+            .args(if voter.is_founder { &[][..] } else { &joins })
             .args(&self.flags)
             .env_remove("QUEUE_ADDR")
             .env("QUEUE_HOLD_MS", HOLD_MS)

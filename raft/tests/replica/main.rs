@@ -16,6 +16,7 @@ mod late_responses;
 mod lifelines;
 mod memory_cluster;
 mod names;
+mod progress;
 mod register;
 mod replication;
 mod snapshot_offers;

@@ -25,19 +25,16 @@ impl Cluster<'_> {
         host.body.rounds.on_space_taken(until);
     }
 
-    /// Doubles each disk that the queue has outgrown, as docs/recover.md tells operators to. Such a disk can't hold the leader's
-    /// state, one more snapshot and half of the reserve. That snapshot is the host's own, if that is larger: it must stay until the
-    /// leader's is installed. The budget stops below that, so the queue grew while the host didn't count.
+    /// Doubles each disk that the queue has outgrown, as docs/recover.md tells operators to.
     pub fn enlarge_outgrown_disks(&mut self) {
         let state = self.leader().and_then(|leader| self.hosts[leader].state_bytes());
         let Some((snapshot_bytes, payload_bytes)) = state else { return };
         let now = self.elapsed();
         for host in &mut self.hosts {
-            let other_bytes = host.state_bytes().map_or(0, |own| own.0).max(snapshot_bytes);
-            if host.disk_bytes < RESERVE_BYTES / 2 + snapshot_bytes + other_bytes + payload_bytes {
+            if host.is_outgrown((snapshot_bytes, payload_bytes)) {
                 let text = format!(
                     "the disk of {} is enlarged: {} bytes are too few for payloads of {payload_bytes}, and snapshots of \
-                     {snapshot_bytes} and {other_bytes}",
+                     {snapshot_bytes}",
                     host.body.name, host.disk_bytes
                 );
                 host.disk_bytes *= 2;
@@ -69,9 +66,17 @@ impl Cluster<'_> {
 
 impl Host {
     /// The most that the host's next snapshot takes, and the length of its long payloads, bytes. `None` while it is down.
-    fn state_bytes(&self) -> Option<(u64, u64)> {
+    pub(super) fn state_bytes(&self) -> Option<(u64, u64)> {
         let handle = self.body.handle.lock().expect("nobody panics with a handle");
         Some(handle.as_ref()?.state_bytes())
+    }
+
+    /// Whether the disk can't hold the leader's state, one more snapshot and half of the reserve. That snapshot is the host's
+    /// own, if that is larger: it must stay until the leader's is installed. The budget stops below that, so the queue grew
+    /// while the host didn't count.
+    pub(super) fn is_outgrown(&self, (snapshot_bytes, payload_bytes): (u64, u64)) -> bool {
+        let other_bytes = self.state_bytes().map_or(0, |own| own.0).max(snapshot_bytes);
+        self.disk_bytes < RESERVE_BYTES / 2 + snapshot_bytes + other_bytes + payload_bytes
     }
 
     /// Checks that no write has lacked space since the last call, unless others had taken it.
