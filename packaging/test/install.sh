@@ -137,7 +137,7 @@ for port in 8770 8771; do
 done
 on n4 "curl -s -m 5 http://10.0.0.1:8770/work/status"; says "This cluster is closed"
 on n3 "sudo queue status"; works; says "voters n1,n2,n3"
-on n2 "sudo queue run -- echo done"; works; says done
+on n2 "sudo queue run -- echo done"; works; says "done"
 on n1 "stat -c '%U:%G %a %n' /etc/quorate/*; journalctl -u quorate -o cat | grep -E 'WARN|ERROR'"
 on n1 "systemd-analyze security --offline=true /usr/lib/systemd/system/quorate.service | tail -n 1"
 on n1 "systemctl reload quorate"; works
@@ -160,13 +160,16 @@ follow n4 "$mailer; queue add --queue mail --id letter"
 has_letter() { follow n4 "$mailer; queue get letter"; says pending; }
 
 section "an upgrade with a way back"
+follow n1 "$(upgrade 'queue backup')"
+follow n1 "$(upgrade 'dpkg-deb')"; says yes
 set_on n1 "$(upgrade 'hold_upgrade = true')"
 # The installed package passes for an earlier one.
 sed -i '/^Package: quorate$/,/^$/s/^Version: .*/Version: 0.0.1-1/' "$dir"/n[123]/var/lib/dpkg/status
 for name in n1 n2 n3; do
   on $name "systemctl show -P MainPID quorate"; before=$said
-  follow $name "$(upgrade 'apt install')"
-  on $name "systemctl show -P MainPID quorate"; [ "$said" != "$before" ] || fail "the server should have been restarted"
+  follow "$name" "$(upgrade 'sudo queue can-stop' | sed "s/n1/$name/")"; says yes
+  follow "$name" "$(upgrade 'apt install')"
+  on "$name" "systemctl show -P MainPID quorate"; [ "$said" != "$before" ] || fail "the server should have been restarted"
 done
 follow n1 "$(upgrade 'sed -i')"
 eventually n1 "journalctl -u quorate -o cat | tail -n 3" hold_upgrade
@@ -180,30 +183,40 @@ follow n4 "$mailer; $(security 'token repin')"
 follow "n1 n2 n3" "$(security 'rm old.key new.key')"
 has_letter
 
-section "a server lost its data"
+section "a reboot"
+follow n2 "$(cluster 'can-stop' | sed 's/reboot/systemctl restart quorate/')"; says yes
+ready n2
+
+# tests/manual causes a real rollback. Here n2 has the same jobs as the others, so none is added.
+section "a server's jobs are saved, and it is replaced"
+follow n2 "$(recover 'node fenced.backup')"
+follow n2 "$(recover 'spare.key')"
 follow n2 "$(recover 'node.damaged')"
 eventually n1 "$(recover 'replace-voter') && echo replaced" replaced
 ready n2
+follow n2 "$(recover '--slurpfile'); grep -q letter fenced.ndjson; [ ! -s missing.ndjson ]"
+follow n2 "$(recover '--file missing')"
 
 section "most servers lost their data"
 has_letter
 follow "n2 n3" "sudo systemctl stop quorate"
 follow n1 "$(recover '--stale')"
 follow "n1 n2 n3" "$(recover 'node.old')"
-follow n1 "$(recover 'queue restore')"
+follow n1 "$(recover 'restore last.backup')"
 follow "n2 n3" "sudo systemctl start quorate"
 follow n1 "$(recover 'add-voter n2')"
 ready n2 n3; has_letter
 
 section "everything but a backup is lost"
 follow n1 "$(recover 'backup last.backup')"
+follow n1 "$(recover '--verify')"
 purge n1 n2 n3
 follow "n1 n2 n3" "$install"
 follow n1 "$setup"
 follow n2 "$(cluster 'ssh 10.0.0.1')"
 follow n3 "$(cluster 'ssh 10.0.0.1')"
 follow "n1 n2 n3" "$(recover 'node.old')"
-follow n1 "$(recover 'queue restore')"
+follow n1 "$(recover 'restore last.backup')"
 follow "n2 n3" "sudo systemctl start quorate"
 follow n1 "$(recover 'add-voter n2')"
 follow n1 "$(recover 'queue ca')"; copy /home/ann/cluster.pem n1 n4
@@ -212,7 +225,7 @@ has_letter
 
 section "a server is added, one is stolen, and one is removed"
 mkdir -p "$dir/n4/etc/quorate"; copy /etc/quorate/cluster.key n1 n4
-set_on n4 "$(cluster 'peer_advertise =')"
+set_on n4 "$(cluster 'data_dir =')"
 follow n4 "sudo chown root:quorate /etc/quorate/cluster.key; sudo systemctl enable --now quorate"
 follow n1 "$(cluster 'add-voter n4')"
 follow n1 "$(security 'keygen --cluster /etc/quorate/new.key')"; copy /etc/quorate/new.key n1 n2 n4
@@ -238,8 +251,24 @@ try n1 "$(security 'queue close')"
 try n1 "queue get open"; fails
 follow n1 "sudo queue get open"; says pending
 
-section "the set-up was forgotten"
+section "a single server is rescued and grows to three, and a replacement has another name"
 purge n1
+follow n1 "$(packaging 'setup --alone'); queue add --id kept"
+follow n1 "$(recover 'node last.backup')"
+follow n1 "$(recover 'node.old')"
+follow n1 "$(recover 'restore last.backup')"
+follow n1 "$(cluster '--force')"
+follow "n2 n3 n4" "$install"
+follow "n2 n3" "$(cluster 'ssh 10.0.0.1')"
+follow n1 "$(cluster 'add-voter n2')"
+follow n2 "sudo systemctl stop quorate"
+follow n4 "$(cluster 'ssh 10.0.0.1' | sed 's/10.0.0.2/10.0.0.4/')"
+follow n1 "$(recover 'remove-voter n2')"
+eventually n4 "queue status" "voters n1,n3,n4"
+follow n4 "sudo queue get kept"; says pending
+
+section "the set-up was forgotten"
+purge n1 n2 n3 n4
 for name in n1 n2 n3; do $machine run "$dir" $name bash -c "cd; $install -qq" >/dev/null 2>&1; done
 on n1 "systemctl start quorate"; fails
 on n1 "systemctl status quorate | grep error"; works; says "queue setup"

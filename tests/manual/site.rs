@@ -182,6 +182,13 @@ impl Machine<'_> {
         machine
     }
 
+    /// The same machine at the manual's address 10.0.0.`host`.
+    pub(crate) fn moved_to(&self, host: u8) -> Self {
+        let address = format!("{}{host}", self.site.network);
+        let machine = self.with("QUEUE_ADDR", &format!("{address}:8770"));
+        Self { address, ..machine }
+    }
+
     /// Replaces the manual's addresses and paths with those of the site.
     pub(crate) fn localize(&self, text: &str) -> String {
         let (network, folder) = (&self.site.network, self.folder.display());

@@ -5,9 +5,18 @@ use crate::{page::Page, site::TestNetwork};
 #[test]
 fn the_page_about_upgrades_works_as_written() {
     let (page, site) = (Page::named("upgrade"), TestNetwork::with_server());
+    prepare_a_single_server(&page, &site);
     keep_the_way_back(&page, &site);
     take_the_jobs_along(&page, &site);
     page.finish();
+}
+
+fn prepare_a_single_server(page: &Page, site: &TestNetwork) {
+    let n1 = site.machine(1);
+    n1.run(&page.block("queue backup"));
+    n1.sh("queue backup --verify before-upgrade.backup");
+    let verdict = n1.try_block(&page.block("sudo queue can-stop")).with_code(4);
+    assert!(verdict.starts_with("no n1 is the only voter"), "{verdict}");
 }
 
 fn keep_the_way_back(page: &Page, site: &TestNetwork) {
