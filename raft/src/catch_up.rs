@@ -48,6 +48,8 @@ struct Transfer {
     /// The snapshot's last index.
     index: LogIndex,
     length: u64,
+    /// Whether the leader has read the snapshot, and can start to send it.
+    is_prepared: bool,
     received: u64,
     began_at: Instant,
     received_at: Instant,
@@ -72,6 +74,7 @@ impl Transfers {
             let transfer = Transfer {
                 index,
                 length,
+                is_prepared: false,
                 received: 0,
                 began_at: now,
                 received_at: now,
@@ -81,6 +84,16 @@ impl Transfers {
             };
             transfers.insert(peer, transfer);
         }
+    }
+
+    /// Records that the preparation has ended.
+    pub(crate) fn note_prepared(&self, peer: PeerId) {
+        self.lock().entry(peer).and_modify(|it| it.is_prepared = true);
+    }
+
+    /// Whether a follower waits while this replica reads a snapshot for it, which shows no progress.
+    pub(crate) fn is_any_being_prepared(&self) -> bool {
+        self.lock().values().any(|it| it.is_active() && !it.is_prepared)
     }
 
     /// Records how much of that snapshot the peer has received, and the snapshot's exact length.
@@ -165,6 +178,19 @@ mod tests {
     /// The limit for a follower whose log ends at `matched`, while the leader's ends at `end`. An entry has one byte.
     fn limit(transfers: &Transfers, matched: LogIndex, end: LogIndex) -> Option<LogIndex> {
         transfers.purge_limit(&[(7, matched)].into(), end, |index| end - index)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_first_preparation_counts_and_only_for_a_while() {
+        let transfers = Transfers::default();
+        transfers.begin(7, 100, 500);
+        assert!(transfers.is_any_being_prepared());
+        transfers.note_prepared(7);
+        transfers.begin(7, 100, 500);
+        assert!(!transfers.is_any_being_prepared());
+        transfers.begin(8, 100, 500);
+        advance(install_timeout(500)).await;
+        assert!(!transfers.is_any_being_prepared());
     }
 
     #[tokio::test(start_paused = true)]

@@ -136,10 +136,10 @@ impl Fence {
         // The voters that have another hash than this replica, by that hash and its index.
         let mut opponents = BTreeMap::<(LogIndex, u64), usize>::new();
         for (peer, summary) in summaries {
-            // Of two replicas that differ, only the one that has applied more can tell.
+            // Of two replicas that differ, usually only the one that has applied more can tell.
             match summary.last_applied.filter(|span| !terms.contains(*span)) {
-                Some(span) if span.last <= applied => {
-                    _ = state.other_logs.entry(peer).or_insert(now)
+                Some(span) if span.last <= applied || terms.contradicts(span) => {
+                    state.other_logs.entry(peer).or_insert(now);
                 }
                 Some(_) => {}
                 None => state.other_logs.retain(|id, until| *id != peer || *until > now),
@@ -153,9 +153,11 @@ impl Fence {
                     state.other_hashes.retain(|id, index| *id != peer || *index > ours.0);
                 }
                 Some((theirs, _)) => {
+                    // By the second round, the peer has reported it if the logs are the cause. That needs no stored fence.
+                    let is_repeated = state.other_hashes.contains_key(&peer);
                     state.other_hashes.entry(peer).or_insert(theirs.0);
                     let has_vote = !is_fenced && voters.iter().any(|voter| voter.id == peer);
-                    *opponents.entry(theirs).or_default() += usize::from(has_vote);
+                    *opponents.entry(theirs).or_default() += usize::from(has_vote && is_repeated);
                 }
                 None => {}
             }
@@ -253,6 +255,13 @@ mod tests {
             assert!(found.logs_differ && fence.may_send());
             assert_eq!(ids(&found.outvoted), [1]);
         }
+    }
+
+    #[test]
+    fn a_shorter_log_that_differs_is_not_fenced_for_its_hash() {
+        let longer: &[_] = &[(1, "switch"), (1, "a"), (2, "x"), (2, "y")];
+        let fences = compared(&[&OLD[..3], longer, longer], &voters(3));
+        assert!(fences[0].refuses(2) && !fences[0].summary(3).is_fenced);
     }
 
     #[test]

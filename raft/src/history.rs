@@ -43,6 +43,13 @@ pub(crate) struct LogTerms {
 }
 
 impl LogTerms {
+    /// Whether the log has another command than the first of `span` at the same index and in the same term. Raft would take the
+    /// two for the same entry, so it doesn't matter whether they are committed.
+    pub(crate) fn contradicts(&self, span: TermSpan) -> bool {
+        let is_same_entry = |it: &TermSpan| (it.term, it.first) == (span.term, span.first);
+        self.spans.iter().any(|it| is_same_entry(it) && it.checksum != span.checksum)
+    }
+
     /// Whether the log has the commands of `span`. A span from before the oldest term that is kept passes.
     pub(crate) fn contains(&self, span: TermSpan) -> bool {
         let is_same = |it: &TermSpan| (it.first, it.checksum) == (span.first, span.checksum);
@@ -188,7 +195,9 @@ impl History {
     ) -> Option<bool> {
         let state = self.lock();
         let now = state.applied.back().copied().filter(|span| span.term != term);
-        (term >= state.term).then(|| before.into_iter().chain(now).all(|it| leader.contains(it)))
+        let has_applied = before.into_iter().chain(now).all(|it| leader.contains(it));
+        let mut unapplied = state.appended.iter().filter(|span| span.last > state.index());
+        (term >= state.term).then(|| has_applied && !unapplied.any(|it| leader.contradicts(*it)))
     }
 
     /// Whether installing a snapshot with this last entry and these spans would keep every applied command.
@@ -284,6 +293,14 @@ pub(crate) mod tests {
         }
         assert_eq!(follows(&follower, &history(&LOG[..4], 4), 2), Some(false), "its own term");
         assert_eq!(follows(&follower, &history(&LOG[..3], 3), 1), None, "an outdated leader");
+    }
+
+    #[test]
+    fn a_reused_term_fails_before_its_commands_are_applied() {
+        let reused_term = history(&[LOG[0], LOG[1], LOG[2], (2, "x"), (2, "y")], 5);
+        assert_eq!(follows(&history(&LOG, 3), &reused_term, 2), Some(false));
+        let newer_term = history(&[LOG[0], LOG[1], LOG[2], (3, "x"), (3, "y")], 5);
+        assert_eq!(follows(&history(&LOG, 3), &newer_term, 3), Some(true));
     }
 
     #[test]

@@ -354,12 +354,15 @@ impl OpenedStorage {
         };
         // A directory gets its cluster id only after its log was created.
         let must_exist = directory.identity().cluster_id != 0;
-        let log =
-            blocking.run(move || Ok(Log::open_or_create(disk, &log_dir, log_options, must_exist)));
+        let log = {
+            let (disk, log_dir) = (Arc::clone(&disk), log_dir.clone());
+            blocking.run(move || Ok(crate::log::check(&*disk, &log_dir, must_exist)))
+        };
         let (snapshots, log) = tokio::join!(snapshots, log);
-        let snapshots = snapshots.map_err(cannot_open)??;
-        let (log, recovered) = log.map_err(cannot_open)??;
-        check_snapshot(&options.data_dir, &snapshots, &recovered)?;
+        let (snapshots, log) = (snapshots.map_err(cannot_open)??, log.map_err(cannot_open)??);
+        check_snapshot(&options.data_dir, &snapshots, log.purged())?;
+        let open = move || Ok(Log::open_checked(disk, &log_dir, log_options, log));
+        let (log, recovered) = blocking.run(open).await.map_err(cannot_open)??;
         let store = snapshots.clone();
         blocking.run(move || Ok(store.remove_leftovers())).await.map_err(cannot_open)??;
         Ok(Self { directory, log, recovered, snapshots, log_version })
@@ -370,12 +373,12 @@ impl OpenedStorage {
 fn check_snapshot(
     dir: &Path,
     snapshots: &SnapshotStore,
-    log: &RecoveredState,
+    purged: Option<u64>,
 ) -> Result<(), OpenError> {
     let meta = snapshots.latest().and_then(|it| codec::decode::<SnapshotMeta>(&it.meta).ok());
     let taken = meta.and_then(|meta| meta.last_log_id).map(|id| id.index);
-    match log.purged {
-        Some((purged, _)) if Some(purged) > taken => Err(OpenError::DataLost {
+    match purged {
+        Some(purged) if Some(purged) > taken => Err(OpenError::DataLost {
             dir: dir.to_owned(),
             reason: format!(
                 "the snapshot with the entries up to {purged} is missing from its folder `snapshots`"

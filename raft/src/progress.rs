@@ -58,7 +58,8 @@ impl Inner {
         let shared = *matched.get(matched.len().checked_sub(1)? / 2)?;
         let received: u64 = self.taken.active().iter().map(|it| it.received_bytes).sum();
         let done = committed + shared + received + self.dialer.slow_sends.load(Ordering::Relaxed);
-        let waits = self.log.last_index() > Some(committed);
+        // Until an entry is on this replica's own disk, it is in the first stage.
+        let waits = self.log.synced_index() > committed && !self.taken.is_any_being_prepared();
         let bytes = || self.log.bytes_since(committed).min(FOLLOWER_BYTES_MAX);
         Some(StageProgress { waiting_bytes: waits.then(bytes), done })
     }

@@ -313,6 +313,13 @@ impl<S: StateMachine> Replica<S> {
         self.inner.bootstrapper.other_cluster()
     }
 
+    /// The nodes that are in no cluster, and have asked this one in the last seconds.
+    pub fn waiting_nodes(&self) -> Vec<Peer> {
+        let (mut waiting, status) = (self.inner.bootstrapper.waiting_nodes(), self.status_now());
+        waiting.retain(|node| status.voters.iter().all(|voter| voter.id != node.id));
+        waiting
+    }
+
     /// Returns a summary of this replica's data for a peer's [`Replica::compare`], with the machine's hash after the entry `index`.
     /// That should be one of the last [`crate::HASHES_MAX`] entries, and one that all replicas have applied.
     pub fn summary(&self, index: LogIndex) -> ReplicaSummary {

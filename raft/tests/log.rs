@@ -30,6 +30,10 @@ fn dir() -> &'static Path {
     Path::new("/log")
 }
 
+fn end_file() -> &'static Path {
+    Path::new("/log-end")
+}
+
 fn segment(sequence: u32) -> PathBuf {
     dir().join(format!("{sequence:010}.log"))
 }
@@ -261,7 +265,7 @@ fn group_commits_on_a_thread_survive_power_cuts() {
         for _ in 0..4 {
             let staged = Arc::new(PowerLossDisk::new(Arc::new(OsDisk), loss, rng.random()));
             let disk = Arc::clone(&staged) as Arc<dyn Disk>;
-            let (log, recovered) = Log::open(disk, temp.path(), options).unwrap();
+            let (log, recovered) = Log::open(disk, &temp.path().join("log"), options).unwrap();
             let mut shown = LogContents::of(&log, &recovered);
             issued.check(&shown, &context);
             staged.cut_power_after(rng.random_range(5..60));
@@ -336,6 +340,8 @@ fn flip_every_byte(entries: u64) {
             for (path, bytes) in &files {
                 disk.put(path, bytes.clone());
             }
+            // The segments alone must show the damage.
+            disk.put(end_file(), Vec::new());
             disk.crash(0);
             disk.flip(path, offset, 1 << (offset % 8)).unwrap();
             match open(&disk) {
@@ -359,6 +365,7 @@ fn good_records_of_one_torn_batch_prove_nothing_and_are_cut() {
     let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     write_now(&log, vec![append(0, "acknowledged")]).unwrap();
+    let end_before_batch = disk.durable(end_file()).unwrap();
     write_now(&log, vec![append(1, "first of a batch"), append(2, "second of a batch")]).unwrap();
     log.close().unwrap();
     let whole = disk.durable(&segment(1)).unwrap();
@@ -373,6 +380,9 @@ fn good_records_of_one_torn_batch_prove_nothing_and_are_cut() {
     torn[first] ^= 1;
     torn[after + 17..].fill(0);
     disk.put(&segment(1), torn);
+    disk.crash(0);
+    assert!(matches!(open(&disk), Err(OpenError::DataLost { .. })), "so does log-end");
+    disk.put(end_file(), end_before_batch);
     disk.crash(0);
     let (_, recovered) = open(&disk).unwrap();
     assert_eq!(recovered.last.unwrap().index, 0, "no mark: never acknowledged");
@@ -439,7 +449,7 @@ fn what_a_start_after_a_failed_sync_shows_is_durable() {
 fn entries_are_readable_before_they_are_written() {
     let temp = tempfile::tempdir().unwrap();
     let options = LogOptions { segment_bytes: 4096, cache_bytes: 0 };
-    let (log, _) = Log::open(Arc::new(OsDisk), temp.path(), options).unwrap();
+    let (log, _) = Log::open(Arc::new(OsDisk), &temp.path().join("log"), options).unwrap();
     for index in 0..400 {
         log.write(vec![append(index, "an entry")], |result| result.unwrap());
         if index % 50 == 49 {
@@ -452,7 +462,7 @@ fn entries_are_readable_before_they_are_written() {
     }
     let shown = log.read(0..400, u64::MAX).unwrap();
     log.close().unwrap();
-    let (log, _) = Log::open(Arc::new(OsDisk), temp.path(), options).unwrap();
+    let (log, _) = Log::open(Arc::new(OsDisk), &temp.path().join("log"), options).unwrap();
     assert_eq!(log.read(0..400, u64::MAX).unwrap(), shown);
 }
 
@@ -500,7 +510,7 @@ fn a_failed_sync_poisons_the_log_for_ever() {
 fn a_full_disk_poisons_the_log_and_keeps_what_was_acknowledged() {
     let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
-    disk.set_capacity(Some(3000));
+    disk.set_capacity(Some(3000 + disk.durable(end_file()).unwrap().len() as u64));
     let mut index = 0;
     while write_now(&log, vec![append(index, &"x".repeat(100))]).is_ok() {
         index += 1;
@@ -592,7 +602,7 @@ fn opening_again_and_again_does_not_grow_the_log() {
 #[test]
 fn after_a_panic_in_a_callback_every_write_is_still_answered() {
     let temp = tempfile::tempdir().unwrap();
-    let (log, _) = Log::open(Arc::new(OsDisk), temp.path(), OPTIONS).unwrap();
+    let (log, _) = Log::open(Arc::new(OsDisk), &temp.path().join("log"), OPTIONS).unwrap();
     log.write(vec![append(0, "0")], |_| panic!("a bug in a callback"));
     let (done, response) = mpsc::channel();
     let later = done.clone();
@@ -607,7 +617,7 @@ fn after_a_panic_in_a_callback_every_write_is_still_answered() {
 fn a_closed_log_takes_nothing_and_loses_nothing() {
     let temp = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-    let (log, _) = Log::open(Arc::clone(&disk), temp.path(), OPTIONS).unwrap();
+    let (log, _) = Log::open(Arc::clone(&disk), &temp.path().join("log"), OPTIONS).unwrap();
     let (done, responses) = mpsc::channel();
     for index in 0..100 {
         let done = done.clone();
@@ -618,7 +628,10 @@ fn a_closed_log_takes_nothing_and_loses_nothing() {
     log.write(vec![append(100, "late")], move |result| done.send(result).unwrap());
     assert!(responses.try_recv().unwrap().is_err());
     log.close().unwrap();
-    assert_eq!(Log::open(disk, temp.path(), OPTIONS).unwrap().1.last.unwrap().index, 99);
+    assert_eq!(
+        Log::open(disk, &temp.path().join("log"), OPTIONS).unwrap().1.last.unwrap().index,
+        99
+    );
 }
 
 /// Measures writes per second for several batch sizes (entries of 200 bytes) and numbers of writes
@@ -631,7 +644,7 @@ fn batches_a_second() {
     let options = LogOptions { segment_bytes: 64 << 20, cache_bytes: 16 << 20 };
     for (entries, in_flight) in [(1, 1), (16, 1), (128, 1), (1, 64), (16, 64)] {
         let temp = tempfile::tempdir().unwrap();
-        let (log, _) = Log::open(Arc::new(OsDisk), temp.path(), options).unwrap();
+        let (log, _) = Log::open(Arc::new(OsDisk), &temp.path().join("log"), options).unwrap();
         let (done, waiting) = mpsc::channel();
         let mut asked = VecDeque::new();
         let mut waits = Vec::new();

@@ -465,7 +465,11 @@ fn rules_make_of_a_history_what_each_version_made() {
         (129_666, 12_358_069_260_781_328_024),
         "version 6: {CHANGED}"
     );
-    assert_eq!(made_of_a_history(7, true), (0, 0), "version 7: {CHANGED}");
+    assert_eq!(
+        made_of_a_history(7, true),
+        (129_666, 17_110_454_258_520_978_244),
+        "version 7: {CHANGED}"
+    );
     assert_eq!(
         (queue::VERSION, queue::SNAPSHOT_VERSION),
         (7, 11),

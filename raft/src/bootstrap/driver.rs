@@ -56,8 +56,8 @@ const PEER_TTL: Duration = Duration::from_secs(30);
 const BARRED_PAUSE: Duration = Duration::from_secs(1);
 /// How long a node with the same name is reported after its last message.
 const NAME_CONFLICT_TTL: Duration = Duration::from_mins(1);
-/// How long a node of another cluster is reported after its last call. It calls every second.
-const OTHER_CLUSTER_TTL: Duration = Duration::from_secs(5);
+/// How long a node that waits, or one of another cluster, is reported after its last call. It calls every second.
+const CALLER_TTL: Duration = Duration::from_secs(5);
 /// The most nodes and addresses that are remembered, so that unknown peers can't use up memory.
 const KNOWN_MAX: usize = 64;
 
@@ -103,6 +103,8 @@ struct TrackedObstacle {
 struct KnownPeer {
     peer: Peer,
     availability: JoinAvailability,
+    /// Whether only others have mentioned it.
+    is_hearsay: bool,
     at: Instant,
 }
 
@@ -172,10 +174,20 @@ impl Bootstrapper {
         lately.map(|(peer, _)| peer.clone())
     }
 
+    /// See [`crate::Replica::waiting_nodes`].
+    pub(crate) fn waiting_nodes(&self) -> Vec<Peer> {
+        let waits = |it: &&KnownPeer| {
+            !it.is_hearsay
+                && it.availability != JoinAvailability::InCluster
+                && it.at.elapsed() < CALLER_TTL
+        };
+        self.heard().values().filter(waits).map(|it| it.peer.clone()).collect()
+    }
+
     /// See [`crate::Replica::other_cluster`].
     pub(crate) fn other_cluster(&self) -> Option<Peer> {
         let caller = self.other_cluster.lock().expect("no holder of this lock panics");
-        let lately = caller.as_ref().filter(|(_, at)| at.elapsed() < OTHER_CLUSTER_TTL);
+        let lately = caller.as_ref().filter(|(_, at)| at.elapsed() < CALLER_TTL);
         lately.map(|(peer, _)| peer.clone())
     }
 
@@ -504,13 +516,14 @@ impl Bootstrapper {
                     let hearsay = KnownPeer {
                         peer: other.clone(),
                         availability: JoinAvailability::Bound,
+                        is_hearsay: true,
                         at,
                     };
                     heard.entry(other.id).or_insert(hearsay);
                 }
             }
             if heard.len() < KNOWN_MAX || heard.contains_key(&peer.id) {
-                heard.insert(peer.id, KnownPeer { peer, availability, at });
+                heard.insert(peer.id, KnownPeer { peer, availability, is_hearsay: false, at });
             }
         }
         if availability == JoinAvailability::InCluster {

@@ -72,11 +72,14 @@ fn is_alone_and_unused(
     if set.voters.len() != 1 || has_snapshot {
         return Ok(false);
     }
-    let log_options = LogOptions::of(options);
-    let (log, recovered) =
-        Log::open_or_create(Arc::clone(disk), &dir.join("log"), log_options, true)?;
+    let log_dir = dir.join("log");
+    let checked = crate::log::check(&**disk, &log_dir, true)?;
+    if checked.purged().is_some() {
+        return Ok(false);
+    }
+    let (log, _) = Log::open_checked(Arc::clone(disk), &log_dir, LogOptions::of(options), checked)?;
     let failed = |source| OpenError::Io { action: "cannot read the log".to_owned(), source };
-    let is_short = recovered.purged.is_none() && log.bytes_since(0) <= UNUSED_LOG_BYTES;
+    let is_short = log.bytes_since(0) <= UNUSED_LOG_BYTES;
     let entries = if is_short { log.read(0..u64::MAX, 2 * UNUSED_LOG_BYTES) } else { Ok(vec![]) };
     let last = log.last_index();
     log.close().map_err(failed)?;

@@ -335,7 +335,9 @@ impl ChangeRunner {
             let reason = format!("its cluster id is {theirs:016x}, not {ours:016x}");
             return Err(ChangeError::OtherCluster { address: address.to_owned(), reason });
         }
-        Ok(Peer { id: link.welcome.me.id, ..wanted })
+        let found = Peer { id: link.welcome.me.id, ..wanted };
+        self.dialer.moved.confirm(&found);
+        Ok(found)
     }
 
     /// Adds a new node as a learner and waits until it has caught up. If it doesn't, it is removed again.

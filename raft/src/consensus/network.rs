@@ -297,7 +297,9 @@ impl NetSnapshot<TypeConfig> for Client {
                     // An unreachable peer needs no copy.
                     drop(dialer.dial(target, ConnectionPurpose::Snapshot).await?);
                     taken.begin(target.id, index, file.len + machine.own_files().needed_bytes);
-                    machine.export(file.clone()).await?
+                    let export = machine.export(file.clone()).await;
+                    taken.note_prepared(target.id);
+                    export?
                 };
                 let export = exported.insert(export);
                 snapshot_client::send(dialer, target, taken, *blocking, vote, export).await

@@ -24,7 +24,8 @@ const POSITION_BYTES: usize = 4 + 8;
 /// The open file.
 #[derive(Debug)]
 pub(super) struct EndFile {
-    file: Box<dyn File>,
+    /// `None` if the disk had no space to create it.
+    file: Option<Box<dyn File>>,
     state: Mutex<EndState>,
 }
 
@@ -50,12 +51,14 @@ impl EndFile {
         position: RecordPosition,
     ) -> io::Result<Self> {
         let path = path_of(log_dir);
-        let file = disk.open(&path)?;
-        for slot in 0..SLOT_OFFSETS.len() {
-            write_slot(&*file, slot, position)?;
+        let file = unless_full(disk.open(&path))?;
+        if let Some(file) = &file {
+            for slot in 0..SLOT_OFFSETS.len() {
+                write_slot(&**file, slot, position)?;
+            }
+            unless_full(file.sync_data())?;
+            unless_full(disk.sync_dir(path.parent().unwrap_or(log_dir)))?;
         }
-        file.sync_data()?;
-        disk.sync_dir(path.parent().unwrap_or(log_dir))?;
         Ok(Self { file, state: Mutex::new(EndState { slot: 0, is_synced: true }) })
     }
 
@@ -63,7 +66,7 @@ impl EndFile {
     pub(super) fn note(&self, position: RecordPosition) -> io::Result<()> {
         let mut state = self.lock();
         state.is_synced = false;
-        write_slot(&*self.file, state.slot, position)
+        self.file.as_deref().map_or(Ok(()), |file| write_slot(file, state.slot, position))
     }
 
     /// Whether the last position is durable itself.
@@ -77,7 +80,7 @@ impl EndFile {
             let mut state = self.lock();
             (state.slot, state.is_synced) = (1 - state.slot, true);
         }
-        self.file.sync_data()
+        self.file.as_deref().map_or(Ok(()), |file| unless_full(file.sync_data()).map(drop))
     }
 
     fn lock(&self) -> MutexGuard<'_, EndState> {
@@ -106,9 +109,13 @@ fn write_slot(file: &dyn File, slot: usize, position: RecordPosition) -> io::Res
     bytes[4..POSITION_BYTES].copy_from_slice(&position.offset.to_le_bytes());
     let checksum = crc32fast::hash(&bytes[..POSITION_BYTES]);
     bytes[POSITION_BYTES..].copy_from_slice(&checksum.to_le_bytes());
-    match file.write_at(&bytes, SLOT_OFFSETS[slot]) {
-        // An older position is still a lower bound, and a server must be able to start on a full disk.
-        Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
-        written => written,
+    unless_full(file.write_at(&bytes, SLOT_OFFSETS[slot])).map(drop)
+}
+
+/// Ignores a full disk. An older position is still a lower bound, and a server must be able to start on such a disk.
+fn unless_full<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(None),
+        result => result.map(Some),
     }
 }

@@ -130,22 +130,23 @@ impl Log {
         dir: &Path,
         options: LogOptions,
     ) -> Result<(Self, RecoveredState), OpenError> {
-        Self::open_or_create(disk, dir, options, false)
+        let checked = recovery::check(disk.as_ref(), dir, false)?;
+        Self::open_checked(disk, dir, options, checked)
     }
 
-    /// Like [`Log::open`]. If the log `must_exist`, it isn't created, and its absence is [`OpenError::DataLost`].
-    pub(crate) fn open_or_create(
+    /// Like [`Log::open`], for a log that was already checked.
+    pub(crate) fn open_checked(
         disk: Arc<dyn Disk>,
         dir: &Path,
         options: LogOptions,
-        must_exist: bool,
+        checked: recovery::CheckedLog,
     ) -> Result<(Self, RecoveredState), OpenError> {
         if options.segment_bytes > SEGMENT_BYTES_MAX {
             let reason = format!("a log segment of {} bytes exceeds 1 GiB", options.segment_bytes);
             return Err(OpenError::Options(reason));
         }
         let is_threaded = disk.is_threaded();
-        let mut opened = recovery::open(disk.as_ref(), dir, must_exist)?;
+        let mut opened = checked.open(disk.as_ref(), dir)?;
         let segment = opened.segments.last().map_or(0, |segment| segment.sequence);
         let end_file = EndFile::open(&*disk, dir, RecordPosition { segment, offset: opened.end })
             .map_err(|source| io_error("cannot write the log's end", source))?;

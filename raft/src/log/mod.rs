@@ -56,6 +56,7 @@ pub use handle::{
     BACKLOG_BYTES_MAX, Log, LogMetrics, LogOptions, RECORD_BYTES_MAX, Record, RecoveredState,
     StoredEntry,
 };
+pub(crate) use recovery::check;
 #[cfg(feature = "faults")]
 pub use recovery::notices_damage;
 pub(crate) use salvage::SalvagedLog;

@@ -31,9 +31,43 @@ pub(super) struct OpenedLog {
     pub(super) is_marked: bool,
 }
 
-/// Opens the log in `dir`. If there is none, it is created, unless it `must_exist`.
-pub(super) fn open(disk: &dyn Disk, dir: &Path, must_exist: bool) -> Result<OpenedLog, OpenError> {
-    let in_dir = |source| io_error(format!("cannot open the log in {}", dir.display()), source);
+/// A log that has passed the checks. None of its files was changed yet.
+pub(crate) struct CheckedLog {
+    files: Vec<SegmentFile>,
+    /// A last segment whose creation was interrupted.
+    torn: Option<PathBuf>,
+    replayed: Option<ReplayState>,
+}
+
+impl CheckedLog {
+    /// The index of the last purged entry.
+    pub(crate) fn purged(&self) -> Option<u64> {
+        self.replayed.as_ref()?.state.extent.purged
+    }
+
+    /// Removes what a crash has left incomplete, or creates the log if there is none.
+    pub(super) fn open(self, disk: &dyn Disk, dir: &Path) -> Result<OpenedLog, OpenError> {
+        if let Some(torn) = self.torn {
+            disk.remove(&torn).map_err(|source| cannot_open(dir, source))?;
+        }
+        match self.replayed {
+            Some(replayed) => settle(disk, dir, self.files, replayed),
+            None => create(disk, dir).map_err(|source| cannot_open(dir, source)),
+        }
+    }
+}
+
+fn cannot_open(dir: &Path, source: io::Error) -> OpenError {
+    io_error(format!("cannot open the log in {}", dir.display()), source)
+}
+
+/// Reads and checks the log in `dir`. If it `must_exist`, its absence is [`OpenError::DataLost`].
+pub(crate) fn check(
+    disk: &dyn Disk,
+    dir: &Path,
+    must_exist: bool,
+) -> Result<CheckedLog, OpenError> {
+    let in_dir = |source| cannot_open(dir, source);
     disk.create_dir_all(dir).map_err(in_dir)?;
     let mut files = Vec::new();
     for path in disk.list(dir).map_err(in_dir)? {
@@ -46,13 +80,7 @@ pub(super) fn open(disk: &dyn Disk, dir: &Path, must_exist: bool) -> Result<Open
     let replayed = replay(&files)?;
     let end = files.last().zip(replayed.as_ref()).map(|(last, it)| last.position(it.end));
     check_end(dir, end, EndFile::read(disk, dir), must_exist)?;
-    if let Some(torn) = torn {
-        disk.remove(&torn).map_err(in_dir)?;
-    }
-    match replayed {
-        Some(replayed) => settle(disk, dir, files, replayed),
-        None => create(disk, dir).map_err(in_dir),
-    }
+    Ok(CheckedLog { files, torn, replayed })
 }
 
 /// Fails if the log ends before the position that was `durable`. `end` is `None` if there is no segment.

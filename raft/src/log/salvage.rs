@@ -56,8 +56,12 @@ impl SalvagedLog {
         let mut log =
             Self { dir: dir.to_owned(), from, entries, next, lost_bytes, end, open, warnings };
         for (sequence, path) in files_in::<u32>(dir, ".log")? {
-            let (mut file, mut bytes) = (fs::File::open(&path)?, Vec::new());
-            if let Err(error) = file.read_to_end(&mut bytes) {
+            let mut bytes = Vec::new();
+            if let Err(error) = fs::File::open(&path).and_then(|mut it| it.read_to_end(&mut bytes))
+            {
+                if error.kind() == io::ErrorKind::PermissionDenied {
+                    return Err(error);
+                }
                 log.warn(
                     sequence,
                     &format!("cannot be read from byte {} on: {error}", bytes.len()),

@@ -217,7 +217,10 @@ impl Shared {
     pub(super) fn sync_progress(&self) -> StageProgress {
         let state = self.lock();
         let waits = state.writes > state.written || state.end_sync_edges % 2 == 1;
-        let steps = state.written + state.end_sync_edges;
+        // Starting a segment and deleting segments take several fsyncs, which may all be slow.
+        let ends = [state.segments.first_key_value(), state.segments.last_key_value()];
+        let segments: u64 = ends.into_iter().flatten().map(|(number, _)| u64::from(*number)).sum();
+        let steps = state.written + state.end_sync_edges + segments + self.syncs.timings().count();
         let done = steps + self.written_bytes.load(Ordering::Relaxed);
         StageProgress { waiting_bytes: waits.then_some(state.backlog_bytes), done }
     }

@@ -29,6 +29,11 @@ impl MovedPeers {
         found.map(|(_, address)| address.clone())
     }
 
+    /// Records that this peer responds at the address that it has here.
+    pub(crate) fn confirm(&self, peer: &Peer) {
+        self.lock().remove(&(peer.id, peer.address.clone()));
+    }
+
     /// Whether no peer was ever found at another address.
     pub(crate) fn is_empty(&self) -> bool {
         self.lock().is_empty()
@@ -48,10 +53,14 @@ pub(crate) async fn search(dialer: &Dialer, addresses: &[String], missing: &[&Pe
         let peer = missing.iter().find(|peer| is_ours && peer.id == link.welcome.me.id)?;
         Some((*peer, anybody.address))
     };
-    for (peer, found) in join_all(addresses.iter().map(ask)).await.into_iter().flatten() {
+    // A peer that has moved may be back.
+    let former = missing.iter().filter(|peer| dialer.moved.address_of(peer).is_some());
+    let addresses: Vec<_> = addresses.iter().chain(former.map(|peer| &peer.address)).collect();
+    for (peer, found) in join_all(addresses.into_iter().map(ask)).await.into_iter().flatten() {
         let key = (peer.id, peer.address.clone());
-        if found == peer.address {
-            dialer.moved.lock().remove(&key);
+        // The two addresses may be names of the same server, which was only busy or starting.
+        if ask(&peer.address).await.is_some_and(|(there, _)| there.id == peer.id) {
+            dialer.moved.confirm(peer);
         } else if dialer.moved.lock().insert(key, found.clone()).as_ref() != Some(&found) {
             tracing::info!(peer = peer.label, address = found, "found a voter at another address");
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    cluster::{TIMEOUT, write},
+    cluster::{TIMEOUT, converged, eventually, write},
     memory_cluster::MemoryCluster,
     switchboard::LinkState,
 };
@@ -18,17 +18,18 @@ async fn a_follower_catches_up_with_one_snapshot_under_writes_at_half_its_links_
         (options.kept_entries, options.snapshot_log_bytes) = (0, 32 << 10);
     })
     .await;
-    let leader = cluster.leader().await;
-    let late = (leader + 1) % 3;
+    let first = cluster.leader().await;
+    let (late, leader) = ((first + 1) % 3, (first + 2) % 3);
     cluster.nodes[late].stop().await;
-    write(&cluster.nodes, &"x".repeat(1 << 20)).await;
+    let last = write(&cluster.nodes, &"x".repeat(1 << 20)).await;
+    converged(&cluster.nodes, last.index).await;
+    // A leader keeps the entries that it tries to send to a silent follower. The next leader has purged them.
     let replica = cluster.nodes[leader].replica().clone();
     replica.snapshot().await.unwrap();
+    assert!(cluster.nodes[first].replica().hand_over(TIMEOUT).await);
     cluster.set(leader, late, LinkState::Slow);
     cluster.nodes[late].start().await;
-    while replica.transfers().is_empty() {
-        sleep(Duration::from_millis(10)).await;
-    }
+    eventually("a snapshot is sent", || !replica.transfers().is_empty()).await;
 
     let (began, mut snapshots) = (Instant::now(), BTreeSet::new());
     loop {
