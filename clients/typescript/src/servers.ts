@@ -129,8 +129,10 @@ export class ServerPool {
       }
       const limit = wasReached ? deadline : Math.min(deadline, begun + this.#patienceMs);
       const isHopeless = wrongServers.size === this.#servers.length;
-      if (isHopeless || performance.now() + wait > limit) throw this.#failure(wasSent ? last : ([...causes.values()].at(-1) ?? last), wasSent);
-      if (!isUnavailable || !this.#hasAnother(server)) await pause(wait);
+      const movesOn = isUnavailable && this.#hasAnother(server);
+      const isLate = performance.now() + (movesOn ? BACKOFF_MIN : wait) > limit;
+      if (isHopeless || isLate) throw this.#failure(wasSent ? last : ([...causes.values()].at(-1) ?? last), wasSent);
+      if (!movesOn) await pause(wait);
       wait = Math.min(wait * 2, BACKOFF_MAX);
     }
   }

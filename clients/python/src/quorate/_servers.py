@@ -313,9 +313,10 @@ class ServerPool:
             if isinstance(last, OSError) and access.renew(token):
                 wrong.clear()
             limit = deadline if was_reached else min(deadline, begun + self._settings.patience)
-            if time.monotonic() + backoff > limit or len(wrong) == len(self._servers):
+            pause = 0 if is_unavailable and self._has_another(server) else backoff
+            if time.monotonic() + max(pause, _BACKOFF_MIN) > limit or len(wrong) == len(self._servers):
                 raise self._failure(last, was_sent)
-            await self._io.sleep(0 if is_unavailable and self._has_another(server) else backoff)
+            await self._io.sleep(pause)
             backoff = min(backoff * 2, _BACKOFF_MAX)
 
     def _failure(self, last: Exception | None, was_sent: bool) -> Exception:
