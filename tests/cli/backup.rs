@@ -309,6 +309,9 @@ fn an_offline_backup_rescues_what_is_left_and_says_where_it_stopped() {
         let report = json_of(&user, "backup --data-dir data x.backup");
         assert_eq!(report["jobs"], jobs, "{report}");
         assert!(report["warnings"].to_string().contains(warning), "{report}");
+        let again = user.queue(&["backup", "--data-dir", "data", "x.backup"]);
+        assert_eq!(again.code == Some(0), warning == "[]", "a partial rescue replaces no file");
+        fs::remove_file(user.path("x.backup")).unwrap();
         reset();
     };
     reset();

@@ -131,7 +131,10 @@ fn a_corrupt_log_is_refused_loudly() {
         ["serve", "--listen", &port, "--data-dir", &data, "--node-id", "n1", "--log", "off"];
     let complaint = user.queue(&words).complaint(1);
     assert!(complaint.contains("corrupt at byte"), "{complaint}");
-    assert!(complaint.ends_with("If it is the only voter, restore a backup"), "{complaint}");
+    assert!(
+        complaint.contains("`queue replace-voter n1 ") && complaint.contains("`queue restore "),
+        "{complaint}"
+    );
     assert_eq!(complaint.lines().count(), 1, "{complaint}");
 }
 

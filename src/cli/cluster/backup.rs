@@ -61,7 +61,7 @@ pub(crate) struct BackupArgs {
     /// entries after it, committed or not, up to the first entry that is missing.
     #[arg(long, value_name = "DIR", conflicts_with = "stale")]
     data_dir: Option<PathBuf>,
-    /// Leave out damaged payloads that have no good copy, and list their jobs; a restore marks them as failed.
+    /// Leave out damaged payloads that no responding server has a copy of, and list their jobs; a restore marks them as failed.
     #[arg(long)]
     skip_damaged: bool,
     /// Check that FILE is complete and can be restored, without writing anything; it may be compressed with gzip.
@@ -151,6 +151,12 @@ impl BackupArgs {
         }
         for warning in warnings {
             print_stderr(&format!("warning: {warning}\n"));
+        }
+        if is_file && !warnings.is_empty() && self.file.metadata().is_ok_and(|it| it.len() > 0) {
+            let file = self.file.display();
+            return Err(Failure::usage(format!(
+                "{file} exists, and may have more jobs than this damaged directory: name a new FILE"
+            )));
         }
         let found = match snapshot_index {
             None => format!("log entries 0 to {last}, without a snapshot"),

@@ -38,7 +38,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// A voter with one of these problems can't be relied on.
-const DISQUALIFYING: [ProblemCode; 4] = [
+const DISQUALIFYING: [ProblemCode; 5] = [
+    ProblemCode::ConnectionsFull,
     ProblemCode::LogFailed,
     ProblemCode::ReplicasDiffer,
     ProblemCode::Stalled,
@@ -50,7 +51,7 @@ The answer is yes if there is a leader, and the other voters that are healthy ri
 majority. Exit codes: 0 yes, 4 no, 3 no such server, 5 no server responds.
 
 Example:
-  queue can-stop n2 --wait 10m && ssh n2 sudo reboot";
+  queue can-stop n2 --wait 10m && ssh n2 'sudo systemctl stop quorate && sudo reboot'";
 
 /// Check whether a server can be stopped without an outage; prints `yes` or `no`, and the reason.
 #[derive(Debug, Args)]
@@ -133,13 +134,15 @@ async fn check(session: &Session, name: &str) -> Result<Verdict, Failure> {
         let view = ServerView::of(&client).await?;
         Ok((view, (client, contact)))
     });
-    let (views, contacts): (Vec<_>, Vec<_>) = responses.await?.0.into_iter().unzip();
+    let (responses, failures) = responses.await?;
+    let (mut views, contacts): (Vec<_>, Vec<_>) = responses.into_iter().unzip();
     let of_leaders = contacts.into_iter().filter(|(_, contact)| contact.is_leader);
     let Some((client, first)) = of_leaders.max_by_key(|(_, contact)| contact.term) else {
         check_name(name, views.iter().flat_map(|view| &view.members))?;
         return Ok(no_leader());
     };
     check_name(name, first.followers.iter().map(|follower| &follower.node_id))?;
+    views.extend(unreachable(name, &first, &views, failures.len()));
     let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
     loop {
         let required =
@@ -151,6 +154,27 @@ async fn check(session: &Session, name: &str) -> Result<Verdict, Failure> {
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Views for the servers that may be behind the addresses that `failed`, although they respond to the leader. Clients can't use those.
+fn unreachable(
+    name: &str,
+    contact: &LeaseStatus,
+    views: &[ServerView],
+    failed: usize,
+) -> Vec<ServerView> {
+    let recently = Required { commit_index: 0, within_ms: milliseconds(CONFIRMATION_TIMEOUT) };
+    let unseen =
+        contact.followers.iter().filter(|it| views.iter().all(|view| view.name != it.node_id));
+    let (needed, others): (Vec<_>, Vec<_>) =
+        unseen.partition(|it| it.node_id != name && recently.responds(it));
+    let view = |it: &Follower| ServerView {
+        name: it.node_id.clone(),
+        members: vec![],
+        problems: vec![],
+        is_ready: false,
+    };
+    needed.into_iter().filter(|_| failed > others.len()).map(view).collect()
 }
 
 /// Asks for the leader's contact with its voters. Without a leader, `is_leader` is false in the response.
@@ -207,6 +231,10 @@ impl Required {
 fn judge(name: &str, contact: &LeaseStatus, required: Required, views: &[ServerView]) -> Verdict {
     if !contact.is_leader {
         return no_leader();
+    }
+    let mut problems = views.iter().flat_map(|view| &view.problems);
+    if problems.any(|problem| problem.code == ProblemCode::TwoClusters.as_str()) {
+        return Verdict::NotNow("There are two clusters. `queue status` says more.".to_owned());
     }
     let mut voters: Vec<_> = contact.followers.iter().filter(|it| it.is_voter).collect();
     voters.sort_by_key(|voter| &voter.node_id);
@@ -346,7 +374,9 @@ mod tests {
     #[test]
     fn a_voter_with_a_problem_does_not_count() {
         let three = cluster(3);
-        for code in ["stalled", "replicas_differ", "disk_short", "voter_lagging"] {
+        for code in
+            ["stalled", "replicas_differ", "disk_short", "voter_lagging", "connections_full"]
+        {
             let views = [view("n2", Some((code, "n3")))];
             assert_is(
                 &said("n1", &three, &views),
@@ -357,10 +387,27 @@ mod tests {
         }
         let undecided = [view("n2", Some(("replicas_differ", "")))];
         assert_is(&said("n3", &three, &undecided), "NotNow", "replicas_differ");
+        assert_is(
+            &said("n3", &three, &[view("n2", Some(("two_clusters", "")))]),
+            "NotNow",
+            "two clusters",
+        );
         let cut_off = [view("n2", Some(("voter_lagging", "n3")))];
         assert_is(&said("n2", &three, &cut_off), "Yes", "n1, n3");
         let replaying = [ServerView { is_ready: false, ..view("n3", None) }];
         assert_is(&said("n1", &three, &replaying), "NotNow", "n3 isn't ready");
+    }
+
+    #[test]
+    fn a_voter_that_clients_cannot_reach_does_not_count() {
+        let (three, views) = (cluster(3), [view("n1", None), view("n2", None)]);
+        assert_is(
+            &said("n2", &three, &unreachable("n2", &three, &views, 1)),
+            "NotNow",
+            "n3 isn't ready",
+        );
+        assert!(unreachable("n2", &three, &views, 0).is_empty(), "n3 isn't in --addr");
+        assert!(unreachable("n2", &three, &views[..1], 1).is_empty(), "n2 is down already");
     }
 
     #[test]

@@ -67,7 +67,13 @@ impl RemovedJob {
     pub fn view(&self) -> Option<JobView> {
         let mut view = self.job.view();
         if let Some(payload) = view.payload.bytes.stored() {
-            view.payload.bytes = self.payloads.as_ref()?.read(payload).ok()?.into();
+            // The result of a job is worth keeping although a backup left its payload out.
+            let bytes = if payload.is_lost() {
+                "null".into()
+            } else {
+                self.payloads.as_ref()?.read(payload).ok()?
+            };
+            view.payload.bytes = bytes.into();
         }
         Some(view)
     }
