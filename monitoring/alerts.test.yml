@@ -61,6 +61,7 @@ tests:
       - {series: 'queue_troubles{job="quorate", instance="n1", code="payload_damaged"}', values: 1x20}
       - {series: 'queue_troubles{job="quorate", instance="n1", code="connections_full"}', values: 1x20}
       - {series: 'queue_troubles{job="quorate", instance="n2", code="stalled"}', values: 1x20}
+      - {series: 'queue_troubles{job="quorate", instance="n3", code="no_cluster"}', values: 1x20}
     promql_expr_test:
       - expr: count by (alertname, severity, code) (ALERTS{alertstate="firing"})
         eval_time: 2m
@@ -76,6 +77,7 @@ tests:
           - {labels: '{alertname="QuorateStalled", severity="critical"}', value: 1}
           - {labels: '{alertname="QuoratePayloadDamaged", severity="critical"}', value: 1}
           - {labels: '{alertname="QuorateConnectionsFull", severity="critical"}', value: 1}
+          - {labels: '{alertname="QuorateServerUnavailable", severity="critical"}', value: 1}
   - name: a lasting problem without a rule of its own fires the catch-all
     interval: 1m
     input_series:

@@ -66,6 +66,15 @@ groups:
           summary: The server {{ $labels.instance }} is at its connection limit, and refuses requests on new connections.
           description: >-
             Raise its `max_connections` and its limit of open files, or run fewer clients.
+      - alert: QuorateServerUnavailable
+        expr: max by (job, instance) (queue_troubles{code=~"log_failed|no_cluster|no_vote|no_leader"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The server {{ $labels.instance }} runs, but can't serve requests.
+          description: >-
+            `queue status --addr {{ $labels.instance }}` names the cause and the fix.
       - alert: QuorateVoterDown
         expr: max by (job) (queue_troubles{code="voter_lagging"}) > 0
         for: 5m
@@ -145,6 +154,7 @@ groups:
         expr: >-
           max by (job, code) (queue_troubles{
           code!~"replicas_differ|two_clusters|stalled|payload_damaged|connections_full|voter_lagging|queue_unattended",
+          code!~"log_failed|no_cluster|no_vote|no_leader",
           code!~"disk_short|disk_slow|memory_short|token_expiring|certificate_expiring|settings_unusable|certificate_unusable"
           }) > 0
         for: 5m
