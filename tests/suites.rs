@@ -35,6 +35,19 @@ fn ci_runs_every_ignored_test() {
 }
 
 #[test]
+fn ci_runs_the_readme_command_and_waits_for_its_background_checks() {
+    let run = script(".ci/run");
+    for step in [
+        "bash -c \"$test_command\"",
+        " .ci/untimed >",
+        "wait $untimed || status=$?",
+        "exit $status",
+    ] {
+        assert!(run.contains(step), ".ci/run lacks {step}");
+    }
+}
+
+#[test]
 fn ci_runs_the_tests_of_every_crate() {
     let workspace = read("Cargo.toml");
     let members = workspace.lines().find(|line| line.starts_with("members = ")).unwrap();
