@@ -249,7 +249,7 @@ server_settings! {
     /// Close a connection after this time without a request. Behind a load balancer, set it higher than the balancer's own
     /// timeout; otherwise some requests meet a closed connection.
     idle_ms: u64 = Is("2m"), Milliseconds(1000, 86_400_000);
-    /// Maximum number of connections; further ones wait.
+    /// Maximum number of connections. On further ones, only health checks, the status and the metrics are served.
     max_connections: u64 = Is("8192"), Number(1, 1_000_000);
     /// Maximum size of a request's body, in bytes.
     max_body_bytes: u64 = Is("8388608"), Number(1 << 20, 64 << 20);

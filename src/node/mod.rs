@@ -42,7 +42,7 @@ mod shared;
 mod state;
 
 pub use basics::{
-    Clock, MachineClock, NotAppliedReason, OpenError, RaftRuntimeChoice, Unavailable,
+    Clock, MachineClock, NotAppliedReason, OpenError, RaftRuntimeChoice, RemedyCommand, Unavailable,
 };
 pub use events::{
     Event, EventId, EventKind, EventMetrics, Gap, GapReason, KEPT_FOR, Listener, MemberChange,

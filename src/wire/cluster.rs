@@ -144,7 +144,8 @@ pub struct LogVersion {
 /// Something that is wrong, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Trouble {
-    /// The kind of trouble: `log_failed`, `no_cluster`, `no_vote`, `no_leader`, `disk_short`, `memory_short`, `payload_damaged`,
+    /// The kind of trouble: `log_failed`, `replicas_differ`, `two_clusters`, `stalled`, `no_cluster`, `alone_by_mistake`, `no_vote`,
+    /// `no_leader`, `disk_short`, `memory_short`, `connections_full`, `payload_damaged`,
     /// `voter_lagging`, `disk_slow`, `clock_off`, `leaders_lost`, `gossip_unreadable`, `gossip_blocked`, `token_expiring`,
     /// `settings_unusable`, `certificate_unusable`, `certificate_expiring`, `key_changing`, `jobs_failing`, `queue_unattended`,
     /// `schedule_late`, `dead_letters` or `archive_off`. There may be more.

@@ -97,7 +97,7 @@ codes! {
     NoLeader "no_leader" 503 Later No
         "The cluster had no leader for as long as the request could wait (`X-Queue-Hold-Ms`, else `hold_ms`).";
     NotReady "not_ready" 503 Later No
-        "This node isn't in a cluster. From `GET /ready`: a check fails, and `details.checks` lists all checks.";
+        "This node isn't in a cluster, or has reached `max_connections`. From `GET /ready`: a check fails, and `details.checks` lists all checks.";
     ShuttingDown "shutting_down" 503 Later No
         "This node is stopping. Send the request to another node.";
     DiskFull "disk_full" 503 Later No

@@ -32,7 +32,7 @@ pub(crate) fn key(byte: u8) -> ClusterKey {
 /// Three voters with a cluster key.
 pub(crate) struct ClosedCluster {
     pub(crate) cluster: Cluster,
-    key_file: PathBuf,
+    pub(crate) key_file: PathBuf,
 }
 
 impl ClosedCluster {

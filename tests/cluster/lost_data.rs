@@ -16,11 +16,11 @@ use test_support::free_port;
 use crate::{
     closed::{ClosedCluster, QUEUE},
     support::{CALL_TIMEOUT, Caller, Cluster, Reply, Timers},
-    voters::{await_voters, queue},
+    voters::{await_voters, change, queue},
 };
 
 /// Small segments, and no log behind a snapshot.
-const SMALL_LOG: &[(&str, &str)] =
+pub(crate) const SMALL_LOG: &[(&str, &str)] =
     &[("QUEUE_SEGMENT_BYTES", "1048576"), ("QUEUE_KEPT_ENTRIES", "0")];
 
 fn caller(cluster: &Cluster, server: usize) -> Caller {
@@ -54,10 +54,10 @@ fn has_problem(status: &Value, code: &str, subject: &str) -> bool {
 }
 
 fn await_jobs(cluster: &Cluster, server: usize, count: usize) {
-    status(cluster, server, "it has all jobs", |status| status["total_items"] == count);
+    status(cluster, server, "it has all jobs", |status| status["work"]["total_items"] == count);
 }
 
-fn stop(cluster: &mut Cluster, server: usize) {
+pub(crate) fn stop(cluster: &mut Cluster, server: usize) {
     cluster.signal(server, Signal::TERM);
     assert!(cluster.wait_exit(server, CALL_TIMEOUT).unwrap().success());
 }
@@ -67,7 +67,7 @@ fn snapshot(cluster: &Cluster, server: usize) {
 }
 
 /// The contents of all files below a directory.
-fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(crate) fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let read = |path: PathBuf| match fs::read(&path) {
         Ok(bytes) => [(path, bytes)].into(),
@@ -77,7 +77,7 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// Makes a directory have exactly these files.
-fn put_back(directory: &Path, files: &BTreeMap<PathBuf, Vec<u8>>) {
+pub(crate) fn put_back(directory: &Path, files: &BTreeMap<PathBuf, Vec<u8>>) {
     fs::remove_dir_all(directory).unwrap();
     for (path, bytes) in files {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -136,7 +136,9 @@ fn a_server_that_lost_synced_records_refuses_to_start_and_changes_nothing() {
     cluster.eventually("the log is purged", || (!segments[0].exists()).then_some(()));
     cluster.kill(1);
     fs::remove_dir_all(directory.join("snapshots")).unwrap();
+    let damaged = files(&directory);
     assert!(refusal(&cluster, 1).contains("snapshot"));
+    assert!(files(&directory) == damaged, "a file has changed");
 
     fs::remove_dir_all(&directory).unwrap();
     cluster.start(1);
@@ -316,6 +318,7 @@ fn servers_that_all_have_new_addresses_find_each_other() {
     let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
     add(&cluster, 0, "before", 1);
     cluster.kill_all();
+    let former: Vec<_> = cluster.voters.iter().map(|voter| voter.peer.clone()).collect();
     let peers: Vec<_> = (0..3).map(|_| format!("127.0.0.1:{}", free_port())).collect();
     for (voter, peer) in cluster.voters.iter_mut().zip(&peers) {
         (voter.peer, voter.join) = (peer.clone(), peers.clone());
@@ -327,5 +330,15 @@ fn servers_that_all_have_new_addresses_find_each_other() {
     await_voters(&cluster, 2, &["n1", "n2", "n3"]);
     for server in 0..3 {
         status(&cluster, server, "gossip has all", |status| status["alive_peers"] == 3);
+    }
+
+    // One of them moves back.
+    cluster.kill(2);
+    cluster.voters[2].peer.clone_from(&former[2]);
+    cluster.start(2);
+    change(&cluster, 0, "/cluster/add", &cluster.voter_to_add(2));
+    add(&cluster, 2, "back", 1);
+    for server in 0..3 {
+        status(&cluster, server, "it reaches n3", |it| !has_problem(it, "voter_lagging", "n3"));
     }
 }

@@ -19,6 +19,7 @@ mod keys;
 mod lost_data;
 mod metrics;
 mod power;
+mod remedies;
 mod restore;
 mod rolling;
 mod seed_commands;

@@ -26,7 +26,7 @@ use crate::{
     http::{self, Exposure, FileTokens, HttpOptions, LeaderWaitTimeout},
     node::{
         self, Archive, DiskMeter, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError,
-        RaftRuntimeChoice, TlsNet,
+        RaftRuntimeChoice, RemedyCommand, TlsNet,
     },
     queue::GossipKeys,
 };
@@ -410,13 +410,17 @@ fn of_start_error(error: &OpenError, config: &Config) -> Failure {
     use raft::OpenError::{Corrupt, DataLost};
     let failure = of_open_error(error, &config.data_dir);
     let OpenError::Raft(Corrupt { .. } | DataLost { .. }) = error else { return failure };
-    let (name, address, dir) = (&config.node_id, &config.peer_advertise, config.data_dir.display());
+    let replace = RemedyCommand::on("replace-voter", &config.node_id)
+        .option("--peer-addr", &config.peer_advertise);
+    let [backup, restore] = ["backup", "restore"].map(|verb| {
+        RemedyCommand::new(verb).option("--data-dir", &config.data_dir.display()).flag("FILE")
+    });
     failure.map_message(|reason| {
         format!(
             "{reason}. This server could lose acknowledged jobs, so it doesn't start. Don't repair its files by hand. \
              If a majority of the voters still have their data, move the directory away, start this server again, and run \
-             `queue replace-voter {name} --peer-addr {address}`. Otherwise, save what is left with \
-             `queue backup --data-dir {dir} FILE`, move the directory away, and run `queue restore FILE`"
+             {replace} on another server. Otherwise, save what is left with {backup}, move the directory away, and run \
+             {restore} with this server's settings"
         )
     })
 }

@@ -21,7 +21,7 @@ use crate::{
         answer::{self, Failure, Reply, Response},
         call::{OperatorCall, consistency},
     },
-    node::{Backup, DamagedPayloads, Unavailable},
+    node::{Backup, DamagedPayloads, RemedyCommand, Unavailable},
     queue::{JobId, Rev},
     wire::{
         ApiError, BackupQuery, Code, ConfigChange, ConfigResponse, Freshness, ShutdownResponse,
@@ -82,10 +82,11 @@ pub(super) async fn backup(call: OperatorCall) -> Result<Response, Failure> {
         && let (count @ 1.., jobs) = call.server.handle.unrepaired_payloads(1).await
         && let Some(job) = jobs.first().map(JobId::as_str)
     {
+        let change = RemedyCommand::on("change", job).flag("--payload @PAYLOAD");
         let error = format!(
             "No backup: the payload of job {job} is damaged, and no server that answers has a good copy. Give it its payload \
-             again (`queue change {job} --payload @FILE`), or discard it once it has failed. Jobs like this: {count}. To back up \
-             everything else, use `queue backup --skip-damaged`."
+             again ({change}), or discard it once it has failed. Jobs like this: {count}. To back up \
+             everything else, use `queue backup --skip-damaged FILE`."
         );
         return Err(ApiError::new(Code::WrongState, error).with("work_id", job).into());
     }

@@ -54,9 +54,11 @@ async fn respond(
         hint: None,
     };
     let is_removal = matches!(change, VoterChange::Remove { .. });
-    match call.0.server.handle.change_voters(change, wait, call.0.hold).await? {
+    let node = &call.0.server.handle;
+    // A node that doesn't catch up is removed again, and can't be asked afterwards.
+    let earlier = if is_removal { None } else { obstacle(node, &request.node_id).await };
+    match node.change_voters(change, wait, call.0.hold).await? {
         ChangeState::Ended(Ok(ChangeOutcome { is_duplicate })) => {
-            let node = &call.0.server.handle;
             let hint = match (is_removal, is_duplicate) {
                 (true, _) => Some(hint_of_removal(&voters(node), &request.node_id, is_duplicate)),
                 (false, true) => Some(hint_of_voter(&node.lagging_voters(), &request.node_id)),
@@ -67,8 +69,8 @@ async fn respond(
         ChangeState::Ended(Err(refused)) => {
             let is_behind = matches!(refused, ChangeError::Behind { .. });
             let mut error = refusal(&refused);
-            if let Some(damage) = damage(&call.0.server.handle).filter(|_| is_behind) {
-                error.error = format!("{} {damage}", error.error);
+            if let Some(cause) = damage(node).or(earlier).filter(|_| is_behind) {
+                error.error = format!("{} {cause}", error.error);
             }
             Err(error.into())
         }
@@ -78,12 +80,21 @@ async fn respond(
                 status: phase(progress.phase).to_owned(),
                 match_index: is_known.then_some(progress.matched),
                 target_index: is_known.then_some(progress.target),
-                hint: damage(&call.0.server.handle).filter(|_| is_known),
+                hint: if is_known { obstacle(node, &request.node_id).await } else { None },
                 ..body
             };
             Ok(Reply::ok(&body).with_status(StatusCode::ACCEPTED))
         }
     }
+}
+
+/// Says what keeps a new node from catching up, and how to fix it.
+async fn obstacle(node: &Handle, label: &str) -> Option<String> {
+    let Some(shortage) = node.disk_shortage_of_learner(label).await else { return damage(node) };
+    Some(format!(
+        "The disk of {label} has too little space for the queue. {}",
+        shortage.local_remedy()
+    ))
 }
 
 /// Names the damaged payloads that keep a new node from getting its copy, and the fix.

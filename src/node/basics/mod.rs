@@ -3,12 +3,14 @@
 mod clock;
 pub(crate) mod codec;
 mod lifecycle;
+mod remedy_command;
 mod threads;
 mod unavailable;
 
 pub(crate) use clock::whole_ms;
 pub use clock::{Clock, MachineClock};
 pub(crate) use lifecycle::{Lifecycle, Phase};
+pub use remedy_command::RemedyCommand;
 pub(crate) use threads::DedicatedRuntime;
 pub use threads::RaftRuntimeChoice;
 pub use unavailable::{NotAppliedReason, OpenError, Unavailable};

@@ -13,6 +13,7 @@ use crate::node::{
     health::{LaggingVoter, LogUpgradeStatus},
     leader::TRANSFER_TIMEOUT,
     peers::{AttemptError, Request, Response},
+    report::DiskShortage,
     request::{ATTEMPT_TIMEOUT, Backoff, RetryState},
     routing::Route,
 };
@@ -135,6 +136,14 @@ impl Handle {
             node.shared.replica.stand().await;
         }
         self.transfer(&me, hold).await
+    }
+
+    /// Asks the learner with this name whether its disk is too small for the queue. `None` also if it doesn't respond.
+    pub async fn disk_shortage_of_learner(&self, label: &str) -> Option<DiskShortage> {
+        let node = self.node();
+        let mut learners = node.shared.replica.status_now().learners.into_iter();
+        let space = node.health.ask_disk_space(&learners.find(|it| it.label == label)?).await?;
+        DiskShortage::of_voter(label, space, node.health.footprint())
     }
 
     /// The voters that haven't kept up for some seconds, possibly including this node. Each node finds them by

@@ -8,16 +8,14 @@ use std::{
 
 use raft::{LagReason, Peer, PeerId, Replica, SnapshotTransfer, VoterLag};
 
-use super::HealthMonitor;
-
+use super::{
+    HealthMonitor,
+    lag_remedies::{self, LagContext},
+};
 use crate::node::{
     members::{Gossip, MemberState},
     state::Machine,
 };
-
-/// The fix for servers that don't trust each other.
-pub(crate) const SAME_KEY: &str = "give all servers the same keys in `cluster_key_file`, and restart the server whose file you \
-    change. `queue ca` prints the same on servers with the same keys. Keep the data directories";
 
 /// A voter that doesn't keep up, or a learner that should have become a voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -123,8 +121,9 @@ impl LaggingVoterDetector {
         lagging
     }
 
-    fn explain(&self, VoterLag { voter, lag }: &VoterLag) -> LaggingVoter {
-        let said = match lag {
+    fn explain(&self, lagging: &VoterLag) -> LaggingVoter {
+        let VoterLag { voter, lag } = lagging;
+        let moved_to = match lag {
             LagReason::Moved { address } => Some(address.clone()),
             LagReason::Unreached { .. } | LagReason::Replaced { .. } => {
                 self.advertised_address(voter)
@@ -136,13 +135,32 @@ impl LaggingVoterDetector {
         };
         let transfer = self.health.replicas().transfer_to(voter.id);
         let transfer = transfer.filter(|_| matches!(lag, LagReason::Behind { .. }));
-        let (reason, mut mend) = explained(voter, lag, said.as_deref());
-        if transfer.is_some() {
-            "wait until it has caught up".clone_into(&mut mend);
-        }
+        let status = self.replica.status().borrow().clone();
+        // The leader can't reach a voter that has moved, but a majority of the others has one.
+        let has_moved_alone = matches!(lag, LagReason::Moved { .. }) && self.to_spare().is_some();
+        let context = LagContext {
+            moved_to,
+            replacement: self.replacement_for(lagging, &status.voters),
+            has_leader: status.leader.is_some() || has_moved_alone,
+            has_extra_voter: status.voters.len().is_multiple_of(2),
+            gets_snapshot: transfer.is_some(),
+        };
+        let (reason, mend) =
+            (lag_remedies::reason(lagging, &context), lag_remedies::remedy(lagging, &context));
         let Peer { label, address, .. } = voter.clone();
         let has_other_key = matches!(lag, LagReason::Distrusted(_));
         LaggingVoter { label, address, reason, mend, has_other_key, transfer }
+    }
+
+    /// The server without data that best replaces a voter: one with its name, else one at its address, else any with a new name.
+    fn replacement_for(&self, VoterLag { voter, lag }: &VoterLag, voters: &[Peer]) -> Option<Peer> {
+        let mut waiting = self.replica.waiting_nodes();
+        if let LagReason::Replaced { label } = lag {
+            waiting.insert(0, Peer { label: label.clone(), ..voter.clone() });
+        }
+        let namesake = waiting.iter().find(|new| new.label == voter.label);
+        let has_new_name = |new: &&Peer| voters.iter().all(|voter| voter.label != new.label);
+        namesake.or_else(|| waiting.iter().find(has_new_name)).cloned()
     }
 
     /// The address that the voter publishes by gossip, if it differs from the configured address.
@@ -163,57 +181,6 @@ fn to_spare(voters: usize, follow: usize) -> Option<usize> {
     if voters == 0 { None } else { follow.checked_sub(voters / 2 + 1) }
 }
 
-/// The reason and the fix for a voter that doesn't keep up.
-fn explained(voter: &Peer, lag: &LagReason, said: Option<&str>) -> (String, String) {
-    let Peer { label, address, .. } = voter;
-    match (lag, said) {
-        (_, Some(said)) => (
-            format!("{label} listens on {said}, but the other voters expect it at {address}"),
-            format!("`queue add-voter {label} --peer-addr {said}`"),
-        ),
-        (LagReason::Distrusted(reason), None) => {
-            (format!("{label} runs at {address}, but {reason}"), SAME_KEY.to_owned())
-        }
-        (LagReason::Replaced { label: other }, None) if other == label => (
-            format!("{label} runs at {address}, but without the data directory of the voter"),
-            format!(
-                "start it with its old data directory or, if that is lost, run `queue replace-voter {label}`"
-            ),
-        ),
-        (LagReason::Replaced { label: other }, None) => (
-            format!("{other} answers at {address}, where the other voters expect {label}"),
-            format!(
-                "start {label} and give its address: `queue add-voter {label} --peer-addr HOST:PORT`"
-            ),
-        ),
-        (LagReason::Behind { last, majority }, None) => (
-            format!(
-                "{label} is behind: its log ends at entry {last}, and that of a majority at {majority}"
-            ),
-            format!(
-                "give it room if its disk is full; otherwise, if this lasts, run `queue replace-voter {label}`"
-            ),
-        ),
-        (LagReason::Voteless, None) => (
-            format!(
-                "{label} has caught up but isn't a voter yet, because adding it was interrupted"
-            ),
-            format!(
-                "`queue add-voter {label} --peer-addr {address}`, or `queue remove-voter {label}`"
-            ),
-        ),
-        (
-            LagReason::Unreached { .. } | LagReason::Moved { .. } | LagReason::OtherCluster { .. },
-            None,
-        ) => (
-            format!("{label} doesn't answer at {address}: {lag}"),
-            format!(
-                "start it; if its data is lost, start it with an empty directory and run `queue replace-voter {label}`"
-            ),
-        ),
-    }
-}
-
 fn a_namesake(namesake: &Peer) -> LaggingVoter {
     let Peer { label, address, .. } = namesake.clone();
     let reason = format!("two nodes are named {label}: this node and the node at {address}");
@@ -224,25 +191,6 @@ fn a_namesake(namesake: &Peer) -> LaggingVoter {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn n3() -> Peer {
-        Peer { id: 3, label: "n3".into(), address: "h3:1".into() }
-    }
-
-    #[test]
-    fn each_problem_has_its_own_fix() {
-        let mend = |lag: &LagReason, said| explained(&n3(), lag, said).1;
-        let away = LagReason::Unreached { reason: "refused".into() };
-        assert_eq!(mend(&away, Some("h4:1")), "`queue add-voter n3 --peer-addr h4:1`");
-        assert!(mend(&away, None).starts_with("start it; "));
-        let behind = LagReason::Behind { last: 12, majority: 15 };
-        assert!(mend(&behind, None).ends_with("run `queue replace-voter n3`"));
-        let replaced = |label: &str| LagReason::Replaced { label: label.into() };
-        assert!(mend(&replaced("n3"), None).ends_with("`queue replace-voter n3`"));
-        assert!(
-            mend(&replaced("n4"), None).ends_with("`queue add-voter n3 --peer-addr HOST:PORT`")
-        );
-    }
 
     #[test]
     fn what_can_fail_yet_is_counted_from_those_that_follow() {

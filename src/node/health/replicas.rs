@@ -179,7 +179,7 @@ pub(super) async fn watch_progress(health: Arc<HealthMonitor>) {
     let (monitor, mut detector) = (health.replicas(), StallDetector::default());
     loop {
         sleep(CHECK_INTERVAL).await;
-        let stall = detector.sample(monitor.replica.progress(), health.knows_stalled_voter());
+        let stall = detector.sample(monitor.replica.progress(), health.majority_waits_for_space());
         if std::mem::replace(&mut monitor.lock().stall, stall) == stall {
             continue;
         }

@@ -21,7 +21,7 @@ struct StageCounter {
 }
 
 impl StallDetector {
-    /// Takes the next sample, and returns the first stage that is stalled. While a voter `lacks_space`, commits may wait for it.
+    /// Takes the next sample, and returns the first stage that is stalled. Commits may wait while the majority `lacks_space`.
     pub(super) fn sample(&mut self, progress: Progress, lacks_space: bool) -> Option<Stage> {
         let commit = if lacks_space { StageProgress::default() } else { progress.commit };
         let stages =

@@ -258,6 +258,15 @@ impl HealthMonitor {
         self.lock().values().any(|known| !known.is_silent() && is_stalled(known))
     }
 
+    /// Whether there is no majority without such a voter.
+    pub(super) fn majority_waits_for_space(&self) -> bool {
+        let follows = |it: &&VoterHealthRecord| {
+            !it.is_silent() && it.room.disk.is_none_or(|disk| !disk.is_stalled)
+        };
+        let following = 1 + self.lock().values().filter(follows).count();
+        self.knows_stalled_voter() && 2 * following <= 1 + self.peers.voters().len()
+    }
+
     /// Chooses the disks that limit the queue anew.
     pub(crate) fn update_budget(&self) {
         let ((me, voters), leader) = (self.peers.me_and_voters(), self.peers.leader());
@@ -347,6 +356,14 @@ impl HealthMonitor {
         known.clock_ms = ahead_ms;
         if ahead_ms.is_some() {
             known.last_contact_at = now;
+        }
+    }
+
+    /// Asks a node for its disk space.
+    pub(crate) async fn ask_disk_space(&self, peer: &Peer) -> Option<VoterDiskSpace> {
+        match self.peers.ask(peer, Request::Room.encode(), RESPONSE_TIMEOUT).await {
+            Ok(Response::Room(_, space)) => space.disk,
+            _ => None,
         }
     }
 

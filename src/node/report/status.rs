@@ -6,6 +6,7 @@ use super::DiskShortage;
 use super::troubles::text::count;
 use crate::{
     node::{
+        basics::RemedyCommand,
         health::{ClockSkew, SAME_KEY},
         parts::Node,
         peers::{LowMemory, Stage},
@@ -118,13 +119,19 @@ fn bootstrapped(
 /// What to do about an obstacle, as a sentence.
 pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
     let Peer { label, address, .. } = me;
-    let add = format!("`queue add-voter {label} --peer-addr {address}`");
+    let [add, replace] =
+        ["add-voter", "replace-voter"].map(|verb| RemedyCommand::on_peer(verb, me));
+    let join = |at: &str| {
+        format!(
+            "Run {add} on {at}, or {replace} if this server replaces a voter {label} whose data is lost."
+        )
+    };
     match obstacle {
         Obstacle::HttpPort(_) => {
             "Correct the address in this server's settings, then restart this server.".to_owned()
         }
         Obstacle::Distrusted(..) => format!("To fix it: {SAME_KEY}."),
-        Obstacle::NotAdded => format!("Run {add} on a server of the cluster."),
+        Obstacle::NotAdded => join("a server of the cluster"),
         Obstacle::TooFew { .. } => {
             format!("Start the others, and check that they can reach {address} over TCP and UDP. If they have a cluster key, this server \
                  needs it, too.")
@@ -136,11 +143,7 @@ pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
             "Give all servers the same `bootstrap_expect` and `voters`, then restart them.".to_owned()
         }
         Obstacle::Unconfirmed(peer) => format!("Start {} again.", peer.label),
-        Obstacle::ClusterExists(peer) => format!(
-            "To join that cluster, run {add} on {}, or `queue replace-voter {label}` if this server replaces a voter \
-             whose data is lost.",
-            peer.label
-        ),
+        Obstacle::ClusterExists(peer) => join(&peer.label),
         Obstacle::ClusterGone => {
             "Start a server of that cluster. If its data is lost for good, stop all servers, empty their data \
              directories, and start them together."

@@ -1,7 +1,7 @@
 //! Explains why no worker is processing a job.
 
 use crate::{
-    node::PollingWorker,
+    node::{PollingWorker, RemedyCommand},
     queue::{
         ClockMs, JobId, JobState, Need, Needs, QueueName, Resource, WaitExplanation, WaitReason,
         are_asked_for, could_take,
@@ -54,8 +54,8 @@ pub(crate) fn reasons(
     }
     reasons.extend(waits.dead_letter_of.iter().map(|from| {
         let text = format!(
-            "it is a dead letter of queue {from}; move it back with `queue move --to {from} {}`",
-            waits.job
+            "it is a dead letter of queue {from}; move it back with {}",
+            RemedyCommand::on("move", &waits.job).option("--to", from)
         );
         other("dead_letter", text)
     }));
@@ -120,7 +120,10 @@ fn explain(
         }
         WaitReason::Paused => reason(
             WhyCode::Paused,
-            format!("queue {queue} is paused; resume it with `queue resume {queue}`"),
+            format!(
+                "queue {queue} is paused; resume it with {}",
+                RemedyCommand::on("resume", queue)
+            ),
         ),
         WaitReason::Leases { leased } => {
             let text = format!(
@@ -144,14 +147,16 @@ fn explain(
         WaitReason::ShareRate { share, until } => {
             let left = for_people(until.0.saturating_sub(now.clock.0));
             let text = format!(
-                "share {share} has started as many jobs as the limit `share_rate` allows; more can start in {left}, or after `queue resume {queue} --share {share}`"
+                "share {share} has started as many jobs as the limit `share_rate` allows; more can start in {left}, or after {}",
+                RemedyCommand::on("resume", queue).option("--share", share)
             );
             other("share_rate", text)
         }
         WaitReason::SharePaused { share, until } => {
             let left = for_people(until.0.saturating_sub(now.clock.0));
             let text = format!(
-                "share {share} is paused for another {left}; resume it with `queue resume {queue} --share {share}`"
+                "share {share} is paused for another {left}; resume it with {}",
+                RemedyCommand::on("resume", queue).option("--share", share)
             );
             other("share_paused", text)
         }

@@ -4,8 +4,12 @@ use super::{
     observations::{Observations, VoterStatus},
     problem::{MemoryShortage, Problem, ProblemCode, Severity},
     text::{bytes, names, short, span},
+    voters::stale_backup,
 };
-use crate::{node::health::Pressure, queue::JobId};
+use crate::{
+    node::{basics::RemedyCommand, health::Pressure},
+    queue::JobId,
+};
 
 /// Wall clocks that differ by more than this are reported, ms.
 const APART_MS: u64 = 1_000;
@@ -60,7 +64,8 @@ fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     } else {
         format!("{} has no room for more data", short(label))
     };
-    Some(Problem::new(ProblemCode::DiskShort, severity, label, &headline, text, shortage.remedy()))
+    let mend = if seen.leader.is_some() { shortage.remedy() } else { shortage.local_remedy() };
+    Some(Problem::new(ProblemCode::DiskShort, severity, label, &headline, text, mend))
 }
 
 fn damaged_payloads(seen: &Observations) -> Option<Problem> {
@@ -85,10 +90,17 @@ fn damaged_payloads(seen: &Observations) -> Option<Problem> {
         "{payloads} damaged on {me}, and no voter that answers has a good copy. Such a job can't run, and {me} can make no \
          backup and no copy for another server."
     );
-    let mend = format!(
-        "Start the voters that are down. Or give each job its payload again (`queue change {first} --payload @FILE`), or discard \
-         it once it has failed (`queue discard {first}`). Check the disk of {me}."
-    );
+    let otherwise = if seen.leader.is_some() {
+        format!(
+            "give each job its payload again ({}), or discard it once it has failed ({}). Until then, \
+             `queue backup --skip-damaged FILE` saves the other jobs",
+            RemedyCommand::on("change", first).flag("--payload @PAYLOAD"),
+            RemedyCommand::on("discard", first)
+        )
+    } else {
+        format!("save the other jobs with {}", stale_backup(seen))
+    };
+    let mend = format!("Start the voters that are down. Or {otherwise}. Check the disk of {me}.");
     Some(Problem::new(ProblemCode::PayloadDamaged, Severity::Critical, me, &headline, text, mend))
 }
 
@@ -98,7 +110,12 @@ fn memory(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     let text = format!("{shortage}, so new jobs are refused.");
     let (code, severity) = (ProblemCode::MemoryShort, Severity::Critical);
     let headline = format!("{} is short of memory, so new jobs are refused", short(&voter.label));
-    Some(Problem::new(code, severity, &voter.label, &headline, text, shortage.remedy()))
+    let mend = if seen.leader.is_some() {
+        shortage.remedy()
+    } else {
+        format!("Give {} more memory.", voter.label)
+    };
+    Some(Problem::new(code, severity, &voter.label, &headline, text, mend))
 }
 
 /// Reports slow disks together, because their number matters: an entry needs the disks of a majority.

@@ -40,6 +40,8 @@ pub(super) struct Observations {
     pub(super) voters: Vec<VoterStatus>,
     /// The voters that don't keep up.
     pub(super) lagging: Vec<LaggingVoter>,
+    /// The servers that wait to be added.
+    pub(super) waiting: Vec<Peer>,
     /// The nodes whose data differs.
     pub(super) divergence: Divergence,
     /// The nodes that are stalled, and the stage of each.
@@ -154,6 +156,7 @@ impl Observations {
             me: status.me,
             voters,
             lagging: lagging.voters(),
+            waiting: shared.replica.waiting_nodes(),
             divergence: shared.replica.divergence(),
             stalled: health.replicas().stalled(),
             other_cluster: health.replicas().other_cluster(),

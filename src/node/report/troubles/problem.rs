@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     node::{
+        basics::RemedyCommand,
         health::Pressure,
         parts::Node,
         peers::{InodesOrDescriptors, LowMemory, VoterDiskSpace},
@@ -158,11 +159,15 @@ pub(super) fn in_order(mut troubles: Vec<Problem>, now: WallMs) -> Vec<Problem> 
 
 /// All current problems, the most severe first.
 pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
-    let all = [voters::troubles(seen), machines::troubles(seen), work::troubles(seen)];
-    let mut troubles = all.concat();
-    troubles.extend(replicas::troubles(seen));
-    troubles.extend(gossip::troubles(seen));
+    let mut troubles = work::troubles(seen);
     troubles.extend(tokens::troubles(seen));
+    for problem in troubles.iter_mut().filter(|_| seen.leader.is_none()) {
+        "This can only be fixed once there is a leader.".clone_into(&mut problem.mend);
+    }
+    troubles.extend(
+        [voters::troubles(seen), machines::troubles(seen), replicas::troubles(seen)].concat(),
+    );
+    troubles.extend(gossip::troubles(seen));
     troubles.sort_by_key(|problem| (problem.severity, problem.code));
     troubles
 }
@@ -242,9 +247,8 @@ impl MemoryShortage {
         if self.is_only_voter {
             format!("{purge}, or give {node} more memory.")
         } else {
-            format!(
-                "{purge}, give {node} more memory, or remove it from the cluster (`queue remove-voter {node}`)."
-            )
+            let remove = RemedyCommand::on("remove-voter", node);
+            format!("{purge}, give {node} more memory, or remove it from the cluster ({remove}).")
         }
     }
 
@@ -258,7 +262,11 @@ impl MemoryShortage {
 
 impl DiskShortage {
     /// The shortage of a voter's disk with this state; `None` if it has enough space.
-    pub(super) fn of_voter(node: &str, room: VoterDiskSpace, state: DiskFootprint) -> Option<Self> {
+    pub(in crate::node) fn of_voter(
+        node: &str,
+        room: VoterDiskSpace,
+        state: DiskFootprint,
+    ) -> Option<Self> {
         let (free_bytes, wanted_bytes, pressure) =
             (room.free_bytes, room.wanted_bytes(state), room.pressure(state, 0));
         (pressure >= Pressure::NoAdds).then(|| Self {
@@ -284,19 +292,35 @@ impl DiskShortage {
     /// The ways to fix it, as a sentence.
     pub fn remedy(&self) -> String {
         let node = &self.node;
-        match self.room.lacks_files.filter(|_| self.free_bytes >= self.wanted_bytes) {
+        if self.lacking_files().is_some() || self.room.is_crowded() {
+            return self.local_remedy();
+        }
+        let stop = if self.room.is_stalled {
+            format!(" While {node} is stopped, its disk doesn't limit the queue.")
+        } else {
+            String::new()
+        };
+        format!(
+            "Let workers finish jobs, cancel waiting jobs for good (`queue purge QUEUE`), or give {node} more disk space.{stop}"
+        )
+    }
+
+    /// The kind of files that the voter lacks, if it has enough bytes.
+    fn lacking_files(&self) -> Option<InodesOrDescriptors> {
+        self.room.lacks_files.filter(|_| self.free_bytes >= self.wanted_bytes)
+    }
+
+    /// The ways to fix it on the server's own machine, as a sentence. They need no leader.
+    pub fn local_remedy(&self) -> String {
+        let node = &self.node;
+        match self.lacking_files() {
             Some(InodesOrDescriptors::Inodes) => {
                 format!("Delete other files on the disk with {node}'s data directory.")
             }
             Some(InodesOrDescriptors::Descriptors) => format!(
                 "Raise the limit of open files of {node} (`ulimit -n`), or lower `max_connections`."
             ),
-            None if self.room.is_crowded() => {
-                format!("Free space on the disk with {node}'s data directory, or enlarge it.")
-            }
-            None => format!(
-                "Let workers finish jobs, cancel waiting jobs for good (`queue purge QUEUE`), or give {node} more disk space."
-            ),
+            None => format!("Free space on the disk with {node}'s data directory, or enlarge it."),
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{
     problem::{Problem, ProblemCode, Severity},
     text::{names, short},
 };
-use crate::node::peers::Stage;
+use crate::node::{basics::RemedyCommand, peers::Stage};
 
 /// The section of the manual with the recovery steps.
 const MANUAL: &str = "\"Servers have different data\" in docs/recover.md";
@@ -19,7 +19,8 @@ pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     outvoted.chain(undecided(seen)).chain(clusters).chain(stalled).collect()
 }
 
-fn outvoted(seen: &Observations, Peer { label, address, .. }: &Peer) -> Problem {
+fn outvoted(seen: &Observations, peer: &Peer) -> Problem {
+    let label = &peer.label;
     let cause = if seen.divergence.logs_differ {
         "A majority of the voters went on without changes that it had applied, because one of them came back with older data. Jobs \
          that were acknowledged may now exist only there"
@@ -28,9 +29,14 @@ fn outvoted(seen: &Observations, Peer { label, address, .. }: &Peer) -> Problem 
     };
     let text =
         format!("The data of {label} differs, so it is fenced and keeps that data. {cause}.");
+    let replace = if seen.leader.is_some() && peer.id != seen.me.id {
+        RemedyCommand::on_peer("replace-voter", peer).to_string()
+    } else {
+        "the command that `queue status` then prints".to_owned()
+    };
     let mend = format!(
         "Stop {label}, and save its jobs with `queue backup --data-dir DIR FILE`. Move its data directory away, start it, and run \
-         `queue replace-voter {label} --peer-addr {address}`. To add the missing jobs again, see {MANUAL}."
+         {replace}. To add the missing jobs again, see {MANUAL}."
     );
     let headline = format!("{} has other data than the majority", short(label));
     Problem::new(ProblemCode::ReplicasDiffer, Severity::Critical, label, &headline, text, mend)

@@ -7,7 +7,10 @@ use super::{
     problem::{Problem, ProblemCode, Severity},
     text::{short, span},
 };
-use crate::queue::{AccessControl, TokenName, TokenRecord, WallMs};
+use crate::{
+    node::basics::RemedyCommand,
+    queue::{AccessControl, TokenName, TokenRecord, WallMs},
+};
 
 const HOUR_MS: u64 = 3_600_000;
 /// A token is in use for this long after a call, ms. Some programs run once a month.
@@ -63,8 +66,9 @@ pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
         named.collect::<Vec<_>>().join(", ")
     );
     let mend = format!(
-        "Make a token with another name and the same rights (`queue token list` shows them, `queue token create` makes it), and \
-         give it to the programs. Then run `queue token revoke {name}`."
+        "`queue token list` shows its rights. Create a token with another name and the same rights, and give it to the programs. \
+         Then run {}.",
+        RemedyCommand::on("token revoke", &name)
     );
     let headline = format!("The access token {} expires in {}", short(&name), left(first));
     let subject = if due.len() == 1 { &*name } else { "" };

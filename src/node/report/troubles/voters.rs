@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     node::{
+        basics::RemedyCommand,
         health::{LaggingVoter, SAME_KEY},
         peers::LeaderChangeCause,
         report::status::way_out,
@@ -50,6 +51,13 @@ fn in_no_cluster(seen: &Observations) -> Problem {
 fn alone(seen: &Observations) -> Option<Problem> {
     let [VoterStatus { label, is_me: true, .. }] = &seen.voters[..] else { return None };
     (seen.founders > 1).then(|| {
+        let add = |peer| RemedyCommand::on_peer("add-voter", peer).to_string();
+        let commands: Vec<_> = seen.waiting.iter().map(add).collect();
+        let mend = if commands.is_empty() {
+            "Start the others with empty data directories. `queue status` then prints the commands that add them.".to_owned()
+        } else {
+            format!("Add the servers that wait: {}.", names(commands.iter().map(String::as_str)))
+        };
         Problem::new(
             ProblemCode::AloneByMistake,
             Severity::Warning,
@@ -59,9 +67,7 @@ fn alone(seen: &Observations) -> Option<Problem> {
                 "{label} is a cluster of its own, but its settings name {} servers. The others don't see its jobs.",
                 seen.founders
             ),
-            "Start each of the others with an empty data directory. Then add it here with \
-             `queue add-voter NAME --peer-addr HOST:PORT`."
-                .to_owned(),
+            mend,
         )
     })
 }
@@ -81,8 +87,8 @@ fn no_leader(seen: &Observations) -> Option<Problem> {
                 "{me} isn't a voter and hears no leader: it was removed, or is about to be added."
             ),
             format!(
-                "`queue members` on another node shows which. To add {me}: `queue add-voter {me} --peer-addr {}`.",
-                seen.me.address
+                "`queue members` on another server shows which. To add {me}, run {} there.",
+                RemedyCommand::on_peer("add-voter", &seen.me)
             ),
         ));
     }
@@ -112,13 +118,23 @@ fn no_leader(seen: &Observations) -> Option<Problem> {
             count(seen.voters.len() as u64, "voter")
         );
         let mend = format!(
-            "Start {away} again with their data directories. If those are lost, run \
-             `queue backup --stale FILE` here before any restart, then `queue restore FILE`."
+            "Start {away} again with their data directories. If their addresses have changed, list the new ones in `join` on every \
+             server. If their data is lost, run {} here before any restart. Then stop all servers, move their data directories \
+             away, and run `queue restore FILE --data-dir DIR` with the settings of one of them.",
+            stale_backup(seen)
         );
         (text, mend)
     };
     let headline = "There is no leader, so all requests wait";
     Some(Problem::new(ProblemCode::NoLeader, Severity::Critical, "", headline, text, mend))
+}
+
+/// The command that saves this server's jobs without a leader.
+pub(super) const fn stale_backup(seen: &Observations) -> &'static str {
+    match seen.unrepaired {
+        (0, _) => "`queue backup --stale FILE`",
+        _ => "`queue backup --stale --skip-damaged FILE`",
+    }
 }
 
 /// Reports a voter that doesn't keep up, and whether the loss of another voter would stop the writes.

@@ -9,7 +9,10 @@ use super::{
     text::{bytes, count, quoted, short, span},
 };
 use crate::{
-    node::state::{QueueActivity, QueueAttemptFailureStreak},
+    node::{
+        basics::RemedyCommand,
+        state::{QueueActivity, QueueAttemptFailureStreak},
+    },
     queue::{DeadLettersView, QueueName, WallMs},
 };
 
@@ -49,7 +52,7 @@ fn letters_dropped(seen: &Observations) -> Vec<Problem> {
             "Dead letters: {jobs} of {} kept ({used} of {room}). Beyond that the oldest are deleted; {dropped} so far.",
             bounds.jobs_max
         ),
-        "`queue discard` deletes dead letters that you no longer need. `queue dead-letters` changes how many are kept."
+        "`queue discard --queue QUEUE --all` deletes those of a queue. `queue dead-letters` shows the limits, and its options change them."
             .to_owned(),
     )]
 }
@@ -71,8 +74,10 @@ fn dead_letters(seen: &Observations) -> Vec<Problem> {
             ),
             format!("{jobs} of queue {name} failed and won't run again until you retry them."),
             format!(
-                "`queue errors {name}` shows their errors, `queue retry --queue {name} --all` runs them again, and \
-                 `queue discard --queue {name} --all` deletes them."
+                "{} shows their errors, {} runs them again, and {} deletes them.",
+                RemedyCommand::on("errors", name),
+                RemedyCommand::new("retry").option("--queue", name).flag("--all"),
+                RemedyCommand::new("discard").option("--queue", name).flag("--all")
             ),
         )
     };
@@ -98,9 +103,10 @@ fn failing(seen: &Observations) -> Vec<Problem> {
             &format!("Jobs of queue {} keep failing", short(name.as_str())),
             format!("Jobs of queue {name} keep failing: {} attempts in a row{said}", run.attempts),
             format!(
-                "`queue get {}` shows the last job's attempts. `queue pause {name}` keeps further jobs from \
-                 failing while you fix the worker.",
-                run.job
+                "{} shows the last job's attempts. {} keeps further jobs from failing while you fix the worker; then run {}.",
+                RemedyCommand::on("get", &run.job),
+                RemedyCommand::on("pause", name),
+                RemedyCommand::on("resume", name)
             ),
         )
     };
@@ -135,12 +141,22 @@ fn unattended(seen: &Observations) -> Vec<Problem> {
             format!(
                 "No worker takes jobs from queue {name}: {jobs} {verb}, the oldest for {oldest}."
             ),
-            format!("Start a worker with `queue worker {name} -- CMD`, or check `queue workers`."),
+            format!("Start a worker with {}, or check `queue workers`.", worker_for(name)),
         )
     };
     let rest = |jobs: String, queues: String| format!("No worker takes {jobs} in {queues} either.");
     let jobs = queues.iter().skip(NAMED_MAX).map(|(_, queue)| queue.pending).sum();
     named(ProblemCode::QueueUnattended, &queues, problem, times, jobs, rest)
+}
+
+fn worker_for(queue: &QueueName) -> RemedyCommand {
+    // `--` can't protect such a name here, because it starts the worker's command.
+    let worker = if queue.as_str().starts_with('-') {
+        RemedyCommand::new("worker").option("--queue", queue)
+    } else {
+        RemedyCommand::on("worker", queue)
+    };
+    worker.flag("-- CMD")
 }
 
 /// Schedules whose jobs are refused. Without a leader no schedule can add jobs, and another problem
@@ -162,7 +178,8 @@ fn late(seen: &Observations) -> Vec<Problem> {
             "Schedule {schedule} has been waiting for {wait} to add its job to queue {queue}{others}."
         ),
         format!(
-            "`queue queues {queue}` shows whether the queue is full. The leader's log says why the job is refused."
+            "{} shows whether the queue is full. The leader's log says why the job is refused.",
+            RemedyCommand::on("queues", queue)
         ),
     );
     vec![problem.dated(Some(*since), None)]
