@@ -143,7 +143,13 @@ pub(crate) fn watch(
             let missing: Vec<_> = lagging.iter().filter(is_missing).map(|it| &it.voter).collect();
             sender.send_replace(lagging.clone());
             // With a leader, `add-voter` gives a voter another address. But a move of the whole cluster is finished unaided.
-            if !missing.is_empty() && (!own.is_reached || !dialer.moved.is_empty()) {
+            let leader = heard.borrow().map(|(leader, _)| leader);
+            let lacks_leader = !own.is_reached
+                || missing.iter().any(|it| {
+                    Some(it.id) == leader
+                        && raft.metrics().borrow_watched().state != ServerState::Leader
+                });
+            if !missing.is_empty() && (lacks_leader || !dialer.moved.is_empty()) {
                 moved_peers::search(&dialer, &seeds, &missing).await;
             }
         }

@@ -520,24 +520,27 @@ impl ChangeRunner {
 
     /// Records this leader's address in the configuration if it can't be reached at the recorded address. If the
     /// recorded address differs but works, it stays, because it may be another name for the same host that the other
-    /// voters can use.
-    async fn correct_address(&self) {
+    /// voters can use. Returns `false` if it has to be tried again.
+    async fn correct_address(&self) -> bool {
         let known = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             metrics.membership_config.membership().get_node(&self.me.id).cloned()
         };
-        let Some(known) = known.filter(|known| known.address != self.me.address) else { return };
+        let Some(known) = known.filter(|known| known.address != self.me.address) else {
+            return true;
+        };
         if self.dialer.dial(&known, ConnectionPurpose::Bootstrap).await.is_ok() {
-            return;
+            return true;
         }
         let address = &self.me.address;
-        match self.record_address(&self.me).await {
-            Ok(()) => tracing::info!(address, "the voters know this node's new address"),
-            Err(error) => {
-                tracing::warn!(address, %error, "the voters don't know this node's new address");
-            }
+        if let Err(error) = self.record_address(&self.me).await {
+            tracing::warn!(address, %error, "the voters don't know this node's new address");
+            sleep(LIVENESS_WINDOW).await;
+            return false;
         }
+        tracing::info!(address, "the voters know this node's new address");
+        true
     }
 
     /// Records in the configuration where the voters are that this leader has found at other addresses.
@@ -627,7 +630,7 @@ fn is_joint(raft: &Raft) -> bool {
 pub(crate) fn finish_interrupted(steps: ChangeRunner, changes: ChangeTracker) -> JoinHandle<()> {
     spawn(async move {
         let mut metrics = steps.raft.metrics();
-        let mut led = false;
+        let mut is_address_right = false;
         loop {
             let leads = metrics.borrow_watched().state == ServerState::Leader;
             if leads && is_joint(&steps.raft) && !changes.is_busy() {
@@ -641,13 +644,13 @@ pub(crate) fn finish_interrupted(steps: ChangeRunner, changes: ChangeTracker) ->
                     }
                 }
             }
-            if leads && !led && !changes.is_busy() {
-                steps.correct_address().await;
+            is_address_right &= leads;
+            if leads && !is_address_right && !changes.is_busy() {
+                is_address_right = steps.correct_address().await;
             }
             if leads && !steps.dialer.moved.is_empty() && !changes.is_busy() {
                 steps.record_moved_peers().await;
             }
-            led = leads;
             // The metrics change with every entry, and this work isn't urgent.
             sleep(PAUSE).await;
             if metrics.changed().await.is_err() {
