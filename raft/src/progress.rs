@@ -19,6 +19,8 @@ pub struct Progress {
     pub commit: StageProgress,
     /// From the commit to the machine.
     pub apply: StageProgress,
+    /// Whether files of the log were deleted, so that what is synced isn't durable.
+    pub is_log_deleted: bool,
 }
 
 /// The progress of one stage.
@@ -43,7 +45,12 @@ impl Inner {
             || self.machine.is_busy_with_snapshot();
         let waits = committed > applied && !is_excused;
         let apply = StageProgress { waiting_bytes: waits.then_some(0), done: applied };
-        Progress { sync, commit: self.commit_progress(committed).unwrap_or_default(), apply }
+        Progress {
+            sync,
+            commit: self.commit_progress(committed).unwrap_or_default(),
+            apply,
+            is_log_deleted: self.log.lacks_files(),
+        }
     }
 
     /// `None` unless this replica leads and hears from a quorum. Without one, the cluster has another problem: it has no leader.

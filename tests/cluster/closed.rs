@@ -82,7 +82,7 @@ impl ClosedCluster {
     }
 
     /// Opens a connection that trusts the CA of the first key, and has no certificate of its own.
-    fn connect(address: &str) -> impl Read + Write {
+    pub(crate) fn connect(address: &str) -> impl Read + Write {
         static CONFIG: LazyLock<Arc<ClientConfig>> =
             LazyLock::new(|| Arc::new(trusting(&key(FIRST).authority_pem())));
         encrypted(address, Arc::clone(&CONFIG))

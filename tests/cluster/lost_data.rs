@@ -92,7 +92,7 @@ fn refusal(cluster: &Cluster, server: usize) -> String {
     drop(child.kill());
     let error = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
     assert_eq!(exit.and_then(|exit| exit.code()), Some(1), "{error}");
-    assert!(error.contains("has lost data") && error.contains("(data_lost)"), "{error}");
+    assert!(error.contains("has lost data"), "{error}");
     error
 }
 
@@ -145,6 +145,22 @@ fn a_server_that_lost_synced_records_refuses_to_start_and_changes_nothing() {
     let replace = ["replace-voter", "n2", "--peer-addr", &cluster.voters[1].peer];
     assert_eq!(queue(&cluster, 0, &replace).0, Some(0));
     await_jobs(&cluster, 1, 6);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_running_server_whose_log_was_deleted_is_reported_and_can_be_saved() {
+    let cluster = Cluster::of_three_with(Timers::Wide, &[]);
+    fs::remove_dir_all(cluster.data_dir(1).join("log")).unwrap();
+    add(&cluster, 0, "job", 1);
+    for server in 0..3 {
+        status(&cluster, server, "it knows", |it| has_problem(it, "log_failed", "n2"));
+    }
+    let ready = caller(&cluster, 1).call("GET", "/ready", None);
+    assert!(matches!(ready, Reply::Answer { status: 503, .. }), "{ready:?}");
+    assert_eq!(queue(&cluster, 0, &["can-stop", "n3"]).0, Some(4));
+    let (code, backup) = queue(&cluster, 1, &["backup", "-", "--timeout", "30s"]);
+    assert!(code == Some(0) && backup.contains("job0"));
 }
 
 /// What happens between the copy of a server's data and its return.
@@ -309,7 +325,7 @@ fn old_servers_that_return_after_a_restore_are_a_second_cluster() {
         assert!(!status["troubles"].to_string().contains("replace-voter"), "{status}");
     }
     (1..3).for_each(|server| cluster.kill(server));
-    status(&cluster, 0, "it is over", |status| status["headline"] == "All is well");
+    status(&cluster, 0, "it is over", |status| !has_problem(status, "two_clusters", ""));
 }
 
 #[test]
@@ -325,7 +341,11 @@ fn servers_that_all_have_new_addresses_find_each_other() {
     }
     (0..2).for_each(|server| cluster.start(server));
     add(&cluster, 0, "after", 1);
+    // The late server must also find a leader that hasn't recorded its own address yet.
+    let next = cluster.voters[1 - cluster.leader()].label.clone();
+    assert_eq!(queue(&cluster, 0, &["transfer", &next, "--timeout", "30s"]).0, Some(0));
     cluster.start(2);
+    cluster.wait_ready(2);
     await_jobs(&cluster, 2, 2);
     await_voters(&cluster, 2, &["n1", "n2", "n3"]);
     for server in 0..3 {

@@ -53,7 +53,7 @@ fn a_rollback_fences_a_server(site: &TestNetwork) {
     let [n1, n2, n3] = site.servers();
     n1.sh("sudo queue add --id shared; sudo queue add early --id done-later");
     for server in [&n3, &n2] {
-        server.await_output("sudo queue status -o json | jq .total_items", "2");
+        server.await_output("sudo queue status -o json | jq .work.total_items", "2");
         server.sh("sudo systemctl stop quorate");
     }
     n2.sh("cp -a /var/lib/quorate/node vm-snapshot; sudo systemctl start quorate");
@@ -64,7 +64,7 @@ fn a_rollback_fences_a_server(site: &TestNetwork) {
         sudo queue claim mail --worker w --lease 10m
         sudo queue add --id lost-delayed --delay 1h
         sudo queue add --id lost-child --after shared --after done-later --after lost-done --after lost"#);
-    n1.await_output("sudo queue status -o json | jq .total_items", "6");
+    n1.await_output("sudo queue status -o json | jq .work.total_items", "6");
     for server in [&n2, &n1] {
         server.sh("sudo systemctl stop quorate");
     }
@@ -187,7 +187,7 @@ fn a_single_server_loses_its_log_tail(page: &Page, site: &TestNetwork, mailer: &
     let end = bytes.windows(7).position(|bytes| bytes == b"cut-off").unwrap();
     fs::write(&segment, &bytes[..end]).unwrap();
     let refusal = n1.try_sh("sudo systemctl start quorate").complaint(1);
-    assert!(refusal.contains("data_lost"), "{refusal}");
+    assert!(refusal.contains("has lost data"), "{refusal}");
     for step in ["node last.backup", "node.old", "restore last.backup"] {
         n1.run(&page.block(step));
     }

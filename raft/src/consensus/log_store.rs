@@ -150,7 +150,7 @@ impl LogStore {
             }
             idle_pauses = 0;
             let log = self.log.clone();
-            self.blocking.run(move || log.sync_end()).await?;
+            self.blocking.run(move || log.sync_end().map(|()| log.check_files())).await?;
         }
     }
 

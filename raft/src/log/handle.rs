@@ -3,8 +3,11 @@
 use std::{
     fmt, io,
     ops::Range,
-    path::Path,
-    sync::{Arc, Mutex},
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     thread::JoinHandle,
 };
 
@@ -108,6 +111,10 @@ pub struct Log {
 struct Inner {
     shared: Arc<Shared>,
     drive: WriterMode,
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    /// See [`Log::check_files`].
+    lacks_files: AtomicBool,
 }
 
 /// Where the writer runs.
@@ -162,9 +169,10 @@ impl Log {
                 .map_err(|source| io_error("cannot start the log's thread", source))?;
             WriterMode::Thread(Mutex::new(Some(thread)))
         } else {
-            WriterMode::Inline { writer: Box::new(Mutex::new(writer)), disk }
+            WriterMode::Inline { writer: Box::new(Mutex::new(writer)), disk: Arc::clone(&disk) }
         };
-        Ok((Self { inner: Arc::new(Inner { shared, drive }) }, recovered))
+        let inner = Inner { shared, drive, disk, dir: dir.to_owned(), lacks_files: false.into() };
+        Ok((Self { inner: Arc::new(inner) }, recovered))
     }
 
     /// Queues records after all records queued before. [`Log::read`] and [`Log::last_index`] show their changes when
@@ -250,6 +258,26 @@ impl Log {
     /// Syncs `log-end`. It blocks on the disk, but doesn't delay the log's writes.
     pub(crate) fn sync_end(&self) -> io::Result<()> {
         self.inner.shared.sync_end()
+    }
+
+    /// Checks that the needed segments are still in the directory. Writes to a deleted file succeed, and are gone after a restart.
+    /// It blocks on the disk.
+    pub(crate) fn check_files(&self) {
+        let Inner { shared, disk, dir, lacks_files, .. } = &*self.inner;
+        // The writer may start and delete segments meanwhile, so only those count that are needed before and after the listing.
+        let last = *shared.needed_segments().end();
+        let files = match disk.list(dir) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return,
+            listed => listed.unwrap_or_default(),
+        };
+        let is_gone = |segment| !files.contains(&recovery::segment_path(dir, segment));
+        lacks_files
+            .store((*shared.needed_segments().start()..=last).any(is_gone), Ordering::Relaxed);
+    }
+
+    /// Whether the last [`Log::check_files`] found a segment missing.
+    pub(crate) fn lacks_files(&self) -> bool {
+        self.inner.lacks_files.load(Ordering::Relaxed)
     }
 
     /// Returns the log's disk usage.

@@ -9,7 +9,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     io, mem,
-    ops::Range,
+    ops::{Range, RangeInclusive},
     sync::{
         Arc, Condvar, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering},
@@ -275,6 +275,13 @@ impl Shared {
 
     pub(super) fn remove_segment(&self, sequence: u32) {
         self.lock().segments.remove(&sequence);
+    }
+
+    /// Returns the segments that the writer won't delete before the next purge or roll.
+    pub(super) fn needed_segments(&self) -> RangeInclusive<u32> {
+        let state = self.lock();
+        let newest = state.segments.keys().next_back().copied().unwrap_or_default();
+        state.entry_index.oldest_segment().unwrap_or(newest)..=newest
     }
 
     /// Returns the oldest open segment, and the oldest segment that still has a needed entry.

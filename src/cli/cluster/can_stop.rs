@@ -210,7 +210,7 @@ fn check_name<'a>(name: &str, members: impl Iterator<Item = &'a String>) -> Resu
 }
 
 fn no_leader() -> Verdict {
-    Verdict::NotNow("The cluster has no leader. `queue status` says why.".to_owned())
+    Verdict::NotNow("The servers in --addr have no leader. `queue status` says why.".to_owned())
 }
 
 /// The conditions for a voter to count.

@@ -35,7 +35,7 @@ impl StallDetector {
             });
             stalled = stalled.or((counter.samples_left == Some(0)).then_some(stage));
         }
-        stalled
+        progress.is_log_deleted.then_some(Stage::Keep).or(stalled)
     }
 }
 

@@ -325,6 +325,8 @@ pub(crate) enum Stage {
     Commit,
     /// The node applies it to the queue.
     Apply,
+    /// The log keeps it for the next start.
+    Keep,
 }
 
 impl Stage {
@@ -335,6 +337,7 @@ impl Stage {
             Self::Commit => {
                 "the voters answer, but no change has reached a majority for ten seconds"
             }
+            Self::Keep => "files of its log were deleted, so its data won't survive a restart",
             Self::Apply => "it hasn't applied a committed change for ten seconds",
         }
     }

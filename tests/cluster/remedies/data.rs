@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
 
 use super::operator::{servers, start};
 use crate::{
-    closed::{ClosedCluster, QUEUE},
+    closed::{ClosedCluster, FIRST, QUEUE, bearer, call, key},
     lost_data::{files, put_back, stop},
 };
 
@@ -52,7 +52,12 @@ fn add_large(closed: &ClosedCluster, id: &str) {
 }
 
 /// Damages the first server's copy of that payload, and lets the server find out.
-fn damage(closed: &ClosedCluster, id: &str) {
+fn damage(closed: &mut ClosedCluster, id: &str) {
+    // Otherwise the server has good copies in its memory and in its log.
+    let connection = ClosedCluster::connect(&closed.cluster.voters[0].http);
+    let headers = bearer(Some(key(FIRST).operator_token())) + "Content-Length: 0\r\n";
+    assert_eq!(call(connection, "POST /admin/snapshot", &headers).0, 200);
+    closed.cluster.kill(0);
     let mark = format!("<{id}>");
     let (path, mut bytes, offset) = closed.cluster.eventually("the payload is in a file", || {
         files(&closed.cluster.data_dir(0).join("payloads")).into_iter().find_map(|(path, bytes)| {
@@ -62,13 +67,14 @@ fn damage(closed: &ClosedCluster, id: &str) {
     });
     bytes[offset + 100] ^= 1;
     fs::write(path, bytes).unwrap();
+    closed.boot(0);
     assert!(!closed.try_queue(0, None, &["backup", "--stale", "-"]).status.success());
 }
 
 pub(super) fn damaged_payloads_are_replaced_or_discarded() {
-    let closed = start(1);
+    let mut closed = start(1);
     add_large(&closed, "-discarded");
-    damage(&closed, "-discarded");
+    damage(&mut closed, "-discarded");
     let [_, discard, backup] = closed.remedy(0, "payload_damaged", "-discarded");
     closed.run(0, &backup);
     closed.cluster.eventually("the job has failed", || {
@@ -81,7 +87,7 @@ pub(super) fn damaged_payloads_are_replaced_or_discarded() {
     closed.await_cleared("payload_damaged");
 
     add_large(&closed, "-changed");
-    damage(&closed, "-changed");
+    damage(&mut closed, "-changed");
     let [change, _, _] = closed.remedy(0, "payload_damaged", "-changed");
     closed.run(0, &format!("echo 1 > PAYLOAD; {change}"));
     closed.await_cleared("payload_damaged");
@@ -95,7 +101,7 @@ pub(super) fn the_last_server_is_restored_despite_a_damaged_payload() {
     (1..3).for_each(|server| closed.wipe(server));
     let [backup, _] = closed.remedy(0, "no_leader", "restore");
     closed.run(0, &backup);
-    damage(&closed, "damaged");
+    damage(&mut closed, "damaged");
 
     let [backup, restore] = closed.remedy(0, "no_leader", "--skip-damaged");
     assert_eq!(closed.remedy(0, "payload_damaged", "save"), [backup.as_str()]);
@@ -157,16 +163,19 @@ pub(super) fn a_full_disk_is_purged() {
     .unwrap();
     fs::set_permissions(&on_small_disk, fs::Permissions::from_mode(0o700)).unwrap();
     closed.cluster.replace_binary(&on_small_disk);
-    closed.run(0, r#"printf '"%0900000d"' 0 > large; for _ in $(seq 25); do queue add --queue bulk --payload @large; done"#);
     closed.boot(2);
     let [add, _] = closed.remedy(2, "no_cluster", "add-voter");
-    closed.cluster.eventually("add-voter names the disk", || {
-        closed.run(0, &format!("! {add} --wait 2s 2>&1")).contains("The disk of n3").then_some(())
-    });
-    closed.run(0, &format!("queue purge bulk; {add}"));
-
+    closed.run(0, &add);
     fill(&closed, "disk_short", (10, 100_000));
     let [purge] = closed.remedy(0, "disk_short", "purge");
     closed.run(0, &purge.replace("QUEUE", "bulk"));
     closed.await_cleared("disk_short");
+
+    closed.run(0, "queue remove-voter n3");
+    closed.wipe(2);
+    closed.run(0, r#"printf '"%0900000d"' 0 > large; for _ in $(seq 23); do queue add --payload @large; done"#);
+    closed.boot(2);
+    closed.cluster.eventually("add-voter names the disk", || {
+        closed.run(0, &format!("! {add} --wait 2s 2>&1")).contains("The disk of n3").then_some(())
+    });
 }

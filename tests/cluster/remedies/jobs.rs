@@ -51,9 +51,11 @@ pub(super) fn a_full_queue_gets_a_worker() {
     // The worker ends when its input is closed, also if the test fails.
     let mut worker =
         closed.shell(0, &format!("{} & cat; kill $!; wait", work.replace("CMD", "true")));
+    worker
+        .env_remove("QUEUE_CLUSTER_KEY_FILE")
+        .env("QUEUE_ACCESS_TOKEN", closed.token("worker", &["--scope", "work"]));
     worker.env("QUEUE_GOSSIP_PORT", free_port().to_string());
-    let mut worker =
-        worker.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let mut worker = worker.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     closed.await_cleared("queue_unattended");
     closed.await_cleared("schedule_late");
     worker.wait().unwrap();

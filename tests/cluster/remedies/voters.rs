@@ -17,8 +17,8 @@ use crate::closed::ClosedCluster;
 
 const LAGGING: &str = "voter_lagging";
 
-fn new_address(host: &str) -> String {
-    format!("{host}:{}", free_port())
+fn new_address() -> String {
+    format!("127.0.0.1:{}", free_port())
 }
 
 /// Replaces the third server's machine with an empty one.
@@ -47,10 +47,10 @@ pub(super) fn a_lost_voter_is_replaced_as_advised_while_it_was_down() {
 
 pub(super) fn a_lost_voter_is_replaced_at_another_address_or_under_another_name() {
     let mut closed = start(3);
-    let address = new_address("localhost");
+    let address = new_address();
     new_machine(&mut closed, "n3", &address);
     apply(&closed, &closed.remedy::<1>(0, LAGGING, &address));
-    let address = new_address("127.0.0.1");
+    let address = new_address();
     new_machine(&mut closed, "n4", &address);
     apply(&closed, &closed.remedy::<2>(1, LAGGING, &address));
 }
@@ -69,10 +69,10 @@ pub(super) fn a_fresh_server_prints_how_to_add_it_or_to_replace_a_voter() {
     // First with `bootstrap_expect`, then with only `join`.
     for (waiting_from, label, new_label) in [(3, "n3", "n4"), (2, "n4", "n5")] {
         closed.cluster.waiting_from = waiting_from;
-        new_machine(&mut closed, label, &new_address("127.0.0.1"));
+        new_machine(&mut closed, label, &new_address());
         let [_, replace] = closed.remedy(2, "no_cluster", "replace-voter");
         apply(&closed, &[replace]);
-        new_machine(&mut closed, new_label, &new_address("127.0.0.1"));
+        new_machine(&mut closed, new_label, &new_address());
         let [add, _] = closed.remedy(2, "no_cluster", "add-voter");
         closed.run(0, &add);
         apply(&closed, &closed.remedy::<1>(0, LAGGING, "has replaced it"));
@@ -83,7 +83,7 @@ pub(super) fn a_voter_that_moved_gets_its_new_address() {
     let mut closed = start(3);
     closed.cluster.kill(2);
     closed.run(0, "queue add");
-    closed.cluster.voters[2].peer = new_address("127.0.0.1");
+    closed.cluster.voters[2].peer = new_address();
     closed.boot(2);
     apply(&closed, &closed.remedy::<1>(2, LAGGING, "add-voter"));
 }
@@ -133,7 +133,7 @@ pub(super) fn an_interrupted_addition_is_undone_or_finished() {
 
 /// Passes as many connections on to `target` as are `allowed`, and closes the others. Returns its own address.
 fn proxy_to(target: String, allowed: Arc<AtomicUsize>) -> String {
-    let address = new_address("127.0.0.1");
+    let address = new_address();
     let listener = TcpListener::bind(&address).unwrap();
     thread::spawn(move || {
         let take = || {

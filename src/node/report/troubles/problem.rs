@@ -68,7 +68,7 @@ macro_rules! codes {
 }
 
 codes! {
-    LogFailed "log_failed" "This server can't write its log, so it stops.";
+    LogFailed "log_failed" "This server can't write its log, so it stops; or the log files of a running server were deleted.";
     ReplicasDiffer "replicas_differ" "Servers have different data, because one of them lost changes or applied them differently.";
     TwoClusters "two_clusters" "A server of another cluster with the same name calls this one, or runs at a voter's address.";
     Stalled "stalled" "Work waits on a server, and nothing has progressed for ten seconds.";

@@ -75,7 +75,11 @@ fn two_clusters(Peer { label, address, .. }: &Peer) -> Problem {
 fn stalled(seen: &Observations, label: &str, stage: Stage) -> Problem {
     let is_last = seen.leader.is_some() && seen.to_spare == Some(0);
     let margin = if is_last { " If another voter fails, all requests will wait." } else { "" };
-    let text = format!("{label} is stalled: {}.{margin}", stage.symptom());
+    let (code, condition) = match stage {
+        Stage::Keep => (ProblemCode::LogFailed, "has lost its log"),
+        Stage::Sync | Stage::Commit | Stage::Apply => (ProblemCode::Stalled, "is stalled"),
+    };
+    let text = format!("{label} {condition}: {}.{margin}", stage.symptom());
     let mend = match stage {
         Stage::Sync => format!(
             "Check the disk of {label} and the kernel's log. It goes on when the disk responds."
@@ -83,8 +87,11 @@ fn stalled(seen: &Observations, label: &str, stage: Stage) -> Problem {
         Stage::Commit => format!(
             "Check that large packets get from {label} to the other voters (the MTU, VPNs, firewalls), and check their disks."
         ),
+        Stage::Keep => format!(
+            "Make a backup now, before any restart. Then stop {label}, and see \"A server lost its data\" in docs/recover.md."
+        ),
         Stage::Apply => format!("Check the disk of {label}. If this lasts, restart {label}."),
     };
-    let headline = format!("{} is stalled", short(label));
-    Problem::new(ProblemCode::Stalled, Severity::Critical, label, &headline, text, mend)
+    let headline = format!("{} {condition}", short(label));
+    Problem::new(code, Severity::Critical, label, &headline, text, mend)
 }

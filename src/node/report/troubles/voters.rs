@@ -54,7 +54,7 @@ fn alone(seen: &Observations) -> Option<Problem> {
         let add = |peer| RemedyCommand::on_peer("add-voter", peer).to_string();
         let commands: Vec<_> = seen.waiting.iter().map(add).collect();
         let mend = if commands.is_empty() {
-            "Start the others with empty data directories. `queue status` then prints the commands that add them.".to_owned()
+            "Unless the others have jobs that you need, start them with empty data directories. `queue status` then prints the commands that add them.".to_owned()
         } else {
             format!("Add the servers that wait: {}.", names(commands.iter().map(String::as_str)))
         };
@@ -102,7 +102,7 @@ fn no_leader(seen: &Observations) -> Option<Problem> {
     } else if seen.to_spare.is_some() {
         let text = "There is no leader, so all requests wait. A majority of the voters answers and should elect a \
                     leader within seconds.";
-        let mend = "If this lasts, check the voters' logs and the network between them.";
+        let mend = "If this lasts, check the voters' logs, the network between them, and their disks: an election needs a quick fsync.";
         (text.to_owned(), mend.to_owned())
     } else if seen.lagging.iter().any(|voter| voter.has_other_key) {
         let running = seen.lagging.iter().filter(|voter| voter.has_other_key);
@@ -125,8 +125,12 @@ fn no_leader(seen: &Observations) -> Option<Problem> {
         );
         (text, mend)
     };
-    let headline = "There is no leader, so all requests wait";
-    Some(Problem::new(ProblemCode::NoLeader, Severity::Critical, "", headline, text, mend))
+    let headline = if is_explained {
+        format!("{} hears no leader", short(me))
+    } else {
+        "There is no leader, so all requests wait".to_owned()
+    };
+    Some(Problem::new(ProblemCode::NoLeader, Severity::Critical, "", &headline, text, mend))
 }
 
 /// The command that saves this server's jobs without a leader.
