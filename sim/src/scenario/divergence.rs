@@ -57,6 +57,11 @@ fn rollback(script: &mut Script, variant: Variant) -> Step {
     script.add_jobs(current, LOST_JOBS)?;
     script.settle()?;
     let (kept, old_term) = (script.acknowledged(), script.raft(current, |raft| raft.term));
+    // No fsync waits for the record that a job is committed, so after the power loss, the last job is only in the log.
+    script.add_jobs(current, 1)?;
+    script.settle()?;
+    let log_end = |script: &Script| script.raft(current, |raft| raft.last_log_index);
+    let old_log_end = log_end(script);
     script.cluster.stop(current);
     script.cluster.stop(victim);
 
@@ -78,6 +83,7 @@ fn rollback(script: &mut Script, variant: Variant) -> Step {
     script.start(current)?;
     require_fence(script, current)?;
     require(script.missing(current, &kept)?.is_empty(), "the fenced server has lost jobs")?;
+    require(log_end(script) == old_log_end, "the fenced server's log has changed")?;
     require(script.missing(stale, &kept)?.len() == LOST_JOBS, "the rollback lost no jobs")
 }
 
