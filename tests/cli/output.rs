@@ -186,17 +186,10 @@ fn every_format_is_taken_by_every_verb() {
                 user.queue(&["claim", format, "--worker", "w", "--wait", "20s"]).with_code(0);
             }
         }
-        user.queue(&["add", "dead", "--id", &format!("dead-{format}"), "--max-attempts", "1"])
-            .with_code(0);
-        let dead = user.queue(&["claim", "dead", "--worker", "w"]).with_code(0);
-        let (id, token) = dead.split_once(' ').unwrap();
-        user.queue(&["fail", id, "--token", token, "--error", "boom"]).with_code(0);
+        add_failed_job(&user, &format!("dead-{format}"));
         ask(&["errors"]);
-        is_in_form(
-            format,
-            &["can-stop"],
-            &user.queue(&["can-stop", "n1", "-o", format]).with_code(4),
-        );
+        let refusal = user.queue(&["can-stop", "n1", "-o", format]).with_code(4);
+        is_in_form(format, &["can-stop"], &refusal);
         let is_kept = until(TIMEOUT, || !user.queue(&["history"]).with_code(0).is_empty());
         assert!(is_kept, "the archive has it");
         let key = user.write("servers.key", &"5e".repeat(32));
@@ -239,6 +232,13 @@ fn every_format_is_taken_by_every_verb() {
     asked.extend([&others[..], &of_clusters, &endless].concat().into_iter().map(str::to_owned));
     assert_eq!(asked, verbs(&user));
     user.queue(&["status", "-o", "xml"]).complaint(2);
+}
+
+fn add_failed_job(user: &User, id: &str) {
+    user.queue(&["add", "dead", "--id", id, "--max-attempts", "1"]).with_code(0);
+    let claimed = user.queue(&["claim", "dead", "--worker", "w"]).with_code(0);
+    let (id, token) = claimed.split_once(' ').unwrap();
+    user.queue(&["fail", id, "--token", token, "--error", "boom"]).with_code(0);
 }
 
 // Situation: stdin is open and silent. Claim: no verb waits for it.

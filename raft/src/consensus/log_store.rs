@@ -107,7 +107,9 @@ impl LogStore {
             let entries = self.read(next, u64::MAX, REPLICATION_BYTES).await?;
             let Some(last) = entries.last() else { return Ok(()) };
             next = last.log_id.index + 1;
-            entries.iter().for_each(|entry| self.add_to_history(entry));
+            for entry in &entries {
+                self.add_to_history(entry);
+            }
         }
     }
 

@@ -27,8 +27,8 @@ pub(crate) struct ConnectionLimitMonitor {
 /// A period in which connections arrived above the limit, with pauses shorter than [`REPORTED_FOR`].
 #[derive(Debug, Clone, Copy)]
 struct Overload {
-    began_at: Instant,
-    last_at: Instant,
+    began: Instant,
+    last_seen: Instant,
     warned_at: Instant,
 }
 
@@ -41,10 +41,10 @@ impl ConnectionLimitMonitor {
     pub(crate) fn note_excess(&self) {
         let now = Instant::now();
         let mut overload = self.current();
-        let began_at = overload.map_or(now, |overload| overload.began_at);
+        let began = overload.map_or(now, |overload| overload.began);
         let warned_at = overload.map(|overload| overload.warned_at);
         let warned_at = warned_at.filter(|at| now < *at + REPORTED_FOR);
-        *overload = Some(Overload { began_at, last_at: now, warned_at: warned_at.unwrap_or(now) });
+        *overload = Some(Overload { began, last_seen: now, warned_at: warned_at.unwrap_or(now) });
         drop(overload);
         if warned_at.is_none() {
             tracing::warn!(
@@ -65,9 +65,9 @@ impl ConnectionLimitMonitor {
 
     /// The problem, if the limit was exceeded recently. `name` returns the server's name.
     pub(crate) fn problem(&self, name: impl FnOnce() -> String, now: WallMs) -> Option<Problem> {
-        let began_at = (*self.current())?.began_at;
+        let began = (*self.current())?.began;
         let (name, limit) = (name(), self.connections_max);
-        let lasted_ms = u64::try_from(began_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let lasted_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let problem = Problem::new(
             ProblemCode::ConnectionsFull,
             Severity::Critical,
@@ -87,7 +87,7 @@ impl ConnectionLimitMonitor {
 
     fn current(&self) -> MutexGuard<'_, Option<Overload>> {
         let mut overload = self.overload.lock().unwrap_or_else(PoisonError::into_inner);
-        overload.take_if(|overload| overload.last_at.elapsed() >= REPORTED_FOR);
+        overload.take_if(|overload| overload.last_seen.elapsed() >= REPORTED_FOR);
         overload
     }
 }

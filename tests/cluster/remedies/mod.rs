@@ -15,7 +15,10 @@ use raft::{LagReason, Obstacle};
 /// Defines a test for each scenario, and checks that the patterns cover the type.
 macro_rules! remedies {
     ($type:ty { $($tested:pat => $($module:ident::$scenario:ident),+;)* } others { $($other:pat => $reason:literal;)* }) => {
-        const _: fn(&$type) = |problem| match problem { $(| $tested)* $(| $other)* => {} };
+        const _: fn(&$type) -> &str = |problem| match problem {
+            $($tested => stringify!($($scenario)+),)*
+            $($other => $reason,)*
+        };
         $($(#[test]
         #[ignore = "slow"]
         fn $scenario() {
