@@ -467,7 +467,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(7, true),
-        (129_666, 17_110_454_258_520_978_244),
+        (130_586, 15_489_908_005_399_826_284),
         "version 7: {CHANGED}"
     );
     assert_eq!(

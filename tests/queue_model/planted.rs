@@ -64,9 +64,11 @@ pub(crate) enum Rule {
     LateCancelsStayInTheirQueue,
     LateCancelsSpareAwaitedJobs,
     AgeAfterMove,
+    RefusedScheduleStaysLate,
 }
 
-const RULES: [Rule; 37] = [
+const RULES: [Rule; 38] = [
+    Rule::RefusedScheduleStaysLate,
     Rule::Needs,
     Rule::Shares,
     Rule::Private,

@@ -391,9 +391,9 @@ const BEFORE_5: &[&str] = &["full"];
 
 /// # Panics
 /// When a reply of this version of the rules came less than a hundred times, or of those that are new in it less
-/// than 20 times. The runs of version 6 are fewer, and leave the earlier cases to those of version 5.
+/// than 20 times. The runs from version 6 on are fewer, and leave the earlier cases to those of version 5.
 pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
-    if version == 6 {
+    if version >= 6 {
         for name in [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP].concat() {
             assert_has_seen(tally, name, 20);
         }

@@ -335,3 +335,9 @@ fn rules_agree_with_the_model_over_random_commands_in_version_5() {
 fn rules_agree_with_the_model_over_random_commands_in_version_6() {
     run_in_full(6);
 }
+
+#[test]
+#[ignore = "slow"]
+fn rules_agree_with_the_model_over_random_commands_in_version_7() {
+    run_in_full(7);
+}

@@ -288,7 +288,13 @@ impl State {
             }
             match self.add_scheduled_job(&mut schedule, id, changes) {
                 Ok(id) => jobs.push(id),
-                Err(refusal) if jobs.is_empty() && *at == fire.from => return Err(refusal),
+                // If the schedule moved on to a later time, it would never look late.
+                Err(refusal)
+                    if jobs.is_empty()
+                        && (*at == fire.from || self.version >= Version::SEVENTH) =>
+                {
+                    return Err(refusal);
+                }
                 Err(_) => {
                     schedule.next = Some(*at);
                     break;

@@ -50,7 +50,9 @@ impl Generator {
             6..=16 => {
                 let known = self.times.get(&number).copied().unwrap_or_default();
                 let from = known[usize::from(self.one_in(3))];
-                let times = (0..self.below(4)).map(|nth| from + u64::from(nth));
+                // The awaited time itself may be among the missed ones.
+                let first = from + u64::from(self.profile.version >= 7 && self.one_in(2));
+                let times = (0..self.below(4)).map(|nth| first + u64::from(nth));
                 let times = times.map(|at| (WallMs(at), id(at))).collect();
                 let next = from + 10 + u64::from(self.below(90));
                 self.note_next(number, next);

@@ -179,9 +179,10 @@ impl Model {
                 self.encounter("time at which the last job had not ended");
                 continue;
             }
+            let stays_late = self.version >= 7 && !self.ignores(Rule::RefusedScheduleStaysLate);
             match self.add_of_schedule(place, id) {
                 Ok(id) => jobs.push(id),
-                Err(refusal) if jobs.is_empty() && *at == fire.from => {
+                Err(refusal) if jobs.is_empty() && (*at == fire.from || stays_late) => {
                     self.schedules[place] = before;
                     self.encounter("time that waits for room");
                     return Err(refusal);
