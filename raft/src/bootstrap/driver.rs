@@ -2,6 +2,7 @@
 //! the results.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     io,
     sync::{
@@ -181,7 +182,12 @@ impl Bootstrapper {
                 && it.availability != JoinAvailability::InCluster
                 && it.at.elapsed() < CALLER_TTL
         };
-        self.heard().values().filter(waits).map(|it| it.peer.clone()).collect()
+        let heard = self.heard();
+        let mut waiting: Vec<_> = heard.values().filter(waits).collect();
+        // A node that was wiped has called under two ids.
+        waiting.sort_by_key(|it| (&it.peer.label, Reverse(it.at)));
+        waiting.dedup_by_key(|it| &it.peer.label);
+        waiting.into_iter().map(|it| it.peer.clone()).collect()
     }
 
     /// See [`crate::Replica::other_cluster`].
