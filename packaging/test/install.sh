@@ -254,7 +254,8 @@ follow n1 "sudo queue get open"; says pending
 section "a single server is rescued and grows to three, and a replacement has another name"
 purge n1
 follow n1 "$(packaging 'setup --alone'); queue add --id kept"
-follow n1 "$(recover 'node last.backup')"
+follow n1 "$(recover 'node rescued.backup')"
+follow n1 "mv rescued.backup last.backup"
 follow n1 "$(recover 'node.old')"
 follow n1 "$(recover 'restore last.backup')"
 follow n1 "$(cluster '--force')"

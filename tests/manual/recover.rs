@@ -188,7 +188,9 @@ fn a_single_server_loses_its_log_tail(page: &Page, site: &TestNetwork, mailer: &
     fs::write(&segment, &bytes[..end]).unwrap();
     let refusal = n1.try_sh("sudo systemctl start quorate").complaint(1);
     assert!(refusal.contains("has lost data"), "{refusal}");
-    for step in ["node last.backup", "node.old", "restore last.backup"] {
+    n1.run(&page.block("node rescued.backup"));
+    n1.sh("mv rescued.backup last.backup");
+    for step in ["node.old", "restore last.backup"] {
         n1.run(&page.block(step));
     }
     assert_eq!(mailer.sh("queue list"), "first\nsecond\nthird\nfourth");
