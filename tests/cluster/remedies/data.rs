@@ -166,7 +166,8 @@ pub(super) fn a_full_disk_is_purged() {
     closed.boot(2);
     let [add, _] = closed.remedy(2, "no_cluster", "add-voter");
     closed.run(0, &add);
-    fill(&closed, "disk_short", (10, 100_000));
+    // A request above a 16th of the reserve would be refused before the disk counts as short.
+    fill(&closed, "disk_short", (4, 100_000));
     let [purge] = closed.remedy(0, "disk_short", "purge");
     closed.run(0, &purge.replace("QUEUE", "bulk"));
     closed.await_cleared("disk_short");
