@@ -95,6 +95,20 @@ test("a chart shows a gap as missing data, not as zero", async (t) => {
   await page.unrouteAll({ behavior: "wait" });
 });
 
+test("the overview doesn't claim that no job is lost while replicas differ", async (t) => {
+  const page = await openPage(t, browser);
+  let troubles = [];
+  const changes = [{ at_ms: Date.now(), term: 2, leader_id: "n1", cause: "crash", gap_ms: 20 }];
+  await changeAnswer(page, "/status", () => ({ troubles }));
+  await page.route("**/election/status*", (route) => route.fulfill({ json: { changes } }));
+  await page.goto(cluster.page);
+  await see(page, "No accepted job is lost");
+  troubles = [{ code: "replicas_differ", severity: "critical", subject: "n3", text: "n3 has other data.", mend: "" }];
+  await see(page, "n3 has other data");
+  assert.equal(await page.getByText("No accepted job is lost").count(), 0);
+  await page.unrouteAll({ behavior: "wait" });
+});
+
 test("the overview warns that a cluster is open", async (t) => {
   const page = await openPage(t, browser);
   await changeAnswer(page, "/status", () => ({ open_to: "everyone who reaches it" }));

@@ -23,6 +23,9 @@ const RECENT_MS = 600_000;
 /** The list of error groups stands for these troubles. */
 const isAboutFailedJobs = ({ code, subject }: Trouble) => code === "dead_letters" && subject !== "";
 
+/** With these problems, the page must not claim that a leader change lost no job. */
+const mayHaveLostJobs = ({ code }: Trouble) => code === "replicas_differ" || code === "two_clusters";
+
 export function Overview({ status }: { status: NodeStatus }) {
   const { work, troubles: [worst, ...others] = [] } = status;
   const rows = byAttention(Object.entries(work.queues).map(([queue, counts]) => ({ ...counts, queue, by_status: counts }))).slice(
@@ -39,7 +42,7 @@ export function Overview({ status }: { status: NodeStatus }) {
       <Headline status={status} />
       <div class="troubles">
         {worst && !isAboutFailedJobs(worst) && <Remedy trouble={worst} />}
-        <RecentChange changes={changes} />
+        {!status.troubles?.some(mayHaveLostJobs) && <RecentChange changes={changes} />}
         <ErrorGroups limit={5} firstQueue={worst?.subject} />
         {others
           .filter((trouble) => !isAboutFailedJobs(trouble))
