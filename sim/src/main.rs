@@ -115,7 +115,9 @@ fn main() -> ExitCode {
         Some(Arguments::Many(order)) => seeds::run(order),
         Some(Arguments::Scenario(scenario, order)) => scripted(scenario, &order),
         Some(Arguments::ListScenarios) => {
-            scenario::ALL.iter().for_each(|scenario| say(&mut io::stdout(), scenario.name));
+            for scenario in &scenario::ALL {
+                say(&mut io::stdout(), scenario.name);
+            }
             VALID
         }
         Some(Arguments::Mutants { names, seeds }) => mutants::table(&names, seeds),

@@ -118,7 +118,9 @@ pub fn follower_hash_differs(script: &mut Script) -> Step {
 /// Changes an entry on its way to these followers. It has the effect of a nondeterministic `apply`.
 fn corrupt_an_entry(script: &mut Script, leader: HostIndex, followers: &[HostIndex]) -> Step {
     script.expect_divergence();
-    followers.iter().for_each(|follower| script.cluster.links().corrupt(leader, *follower));
+    for follower in followers {
+        script.cluster.links().corrupt(leader, *follower);
+    }
     script.add(leader, CORRUPTIBLE, STEP_TIMEOUT)
 }
 
