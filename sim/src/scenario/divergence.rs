@@ -16,6 +16,8 @@ use crate::{
 const DETECTION: Duration = Duration::from_secs(5);
 /// The number of acknowledged jobs that a rollback loses.
 const LOST_JOBS: usize = 10;
+/// An idle server syncs its commit index within this time. After an earlier power loss, its last job is only in its log.
+const COMMIT_INDEX_SYNC: Duration = Duration::from_secs(12);
 
 /// How the up-to-date voter meets the history that has replaced its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,11 +57,8 @@ fn rollback(script: &mut Script, variant: Variant) -> Step {
         require(script.call(current, transfer)?, "the leadership wasn't transferred")?;
     }
     script.add_jobs(current, LOST_JOBS)?;
-    script.settle()?;
+    script.sleep(COMMIT_INDEX_SYNC)?;
     let (kept, old_term) = (script.acknowledged(), script.raft(current, |raft| raft.term));
-    // No fsync waits for the record that a job is committed, so after the power loss, the last job is only in the log.
-    script.add_jobs(current, 1)?;
-    script.settle()?;
     let log_end = |script: &Script| script.raft(current, |raft| raft.last_log_index);
     let old_log_end = log_end(script);
     script.cluster.stop(current);
