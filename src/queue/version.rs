@@ -26,7 +26,7 @@ impl Version {
     /// another queue has taken its own. There are unique jobs, limits and pauses for shares, and queues that give up on
     /// jobs by their age or move them as dead letters.
     pub const SIXTH: Self = Self(6);
-    /// The replicas keep the terms of their logs, and compare them.
+    /// The replicas keep the terms of their logs, and compare them. A schedule whose job is refused keeps its time.
     pub const SEVENTH: Self = Self(7);
 
     /// Checks that this build can follow this version.
