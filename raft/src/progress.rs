@@ -26,8 +26,8 @@ pub struct Progress {
 /// The progress of one stage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StageProgress {
-    /// About how many bytes the stage has to write before `done` changes. `None` if no work waits, or if it waits for a known reason
-    /// that ends by itself, such as a snapshot that is being installed.
+    /// About how many bytes the stage has to write before `done` changes. `None` if no work waits, or if it waits for a reason
+    /// that is reported elsewhere, such as a full disk.
     pub waiting_bytes: Option<u64>,
     /// A number that changes whenever the stage makes progress.
     pub done: u64,
@@ -41,10 +41,10 @@ impl Inner {
         let committed = committed.map_or(0, |id| id.index);
         // openraft applies an entry only when this replica's own log has it.
         let is_excused = self.log.synced_index() <= applied && sync.waiting_bytes.is_some()
-            || self.machine.is_stalled()
-            || self.machine.is_busy_with_snapshot();
+            || self.machine.is_stalled();
         let waits = committed > applied && !is_excused;
-        let apply = StageProgress { waiting_bytes: waits.then_some(0), done: applied };
+        let mut apply = self.machine.apply_progress(applied);
+        apply.waiting_bytes = apply.waiting_bytes.filter(|_| waits);
         Progress {
             sync,
             commit: self.commit_progress(committed).unwrap_or_default(),

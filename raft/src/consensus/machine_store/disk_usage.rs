@@ -18,6 +18,8 @@ const RECENT_WINDOW: Duration = Duration::from_secs(3);
 pub(super) struct SpaceReclaimState {
     /// The last index in the newest snapshot, and its length in bytes.
     pub(super) taken: (LogIndex, u64),
+    /// How many writes and installations of snapshots have started, and about how many bytes the last one handles.
+    pub(super) started: (u64, u64),
     /// The outdated bytes of the machine's files that the last snapshot couldn't free.
     pub(super) left_bytes: u64,
     /// Each snapshot that is being sent to a peer holds a clone.

@@ -16,7 +16,7 @@ use tokio::{
 
 use super::{AppliedState, MachinePanicReporter, MachineStore, disk_usage::SpaceReclaimState};
 use crate::{
-    codec,
+    LogIndex, StageProgress, codec,
     consensus::{
         blocking::BlockingExecutor,
         types::{LogId, Snapshot, SnapshotMeta, TypeConfig},
@@ -33,6 +33,11 @@ const BYTES_PER_SECOND: Option<NonZeroU64> = NonZeroU64::new(64 << 20);
 const HEAD_BYTES: u64 = 64;
 /// For this long, a replica without space for a peer's snapshot only frees outdated data.
 const RECLAIM_PERIOD: Duration = Duration::from_secs(1);
+
+/// For the stall detector, a snapshot counts as this multiple of its size, plus a margin: it is also encoded or decoded, and needs
+/// several fsyncs.
+const STALL_FACTOR: u64 = 4;
+const STALL_MARGIN_BYTES: u64 = 200 << 20;
 
 /// Manages the snapshots of a state machine.
 #[derive(Debug)]
@@ -65,6 +70,11 @@ impl SnapshotManager {
         self.notes.lock().expect("no holder of this lock panics")
     }
 
+    fn note_start(&self, bytes: u64) {
+        let mut notes = self.notes();
+        notes.started = (notes.started.0 + 1, bytes);
+    }
+
     /// Writes a frozen state, and makes it the newest snapshot. Blocks on the disk.
     fn write(
         &self,
@@ -92,9 +102,14 @@ impl MachineStore {
         Ok(newest.and_then(|newest| newest.meta.last_log_id))
     }
 
-    /// Returns whether a snapshot is being written or installed.
-    pub(crate) fn is_busy_with_snapshot(&self) -> bool {
-        self.snapshots.turn.try_lock().is_err()
+    /// The progress of applying while committed entries wait. They may wait for a snapshot that is being written or installed, but
+    /// only as long as its size explains.
+    pub(crate) fn apply_progress(&self, applied: LogIndex) -> StageProgress {
+        let is_busy = self.snapshots.turn.try_lock().is_err();
+        let (count, bytes) = self.snapshots.notes().started;
+        let allowance = bytes.saturating_mul(STALL_FACTOR).saturating_add(STALL_MARGIN_BYTES);
+        let waiting_bytes = Some(if is_busy { allowance } else { 0 });
+        StageProgress { waiting_bytes, done: applied + count }
     }
 
     /// Writes a snapshot of the current state. Returns `false` if the disk has no space for it.
@@ -115,6 +130,7 @@ impl MachineStore {
             meta.terms = self.history.applied();
             (applied.machine.freeze(), meta, applied.machine.own_files())
         };
+        self.snapshots.note_start(files.snapshot_bytes + files.bytes);
         let (store, rate) = (self.clone(), self.rate());
         let write = move || {
             // The caller may be cancelled, so everything that must happen is done here.
@@ -153,6 +169,7 @@ impl MachineStore {
     /// of its own, which may be much smaller because the machine has its own files.
     pub(super) async fn install(&self, meta: SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
         let (store, turn) = (self.clone(), Arc::clone(&self.snapshots.turn).lock_owned().await);
+        self.snapshots.note_start(file.len);
         let installed = move || {
             let _turn = turn;
             // The machine is empty after a failure, and the next holder of the lock must not write a snapshot of that.

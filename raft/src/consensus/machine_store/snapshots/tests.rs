@@ -196,3 +196,18 @@ async fn a_declined_offer_reclaims_no_space_during_another_transfer() {
     pause.await;
     assert!(is_wanted());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_snapshot_delays_a_stall_but_does_not_hide_it() {
+    let (store, disk) = on_a_full_disk();
+    disk.free_bytes.store(4 * LENGTH, SeqCst);
+    let before = store.apply_progress(5);
+    assert!(store.write_snapshot().await.unwrap());
+
+    let turn = store.snapshots.turn.lock().await;
+    let hung = store.apply_progress(5);
+    assert_ne!(hung.done, before.done, "the snapshot gets its own time");
+    assert_eq!(hung.waiting_bytes, Some(208 << 20));
+    drop(turn);
+    assert_eq!(store.apply_progress(5).waiting_bytes, Some(0));
+}
