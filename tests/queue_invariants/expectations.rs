@@ -1,0 +1,562 @@
+//! What users expect, given the calls that were acknowledged and the jobs that they can read. It predicts no outcome.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use queue::{
+    Delay, Grant, JobId, JobState, MAX_ATTEMPTS_DEFAULT, OnDependencyFailure, OnDuplicate, Token,
+};
+
+use crate::{
+    calls::{AddCall, serial_of},
+    features::{Feature, Pair},
+    history::{Queue, Setting},
+};
+
+/// The invariants of `docs/guarantees.md` that the state machine can show alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Invariant {
+    NoSilentLoss = 1,
+    DependenciesComeFirst,
+    AttemptsAreExact,
+    UnstartedIsFree,
+    LimitsHold,
+    NewestPayloadWins,
+    GroupsNeverOverlap,
+    RepeatsAreHarmless,
+    AcknowledgedIsFinal,
+}
+
+/// The earliest time at which the work of an add may expire.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Deadline {
+    Never,
+    At(u64),
+    ByAge,
+}
+
+/// Something that users know about a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fact {
+    /// It existed on log version 6, which may have damaged it.
+    Legacy,
+    Succeeded,
+    Ended,
+    /// A completion, delete or cancel was acknowledged.
+    Final,
+    Discarded,
+    /// A `replace` came for its key, and went to another job.
+    Replaced,
+    /// An operator retried or moved it.
+    Requeued,
+    /// It has been without an age deadline, so the queue's attempt limit may apply.
+    Ageless,
+    /// Its worker ruled out another attempt.
+    Refused,
+    /// Not even its tombstone is left.
+    Forgotten,
+}
+
+#[derive(Debug)]
+pub(crate) struct Job {
+    pub(crate) add: AddCall,
+    pub(crate) queue: Queue,
+    pub(crate) state: JobState,
+    /// The queue that gave up on it.
+    pub(crate) source: Option<Queue>,
+    pub(crate) facts: BTreeSet<Fact>,
+    /// The features that took effect on it.
+    pub(crate) effects: BTreeSet<Feature>,
+    /// The acknowledged adds whose work hasn't started.
+    pub(crate) unstarted: Vec<Deadline>,
+    /// Its attempt limit; `None` if its age is the limit.
+    pub(crate) limit: Option<u32>,
+    pub(crate) attempts: u32,
+    /// When it last became due at a user's request.
+    pub(crate) due_at: u64,
+    /// The end of a `Retry-After`.
+    pub(crate) not_before: u64,
+    /// The last call that may have extended its deadline.
+    extended_at: u64,
+    serial: usize,
+    is_replacement: bool,
+    /// The dependencies that a user has overridden.
+    overridden: BTreeSet<usize>,
+    /// The dependencies that had expired or moved to the dead letters when they failed this job.
+    lost: BTreeSet<usize>,
+    parents: BTreeSet<usize>,
+}
+
+impl Job {
+    pub(crate) fn is(&self, fact: Fact) -> bool {
+        self.facts.contains(&fact)
+    }
+
+    fn is_leased(&self) -> bool {
+        matches!(self.state, JobState::Claimed | JobState::Running)
+    }
+
+    fn has_failed(&self) -> bool {
+        self.source.is_some() || self.state.is_terminal() && self.state != JobState::Completed
+    }
+
+    fn deadline(&self) -> Deadline {
+        if self.limit.is_none() { Deadline::ByAge } else { Deadline::Never }
+    }
+
+    /// Notes that an operator made the job due at this time.
+    pub(crate) fn make_due(&mut self, at: u64, now: u64) {
+        (self.due_at, self.extended_at) = (at, now);
+        if self.limit.is_none() {
+            self.unstarted.fill(Deadline::ByAge);
+        }
+    }
+
+    /// Notes a retry, or a move out of the dead-letter queue.
+    pub(crate) fn restart(&mut self, now: u64) {
+        self.facts.retain(|it| ![Fact::Final, Fact::Replaced, Fact::Refused].contains(it));
+        self.facts.insert(Fact::Requeued);
+        self.source.take_if(|_| self.queue != Queue::Dead);
+        (self.attempts, self.not_before, self.unstarted) = (0, 0, vec![self.deadline()]);
+        self.make_due(now, now);
+    }
+}
+
+/// A rate limit and a pause, as a receiver experiences them.
+#[derive(Debug, Default)]
+pub(crate) struct Throttle {
+    rate: Option<(u32, u64)>,
+    period_start: u64,
+    /// The claims of the period, except those whose jobs were released unstarted.
+    pub(crate) claims: Vec<Token>,
+    pub(crate) paused_until: u64,
+}
+
+impl Throttle {
+    fn set_rate(&mut self, rate: Option<(u32, u64)>, now: u64) {
+        self.end_period(now);
+        self.rate = rate;
+        self.end_period(now);
+    }
+
+    fn end_period(&mut self, now: u64) {
+        if self.claims.is_empty() || self.rate.is_none_or(|(_, ms)| self.period_start + ms <= now) {
+            (self.period_start, self.claims) = (now, vec![]);
+        }
+    }
+
+    fn allows(&mut self, now: u64) -> bool {
+        self.end_period(now);
+        now >= self.paused_until
+            && self.rate.is_none_or(|(rate, _)| self.claims.len() < rate as usize)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct QueueSettings {
+    max_age_ms: Option<u64>,
+    dead_letters_after: Option<u32>,
+    pub(crate) whole: Throttle,
+    pub(crate) share: Throttle,
+    /// The newest payload of a `replace` that was claimed.
+    newest_claimed: usize,
+}
+
+/// No delay, snooze and maximum age of a history add up to more, ms.
+const LIFETIME_MAX_MS: u64 = 6000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Expectations {
+    pub(crate) now: u64,
+    pub(crate) jobs: Vec<Job>,
+    pub(crate) queues: [QueueSettings; 3],
+    /// Whether a rate period began on log version 6, which counts other claims.
+    pub(crate) has_legacy_periods: bool,
+    pub(crate) violations: BTreeMap<Invariant, String>,
+}
+
+impl Expectations {
+    pub(crate) fn require(
+        &mut self,
+        invariant: Invariant,
+        holds: bool,
+        what: impl FnOnce() -> String,
+    ) {
+        if !holds {
+            self.violations
+                .entry(invariant)
+                .or_insert_with(|| format!("at {} ms, {}", self.now, what()));
+        }
+    }
+
+    fn require_of(&mut self, job: usize, invariant: Invariant, holds: bool, what: &str) {
+        let (id, is_legacy) = (self.jobs[job].add.job.id.clone(), self.jobs[job].is(Fact::Legacy));
+        self.require(invariant, holds || is_legacy, || format!("{id} {what}"));
+    }
+
+    pub(crate) fn position(&self, id: &JobId) -> usize {
+        self.jobs.iter().position(|job| job.add.job.id == *id).unwrap()
+    }
+
+    pub(crate) fn dependents(&self, job: usize) -> impl Iterator<Item = &Job> {
+        self.jobs.iter().filter(move |it| it.parents.contains(&job))
+    }
+
+    pub(crate) fn on_setting(&mut self, queue: Queue, setting: Setting) {
+        let queue = &mut self.queues[queue as usize];
+        match setting {
+            Setting::MaxAge(ms) => queue.max_age_ms = ms,
+            Setting::DeadLetters(after) => queue.dead_letters_after = after,
+            Setting::ShareRate(rate) => queue.share.set_rate(rate, self.now),
+            Setting::Rate(rate) => queue.whole.set_rate(rate.map(|rate| (rate, 1000)), self.now),
+            Setting::Paused(is_paused) => {
+                queue.whole.paused_until = if is_paused { u64::MAX } else { 0 }
+            }
+            Setting::MaxJobs(_) => {}
+        }
+    }
+
+    /// Notes an acknowledged add, and the job that its response names.
+    pub(crate) fn on_add(&mut self, add: &AddCall, id: &JobId) -> usize {
+        let (now, queue, serial) =
+            (self.now, Queue::named(&add.job.queue), serial_of(&add.job.payload));
+        let max_age_ms =
+            self.queues[queue as usize].max_age_ms.filter(|_| add.job.max_attempts.is_none());
+        let due_at = if let Delay::For(ms) = add.job.delay { now + ms } else { now };
+        let mut deadline = match (add.job.expires_in_ms, max_age_ms) {
+            (Some(ms), _) => Deadline::At(now + ms),
+            (None, Some(_)) => Deadline::ByAge,
+            (None, None) => Deadline::Never,
+        };
+        if *id == add.job.id {
+            self.jobs.push(Job {
+                add: add.clone(),
+                queue,
+                state: JobState::Pending,
+                source: None,
+                facts: [].into(),
+                effects: [].into(),
+                unstarted: vec![],
+                limit: (deadline != Deadline::ByAge)
+                    .then(|| add.job.max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT)),
+                attempts: 0,
+                due_at,
+                not_before: 0,
+                extended_at: now,
+                serial,
+                is_replacement: false,
+                overridden: [].into(),
+                lost: [].into(),
+                parents: add.job.depends_on.iter().map(|id| self.position(id)).collect(),
+            });
+        }
+        let position = self.position(id);
+        if add.mode == Some(OnDuplicate::Replace) {
+            let mut not_before = 0;
+            for job in &mut self.jobs {
+                if job.add.has_key()
+                    && job.queue == queue
+                    && !job.state.is_terminal()
+                    && !job.is(Fact::Replaced)
+                {
+                    not_before = not_before.max(job.not_before);
+                    job.facts.extend((job.add.job.id != *id).then_some(Fact::Replaced));
+                }
+            }
+            let job = &mut self.jobs[position];
+            (job.serial, job.is_replacement, job.due_at, job.not_before) =
+                (serial, true, due_at, not_before);
+        }
+        let job = &mut self.jobs[position];
+        job.extended_at = now;
+        job.effects.extend((*id != add.job.id).then_some(Feature::Unique));
+        job.facts.extend((deadline == Deadline::Never).then_some(Fact::Ageless));
+        // `skip` is content with a job that has started, or has lost an attempt.
+        let is_prefetched = job.attempts == 1 && job.is_leased() && !job.unstarted.is_empty();
+        if add.mode != Some(OnDuplicate::Skip) || job.attempts == 0 || is_prefetched {
+            if deadline == Deadline::ByAge {
+                job.due_at = job.due_at.max(now);
+                deadline = job.limit.and(max_age_ms).map_or(deadline, |ms| Deadline::At(now + ms));
+            }
+            job.unstarted.push(deadline);
+        }
+        position
+    }
+
+    pub(crate) fn on_retry(&mut self, position: usize, ignores_dependencies: bool) {
+        for index in self.jobs[position].parents.clone() {
+            let parent = &self.jobs[index];
+            let is_removed = parent.is(Fact::Discarded)
+                || parent.state == JobState::Cancelled && parent.source.is_none();
+            // A known limitation: nothing records how a forgotten dependency ended, unless it failed this job.
+            let is_unknown =
+                parent.is(Fact::Forgotten) && !self.jobs[position].lost.contains(&index);
+            if ignores_dependencies || is_removed || is_unknown {
+                self.jobs[position].overridden.insert(index);
+            }
+        }
+        self.jobs[position].lost.clear();
+        self.jobs[position].restart(self.now);
+    }
+
+    pub(crate) fn on_grant(&mut self, grant: &Grant) {
+        let (position, now) = (self.position(&grant.job), self.now);
+        let job = &mut self.jobs[position];
+        let queue = &mut self.queues[job.queue as usize];
+        (job.state, job.attempts) = (JobState::Claimed, job.attempts + 1);
+        let mut is_allowed = now >= job.not_before;
+        for throttle in
+            [Some(&mut queue.whole), job.add.conditions.share.as_ref().map(|_| &mut queue.share)]
+                .into_iter()
+                .flatten()
+        {
+            is_allowed &= throttle.allows(now) || self.has_legacy_periods;
+            throttle.claims.push(grant.token);
+        }
+        let (is_final, is_dead_letter) = (job.is(Fact::Final), job.queue == Queue::Dead);
+        self.require(Invariant::AcknowledgedIsFinal, !is_final, || {
+            format!("{} was delivered again", grant.job)
+        });
+        if !is_dead_letter {
+            self.require_of(
+                position,
+                Invariant::LimitsHold,
+                is_allowed,
+                "was claimed in a pause or above a rate",
+            );
+            self.check_dependencies(position);
+            self.check_attempt(position, grant);
+            self.check_payload(position, serial_of(&grant.payload));
+            self.check_group(position);
+        }
+    }
+
+    fn check_dependencies(&mut self, position: usize) {
+        let job = &self.jobs[position];
+        let runs_anyway = job.add.job.on_dependency_failure == OnDependencyFailure::Run;
+        let is_met = |parent: &&usize| {
+            job.overridden.contains(parent)
+                || self.jobs[**parent].is(if runs_anyway { Fact::Ended } else { Fact::Succeeded })
+        };
+        let required = job.add.conditions.depends_min.map_or(job.parents.len(), |it| it as usize);
+        let holds = job.parents.iter().filter(is_met).count() >= required;
+        self.require_of(
+            position,
+            Invariant::DependenciesComeFirst,
+            holds,
+            "ran before its dependencies succeeded",
+        );
+    }
+
+    fn check_attempt(&mut self, position: usize, grant: &Grant) {
+        let job = &self.jobs[position];
+        let has_attempt = match job.limit {
+            Some(limit) => job.attempts <= limit,
+            None => job.is(Fact::Ageless) || self.now <= job.extended_at + LIFETIME_MAX_MS,
+        };
+        let holds = has_attempt && grant.attempt == job.attempts;
+        self.require_of(
+            position,
+            Invariant::AttemptsAreExact,
+            holds,
+            "got an extra or miscounted attempt",
+        );
+    }
+
+    fn check_payload(&mut self, position: usize, serial: usize) {
+        let has_dependents = self.dependents(position).next().is_some();
+        let job = &self.jobs[position];
+        let newest = &mut self.queues[job.queue as usize].newest_claimed;
+        let is_exempt = !job.add.has_key() || job.is(Fact::Requeued);
+        let holds = serial == job.serial && (serial >= *newest || is_exempt || has_dependents);
+        if job.is_replacement && !is_exempt {
+            *newest = serial.max(*newest);
+        }
+        self.require_of(
+            position,
+            Invariant::NewestPayloadWins,
+            holds,
+            "ran with an outdated payload",
+        );
+    }
+
+    fn check_group(&mut self, position: usize) {
+        let job = &self.jobs[position];
+        let leased = self.jobs.iter().filter(|other| {
+            other.is_leased() && !other.is(Fact::Legacy) && share_a_group(job, other)
+        });
+        self.require_of(
+            position,
+            Invariant::GroupsNeverOverlap,
+            leased.count() <= 1,
+            "ran beside its group",
+        );
+    }
+
+    /// Notes that a claim got nothing.
+    pub(crate) fn on_empty_claim(&mut self, queue: Queue, has_gpu: bool) {
+        for position in 0..self.jobs.len() {
+            let (job, settings) = (&self.jobs[position], &mut self.queues[queue as usize]);
+            let could_run = (job.queue, job.state) == (queue, JobState::Pending)
+                && job.add.job.group.is_none()
+                && (has_gpu || job.add.conditions.needs.is_empty())
+                && settings.whole.allows(self.now)
+                && (job.add.conditions.share.is_none() || settings.share.allows(self.now));
+            let holds = !could_run || self.has_legacy_periods;
+            self.require_of(
+                position,
+                Invariant::LimitsHold,
+                holds,
+                "was held back below all limits",
+            );
+        }
+    }
+
+    /// Notes the queue and the state that a read shows.
+    pub(crate) fn on_read(&mut self, position: usize, queue: Queue, state: JobState) {
+        let (now, job) = (self.now, &mut self.jobs[position]);
+        let settings = &self.queues[job.queue as usize];
+        job.facts.extend(settings.max_age_ms.is_none().then_some(Fact::Ageless));
+        if job.state == JobState::Blocked {
+            (job.due_at, job.extended_at) = (job.due_at.max(now), now);
+        }
+        let (was_leased, has_moved) = (job.is_leased(), queue != job.queue);
+        let has_ended = has_moved || state.is_terminal() && state != job.state;
+        let is_retried =
+            was_leased && matches!(state, JobState::Pending | JobState::Scheduled) && !has_moved;
+        if has_ended && job.source.is_none() {
+            self.check_end(position, if has_moved { JobState::Failed } else { state }, was_leased);
+        } else if is_retried
+            && job.source.is_none()
+            && job.limit.is_none()
+            && job.attempts > 2 * MAX_ATTEMPTS_DEFAULT
+        {
+            let holds = now <= job.extended_at + LIFETIME_MAX_MS;
+            self.require_of(
+                position,
+                Invariant::AttemptsAreExact,
+                holds,
+                "is retried without any limit",
+            );
+        }
+        let job = &mut self.jobs[position];
+        job.facts.extend(has_ended.then_some(Fact::Ended));
+        if has_moved {
+            job.source = Some(job.queue);
+            job.effects.insert(Feature::DeadLetters);
+        }
+        (job.queue, job.state) = (queue, state);
+    }
+
+    fn check_end(&mut self, position: usize, state: JobState, was_leased: bool) {
+        let (now, job) = (self.now, &self.jobs[position]);
+        let settings = &self.queues[job.queue as usize];
+        let has_passed = |deadline: &Deadline| match *deadline {
+            Deadline::Never => false,
+            Deadline::At(at) => at <= now,
+            Deadline::ByAge => settings.max_age_ms.is_some_and(|ms| job.due_at + ms <= now),
+        };
+        let expiry = if job.limit.is_none() { Feature::MaxAge } else { Feature::Expiry };
+        let (invariant, holds, effect) = match state {
+            JobState::Expired if job.unstarted.is_empty() => {
+                (Invariant::AttemptsAreExact, has_passed(&job.deadline()), Some(expiry))
+            }
+            JobState::Expired => {
+                (Invariant::NoSilentLoss, job.unstarted.iter().all(has_passed), Some(expiry))
+            }
+            JobState::Failed if was_leased => {
+                let of_queue = job.is(Fact::Ageless).then_some(MAX_ATTEMPTS_DEFAULT);
+                let limits = [job.limit.or(of_queue), settings.dead_letters_after];
+                let is_spent = limits.into_iter().flatten().any(|limit| job.attempts >= limit);
+                (
+                    Invariant::AttemptsAreExact,
+                    is_spent || job.is(Fact::Refused),
+                    is_spent.then_some(Feature::Attempts),
+                )
+            }
+            JobState::Failed => {
+                let holds = job.parents.iter().any(|parent| {
+                    self.jobs[*parent].has_failed() || self.jobs[*parent].is(Fact::Requeued)
+                });
+                let is_lost = |parent: &usize| {
+                    self.jobs[*parent].source.is_some()
+                        || self.jobs[*parent].state == JobState::Expired
+                };
+                self.jobs[position].lost = job.parents.iter().copied().filter(is_lost).collect();
+                (Invariant::NoSilentLoss, holds, Some(Feature::Dependencies))
+            }
+            _ if job.is(Fact::Final) => return,
+            _ => {
+                let is_awaited = self.dependents(position).any(|it| {
+                    it.state == JobState::Blocked
+                        && !it.is(Fact::Requeued)
+                        && !job.is(Fact::Requeued)
+                });
+                (
+                    Invariant::NoSilentLoss,
+                    state == JobState::Cancelled && job.is(Fact::Replaced) && !is_awaited,
+                    Some(Feature::Unique),
+                )
+            }
+        };
+        self.jobs[position].effects.extend(effect);
+        self.require_of(
+            position,
+            invariant,
+            holds,
+            &format!("became {} too early", state.as_str()),
+        );
+    }
+
+    /// Checks that only jobs are left that wait for a failed dependency, directly or through other jobs.
+    pub(crate) fn on_drained(&mut self) {
+        for position in 0..self.jobs.len() {
+            let job = &self.jobs[position];
+            let is_unmet = |parent: &usize| {
+                self.jobs[*parent].has_failed() || !self.jobs[*parent].state.is_terminal()
+            };
+            let is_behind = |other: &Job| {
+                !other.state.is_terminal()
+                    && other.add.job.group.is_some()
+                    && job.add.job.group.is_some()
+            };
+            let holds = job.state.is_terminal()
+                || job.parents.iter().any(is_unmet)
+                || self.jobs[..position].iter().any(is_behind);
+            self.require_of(position, Invariant::NoSilentLoss, holds, "never runs");
+        }
+    }
+
+    /// The pairs of features that took effect on one job, or on two that a dependency, key, group or share links.
+    pub(crate) fn pairs(&self) -> BTreeSet<Pair> {
+        let mut pairs = BTreeSet::new();
+        for (position, job) in self.jobs.iter().enumerate() {
+            for (earlier, other) in self.jobs[..=position].iter().enumerate() {
+                let both = |has: fn(&AddCall) -> bool| {
+                    job.add.job.queue == other.add.job.queue && has(&job.add) && has(&other.add)
+                };
+                let is_linked = earlier == position
+                    || job.parents.contains(&earlier)
+                    || both(AddCall::has_key)
+                    || both(|add| add.job.group.is_some())
+                    || both(|add| add.conditions.share.is_some());
+                for one in job.effects.iter().filter(|_| is_linked) {
+                    pairs.extend(
+                        other
+                            .effects
+                            .iter()
+                            .filter(|it| *it != one)
+                            .map(|it| (*one.min(it), *one.max(it))),
+                    );
+                }
+            }
+        }
+        pairs
+    }
+}
+
+fn share_a_group(job: &Job, other: &Job) -> bool {
+    let counts = |it: &Job| it.add.job.group.is_some() && it.queue != Queue::Dead;
+    counts(job)
+        && counts(other)
+        && (job.queue == other.queue || !job.add.is_local() && !other.add.is_local())
+}

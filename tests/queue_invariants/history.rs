@@ -1,0 +1,308 @@
+//! Random histories of what users do. A step names jobs and leases by position, so any part of a history is a history, too.
+
+use queue::OnDuplicate;
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+
+use crate::features::{ALL, Feature, Pair};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Queue {
+    A,
+    B,
+    Dead,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Step {
+    Set(Queue, Setting),
+    Add(Queue, Vec<JobOption>),
+    /// Claims a job and calls its handler.
+    Run(Queue),
+    /// The same on a worker without a GPU.
+    RunWithoutGpu(Queue),
+    /// Claims two jobs. Their handlers are called when they end, unless they are released as unstarted.
+    Prefetch(Queue),
+    /// Ends one of the current leases.
+    End(usize, End),
+    /// Deletes an SQS message with the handle of any earlier receive.
+    Delete(usize),
+    OnJob(usize, JobAction),
+    Purge(Queue),
+    PauseShare(Queue, u64),
+    Shortage(bool),
+    Wait(u64),
+    /// Waits until this many ms after the next deadline.
+    WaitForDeadline(i64),
+    /// Repeats a recent call.
+    Repeat(usize),
+    /// Compares the future with and without a claim that is released as unstarted.
+    Probe(Queue),
+    Restore,
+    Upgrade,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Setting {
+    MaxAge(Option<u64>),
+    /// With `dead_letters_after`.
+    DeadLetters(Option<u32>),
+    /// With its period.
+    ShareRate(Option<(u32, u64)>),
+    Rate(Option<u32>),
+    Paused(bool),
+    MaxJobs(Option<u64>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum JobOption {
+    Delay(u64),
+    ExpiresIn(u64),
+    Attempts(u32),
+    RunMax,
+    After(usize),
+    AfterAny,
+    RunAnyway,
+    Group,
+    Unique(OnDuplicate),
+    Share,
+    Gpu,
+    LongPayload,
+    BySchedule,
+    ByToken,
+    BySqs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum End {
+    Complete,
+    Fail,
+    FailForGood,
+    Snooze(u64),
+    /// A release or a failure with a delay and `pause_share_ms`.
+    RetryAfter {
+        ms: u64,
+        counts: bool,
+    },
+    Unstarted,
+    /// Sets the visibility timeout to 0.
+    Reveal,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum JobAction {
+    Cancel,
+    Discard,
+    Retry,
+    RetryIgnoringDependencies,
+    Move(Queue),
+    MoveBack,
+    Delay(u64),
+    Priority(u8),
+}
+
+const STEPS: usize = 60;
+const JOBS_MAX: usize = 7;
+
+/// A history with this pair of features and two others. If it has an upgrade, it begins on log version 6.
+pub(crate) fn generate(seed: u64, pair: Pair) -> Vec<Step> {
+    let mut random = Generator(StdRng::seed_from_u64(seed));
+    let features = [pair.0, pair.1, random.pick(ALL), random.pick(ALL)];
+    let mut steps: Vec<Step> = features.iter().flat_map(|it| random.setup(*it)).collect();
+    let mut jobs = 0;
+    while steps.len() < STEPS {
+        let (queue, position) = (random.any_queue(), random.position());
+        let step = match random.0.random_range(0..20) {
+            roll if jobs < 2 || roll < 3 && jobs < JOBS_MAX => {
+                jobs += 1;
+                let options = features.iter().flat_map(|it| random.options(*it)).collect();
+                Step::Add(random.queue(), options)
+            }
+            0..6 => Step::Run(queue),
+            6..9 => Step::End(
+                position,
+                random.pick(&[End::Complete, End::Fail, End::Fail, End::FailForGood]),
+            ),
+            9 => Step::Wait(random.pick(&[50, 300, 300, 700, 700, 1500, 1500, 13_000])),
+            10 => Step::WaitForDeadline(random.pick(&[-1, 0, 1])),
+            11 => random.pick(&[Step::Repeat(0), Step::Repeat(position), Step::Restore]),
+            _ => {
+                let feature = random.pick(&features);
+                let Some(step) = random.step(feature) else { continue };
+                step
+            }
+        };
+        steps.push(step);
+    }
+    if random.0.random_ratio(1, 8) {
+        steps.insert(random.0.random_range(0..STEPS / 2), Step::Upgrade);
+    }
+    steps
+}
+
+struct Generator(StdRng);
+
+impl Generator {
+    fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
+        choices[self.0.random_range(0..choices.len())].clone()
+    }
+
+    fn queue(&mut self) -> Queue {
+        if self.0.random_ratio(1, 6) { Queue::B } else { Queue::A }
+    }
+
+    fn any_queue(&mut self) -> Queue {
+        if self.0.random_ratio(1, 6) { Queue::Dead } else { self.queue() }
+    }
+
+    fn position(&mut self) -> usize {
+        self.0.random_range(0..JOBS_MAX)
+    }
+
+    fn ms(&mut self) -> u64 {
+        self.pick(&[400, 900, 2000])
+    }
+
+    fn setup(&mut self, feature: Feature) -> Vec<Step> {
+        let set = |setting| vec![Step::Set(Queue::A, setting)];
+        match feature {
+            Feature::MaxAge => [Queue::A, Queue::Dead]
+                .map(|it| Step::Set(it, Setting::MaxAge(Some(self.ms()))))
+                .into(),
+            Feature::DeadLetters => set(Setting::DeadLetters(self.pick(&[None, Some(1), Some(2)]))),
+            Feature::Rates => set(Setting::ShareRate(Some((self.pick(&[1, 2]), self.ms())))),
+            _ => vec![],
+        }
+    }
+
+    fn options(&mut self, feature: Feature) -> Vec<JobOption> {
+        use JobOption::{After, AfterAny, RunAnyway};
+        use OnDuplicate::{Follow, Replace, Skip};
+        if self.0.random_ratio(1, 3) {
+            return vec![];
+        }
+        vec![match feature {
+            Feature::Delay => JobOption::Delay(self.ms()),
+            Feature::Expiry => JobOption::ExpiresIn(self.ms()),
+            Feature::Attempts => JobOption::Attempts(self.pick(&[1, 2, 5])),
+            Feature::RunMax => JobOption::RunMax,
+            Feature::Dependencies => {
+                let (one, other) = (After(self.position()), After(self.position()));
+                return self.pick(&[
+                    vec![one],
+                    vec![one],
+                    vec![one, other],
+                    vec![one, other, AfterAny],
+                    vec![one, RunAnyway],
+                ]);
+            }
+            Feature::Groups => JobOption::Group,
+            Feature::Unique => JobOption::Unique(self.pick(&[Skip, Follow, Replace, Replace])),
+            // A job with its own attempts or expiry has no maximum age. The share links it to jobs that have.
+            Feature::Rates | Feature::Pauses | Feature::MaxAge => JobOption::Share,
+            Feature::Schedules => JobOption::BySchedule,
+            Feature::Tokens => JobOption::ByToken,
+            Feature::Sqs => JobOption::BySqs,
+            Feature::Needs => JobOption::Gpu,
+            Feature::LongPayloads => JobOption::LongPayload,
+            Feature::Snooze
+            | Feature::Prefetch
+            | Feature::LostLeases
+            | Feature::DeadLetters
+            | Feature::Retry
+            | Feature::Change
+            | Feature::Purge
+            | Feature::Shortage => return vec![],
+        }]
+    }
+
+    fn step(&mut self, feature: Feature) -> Option<Step> {
+        let (queue, position, ms, counts) =
+            (self.queue(), self.position(), self.ms(), self.0.random());
+        let set = |setting| Step::Set(queue, setting);
+        let end = |end| Step::End(position, end);
+        let on_job = |action| Step::OnJob(position, action);
+        let choices = match feature {
+            Feature::MaxAge => {
+                vec![set(Setting::MaxAge(self.pick(&[None, Some(ms), Some(ms)]))), Step::Wait(300)]
+            }
+            Feature::Attempts => vec![Step::Run(queue), end(End::Fail)],
+            Feature::Snooze => vec![end(End::Snooze(0)), end(End::Snooze(ms))],
+            Feature::Prefetch => vec![
+                Step::Prefetch(queue),
+                Step::Prefetch(queue),
+                end(End::Unstarted),
+                end(End::Unstarted),
+                Step::Probe(queue),
+            ],
+            Feature::LostLeases => vec![Step::WaitForDeadline(0)],
+            Feature::Rates => {
+                let rate = self.pick(&[None, Some(1), Some(1), Some(3)]);
+                vec![
+                    set(Setting::ShareRate(rate.map(|rate| (rate, ms)))),
+                    set(Setting::Rate(rate)),
+                    Step::Run(queue),
+                ]
+            }
+            Feature::Pauses => vec![
+                end(End::RetryAfter { ms, counts }),
+                Step::PauseShare(queue, self.pick(&[0, ms])),
+                set(Setting::Paused(self.0.random_ratio(1, 4))),
+            ],
+            Feature::DeadLetters => vec![
+                on_job(JobAction::MoveBack),
+                on_job(JobAction::Move(queue)),
+                Step::Run(Queue::Dead),
+                end(End::FailForGood),
+            ],
+            Feature::Retry if self.0.random_ratio(1, 10) => {
+                vec![on_job(JobAction::RetryIgnoringDependencies)]
+            }
+            Feature::Retry => vec![on_job(JobAction::Retry)],
+            Feature::Change => vec![
+                on_job(JobAction::Move(self.pick(&[Queue::A, Queue::B]))),
+                on_job(JobAction::Delay(self.pick(&[0, ms]))),
+                on_job(JobAction::Priority(self.pick(&[10, 90]))),
+            ],
+            Feature::Purge => vec![
+                Step::Purge(self.any_queue()),
+                on_job(JobAction::Cancel),
+                on_job(JobAction::Discard),
+            ],
+            Feature::Schedules => vec![set(Setting::MaxJobs(self.pick(&[None, None, Some(2)])))],
+            Feature::Tokens => vec![Step::Repeat(0), Step::Repeat(position)],
+            Feature::Sqs => vec![Step::Delete(position), end(End::Reveal)],
+            Feature::Needs => vec![Step::RunWithoutGpu(queue)],
+            Feature::Shortage => vec![Step::Shortage(self.0.random_ratio(3, 4))],
+            Feature::Delay
+            | Feature::Expiry
+            | Feature::RunMax
+            | Feature::Dependencies
+            | Feature::Groups
+            | Feature::Unique
+            | Feature::LongPayloads => return None,
+        };
+        Some(self.pick(&choices))
+    }
+}
+
+/// Removes steps and options for as long as the history still fails.
+pub(crate) fn shrink(mut steps: Vec<Step>, fails: impl Fn(&[Step]) -> bool) -> Vec<Step> {
+    loop {
+        let smaller =
+            (0..steps.len()).rev().flat_map(|at| simplifications(&steps, at)).find(|it| fails(it));
+        let Some(smaller) = smaller else { return steps };
+        steps = smaller;
+    }
+}
+
+fn simplifications(steps: &[Step], at: usize) -> Vec<Vec<Step>> {
+    let ends = [steps.len(), (at + 2).min(steps.len()), at + 1];
+    let mut all: Vec<_> = ends.map(|end| [&steps[..at], &steps[end..]].concat()).into();
+    if let Step::Add(queue, options) = &steps[at] {
+        all.extend((0..options.len()).map(|option| {
+            let add = Step::Add(*queue, [&options[..option], &options[option + 1..]].concat());
+            [&steps[..at], &[add], &steps[at + 1..]].concat()
+        }));
+    }
+    all
+}
