@@ -55,7 +55,7 @@ pub struct JobView {
     /// The worker's result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<Value>,
-    /// The last [`ATTEMPTS_KEPT`], oldest first.
+    /// Up to [`ATTEMPTS_KEPT`], oldest first.
     #[serde(default)]
     pub attempts: Vec<Attempt>,
 }
@@ -100,10 +100,32 @@ pub enum AttemptOutcome {
     Cancelled,
 }
 
+impl Attempt {
+    /// Whether it ended in a shortage of disk or memory. Since log version 7, the server then forgets its worker and all
+    /// earlier attempts.
+    pub fn is_shortened(&self) -> bool {
+        self.node_id == "-"
+    }
+}
+
 impl JobView {
     /// Whether the log may lack older attempts. Then a missing attempt proves nothing.
     pub fn is_truncated(&self) -> bool {
+        self.is_full() || self.attempts.first().is_some_and(Attempt::is_shortened)
+    }
+
+    /// Whether the log has reached its greatest length.
+    pub fn is_full(&self) -> bool {
         self.attempts.len() >= ATTEMPTS_KEPT
+    }
+
+    /// Whether the server may have forgotten the attempt with this token.
+    pub fn may_lack(&self, token: u64) -> bool {
+        self.is_full()
+            || self
+                .attempts
+                .first()
+                .is_some_and(|first| first.is_shortened() && token < first.token)
     }
 
     /// The attempts that ended as completed.

@@ -7,7 +7,8 @@
 //! the job's `max_attempts`. After a `fail` with `retry_in_ms`, no grant is returned sooner than that after its
 //! invocation, less 200 ppm and 100 ms.
 //!
-//! A `retry` restarts the count, so a retried job is skipped. So are attempts that a full attempt log has dropped.
+//! A `retry` restarts the count, so a retried job is skipped. So are attempts that a full attempt log or a shortage
+//! has dropped. An attempt that ended in a shortage names no worker, so it needs no claim.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -109,7 +110,7 @@ impl Checker for AttemptCountChecker {
                 has_second |= job.attempts.len() > 1;
                 self.judge_log(node, job);
                 let silent = job.attempts.iter().filter(|log| !self.answered.contains(&log.token));
-                for log in silent {
+                for log in silent.filter(|log| !log.is_shortened()) {
                     *unexplained.entry(&log.node_id).or_default() += 1;
                     let is_orphaned = log.end == Some(AttemptOutcome::WorkerDown);
                     *orphaned.entry(&log.node_id).or_default() += u64::from(is_orphaned);
@@ -177,7 +178,7 @@ impl AttemptCountChecker {
             let numbered = grant.completion.res.get("attempt").and_then(Value::as_u64);
             let log = job.attempts.iter().find(|log| log.token == *token);
             let wrong = match log {
-                None if job.is_truncated() => continue,
+                None if job.may_lack(*token) => continue,
                 None => format!("{node} has no attempt of {id} under token {token}"),
                 Some(log) if numbered.is_none_or(|number| number == u64::from(log.attempt)) => {
                     continue;

@@ -6,7 +6,8 @@
 //!
 //! An indeterminate operation may take effect at any point after its invocation, or never. A job is skipped and counted
 //! if its search would take too long, if an add five minutes later may have recreated it, if a completion was repeated
-//! that a `retry` may have undone, or if its attempt log is missing or full.
+//! that a `retry` may have undone, if its attempt log is missing or full, or if it was retried and a shortage has
+//! shortened its log.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -74,8 +75,9 @@ impl Checker for LinearizabilityChecker {
         for (job, known) in jobs.iter().filter(|(job, _)| !unclear.contains(*job)) {
             // One of several equal reads is enough. S13 checks that they are equal.
             let log = read.nodes.values().find_map(|node| node.jobs.get(job));
-            // Anything missing from the log may have happened.
-            match log.filter(|log| !log.is_truncated()) {
+            let is_retried = known.iter().any(|known| known.invoke.f == OperationKind::Retry);
+            // The log of a retried job may have lost a completion, whose repeat is then refused.
+            match log.filter(|log| !(log.is_full() || is_retried && log.is_truncated())) {
                 Some(log) => judge(job, known, &calls(job, known, log), &mut finding),
                 None => finding.counts.add("jobs_left_out"),
             }

@@ -21,8 +21,10 @@ use crate::{
 /// Checks S19.
 #[derive(Debug, Default)]
 pub struct FencingChecker {
-    /// By claim: its first invocation, and its first response with a grant.
-    claims: BTreeMap<ClaimIdentity, (Arc<Event>, Option<Arc<Event>>)>,
+    /// By claim: its first invocation.
+    claims: BTreeMap<ClaimIdentity, Arc<Event>>,
+    /// By claim and token: the first response with that grant. In a shortage, a repeated claim may get a new grant.
+    grants: BTreeMap<(ClaimIdentity, u64), Arc<Event>>,
     /// By job, in order.
     writes: BTreeMap<String, Vec<StoreWrite>>,
     finding: CheckerResultBuilder,
@@ -33,16 +35,15 @@ impl FencingChecker {
     pub fn on_invoke(&mut self, invoke: &Arc<Event>) {
         if invoke.f == OperationKind::Claim && invoke.req.is_some() {
             let claim = self.claims.entry(ClaimIdentity::of(invoke));
-            claim.or_insert_with(|| (Arc::clone(invoke), None));
+            claim.or_insert_with(|| Arc::clone(invoke));
         }
     }
 
     /// An operation ends.
     pub fn on_completion(&mut self, operation: &Operation) {
-        if operation.grant().is_some()
-            && let Some((_, response)) = self.claims.get_mut(&ClaimIdentity::of(&operation.invoke))
-        {
-            response.get_or_insert_with(|| Arc::clone(&operation.completion));
+        if let Some((_, token)) = operation.grant() {
+            let grant = self.grants.entry((ClaimIdentity::of(&operation.invoke), token));
+            grant.or_insert_with(|| Arc::clone(&operation.completion));
         }
     }
 
@@ -98,17 +99,16 @@ impl FencingChecker {
 
     /// Whether the holder that wrote `one` claimed the job after the grant of `other` had been returned.
     fn is_newer(&self, one: &StoreWrite, other: &StoreWrite) -> bool {
-        let asked = self.claim(one).map(|(invoke, _)| invoke.i);
-        let granted = self.claim(other).and_then(|(_, response)| Some(response.as_ref()?.i));
-        asked.zip(granted).is_some_and(|(asked, granted)| asked > granted)
+        let asked = self.claims.get(&claim_of(one));
+        asked.zip(self.grant(other)).is_some_and(|(asked, granted)| asked.i > granted.i)
     }
 
-    fn claim(&self, write: &StoreWrite) -> Option<&(Arc<Event>, Option<Arc<Event>>)> {
-        self.claims.get(&ClaimIdentity::Named(write.by.clone(), write.req.clone()))
+    fn grant(&self, write: &StoreWrite) -> Option<&Arc<Event>> {
+        self.grants.get(&(claim_of(write), write.tok))
     }
 
     fn violate(&mut self, job: &str, older: &StoreWrite, newer: &StoreWrite, what: &str) {
-        let answer = |write| self.claim(write).and_then(|(_, answer)| answer.clone());
+        let answer = |write| self.grant(write).cloned();
         let events: Vec<Arc<Event>> =
             [answer(older), answer(newer)].into_iter().flatten().collect();
         let sentence = format!(
@@ -117,4 +117,8 @@ impl FencingChecker {
         );
         self.finding.violate(&events.iter().collect::<Vec<_>>(), sentence);
     }
+}
+
+fn claim_of(write: &StoreWrite) -> ClaimIdentity {
+    ClaimIdentity::Named(write.by.clone(), write.req.clone())
 }

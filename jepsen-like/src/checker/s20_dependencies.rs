@@ -1,8 +1,8 @@
 //! S20: a job is handed out only after its dependencies, and a retried job waits again for those that failed.
 //!
 //! The dependencies of a job must have completed before its grant, or at least `depends_min` of them. There are two
-//! exceptions: the job runs anyway (`on_dependency_failure`), or a `retry` put it back, which drops cancelled and
-//! expired dependencies.
+//! exceptions: the job runs anyway (`on_dependency_failure`), or a `retry` put it back, which drops cancelled
+//! dependencies. Before log version 7 it drops expired ones, too. No workload has those, so they always count as cancelled.
 //!
 //! Any call that may have ended a job counts as its end, also an indeterminate one, but not a refused one.
 

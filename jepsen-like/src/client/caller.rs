@@ -65,6 +65,8 @@ pub(crate) struct ClientContext {
     pub(crate) is_alone: bool,
     /// Whether all nodes know `next`: releases up to 0.2 refuse it.
     pub(crate) knows_next: bool,
+    /// Whether all nodes know `unstarted`: releases up to 0.4 refuse it.
+    pub(crate) knows_unstarted: AtomicBool,
     /// Whether to stop starting new calls.
     pub(crate) is_over: AtomicBool,
     pub(crate) shared_jobs: Arc<SharedJobs>,
@@ -90,6 +92,7 @@ impl ClientContext {
             prefix: String::new(),
             is_alone: true,
             knows_next: false,
+            knows_unstarted: AtomicBool::new(false),
             is_over: AtomicBool::new(false),
             shared_jobs: Arc::default(),
             downstream: DownstreamStore::default(),
@@ -462,6 +465,10 @@ impl Client for RecordingClient {
             CallOutcome::Ok(response) => Some(response),
             CallOutcome::Fail(_) | CallOutcome::Info(_) => None,
         }
+    }
+
+    fn knows_unstarted(&self) -> bool {
+        self.context.knows_unstarted.load(Ordering::Relaxed)
     }
 
     fn claims_next(&mut self) -> bool {

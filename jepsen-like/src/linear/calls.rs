@@ -190,9 +190,16 @@ fn seen(job: &Value) -> Option<Effect> {
 /// The changes that the history may lack.
 fn unobserved_changes(known: &[JobOperation], job: &JobView) -> Vec<Effect> {
     let answered: BTreeSet<u64> = known.iter().filter_map(grant_of).collect();
-    let silent = job.attempts.iter().filter(|log| !answered.contains(&log.token));
+    // Of the grants that a shortage has dropped from the log, only those matter that a read has seen.
+    let reads = known.iter().filter(|known| known.invoke.f == OperationKind::Get);
+    let dropped = reads.filter_map(|read| match seen(&read.answer.as_ref()?.res)? {
+        Effect::Hold { token, .. } if job.may_lack(token) => Some(token),
+        _ => None,
+    });
+    let granted: BTreeSet<u64> = job.attempts.iter().map(|log| log.token).chain(dropped).collect();
+    let silent = granted.difference(&answered);
     let mut untold: Vec<Effect> =
-        silent.map(|log| Effect::Claim { token: log.token, not_before: 0 }).collect();
+        silent.map(|&token| Effect::Claim { token, not_before: 0 }).collect();
     let is_cut_off = job.attempts.iter().any(|log| log.end == Some(AttemptOutcome::Cancelled));
     let retries = known.iter().filter(|known| known.invoke.f == OperationKind::Retry).count();
     // A retry may have put back what a purge had cancelled.

@@ -49,6 +49,7 @@ pub(crate) struct SqsTraffic {
     sent: Vec<Vec<Message>>,
     calls: Vec<BTreeMap<String, Message>>,
     last: SqsClient,
+    deletes_dead_letters: bool,
 }
 
 struct SqsClient {
@@ -94,6 +95,7 @@ impl SqsTraffic {
                 return Ok(None);
             }
         }
+        let deletes_dead_letters = cluster.knows_version_7()?;
         let (mut senders, mut receivers) = (vec![], vec![]);
         for (number, queue) in SENDERS.into_iter().enumerate() {
             let client = client(number)?;
@@ -106,7 +108,14 @@ impl SqsTraffic {
             receivers
                 .push(BackgroundThread::start("receiver", move |is_over| client.work(&is_over))?);
         }
-        Ok(Some(Self { senders, receivers, sent: vec![], calls: vec![], last }))
+        Ok(Some(Self {
+            senders,
+            receivers,
+            sent: vec![],
+            calls: vec![],
+            last,
+            deletes_dead_letters,
+        }))
     }
 
     /// Ends the threads.
@@ -130,10 +139,15 @@ impl SqsTraffic {
                     message.deletes.extend(calls.deletes);
                 }
             }
-            let is_group = queue == FIFO;
-            self.last
-                .recorder
-                .watch(|t| Some(Record::Messages(SqsSenderRecord { t, is_group, messages })));
+            let (is_group, deletes_dead_letters) = (queue == FIFO, self.deletes_dead_letters);
+            self.last.recorder.watch(|t| {
+                Some(Record::Messages(SqsSenderRecord {
+                    t,
+                    is_group,
+                    deletes_dead_letters,
+                    messages,
+                }))
+            });
         }
     }
 }

@@ -166,6 +166,7 @@ impl Run<'_> {
         let context = Arc::new(ClientContext {
             workload: self.arguments.workload,
             knows_next: true,
+            knows_unstarted: cluster.knows_version_7()?.into(),
             // Otherwise they would claim the jobs of the command workers.
             is_alone: !self.choice.classes.contains(&FaultClass::Worker),
             work_token,

@@ -1,5 +1,6 @@
 //! S27: an add with `unique` creates a job only if its mode finds none, and its repeat changes nothing. After an
-//! acknowledged `follow` or `replace`, a job of that key starts.
+//! acknowledged `follow` or `replace`, a job of that key starts. Since log version 7, `replace` supersedes the older
+//! jobs, so no older payload is claimed after a newer one.
 //!
 //! ```text
 //!             added           started          ended
@@ -7,6 +8,8 @@
 //!   skip        │◀───────── is merged ──────────▶│
 //!   the others  │◀── is merged ─▶│
 //! ```
+//! A job whose attempts were all released counts as not started again.
+//!
 //! Times are ms since the Unix epoch. The nodes and the callers read one machine's wall clock, and a leader stamps its
 //! entries in their order. So a smaller time proves an earlier step, and equal times prove nothing. An add without a
 //! response may explain a job or a payload, but never proves a violation.
@@ -15,7 +18,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::checker::{CheckerResult, CheckerResultBuilder, Promise};
+use crate::{
+    checker::{CheckerResult, CheckerResultBuilder, Promise},
+    final_read::{Attempt, AttemptOutcome},
+};
 
 /// All adds with one `unique` key, and its jobs after workers have claimed all that they could.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +32,9 @@ pub struct UniqueKeyRecord {
     pub key: String,
     /// The `on_duplicate` of all its adds.
     pub mode: DuplicateMode,
+    /// Whether `replace` superseded older jobs throughout the run, as since log version 7.
+    #[serde(default)]
+    pub supersedes: bool,
     /// The adds, in any order.
     pub adds: Vec<KeyAdd>,
     /// The jobs, oldest first.
@@ -74,6 +83,35 @@ pub struct KeyJob {
     /// When it ended; `None`: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_ms: Option<u64>,
+    /// Whether it ended as cancelled. No client cancels these jobs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cancelled: bool,
+    /// Its attempts, oldest first.
+    #[serde(default)]
+    pub attempts: Vec<Attempt>,
+}
+
+impl KeyJob {
+    /// From when until when it waited without having started: before its first claim, and after each leading release.
+    fn unstarted_spans(&self) -> Vec<(u64, u64)> {
+        let mut spans = vec![(0, self.started_ms.unwrap_or(u64::MAX))];
+        let released = self.attempts.iter().map_while(|attempt| {
+            attempt.ended_at_ms.filter(|_| attempt.end == Some(AttemptOutcome::Released))
+        });
+        for (place, from_ms) in released.enumerate() {
+            let next_ms = self.attempts.get(place + 1).map(|next| next.claimed_at_ms);
+            spans.push((from_ms, next_ms.or(self.ended_ms).unwrap_or(u64::MAX)));
+        }
+        spans
+    }
+
+    /// Whether it was certainly claimed after another job was added or claimed.
+    fn was_claimed_after(&self, other: &Self) -> bool {
+        self.attempts.last().is_some_and(|last| {
+            last.claimed_at_ms > other.added_ms
+                || other.attempts.first().is_some_and(|first| last.token > first.token)
+        })
+    }
 }
 
 impl DuplicateMode {
@@ -89,10 +127,12 @@ impl DuplicateMode {
         }
     }
 
-    /// Until when adds merge into this job.
-    fn finds_until(self, job: &KeyJob) -> u64 {
-        let until_ms = if self == Self::Skip { job.ended_ms } else { job.started_ms };
-        until_ms.unwrap_or(u64::MAX)
+    /// From when until when adds merge into this job.
+    fn merge_spans(self, job: &KeyJob) -> Vec<(u64, u64)> {
+        match self {
+            Self::Skip => vec![(0, job.ended_ms.unwrap_or(u64::MAX))],
+            Self::Follow | Self::Replace => job.unstarted_spans(),
+        }
     }
 }
 
@@ -135,11 +175,35 @@ impl UniqueKeyChecker {
         key.adds.iter().for_each(|add| self.on_add(key, &lookup, add));
         key.jobs.iter().for_each(|job| self.on_job(key, &lookup, job));
         for (older, newer) in key.jobs.iter().zip(key.jobs.iter().skip(1)) {
-            if newer.added_ms < key.mode.finds_until(older) {
+            let has_add =
+                |(from_ms, until_ms)| from_ms < newer.added_ms && newer.added_ms < until_ms;
+            if key.mode.merge_spans(older).into_iter().any(has_add) {
                 let (older, newer) = (&older.id, &newer.id);
                 self.violate(key, &format!("{newer} was added, and had to merge into {older}"));
             } else if older.ended_ms.is_none_or(|ended_ms| newer.added_ms < ended_ms) {
                 self.finding.counts.add("jobs added during a run");
+            }
+        }
+        self.judge_superseded(key);
+    }
+
+    /// A superseded job gets no further attempt, and no other job is cancelled.
+    fn judge_superseded(&mut self, key: &UniqueKeyRecord) {
+        let supersedes = key.supersedes && key.mode == DuplicateMode::Replace;
+        for (place, job) in key.jobs.iter().enumerate() {
+            let id = &job.id;
+            match key.jobs.get(place + 1).filter(|_| supersedes) {
+                Some(newer) if job.was_claimed_after(newer) => {
+                    self.violate(
+                        key,
+                        &format!("{id} was claimed after {} superseded it", newer.id),
+                    );
+                }
+                _ if !job.is_cancelled => {}
+                Some(newer) if job.ended_ms >= Some(newer.added_ms) => {
+                    self.finding.counts.add("superseded");
+                }
+                _ => self.violate(key, &format!("{id} was cancelled, and nothing superseded it")),
             }
         }
     }
@@ -148,7 +212,7 @@ impl UniqueKeyChecker {
         &mut self,
         key: &UniqueKeyRecord,
         lookup: &AddsAndJobsById<'_>,
-        KeyAdd { id, sent_ms, answers, .. }: &KeyAdd,
+        KeyAdd { id, sent_ms, answered_ms, answers }: &KeyAdd,
     ) {
         let Some((response, repeats)) = answers.split_first() else {
             return self.finding.counts.add("adds without an answer");
@@ -164,16 +228,19 @@ impl UniqueKeyChecker {
             return self
                 .violate(key, &format!("{id} got {response}, which isn't a job of this key"));
         };
-        if job.started_ms.is_none() {
+        if job.unstarted_spans().iter().any(|(_, until_ms)| *until_ms == u64::MAX) {
             self.violate(key, &format!("{id} was acknowledged, and {response} never started"));
         }
         if response == id {
             return;
         }
         self.finding.counts.add("merged");
-        if key.mode.finds_until(job) < *sent_ms {
+        let overlaps = |(from_ms, until_ms)| {
+            *sent_ms <= until_ms && answered_ms.is_none_or(|ms| from_ms <= ms)
+        };
+        if !key.mode.merge_spans(job).into_iter().any(overlaps) {
             self.violate(key, &format!("{id} merged into {response} too late, and is lost"));
-        } else if job.started_ms.is_some_and(|started_ms| started_ms < *sent_ms) {
+        } else if !job.unstarted_spans().into_iter().any(overlaps) {
             self.finding.counts.add("merged into a running job");
         }
     }

@@ -11,6 +11,8 @@
 //!   rate 3   │x x  x        │x   x       │x x x
 //!            │◀─ ≥ period ─▶│◀ ≥ period ▶│
 //! ```
+//!
+//! A refunded grant doesn't count, but it may have begun the period of other grants.
 
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +66,9 @@ pub struct ShareGrant {
     /// If an acknowledged call ended it with `pause_share_ms`: that time after the call was first sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_until_ms: Option<u64>,
+    /// Whether its worker or the server released it as unstarted. Since log version 7, that refunds the rate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_refunded: bool,
 }
 
 impl ShareRecord {
@@ -115,15 +120,23 @@ impl ShareLimitChecker {
     }
 
     fn judge_periods(&mut self, share: &ShareRecord) {
-        // For each grant that may have begun a period: the earliest time of that.
-        let mut begins: Vec<Option<u64>> = vec![];
-        let earliest =
-            |begins: &[Option<u64>]| begins.iter().rev().take(share.rate).flatten().min().copied();
+        // Each period that may be the current one: its earliest end, and the grants that it has left.
+        let mut periods = vec![(0_u64, 0_usize)];
         for grant in &share.grants {
-            let free_ms = earliest(&begins).map_or(0, |begin| begin + share.period_ms);
-            let begin = grant.asked_ms.max(free_ms.saturating_sub(ROUNDING_MS));
-            begins.push((free_ms <= grant.claimed_ms + ROUNDING_MS).then_some(begin));
-            if earliest(&begins).is_none() {
+            let free_ms = periods.iter().map(|(end_ms, _)| *end_ms).min().unwrap_or(0);
+            if free_ms <= grant.claimed_ms + ROUNDING_MS {
+                let begin = grant.asked_ms.max(free_ms.saturating_sub(ROUNDING_MS));
+                periods.push((begin + share.period_ms, share.rate));
+            }
+            if grant.is_refunded {
+                self.finding.counts.add("refunded");
+                continue;
+            }
+            periods.retain(|(_, left)| *left > 0);
+            for (_, left) in &mut periods {
+                *left -= 1;
+            }
+            if periods.is_empty() {
                 let (token, early) = (grant.token, free_ms.saturating_sub(grant.claimed_ms));
                 let sentence = format!("token {token} came {early} ms before a full period ended");
                 return self.violate(share, &sentence);
@@ -134,7 +147,7 @@ impl ShareLimitChecker {
     /// Counts by the wall clock, which is close enough for a measurement.
     fn count_full_periods(&mut self, share: &ShareRecord) {
         let (mut end_ms, mut count) = (0, 0);
-        for (place, grant) in share.grants.iter().enumerate() {
+        for (place, grant) in share.grants.iter().enumerate().filter(|(_, it)| !it.is_refunded) {
             if grant.claimed_ms + ROUNDING_MS >= end_ms {
                 (end_ms, count) = (grant.claimed_ms + share.period_ms, 0);
             }

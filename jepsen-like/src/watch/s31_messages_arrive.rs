@@ -17,6 +17,9 @@ pub struct SqsSenderRecord {
     pub t: u64,
     /// Whether they are one group of a FIFO queue.
     pub is_group: bool,
+    /// Whether a late delete also ends a message that has moved to the dead letters, as since log version 7.
+    #[serde(default)]
+    pub deletes_dead_letters: bool,
     /// In the order of their sends. Each began after the one before was acknowledged.
     pub messages: Vec<Message>,
 }
@@ -59,13 +62,13 @@ pub(super) struct SqsDeliveryChecker {
 impl SqsDeliveryChecker {
     pub(super) fn on_messages(&mut self, sent: &SqsSenderRecord) {
         self.is_shown = true;
-        sent.messages.iter().for_each(|message| self.judge(message));
+        sent.messages.iter().for_each(|message| self.judge(message, sent.deletes_dead_letters));
         for pair in sent.messages.windows(2).filter(|_| sent.is_group) {
             self.judge_order(&pair[0], &pair[1]);
         }
     }
 
-    fn judge(&mut self, message: &Message) {
+    fn judge(&mut self, message: &Message, deletes_dead_letters: bool) {
         let Message { id, receives, deletes, .. } = message;
         self.finding.counts.add("messages");
         let Some(first) = receives.first() else {
@@ -80,7 +83,9 @@ impl SqsDeliveryChecker {
         let is_deleted = |receive: &ReceiveOrDeleteCall| {
             let is_before =
                 |delete: &ReceiveOrDeleteCall| delete.answered.is_some_and(|at| at < receive.asked);
-            deletes.iter().any(|delete| delete.queue == receive.queue && is_before(delete))
+            deletes.iter().any(|delete| {
+                (deletes_dead_letters || delete.queue == receive.queue) && is_before(delete)
+            })
         };
         if receives.iter().any(is_deleted) {
             self.violate(message, "it was received after its delete was acknowledged");

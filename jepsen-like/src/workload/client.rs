@@ -26,6 +26,8 @@ pub trait Client {
     /// Makes a call, and repeats it under the same identity while its outcome is unknown. Returns the response of a
     /// success.
     fn execute(&mut self, call: &Call) -> impl Future<Output = Option<Value>>;
+    /// Whether all servers accept `unstarted` and `reason` in a release.
+    fn knows_unstarted(&self) -> bool;
     /// Whether to claim the next job with the completion of this one.
     fn claims_next(&mut self) -> bool {
         false

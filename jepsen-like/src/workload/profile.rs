@@ -65,7 +65,7 @@ pub enum WorkerAction {
     BackOff,
     /// Fails it permanently.
     GiveUp,
-    /// Releases it.
+    /// Releases it, sometimes as unstarted.
     Release,
     /// Releases it with a delay.
     Postpone,

@@ -121,7 +121,15 @@ async fn act(
         }
         WorkerAction::BackOff => call(client, OperationKind::Fail, json!({})).await,
         WorkerAction::GiveUp => call(client, OperationKind::Fail, json!({"retry": false})).await,
-        WorkerAction::Release => call(client, OperationKind::Release, json!({})).await,
+        WorkerAction::Release => {
+            let is_unstarted = client.knows_unstarted() && client.random().below(2) == 0;
+            let args = if is_unstarted {
+                json!({"unstarted": true, "reason": "prefetched"})
+            } else {
+                json!({})
+            };
+            call(client, OperationKind::Release, args).await;
+        }
         WorkerAction::Postpone => {
             let delay_ms = client.random().below(400);
             call(client, OperationKind::Release, json!({"delay_ms": delay_ms})).await;

@@ -62,10 +62,22 @@ impl UniqueJobProducer {
 }
 
 /// The record of each key, from all adds and the listed jobs of the queue.
-pub(super) fn records(t: u64, sent: Vec<SentAdd>, jobs: &[Value]) -> Vec<UniqueKeyRecord> {
+pub(super) fn records(
+    t: u64,
+    supersedes: bool,
+    sent: Vec<SentAdd>,
+    jobs: &[Value],
+) -> Vec<UniqueKeyRecord> {
     let mut keys = BTreeMap::<String, UniqueKeyRecord>::new();
     for (key, mode, add) in sent {
-        let empty = || UniqueKeyRecord { t, key: key.clone(), mode, adds: vec![], jobs: vec![] };
+        let empty = || UniqueKeyRecord {
+            t,
+            key: key.clone(),
+            mode,
+            supersedes,
+            adds: vec![],
+            jobs: vec![],
+        };
         keys.entry(key.clone()).or_insert_with(empty).adds.push(add);
     }
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -78,6 +90,8 @@ pub(super) fn records(t: u64, sent: Vec<SentAdd>, jobs: &[Value]) -> Vec<UniqueK
             added_ms: job["added_at_ms"].as_u64().unwrap_or(0),
             started_ms: job["attempts"][0]["claimed_at_ms"].as_u64(),
             ended_ms: job["ended_at_ms"].as_u64(),
+            is_cancelled: job["state"] == "cancelled",
+            attempts: serde_json::from_value(job["attempts"].clone()).unwrap_or_default(),
         });
     }
     keys.into_values().collect()

@@ -26,6 +26,7 @@ pub(super) fn burst(number: usize, config: &TrafficConfig) -> Value {
 pub(super) fn records(
     t: u64,
     config: &TrafficConfig,
+    has_refunds: bool,
     mut noted: ShareGrantsByToken,
     jobs: &[Value],
 ) -> Vec<ShareRecord> {
@@ -48,6 +49,8 @@ pub(super) fn records(
         for attempt in job["attempts"].as_array().into_iter().flatten() {
             let token = number(&attempt["token"]);
             let granted = noted.remove(&token);
+            // Only the server releases a job that no worker got.
+            let is_unstarted = granted.as_ref().is_none_or(|granted| granted.is_unstarted);
             share.grants.push(ShareGrant {
                 token,
                 added_ms: number(&job["added_at_ms"]),
@@ -55,6 +58,7 @@ pub(super) fn records(
                 claimed_ms: number(&attempt["claimed_at_ms"]),
                 ended_ms: attempt["ended_at_ms"].as_u64(),
                 pause_until_ms: granted.and_then(|granted| granted.pause_until_ms),
+                is_refunded: has_refunds && is_unstarted && attempt["end"] == "released",
             });
         }
     }

@@ -13,8 +13,17 @@ const LEASE_MS: u64 = 10_000;
 /// How long it holds the jobs of a claim, and how long it pauses a share.
 const HOLD_MS: [u64; 3] = [20, 50, 100];
 const PAUSE_MS: [u64; 3] = [300, 700, 1_500];
-/// One of this many jobs with a share pauses it.
-const PAUSE_ONE_IN: u64 = 16;
+/// The backoff of a failed job with a key.
+const RETRY_MS: [u64; 2] = [0, 300];
+
+/// The ways to end an attempt without completing its job.
+enum Setback {
+    /// Fails or releases the job, and pauses its share.
+    Pause,
+    /// Releases the job, as unstarted if the cluster knows that.
+    Release,
+    Fail,
+}
 
 /// The grants of jobs with a share, by token.
 pub(super) type ShareGrantsByToken = BTreeMap<u64, GrantInfo>;
@@ -26,6 +35,8 @@ pub(super) struct GrantInfo {
     pub(super) asked_ms: u64,
     /// The earliest end of the pause that the worker set.
     pub(super) pause_until_ms: Option<u64>,
+    /// Whether the worker sent an unstarted release.
+    pub(super) is_unstarted: bool,
 }
 
 /// A worker that claims jobs in batches.
@@ -35,16 +46,23 @@ pub(super) struct Worker {
     name: String,
     random: SeededRng,
     claims: u64,
+    knows_unstarted: bool,
 }
 
 impl Worker {
-    pub(super) fn new(api: FailoverClient, number: usize, random: SeededRng) -> Self {
+    pub(super) fn new(
+        api: FailoverClient,
+        number: usize,
+        random: SeededRng,
+        knows_unstarted: bool,
+    ) -> Self {
         Self {
             api,
             grants: ShareGrantsByToken::new(),
             name: format!("presser-{number}"),
             random,
             claims: 0,
+            knows_unstarted,
         }
     }
 
@@ -57,30 +75,50 @@ impl Worker {
         let (_, response) = self.api.ask("/work/claim_batch", &claim).unwrap_or_default();
         std::thread::sleep(Duration::from_millis(*self.random.one_of(&HOLD_MS)));
         let jobs = response["items"].as_array().map_or(&[][..], Vec::as_slice);
-        let (mut completed, mut pausing) = (vec![], vec![]);
+        let (mut completed, mut setbacks) = (vec![], vec![]);
         for job in jobs {
             let Some(token) = job["token"].as_u64() else { continue };
             let holding = json!({"work_id": job["work_id"], "token": token});
             if queue == SHARES {
                 let share = job["payload"].as_str().unwrap_or_default().to_owned();
-                self.grants.insert(token, GrantInfo { share, asked_ms, pause_until_ms: None });
+                self.grants.insert(
+                    token,
+                    GrantInfo { share, asked_ms, pause_until_ms: None, is_unstarted: false },
+                );
             }
-            if queue == SHARES && self.random.below(PAUSE_ONE_IN) == 0 {
-                pausing.push((token, holding));
-            } else {
-                completed.push(holding);
+            match (queue == SHARES, self.random.below(16)) {
+                (true, 0) => setbacks.push((Setback::Pause, token, holding)),
+                (true, 1) | (false, 0 | 1) => setbacks.push((Setback::Release, token, holding)),
+                (false, 2 | 3) => setbacks.push((Setback::Fail, token, holding)),
+                _ => completed.push(holding),
             }
         }
         if !completed.is_empty() {
             self.api.ask("/work/complete_batch", &json!({"items": completed}));
         }
-        for (token, holding) in pausing {
-            self.pause(token, holding);
+        for (setback, token, holding) in setbacks {
+            match setback {
+                Setback::Pause => self.pause(token, holding),
+                Setback::Release => self.release(token, holding),
+                Setback::Fail => self.fail(holding),
+            }
         }
         jobs.iter().filter_map(|job| job["work_id"].as_str().map(str::to_owned)).collect()
     }
 
-    /// Fails or releases a job, and pauses its share.
+    fn release(&mut self, token: u64, mut holding: Value) {
+        if self.knows_unstarted {
+            holding["unstarted"] = true.into();
+            self.grants.entry(token).and_modify(|grant| grant.is_unstarted = true);
+        }
+        self.api.ask("/work/release", &holding);
+    }
+
+    fn fail(&mut self, mut holding: Value) {
+        holding["retry_in_ms"] = (*self.random.one_of(&RETRY_MS)).into();
+        self.api.ask("/work/fail", &holding);
+    }
+
     fn pause(&mut self, token: u64, mut holding: Value) {
         let ms = *self.random.one_of(&PAUSE_MS);
         holding["pause_share_ms"] = ms.into();

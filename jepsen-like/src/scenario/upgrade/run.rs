@@ -1,7 +1,7 @@
 //! An upgrade from its first job to its verdict.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -133,7 +133,7 @@ fn go_through(
     let known = inventory::take(&mut reader, stage.recorder, first, None)?;
     std::thread::sleep(BASELINE);
     stage.has_clients = true;
-    change(stage, arguments.away, builds)?;
+    change(stage, context, arguments.away, builds)?;
     stage.has_clients = false;
     stage.step("read every node whole", |stage| {
         finish(stage, pool)?;
@@ -150,6 +150,7 @@ fn go_through(
 /// The steps in which nodes change.
 fn change(
     stage: &mut UpgradeContext<'_>,
+    context: &ClientContext,
     is_away: bool,
     (old, new): (&Build, &Build),
 ) -> Result<(), RunError> {
@@ -167,6 +168,7 @@ fn change(
     }
     let release = "release the rules of NEW";
     let newest = stage.rules()?.iter().map(|rules| rules.known).min().unwrap_or(1);
+    context.knows_unstarted.store(stage.cluster.knows_version_7()?, Ordering::Relaxed);
     if newest > held {
         stage.step_if_sound(release, |stage| stage.release(held, newest, is_away))?;
     } else {
