@@ -1,7 +1,7 @@
 // Builds `dist`, of files that stand alone: for browsers, for Node, and for bundles that Node runs. `import` and `require` get
 // the same file in Node, so that both know the same errors.
 
-import { cpSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { execFileSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 
@@ -10,12 +10,13 @@ import { buildSync } from "esbuild";
 process.chdir(fileURLToPath(new URL(".", import.meta.url)));
 rmSync("dist", { recursive: true, force: true });
 
-const common = { bundle: true, write: true, logLevel: "warning" };
+const { version } = JSON.parse(readFileSync("package.json", "utf8"));
+const common = { bundle: true, write: true, logLevel: "warning", define: { VERSION: JSON.stringify(version) } };
 const node = { ...common, platform: "node", format: "cjs", target: "node20", alias: { "#platform": "./src/platform/node.ts" } };
 
 // The thread that keeps leases comes along as a text.
 const [thread] = buildSync({ ...node, entryPoints: ["src/platform/heartbeat-thread.ts"], minify: true, write: false }).outputFiles;
-const define = { HEARTBEAT_THREAD: JSON.stringify(thread.text) };
+const define = { ...common.define, HEARTBEAT_THREAD: JSON.stringify(thread.text) };
 buildSync({ ...node, define, entryPoints: ["src/index.ts"], outfile: "dist/cjs/index.js" });
 buildSync({ ...node, define, entryPoints: ["src/index.ts"], format: "esm", outfile: "dist/module.js" });
 buildSync({ ...node, entryPoints: ["src/testing.ts"], outfile: "dist/cjs/testing.js" });

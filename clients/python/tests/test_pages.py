@@ -189,7 +189,7 @@ def test_a_host_in_trouble_holds_up_only_its_own_deliveries(program, own_server,
     own_server.operate("pause", "deliveries")
     federation.publish("post", ["https://[::1]:8443/inbox", "https://Bücher.example/inbox"])
     jobs = client.call("GET", "/work/list?state=pending")["items"]
-    assert {job["share"] for job in jobs} >= {"_::1_:8443", "b_cher.example"}
+    assert {job["share"] for job in jobs} >= {"[::1]:8443", "bücher.example"}
 
 
 def test_hooks(program, quorate_worker, capsys):

@@ -95,7 +95,7 @@ def test_the_schedule_of_a_unique_task_has_no_key(server, client, queue):
 
 @pytest.mark.parametrize(
     "options",
-    [{"unique": ""}, {"unique": "é" * 129}, {"unique": 1}, {"on_duplicate": "skip"}, {"unique": "a", "on_duplicate": "b"}],
+    [{"unique": ""}, {"unique": "é" * 2049}, {"unique": 1}, {"on_duplicate": "skip"}, {"unique": "a", "on_duplicate": "b"}],
 )
 def test_a_wrong_key_or_mode_is_refused(client, queue, options):
     with pytest.raises(quorate.InvalidArgument, match=list(options)[-1]):

@@ -3,7 +3,7 @@
 import { platform } from "#platform";
 
 import { JobEnded } from "./errors.js";
-import type { Job, Json } from "./jobs.js";
+import { hasSucceeded, type Job, type Json } from "./jobs.js";
 import { intactResult } from "./results.js";
 
 /** What a job that was added needs of its client. */
@@ -27,7 +27,7 @@ export class Added<Result = Json | undefined> {
   /** What the job produced. Throws `JobEnded` when it did not complete. */
   async result(options?: WaitOptions): Promise<Result> {
     const job = await this.wait(options);
-    if (job.state !== "completed") throw new JobEnded(job);
+    if (!hasSucceeded(job)) throw new JobEnded(job);
     return job.result as Result;
   }
 }
@@ -37,7 +37,7 @@ export class AddedTask<Result> extends Added<Result> {
   /** In a job's function it also throws `Refuse` for a result that was cut or changed. */
   override async result(options?: WaitOptions): Promise<Result> {
     const job = await this.wait(options);
-    if (job.state !== "completed") throw new JobEnded(job);
+    if (!hasSucceeded(job)) throw new JobEnded(job);
     return (platform.currentJob() === undefined ? job.result : intactResult(job)) as Result;
   }
 }

@@ -190,7 +190,7 @@ export class App {
   async #do(job: Claimed, client: Client): Promise<unknown> {
     const { type, tags, raw } = job.job;
     const task = this.#tasks.get(type);
-    if (task === undefined) return job.release(RETRY_DELAY);
+    if (task === undefined) return job.release(RETRY_DELAY, { reason: "the worker has no task of this type", unstarted: true });
     const hasDependencies = raw["dependencies"] !== undefined && job.dependencies.length > 0;
     const [rounding, references] = [roundingOf(raw, "payload"), referencesIn(job.payload)];
     if (rounding !== undefined) throw new Refuse(`${type}: input${rounding}`);

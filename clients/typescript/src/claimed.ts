@@ -49,6 +49,14 @@ export interface Dependency {
   omitted?: boolean;
 }
 
+/** The options of a release. */
+export interface ReleaseOptions extends PauseOptions {
+  /** Why the job is released. Its history shows the first 256 bytes. */
+  reason?: string | undefined;
+  /** Set it only if no work on the job has begun: the claim then doesn't count against rate limits. */
+  unstarted?: boolean | undefined;
+}
+
 /** How a job's function ended: with a result or an error. */
 export type JobOutcome = { result: unknown } | Failure;
 
@@ -63,6 +71,8 @@ export class Claimed {
   readonly id: string;
   /** What it was added with. */
   readonly payload: Json;
+  /** Its share (tenant key). `undefined` if it has none, or until all servers have release 0.5. */
+  readonly share: string | undefined;
   /** Which attempt this is, from 1. */
   readonly attempt: number;
   /** The fencing token: a store that takes only the greatest is safe from late writes. */
@@ -88,7 +98,7 @@ export class Claimed {
     this.#client = client;
     this.#runState = runState;
     this.job = jobOf(raw);
-    ({ id: this.id, payload: this.payload, attempt: this.attempt } = this.job);
+    ({ id: this.id, payload: this.payload, share: this.share, attempt: this.attempt } = this.job);
     this.token = Number(raw["token"]);
   }
 
@@ -174,8 +184,13 @@ export class Claimed {
   }
 
   /** Requeues the job, to run again after `delayMs`. The attempt does not count. It can pause its share. */
-  async release(delayMs = 0, { pauseShareMs }: PauseOptions = {}): Promise<void> {
-    await this.#call("/work/release", { delay_ms: checkedNumber("delayMs", delayMs), pause_share_ms: sharePauseOf(pauseShareMs) });
+  async release(delayMs = 0, { pauseShareMs, reason, unstarted }: ReleaseOptions = {}): Promise<void> {
+    await this.#call("/work/release", {
+      delay_ms: checkedNumber("delayMs", delayMs),
+      pause_share_ms: sharePauseOf(pauseShareMs),
+      ...(reason && { reason: this.#client.masked(reason).toWellFormed() }),
+      ...(unstarted && { unstarted }),
+    });
   }
 
   /** Reports how far the job is: any JSON of up to 256 KiB. */
@@ -244,18 +259,26 @@ export class Claimed {
     return { error: message, retry, retry_in_ms: delay, pause_share_ms: sharePauseOf(pauseShareMs) };
   }
 
-  /** Fails or releases the job. If the cluster can't pause its share, it does that without the pause. */
+  /** Fails or releases the job. */
   async #call(path: string, body: Record<string, unknown>): Promise<void> {
-    const isPausing = body["pause_share_ms"] !== undefined;
-    const call = this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
-    if (isPausing) this.onPause?.(call);
+    const call = this.#send(path, body);
+    if (body["pause_share_ms"] !== undefined) this.onPause?.(call);
+    await call;
+  }
+
+  /** Repeats the call without the fields that an older cluster refuses. */
+  async #send(path: string, body: Record<string, unknown>): Promise<void> {
     try {
-      await call;
+      await this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
     } catch (error) {
-      if (!isPausing || !refusesPause(error)) throw error;
+      const field = error instanceof ApiError && error.details["field"];
+      if ((field === "reason" || field === "unstarted") && body[field] !== undefined) {
+        return this.#send(path, { ...body, reason: undefined, unstarted: undefined });
+      }
+      if (body["pause_share_ms"] === undefined || !refusesPause(error)) throw error;
       if (!warned.has(this.#client)) this.#client.warn(`\`pauseShareMs\` is ignored until all servers are upgraded: ${error.message}`);
       warned.add(this.#client);
-      return this.#call(path, { ...body, pause_share_ms: undefined });
+      return this.#send(path, { ...body, pause_share_ms: undefined });
     }
     this.#end();
   }

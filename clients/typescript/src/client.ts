@@ -5,7 +5,7 @@ import { platform } from "#platform";
 import { Added, type WaitOptions } from "./added.js";
 import { Batcher } from "./batches.js";
 import { asChanges, type JobChanges } from "./changes.js";
-import { Claimed } from "./claimed.js";
+import { Claimed, currentJob } from "./claimed.js";
 import { asClaim, type ClaimOptions, type NextClaimOptions } from "./claims.js";
 import { ApiError, type ErrorBody } from "./errors.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
@@ -15,6 +15,7 @@ import {
 import { newId } from "./ids.js";
 import { asSent, hasEnded, jobOf, type Job, type JobOptions, type RawJob } from "./jobs.js";
 import { LongPollLimiter } from "./long-polls.js";
+import { MergeWarnings } from "./merges.js";
 import { checkedNumber, pathSegment, toApiFields } from "./options.js";
 import type { HeartbeaterHandle } from "./platform/platform.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
@@ -50,7 +51,7 @@ export interface ClientOptions {
   patienceMs?: number;
   /** Its name as a worker. */
   nodeId?: string;
-  /** Receives warnings about jobs that it holds; by default `console.warn`. */
+  /** Receives warnings about merged adds and jobs that it holds; by default `console.warn`. */
   onWarning?: (message: string) => void;
 }
 
@@ -67,6 +68,12 @@ export interface BulkOptions {
   dryRun?: boolean;
 }
 
+/** The options of a retry. */
+export interface RetryOptions {
+  /** Runs the job even if its dependencies didn't complete: false. */
+  ignoreDependencies?: boolean;
+}
+
 /** The queue. Calls that run at the same time share requests: one client serves a whole program. */
 export class Client {
   /** Its name as a worker. */
@@ -76,6 +83,7 @@ export class Client {
   readonly #servers: ServerPool;
   readonly #adds: Batcher<Record<string, unknown>>;
   readonly #completes: Batcher<Record<string, unknown>>;
+  readonly #mergeWarnings = new MergeWarnings((message) => { this.warn(message); });
   readonly #held = new Map<number, Claimed>();
   /** What has ended, and the heartbeater doesn't know of yet. */
   readonly #gone: number[] = [];
@@ -112,6 +120,11 @@ export class Client {
     // With `replace`, an older payload must not overtake a newer one.
     const key = body["on_duplicate"] === "replace" ? (body["unique"] as string | undefined) : undefined;
     const response = await this.#adds.put(JSON.stringify(body), key);
+    if (response["duplicate"] === true && body["unique"] !== undefined) {
+      this.#mergeWarnings.hint(response);
+      const caller = currentJob();
+      if (caller?.isHeld && caller.id === response["work_id"]) this.#mergeWarnings.mergedIntoCaller(caller.id);
+    }
     // A merged add has the id of the other job.
     return new Added(this, (response["work_id"] as string | undefined) ?? id, response["duplicate"] === true);
   }
@@ -167,8 +180,8 @@ export class Client {
   }
 
   /** Puts a job back that has ended. */
-  async retry(id: string): Promise<void> {
-    await this.call("POST", "/work/retry", { work_id: id, request_id: newId() });
+  async retry(id: string, { ignoreDependencies }: RetryOptions = {}): Promise<void> {
+    await this.call("POST", "/work/retry", { work_id: id, request_id: newId(), ...(ignoreDependencies && { ignore_dependencies: true }) });
   }
 
   /** Changes a job that no worker holds. */
@@ -188,8 +201,8 @@ export class Client {
   }
 
   /** Puts back the jobs that the filter finds, and says how many: those that failed, unless it has a `state`. */
-  retryAll(filter: JobFilter, options?: BulkOptions): Promise<number> {
-    return this.#doToAll(filter, { do: "retry" }, options);
+  retryAll(filter: JobFilter, { ignoreDependencies, ...options }: BulkOptions & RetryOptions = {}): Promise<number> {
+    return this.#doToAll(filter, { do: "retry", ...(ignoreDependencies && { ignore_dependencies: true }) }, options);
   }
 
   /** Ends the jobs that the filter finds and that have not ended, and says how many. */
@@ -278,7 +291,7 @@ export class Client {
         if (signal?.aborted) {
           // Nobody will end what it may have been granted just now.
           const granted = this.#hold(await this.call("POST", "/work/claim_batch", body));
-          await Promise.all(granted.map((job) => job.release()));
+          await Promise.all(granted.map((job) => job.release(0, { reason: "the claim was interrupted", unstarted: true })));
         }
         throw error;
       }
@@ -319,7 +332,8 @@ export class Client {
 
   /** Ends a job that is held, by its JSON. For `Claimed`. */
   async settle(body: string): Promise<void> {
-    await this.#completes.put(body);
+    const { then = [] } = await this.#completes.put(body);
+    for (const added of then as Record<string, unknown>[]) this.#mergeWarnings.hint(added);
   }
 
   /** Returns a text without the access token. For `Claimed` and `Worker`. */

@@ -40,7 +40,8 @@ export async function refuseReferences({ id, job }: Claimed, ids: string[], clie
 export async function requeueUnread(job: Claimed, error: unknown, client: Client): Promise<void> {
   if (!(error instanceof QuorateError)) throw error;
   client.warn(`job ${job.id} is requeued, because its dependencies can't be read: ${error.message}`);
-  while (job.isHeld) await job.release(RETRY_DELAY).catch(() => new Promise((resolve) => setTimeout(resolve, RETRY_DELAY)));
+  const options = { reason: "its dependencies couldn't be read", unstarted: true };
+  while (job.isHeld) await job.release(RETRY_DELAY, options).catch(() => new Promise((resolve) => setTimeout(resolve, RETRY_DELAY)));
 }
 
 /** A job's dependencies, also with the results that the claim has left out. Reading one that was cut or changed throws `Refuse`. */

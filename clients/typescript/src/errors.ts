@@ -57,7 +57,9 @@ export class JobEnded extends QuorateError {
   readonly job: Job;
 
   constructor(job: Job) {
-    super(`job ${job.id} is ${job.state}${job.error === undefined ? "" : `: ${job.error}`}`);
+    const end = job.state === "completed" ? "was deleted or completed without a result" : `is ${job.state}`;
+    const what = job.deadLetterOf === undefined ? `is ${job.state}` : `failed in queue ${job.deadLetterOf}, and its dead letter ${end}`;
+    super(`job ${job.id} ${what}${job.error === undefined ? "" : `: ${job.error}`}`);
     this.job = job;
   }
 }

@@ -11,6 +11,7 @@ export interface JobFilter {
   /** One state, or several. */
   state?: State | State[];
   type?: string;
+  share?: string;
   /** They have all of these tags. */
   tags?: Record<string, string>;
   /** This worker had them last. */
@@ -52,6 +53,7 @@ const NAMES: Record<keyof JobFilter, string> = {
   queue: "queue",
   state: "state",
   type: "work_type",
+  share: "share",
   tags: "tags",
   nodeId: "node_id",
   error: "error",

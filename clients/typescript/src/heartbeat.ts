@@ -100,7 +100,7 @@ export class Heartbeater {
     this.#sendRequest = sendRequest;
     this.#callbacks = callbacks;
     this.#requeuer = new Requeuer({
-      post: (path, body) => this.#call("POST", path, body, [200, 404, 409]),
+      post: (path, body) => this.#call("POST", path, body, [200, 400, 404, 409]),
       blockedMs: callbacks.blockedMs ?? (() => 0),
       onRequeued: (token) => { this.#lose({ token, status: "released" }); },
     });

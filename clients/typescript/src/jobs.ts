@@ -25,7 +25,7 @@ export interface JobOptions {
   /** Its id: adding it again changes nothing. */
   id?: string;
   /**
-   * A key of 1 to 256 bytes. If an unfinished job of the same queue and type has this key, the add is merged into that job, as
+   * A key of 1 to 4096 bytes. If an unfinished job of the same queue and type has this key, the add is merged into that job, as
    * `onDuplicate` says. `true` makes the key from the payload, except in a browser. `false` turns off a task's key.
    */
   unique?: string | boolean;
@@ -79,6 +79,17 @@ export interface RawJob {
   [key: string]: unknown;
 }
 
+/** An entry of a job's history. */
+export interface Attempt {
+  /** Its number, from 1. The attempt after a release has the same number. */
+  attempt: number;
+  /** How it ended, such as `failed` or `released`; absent while it runs. */
+  end?: string;
+  error?: string;
+  /** Why it was released. */
+  reason?: string;
+}
+
 /** A job as it stood when a server was asked. */
 export interface Job {
   id: string;
@@ -96,6 +107,12 @@ export interface Job {
   /** The last error that a worker reported. */
   error?: string;
   tags: Record<string, string>;
+  /** Its share (tenant key). */
+  share?: string;
+  /** The source queue, if it was moved to a dead-letter queue. */
+  deadLetterOf?: string;
+  /** Its recorded attempts, oldest first. A claim doesn't return them. */
+  attempts?: Attempt[];
   /** Everything that the server said, by the names of the HTTP API. */
   raw: RawJob;
 }
@@ -157,11 +174,17 @@ export function asGiven(body: Record<string, unknown>): { payload?: unknown } & 
 
 /** Reads a job of the HTTP API. */
 export function jobOf(raw: RawJob): Job {
-  const { work_id: id, work_type: type, ...rest } = raw;
+  const { work_id: id, work_type: type, dead_letter_of: source, ...rest } = raw;
+  if (typeof source === "string") rest["deadLetterOf"] = source;
   return { state: "claimed", queue: "", priority: 0, attempt: 0, payload: null, tags: {}, ...rest, id, type: type ?? "", raw } as Job;
 }
 
 /** Whether a job will not change any more, unless somebody retries it. */
 export function hasEnded(state: string | undefined): boolean {
   return state !== undefined && ENDED.includes(state);
+}
+
+/** Whether a job's work was done. Deleting a moved dead letter also completes it, but without a result. */
+export function hasSucceeded({ state, deadLetterOf, result = null }: Job): boolean {
+  return state === "completed" && (deadLetterOf === undefined || result !== null);
 }

@@ -1,13 +1,13 @@
 // The shares that a worker has just paused. It may hold more of their jobs, because it prefetches.
 //
-// A claim doesn't say which share a job has, so all waiting jobs of that queue are requeued.
+// Before log version 7, a claim doesn't name the shares of its jobs. Then all waiting jobs of that queue are requeued.
 
 import type { Claimed } from "./claimed.js";
 
 /** Finds the jobs that a worker got before its pause of their share took effect. */
 export class SharePauseTracker {
   readonly #onResponse: () => void;
-  readonly #queues = new Set<string>();
+  readonly #shares = new Set<string>();
   #calls = 0;
 
   constructor(onResponse: () => void) {
@@ -20,8 +20,8 @@ export class SharePauseTracker {
   }
 
   /** Notes a call that pauses the share of this job. */
-  add({ job }: Claimed, call: Promise<unknown>): void {
-    this.#queues.add(job.queue);
+  add(job: Claimed, call: Promise<unknown>): void {
+    this.#shares.add(keyOf(job));
     this.#calls += 1;
     const end = (): void => {
       this.#calls -= 1;
@@ -33,10 +33,15 @@ export class SharePauseTracker {
   /** Removes the jobs that may be paused from `ready`, and returns them. The pauses are remembered while a claim may bring more. */
   takeFrom(ready: Claimed[], claim: Promise<void> | undefined): Claimed[] {
     // A job that was requeued before the pause could start on another worker.
-    if (this.#queues.size === 0 || this.isUnderWay) return [];
+    if (this.#shares.size === 0 || this.isUnderWay) return [];
     const paused: Claimed[] = [];
-    for (const job of ready.splice(0)) (this.#queues.has(job.job.queue) ? paused : ready).push(job);
-    if (claim === undefined) this.#queues.clear();
+    for (const job of ready.splice(0)) (this.#shares.has(keyOf(job)) ? paused : ready).push(job);
+    if (claim === undefined) this.#shares.clear();
     return paused;
   }
+}
+
+/** A queue's name has no space, so the key is unambiguous. */
+function keyOf({ job, share = "" }: Claimed): string {
+  return `${job.queue} ${share}`;
 }

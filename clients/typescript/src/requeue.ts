@@ -12,6 +12,9 @@ const POLL_INTERVAL = 100;
 /** How many jobs are requeued at a time. Each needs a request. */
 const RELEASES_MAX = 32;
 
+/** The reason for the release of a job that can't wait for a slot. */
+export const BUSY = "the worker was busy";
+
 interface UnstartedJob {
   id: string;
   runState: RunStateSlot;
@@ -36,6 +39,7 @@ export class Requeuer {
   readonly #claims = new Map<string, RunStateSlot>();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #polling = Promise.resolve();
+  #reason = BUSY;
 
   constructor(heartbeater: RequeuerCallbacks) {
     this.#heartbeater = heartbeater;
@@ -61,6 +65,7 @@ export class Requeuer {
 
   /** Requeues all that hasn't begun, because the process ends. */
   async leave(): Promise<void> {
+    this.#reason = "the worker's process ended";
     await this.#polling;
     await this.#poll(0);
   }
@@ -115,7 +120,11 @@ export class Requeuer {
     const next = due.values();
     const release = async (): Promise<void> => {
       for (const [token, { id }] of next) {
-        if ((await this.#heartbeater.post("/work/release", JSON.stringify({ work_id: id, token }))) === undefined) return;
+        const job = { work_id: id, token };
+        let response = await this.#heartbeater.post("/work/release", JSON.stringify({ ...job, reason: this.#reason, unstarted: true }));
+        // Servers of release 0.4 and older refuse `reason` and `unstarted`.
+        if (response?.status === 400) response = await this.#heartbeater.post("/work/release", JSON.stringify(job));
+        if (response === undefined) return;
         this.#jobs.delete(token);
         this.#heartbeater.onRequeued(token);
       }

@@ -2,7 +2,7 @@
 
 import { platform } from "#platform";
 
-import type { Claimed, JobOutcome } from "./claimed.js";
+import type { Claimed, JobOutcome, ReleaseOptions } from "./claimed.js";
 import type { ClaimOptions, NextClaimOptions } from "./claims.js";
 import { Client } from "./client.js";
 import { ApiError, QuorateError } from "./errors.js";
@@ -11,6 +11,7 @@ import { RunState } from "./heartbeat-messages.js";
 import { isGenerator } from "./json.js";
 import { checkedNumber } from "./options.js";
 import { SharePauseTracker } from "./pauses.js";
+import { BUSY } from "./requeue.js";
 
 /** How long one claim waits for jobs, ms. */
 const CLAIM_WAIT = 20_000;
@@ -33,6 +34,8 @@ const TOKEN_ROTATION_TIMEOUT = 3000;
 const UNSUPPORTED_RETRY_DELAY = 300_000;
 /** How long a worker that gives up tries to requeue its jobs, ms. */
 const REQUEUE_TIMEOUT = 2000;
+
+const STOPPING = "the worker was stopping";
 
 /** The options of a worker. */
 export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | "capacity" | "rank" | "dependencies"> {
@@ -152,7 +155,7 @@ export class Worker {
         }
         // No job begins meanwhile: one that ends the process would take these along.
         isRequeuing = surplus.length > 0;
-        if (isRequeuing) await finishesWithin(REQUEUE_TIMEOUT, requeue(surplus));
+        if (isRequeuing) await finishesWithin(REQUEUE_TIMEOUT, requeue(surplus, { reason: BUSY, unstarted: true }));
         isRequeuing = false;
         claiming = undefined;
       };
@@ -171,7 +174,7 @@ export class Worker {
     while (!signal.aborted && refused === undefined) {
       const woken = new Promise<void>((resolve) => { wake = resolve; });
       const paused = pauses.takeFrom(ready, claiming);
-      if (paused.length > 0) void this.#track(requeue(paused));
+      if (paused.length > 0) void this.#track(requeue(paused, { reason: "a share was paused", unstarted: true }));
       while (mayBegin()) {
         const job = ready.shift();
         if (job === undefined) break;
@@ -192,7 +195,7 @@ export class Worker {
       await woken;
     }
     await claiming;
-    await requeue(ready);
+    await requeue(ready, { reason: STOPPING, unstarted: true });
     return refused;
   }
 
@@ -204,7 +207,7 @@ export class Worker {
 
   async #requeueRunning(): Promise<void> {
     const held = Array.from(this.#underWay.keys()).filter((job) => job.isHeld);
-    await finishesWithin(REQUEUE_TIMEOUT, requeue(held));
+    await finishesWithin(REQUEUE_TIMEOUT, requeue(held, { reason: STOPPING }));
     for (const job of held) job.lose("released");
   }
 
@@ -339,8 +342,8 @@ function mayWait({ attempt, job: { raw } }: Claimed): boolean {
 }
 
 /** Requeues jobs that this worker hasn't begun, or won't end. */
-async function requeue(jobs: Claimed[]): Promise<void> {
-  await Promise.allSettled(jobs.filter((job) => job.isHeld).map((job) => job.release()));
+async function requeue(jobs: Claimed[], options: ReleaseOptions): Promise<void> {
+  await Promise.allSettled(jobs.filter((job) => job.isHeld).map((job) => job.release(0, options)));
 }
 
 function pause(ms: number): Promise<void> {

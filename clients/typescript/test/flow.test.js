@@ -1,4 +1,4 @@
-// Unique jobs, and pauses of a share.
+// Unique jobs, pauses of a share, releases and dead letters.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -24,6 +24,9 @@ after(async () => {
 });
 
 const keyOf = async ({ id }) => (await client.get(id)).tags.unique;
+const reasonsOf = async ({ id }) => (await client.get(id)).attempts.map(({ reason }) => reason);
+const limitRate = (queue, rate) => client.call("PUT", `/queues/${queue}`, { share_rate: rate, share_rate_period_ms: HOUR });
+const claimAll = (queue) => client.claim({ queues: [queue], most: 10 });
 const isPaused = async ({ id }) => (await client.why(id)).some((reason) => reason.includes("is paused for another"));
 
 /** Runs the manual's program that defines the function `name`, and returns that function. */
@@ -31,6 +34,14 @@ function fromManual(name, app) {
   const programs = readFileSync(new URL("../README.md", import.meta.url), "utf8").matchAll(/```js\n([^]*?)```/g);
   const [, program] = Array.from(programs).find(([, text]) => text.includes(`const ${name} =`));
   return new Function("app", "Retry", `${program}; return ${name};`)(app, Retry);
+}
+
+/** A client whose claims bring five jobs, so that a worker prefetches however slow the machine is. */
+function greedyClient(settings) {
+  const greedy = new Client(settings);
+  const claim = greedy.claim.bind(greedy);
+  greedy.claim = (options) => claim({ ...options, most: 5 });
+  return greedy;
 }
 
 /** Runs a worker until the end of the test. */
@@ -44,7 +55,7 @@ async function play(context, answer) {
   const played = createServer(async (request, response) => {
     let text = "";
     for await (const part of request) text += part;
-    const [status, body] = answer(request.url, JSON.parse(text || "{}")) ?? [];
+    const [status, body] = answer(request.url, JSON.parse(text || "{}"), request.headers) ?? [];
     if (status !== undefined) response.writeHead(status).end(JSON.stringify(body));
   });
   context.after(() => played.close().closeAllConnections());
@@ -146,16 +157,14 @@ for (const [name, pause] of Object.entries(PAUSES)) {
     const queue = `ahead-${name}`;
     const [, ...others] = await client.addAll([1, 2, 3, 4], { queue, share: "a" });
     const free = await client.add(5, { queue, share: "b" });
-    // The worker's first claim brings all five jobs, however slow the machine is.
-    const greedy = new Client();
-    const claim = greedy.claim.bind(greedy);
-    greedy.claim = (options) => claim({ ...options, most: 5 });
+    const greedy = greedyClient();
     const begun = [];
     run(context, new Worker(queue, (job) => (begun.push(job.payload) && job.payload < 5 ? pause(job) : "done"), { client: greedy }));
     context.after(() => greedy.close());
     await free.result();
     await until("all have gone back", async () => begun.length > 2 || (await Promise.all(others.map(isPaused))).every(Boolean));
     assert.deepEqual(begun.toSorted(), [1, 5]);
+    assert.ok(!(await reasonsOf(free)).includes("a share was paused"));
   });
 }
 
@@ -223,4 +232,113 @@ test("an add that an older log refuses fails no other add", async (context) => {
   const old = new Client({ addresses, accessToken: "t" });
   const ends = await Promise.allSettled([old.add(1), old.add(2, { unique: "k" }), old.add(3)]);
   assert.deepEqual(ends.map(({ reason }) => reason?.code), [undefined, "wrong_state", undefined]);
+});
+
+test("only an unstarted release refunds the rate", async () => {
+  await limitRate("refund", 1);
+  const added = await client.add(1, { queue: "refund", share: "a" });
+  await (await claimAll("refund"))[0].release(0, { reason: "no connection", unstarted: true });
+  await (await claimAll("refund"))[0].release(0, { reason: `429 for ${server.token}` });
+  assert.deepEqual(await claimAll("refund"), []);
+  assert.deepEqual(await reasonsOf(added), ["no connection", client.masked(`429 for ${server.token}`)]);
+});
+
+for (const cause of ["stopping", "busy"]) {
+  test(`a ${cause} worker uses the rate only for the job that began`, async () => {
+    await limitRate(cause, 5);
+    const jobs = await client.addAll([1, 2, 3, 4, 5], { queue: cause, share: "a" });
+    const greedy = greedyClient();
+    const worker = new Worker(cause, async () => {
+      if (cause === "busy") await until("the others are back", async () => (await reasonsOf(jobs[4])).includes("the worker was busy"));
+      worker.stop();
+      await new Promise(() => undefined);
+    }, { client: greedy, drainMs: 0 });
+    await worker.run();
+    await until("all are back", async () => (await client.count({ queue: cause, state: "pending" })) === 5);
+    await greedy.close();
+    assert.equal((await reasonsOf(jobs[0])).at(-1), "the worker was stopping");
+    assert.equal((await claimAll(cause)).length, 4);
+  });
+}
+
+test("both threads send a User-Agent, and repeat a release that an older server refuses", async (context) => {
+  const [released, agents] = [[], new Set()];
+  const addresses = await play(context, (path, body, headers) => {
+    agents.add(headers["user-agent"]);
+    if ("reason" in body || "unstarted" in body) return [400, { ...OLD_SERVER, details: { field: "reason" } }];
+    if (path === "/work/release") return released.push(body) && [200, {}];
+    return path === "/work/claim_batch" ? [200, { items: [{ work_id: "b", token: 2, lease_expires_in_ms: HOUR }] }] : undefined;
+  });
+  const old = new Client({ addresses, accessToken: "t" });
+  context.after(() => old.close());
+  await new Claimed(old, { work_id: "a", token: 1 }).release(1, { pauseShareMs: 2, reason: "429", unstarted: true });
+  await old.claim({ mustBegin: true });
+  await until("the heartbeater has released the job", () => released.length === 2);
+  assert.deepEqual(released, [{ work_id: "a", token: 1, delay_ms: 1, pause_share_ms: 2 }, { work_id: "b", token: 2 }]);
+  const { version } = JSON.parse(readFileSync(new URL("../package.json", import.meta.url), "utf8"));
+  assert.deepEqual([...agents], [`quorate-typescript/${version}`]);
+});
+
+for (const how of ["add", "then"]) {
+  test(`merges by ${how} that drop options warn once`, async (context) => {
+    const [queue, warnings] = [`hint-${how}`, []];
+    const own = new Client({ onWarning: (message) => warnings.push(message) });
+    context.after(() => own.close());
+    await own.addAll([1, 2], { queue, unique: "k", share: "a", delayMs: HOUR });
+    await own.addAll([1, 2, 3], { queue });
+    assert.deepEqual(warnings, []);
+    const other = { queue, unique: "k", share: "b" };
+    for (const job of await own.claim({ queues: [queue], most: 3 })) await (how === "add" ? own.add(1, other) : job.complete(1, [other]));
+    assert.deepEqual(warnings.map((message) => message.includes("share")), [true]);
+  });
+}
+
+for (const [onDuplicate, expected] of [["skip", [true]], ["follow", []]]) {
+  test(`a job that adds its next run with ${onDuplicate} gets ${expected.length} warnings`, async (context) => {
+    const warnings = [];
+    const app = new App({ onWarning: (message) => warnings.push(message) });
+    const poll = app.task(onDuplicate, async () => { await poll.add(2, { delayMs: HOUR }); }, { queue: "poll", unique: "feed", onDuplicate });
+    run(context, app.worker());
+    context.after(() => app.client.close());
+    await (await poll.add(1)).result();
+    assert.deepEqual(warnings.map((message) => message.includes('onDuplicate: "follow"')), expected);
+  });
+}
+
+test("a superseded job says so", async () => {
+  const options = { queue: "superseded", unique: "k", onDuplicate: "replace" };
+  const [old, [job]] = [await client.add(1, options), await claimAll("superseded")];
+  await client.add(2, options);
+  await job.fail("down");
+  await assert.rejects(old.result(), /JobEnded: .* is cancelled: superseded by a newer job/);
+});
+
+test("a deleted dead letter has failed", async () => {
+  await client.call("PUT", "/queues/dead", { private: true });
+  await client.call("PUT", "/queues/source", { dead_letters_to: "dead" });
+  const options = { queue: "source", maxAttempts: 1 };
+  const [repaired, ...deleted] = [...(await client.addAll([0, null], options)), await new App().task("dies", () => 1, options).add()];
+  for (const job of await claimAll("source")) await job.fail("down");
+  for (const job of await claimAll("dead")) await job.complete(job.payload ?? undefined);
+  assert.deepEqual([await repaired.result(), (await repaired.wait()).deadLetterOf], [0, "source"]);
+  for (const job of deleted) await assert.rejects(job.result(), /JobEnded: .* failed in queue source, and its dead letter was deleted/);
+});
+
+test("keys are any text", async () => {
+  const key = `ann@example.org/a b+c&d=%20,#?${"é".repeat(2033)}`;
+  await client.add(1, { queue: "texts", unique: key, group: key, share: key });
+  const [job] = await claimAll("texts");
+  const { share, raw, tags } = await client.get(job.id);
+  assert.deepEqual([job.share, share, raw.group, tags.unique], [key, key, key, key]);
+  assert.deepEqual([await client.count({ share: key }), await client.cancelAll({ share: key })], [1, 1]);
+});
+
+test("a retry can ignore dependencies", async () => {
+  const parent = await client.add(1, { queue: "ignore", maxAttempts: 1 });
+  const [one, other] = await client.addAll([1, 2], { queue: "ignore", dependsOn: [parent] });
+  await (await claimAll("ignore"))[0].fail("down");
+  await client.waitAll([one, other]);
+  await client.retry(one.id, { ignoreDependencies: true });
+  assert.equal(await client.retryAll({ ids: [other.id] }, { ignoreDependencies: true }), 1);
+  assert.equal(await client.count({ queue: "ignore", state: "pending" }), 2);
 });

@@ -29,7 +29,7 @@ from .errors import (
     Unreachable,
     WrongState,
 )
-from .jobs import Ability, Backoff, Dependency, Job, JobOptions
+from .jobs import Ability, Attempt, Backoff, Dependency, Job, JobOptions
 from .schedules import Schedule, ScheduleOptions
 from .worker import Worker, current_job, worker
 
@@ -43,6 +43,7 @@ __all__ = [
     "AsyncAddedTask",
     "AsyncClaimed",
     "AsyncClient",
+    "Attempt",
     "Backoff",
     "Claimed",
     "Client",

@@ -11,7 +11,7 @@ from ._handles import AsyncClaimed
 from ._results import note_of
 from ._values import ValueCodec
 from .errors import ApiError, NotPermitted, OutcomeUnknown, Refuse, Unreachable
-from .jobs import Job
+from .jobs import Job, has_succeeded
 
 #: In a payload, `{"$result": "ID"}` stands for the result of a job that this one depends on.
 REFERENCE = "$result"
@@ -111,7 +111,7 @@ def load(
     """
     if not others:
         return values.load(sent)
-    whole = {position: it for position, it in others.items() if it.state == "completed"}
+    whole = {position: it for position, it in others.items() if has_succeeded(it)}
     if None in others and not whole:
         return None
     notes = {position: note for position, it in whole.items() if (note := note_of(it)) is not None}

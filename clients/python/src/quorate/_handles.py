@@ -5,12 +5,15 @@ from __future__ import annotations
 import time
 from asyncio import AbstractEventLoop
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from concurrent.futures import Future
 from contextlib import suppress
+from contextvars import ContextVar
 from functools import cached_property
 from types import TracebackType
 from typing import Any, Protocol, Self
 
-from ._failures import described, failure
+from ._failures import as_text, described, failure
+from ._heartbeat import BUSY
 from ._ids import new_id
 from ._io import IOBackend
 from ._json import encoded
@@ -18,12 +21,15 @@ from ._leases import Leases
 from ._results import with_note
 from ._servers import Settings
 from .errors import JobEnded, QuorateError
-from .jobs import Dependency, Job, Seconds, as_pause, as_sent, milliseconds
+from .jobs import Dependency, Job, Seconds, as_pause, as_sent, has_succeeded, milliseconds
 
 #: The most bytes of a progress.
 _PROGRESS_MAX = 256 << 10
 #: How long a job waits for a response of the heartbeat process, and how often it looks for that, s.
 _ECHO_TIMEOUT, _POLL_INTERVAL = 15.0, 0.002
+
+#: The `Claimed` or `AsyncClaimed` that the running code works on.
+_current: ContextVar[Any] = ContextVar("quorate_job", default=None)
 
 
 class ClientProtocol(Protocol):
@@ -69,7 +75,7 @@ class AsyncAdded:
     async def result(self, timeout: Seconds | None = None) -> Any:
         """Return what the job produced. Raises `JobEnded` when it did not complete."""
         job = await self.wait(timeout)
-        if job.state != "completed":
+        if not has_succeeded(job):
             raise JobEnded(job)
         return job.result
 
@@ -85,8 +91,8 @@ class AsyncClaimed:
     _loop: AbstractEventLoop | None = None
     _leases: Leases
     _progress: Any = None
-    #: Whether its end has asked for a pause of its share.
-    _has_paused = False
+    #: For the job of a worker: the worker's calls that pause a share, each with its job.
+    _pauses: dict[Future[None], AsyncClaimed] | None = None
     #: While the function of a task runs: what looks at a result that it gives to `complete`.
     _check: Callable[[AsyncClaimed, Any], Awaitable[None]] | None = None
 
@@ -96,6 +102,8 @@ class AsyncClaimed:
         self.id: str = raw["work_id"]
         self.queue: str = raw.get("queue", "")
         self.type: str = raw.get("work_type", "")
+        #: Its share (tenant key). `None` if it has none, or until all servers have release 0.5.
+        self.share: str | None = raw.get("share")
         #: What it was added with.
         self.payload: Any = raw.get("payload")
         #: Which attempt this is, from 1.
@@ -148,12 +156,20 @@ class AsyncClaimed:
         """
         await self._end("/work/fail", self._as_failure(error, retry=retry, retry_in=retry_in, pause_share=pause_share))
 
-    async def release(self, delay: Seconds = 0, *, pause_share: Seconds | None = None) -> None:
+    async def release(
+        self, delay: Seconds = 0, *, pause_share: Seconds | None = None, reason: str | None = None, unstarted: bool = False
+    ) -> None:
         """Requeue the job, to run again after `delay`. The attempt does not count.
 
-        With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours.
+        With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours. The job's history
+        shows `reason`. Set `unstarted` only if no work on the job has begun: the claim then doesn't count against rate limits.
         """
-        await self._end("/work/release", {"delay_ms": milliseconds("delay", delay)} | as_pause(pause_share))
+        body: dict[str, Any] = {"delay_ms": milliseconds("delay", delay), **as_pause(pause_share)}
+        if reason:
+            body["reason"] = as_text(self._masked(str(reason)))
+        if unstarted:
+            body["unstarted"] = True
+        await self._end("/work/release", body)
 
     def progress(self, progress: Any) -> None:
         """Report how far the job is: any JSON of up to 256 KiB."""
@@ -177,8 +193,16 @@ class AsyncClaimed:
                 return
 
     async def _end(self, path: str, body: dict[str, Any]) -> None:
-        await self._client._end(path, {"work_id": self.id, "token": self.token} | body)
-        self._has_paused = "pause_share_ms" in body
+        pause: Future[None] | None = None
+        if "pause_share_ms" in body and self._pauses is not None:
+            pause = Future()
+            pause.set_running_or_notify_cancel()  # A task that waits for it must not cancel it.
+            self._pauses[pause] = self
+        try:
+            await self._client._end(path, {"work_id": self.id, "token": self.token} | body)
+        finally:
+            if pause is not None:
+                pause.set_result(None)
         self._settle()
 
     def _as_end(self, result: Any, error: BaseException | None) -> tuple[str, dict[str, Any]]:
@@ -194,7 +218,7 @@ class AsyncClaimed:
         if time.monotonic() <= self._begins_by:
             return True
         self._leases.shared.run_states[self._slot] = self.token
-        self._leave(None)
+        self._release_later(BUSY)
         return False
 
     def _return(self) -> None:
@@ -224,11 +248,19 @@ class AsyncClaimed:
         if self._on_lose is not None:
             self._on_lose()
 
-    def _leave(self, why: str | None = "the program left the job before it had ended") -> None:
-        """Requeue the job without waiting: as a failed attempt, or as none if there is no reason."""
+    def _leave(self, why: str = "the program left the job before it had ended") -> None:
+        """Requeue the job without waiting, as a failed attempt."""
         if not self.is_settled and self.lost is None:
             self.is_settled = True
-            self._leases.requeue(self.token, why)
+            self._leases.requeue(self.token, {"error": why})
+
+    def _release_later(self, reason: str) -> None:
+        """Have the heartbeat process release a worker's job."""
+        if not self.is_settled and self.lost is None:
+            # A thread marks the job as begun before it checks `is_settled`. So a job that still waits after this never begins.
+            self.is_settled = True
+            is_waiting = self._leases.shared.run_states[self._slot] == self.token
+            self._leases.requeue(self.token, {"reason": reason, "unstarted": is_waiting})
 
     async def _end_with(self, error: BaseException | None) -> None:
         """End the job as its function or block ended, unless that has done so itself."""

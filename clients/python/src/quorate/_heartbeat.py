@@ -8,7 +8,7 @@ sources that `_leases` names, without the rest of the package.
           {"hold": [["job", 17, 30.0, 5.2, …], …]}    the first fields of `_Lease`
           {"drop": [17, …]}    {"progress": [17, {"any": "JSON"}]}
           {"echo": 17}                         comes back once no earlier progress can be sent any more
-          {"end": ["job", 17, "why"]}          a failed attempt; with null for the reason it doesn't count
+          {"end": ["job", 17, {…}]}            with the `error` of a failed attempt, or the fields of a release
           {"may_kill": true}                   the process only works on jobs, and ends when one blocks it beyond its limit
     out:  {"lost": 17, "why": "lost", "at_limit": false}    why: lost, cancel_requested or expired
           {"overdue": 17}                      the function still runs after the job's time limit
@@ -62,6 +62,9 @@ _RETRY_TIMEOUT, _SHUTDOWN_TIMEOUT = 30.0, 5.0
 
 _DIED = "the worker's process ended before the job did: it was killed, crashed, or ran out of memory"
 _KILLED = "the worker's process was ended, because another job blocked it beyond its time limit"
+_GONE = "the worker's process ended"
+#: The reason for the release of a job that waited too long for a slot.
+BUSY = "the worker was busy"
 
 #: A time that doesn't come.
 _NEVER = float("inf")
@@ -188,21 +191,31 @@ class Heartbeater:
         with self._changed:
             held, self._leases, self._lost = list(self._leases.values()), {}, {}
             self._gives_up_at = time.monotonic() + _SHUTDOWN_TIMEOUT
-        self._take_over_claims(0, _NEVER)
+        self._take_over_claims(0, _NEVER, _GONE)
         # A job that may have ended the process goes last, or the next worker could get it while others still count as held.
         for lease in sorted(held, key=self._is_running):
-            if self._is_waiting(lease) or (self._has_killed and lease.slot is not None and not lease.runs_once):
-                self._end(lease.job, lease.token, None)
+            if self._is_waiting(lease):
+                self._end(lease.job, lease.token, {"reason": _GONE, "unstarted": True})
+            elif self._has_killed and lease.slot is not None and not lease.runs_once:
+                self._end(lease.job, lease.token, {"reason": _KILLED})
             else:
-                self._end(lease.job, lease.token, _KILLED if self._has_killed else _DIED)
+                self._end(lease.job, lease.token, {"error": _KILLED if self._has_killed else _DIED})
         self._requests.wait()
 
-    def _end(self, job: str, token: int, why: str | None) -> None:
-        """Have a job requeued: as a failed attempt, or as none if there is no reason."""
+    def _end(self, job: str, token: int, end: Message) -> None:
+        """Have a job requeued: as a failed attempt if `end` has an `error`, else by a release."""
         with self._changed:
             self._leases.pop(token, None)
-        body: Message = {"work_id": job, "token": token} | ({} if why is None else {"error": why, "retry_in_ms": 0})
-        self._requests.add(partial(self._call_with_retries, "/work/release" if why is None else "/work/fail", body))
+        body: Message = {"work_id": job, "token": token}
+
+        def send(connection: HeartbeatConnection) -> None:
+            if "error" in end:
+                self._call_with_retries("/work/fail", body | end | {"retry_in_ms": 0}, connection)
+            elif self._call_with_retries("/work/release", body | end, connection).get("code") == "invalid_argument":
+                # Servers of release 0.4 and older refuse `reason` and `unstarted`.
+                self._call_with_retries("/work/release", body, connection)
+
+        self._requests.add(send)
 
     def _call_with_retries(self, path: str, body: Message | None, connection: HeartbeatConnection) -> Message:
         """Make a call until a server responds or the time is up. Returns the response; empty if there is none."""
@@ -229,7 +242,7 @@ class Heartbeater:
             with self._changed:
                 late = [it for it in self._leases.values() if it.begins_by < now and self._is_waiting(it)]
                 for lease in late:
-                    self._end(lease.job, lease.token, None)
+                    self._end(lease.job, lease.token, {"reason": BUSY, "unstarted": True})
                 self._lost = {token: it for token, it in self._lost.items() if self._is_running(it)}
                 limited = [it for it in self._leases.values() if it.task_limit and it.begins_by + it.task_limit < now]
                 lost = list(self._lost.values())
@@ -242,18 +255,18 @@ class Heartbeater:
             if (
                 now > repeated_at + _RETRY_INTERVAL
                 and self._requests.is_idle
-                and self._take_over_claims(now - _CLAIM_LIFETIME, now)
+                and self._take_over_claims(now - _CLAIM_LIFETIME, now, BUSY)
             ):
                 repeated_at = now
 
-    def _take_over_claims(self, since: float, until: float) -> bool:
+    def _take_over_claims(self, since: float, until: float, reason: str) -> bool:
         """Requeue the jobs of claims whose deadlines lie between these times. Returns whether there is such a claim."""
 
         def take_over(request: bytes, connection: HeartbeatConnection) -> None:
             # The same `request_id` gets the same jobs.
             for job in self._call_with_retries("/work/claim_batch", json.loads(request), connection).get("items", ()):
                 if not job.get("lost"):
-                    self._end(job["work_id"], job["token"], None)
+                    self._end(job["work_id"], job["token"], {"reason": reason, "unstarted": True})
 
         requests = [request for claim in self._shared.claims if (request := claim.abandoned(since, until))]
         for request in requests:

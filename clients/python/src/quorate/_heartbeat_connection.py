@@ -1,4 +1,4 @@
-"""The heartbeat process's connections to the servers. It runs this file, which imports only `_token` and `_pins`."""
+"""The heartbeat process's connections to the servers. This file imports only `_token`, `_pins` and `_version`."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from urllib.parse import SplitResult, urlsplit
 
 from ._pins import PATH, TrustStore, name_of, unverified
 from ._token import REFUSALS, AccessToken
+from ._version import USER_AGENT
 
 #: How long a server has for its response, s.
 _RESPONSE_TIMEOUT = 2.0
@@ -75,7 +76,7 @@ class HeartbeatConnection:
 
     def _send(self, connection: http.client.HTTPConnection, path: str, body: str, waits: float) -> http.client.HTTPResponse:
         connection.sock.settimeout(_RESPONSE_TIMEOUT + waits)
-        headers = {"Authorization": f"Bearer {self._token}"} if self._token else {}
+        headers = {"User-Agent": USER_AGENT} | ({"Authorization": f"Bearer {self._token}"} if self._token else {})
         connection.request("POST" if body else "GET", path, body or None, headers)
         return connection.getresponse()
 
@@ -86,7 +87,7 @@ class HeartbeatConnection:
         pin = trust.pin_for(self._token)
         if pin and pin not in trust.authorities:
             with closing(_open(server, unverified(), pin)) as connection:
-                connection.request("GET", server.path + PATH)
+                connection.request("GET", server.path + PATH, headers={"User-Agent": USER_AGENT})
                 if not trust.learn(pin, connection.getresponse().read()):
                     raise ConnectionError("the server doesn't have the CA that the access token names")
         if pin not in self._contexts:

@@ -14,7 +14,7 @@ from importlib import import_module
 from math import inf
 from typing import Any, Unpack
 
-from ._handles import AsyncAdded, AsyncClaimed, check_progress
+from ._handles import AsyncAdded, AsyncClaimed, _current, check_progress
 from ._hooks import has_django
 from ._ids import new_id
 from ._io import has_loop
@@ -27,7 +27,6 @@ from .aio import AsyncClient
 from .client import Claimed
 from .errors import Refuse, TooLarge
 from .jobs import Job, JobOptions, Seconds, milliseconds
-from .worker import _current
 
 #: The most bytes of a result that a server takes.
 _RESULT_MAX = 256 << 10
@@ -50,6 +49,7 @@ class InlineClient(AsyncClient):
                 "work_id": name,
                 "work_type": options.get("type", ""),
                 "queue": options.get("queue", "default"),
+                "share": options.get("share"),
                 "payload": json.loads(encoded(payload)),
                 "tags": dict(options.get("tags", {})),
                 "dependencies": [{"work_id": it.id, "state": it.state, "result": it.result} for it in before],

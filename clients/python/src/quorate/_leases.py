@@ -36,9 +36,9 @@ _DROP_BATCH_DELAY = 0.05
 #: A heartbeat process that ends sooner never began, s.
 _START_TIMEOUT = 2.0
 #: The modules of the heartbeat process by their names there, with their files, in the order of their imports.
-_MODULES = {f"heartbeat.{it}": f"{it}.py" for it in ("_token", "_pins", "_heartbeat_connection", "_shared_memory")} | {
-    "__main__": "_heartbeat.py"
-}
+_MODULES = {
+    f"heartbeat.{it}": f"{it}.py" for it in ("_token", "_pins", "_version", "_heartbeat_connection", "_shared_memory")
+} | {"__main__": "_heartbeat.py"}
 #: Reads their sources from the first line of its input, so that it starts from a zip file, too.
 _START = """import sys,json
 sys.modules['heartbeat']=type(sys)('heartbeat')
@@ -139,20 +139,20 @@ class Leases:
         finally:
             self._echoes.pop(token, None)
 
-    def requeue(self, token: int, why: str | None) -> None:
-        """Requeue a job without waiting for a server: as a failed attempt, or as none if there is no reason.
+    def requeue(self, token: int, end: dict[str, Any]) -> None:
+        """Requeue a job without waiting for a server. `end` has the `error` of a failure, or the fields of a release.
 
         The heartbeat process does it, also while this process ends.
         """
         with self._lock:
             if (held := self._held.pop(token, None)) is not None:
-                self._send({"end": [held[0][0], token, why]})
+                self._send({"end": [held[0][0], token, end]})
 
     def close(self) -> None:
         """Requeue everything that is still held, as failed attempts."""
         with self._lock:
             for token in list(self._held):
-                self.requeue(token, "the client was closed before the job had ended")
+                self.requeue(token, {"error": "the client was closed before the job had ended"})
             commands, self._commands = self._commands, None
             if commands is not None:
                 commands.close()

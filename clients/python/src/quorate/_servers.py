@@ -23,6 +23,7 @@ from ._http import HandshakeError, Request, Response, WrongServerError
 from ._io import Connection, IOBackend, TlsOptions
 from ._pins import TrustStore
 from ._token import HIDDEN, REFUSALS, AccessToken, Secret, without_tokens
+from ._version import USER_AGENT
 from .errors import ApiError, OutcomeUnknown, QuorateError, Unreachable, api_error
 
 #: A server that failed is asked last for that long, s.
@@ -151,7 +152,7 @@ class _Server:
         """Return a request for this server."""
         head = f"{method} {self.prefix}{path} HTTP/1.1\r\nHost: {self.named}\r\nContent-Length: {len(body)}\r\n"
         access = f"Authorization: Bearer {token}\r\n" if token else ""
-        return Request(f"{head}{access}\r\n".encode("ascii") + body)
+        return Request(f"{head}User-Agent: {USER_AGENT}\r\n{access}\r\n".encode("ascii") + body)
 
     def prefix_advice(self, response: Response) -> str:
         """Say what to do if this response shows that the server got the prefix; else return nothing."""

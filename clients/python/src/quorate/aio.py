@@ -7,18 +7,19 @@ import logging
 import os
 import threading
 import time
-from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from types import TracebackType
 from typing import Any, Self, Unpack
 from urllib.parse import quote
 
 from ._batches import BYTES_MAX, AsyncBatcher, Batcher, BlockingBatcher, ItemResult, send_bisecting
-from ._handles import AsyncAdded, AsyncClaimed
+from ._handles import AsyncAdded, AsyncClaimed, _current
 from ._ids import new_id
 from ._io import BlockingIO, EventLoopIO, IOBackend
 from ._json import encoded
 from ._leases import Leases
+from ._merges import MergeWarnings
 from ._process_local import ProcessLocal
 from ._progress import ProgressBar
 from ._servers import ServerPool, Settings
@@ -39,6 +40,8 @@ _ADDS_MAX = 1000
 _UNSUPPORTED_RETRY_DELAY = 300.0
 #: How long an interrupted claim takes to requeue what it may have got, s.
 _CLEANUP_TIMEOUT = 2.0
+#: The fields of a release that servers of release 0.4 and older refuse.
+_RELEASE_FIELDS = {"reason", "unstarted"}
 
 #: The HTTP statuses of errors that stand within a batch.
 _STATUS = {
@@ -100,6 +103,7 @@ class AsyncClient:
         self._next_refused_until = 0.0
         #: Taken for good by the first call that warns that the cluster can't pause shares.
         self._pause_warning = threading.Lock()
+        self._merge_warnings = MergeWarnings()
         self._wait_with(EventLoopIO())
 
     def _wait_with(self, io: IOBackend) -> None:
@@ -150,8 +154,17 @@ class AsyncClient:
     async def add(self, payload: Any = None, **options: Unpack[JobOptions]) -> AsyncAdded:
         """Add a job. `payload` is any JSON of up to 1 MiB."""
         body = {"work_id": new_id()} | as_sent(payload, options)
-        response = await self._sessions.get().adds.put(encoded(body))
-        return AsyncAdded(self, response["work_id"], is_duplicate=bool(response.get("duplicate")))
+        return self._added(await self._sessions.get().adds.put(encoded(body)), options)
+
+    def _added(self, response: Mapping[str, Any], options: JobOptions) -> AsyncAdded:
+        """Return the handle of an added job, and warn of a merge that loses something."""
+        added = AsyncAdded(self, response["work_id"], is_duplicate=bool(response.get("duplicate")))
+        if added.is_duplicate and options.get("unique"):
+            self._merge_warnings.hint(response)
+            caller = getattr(current := _current.get(), "_claimed", current)
+            if caller is not None and caller.id == added.id and not caller.is_settled:
+                self._merge_warnings.merged_into_caller(added.id)
+        return added
 
     async def add_all(
         self, payloads: Iterable[Any], *, progress: bool = False, **options: Unpack[JobOptions]
@@ -164,7 +177,7 @@ class AsyncClient:
             for _, outcome in zip(items, await send_bisecting(self._sessions.get().send_adds, items), strict=True):
                 if isinstance(outcome, Exception):
                     raise outcome
-                added.append(AsyncAdded(self, outcome["work_id"], is_duplicate=bool(outcome.get("duplicate"))))
+                added.append(self._added(outcome, options))
             bar.advance(len(items))
             items.clear()
 
@@ -227,9 +240,10 @@ class AsyncClient:
         """End a job that has not ended. Its worker is notified."""
         await self.call("POST", "/work/cancel", {"work_id": id})
 
-    async def retry(self, id: str) -> None:
-        """Put a job back that has ended."""
-        await self.call("POST", "/work/retry", {"work_id": id, "request_id": new_id()})
+    async def retry(self, id: str, *, ignore_dependencies: bool = False) -> None:
+        """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete."""
+        more = {"ignore_dependencies": True} if ignore_dependencies else {}
+        await self.call("POST", "/work/retry", {"work_id": id, "request_id": new_id(), **more})
 
     async def change(self, id: str, **changes: Unpack[JobChanges]) -> None:
         """Change a job that nobody holds."""
@@ -243,12 +257,14 @@ class AsyncClient:
         """Return what jobs failed with, up to 100 different errors, those of the most jobs first."""
         return [ErrorGroup.of(it) for it in (await self.call("GET", f"/work/errors?{as_query(filter)}"))["errors"]]
 
-    async def retry_all(self, **filter: Unpack[JobFilter]) -> int:
+    async def retry_all(self, *, ignore_dependencies: bool = False, **filter: Unpack[JobFilter]) -> int:
         """Put back the jobs that failed, or have ended in another `state`, and return how many.
 
+        Jobs whose expired or dead-lettered dependency is gone are skipped, unless `ignore_dependencies` is set.
         Raises `QueueFull` when a queue can't take more of them.
         """
-        return await self._do_to_all("retry", filter)
+        more = {"ignore_dependencies": True} if ignore_dependencies else {}
+        return await self._do_to_all("retry", filter, **more)
 
     async def cancel_all(self, **filter: Unpack[JobFilter]) -> int:
         """End the jobs that have not ended, and return how many. Their workers are notified."""
@@ -360,19 +376,22 @@ class AsyncClient:
         return []
 
     async def _end(self, path: str, end: Mapping[str, Any]) -> dict[str, Any]:
-        """End a job. If the cluster can't pause its share, end it without the pause."""
+        """End a job. Repeats the call without the fields that an older cluster refuses."""
         try:
             return await self.call("POST", path, end)
         except ApiError as refusal:
+            if refusal.details.get("field") in _RELEASE_FIELDS & end.keys():
+                return await self._end(path, {name: value for name, value in end.items() if name not in _RELEASE_FIELDS})
             is_unknown = isinstance(refusal, InvalidArgument) and refusal.details.get("field") == "pause_share_ms"
             if "pause_share_ms" not in end or not (is_unknown or needs_newer_log(refusal)):
                 raise
             if self._pause_warning.acquire(blocking=False):
                 log.warning("`pause_share` is ignored until all servers are upgraded: %s", refusal)
-        return await self.call("POST", path, {name: value for name, value in end.items() if name != "pause_share_ms"})
+        return await self._end(path, {name: value for name, value in end.items() if name != "pause_share_ms"})
 
-    def _complete(self, end: bytes) -> Awaitable[object]:
-        return self._sessions.get().completes.put(end)
+    async def _complete(self, end: bytes) -> None:
+        for added in (await self._sessions.get().completes.put(end)).get("then", ()):
+            self._merge_warnings.hint(added)
 
     @property
     def _knows_next(self) -> bool:
@@ -409,7 +428,11 @@ class AsyncClient:
             response = await call("POST", "/work/claim_batch", encoded(body), timeout=_CLEANUP_TIMEOUT)
             for it in response["items"]:
                 token = {"work_id": it["work_id"], "token": it["token"]}
-                await call("POST", "/work/release", encoded(token), timeout=_CLEANUP_TIMEOUT)
+                release = token | {"reason": "the claim was interrupted", "unstarted": True}
+                try:
+                    await call("POST", "/work/release", encoded(release), timeout=_CLEANUP_TIMEOUT)
+                except InvalidArgument:  # The server is of release 0.4 or older.
+                    await call("POST", "/work/release", encoded(token), timeout=_CLEANUP_TIMEOUT)
 
     async def jobs(
         self, *queues: str, types: Sequence[str] = (), lease: Seconds | None = None, **ability: Unpack[Ability]

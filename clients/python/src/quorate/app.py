@@ -19,7 +19,7 @@ from . import _testing
 from ._definitions import HookRegistry, ModuleLoad, is_same, name_of, variables_of_main
 from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
 from ._equality import difference, outline
-from ._handles import AsyncAdded, AsyncClaimed
+from ._handles import AsyncAdded, AsyncClaimed, _current
 from ._hooks import Hook, keep_transactions, outcome, surround, surround_async
 from ._inline import InlineClient, InlineJob, finish
 from ._io import has_loop, run
@@ -33,7 +33,7 @@ from .client import Added, Claimed, Client
 from .errors import Refuse
 from .jobs import Ability, JobOptions, Seconds, check_name, milliseconds
 from .schedules import ScheduleOptions
-from .worker import Worker, _current, is_coroutine_function, refuse_generator
+from .worker import Worker, is_coroutine_function, refuse_generator
 
 log = logging.getLogger("quorate")
 
@@ -494,7 +494,7 @@ class _AppWorker(Worker):
 
 def _leave(job: Claimed) -> None:
     """Leave a job to a worker that has its function."""
-    job.release(1)
+    job.release(1, reason="the worker has no task of this type", unstarted=True)
 
 
 def _unpickle_app(module: str, name: str, others: Sequence[str] = ()) -> App:

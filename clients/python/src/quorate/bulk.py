@@ -22,6 +22,8 @@ class JobFilter(TypedDict, total=False):
     state: State | Iterable[State]
     #: What kind of job they are.
     type: str
+    #: Their share (tenant key).
+    share: str
     #: Keys and values that they all have.
     tags: Mapping[str, str]
     #: The worker that had them last.

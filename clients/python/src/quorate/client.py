@@ -13,7 +13,7 @@ from ._io import in_a_loop, run
 from .aio import AsyncClient
 from .bulk import ErrorGroup, JobChanges, JobFilter
 from .errors import JobEnded
-from .jobs import Ability, Dependency, Job, JobOptions, Seconds
+from .jobs import Ability, Dependency, Job, JobOptions, Seconds, has_succeeded
 from .schedules import Schedule, ScheduleOptions
 
 
@@ -34,7 +34,7 @@ class Added:
     def result(self, timeout: Seconds | None = None) -> Any:
         """Return what the job produced. Raises `JobEnded` when it did not complete."""
         job = self.wait(timeout)
-        if job.state != "completed":
+        if not has_succeeded(job):
             raise JobEnded(job)
         return job.result
 
@@ -48,6 +48,8 @@ class Claimed:
     def __init__(self, claimed: AsyncClaimed) -> None:
         self._claimed = claimed
         self.id, self.queue, self.type = claimed.id, claimed.queue, claimed.type
+        #: Its share (tenant key). `None` if it has none, or until all servers have release 0.5.
+        self.share = claimed.share
         #: What it was added with.
         self.payload = claimed.payload
         #: Which attempt this is, from 1.
@@ -86,12 +88,15 @@ class Claimed:
         """
         run(self._claimed.fail(error, retry=retry, retry_in=retry_in, pause_share=pause_share))
 
-    def release(self, delay: Seconds = 0, *, pause_share: Seconds | None = None) -> None:
+    def release(
+        self, delay: Seconds = 0, *, pause_share: Seconds | None = None, reason: str | None = None, unstarted: bool = False
+    ) -> None:
         """Requeue the job, to run again after `delay`. The attempt does not count.
 
-        With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours.
+        With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours. The job's history
+        shows `reason`. Set `unstarted` only if no work on the job has begun: the claim then doesn't count against rate limits.
         """
-        run(self._claimed.release(delay, pause_share=pause_share))
+        run(self._claimed.release(delay, pause_share=pause_share, reason=reason, unstarted=unstarted))
 
     def progress(self, progress: Any) -> None:
         """Report how far the job is: any JSON of up to 256 KiB."""
@@ -194,9 +199,9 @@ class Client:
         """End a job that has not ended. Its worker is notified."""
         run(self._client.cancel(id))
 
-    def retry(self, id: str) -> None:
-        """Put a job back that has ended."""
-        run(self._client.retry(id))
+    def retry(self, id: str, *, ignore_dependencies: bool = False) -> None:
+        """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete."""
+        run(self._client.retry(id, ignore_dependencies=ignore_dependencies))
 
     def change(self, id: str, **changes: Unpack[JobChanges]) -> None:
         """Change a job that nobody holds."""
@@ -210,12 +215,13 @@ class Client:
         """Return what jobs failed with, up to 100 different errors, those of the most jobs first."""
         return run(self._client.errors(**filter))
 
-    def retry_all(self, **filter: Unpack[JobFilter]) -> int:
+    def retry_all(self, *, ignore_dependencies: bool = False, **filter: Unpack[JobFilter]) -> int:
         """Put back the jobs that failed, or have ended in another `state`, and return how many.
 
+        Jobs whose expired or dead-lettered dependency is gone are skipped, unless `ignore_dependencies` is set.
         Raises `QueueFull` when a queue can't take more of them.
         """
-        return run(self._client.retry_all(**filter))
+        return run(self._client.retry_all(ignore_dependencies=ignore_dependencies, **filter))
 
     def cancel_all(self, **filter: Unpack[JobFilter]) -> int:
         """End the jobs that have not ended, and return how many. Their workers are notified."""

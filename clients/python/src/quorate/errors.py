@@ -106,7 +106,11 @@ class JobEnded(QuorateError):
     """A job whose result is wanted did not complete. `job` is the job as it ended."""
 
     def __init__(self, job: Job) -> None:
-        super().__init__(f"job {job.id} is {job.state}" + (f": {job.error}" if job.error else ""))
+        what = f"is {job.state}"
+        if job.dead_letter_of:
+            end = "was deleted or completed without a result" if job.state == "completed" else what
+            what = f"failed in queue {job.dead_letter_of}, and its dead letter {end}"
+        super().__init__(f"job {job.id} {what}" + (f": {job.error}" if job.error else ""))
         #: The job as it ended.
         self.job = job
 

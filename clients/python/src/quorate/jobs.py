@@ -36,7 +36,7 @@ class JobOptions(TypedDict, total=False):
 
     #: Its id: adding it again changes nothing.
     id: str
-    #: A key of 1 to 256 bytes, or `True` for a hash of the payload. If an unfinished job has the same queue, type and key,
+    #: A key of 1 to 4096 bytes, or `True` for a hash of the payload. If an unfinished job has the same queue, type and key,
     #: nothing is added, and the handle is that job's.
     unique: str | bool
     #: Requires `unique`. `skip` (default) merges into any such job. `follow` merges only into a job that hasn't started.
@@ -156,6 +156,19 @@ def as_sent(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 @dataclass(frozen=True, slots=True)
+class Attempt:
+    """An entry of a job's history."""
+
+    #: Its number, from 1. The attempt after a release has the same number.
+    attempt: int
+    #: How it ended, such as `failed` or `released`; `None` while it runs.
+    end: str | None = None
+    error: str | None = None
+    #: Why it was released.
+    reason: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class Job:
     """A job as it stood when a server was asked."""
 
@@ -177,6 +190,15 @@ class Job:
     tags: Mapping[str, str] = field(default_factory=dict)
     #: Everything that the server said, by the names of the HTTP API.
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    #: Its share (tenant key).
+    share: str | None = None
+    #: The source queue, if it was moved to a dead-letter queue.
+    dead_letter_of: str | None = None
+
+    @property
+    def attempts(self) -> list[Attempt]:
+        """Its recorded attempts, oldest first. A claim doesn't return them."""
+        return [Attempt(it["attempt"], it.get("end"), it.get("error"), it.get("reason")) for it in self.raw.get("attempts", ())]
 
     @property
     def has_ended(self) -> bool:
@@ -197,9 +219,16 @@ class Job:
             "result",
             "error",
             "tags",
+            "share",
+            "dead_letter_of",
         )
         known = {name: raw[name] for name in same if raw.get(name) is not None}
         return cls(id=raw["work_id"], type=raw.get("work_type", ""), raw=raw, **known)
+
+
+def has_succeeded(job: Job) -> bool:
+    """Return whether a job's work was done. Deleting a moved dead letter also completes it, but without a result."""
+    return job.state == "completed" and (job.dead_letter_of is None or job.result is not None)
 
 
 @dataclass(frozen=True, slots=True)

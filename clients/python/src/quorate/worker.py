@@ -11,13 +11,15 @@ import sys
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
-from contextvars import Context, ContextVar, copy_context
+from contextvars import Context, copy_context
 from types import FunctionType, MethodType
 from typing import Any, Unpack
 
 from ._failures import described, failure
-from ._handles import AsyncClaimed
+from ._handles import AsyncClaimed, _current
+from ._heartbeat import BUSY
 from ._io import has_loop, in_a_loop
 from ._json import encoded
 from ._results import cut, text_of
@@ -51,12 +53,13 @@ _RETRY_DELAY = 1.0
 #: How long a worker whose token is refused waits for another in its file, s. A token's name is free only once it is revoked.
 _TOKEN_ROTATION_TIMEOUT = 3.0
 
-_current: ContextVar[Claimed | AsyncClaimed | None] = ContextVar("quorate_job", default=None)
+_STOPPING = "the worker was stopping"
 
 
 def current_job() -> Claimed | AsyncClaimed | None:
     """Return the job that the running code works on, or `None` outside a worker's function."""
-    return _current.get()
+    job: Claimed | AsyncClaimed | None = _current.get()
+    return job
 
 
 class Worker:
@@ -181,7 +184,9 @@ class _WorkerRun:
         self._renew_timer: asyncio.TimerHandle | None = None
         self._ready: deque[AsyncClaimed] = deque()
         self._under_way: dict[asyncio.Task[None], AsyncClaimed] = {}
-        #: Jobs that have been done, while that is reported.
+        #: The calls that pause a share, while the worker may hold jobs from before them. The threads of functions add to it.
+        self._pauses: dict[Future[None], AsyncClaimed] = {}
+        #: Jobs whose end or release is being reported.
         self._reports: dict[asyncio.Task[None], AsyncClaimed] = {}
         #: Functions that go on beyond the time limits of their jobs. They have no slots.
         self._overdue: set[asyncio.Task[None]] = set()
@@ -247,7 +252,7 @@ class _WorkerRun:
 
     def _leave_all(self) -> None:
         for job in [*self._ready, *self._under_way.values(), *self._reports.values()]:
-            job._leave(None)
+            job._release_later(_STOPPING)
 
     async def work(self) -> None:
         """Claim jobs and have them done, until told to stop."""
@@ -327,10 +332,24 @@ class _WorkerRun:
         """Requeue the jobs that have not begun."""
         ready = list(self._ready)
         self._ready.clear()
-        await _release(ready)
+        await _release(ready, _STOPPING)
+
+    def _release_paused(self) -> None:
+        """Requeue the prefetched jobs of paused shares. Older servers name no shares, so all jobs of the queue match."""
+        for call, pausing in self._pauses.copy().items():
+            # A claim that is on its way may bring more jobs of the share.
+            if call.done() and not (self._is_claiming and pausing.share):
+                del self._pauses[call]
+            for job in [it for it in self._ready if (it.queue, it.share) == (pausing.queue, pausing.share)]:
+                task = asyncio.create_task(_release_after(call, job))
+                self._reports[task] = job
+                self._ready.remove(job)
+                task.add_done_callback(self._end)
 
     def _begin(self) -> None:
         """Start as many jobs as there are free slots."""
+        if self._pauses:
+            self._release_paused()
         while self._ready and len(self._under_way) < self._worker._concurrency:
             if (job := self._ready.popleft()).lost is None:
                 task = asyncio.create_task(self._do(job), context=self._context.copy())
@@ -372,7 +391,7 @@ class _WorkerRun:
             (unwanted if not is_in_time or (cannot_wait and len(kept) >= free) else kept).append(job)
         try:
             if unwanted:
-                await _release(unwanted)
+                await _release(unwanted, BUSY)
         finally:
             self._ready.extend(kept)
 
@@ -387,7 +406,7 @@ class _WorkerRun:
         now, limits = time.monotonic(), self._worker._limits
         begins_by, held = now + self._start_timeout, []
         for job, slot in zip(jobs, self._leases.enter([job.token for job in jobs]), strict=True):
-            job._slot, job._begins_by, job._loop = slot, begins_by, self._loop
+            job._slot, job._begins_by, job._loop, job._pauses = slot, begins_by, self._loop, self._pauses
             lease, runs_once = job._raw["lease_expires_in_ms"] / 1000, job._max_attempts == 1
             limit, is_strict = limits.get(job.type, 0), self._worker._is_replaced
             held.append(((job.id, job.token, lease, now, slot, begins_by, limit, runs_once, is_strict), job._lose))
@@ -441,13 +460,11 @@ class _WorkerRun:
             log.warning("%s failed after %.3f s: %s", job.id, lasted, described(error, job._masked))
         elif log.isEnabledFor(logging.INFO):
             log.info("%s ended after %.3f s", job.id, lasted)
-        if job._has_paused or (isinstance(error, Retry) and error.pause_share):
-            # The slot stays taken until the servers know the pause. Jobs that were prefetched may be of the same share.
-            if not job.is_settled:
-                await self._report(job, result, error)
-            await self._release_ready()
-            return
         if job.is_settled or job.lost is not None:
+            return
+        if isinstance(error, Retry) and error.pause_share:
+            # The slot stays taken until the servers know the pause.
+            await self._report(job, result, error)
             return
         # The next job begins while this one's end is on its way. One task does all of it: a second costs as much as the rest.
         this = asyncio.current_task()
@@ -570,13 +587,21 @@ class _WorkerRun:
         return None
 
 
-async def _release(jobs: list[AsyncClaimed]) -> None:
+async def _release_after(pause: Future[None], job: AsyncClaimed) -> None:
+    """Requeue a job once its share is paused. Before that, another worker could start it."""
+    await asyncio.wrap_future(pause)
+    await _release([job], "a share was paused")
+
+
+async def _release(jobs: list[AsyncClaimed], reason: str) -> None:
     """Requeue jobs that haven't begun. If that fails or is interrupted, the heartbeat process does it."""
     try:
-        await asyncio.gather(*(job.release() for job in jobs if job.lost is None), return_exceptions=True)
+        await asyncio.gather(
+            *(job.release(reason=reason, unstarted=True) for job in jobs if job.lost is None), return_exceptions=True
+        )
     finally:
         for job in jobs:
-            job._leave(None)
+            job._release_later(reason)
 
 
 def _called(function: Callable[..., Any]) -> list[Any]:

@@ -5,7 +5,7 @@ import * as https from "node:https";
 import type { TLSSocket } from "node:tls";
 
 import { whenConnected } from "./connect-timeouts.js";
-import { WrongServerError, pinIn, type HttpResponse, type Platform } from "./platform.js";
+import { USER_AGENT, WrongServerError, pinIn, type HttpResponse, type Platform } from "./platform.js";
 import { reload } from "./token.js";
 import { agentPinning, agentTrusting, connectionFailure, certificateError } from "./trust.js";
 
@@ -38,7 +38,7 @@ const send: Platform["sendRequest"] = async (address, method, body, { accessToke
   let agent = isSecure ? agents.https : agents.http;
   if (pin !== undefined) agent = await agentPinning(pin, url, signal);
   else if (isSecure && authorities !== undefined) agent = agentTrusting(authorities);
-  const headers: http.OutgoingHttpHeaders = { "Content-Length": Buffer.byteLength(body) };
+  const headers: http.OutgoingHttpHeaders = { "Content-Length": Buffer.byteLength(body), "User-Agent": USER_AGENT };
   if (accessToken !== undefined) headers["Authorization"] = `Bearer ${accessToken}`;
   return new Promise<HttpResponse>((resolve, reject) => {
     let isConnected = false;

@@ -2,6 +2,10 @@
 
 import type { HeldLease, LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
 
+/** The version in `package.json`, which the build fills in. */
+declare const VERSION: string;
+export const USER_AGENT = `quorate-typescript/${VERSION}`;
+
 /** The symbol of `process` under which the heartbeat thread finds a function that returns the token of the running job. */
 export const CURRENT_TOKEN = "quorate.currentToken";
 

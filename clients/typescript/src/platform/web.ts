@@ -1,7 +1,7 @@
 // A browser, or whatever has `fetch`. A node serves no page of another origin, so that the page comes through the same proxy.
 
 import { Heartbeater } from "../heartbeat.js";
-import { pinIn, type HttpResponse, type Platform } from "./platform.js";
+import { pinIn, USER_AGENT, type HttpResponse, type Platform } from "./platform.js";
 
 export const platform: Platform = {
   addresses() {
@@ -21,6 +21,8 @@ export const platform: Platform = {
 
   async sendRequest(url, method, body, { accessToken }, signal): Promise<HttpResponse> {
     const headers: Record<string, string> = accessToken === undefined ? {} : { Authorization: `Bearer ${accessToken}` };
+    // Browsers send their own. Edge runtimes, which have no `location`, may send none.
+    if (!("location" in globalThis)) headers["User-Agent"] = USER_AGENT;
     // A token with a pin is never sent in clear. `fetch` can't check the pin: it trusts the CAs of the browser.
     const target = pinIn(accessToken) === undefined ? url : url.replace(/^http:/, "https:");
     const response = await fetch(target, { method, headers, signal, ...(method === "GET" ? {} : { body }) });

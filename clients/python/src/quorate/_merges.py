@@ -1,0 +1,37 @@
+"""Warnings about merged adds that may not do what their caller meant."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Mapping
+from math import inf
+from typing import Any
+
+log = logging.getLogger("quorate")
+
+#: The shortest time between two warnings of one kind, s.
+_WARNING_INTERVAL = 60.0
+
+
+class MergeWarnings:
+    """Warns of each kind of problem at most once per minute."""
+
+    def __init__(self) -> None:
+        self._warned_at: dict[str, float] = {}
+
+    def hint(self, response: Mapping[str, Any]) -> None:
+        """Pass on the server's hint about a merged add."""
+        if response.get("duplicate") and (hint := response.get("hint")):
+            self._throttled("%s", hint)
+
+    def merged_into_caller(self, id: str) -> None:
+        """Warn that a job's add was merged into the job itself."""
+        self._throttled(
+            'an add in job %s was merged into that same job, so no further job will run: use `on_duplicate="follow"`', id
+        )
+
+    def _throttled(self, template: str, value: str) -> None:
+        if (now := time.monotonic()) - self._warned_at.get(template, -inf) >= _WARNING_INTERVAL:
+            self._warned_at[template] = now
+            log.warning(template, value)
