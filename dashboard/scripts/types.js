@@ -9,7 +9,7 @@ export function generateTypes(api, sources) {
     if (schema.$ref) {
       const name = schema.$ref.split("/").at(-1);
       usedSchemas.add(name);
-      return name;
+      return schema.properties ? `${name} & ${objectType(schema)}` : name;
     }
     if ("const" in schema) return JSON.stringify(schema.const);
     if (schema.enum) return schema.enum.map((value) => JSON.stringify(value)).join(" | ");

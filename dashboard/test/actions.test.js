@@ -1,9 +1,8 @@
 // Each button changes what it says, and nothing else.
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { after, before, test } from "node:test";
-import { button, fill, launchChromium, openPage, press, see } from "./support/browser.js";
-import { addFailedJobs, addJobs, CLEAN_ENV, finishJobs, QUEUE_BIN, startCluster, until } from "./support/cluster.js";
+import { button, fill, launchChromium, openPage, press, runShownCommand, see } from "./support/browser.js";
+import { addFailedJobs, addJobs, finishJobs, startCluster, until } from "./support/cluster.js";
 import { DURATIONS, NOT_DURATIONS } from "./support/durations.js";
 
 let cluster, browser;
@@ -16,13 +15,6 @@ after(() => Promise.all([browser?.close(), cluster?.stop()]));
 const open = (t, place) => openPage(t, browser, `${cluster.page}#/${place}`);
 const counts = async (queue) => (await cluster.get(`/queues/${queue}`)).by_status;
 
-/** Runs the command that the open dialog shows. */
-async function runShownCommand(page) {
-  const command = await page.locator("dialog .command code").innerText();
-  const env = { ...CLEAN_ENV, QUEUE_ADDR: cluster.nodes[0].url, QUEUE_ACCESS_TOKEN: cluster.token };
-  execFileSync("sh", ["-c", `queue() { "$0" "$@"; }; ${command}`, QUEUE_BIN], { env, stdio: "pipe" });
-}
-
 test("a job is added by the form and by its command", async (t) => {
   const page = await open(t, "jobs");
   await press(page, "Add a job…");
@@ -30,7 +22,7 @@ test("a job is added by the form and by its command", async (t) => {
   await press(page, "Add the job");
   await see(page.getByRole("alert"), "isn't valid JSON");
   await fill(page, { Payload: `{"to": "O'Hara $HOME"}` });
-  await runShownCommand(page);
+  await runShownCommand(page, cluster);
   await press(page, "Add the job");
   await see(page, "added to added");
   const jobs = (await cluster.get("/work/list?queue=added")).items.map((job) => [job.state, job.work_type, job.priority, job.payload]);
@@ -85,7 +77,7 @@ test("the command of a filter affects the same jobs", async (t) => {
   const page = await open(t, `jobs?${query}`);
   await see(page, "3 matching");
   await press(page, "Retry…");
-  await runShownCommand(page);
+  await runShownCommand(page, cluster);
   assert.deepEqual(await counts("shell"), { pending: 3, failed: 2 });
 });
 
@@ -151,7 +143,7 @@ test("a queue gets a maximum age and a queue for dead letters", async (t) => {
   const page = await open(t, "queues/ageing");
   await press(page, "Edit limits…");
   await fill(page, { "Give up at the age of": "4d", "Dead letters move to": "ageing-dead", "Attempts before they move": "5" });
-  await runShownCommand(page);
+  await runShownCommand(page, cluster);
   const { max_age_ms, dead_letters_to, dead_letters_after } = await cluster.get("/queues/ageing");
   assert.deepEqual([max_age_ms, dead_letters_to, dead_letters_after], [345_600_000, "ageing-dead", 5]);
   await fill(page, { "Give up at the age of": "36h" });
@@ -175,7 +167,7 @@ test("the limits of shares are edited, and a job says why its share waits", asyn
   await press(page, "Save");
   await see(page.getByRole("alert"), "Rate per share must be a number of jobs and a period");
   await fill(page, { "Rate per share": "100/1h 30m" });
-  await runShownCommand(page);
+  await runShownCommand(page, cluster);
   assert.deepEqual(await limits(), [1, 100, 5_400_000]);
   await fill(page, { "Rate per share": "7/2h" });
   await press(page, "Save");
@@ -287,7 +279,7 @@ test("no action is offered while a part of the filter isn't applied", async (t) 
   await field.press("Enter");
   await button(page, "Remove error refused").waitFor();
   await press(page, "Discard…");
-  await runShownCommand(page);
+  await runShownCommand(page, cluster);
   assert.equal((await cluster.get("/work/list?queue=unclear&state=failed")).items.length, 0);
 });
 

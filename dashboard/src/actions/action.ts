@@ -57,6 +57,16 @@ export interface Field {
   isRequired?: boolean;
 }
 
+/** A refusal that the user can override. The dialog of `override` opens instead of an error message. */
+export class OverridableError extends Error {
+  constructor(
+    message: string,
+    readonly override: Action,
+  ) {
+    super(message);
+  }
+}
+
 interface Notice {
   text: string;
   isError?: boolean;
@@ -79,7 +89,7 @@ export function dismiss(notice: Notice) {
 }
 
 /** Runs an action, or opens its dialog. */
-export async function start(action: Action | Form) {
+export async function start(action: Action | Form): Promise<void> {
   if ("fields" in action || action.confirm) {
     openedAtMs = now();
     opened.value = action;
@@ -88,6 +98,7 @@ export async function start(action: Action | Form) {
   try {
     notify({ text: await action.run(), undo: action.undo?.() });
   } catch (error) {
+    if (error instanceof OverridableError) return start(error.override);
     notify({ text: (error as Error).message, isError: true });
   }
   await refreshAll();

@@ -45,20 +45,22 @@ export function selected(jobs: Job[]): Target {
 
 /** Repeats the call until the server has seen all jobs, or the user stops it. */
 async function runBulk(request: BulkRequest, done: string, progress?: Progress): Promise<string> {
-  let count = 0;
+  let [count, skipped] = [0, 0];
+  const summary = () => `${plural(count, "job")} ${done}${skipped ? `, ${number(skipped)} skipped` : ""}`;
   let after: string | undefined;
   try {
     do {
       const answer = await call("POST /work/bulk", {}, { ...request, after, by: "dashboard" }, 60_000);
       count += answer.count;
+      skipped += answer.skipped ?? 0;
       progress?.onDone(count);
       if (answer.stopped) throw new Error(answer.stopped);
       after = answer.next ?? undefined;
     } while (after && !progress?.signal.aborted);
   } catch (error) {
-    throw count ? new Error(`${plural(count, "job")} ${done}, then it stopped: ${(error as Error).message}`) : error;
+    throw count ? new Error(`${summary()}, then it stopped: ${(error as Error).message}`) : error;
   }
-  return `${after ? "Stopped: " : ""}${plural(count, "job")} ${done}`;
+  return `${after ? "Stopped: " : ""}${summary()}${skipped ? ". Try a skipped job on its own page to see why" : ""}`;
 }
 
 /** Leaves out the jobs that the user hasn't seen: those that failed, or were added, after the dialog was opened. */
@@ -104,5 +106,22 @@ export function moveJobs(target: Target): Form<"queue"> {
       command: target.command("move", "--to", queue),
       run: (progress) => runBulk({ do: "change", where: target.where, change: { queue } }, `moved to ${queue}`, progress),
     }),
+  };
+}
+
+/** Returns the moved dead letters among the jobs to their source queues. */
+export function moveJobsBack(target: Target): Action {
+  return {
+    label: "Move back…",
+    requires: "POST /work/bulk",
+    command: target.command("move", "--back"),
+    confirm: {
+      title: `Move ${target.title} back?`,
+      text:
+        "Each dead letter returns to its source queue, with a fresh count of attempts. " +
+        "Running jobs, and jobs that weren't moved as dead letters, stay.",
+      button: "Move back",
+    },
+    run: (progress) => runBulk({ do: "change", where: target.where, change: { back: true } }, "moved back", progress),
   };
 }

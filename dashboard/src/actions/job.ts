@@ -1,11 +1,11 @@
 // Actions on a single job.
-import { call } from "../api/client";
+import { call, CallError } from "../api/client";
 import { parseExactly, pretty } from "../api/json";
 import type { Job } from "../api/types.gen";
 import { command, flags } from "../text/command";
 import { capitalize } from "../text/format";
 import { parseWholeNumber } from "../text/parse";
-import type { Action, Form } from "./action";
+import { OverridableError, type Action, type Form } from "./action";
 import { VERBS, type Verb } from "./bulk";
 
 const CALLS = { retry: "POST /work/retry", cancel: "POST /work/cancel", discard: "POST /work/discard" } as const;
@@ -27,7 +27,43 @@ export function jobAction(verb: Verb, work_id: string): Action {
     requires: CALLS[verb],
     command: command(verb, work_id),
     confirm: verb === "retry" ? undefined : { title: `${label} ${work_id}?`, text: effect, button: `${label} the job` },
-    run: () => call(CALLS[verb], {}, { work_id }).then(() => `${work_id} ${done}`),
+    run: () => (verb === "retry" ? retry(work_id) : call(CALLS[verb], {}, { work_id })).then(() => `${work_id} ${done}`),
+  };
+}
+
+async function retry(work_id: string) {
+  try {
+    await call(CALLS.retry, {}, { work_id });
+  } catch (error) {
+    if (!(error instanceof CallError) || error.details?.field !== "ignore_dependencies") throw error;
+    throw new OverridableError(error.message, retryIgnoringDependencies(work_id));
+  }
+}
+
+function retryIgnoringDependencies(work_id: string): Action {
+  return {
+    label: "Retry anyway…",
+    tone: "danger",
+    requires: CALLS.retry,
+    command: command("retry", work_id, "--ignore-dependencies"),
+    confirm: {
+      title: `Retry ${work_id} without its dependencies?`,
+      text:
+        "A job that it depends on expired or became a dead letter, and can't be retried any more. " +
+        "This job would run without that work.",
+      button: "Ignore dependencies and retry",
+    },
+    run: () => call(CALLS.retry, {}, { work_id, ignore_dependencies: true }).then(() => `${work_id} retried`),
+  };
+}
+
+export function moveJobBack(work_id: string, source: string): Action {
+  return {
+    label: "Move back",
+    tone: "primary",
+    requires: "POST /work/change",
+    command: command("move", "--back", work_id),
+    run: () => call("POST /work/change", {}, { work_id, back: true, by: "dashboard" }).then(() => `${work_id} moved back to ${source}`),
   };
 }
 
@@ -99,7 +135,7 @@ export function editJob(job: Job): Form<"queue" | "priority" | "payload"> {
           .join(" && "),
         async run() {
           if (changes.length) await call("POST /work/change", {}, { work_id, payload, queue, priority, by: "dashboard" });
-          if (isRetry) await call("POST /work/retry", {}, { work_id });
+          if (isRetry) await retry(work_id);
           return `${work_id} ${changes.length ? "changed" : "unchanged"}${isRetry ? " and retried" : ""}`;
         },
       };

@@ -2,7 +2,7 @@
 import { call } from "../api/client";
 import type { Queue, SetQueueRequest } from "../api/types.gen";
 import { command, flags } from "../text/command";
-import { exactDuration, number, plural } from "../text/format";
+import { exactDuration, number, plural, shortKey } from "../text/format";
 import { parseDuration, parseWholeNumber } from "../text/parse";
 import type { Action, Field, Form } from "./action";
 import { VERBS } from "./bulk";
@@ -75,6 +75,20 @@ export function toggleQueue(name: string, { paused }: { paused: boolean }): Acti
     command: command(paused ? "resume" : "pause", name),
     run: () => call(requires, { name }, {}).then(() => (paused ? `${name} resumed` : `${name} paused. Running jobs will finish`)),
     undo: () => toggleQueue(name, { paused: !paused }),
+  };
+}
+
+export function resumeShare(name: string, share: string): Action {
+  return {
+    label: "Resume…",
+    requires: "POST /queues/{name}/resume",
+    command: command("resume", name, ...flags({ share })),
+    confirm: {
+      title: `Resume the share ${shortKey(share)}?`,
+      text: "This ends its pause and the current period of its rate limit, so its jobs can start at once.",
+      button: "Resume the share",
+    },
+    run: () => call("POST /queues/{name}/resume", { name }, { share }).then(() => `Share ${shortKey(share)} resumed`),
   };
 }
 

@@ -29,6 +29,7 @@ export class CallError extends Error {
     message: string,
     readonly code?: Code,
     readonly status?: number,
+    readonly details?: ApiError["details"],
   ) {
     super(message);
   }
@@ -78,7 +79,7 @@ export async function send<Name extends CallName>(
   if (response.ok) return response;
   // A proxy may answer with HTML.
   const refusal = (await response.json().catch(() => ({}))) as Partial<ApiError>;
-  throw new CallError(refusal.error ?? `${noAnswer} (HTTP ${response.status})`, refusal.code, response.status);
+  throw new CallError(refusal.error ?? `${noAnswer} (HTTP ${response.status})`, refusal.code, response.status, refusal.details);
 }
 
 /** The URL is relative to the page, which a proxy may serve below a path. */

@@ -4,6 +4,11 @@ import type { Calls, JobFilter, JobState } from "./types.gen";
 export const WAITING: JobState[] = ["scheduled", "blocked", "pending"];
 export const HELD: JobState[] = ["claimed", "running"];
 export const ENDED: JobState[] = ["completed", "failed", "cancelled", "expired"];
+/** The states in which a moved dead letter can return to its source queue. */
+export const CAN_MOVE_BACK: JobState[] = [...WAITING, "failed", "expired"];
+
+/** During a disk or memory shortage, the server records `-` instead of an attempt's worker. */
+export const knownWorker = (nodeId: string | undefined) => (nodeId === "-" ? undefined : nodeId);
 
 export type Counts = Partial<Record<JobState, number>>;
 

@@ -70,6 +70,7 @@ export type Attempt = {
   ended_at_ms?: number;
   error?: string;
   node_id: WorkerId;
+  reason?: string;
   token: Token;
 };
 
@@ -115,6 +116,7 @@ export type BulkRequest = {
   change?: JobChanges;
   do: BulkDeed;
   dry_run?: boolean;
+  ignore_dependencies?: boolean;
   limit?: number;
   request_id?: RequestId;
   where: JobFilter;
@@ -126,6 +128,7 @@ export type BulkResponse = {
   duplicate?: boolean;
   next: string | null;
   rev: Rev;
+  skipped?: number;
   status: BulkDone;
   stopped?: string;
   work_ids?: Array<JobId>;
@@ -136,6 +139,7 @@ export type CancelRequest = {
 };
 
 export type ChangeRequest = {
+  back?: boolean;
   by?: string;
   delay_ms?: DurationMs;
   payload?: unknown;
@@ -145,7 +149,7 @@ export type ChangeRequest = {
   run_at_ms?: number;
   tags?: Record<string, string | null>;
   work_id: JobId;
-} & (unknown | unknown | unknown | unknown | unknown | unknown);
+} & (unknown | unknown | unknown | unknown | unknown | unknown | unknown);
 
 export type ChangeResponse = {
   duplicate?: boolean;
@@ -274,6 +278,7 @@ export type GetResponse = {
   attempts: Array<Attempt>;
   attempts_lost?: number;
   changes?: Array<JobEdit>;
+  dead_letter_of?: QueueName;
   dependencies?: Array<RelatedJob>;
   dependents?: Array<RelatedJob>;
   depends_min?: number;
@@ -316,6 +321,7 @@ export type Job = {
   attempts: Array<Attempt>;
   attempts_lost?: number;
   changes?: Array<JobEdit>;
+  dead_letter_of?: QueueName;
   depends_min?: number;
   depends_on?: Array<JobId>;
   ended_at_ms?: number;
@@ -345,6 +351,7 @@ export type Job = {
 };
 
 export type JobChanges = {
+  back?: boolean;
   delay_ms?: DurationMs;
   payload?: unknown;
   priority?: number;
@@ -369,7 +376,9 @@ export type JobFilter = {
   error?: string;
   error_group?: ErrorGroupId;
   node_id?: WorkerId;
+  paused?: boolean;
   queue?: QueueName;
+  share?: ShareName;
   state?: Array<JobState>;
   tags?: Record<string, string>;
   text?: string;
@@ -400,6 +409,13 @@ export type LeaseStatus = {
   quorum_acknowledged_ms_ago: number | null;
   reads: Reads;
   term: number;
+};
+
+export type LimitedShare = {
+  max_leased?: number;
+  paused_for_ms?: number;
+  rate_resets_in_ms?: number;
+  share: ShareName;
 };
 
 export type ListOrder = ("oldest" | "newest");
@@ -635,6 +651,7 @@ export type RetriedJobs = {
 
 export type RetryRequest = {
   dry_run?: boolean;
+  ignore_dependencies?: boolean;
   request_id?: RequestId;
 } & ({
   work_id: JobId;
@@ -646,6 +663,7 @@ export type RetryResponse = {
   duplicate?: boolean;
   more?: boolean;
   rev: Rev;
+  skipped?: number;
   status: Done;
   work_ids: Array<JobId>;
 };
@@ -775,6 +793,13 @@ export type SettleResponse = {
 };
 
 export type ShareName = string;
+
+export type SharesResponse = {
+  count: number;
+  next: (ShareName | null);
+  rev: Rev;
+  shares: Array<LimitedShare>;
+};
 
 export type Swim = {
   down: number;
@@ -1000,7 +1025,11 @@ export interface Calls {
     parameters: {
       name: QueueName;
     };
-    body: OperationRequest;
+    body: OperationRequest & {
+  for_ms?: DurationMs;
+  request_id?: RequestId;
+  share?: ShareName;
+};
     answer: QueueOperated;
   };
   "POST /queues/{name}/purge": {
@@ -1014,8 +1043,21 @@ export interface Calls {
     parameters: {
       name: QueueName;
     };
-    body: OperationRequest;
+    body: OperationRequest & {
+  request_id?: RequestId;
+  share?: ShareName;
+};
     answer: QueueOperated;
+  };
+  "GET /queues/{name}/shares": {
+    parameters: {
+      name: QueueName;
+      limit?: number;
+      after?: ShareName;
+      consistency?: Freshness;
+    };
+    body: undefined;
+    answer: SharesResponse;
   };
   "GET /queues/{name}/why": {
     parameters: {
@@ -1274,6 +1316,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "POST /queues/{name}/pause": ["admin","manage"],
   "POST /queues/{name}/purge": ["admin","manage"],
   "POST /queues/{name}/resume": ["admin","manage"],
+  "GET /queues/{name}/shares": ["read"],
   "GET /queues/{name}/why": ["read"],
   "GET /rates": ["read"],
   "GET /schedules": ["read"],

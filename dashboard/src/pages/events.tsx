@@ -1,6 +1,7 @@
 // Events as they happen, and the audit. Only this page opens the stream, because it costs a busy server some work.
 import { useSignal } from "@preact/signals";
 import { useEvents } from "../api/events";
+import { knownWorker } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
 import { isAllowed } from "../api/status";
 import type { AuditedCall, Event, EventType } from "../api/types.gen";
@@ -110,7 +111,7 @@ function Sentence({ event: { type, work_id, node_id, kind, leader_id = "", cause
         <b>{work_id}</b>
       </a>{" "}
       {text}{" "}
-      {node_id && (
+      {knownWorker(node_id) && (
         <a class="soft" href={href("workers", node_id)}>
           {type === "job_claimed" || type === "job_released" ? "by" : "on"} {node_id}
         </a>

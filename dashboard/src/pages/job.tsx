@@ -1,8 +1,8 @@
 // One job: its timeline, error, output, payload and attempts.
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { groupAction } from "../actions/bulk";
-import { editJob, jobAction, runJobNow } from "../actions/job";
-import { ENDED, fractionOf, HELD, WAITING } from "../api/jobs";
+import { editJob, jobAction, moveJobBack, runJobNow } from "../actions/job";
+import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, knownWorker, WAITING } from "../api/jobs";
 import { pretty } from "../api/json";
 import { STALE, useLive } from "../api/live";
 import type { Attempt, AttemptEnd, Job } from "../api/types.gen";
@@ -14,7 +14,7 @@ import { capitalize, duration, firstLine, number, percent, plural } from "../tex
 import { ActionButton } from "../ui/action-button";
 import { Bar, Empty, ErrorBox, Fact, Header, Panel } from "../ui/layout";
 import { StateIcon, StateLabel } from "../ui/state";
-import { Command, CopyButton, Reasons, Time } from "../ui/text";
+import { Command, CopyButton, LongKey, Reasons, Time } from "../ui/text";
 import { Value } from "../ui/value";
 
 /** The `max_attempts` of a job that only its age limits. */
@@ -44,7 +44,7 @@ export function JobPage({ name: id }: { name: string }) {
       </>
     );
   }
-  const { state, attempts, depends_min } = job;
+  const { state, attempts, depends_min, dead_letter_of } = job;
   return (
     <>
       <Header
@@ -56,6 +56,7 @@ export function JobPage({ name: id }: { name: string }) {
           </>
         }
       >
+        {dead_letter_of && CAN_MOVE_BACK.includes(state) && !job.tombstone && <ActionButton action={moveJobBack(id, dead_letter_of)} />}
         {ENDED.includes(state) && !job.tombstone && <ActionButton action={jobAction("retry", id)} />}
         {state === "scheduled" && <ActionButton action={runJobNow(id)} />}
         {(isWaiting || state === "failed") && <ActionButton action={editJob(job)} />}
@@ -229,18 +230,19 @@ function Attempts({ attempts }: { attempts: Attempt[] }) {
         </tr>
       </thead>
       <tbody>
-        {attempts.toReversed().map(({ token, attempt, node_id, claimed_at_ms, ended_at_ms, end, error }) => (
+        {attempts.toReversed().map(({ token, attempt, node_id, claimed_at_ms, ended_at_ms, end, error, reason }) => (
           <tr key={token}>
             <td>{attempt}</td>
             <td class="wide">
-              <a href={href("workers", node_id)}>{node_id}</a>
+              {knownWorker(node_id) ? <a href={href("workers", node_id)}>{node_id}</a> : <span class="soft">not recorded</span>}
             </td>
             <td class="wide">
               <Time at={claimed_at_ms} as="seconds" />
             </td>
             <td class="n">{ended_at_ms === undefined ? "–" : duration(ended_at_ms - claimed_at_ms)}</td>
-            <td class={!end ? "busy" : end === "completed" ? "good" : "bad"}>
+            <td class={!end ? "busy" : end === "completed" ? "good" : end === "released" ? "soft" : "bad"}>
               {error ? <span class="error-line">{firstLine(error)}</span> : end ? OUTCOMES[end] : "running"}
+              {reason && `: ${reason}`}
             </td>
           </tr>
         ))}
@@ -250,7 +252,7 @@ function Attempts({ attempts }: { attempts: Attempt[] }) {
 }
 
 function Details({ job }: { job: Job }) {
-  const { queue, node_id, lease_ms, needs = {}, changes = [] } = job;
+  const { queue, share, group, dead_letter_of, node_id, lease_ms, needs = {}, changes = [] } = job;
   const tags = Object.entries(job.tags);
   return (
     <dl class="facts">
@@ -261,10 +263,17 @@ function Details({ job }: { job: Job }) {
           </a>
         )}
       </Fact>
+      <Fact name="Dead letter of">
+        {dead_letter_of && (
+          <a class="link" href={href("queues", dead_letter_of)}>
+            {dead_letter_of}
+          </a>
+        )}
+      </Fact>
       <Fact name="Type">{job.work_type}</Fact>
       <Fact name="Priority">{job.priority}</Fact>
       <Fact name="Worker">
-        {node_id && (
+        {knownWorker(node_id) && (
           <a class="link" href={href("workers", node_id)}>
             {node_id}
           </a>
@@ -277,14 +286,20 @@ function Details({ job }: { job: Job }) {
           .map(([name, amount]) => `${name}: ${JSON.stringify(amount)}`)
           .join(", ")}
       </Fact>
-      <Fact name="Group">{job.group}</Fact>
-      <Fact name="Share">{job.share}</Fact>
+      <Fact name="Group">{group && <LongKey text={group} />}</Fact>
+      <Fact name="Share">
+        {share && (
+          <a class="link" href={href("jobs", "", { queue, share })}>
+            <LongKey text={share} />
+          </a>
+        )}
+      </Fact>
       <Fact name="Tags">
         {tags.length > 0 &&
           tags.map(([key, value]) => (
             // A filter would end the key at its first colon.
             <a key={key} class="chip" href={key.includes(":") ? undefined : href("jobs", "", { tag: `${key}:${value}` })}>
-              {key}: {value}
+              {key}: <LongKey text={value} />
             </a>
           ))}
       </Fact>

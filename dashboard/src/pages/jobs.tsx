@@ -1,9 +1,9 @@
 // The jobs that meet the conditions in the URL, newest first.
 import { useSignal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import { bulkAction, matching, moveJobs, selected, type Target } from "../actions/bulk";
+import { bulkAction, matching, moveJobs, moveJobsBack, selected, type Target } from "../actions/bulk";
 import { addJob } from "../actions/job";
-import { ENDED, fractionOf, HELD, parametersOf, statesOf, sumOf, WAITING, type Counts } from "../api/jobs";
+import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, knownWorker, parametersOf, statesOf, sumOf, WAITING, type Counts } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
 import { isAllowed, status } from "../api/status";
 import type { Job, JobState } from "../api/types.gen";
@@ -85,12 +85,14 @@ export function JobsPage() {
               title={`${number(selection.length)} selected`}
               states={selection.map(({ state }) => state)}
               target={selected(selection)}
+              shown={selection}
             />
           ) : (
             <BulkBar
               title={total === undefined ? "All matching" : `${number(total)} matching`}
               states={states}
               target={matching(query, total)}
+              shown={jobs}
             />
           ))}
         {jobs.length > 0 && <JobTable jobs={jobs} selection={selection} onSelect={setSelection} />}
@@ -114,12 +116,13 @@ export function JobsPage() {
 
 const isSame = (one: Job, other: Job) => one.work_id === other.work_id && one.state === other.state && one.queue === other.queue;
 
-/** Offers the actions that are possible in all of `states`. */
-function BulkBar({ title, states, target }: { title: string; states: JobState[]; target: Target }) {
+/** Offers the actions that are possible in all of `states`. `shown` has the target's jobs on this page. */
+function BulkBar({ title, states, target, shown }: { title: string; states: JobState[]; target: Target; shown: Job[] }) {
   const areAll = (allowed: JobState[]) => states.length > 0 && states.every((state) => allowed.includes(state));
   const actions = [
     areAll(ENDED) && bulkAction("retry", target),
     areAll([...WAITING, "failed"]) && moveJobs(target),
+    areAll(CAN_MOVE_BACK) && shown.some((job) => job.dead_letter_of) && moveJobsBack(target),
     areAll([...WAITING, ...HELD]) && bulkAction("cancel", target),
     areAll(["failed"]) && bulkAction("discard", target),
   ].filter((action) => action !== false);
@@ -168,7 +171,7 @@ function JobTable({ jobs, selection, onSelect }: { jobs: Job[]; selection: Job[]
             error && state !== "completed" ? (
               <span class="error-line">{firstLine(error)}</span>
             ) : (
-              node_id && `${node_id}${fraction === undefined ? "" : `, ${percent(fraction)}`}`
+              knownWorker(node_id) && `${node_id}${fraction === undefined ? "" : `, ${percent(fraction)}`}`
             );
           return (
             <tr key={work_id} class={isSelected ? "selected" : undefined}>

@@ -1,9 +1,12 @@
 // One queue: why it waits, what fails, who works on it, and its limits.
+import { matching, moveJobsBack } from "../actions/bulk";
 import { addJob } from "../actions/job";
 import { describeLimit, editLimits, LIMIT_NAMES, LIMITS, purgeQueue, toggleQueue } from "../actions/queue";
+import { CAN_MOVE_BACK, sumOf } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
-import type { Job } from "../api/types.gen";
+import type { Job, Queue } from "../api/types.gen";
 import { ErrorGroups } from "../parts/error-groups";
+import { LimitedShares } from "../parts/limited-shares";
 import { RunningJobs, useRunningJobs } from "../parts/running-jobs";
 import { Throughput, useHistory } from "../parts/throughput";
 import { Totals } from "../parts/totals";
@@ -37,6 +40,7 @@ export function QueuePage({ name }: { name: string }) {
         }
         parent="queues"
       >
+        <MoveBackButton queue={queue} />
         <ActionButton action={addJob(name)} />
         <ActionButton action={toggleQueue(name, queue)} />
         {queue.jobs > 0 && <ActionButton action={purgeQueue(queue)} />}
@@ -59,6 +63,7 @@ export function QueuePage({ name }: { name: string }) {
           <ErrorGroups conditions={{ queue: name }} limit={10} />
         </Panel>
       )}
+      <LimitedShares key={name} queue={name} />
       <Throughput history={history} queue={name} />
       <Panel title="Limits" side={<ActionButton action={editLimits(queue)} />}>
         <dl class="facts columns">
@@ -79,6 +84,14 @@ export function QueuePage({ name }: { name: string }) {
       </div>
     </>
   );
+}
+
+/** Shows only for a dead-letter queue that has jobs. */
+function MoveBackButton({ queue: { queue, by_status } }: { queue: Queue }) {
+  const count = sumOf(by_status, CAN_MOVE_BACK);
+  const { data } = useLive("GET /queues", { limit: 1_000, ...STALE }, { everyMs: 60_000, isEnabled: count > 0 });
+  if (!data?.queues.some(({ dead_letters_to }) => dead_letters_to === queue)) return null;
+  return <ActionButton action={moveJobsBack(matching(new URLSearchParams({ queue, state: CAN_MOVE_BACK.join() }), count))} />;
 }
 
 /** The workers that wait for the queue's jobs or hold some. */

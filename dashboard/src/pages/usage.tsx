@@ -3,7 +3,7 @@ import { send } from "../api/client";
 import { STALE, useLive } from "../api/live";
 import type { UsageResponse } from "../api/types.gen";
 import { chosen, href, route, setParameter, withParameter } from "../router";
-import { duration, number, percent } from "../text/format";
+import { duration, number, percent, shortKey } from "../text/format";
 import { Chart } from "../ui/chart";
 import { download } from "../ui/download";
 import { Bar, Empty, ErrorBox, Header, Panel, Switch, UnknownChoice } from "../ui/layout";
@@ -48,7 +48,7 @@ export function UsagePage() {
       {data && (
         <>
           <Panel
-            title={name === undefined ? "All finished jobs" : `Finished jobs of ${name || "no share"}`}
+            title={name === undefined ? "All finished jobs" : `Finished jobs of ${shortKey(name) || "no share"}`}
             side={
               name !== undefined && (
                 <button type="button" class="link" onClick={() => setParameter("name")}>
@@ -106,7 +106,7 @@ function UsageTable({ usage: { rows, other }, title, selected }: { usage: UsageR
           <tr key={row.name} class={row.name === selected ? "selected" : undefined}>
             <th scope="row">
               <a class="row-link" href={href("usage", "", withParameter(route.value.query, "name", row.name))}>
-                {row.name || <span class="soft">No share</span>}
+                {shortKey(row.name) || <span class="soft">No share</span>}
               </a>
             </th>
             {cells(row)}

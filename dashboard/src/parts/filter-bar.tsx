@@ -7,7 +7,7 @@ import { splitPair } from "../api/jobs";
 import { status } from "../api/status";
 import { href, navigate } from "../router";
 import { conditionOf, CONDITIONS, isTime, looksLikeCondition, parseConditions } from "../text/filter";
-import { time } from "../text/format";
+import { shortKey, time } from "../text/format";
 import { Icon } from "../ui/icon";
 
 const AGES = ["15m", "1h", "1d"];
@@ -49,7 +49,8 @@ export function FilterBar({ query, text, groupExample }: Props) {
   function add(added: [string, string][]) {
     const kindOf = ([key, value]: [string, string]) => (key === "tag" ? `tag:${splitPair(value)[0]}` : key);
     const isReplaced = (old: [string, string]) => added.map(kindOf).includes(kindOf(old));
-    for (const { name, shown } of chips.filter(isReplaced).map(describe)) notify({ text: `The filter “${name} ${shown}” was replaced` });
+    for (const { name, shown } of chips.filter(isReplaced).map(describe))
+      notify({ text: `The filter “${name} ${shortKey(shown)}” was replaced` });
     setText("");
     navigate(href("jobs", "", new URLSearchParams([...[...query].filter((old) => !isReplaced(old)), ...added])));
   }
@@ -112,7 +113,7 @@ export function FilterBar({ query, text, groupExample }: Props) {
         const { name, shown } = describe([key, value]);
         return (
           <span key={key + value} class="condition">
-            <span>{name}</span> <b>{shown}</b>
+            <span>{name}</span> <b title={shown}>{shown}</b>
             <button type="button" aria-label={`Remove ${name} ${shown}`} onClick={() => remove([key, value])}>
               <Icon name="close" />
             </button>
@@ -131,7 +132,7 @@ export function FilterBar({ query, text, groupExample }: Props) {
         aria-invalid={problem.value !== ""}
         autocomplete="off"
         spellcheck={false}
-        placeholder={chips.length ? "Add a filter" : "Filter by error, payload, queue, type, tag, worker or age"}
+        placeholder={chips.length ? "Add a filter" : "Filter by error, payload, queue, type, share, tag, worker or age"}
         value={text.value}
         onFocus={() => (isOpen.value = true)}
         onBlur={() => (isOpen.value = false)}

@@ -1,5 +1,6 @@
 // A job's life from left to right: waits and attempts.
 import { now } from "../api/clock";
+import { knownWorker } from "../api/jobs";
 import type { Job } from "../api/types.gen";
 import { capitalize, duration, plural } from "../text/format";
 import { Time } from "../ui/text";
@@ -49,7 +50,7 @@ export function Timeline({ job }: { job: Job }) {
         <li key={index} class={tone} style={{ flexGrow: widthOf(ms) }}>
           <span>{title}</span>
           <small>
-            {worker && `${worker}, `}
+            {knownWorker(worker) && `${worker}, `}
             {duration(ms)}
           </small>
         </li>

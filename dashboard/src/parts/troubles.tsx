@@ -44,7 +44,7 @@ export function Remedy({ trouble }: { trouble: Trouble }) {
 
 function Buttons({ trouble: { code, subject } }: { trouble: Trouble }) {
   if (!subject) return null;
-  if (code === "queue_unattended")
+  if (code === "queue_unattended" || code === "queue_misconfigured")
     return (
       <a class="button" href={href("queues", subject)}>
         Open the queue

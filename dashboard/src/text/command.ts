@@ -8,9 +8,12 @@ const quote = (word: string) => (/^[\w.,:/=@%+-]+$/.test(word) ? word : `'${word
 /** `queue retry --queue mail --all` */
 export const command = (...words: string[]) => ["queue", ...words.map(quote)].join(" ");
 
-/** Turns `{queue: "mail"}` into `--queue mail`. Empty values are left out. */
+/** Turns `{queue: "mail"}` into `--queue mail`. Empty values are left out, and one that looks like a flag is joined with `=`. */
 export const flags = (values: Record<string, string | number | undefined>) =>
-  Object.entries(values).flatMap(([name, value]) => (value === undefined || value === "" ? [] : [`--${name}`, String(value)]));
+  Object.entries(values).flatMap(([name, value]) => {
+    const text = String(value ?? "");
+    return !text ? [] : text.startsWith("-") ? [`--${name}=${text}`] : [`--${name}`, text];
+  });
 
 /** Turns the conditions of a job list into flags. */
 export function filterFlags(query: URLSearchParams): string[] {

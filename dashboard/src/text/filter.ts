@@ -18,6 +18,7 @@ export const CONDITIONS: Condition[] = [
   { key: "text", word: "payload", help: "text in the payload", isText: true },
   { key: "queue", word: "queue", help: "the queue" },
   { key: "work_type", word: "type", help: "the job type" },
+  { key: "share", word: "share", help: "the share, such as a customer", isText: true },
   { key: "tag", word: "tag", help: "a tag, such as customer:7", isText: true },
   { key: "node_id", word: "worker", help: "the last worker" },
   { key: "added_since_ms", word: "newer", help: "added within, such as 2h" },

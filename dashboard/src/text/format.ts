@@ -19,6 +19,9 @@ export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.
 /** Cuts a text after `max` characters, and marks the cut. */
 export const shorten = (text: string, max: number) => (text.length > max ? `${text.slice(0, max)}…` : text);
 
+/** Leaves out the middle of a long key, because URLs and paths often differ only at their ends. */
+export const shortKey = (text: string) => text.replace(/^(.{60}).{10,}(.{30})$/su, "$1…$2");
+
 /** The beginning of an error, for a row or a dialog. */
 export const firstLine = (text: string) => shorten(text.split("\n", 1)[0] ?? "", 300);
 

@@ -2,7 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { notify, opened, type Action, type Confirmation, type Field, type Form } from "../actions/action";
+import { notify, opened, OverridableError, start, type Action, type Confirmation, type Field, type Form } from "../actions/action";
 import { runTrial, type Trial } from "../actions/trial";
 import { refreshAll, STALE, useLive } from "../api/live";
 import { number } from "../text/format";
@@ -47,6 +47,7 @@ function Frame({ title, button, tone = "primary", command, run, extraButton, chi
     } catch (caught) {
       error.value = caught as Error;
       if (signal.aborted) notify({ text: error.value.message, isError: true });
+      else if (caught instanceof OverridableError) await start(caught.override);
     }
     done.value = undefined;
     await refreshAll();

@@ -1,7 +1,7 @@
 // Small pieces of text: times, commands, and messages of the server.
 import { useSignal } from "@preact/signals";
 import type { Reason } from "../api/types.gen";
-import { capitalize, fromNow, fullTime, shorten, time } from "../text/format";
+import { capitalize, fromNow, fullTime, shorten, shortKey, time } from "../text/format";
 import { Icon } from "./icon";
 
 /** Shows how long ago something was, or its time of day. The tooltip has the full time. */
@@ -63,12 +63,22 @@ export function Command({ text }: { text: string }) {
   ) : null;
 }
 
+/** A share, group or tag value, which is any text of up to 4096 bytes. The tooltip has all of it. */
+export const LongKey = ({ text }: { text: string }) => <bdi title={text}>{shortKey(text)}</bdi>;
+
 /** A message of the server, which has commands between backticks. */
 export function Message({ text }: { text: string }) {
   return <>{text.split("`").map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}</>;
 }
 
+/** A reason may name a key of 4096 bytes. A sentence loses its middle, but a command its end, so that no quoted text becomes unquoted. */
+const shortReason = (text: string) =>
+  text
+    .split("`")
+    .map((part, index) => (index % 2 ? shorten(part, 300) : part.replace(/^(.{80}).{300,}(.{120})$/su, "$1…$2")))
+    .join("`");
+
 /** The server's reasons why a job is waiting. */
 export const Reasons = ({ reasons }: { reasons: Reason[] }) => (
-  <Message text={`${capitalize(reasons.map(({ text }) => text).join("; "))}.`} />
+  <Message text={`${capitalize(reasons.map(({ text }) => shortReason(text)).join("; "))}.`} />
 );

@@ -1,8 +1,10 @@
 // Starts the system's Chromium, or the one in CHROMIUM.
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { chromium } from "playwright-core";
+import { CLEAN_ENV, QUEUE_BIN } from "./cluster.js";
 
 const FLAGS = [
   "--disable-gpu",
@@ -74,4 +76,11 @@ export function changeAnswer(page, path, change) {
     const answer = await (await route.fetch()).json();
     await route.fulfill({ json: { ...answer, ...change(answer) } });
   });
+}
+
+/** Runs the command that the open dialog shows. */
+export async function runShownCommand(page, cluster) {
+  const command = await page.locator("dialog .command code").innerText();
+  const env = { ...CLEAN_ENV, QUEUE_ADDR: cluster.nodes[0].url, QUEUE_ACCESS_TOKEN: cluster.token };
+  execFileSync("sh", ["-c", `queue() { "$0" "$@"; }; ${command}`, QUEUE_BIN], { env, stdio: "pipe" });
 }
