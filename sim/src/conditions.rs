@@ -41,6 +41,8 @@ pub const STARTS_WHILE_FULL: &str = "starts while full";
 pub const ADDS_AFTER_PURGES: &str = "adds after a purge";
 /// Jobs of the checked history that left before the end of their retention.
 pub const LEFT_EARLY: &str = "jobs that left early";
+/// Jobs of the final reads whose attempts a shortage has shortened.
+pub const HISTORIES_SHORTENED: &str = "histories shortened";
 /// Schedules that added the jobs of several missed times.
 pub const CATCH_UPS: &str = "schedules that caught up";
 /// Disks that the queue had outgrown when a majority needed them. It is only counted: no run has to meet it.
@@ -68,6 +70,7 @@ pub fn all() -> impl Iterator<Item = &'static str> {
         STARTS_WHILE_FULL,
         ADDS_AFTER_PURGES,
         LEFT_EARLY,
+        HISTORIES_SHORTENED,
         CATCH_UPS,
     ];
     conditions.into_iter().chain(COMMANDS)

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use jepsen_like::final_read::{FinalEndRecord, FinalJobRecord};
+use jepsen_like::final_read::{Attempt, FinalEndRecord, FinalJobRecord};
 use membership::{Keyring, TimingProfile};
 use quorate::{
     node::{
@@ -33,7 +33,7 @@ use tokio::{
 
 use crate::{
     clock::SimClock,
-    conditions::{STARTS_FROM_SNAPSHOTS, STARTS_WHILE_FULL},
+    conditions::{HISTORIES_SHORTENED, STARTS_FROM_SNAPSHOTS, STARTS_WHILE_FULL},
     datagrams::SimSocketFactory,
     evicted::EvictedJobs,
     net::SimNet,
@@ -292,8 +292,11 @@ impl HostContext {
             handed_on.for_each(|_| self.recorder.count(HANDED_ON));
         }
         for job in checked {
-            self.recorder
-                .final_job(FinalJobRecord { node: self.name.to_owned(), job: job_view(&job) });
+            let job = job_view(&job);
+            if job.attempts.iter().any(Attempt::is_shortened) {
+                self.recorder.count(HISTORIES_SHORTENED);
+            }
+            self.recorder.final_job(FinalJobRecord { node: self.name.to_owned(), job });
         }
         self.recorder.final_end(FinalEndRecord {
             node: self.name.to_owned(),

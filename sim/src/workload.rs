@@ -37,6 +37,7 @@ use crate::{
 };
 
 mod commands;
+mod dead_letters;
 mod gossip_workers;
 mod heavy;
 mod operate;
@@ -70,9 +71,9 @@ const CONDITIONS_SINCE: u32 = 3;
 
 /// Whether the history knows of a job of this queue. A retry in bulk puts back jobs that nobody names, and their
 /// completions begin anew: S4 and S6 would have to know which, also when the response is lost. So it has a queue of its
-/// own. (S4 and S6 leave out a job that was retried by its name.) So have the heavy clients.
+/// own. (S4 and S6 leave out a job that was retried by its name.) So have the heavy clients and the dead letters.
 pub fn is_checked(queue: &QueueName) -> bool {
-    queue.as_str() != AGAIN && !heavy::has_queue(queue)
+    queue.as_str() != AGAIN && !heavy::has_queue(queue) && !dead_letters::has_queue(queue)
 }
 
 /// The reason why a command has no response.
@@ -257,7 +258,7 @@ impl Client {
                 OperationKind::Get => self.process.run(call.f, asked, read(handle, call)).await,
                 OperationKind::Claim => self.process.run(call.f, asked, claim(handle, call)).await,
                 _ => {
-                    let submitted = self.submit(command_of(call));
+                    let submitted = self.submit(command_of(call, handle.log_version().in_force));
                     self.process.run(call.f, asked, async { ending(submitted.await) }).await
                 }
             };
@@ -317,6 +318,10 @@ impl workload::Client for Client {
         false
     }
 
+    fn knows_unstarted(&self) -> bool {
+        true
+    }
+
     fn now_ms(&self) -> u64 {
         self.handle.wall_ms()
     }
@@ -371,7 +376,7 @@ fn named_job(call: &Call) -> JobId {
     name(call.job.as_deref().expect(VALID), JobId::parse)
 }
 
-fn command_of(call: &Call) -> Command {
+fn command_of(call: &Call, version: u32) -> Command {
     let body = body(call);
     let holding = || LeaseRef { job: named_job(call), token: Token(call.token.expect(VALID)) };
     match call.f {
@@ -393,7 +398,7 @@ fn command_of(call: &Call) -> Command {
             Command::Fail(command::fail(FailRequest::parse(&body).expect(VALID)))
         }
         OperationKind::Release => {
-            Command::Release(command::release(ReleaseRequest::parse(&body).expect(VALID)))
+            command::release(ReleaseRequest::parse(&body).expect(VALID)).command(version)
         }
         OperationKind::Cancel => Command::Cancel(Cancel { job: named_job(call) }),
         OperationKind::Retry => Command::Operate(Operation {
@@ -485,7 +490,9 @@ fn answered(rev: u64, response: CommandReply) -> CallOutcome {
         | CommandReply::AddedTo { once: first, .. }
         | CommandReply::WorkerDown(first) => once(first),
         CommandReply::RoomMade(steps) => ok(json!({"steps": steps})),
-        CommandReply::SharePaused | CommandReply::LeaseSet => ok(json!({})),
+        CommandReply::SharePaused | CommandReply::LeaseSet | CommandReply::ShortageSet => {
+            ok(json!({}))
+        }
     }
 }
 

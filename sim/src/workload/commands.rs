@@ -19,7 +19,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 43] = [
+pub const COMMANDS: [&str; 48] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -63,6 +63,11 @@ pub const COMMANDS: [&str; 43] = [
     "an add to a queue that must exist",
     "a new end of a lease",
     "a late cancel",
+    "`release` with details",
+    "`retry` without dependencies",
+    "`retry` without dependencies in bulk",
+    "`move --back`",
+    "`move --back` in bulk",
 ];
 
 /// The response to one attempt.
@@ -119,6 +124,7 @@ fn may_be_limited(command: &Command) -> bool {
         Command::Heartbeat(_)
         | Command::Fail(_)
         | Command::Release(_)
+        | Command::ReleaseWith(_)
         | Command::PauseShare(_)
         | Command::SetLease(_)
         | Command::CancelLate(_)
@@ -136,6 +142,7 @@ fn must_pass(command: &Command) -> bool {
         Command::Heartbeat(_)
         | Command::Fail(_)
         | Command::Release(_)
+        | Command::ReleaseWith(_)
         | Command::PauseShare(_)
         | Command::SetLease(_)
         | Command::CancelLate(_)
@@ -170,6 +177,7 @@ fn kind(command: &Command) -> &'static str {
         Command::CancelLate(_) => "a late cancel",
         Command::Fail(_) => "`fail`",
         Command::Release(_) => "`release`",
+        Command::ReleaseWith(_) => "`release` with details",
         Command::Cancel(_) => "`cancel`",
         Command::Operate(operation) => kind_of_action(&operation.action),
         Command::Within(_) => "a command for some queues",
@@ -178,6 +186,7 @@ fn kind(command: &Command) -> &'static str {
         | Command::Switch(_)
         | Command::TakeOver(_)
         | Command::Fire(_)
+        | Command::SetShortage(_)
         | Command::MakeRoom(_) => unreachable!("only leaders propose it"),
     }
 }
@@ -185,6 +194,8 @@ fn kind(command: &Command) -> &'static str {
 fn kind_of_action(action: &Action) -> &'static str {
     match action {
         Action::RetryJob(_) => "`retry`",
+        Action::RetryIgnoringDependencies(_) => "`retry` without dependencies",
+        Action::MoveBack { .. } => "`move --back`",
         Action::RetryJobs(_) => "`retry` of a queue",
         Action::SetQueue(_) => "`set-queue`",
         Action::PlaceQueue { .. } => "`set-queue` with placement",
@@ -200,6 +211,8 @@ fn kind_of_action(action: &Action) -> &'static str {
         Action::ChangeJob(_) => "`change`",
         Action::OnJobs(on) => match on.action {
             BulkAction::Retry => "`retry` in bulk",
+            BulkAction::RetryIgnoringDependencies => "`retry` without dependencies in bulk",
+            BulkAction::MoveBack => "`move --back` in bulk",
             BulkAction::Cancel => "`cancel` in bulk",
             BulkAction::Discard => "`discard` in bulk",
             BulkAction::Change(_) => "`change` in bulk",

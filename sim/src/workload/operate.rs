@@ -21,7 +21,7 @@ impl Client {
     /// Operates the cluster, and undoes what keeps others from their work.
     pub(super) async fn operate(mut self, workers: Vec<WorkerId>) {
         while self.pause(100, 700).await {
-            match self.rng.random_range(0..12) {
+            match self.rng.random_range(0..14) {
                 0..=2 => self.limit().await,
                 3 | 4 => self.interrupt().await,
                 5 => {
@@ -34,6 +34,9 @@ impl Client {
                 }
                 8 | 9 if self.handle.log_version().in_force >= Version::SIXTH.0 => {
                     self.serve_tenants().await;
+                }
+                10 | 11 if self.handle.log_version().in_force >= Version::SIXTH.0 => {
+                    self.serve_dead_letters().await;
                 }
                 _ => self.work_again().await,
             }
@@ -106,7 +109,7 @@ impl Client {
             jobs.push(new_job(AGAIN, job));
         }
         _ = self.answer(Command::Add(Add { jobs })).await;
-        for holding in self.claim_again().await {
+        for holding in self.claim_unchecked(AGAIN).await {
             let settle = if self.rng.random_range(0..2) == 0 {
                 Command::Complete(Complete { holding, result: None, then: Vec::new() })
             } else {
@@ -120,13 +123,13 @@ impl Client {
         self.act("bulk retries", Action::RetryJobs(RetryJobs { queue, state, limit })).await;
     }
 
-    /// Claims a few of the jobs that nobody else takes.
-    pub(super) async fn claim_again(&mut self) -> Vec<LeaseRef> {
+    /// Claims a few jobs of a queue that isn't in the history.
+    pub(super) async fn claim_unchecked(&mut self, queue: &str) -> Vec<LeaseRef> {
         self.made += 1;
         let claim = Claim {
             worker: self.worker(),
             session: None,
-            queues: vec![name(AGAIN, QueueName::parse)],
+            queues: vec![name(queue, QueueName::parse)],
             work_types: Vec::new(),
             max: 5,
             lease_ms: Some(500),
@@ -167,6 +170,7 @@ fn as_duplicate(mut response: CommandReply) -> CommandReply {
         | CommandReply::QueueSet { once, .. }
         | CommandReply::Purged { once, .. }
         | CommandReply::QueueDeleted(once)
+        | CommandReply::JobChanged(once)
         | CommandReply::DrainSet(once) => *once = CallEffect::Duplicate,
         other => panic!("{other:?} is the result of no operation"),
     }

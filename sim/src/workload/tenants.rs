@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use quorate::queue::{
     Action, AddToExistingQueue, AddUnique, AddWithConditions, CancelByToken, Command, CommandReply,
-    Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue, JobId, NewJob,
-    OnDuplicate, Patch, PauseShare, QueueName, SetLease, SetQueue, SetShareLimits, ShareName,
-    UNIQUE_TAG,
+    Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue, Fail, JobId,
+    LeaseRef, NewJob, OnDuplicate, Patch, PauseShare, QueueName, ReleaseWithDetails, Retry,
+    SetLease, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG, Version,
 };
 use rand::RngExt;
 
@@ -32,9 +32,13 @@ impl Client {
         let add = AddWithConditions { jobs, conditions, private: BTreeSet::new() };
         let add = Command::AddUnique(Box::new(AddUnique { add, modes }));
         let first = self.answer(add.clone()).await;
-        for holding in self.claim_again().await {
+        for holding in self.claim_unchecked(AGAIN).await {
             let ms = self.rng.random_range(1..1_000);
             _ = self.answer(Command::PauseShare(PauseShare { holding: holding.clone(), ms })).await;
+            if self.rng.random_range(0..3) == 0 {
+                self.fail_or_release(holding, ms).await;
+                continue;
+            }
             let (then, conditions, modes) = self.unique_jobs(1);
             let with = CompleteWithConditions {
                 complete: Complete { holding, result: None, then },
@@ -55,6 +59,17 @@ impl Client {
         self.serve_messages().await;
     }
 
+    /// Fails a job, which `replace` may then supersede, or releases it as unstarted, which refunds its share's rate.
+    async fn fail_or_release(&mut self, holding: LeaseRef, delay_ms: u64) {
+        let command = if self.rng.random() {
+            Command::Fail(Fail { holding, error: None, retry: Retry::After(delay_ms) })
+        } else {
+            ReleaseWithDetails::undelivered(holding, delay_ms)
+                .command(self.handle.log_version().in_force)
+        };
+        _ = self.answer(command).await;
+    }
+
     /// Does what the SQS API does: adds with a key, moves the ends of leases, and cancels late.
     async fn serve_messages(&mut self) {
         let queue = name(AGAIN, QueueName::parse);
@@ -67,7 +82,7 @@ impl Client {
             key: Some(self.rng.random_range(0..1_000)),
         };
         _ = self.answer(Command::AddTo(Box::new(add))).await;
-        for holding in self.claim_again().await {
+        for holding in self.claim_unchecked(AGAIN).await {
             let lease_ms = self.rng.random_range(0..2) * 200;
             _ = self
                 .answer(Command::SetLease(SetLease { holding: holding.clone(), lease_ms }))
@@ -94,6 +109,8 @@ impl Client {
     }
 
     fn tenant(&mut self) -> ShareName {
-        name(["ann", "bob"][self.rng.random_range(0..2)], ShareName::parse)
+        let takes_any_text = self.handle.log_version().in_force >= Version::SEVENTH.0;
+        let count = if takes_any_text { 3 } else { 2 };
+        name(["ann", "bob", "Zoë & Co"][self.rng.random_range(0..count)], ShareName::parse)
     }
 }

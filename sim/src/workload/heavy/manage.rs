@@ -39,7 +39,7 @@ impl Client {
             let bytes =
                 if texts == TextLengthMode::Long { CHANGE_BYTES_MAX } else { PAYLOAD_BYTES_MAX };
             self.in_bulk(BulkAction::Change(change), JobState::Pending, bytes / len).await;
-        } else if let Some((_, job)) = self.find(JobState::Pending, 1).await.pop() {
+        } else if let Some(job) = self.find_one(JobState::Pending).await {
             self.try_to(Action::ChangeJob(Box::new(ChangeJob { job, change, by: None }))).await;
         }
     }
@@ -59,7 +59,7 @@ impl Client {
             2 => self.in_bulk(BulkAction::Retry, JobState::Failed, 100).await,
             3 => self.in_bulk(BulkAction::Retry, JobState::Completed, 100).await,
             _ => {
-                if let Some((_, job)) = self.find(JobState::Failed, 1).await.pop() {
+                if let Some(job) = self.find_one(JobState::Failed).await {
                     self.try_to(Action::DiscardJob(job)).await;
                 }
             }
@@ -67,7 +67,19 @@ impl Client {
     }
 
     async fn in_bulk(&mut self, action: BulkAction, state: JobState, limit: usize) {
-        let found = self.find(state, limit.min(JOBS_AT_ONCE as usize)).await;
+        let queue = self.filled();
+        self.in_bulk_of(queue, action, state, limit).await;
+    }
+
+    /// Applies an action to some jobs of a queue.
+    pub(in crate::workload) async fn in_bulk_of(
+        &mut self,
+        queue: QueueName,
+        action: BulkAction,
+        state: JobState,
+        limit: usize,
+    ) {
+        let found = self.find(queue, state, limit.min(JOBS_AT_ONCE as usize)).await;
         if found.is_empty() {
             return;
         }
@@ -77,10 +89,19 @@ impl Client {
         self.try_to(Action::OnJobs(Box::new(on))).await;
     }
 
-    /// Finds jobs of one of the filled queues.
-    async fn find(&mut self, state: JobState, limit: usize) -> Vec<(JobNumber, JobId)> {
-        let filter =
-            Filter { queue: Some(self.filled()), states: vec![state], ..Filter::default() };
+    /// Finds a job of one of the filled queues.
+    async fn find_one(&mut self, state: JobState) -> Option<JobId> {
+        let queue = self.filled();
+        self.find(queue, state, 1).await.pop().map(|(_, job)| job)
+    }
+
+    async fn find(
+        &self,
+        queue: QueueName,
+        state: JobState,
+        limit: usize,
+    ) -> Vec<(JobNumber, JobId)> {
+        let filter = Filter { queue: Some(queue), states: vec![state], ..Filter::default() };
         let find = move |state: &State| {
             let numbers = state.numbers(&filter, None, limit).0.into_iter();
             numbers.filter_map(|number| Some((number, state.id_of(number)?.clone()))).collect()
