@@ -9,6 +9,9 @@
 //!
 //! Everything that is not a claim is kept out of the count. Entries let time do no steps here, since
 //! the jobs that an entry may clear of a purge are no part of a claim: `purge_stall` has those.
+//!
+//! First it prints the time of an entry with a claim of 1,000 jobs, beside many types in one share and beside many queues with
+//! shares. With `-- --large`, it prints only that, and needs no Callgrind.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its table")]
 
@@ -20,13 +23,14 @@ use std::{
     fs,
     path::Path,
     process::{Command as Process, ExitCode, Stdio},
+    time::{Duration, Instant},
 };
 
 use load::{Load, granted};
 use queue::{
-    Action, Add, AddWithConditions, ApplyResult, Claim, Command, Complete, Conditions, Delay,
-    Entry, GroupName, JobId, Limits, Need, Needs, NewJob, Operation, Patch, QueueName, RequestId,
-    SetQueue, ShareName, State, VERSION, Version, WorkType,
+    Action, Add, AddWithConditions, ApplyResult, CLAIM_MAX, Claim, Command, Complete, Conditions,
+    Delay, Entry, GroupName, JobId, Limits, Need, Needs, NewJob, Operation, Patch, QueueName,
+    RequestId, SetQueue, ShareName, State, VERSION, Version, WorkType,
 };
 
 const JOBS_DEFAULT: u64 = 1_000_000;
@@ -59,6 +63,12 @@ fn main() -> ExitCode {
     }
     let only = arguments.iter().position(|text| text == "--only");
     let only = only.and_then(|place| arguments.get(place + 1)).map(String::as_str);
+    if only.is_none() {
+        time_large_claims();
+    }
+    if arguments.iter().any(|text| text == "--large") {
+        return ExitCode::SUCCESS;
+    }
     compare(jobs.unwrap_or(JOBS_DEFAULT), only).unwrap_or_else(|problem| {
         println!("{problem}");
         ExitCode::FAILURE
@@ -200,6 +210,58 @@ impl Obstacle {
     fn needs_a_grant(self) -> bool {
         matches!(self, Self::FullQueue | Self::SpentRate)
     }
+}
+
+// ---- large claims
+
+fn time_large_claims() {
+    println!("the entry of a claim of {CLAIM_MAX} jobs that names no queue, median of {ROUNDS}");
+    time_beside("types in one share", [1_000, 10_000], |name, job| NewJob {
+        work_type: kind(name),
+        ..job
+    });
+    time_beside("queues with shares", [500, 5_000], |name, job| NewJob {
+        queue: queue(name),
+        ..job
+    });
+}
+
+fn time_beside(what: &str, sizes: [u64; 2], place: fn(&str, NewJob) -> NewJob) {
+    let medians = sizes.map(|size| {
+        let mut times: Vec<_> = (0..ROUNDS).map(|_| time_large_claim(size, place)).collect();
+        times.sort_unstable();
+        times[times.len() / 2]
+    });
+    for (size, median) in sizes.into_iter().zip(medians) {
+        println!(
+            "{size:>9}  {what:<28}{median:>10.2?} {:>4.2}x",
+            median.div_duration_f64(medians[0])
+        );
+    }
+}
+
+/// Each type or queue has so many jobs that the claim empties none.
+#[expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
+fn time_large_claim(size: u64, place: fn(&str, NewJob) -> NewJob) -> Duration {
+    let (mut state, mut load) = (State::default(), Load::default());
+    state.apply(load.entry(vec![Command::Switch(Version(VERSION))]));
+    add_with(&mut state, &mut load, size + u64::from(CLAIM_MAX), |number, job| {
+        let job = NewJob { queue: queue("work"), work_type: kind("target"), priority: 50, ..job };
+        (
+            place(&format!("n{}", number % size), job),
+            Some(Conditions { share: Some(share(0)), ..Conditions::default() }),
+        )
+    });
+    let claim = Claim { max: CLAIM_MAX, ..load.claim() };
+    let entry = load.entry(vec![Command::Claim(claim)]);
+    let start = Instant::now();
+    let applied = state.apply(entry);
+    let time = start.elapsed();
+    assert_eq!(
+        applied.outcomes[0].result.as_ref().map(|it| granted(it).len()),
+        Ok(CLAIM_MAX as usize)
+    );
+    time
 }
 
 // ---- the process that is counted

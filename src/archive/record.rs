@@ -21,6 +21,8 @@ use crate::queue::{
 
 /// The number of the format in which [`JobRecord`] is written.
 const FORMAT: u16 = 1;
+/// The format of a moved dead letter: the name of its source queue follows the record.
+const DEAD_LETTER_FORMAT: u16 = 2;
 const FORMAT_BYTES: usize = 2;
 /// The longest record: a job with the largest payload, result, progress and errors, and space to grow.
 pub(super) const RECORD_BYTES_MAX: usize = 32 << 20;
@@ -35,7 +37,7 @@ pub(super) enum RecordError {
         bytes: usize,
     },
     /// Another version wrote the record.
-    #[error("this version reads format {FORMAT}, not {found}")]
+    #[error("this version reads formats up to {DEAD_LETTER_FORMAT}, not {found}")]
     UnknownFormat {
         /// The number found.
         found: u16,
@@ -86,9 +88,14 @@ fn layout() -> impl bincode::Options {
 }
 
 /// Encodes a finished job.
-pub(super) fn encode(job: JobView) -> Vec<u8> {
-    let mut bytes = FORMAT.to_le_bytes().to_vec();
-    let body = layout().serialize_into(&mut bytes, &JobRecord::of(job));
+pub(super) fn encode(mut job: JobView) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let body = match job.dead_letter_of.take() {
+        None => layout().serialize_into(&mut bytes, &(FORMAT, JobRecord::of(job))),
+        Some(source) => {
+            layout().serialize_into(&mut bytes, &(DEAD_LETTER_FORMAT, JobRecord::of(job), source))
+        }
+    };
     body.expect("plain values in memory always encode");
     bytes
 }
@@ -100,12 +107,16 @@ pub(super) fn decode(bytes: &[u8]) -> Result<JobView, RecordError> {
         return Err(wrong_length);
     }
     let (format, body) = bytes.split_first_chunk::<FORMAT_BYTES>().ok_or(wrong_length)?;
-    let found = u16::from_le_bytes(*format);
-    if found != FORMAT {
-        return Err(RecordError::UnknownFormat { found });
-    }
-    let record = layout().with_limit(body.len() as u64).deserialize::<JobRecord>(body);
-    record.map(JobRecord::into_view).map_err(|reason| RecordError::Malformed(reason.to_string()))
+    let layout = layout().with_limit(body.len() as u64);
+    let view = match u16::from_le_bytes(*format) {
+        FORMAT => layout.deserialize(body).map(JobRecord::into_view),
+        DEAD_LETTER_FORMAT => layout.deserialize(body).map(|(record, source)| JobView {
+            dead_letter_of: Some(source),
+            ..JobRecord::into_view(record)
+        }),
+        found => return Err(RecordError::UnknownFormat { found }),
+    };
+    view.map_err(|reason| RecordError::Malformed(reason.to_string()))
 }
 
 impl JobRecord {
@@ -163,6 +174,7 @@ impl JobRecord {
             // them.
             conditions: Conditions::default(),
             edits: Vec::new(),
+            dead_letter_of: None,
         }
     }
 }

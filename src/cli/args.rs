@@ -15,7 +15,7 @@ use crate::cli::{
     jobs::{
         add, cancel, change, count, discard, errors, get, history, list, logs, retry, schedule, why,
     },
-    queues::{dead_letters, operate, queues, set_queue, usage},
+    queues::{dead_letters, operate, queues, set_queue, shares, usage},
     work::{claim, complete, fail, gossip, heartbeat, release, run, worker, workers},
 };
 
@@ -157,6 +157,8 @@ pub(super) enum Command {
     Bench(bench::BenchArgs),
     /// Show all queues with their limits, or one queue.
     Queues(queues::QueuesArgs),
+    /// List the shares that are paused or at a limit.
+    Shares(shares::SharesArgs),
     /// Show jobs, failures and run time by queue, type or share.
     Usage(usage::UsageArgs),
     /// Set a queue's limits; creates the queue if needed.

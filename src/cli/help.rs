@@ -22,6 +22,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Queues and workers",
         &[
             "queues",
+            "shares",
             "usage",
             "set-queue",
             "delete-queue",

@@ -122,7 +122,7 @@ impl Node {
             archive: ArchiveReads::of(archive),
             backups: BackupPermits::default(),
             payloads: Arc::new(PayloadRepair::new(&shared)),
-            queues: Arc::new(QueueMonitor::new(clock(), replica())),
+            queues: Arc::new(QueueMonitor::new(clock(), replica(), Arc::clone(&shared.observers))),
             sessions: Arc::new(WorkerSessions::new(clock(), replica(), gossip.clone())),
             lagging: LaggingVoterDetector::new(replica(), Arc::clone(&health), gossip.clone()),
             upgrade: Arc::new(UpgradeTracker::new(&shared, options.hold_upgrade)),

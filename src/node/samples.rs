@@ -125,6 +125,8 @@ fn name(command: &Command) -> &'static str {
         Command::AddTo(_) => "add_to",
         Command::SetLease(_) => "set_lease",
         Command::CancelLate(_) => "cancel_late",
+        Command::ReleaseWith(_) => "release_with",
+        Command::SetShortage(_) => "set_shortage",
         Command::Operate(operation) => match operation.action {
             Action::RetryJob(_) => "retry_job",
             Action::RetryJobs(_) => "retry_jobs",
@@ -150,6 +152,8 @@ fn name(command: &Command) -> &'static str {
             Action::NoteTokenUse { .. } => "note_token_use",
             Action::ConfigureQueue(_) => "configure_queue",
             Action::PauseShare { .. } => "pause_named_share",
+            Action::RetryIgnoringDependencies(_) => "retry_ignoring_dependencies",
+            Action::MoveBack { .. } => "move_back",
         },
     }
 }
@@ -425,5 +429,15 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         .chain([fire(), Command::MakeRoom(EvictFinishedJobs { most: 600, with_results: true })]);
     let commands = commands.chain(since_4).chain(actions_since_5().map(operate));
     let commands = commands.chain(commands_since_6()).chain(actions_since_6().map(operate));
+    let release = queue::ReleaseWithDetails {
+        reason: Some("why".into()),
+        ..queue::ReleaseWithDetails::undelivered(holding("j", 4), 10)
+    };
+    let commands = commands.chain([
+        release.command(7),
+        Command::SetShortage(true),
+        operate(Action::RetryIgnoringDependencies(id("j"))),
+        operate(Action::MoveBack { job: id("j"), by: Some("me".into()) }),
+    ]);
     commands.map(|command| (name(&command), command)).collect()
 }

@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Action, CallEffect, Command, CommandReply, State};
+use crate::{
+    Action, BulkAction, CallEffect, Command, CommandReply, Conditions, Fail, NewJob, Retry, State,
+    UNIQUE_BYTES_MAX, UNIQUE_TAG, is_simple_key,
+};
 
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
@@ -26,7 +29,9 @@ impl Version {
     /// another queue has taken its own. There are unique jobs, limits and pauses for shares, and queues that give up on
     /// jobs by their age or move them as dead letters.
     pub const SIXTH: Self = Self(6);
-    /// The replicas keep the terms of their logs, and compare them. A schedule whose job is refused keeps its time.
+    /// The replicas keep the terms of their logs, and compare them. A schedule whose job is refused keeps its time. Ages
+    /// restart when jobs become due, moved dead letters have a mark, unstarted jobs use no rate, `replace` supersedes older
+    /// jobs, failures take no space in a shortage, and keys may be any text.
     pub const SEVENTH: Self = Self(7);
 
     /// Checks that this build can follow this version.
@@ -81,7 +86,13 @@ impl State {
     /// Follows a version from the next command on. Does nothing if the state already follows it or a later one.
     pub(crate) fn switch_to(&mut self, version: Version) -> CommandReply {
         let once = if version > self.version { CallEffect::First } else { CallEffect::Duplicate };
+        if self.version < Version::SEVENTH && version >= Version::SEVENTH {
+            self.indexes.dependents.version = version;
+            self.keep_waiting_for_lost_dependencies();
+            self.update_all_share_periods();
+        }
         self.version = self.version.max(version);
+        self.indexes.dependents.version = self.version;
         CommandReply::Switched(once)
     }
 }
@@ -91,6 +102,9 @@ impl Command {
     /// earlier version, because replicas may be unable to read it.
     pub fn since(&self) -> u32 {
         match self {
+Self::ReleaseWith(_) | Self::SetShortage(_) | Self::Fail(Fail { retry: Retry::NeverInPlace, .. }) => 7,
+_ if self.has_text_key() => 7,
+Self::Within(within) => within.command.since().max(6),
             Self::Add(_)
             | Self::Claim(_)
             | Self::Start(_)
@@ -109,15 +123,53 @@ impl Command {
             | Self::CompleteWith(_)
             | Self::Fire(_) => 4,
             Self::MakeRoom(_) => 5,
-            Self::Within(_) | Self::AddUnique(_) | Self::CompleteUnique(_) | Self::PauseShare(_)
+            Self::AddUnique(_) | Self::CompleteUnique(_) | Self::PauseShare(_)
 | Self::AddTo(_) | Self::SetLease(_) | Self::CancelLate(_) => 6,
         }
+    }
+
+    /// Whether the command has a unique key, group or share that versions before 7 don't accept.
+    fn has_text_key(&self) -> bool {
+        use std::slice::from_ref;
+        let has_long_key =
+            |job: &NewJob| job.tags.get(UNIQUE_TAG).is_some_and(|key| key.len() > UNIQUE_BYTES_MAX);
+        let (jobs, conditions): (&[NewJob], &[Conditions]) = match self {
+            Self::Add(add) => (&add.jobs, &[]),
+            Self::AddWith(add) => (&add.jobs, &add.conditions),
+            Self::AddUnique(it) if it.add.jobs.iter().any(has_long_key) => return true,
+            Self::AddUnique(it) => (&it.add.jobs, &it.add.conditions),
+            Self::AddTo(add) => (from_ref(&add.job), from_ref(&add.conditions)),
+            Self::Complete(complete) => (&complete.then, &[]),
+            Self::CompleteWith(with) => (&with.complete.then, &with.conditions),
+            Self::CompleteUnique(it) if it.with.complete.then.iter().any(has_long_key) => {
+                return true;
+            }
+            Self::CompleteUnique(it) => (&it.with.complete.then, &it.with.conditions),
+            Self::Operate(operation) => match &operation.action {
+                Action::SetSchedule(set) => (from_ref(&set.job), from_ref(&set.conditions)),
+                Action::PauseShare { share, .. } => return !is_simple_key(share.as_str()),
+                _ => return false,
+            },
+            _ => return false,
+        };
+        let groups = jobs.iter().filter_map(|job| Some(job.group.as_ref()?.as_str()));
+        let shares = conditions.iter().filter_map(|it| Some(it.share.as_ref()?.as_str()));
+        !groups.chain(shares).all(is_simple_key)
     }
 }
 
 impl Action {
     fn since(&self) -> u32 {
         match self {
+            Self::RetryIgnoringDependencies(_) | Self::MoveBack { .. } => 7,
+            Self::OnJobs(on)
+                if matches!(
+                    on.action,
+                    BulkAction::RetryIgnoringDependencies | BulkAction::MoveBack
+                ) =>
+            {
+                7
+            }
             Self::RetryJob(_)
             | Self::RetryJobs(_)
             | Self::SetQueue(_)

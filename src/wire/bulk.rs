@@ -41,6 +41,9 @@ pub struct JobChanges {
     /// The job's new payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload: Option<Box<RawValue>>,
+    /// Returns a job from a dead-letter queue to its source queue, with new attempts. Can't be combined with other changes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub back: bool,
 }
 
 impl JobChanges {
@@ -51,14 +54,23 @@ impl JobChanges {
         if bytes > PAYLOAD_BYTES_MAX {
             return Err(ApiError::too_large("payload", bytes, PAYLOAD_BYTES_MAX));
         }
-        Ok(Self {
+        let changes = Self {
+            back: false,
             queue: fields.name("queue", QueueName::parse)?,
             priority: fields.integer("priority", 0..=100)?.and_then(|it| it.try_into().ok()),
             delay_ms: fields.duration_ms("delay_ms", 0..=DELAY_MS_MAX)?,
             run_at_ms: fields.integer("run_at_ms", 0..=(1 << 53) - 1)?,
             tags: tags(fields)?,
             payload,
-        })
+        };
+        let back = fields.value("back", "true or false")?.unwrap_or(false);
+        if back && !changes.are_none() {
+            return Err(ApiError::invalid(
+                "back",
+                "can't be combined with other changes; make those first",
+            ));
+        }
+        Ok(Self { back, ..changes })
     }
 
     /// Whether there are no changes.
@@ -69,6 +81,7 @@ impl JobChanges {
             && self.run_at_ms.is_none()
             && self.tags.is_empty()
             && self.payload.is_none()
+            && !self.back
     }
 }
 
@@ -94,7 +107,8 @@ fn by(fields: &mut Fields<'_>) -> Result<Option<String>, ApiError> {
 }
 
 /// The fields that can be changed.
-const CHANGES: [&str; 6] = ["priority", "queue", "delay_ms", "run_at_ms", "tags", "payload"];
+const CHANGES: [&str; 7] =
+    ["priority", "queue", "delay_ms", "run_at_ms", "tags", "payload", "back"];
 
 /// `POST /work/change`.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -215,6 +229,9 @@ pub struct BulkRequest {
     /// With `"do": "change"`: the changes, with the fields of `POST /work/change`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<JobChanges>,
+    /// With `"do": "retry"`: runs the jobs without waiting for their dependencies. Default: `false`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_dependencies: bool,
     /// The most jobs in this call; values above 300 count as 300. Default: 300.
     #[schemars(range(min = 1, max = RETRY_MAX))]
     pub limit: u32,
@@ -329,6 +346,9 @@ impl BulkRequest {
             filter,
             limit: limit.and_then(|limit| limit.try_into().ok()).unwrap_or(JOBS_AT_ONCE),
             after: after.transpose()?,
+            ignore_dependencies: fields
+                .value("ignore_dependencies", "true or false")?
+                .unwrap_or(false),
             dry_run: fields.value("dry_run", "true or false")?.unwrap_or(false),
             by: by(&mut fields)?,
             request_id: fields.request_id()?,
@@ -338,6 +358,9 @@ impl BulkRequest {
         if let Some(state) = request.filter.states.iter().find(|state| !deed.is_for(**state)) {
             let reason = format!("can't be `{}` for this action", state.as_str());
             return Err(ApiError::invalid("where.state", reason));
+        }
+        if request.ignore_dependencies && deed != BulkDeed::Retry {
+            return Err(ApiError::invalid("ignore_dependencies", "is only for \"do\": \"retry\""));
         }
         let changes = request.change.as_ref().is_some_and(|change| !change.are_none());
         match (request.deed == BulkDeed::Change, changes) {
@@ -381,6 +404,9 @@ pub struct BulkResponse {
     /// Why the call stopped early: a queue is full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
+    /// How many jobs met the conditions but were refused, for example because a dependency or a queue is gone. Absent if none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<u64>,
     /// Whether the call only showed what it would do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,

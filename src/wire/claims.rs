@@ -15,7 +15,7 @@ use super::{
     schema::DurationMs,
 };
 use crate::queue::{
-    InvalidName, JobId, JobState, QueueName, RequestId, Rev, Token, WorkType, WorkerId,
+    InvalidName, JobId, JobState, QueueName, RequestId, Rev, ShareName, Token, WorkType, WorkerId,
 };
 
 /// The query parameters of a claim that aren't plain strings.
@@ -239,6 +239,9 @@ pub struct GrantedWork {
     pub added_at_ms: u64,
     /// The job's tags.
     pub tags: BTreeMap<String, String>,
+    /// The user, tenant or campaign that the job belongs to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share: Option<ShareName>,
     /// With `dependencies` in the claim: the jobs in `depends_on` that are still known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dependencies: Option<Vec<Dependency>>,

@@ -310,7 +310,9 @@ impl<'body> Fields<'body> {
         for (key, value) in entries {
             let value = value.map_or("", RawValue::get);
             let value: String = serde_json::from_str(&readable(value)).map_err(|_| invalid())?;
-            if key.len() > 256 || value.len() > 256 {
+            // A job shows its unique key as a tag, so filters and exports have it there.
+            let is_key = name == "tags" && key == queue::UNIQUE_TAG;
+            if key.len() > 256 || value.len() > if is_key { queue::KEY_BYTES_MAX } else { 256 } {
                 return Err(ApiError::invalid(
                     name,
                     "must have keys and values of at most 256 bytes",

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::{ApiError, TAGS_MAX, fields::Fields, schema::with_work_ids};
-use crate::queue::{JobState, QueueName, WorkType, WorkerId};
+use crate::queue::{JobState, QueueName, ShareName, WorkType, WorkerId};
 
 /// The longest text to search for, bytes.
 const TEXT_MAX: usize = 1024;
@@ -37,6 +37,12 @@ pub struct JobFilter {
 /// Conditions on the history and the content of a job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Past {
+    /// Only jobs of this share.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<ShareName>,
+    /// Only jobs whose queue or share is paused (`true`), or only the others (`false`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused: Option<bool>,
     /// Only jobs whose latest attempt was by this worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_id: Option<WorkerId>,
@@ -143,6 +149,8 @@ impl Past {
         let number = |number: Option<u64>| number.map(|number| number.to_string());
         let [added_before, added_since, ended_since, ended_before] = Self::NUMBERS;
         [
+            ("share", self.share.as_ref().map(ToString::to_string)),
+            ("paused", self.paused.map(|it| it.to_string())),
             ("node_id", self.node_id.as_ref().map(ToString::to_string)),
             ("error", text(&self.error)),
             ("error_group", self.error_group.map(|group| group.to_string())),
@@ -159,6 +167,8 @@ impl Past {
     pub(super) fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
         let [added_before, added_since, ended_since, ended_before] = Self::NUMBERS;
         Ok(Self {
+            share: fields.name("share", ShareName::parse)?,
+            paused: paused(fields)?,
             node_id: fields.name("node_id", WorkerId::parse)?,
             error: text(fields, "error")?,
             error_group: error_group(fields)?,
@@ -169,6 +179,12 @@ impl Past {
             ended_before_ms: fields.integer(ended_before, 0..=TIME_MAX)?,
         })
     }
+}
+
+/// Reads `paused`, which is text in a query.
+fn paused(fields: &mut Fields<'_>) -> Result<Option<bool>, ApiError> {
+    let value = fields.raw("paused").map(|raw| raw.get().trim_matches('"').parse());
+    value.transpose().map_err(|_| ApiError::invalid("paused", "must be true or false"))
 }
 
 fn text(fields: &mut Fields<'_>, name: &str) -> Result<Option<String>, ApiError> {

@@ -16,8 +16,8 @@ use super::{
 };
 pub use crate::queue::TAGS_MAX;
 use crate::queue::{
-    self, GroupName, JobId, JobState, OnDependencyFailure, OnDuplicate, QueueName, RequestId, Rev,
-    ShareName, UNIQUE_BYTES_MAX, WorkType,
+    self, GroupName, JobId, JobState, KEY_BYTES_MAX, OnDependencyFailure, OnDuplicate, QueueName,
+    RequestId, Rev, ShareName, WorkType,
 };
 
 /// The longest delay, backoff or expiry, ms: 100 years, so that sums of them stay far below 2^53.
@@ -107,14 +107,15 @@ pub struct AddRequest {
     /// Requires `payload`. Default: `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub private: Option<bool>,
-    /// A key of 1 to 256 bytes. If an unfinished job has the same queue, type and key, `on_duplicate` decides whether
+    /// A key of 1 to 4096 bytes. If an unfinished job has the same queue, type and key, `on_duplicate` decides whether
     /// this add is merged into that job. A merged add creates nothing, and the answer has that job's `work_id`. The key
     /// is stored as the tag `unique`. Can't be combined with `depends_on`. Requires `payload`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = UNIQUE_BYTES_MAX))]
+    #[schemars(length(min = 1, max = KEY_BYTES_MAX))]
     pub unique: Option<String>,
     /// When an add with `unique` is merged: into any unfinished job (`skip`), or only into a job that hasn't started
-    /// (`follow`). `replace` is like `follow`, and gives that job this payload and this delay. Default: `skip`.
+    /// (`follow`). `replace` is like `follow`, and gives that job this payload and this delay; older jobs with the
+    /// key get no further attempt. Default: `skip`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_duplicate: Option<OnDuplicate>,
     /// A hint about a probable mistake, from parsing. Clients never send it.
@@ -225,9 +226,7 @@ impl AddRequest {
             delay_ms: fields.duration_ms("delay_ms", 0..=DELAY_MS_MAX)?,
             run_at_ms: fields.integer("run_at_ms", 0..=(1 << 53) - 1)?,
             lease_ms: lease(fields)?,
-            max_attempts: fields
-                .integer("max_attempts", 1..=1000)?
-                .map(|n| n.try_into().expect(narrow)),
+            max_attempts: max_attempts(fields)?.map(|n| n.try_into().expect(narrow)),
             backoff: backoff(fields)?,
             expires_in_ms: fields.duration_ms("expires_in_ms", 1..=DELAY_MS_MAX)?,
             depends_on: fields.names("depends_on", JobId::parse)?,
@@ -251,6 +250,16 @@ impl AddRequest {
             durations.into_iter().filter_map(|(field, ms)| hint::of_duration(field, ms?));
         self.run_at_ms.and_then(hint::of_run_at).into_iter().chain(durations).collect()
     }
+}
+
+/// Takes `max_attempts`. A job whose age is its limit shows [`queue::ATTEMPTS_UNLIMITED`], so an export may have that value.
+fn max_attempts(fields: &mut Fields<'_>) -> Result<Option<u64>, ApiError> {
+    let name = "max_attempts";
+    if fields.rest().any(|(it, value)| it == name && value.parse() == Ok(queue::ATTEMPTS_UNLIMITED))
+    {
+        fields.raw(name);
+    }
+    fields.integer(name, 1..=1000)
 }
 
 /// Rejects two fields that exclude each other.

@@ -350,6 +350,36 @@ pub struct QueueResponse {
     pub rev: Rev,
 }
 
+/// A share of which no job can start now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LimitedShare {
+    /// The share's name.
+    pub share: ShareName,
+    /// If the share is paused: for how much longer, in ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_for_ms: Option<u64>,
+    /// If the share has used up `share_rate`: the time until its period ends, in ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate_resets_in_ms: Option<u64>,
+    /// If the share has reached `share_max_leased`: that limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_leased: Option<u64>,
+}
+
+/// The response to `GET /queues/{name}/shares`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SharesResponse {
+    /// The shares that are paused or at a limit, by name.
+    pub shares: Vec<LimitedShare>,
+    /// How many shares the response has.
+    pub count: usize,
+    /// Send this as `after` to get the next page; `null` at the end.
+    #[serde(default)]
+    pub next: Option<ShareName>,
+    /// The revision of this answer.
+    pub rev: Rev,
+}
+
 /// The answer to `PUT /queues/{name}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SetQueueResponse {

@@ -159,7 +159,7 @@ pub struct Job {
     /// How many attempts were lost because their lease expired or their worker failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attempts_lost: Option<u32>,
-    /// The last 32 attempts, the oldest first.
+    /// Up to 32 attempts, the oldest first. Old releases are dropped before other attempts.
     #[serde(default)]
     pub attempts: Vec<Attempt>,
     /// While the job is leased: the valid token. In a tombstone: the last one.
@@ -219,6 +219,10 @@ pub struct Job {
     /// The user, tenant or campaign that the job belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share: Option<ShareName>,
+    /// The queue that gave up on the job and moved it to a dead-letter queue. Such a job hasn't succeeded, even if it is
+    /// `completed` there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter_of: Option<QueueName>,
     /// The last 8 changes of the job's fields, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<JobEdit>,
@@ -228,6 +232,14 @@ pub struct Job {
     /// `true` if the answer comes from the node's archive.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub archived: bool,
+}
+
+impl Job {
+    /// Whether the job has completed. A dead letter that was completed without a result was only deleted, and hasn't succeeded.
+    pub fn has_succeeded(&self) -> bool {
+        self.state == JobState::Completed
+            && (self.dead_letter_of.is_none() || self.result.is_some())
+    }
 }
 
 /// A change of a job.
@@ -255,7 +267,7 @@ pub struct Attempt {
     pub attempt: u32,
     /// The token of the attempt.
     pub token: Token,
-    /// The worker that held the job.
+    /// The worker that held the job; `-` if the attempt ended while the cluster was short of disk or memory.
     pub node_id: WorkerId,
     /// When the worker got the job, in ms since the Unix epoch.
     pub claimed_at_ms: u64,
@@ -265,6 +277,9 @@ pub struct Attempt {
     /// How the attempt ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<AttemptEnd>,
+    /// The worker's reason for a release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// The attempt's error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -19,6 +19,10 @@ pub struct RetryRequest {
     /// The jobs to retry.
     #[serde(flatten)]
     pub which: Retried,
+    /// With `work_id`: runs the job without waiting for its dependencies, also if an earlier retry left it `blocked`. Default:
+    /// `false`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_dependencies: bool,
     /// Whether the call only shows what it would do. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -59,9 +63,18 @@ impl RetryRequest {
         let mut fields = Fields::of_body(body)?;
         let request = Self {
             which: Retried::of_fields(&mut fields)?,
+            ignore_dependencies: fields
+                .value("ignore_dependencies", "true or false")?
+                .unwrap_or(false),
             dry_run: fields.value("dry_run", "true or false")?.unwrap_or(false),
             request_id: fields.request_id()?,
         };
+        if request.ignore_dependencies && matches!(request.which, Retried::Jobs(_)) {
+            return Err(ApiError::invalid(
+                "ignore_dependencies",
+                "requires `work_id`; for many jobs, use `POST /work/bulk`",
+            ));
+        }
         fields.finish_of::<Self>().map(|()| request)
     }
 }
@@ -114,6 +127,9 @@ pub struct RetryResponse {
     /// `true` if the queue has more jobs in that state, because of `limit` or because the queue is full.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
+    /// How many jobs stay in that state because a dependency expired and is gone. They need `ignore_dependencies`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<usize>,
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,

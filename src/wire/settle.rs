@@ -20,6 +20,9 @@ use crate::queue::{JobId, Rev, SHARE_PAUSE_MS_MAX, Token, WorkerId};
 /// The longest delay, ms: 100 years, as in `add`.
 const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
 
+/// The longest reason for a release, bytes.
+const REASON_BYTES_MAX: usize = 256;
+
 /// Reads the body of a call with a token.
 pub(super) fn report<T>(
     body: &[u8],
@@ -205,9 +208,34 @@ pub struct ReleaseRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = SHARE_PAUSE_MS_MAX))]
     pub pause_share_ms: Option<u64>,
+    /// Why the worker releases the job. The job's `attempts` show the first 256 bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Whether the job's handler was never called. The claim then counts towards no rate limit, and `expires_in_ms` stays in
+    /// force. Ignored after `start`. Default: `false`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unstarted: bool,
 }
 
 impl ReleaseRequest {
+    /// A release without a delay.
+    pub fn new(work_id: JobId, token: Token) -> Self {
+        Self {
+            work_id,
+            token,
+            delay_ms: None,
+            pause_share_ms: None,
+            reason: None,
+            unstarted: false,
+        }
+    }
+
+    /// The same release, for a job whose handler was never called.
+    #[must_use]
+    pub fn unstarted(self, reason: &str) -> Self {
+        Self { reason: Some(reason.to_owned()), unstarted: true, ..self }
+    }
+
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         report(body, |mut fields| {
@@ -215,6 +243,8 @@ impl ReleaseRequest {
                 work_id: work_id(&mut fields)?,
                 token: fields.token()?,
                 delay_ms: fields.duration_ms("delay_ms", 0..=DELAY_MS_MAX)?,
+                reason: fields.text("reason").map(|reason| text::cut(reason, REASON_BYTES_MAX)),
+                unstarted: fields.value("unstarted", "true or false")?.unwrap_or(false),
                 pause_share_ms: fields.duration_ms("pause_share_ms", 1..=SHARE_PAUSE_MS_MAX)?,
             };
             finish::<Self>(fields).map(|()| request)

@@ -1,11 +1,11 @@
 //! `unique` and `on_duplicate` of a job.
 
 use super::{AddRequest, ApiError, fields::Fields};
-use crate::queue::{TAGS_MAX, UNIQUE_BYTES_MAX, UNIQUE_TAG};
+use crate::queue::{KEY_BYTES_MAX, TAGS_MAX, UNIQUE_TAG};
 
 /// Takes both fields, and checks them against the other fields of `job`.
 pub(super) fn unique(fields: &mut Fields<'_>, job: &mut AddRequest) -> Result<(), ApiError> {
-    let wanted = format_args!("a string of 1 to {UNIQUE_BYTES_MAX} bytes");
+    let wanted = format_args!("a string of 1 to {KEY_BYTES_MAX} bytes");
     job.unique = fields.value("unique", wanted)?;
     job.on_duplicate = fields.value("on_duplicate", "\"skip\", \"follow\" or \"replace\"")?;
     let reason = match &job.unique {
@@ -15,7 +15,7 @@ pub(super) fn unique(fields: &mut Fields<'_>, job: &mut AddRequest) -> Result<()
                 "requires `unique`; send both or neither",
             ));
         }
-        Some(key) if !(1..=UNIQUE_BYTES_MAX).contains(&key.len()) => format!("must be {wanted}"),
+        Some(key) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => format!("must be {wanted}"),
         Some(_) if !job.depends_on.is_empty() => {
             "can't be combined with `depends_on`; send one of them".to_owned()
         }

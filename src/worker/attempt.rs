@@ -94,8 +94,14 @@ impl AttemptContext {
     }
 
     async fn post(&self, endpoint: &Endpoint) -> HostHealthVerdict {
+        let request = endpoint.request(&self.work);
+        let body = request.body().clone();
         let say_so = async {
             sleep(RUNNING_AFTER).await;
+            // After `start`, the job could no longer be released as unstarted.
+            while !body.is_taken() {
+                sleep(RUNNING_AFTER).await;
+            }
             drop(self.client.start(self.work.work_id.clone(), self.work.token).await);
             pending::<()>().await;
         };
@@ -103,20 +109,20 @@ impl AttemptContext {
             biased;
             why = self.lease.lost() => Err(Some(why)),
             () = last_moment(self.stop_by.clone()) => Err(None),
-            posted = endpoint.post(&self.work, &self.options.secrets) => Ok(posted),
+            posted = endpoint.post(request, &self.options.secrets) => Ok(posted),
             () = say_so => unreachable!("it never returns"),
         };
         match ended {
             Ok(Ok(settlement)) => self.settle_and_claim(settlement).await,
-            Ok(Err(local_failure)) => self.release(local_failure).await,
-            Err(why) => self.on_stopped(why).await,
+            Ok(Err(local_failure)) => self.release(local_failure, true).await,
+            Err(why) => self.on_stopped(why, body.take().is_some()).await,
         }
     }
 
     async fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> HostHealthVerdict {
         let mut child = match self.start(program, arguments) {
             Ok(child) => child,
-            Err(error) => return self.release(LocalFailure::of_start(&error)).await,
+            Err(error) => return self.release(LocalFailure::of_start(&error), true).await,
         };
         let streams = StdioTasks::of(
             &mut child,
@@ -145,17 +151,19 @@ impl AttemptContext {
             }
             Err(why) => {
                 child.end(if why.is_some() { LOST_GRACE } else { SHUTDOWN_GRACE }).await;
-                self.on_stopped(why).await
+                self.on_stopped(why, false).await
             }
         }
     }
 
     /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the worker ends.
-    async fn on_stopped(&self, why: Option<Lost>) -> HostHealthVerdict {
+    async fn on_stopped(&self, why: Option<Lost>, is_unstarted: bool) -> HostHealthVerdict {
         if let Some(why) = why {
             self.observe(&WorkerEvent::LeaseLost { work: Arc::clone(&self.work), why });
         } else {
-            self.settle(Settlement::Release { delay: Duration::ZERO }, None, SHUTDOWN_GRACE).await;
+            let why = "the worker is stopping".to_owned();
+            let release = Settlement::Release { delay: Duration::ZERO, why, is_unstarted };
+            self.settle(release, None, SHUTDOWN_GRACE).await;
         }
         HostHealthVerdict::Nothing
     }
@@ -169,6 +177,7 @@ impl AttemptContext {
             ("QUEUE_ATTEMPT", work.attempt.to_string()),
             ("QUEUE_NAME", work.queue.to_string()),
             ("QUEUE_WORK_TYPE", work.work_type.to_string()),
+            ("QUEUE_SHARE", work.share.as_ref().map(ToString::to_string).unwrap_or_default()),
             ("QUEUE_WORKER", self.options.worker.to_string()),
         ]);
         Child::start(program, arguments, &variables, StdioMode::Pipes)
@@ -188,7 +197,7 @@ impl AttemptContext {
         if let Some(local_failure) = local_failure
             && self.record.may_be_local(&self.work.work_id)
         {
-            return self.release(local_failure).await;
+            return self.release(local_failure, false).await;
         }
         self.record.note_work();
         self.settle_and_claim(Settlement::of(status, found, [&output, &complaint, &log])).await
@@ -202,8 +211,12 @@ impl AttemptContext {
     }
 
     /// Releases the job. Its attempt doesn't count, because the failure was local.
-    async fn release(&self, local_failure: LocalFailure) -> HostHealthVerdict {
-        let release = Settlement::Release { delay: RELEASE_DELAY };
+    async fn release(&self, local_failure: LocalFailure, is_unstarted: bool) -> HostHealthVerdict {
+        let release = Settlement::Release {
+            delay: RELEASE_DELAY,
+            why: local_failure.to_string(),
+            is_unstarted,
+        };
         self.settle(release, None, SETTLE_TIMEOUT).await;
         HostHealthVerdict::LocalFailure(local_failure)
     }

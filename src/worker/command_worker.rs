@@ -552,7 +552,7 @@ impl CommandWorker {
                 if let Work::Granted(work) = work {
                     let (work_id, token) = (work.work_id, work.token);
                     let request =
-                        ReleaseRequest { work_id, token, delay_ms: None, pause_share_ms: None };
+                        ReleaseRequest::new(work_id, token).unstarted("the worker is stopping");
                     if let Err(error) = client.release(&request).await {
                         observer.observe(&WorkerEvent::NoResponse { error });
                     }

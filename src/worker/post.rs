@@ -148,10 +148,9 @@ impl Endpoint {
     /// A local failure, if the endpoint can't be reached. The job wasn't sent then, and never will be.
     pub(super) async fn post(
         &self,
-        work: &GrantedWork,
+        request: Request<TakeOnceBody>,
         secrets: &Secrets,
     ) -> Result<Settlement, LocalFailure> {
-        let request = self.request(work);
         let (parcel, mut reply) = (request.body().clone(), None);
         let problem = tokio::select! {
             biased;
@@ -170,7 +169,8 @@ impl Endpoint {
         }
     }
 
-    fn request(&self, work: &GrantedWork) -> Request<TakeOnceBody> {
+    /// The request that posts a job.
+    pub(super) fn request(&self, work: &GrantedWork) -> Request<TakeOnceBody> {
         let body = serde_json::to_vec(work).expect("a job is JSON");
         // A dot separates the parts that are signed.
         let id = work.work_id.as_str().replace('.', "~");
@@ -245,7 +245,7 @@ fn problem(error: &(dyn Error + 'static)) -> String {
 /// The body of a request. Only one of its clones gets the bytes: either the connection, which sends them, or the worker,
 /// which then knows that they are never sent.
 #[derive(Debug, Clone)]
-struct TakeOnceBody {
+pub(super) struct TakeOnceBody {
     bytes: Arc<Mutex<Option<Bytes>>>,
     taken: Arc<Notify>,
 }
@@ -255,7 +255,11 @@ impl TakeOnceBody {
         Self { bytes: Arc::new(Mutex::new(Some(bytes))), taken: Arc::default() }
     }
 
-    fn take(&self) -> Option<Bytes> {
+    pub(super) fn is_taken(&self) -> bool {
+        self.bytes.lock().expect("nothing panics while it is locked").is_none()
+    }
+
+    pub(super) fn take(&self) -> Option<Bytes> {
         self.taken.notify_one();
         self.bytes.lock().expect("nothing panics while it is locked").take()
     }

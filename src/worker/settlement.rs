@@ -39,6 +39,9 @@ pub(super) enum Settlement {
     Release {
         /// The time before the job may be granted again.
         delay: Duration,
+        why: String,
+        /// Whether the command never started, or the request was never sent.
+        is_unstarted: bool,
     },
     /// Releases the job, and pauses its share for the same time.
     Postpone {
@@ -189,10 +192,13 @@ impl Settlement {
                     None => client.fail(&request).await.map(|_| None),
                 }
             }
-            Self::Release { delay } | Self::Postpone { delay, .. } => {
+            Self::Release { delay, why, .. } | Self::Postpone { delay, why } => {
                 let delay_ms = u64::try_from(delay.as_millis()).ok().filter(|delay| *delay > 0);
                 let pause_share_ms = delay_ms.filter(|_| matches!(self, Self::Postpone { .. }));
-                let request = ReleaseRequest { work_id, token, delay_ms, pause_share_ms };
+                let (reason, unstarted) =
+                    (Some(why.clone()), matches!(self, Self::Release { is_unstarted: true, .. }));
+                let request =
+                    ReleaseRequest { work_id, token, delay_ms, pause_share_ms, reason, unstarted };
                 client.release(&request).await.map(|_| None)
             }
         }

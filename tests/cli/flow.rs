@@ -186,3 +186,36 @@ fn an_older_log_refuses_all_but_the_end_of_an_attempt() {
     }
     assert_eq!(run(&user, "count"), "1");
 }
+
+#[test]
+fn the_jobs_of_a_share_are_listed_counted_cancelled_and_retried() {
+    let (user, _server) = with_server(User::new());
+    run(&user, "add mail --id a --share ann@example.org");
+    run(&user, "add mail --id b --share bob");
+    run(&user, &format!("release {} --pause-share 1h --reason busy", claim(&user, "mail")));
+    assert_eq!(run(&user, "shares mail"), "ann@example.org");
+    assert!(run(&user, "shares mail -o table").contains("paused for"));
+    assert!(run(&user, "get a -o table").contains(": busy"));
+    assert_eq!(answer(&user, "list --share bob")["items"][0]["work_id"], "b");
+    for verb in ["count", "cancel", "retry --state cancelled"] {
+        assert_eq!(run(&user, &format!("{verb} --queue mail --share ann@example.org")), "1");
+    }
+}
+
+#[test]
+fn a_dead_letter_moves_back_and_deleting_it_is_no_success() {
+    let (user, _server) = with_server(User::new());
+    run(&user, "set-queue mail --dead-letters-to dead");
+    run(&user, "add mail --id a --max-attempts 1");
+    run(&user, &format!("fail {}", claim(&user, "mail")));
+    assert_eq!(run(&user, "move --back --queue dead --all"), "1");
+    run(&user, &format!("fail {}", claim(&user, "mail")));
+    run(&user, &format!("complete {}", claim(&user, "dead")));
+    user.queue(&words("add mail --id a --max-attempts 1 --wait")).with_code(7);
+
+    run(&user, "add mail --id b --after a");
+    run(&user, "retry b");
+    assert!(why(&user, "b").contains("`queue retry b --ignore-dependencies`"));
+    run(&user, "retry b --ignore-dependencies");
+    assert_eq!(run(&user, "get b"), "b pending");
+}

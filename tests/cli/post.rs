@@ -248,7 +248,8 @@ fn only_requests_under_way_use_an_attempt_while_the_receiver_is_down() {
     add(&user, "before", &[]);
     settled(&user, "before", "completed");
     drop(receiver);
-    add(&user, "during", &["--max-attempts", "1"]);
+    user.queue(&["set-queue", "default", "--share-rate", "1/1h"]).with_code(0);
+    add(&user, "during", &["--max-attempts", "1", "--share", "shop-7"]);
     assert_eq!(standing(&settled(&user, "under-way", "failed")), ("failed", 1));
     says(&user, &format!("cannot reach {url}: Connection refused"));
     let receiver = Receiver::start(port, None, |_| Reply::of(200, "", ""));
@@ -257,6 +258,8 @@ fn only_requests_under_way_use_an_attempt_while_the_receiver_is_down() {
     let job = settled(&user, "during", "completed");
     assert_eq!((standing(&job), text(&job["attempts"][0]["end"])), (("completed", 1), "released"));
     assert_eq!(receiver.requests_for("during").len(), 1);
+    assert_eq!(receiver.requests_for("during")[0].work["share"], "shop-7");
+    assert!(text(&job["attempts"][0]["reason"]).contains("cannot reach"), "{job}");
 }
 
 // Situation: the receiver closes connections that it has promised to keep. Claim: the next job takes a new connection.

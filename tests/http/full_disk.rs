@@ -143,3 +143,42 @@ async fn why_names_the_disk_that_refuses_claims() {
     let text = reason["text"].as_str().unwrap();
     assert!(text.starts_with("all claims are refused, because the disk of "), "{text}");
 }
+
+/// Invariant 10.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_full_cluster_whose_jobs_keep_failing_drains_when_they_succeed() {
+    let (sites, disks) = small_cluster().await;
+    let site = &sites[2];
+    let jobs = vec![json!({"queue": "q", "max_attempts": 1000}); 100];
+    site.call("/work/add_batch", json!({"items": jobs})).await;
+    let large = fill(site).await;
+    let claim = async || {
+        let mut claimed = site
+            .call(
+                "/work/claim_batch",
+                json!({"node_id": "w", "queues": ["q"], "max": 100, "lease_ms": "10m"}),
+            )
+            .await;
+        assert_eq!(claimed["count"], 100);
+        serde_json::from_value::<Vec<Value>>(claimed["items"].take()).unwrap()
+    };
+    // Two snapshots with all of these errors wouldn't fit on the smallest disk.
+    for _ in 0..10 {
+        for job in claim().await {
+            site.settle("fail", &job, json!({"error": "e".repeat(16_000), "retry_in_ms": 0})).await;
+        }
+    }
+    let mut kept = 0;
+    for job in claim().await {
+        kept +=
+            site.job(job["work_id"].as_str().unwrap()).await["attempts"].as_array().unwrap().len();
+        site.settle("complete", &job, json!({})).await;
+    }
+    assert!(kept < 500, "{kept} of 1100 attempts were kept");
+    for _ in 0..large {
+        site.settle("complete", &site.claim().await, json!({})).await;
+    }
+    eventually("adds succeed", async || site.post("/work/add", "{}").await.status == 201).await;
+    assert!(!disks.iter().any(|disk| disk.has_overflowed()), "{disks:?}");
+}

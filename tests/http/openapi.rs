@@ -44,6 +44,7 @@ const ROUTES: &[&str] = &[
     "PUT /dead-letters",
     "GET /work/why/{work_id}",
     "GET /queues/{name}/why",
+    "GET /queues/{name}/shares",
     "GET /queues",
     "GET /queues/{name}",
     "PUT /queues/{name}",

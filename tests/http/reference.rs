@@ -328,6 +328,10 @@ fn kind_and_range(schema: &Value, document: &Value) -> (String, String) {
         Some("integer" | "number") => ("number".to_owned(), range(bounds, number)),
         Some("boolean") => ("boolean".to_owned(), String::new()),
         Some("string") => match merged["pattern"].as_str() {
+            Some(_) if merged["maxLength"].is_number() => (
+                "text".to_owned(),
+                format!("up to {} bytes, without control characters", merged["maxLength"]),
+            ),
             Some(pattern) => {
                 let kind = if pattern.contains(':') { "id" } else { "name" };
                 let most = pattern.rsplit(['{', ',', '}']).nth(1).unwrap();

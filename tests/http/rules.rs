@@ -69,6 +69,7 @@ async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
         "POST /queues/q/purge",
         "GET /queues/q",
         "GET /queues/q/why",
+        "GET /queues/q/shares",
         "GET /queues",
         "DELETE /queues/q",
         "POST /workers/w/drain",

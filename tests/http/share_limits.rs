@@ -88,17 +88,19 @@ async fn each_share_starts_at_most_its_rate_in_a_period() {
     assert!(subcode == "share_rate" && text.starts_with(said), "{subcode} {text}");
     assert!(text.ends_with(", or after `queue resume q --share a`"), "{text}");
 
-    // A release gives nothing back, a new rate waits for the next period, and a period outlives its jobs.
+    // A plain release gives nothing back, a new rate applies at once, and a period outlives its jobs.
     site.settle("release", &held[0], json!({})).await;
+    starts(&site, &[]).await;
     site.put("/queues/q", r#"{"share_rate": 2}"#).await;
-    starts(&site, &[]).await;
+    starts(&site, &["a1"]).await;
     site.done("/queues/q/purge", "").await;
-    add(&site, &["a3", "a4", "a5", "b2"]).await;
-    starts(&site, &[]).await;
+    add(&site, &["a3", "a4", "a5", "b2", "b3"]).await;
+    starts(&site, &["b2"]).await;
     site.call("/queues/q/resume", json!({"share": "a"})).await;
     starts(&site, &["a3", "a4"]).await;
 
     // The end of a period wakes a claim.
+    site.done("/queues/q/purge", "").await;
     site.put("/queues/q", r#"{"share_rate": 1, "share_rate_period_ms": 100}"#).await;
     add(&site, &["c1", "c2"]).await;
     assert_eq!(site.claim_soon().await["work_id"], "c1");

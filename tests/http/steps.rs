@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{TestNode, ids};
+use crate::support::{TestNode, eventually, ids};
 
 async fn site() -> TestNode {
     let site = TestNode::start().await;
@@ -35,6 +35,10 @@ async fn failed_dependents(site: &TestNode) -> Vec<String> {
     add_all(site, &parts, &json!({})).await;
     add_all(site, &jobs, &json!({"queue": "q", "depends_on": parts})).await;
     site.call("/work/cancel", json!({"work_id": parts[0]})).await;
+    eventually("all have failed", async || {
+        site.get("/work/count?state=failed").await.json()["count"] == 30
+    })
+    .await;
     jobs
 }
 

@@ -23,7 +23,7 @@ const WHO: &[(&str, &str)] = &[
         "read work admin",
         "GET /work/get/{work_id}, GET /work/status, GET /rates, GET /usage, GET /work/for-node/{node_id}, GET /work/list, GET /work/history, \
          GET /work/count, GET /work/errors, GET /work/why/{work_id}, GET /schedules, GET /schedules/{name}, \
-         GET /dead-letters, GET /queues, GET /queues/{name}, GET /queues/{name}/why, GET /workers, \
+         GET /dead-letters, GET /queues, GET /queues/{name}, GET /queues/{name}/why, GET /queues/{name}/shares, GET /workers, \
          GET /workers/{node_id}, GET /status, GET /election/status, GET /lease/status, GET /gossip/peers, \
          GET /events, GET /metrics, GET /openapi.json",
     ),

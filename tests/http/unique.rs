@@ -172,7 +172,7 @@ async fn bad_input_names_its_field() {
     let tags = |count: u8| (0..count).map(|it| (it.to_string(), json!("v"))).collect::<Map<_, _>>();
     for (more, field) in [
         (json!({"unique": ""}), "unique"),
-        (json!({"unique": "é".repeat(129)}), "unique"),
+        (json!({"unique": "é".repeat(2049)}), "unique"),
         (json!({"unique": true}), "unique"),
         (json!({"on_duplicate": "merge"}), "on_duplicate"),
         (json!({"unique": null, "on_duplicate": "skip"}), "on_duplicate"),

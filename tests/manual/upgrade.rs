@@ -38,10 +38,14 @@ fn take_the_jobs_along(page: &Page, old: &TestNetwork) {
         "queue add --id done; job=$(queue claim --worker w); queue complete done --token ${job#* }
          queue add --id held --payload '{\"n\": 1}' --tag customer=7 --group g --share s; queue claim --worker w
          queue add --id later --queue mail --type letter --delay 1h --priority 80 --need cores=2 --run-max 1m
-         queue add --id blocked --after done --after held",
+         queue add --id blocked --after done --after held
+         queue add pay --id declined; job=$(queue claim pay --worker w); queue fail declined --token ${job#* } --no-retry
+         queue add --id retried --after declined; queue retry retried; queue add --id behind --after retried",
     );
     before.run(&page.block("queue list"));
     before.run(&page.block("jq -cs"));
+    assert_eq!(before.sh("jq -r .work_id set-aside.ndjson"), "retried\nbehind");
+    before.sh("queue cancel retried");
     let new = TestNetwork::with_server();
     let after = new.client_with_token("mover", "work");
     before.copy("jobs.ndjson", &after);

@@ -81,8 +81,8 @@ pub(crate) fn grants(reply: Option<Result<CommandReply, Rejection>>) -> Vec<Gran
     jobs.into_iter().map(grant).collect()
 }
 
-pub(crate) fn release_unstarted(_: &State, holding: LeaseRef) -> Command {
-    Command::Release(Release { holding, delay_ms: 0 })
+pub(crate) fn release_unstarted(state: &State, holding: LeaseRef) -> Command {
+    ReleaseWithDetails::undelivered(holding, 0).command(state.version())
 }
 
 pub(crate) fn configure(queue: Queue, setting: Setting) -> Action {
@@ -153,7 +153,7 @@ impl AddCall {
                     job.depends_on.push(earlier[position % earlier.len()].clone());
                 }
                 JobOption::AfterAny if !job.depends_on.is_empty() => {
-                    conditions.depends_min = Some(1)
+                    conditions.depends_min = Some(1);
                 }
                 JobOption::RunAnyway => job.on_dependency_failure = OnDependencyFailure::Run,
                 JobOption::Group => job.group = "group".parse().ok(),

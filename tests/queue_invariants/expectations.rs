@@ -269,6 +269,13 @@ impl Expectations {
         let job = &mut self.jobs[position];
         job.extended_at = now;
         job.effects.extend((*id != add.job.id).then_some(Feature::Unique));
+        // A merge drops the add's attempt limit, so the job's age still limits its work.
+        if deadline == Deadline::Never
+            && job.limit.is_none()
+            && self.queues[queue as usize].max_age_ms.is_some()
+        {
+            deadline = Deadline::ByAge;
+        }
         job.facts.extend((deadline == Deadline::Never).then_some(Fact::Ageless));
         // `skip` is content with a job that has started, or has lost an attempt.
         let is_prefetched = job.attempts == 1 && job.is_leased() && !job.unstarted.is_empty();

@@ -68,14 +68,14 @@ pub(crate) fn of_command(command: &Command) -> Vec<Feature> {
         | Command::ClaimWith(_)
         | Command::Heartbeat(_)
         | Command::WorkerDown(_) => vec![Feature::LostLeases],
-        Command::Start(_) => vec![Feature::Prefetch],
+        Command::Start(_) | Command::ReleaseWith(_) => vec![Feature::Prefetch],
         Command::Fail(_) => vec![Feature::Attempts],
         Command::Release(_) => vec![Feature::Snooze],
         Command::Cancel(_) => vec![Feature::Purge],
         Command::PauseShare(_) => vec![Feature::Pauses],
         Command::SetLease(_) | Command::CancelLate(_) => vec![Feature::Sqs],
         Command::Fire(_) => vec![Feature::Schedules],
-        Command::MakeRoom(_) => vec![Feature::Shortage],
+        Command::MakeRoom(_) | Command::SetShortage(_) => vec![Feature::Shortage],
         Command::Within(within) => and(Feature::Tokens, of_command(&within.command)),
         Command::Operate(operation) => of_action(&operation.action),
         Command::Switch(_) | Command::TakeOver(_) => vec![],
@@ -90,7 +90,10 @@ fn of_action(action: &Action) -> Vec<Feature> {
         Action::ConfigureQueue(settings) => return of_settings(settings),
         Action::SetSchedule(set) => return of_job(&set.job, &set.conditions),
         Action::OnJobs(on) => of_job_action(&on.action),
-        Action::RetryJob(_) | Action::RetryJobs(_) => Feature::Retry,
+        Action::RetryJob(_) | Action::RetryJobs(_) | Action::RetryIgnoringDependencies(_) => {
+            Feature::Retry
+        }
+        Action::MoveBack { .. } => Feature::DeadLetters,
         Action::ChangeJob(_) => Feature::Change,
         Action::PauseQueue { .. } | Action::PauseShare { .. } | Action::DrainWorker { .. } => {
             Feature::Pauses
@@ -113,7 +116,8 @@ fn of_action(action: &Action) -> Vec<Feature> {
 
 fn of_job_action(action: &BulkAction) -> Feature {
     match action {
-        BulkAction::Retry => Feature::Retry,
+        BulkAction::Retry | BulkAction::RetryIgnoringDependencies => Feature::Retry,
+        BulkAction::MoveBack => Feature::DeadLetters,
         BulkAction::Cancel | BulkAction::Discard => Feature::Purge,
         BulkAction::Change(_) => Feature::Change,
     }

@@ -131,7 +131,11 @@ pub(crate) fn generate(seed: u64, pair: Pair) -> Vec<Step> {
                 step
             }
         };
+        let has_prefetched = matches!(step, Step::Prefetch(_));
         steps.push(step);
+        if has_prefetched && random.0.random() {
+            steps.push(Step::End(position, End::Unstarted));
+        }
     }
     if random.0.random_ratio(1, 8) {
         steps.insert(random.0.random_range(0..STEPS / 2), Step::Upgrade);

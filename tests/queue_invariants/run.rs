@@ -119,7 +119,8 @@ impl Run {
                 share.claims.retain(|_| ms > 0);
             }
             Step::Shortage(is_short) => {
-                self.is_short = is_short;
+                self.is_short =
+                    self.send(vec![Command::SetShortage(is_short)]).is_some() && is_short;
                 self.send(vec![Command::MakeRoom(EvictFinishedJobs {
                     most: 1,
                     with_results: true,
@@ -179,7 +180,7 @@ impl Run {
     fn upgrade(&mut self) {
         if self.state.version() < self.version {
             self.send(vec![Command::Switch(Version(self.version))]);
-            self.is_short = false;
+
             self.users.violations.clear();
             self.users.has_legacy_periods =
                 self.sent.contains(&Feature::Rates) && !self.deliveries.is_empty();
@@ -427,7 +428,10 @@ impl Run {
             JobAction::Cancel => self.send(vec![Command::Cancel(Cancel { job: id })]).is_some(),
             JobAction::Discard => self.operate(Action::DiscardJob(id)),
             JobAction::Retry => self.operate(Action::RetryJob(id)),
-            JobAction::RetryIgnoringDependencies | JobAction::MoveBack => false,
+            JobAction::RetryIgnoringDependencies => {
+                self.operate(Action::RetryIgnoringDependencies(id))
+            }
+            JobAction::MoveBack => self.operate(Action::MoveBack { job: id, by: None }),
             JobAction::Move(queue) => {
                 self.operate(change(JobChange { queue: Some(queue.name()), ..none }))
             }

@@ -3,6 +3,7 @@
 //! The test sees only commands, their outcomes and public reads. Unlike `tests/queue_model`, it doesn't restate the rules: it
 //! knows what users expect. `QUEUE_INVARIANTS_ROUNDS` sets the number of histories per pair.
 
+#![expect(clippy::print_stdout, reason = "the tests print their coverage")]
 #![expect(clippy::unwrap_used, reason = "in a test an unwrap is an assertion")]
 
 mod calls;
@@ -18,6 +19,8 @@ use history::Step;
 use run::run;
 
 const ROUNDS: usize = 40;
+/// In how many histories each pair must take effect.
+const HITS_MIN: usize = 20;
 
 fn histories() -> impl Iterator<Item = (u64, Vec<Step>)> {
     let rounds = std::env::var("QUEUE_INVARIANTS_ROUNDS").map_or(ROUNDS, |it| it.parse().unwrap());
@@ -37,6 +40,47 @@ fn counterexample(
     });
     let what = &run(version, &steps).violations[&invariant];
     (steps.len(), format!("{}. {invariant:?}, seed {seed}: {what}\n   {steps:?}", invariant as u8))
+}
+
+#[test]
+fn every_pair_of_features_keeps_the_invariants() {
+    let (mut hits, mut broken) = (BTreeMap::new(), Vec::new());
+    for (seed, steps) in histories() {
+        let report = run(queue::VERSION, &steps);
+        broken.extend(
+            report
+                .violations
+                .into_keys()
+                .map(|it| counterexample(queue::VERSION, it, seed, &steps).1),
+        );
+        if broken.len() >= 10 {
+            break;
+        }
+        for pair in report.pairs {
+            *hits.entry(pair).or_insert(0) += 1;
+        }
+    }
+    assert!(broken.is_empty(), "\n{}", broken.join("\n"));
+
+    let mut counted: Vec<_> = features::pairs()
+        .into_iter()
+        .map(|pair| (hits.get(&pair).copied().unwrap_or(0), pair))
+        .collect();
+    counted.sort_unstable();
+    println!(
+        "{} pairs, {} impossible. The rarest: {:?}",
+        counted.len(),
+        features::IMPOSSIBLE.len(),
+        &counted[..3]
+    );
+    counted.retain(|(hits, pair)| {
+        if features::IMPOSSIBLE.iter().any(|(it, _)| it == pair) {
+            *hits > 0
+        } else {
+            *hits < HITS_MIN
+        }
+    });
+    assert!(counted.is_empty(), "too rare, or wrongly listed as impossible: {counted:?}");
 }
 
 /// Shows that each check can fail. With `--nocapture`, prints the shortest of three histories for each invariant.

@@ -2,6 +2,7 @@
 //! repeat; and clocks that jump, stand still and go back.
 
 mod audit;
+mod collisions;
 mod conditions;
 mod giving_up;
 mod many;
@@ -49,6 +50,10 @@ pub(crate) struct Profile {
     pub(crate) has_keys: bool,
     /// Whether queues give up on jobs, once the log has version 6.
     pub(crate) gives_up: bool,
+    /// The entry that switches from version 6 to a later one, unless `teams_from` is later.
+    pub(crate) marks_from: u32,
+    /// Whether most commands come from `collisions`, in runs of version 7 or later.
+    pub(crate) collides: bool,
 }
 
 impl Profile {
@@ -87,6 +92,8 @@ impl Profile {
             teams_from,
             has_keys: seed % 13 < 5,
             gives_up: (4..9).contains(&(seed % 13)),
+            marks_from: if seed % 17 < 7 { 80 } else { 0 },
+            collides: seed % 13 >= 8,
         }
     }
 }
@@ -117,6 +124,7 @@ pub(crate) struct Generator {
     on_tokens: Vec<Operation>,
     /// The jobs that were made with the tag `unique`.
     keyed: Vec<unique::Keyed>,
+    recent: collisions::Recent,
 }
 
 impl Generator {
@@ -138,6 +146,7 @@ impl Generator {
             times: BTreeMap::new(),
             on_tokens: Vec::new(),
             keyed: Vec::new(),
+            recent: collisions::Recent::default(),
         }
     }
 
@@ -151,7 +160,8 @@ impl Generator {
         self.wall = (self.wall + jump + u64::from(self.below(20))).saturating_sub(10);
         let back = if self.below(20) == 0 { u64::from(self.below(500)) } else { 0 };
         let stamp = Stamp { clock: ClockMs(self.clock - back.min(900)), wall: WallMs(self.wall) };
-        let commands = (0..self.below(21)).map(|_| self.command());
+        let commands =
+            (0..self.below(if self.collides() { 3 } else { 21 })).map(|_| self.command());
         let mut commands: Vec<Command> = commands.collect();
         if self.profile.version > 1 {
             self.add_new_ones(&mut commands);
@@ -177,6 +187,9 @@ impl Generator {
         }
         if self.has_teams() && self.profile.gives_up {
             self.add_giving_up(&mut commands);
+        }
+        if self.has_teams() && self.profile.version >= 7 {
+            self.add_collisions(&mut commands);
         }
         if self.has_teams() {
             self.add_teams(&mut commands);
@@ -219,6 +232,7 @@ impl Generator {
             for claimed in claimed {
                 if let ClaimedJob::Granted(grant) = claimed {
                     self.holdings.push(LeaseRef { job: grant.job.clone(), token: grant.token });
+                    self.recent.note(grant);
                 }
             }
         }

@@ -412,6 +412,36 @@ fn bytes_of_merged_adds_and_share_limits_are_those_of_version_6() {
     assert_eq!((all.len(), xxh3_64(&all)), (1506, 12_179_498_980_867_150_104), "{FORMAT}");
 }
 
+/// The first record of each new kind in random histories.
+#[test]
+fn bytes_of_marks_holds_and_periods_are_those_of_version_7() {
+    let mut firsts: [Option<Vec<u8>>; 7] = Default::default();
+    for seed in 1..4 {
+        let profile = Profile { version: 7, collides: true, marks_from: 0, ..Profile::of(seed) };
+        let (mut generator, mut state) =
+            (Generator::new(seed, profile), State::with_limits(profile.limits));
+        for _ in 0..200 {
+            let entry = generator.entry();
+            generator.learn(&state.apply(entry));
+            for record in state.freeze().records() {
+                let kind = match record {
+                    Record::MarkedAttributes { .. } => 0,
+                    Record::Holds(..) => 1,
+                    Record::DeadLetterTombstone { .. } => 2,
+                    Record::SharePeriod(..) => 3,
+                    Record::RateChange(..) => 4,
+                    Record::RateWindowStart(..) => 5,
+                    Record::Shortage => 6,
+                    _ => continue,
+                };
+                firsts[kind].get_or_insert_with(|| options().serialize(&record).unwrap());
+            }
+        }
+    }
+    let all = firsts.map(|first| first.expect("the histories have each kind")).concat();
+    assert_eq!((all.len(), xxh3_64(&all)), (307, 15_981_651_600_088_282_663), "{FORMAT}");
+}
+
 /// What the rules make of a long history that follows one version of them.
 fn made_of_a_history(version: u32, has_tokens: bool) -> (usize, u64) {
     let mut chains = Vec::new();
@@ -467,7 +497,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(7, true),
-        (130_586, 15_489_908_005_399_826_284),
+        (122_364, 2_785_212_993_295_089_351),
         "version 7: {CHANGED}"
     );
     assert_eq!(

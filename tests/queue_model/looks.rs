@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use queue::{
     Deadlines, Filter, JobOrTombstone, JobState, JobView, LeaseRef, Order, QueueName, RetryJobs,
-    State, Token, Totals, WaitReason, WallMs, WorkType, WorkerId,
+    ShareName, State, Token, Totals, WaitReason, WallMs, WorkType, WorkerId,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
@@ -31,6 +31,7 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
     same("the revision", &state.rev().0, &model.rev)?;
     same("the cluster clock", &state.clock().0, &model.clock)?;
     same("the totals", &state.totals(), &model.totals())?;
+    same("the shortage", &state.is_short_of_space(), &model.is_short)?;
     same("the version", &state.version(), &model.version)?;
     same("the dead letters", &state.dead_letters(), &model.dead_letters())?;
     let Deadlines { clock, wall, is_behind } = state.deadlines();
@@ -90,6 +91,11 @@ pub(crate) fn compare_at_random(
     let mut below = |bound: usize| rng.random_range(0..bound);
     let name = queue(QUEUES[below(4)]);
     same("a queue", &state.queue(&name), &model.queue(&name))?;
+    let share = ShareName::parse(["s", "t"][below(2)]).ok();
+    let after = share.as_ref().filter(|_| below(3) == 0);
+    let mut limited = model.limited_shares(&name);
+    limited.retain(|it| Some(&it.share) > after);
+    same("the limited shares", &state.limited_shares(&name, after).collect(), &limited)?;
     let (after, limit) = (worker(WORKERS[below(4)]), below(3));
     same("what a name holds", &state.for_name(&after, limit), &model.for_name(&after, limit))?;
     let workers = model.workers();
@@ -105,6 +111,9 @@ pub(crate) fn compare_at_random(
     let limit = below(6);
     same("the history", &state.history(ended.as_slice(), limit), &model.history(ended, limit))?;
     let filter = Filter {
+        share: share.filter(|_| below(8) == 0),
+        is_paused: (below(6) == 0).then(|| below(2) == 0),
+        only_dead_letters: below(12) == 0,
         queue: [None, Some(queue(QUEUES[below(4)]))][below(2)].clone(),
         states: (0..below(3)).map(|_| STATES[below(9)]).collect(),
         work_type: [None, Some(WorkType::parse(["x", "y"][below(2)]).unwrap())][below(2)].clone(),

@@ -3,6 +3,7 @@
 
 mod add;
 mod add_to;
+mod ages;
 mod audit;
 mod bulk;
 mod changes;
@@ -12,17 +13,22 @@ mod encounters;
 mod eviction;
 mod giving_up;
 mod groups;
+mod history;
 mod holder;
 mod letters;
+mod lost_dependencies;
+mod marks;
 mod operations;
 mod purge;
 mod queues;
+mod rates;
 mod reservations;
 mod retry;
 mod schedules;
 mod sessions;
 mod share_limits;
 mod shares;
+mod supersede;
 mod time;
 mod tokens;
 mod unique;
@@ -69,8 +75,11 @@ pub(crate) struct Model {
     /// Whether the jobs of the current command are local, whoever calls.
     adds_local_jobs: bool,
     /// The periods of shares, and the ends of their pauses. Both outlive the share's jobs and its queue.
-    periods: BTreeMap<share_limits::Share, share_limits::Period>,
+    periods: BTreeMap<share_limits::Share, rates::Period>,
     pauses: BTreeMap<share_limits::Share, u64>,
+    /// The queues whose shares are getting a changed rate, each with the last share that has it.
+    rate_changes: BTreeMap<QueueName, Option<queue::ShareName>>,
+    pub(crate) is_short: bool,
     pub(crate) schedules: Vec<queue::Schedule>,
     pub(crate) tokens: Vec<queue::TokenRecord>,
     /// The numbers of the gossip's keys: those in use, then those of each later step.
@@ -149,6 +158,23 @@ pub(crate) struct Job {
     pub(crate) met: u32,
     /// While leased, if it may run for so long only.
     pub(crate) ends_by: Option<u64>,
+    marks: Marks,
+    /// The end of a delay that `replace` doesn't shorten.
+    not_before: Option<u64>,
+    /// The dependencies that had expired or were dead letters when it failed or was retried.
+    lost_dependencies: Vec<JobId>,
+}
+
+/// What version 7 records about a job.
+#[derive(Default)]
+struct Marks {
+    /// The first queue that gave up on it.
+    source: Option<QueueName>,
+    /// Whether a user has moved this finished dead letter.
+    is_moved_out: bool,
+    /// The maximum age on which its deadline is based.
+    age_ms: Option<u64>,
+    is_superseded: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -174,6 +200,8 @@ pub(crate) struct Attempt {
     pub(crate) claim: Claim,
     pub(crate) claimed_at: u64,
     pub(crate) started: bool,
+    has_paused_share: bool,
+    is_of_dead_letter: bool,
     pub(crate) end: Option<End>,
 }
 
@@ -188,6 +216,7 @@ pub(crate) struct End {
 }
 
 pub(crate) struct Grave {
+    dead_letter_of: Option<QueueName>,
     pub(crate) new: NewJob,
     /// The job's last queue, if it left in version 6 or later.
     pub(crate) queue: Option<QueueName>,
@@ -219,6 +248,12 @@ impl End {
 }
 
 impl Job {
+    fn begin_anew(&mut self) {
+        (self.used, self.lost, self.expires_at, self.not_before) = (0, 0, None, None);
+        (self.progress, self.result, self.doomed) = (None, None, None);
+        self.lost_dependencies.clear();
+    }
+
     /// What everybody is told that it is.
     pub(crate) fn state_seen(&self) -> JobState {
         if self.purge.is_some() { JobState::Cancelled } else { self.phase }
@@ -251,6 +286,8 @@ impl Model {
             adds_local_jobs: false,
             periods: BTreeMap::new(),
             pauses: BTreeMap::new(),
+            rate_changes: BTreeMap::new(),
+            is_short: false,
             schedules: Vec::new(),
             tokens: Vec::new(),
             gossip_keys: vec![vec![0]],
@@ -279,22 +316,28 @@ impl Model {
         self.clock = self.clock.max(entry.stamp.clock.0);
         self.wall = entry.stamp.wall.0;
         let mut steps = self.limits.steps_max;
-        while steps > 0 && self.one_thing_due() {
-            steps -= 1;
-        }
+        self.take_steps(&mut steps, Self::one_thing_due);
         let mut outcomes = Vec::new();
         for command in &entry.commands {
             self.note_purged_jobs_met_by(command);
             let result = self.command(command);
             outcomes.push(Outcome { rev: Rev(self.rev), result });
-            while steps > 0 && self.one_thing_begun() {
-                steps -= 1;
-            }
+            self.take_steps(&mut steps, Self::one_thing_begun);
         }
         self.note_sessions_left_over();
         let let_go = std::mem::take(&mut self.let_go).into_iter();
         self.changes.extend(let_go.map(|worker| Change::Freed { worker }));
         ApplyResult { outcomes, changes: self.changes.clone(), ..ApplyResult::default() }
+    }
+
+    /// Whether a rule of version 7 applies.
+    fn follows(&self, rule: Rule) -> bool {
+        self.version >= 7 && !self.ignores(rule)
+    }
+
+    /// Whether a blocked job waits for this one.
+    fn is_awaited(&self, id: &JobId) -> bool {
+        self.jobs.iter().any(|it| it.phase == JobState::Blocked && it.unmet.contains(id))
     }
 
     fn ignores(&self, rule: Rule) -> bool {
@@ -322,13 +365,23 @@ impl Model {
             Command::SetLease(set) => self.set_lease(set),
             Command::CancelLate(cancel) => self.cancel_late(cancel),
             Command::Fail(fail) => self.fail(fail),
-            Command::Release(release) => self.release(release),
+            Command::Release(release) => self.release(release, None, false),
+            Command::ReleaseWith(it) => {
+                self.release(&it.release, it.reason.clone(), it.is_unstarted)
+            }
+            Command::SetShortage(is_short) => {
+                self.is_short = *is_short;
+                Ok(CommandReply::ShortageSet)
+            }
             Command::Cancel(cancel) => self.cancel(&cancel.job),
             Command::Operate(operation) => self.operate(operation),
             Command::WorkerDown(down) => self.worker_down(down),
             Command::Switch(queue::Version(version)) => {
                 let once =
                     if *version > self.version { CallEffect::First } else { CallEffect::Duplicate };
+                if self.version < 7 && *version >= 7 {
+                    self.convert_periods();
+                }
                 self.version = self.version.max(*version);
                 Ok(CommandReply::Switched(once))
             }

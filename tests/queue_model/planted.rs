@@ -65,6 +65,67 @@ pub(crate) enum Rule {
     LateCancelsSpareAwaitedJobs,
     AgeAfterMove,
     RefusedScheduleStaysLate,
+    BlockedJobsDontAge,
+    LettersAge,
+    AgeAfterReplace,
+    MergeKeepsLaterDeadline,
+    RaisedAgeAddsDifference,
+    NoDeadlineLimitsAttempts,
+    ClaimBytes,
+    ClaimComparisons,
+    LettersHaveOwnAttempts,
+    GrantsHavePresentLimit,
+    GrantsHaveShare,
+    LettersKeepSettings,
+    MarksSuspendGroups,
+    ReleasesAreForgottenFirst,
+    ShortageShortens,
+    CallsRepeatAfterMove,
+    FailsInPlace,
+    StartPreventsRefund,
+    UnstartedJobsExpire,
+    LateReleaseExpires,
+    LateCancelsReachLetters,
+    TombstonesKeepMarks,
+    LettersHaveFailed,
+    RetriesAwaitExpired,
+    RetriesAwaitLetters,
+    LostDependenciesAreRecorded,
+    GoneDependenciesRefuse,
+    AddsRepeatAfterMove,
+    MarkNamesFirstSource,
+    ShortageAddsNoEdit,
+    MovingOutRestarts,
+    RetryAfterMoveUnmarks,
+    UsersMoveNoLetters,
+    AgeAfterChangedDelay,
+    MoveBackRetries,
+    QueuesAreRefunded,
+    QueueRateKeepsCount,
+    RatesApplyAtOnce,
+    SharesAreRefunded,
+    OnlyChargedPeriodsAreRefunded,
+    ClaimsCheckNewRates,
+    BulkRetriesSkip,
+    SkippingIsBounded,
+    DependenciesCanBeIgnored,
+    MarksSuspendSchedules,
+    LimitedShares,
+    DelaysAreProtected,
+    ReplaceSupersedes,
+    SupersedingIsBounded,
+    AwaitedJobsOutliveReplace,
+    DelaysAreInherited,
+    DependenciesAreSteps,
+    AgeAfterDependencies,
+    LongKeys,
+    LettersHaveNoKey,
+    SupersededJobsHaveNoKey,
+    ReplaceOnlyNewest,
+    ReasonsAreNoErrors,
+    FilterByPause,
+    FilterByShare,
+    FilterByMark,
 }
 
 const RULES: [Rule; 38] = [
@@ -136,15 +197,74 @@ const RULES_OF_GIVING_UP: [Rule; 14] = [
     Rule::AgeAfterMove,
 ];
 
+/// The rules of version 7 that runs with collisions notice. `large.rs` has the others.
+const RULES_OF_COLLISIONS: [Rule; 55] = [
+    Rule::BlockedJobsDontAge,
+    Rule::LettersAge,
+    Rule::AgeAfterReplace,
+    Rule::MergeKeepsLaterDeadline,
+    Rule::RaisedAgeAddsDifference,
+    Rule::NoDeadlineLimitsAttempts,
+    Rule::LettersHaveOwnAttempts,
+    Rule::GrantsHavePresentLimit,
+    Rule::GrantsHaveShare,
+    Rule::LettersKeepSettings,
+    Rule::MarksSuspendGroups,
+    Rule::ShortageShortens,
+    Rule::CallsRepeatAfterMove,
+    Rule::FailsInPlace,
+    Rule::StartPreventsRefund,
+    Rule::UnstartedJobsExpire,
+    Rule::LateReleaseExpires,
+    Rule::LateCancelsReachLetters,
+    Rule::TombstonesKeepMarks,
+    Rule::LettersHaveFailed,
+    Rule::RetriesAwaitExpired,
+    Rule::RetriesAwaitLetters,
+    Rule::LostDependenciesAreRecorded,
+    Rule::GoneDependenciesRefuse,
+    Rule::AddsRepeatAfterMove,
+    Rule::MarkNamesFirstSource,
+    Rule::ShortageAddsNoEdit,
+    Rule::MovingOutRestarts,
+    Rule::RetryAfterMoveUnmarks,
+    Rule::UsersMoveNoLetters,
+    Rule::AgeAfterChangedDelay,
+    Rule::MoveBackRetries,
+    Rule::QueuesAreRefunded,
+    Rule::QueueRateKeepsCount,
+    Rule::RatesApplyAtOnce,
+    Rule::SharesAreRefunded,
+    Rule::ClaimsCheckNewRates,
+    Rule::BulkRetriesSkip,
+    Rule::DependenciesCanBeIgnored,
+    Rule::MarksSuspendSchedules,
+    Rule::LimitedShares,
+    Rule::DelaysAreProtected,
+    Rule::ReplaceSupersedes,
+    Rule::AwaitedJobsOutliveReplace,
+    Rule::DelaysAreInherited,
+    Rule::DependenciesAreSteps,
+    Rule::AgeAfterDependencies,
+    Rule::LongKeys,
+    Rule::LettersHaveNoKey,
+    Rule::SupersededJobsHaveNoKey,
+    Rule::ReplaceOnlyNewest,
+    Rule::ReasonsAreNoErrors,
+    Rule::FilterByPause,
+    Rule::FilterByShare,
+    Rule::FilterByMark,
+];
+
 /// Within so many seeds each has to be noticed.
 const SEEDS: u64 = 100;
 
 #[test]
 fn a_rule_that_is_ignored_is_noticed() {
-    for rule in RULES.into_iter().chain(RULES_WITH_KEYS).chain(RULES_OF_GIVING_UP) {
-        let noticed = (5_000..5_000 + SEEDS).find(|seed| is_noticed(*seed, rule));
-        assert!(noticed.is_some(), "nothing shows that {rule:?} is ignored");
-    }
+    let mut missed =
+        [&RULES[..], &RULES_WITH_KEYS, &RULES_OF_GIVING_UP, &RULES_OF_COLLISIONS].concat();
+    missed.retain(|rule| !(5_001..5_001 + SEEDS).any(|seed| is_noticed(seed, *rule)));
+    assert!(missed.is_empty(), "nothing shows that {missed:?} are ignored");
 }
 
 fn is_noticed(seed: u64, rule: Rule) -> bool {
@@ -155,6 +275,8 @@ fn is_noticed(seed: u64, rule: Rule) -> bool {
         has_tokens: true,
         has_keys,
         gives_up,
+        collides: RULES_OF_COLLISIONS.contains(&rule),
+        marks_from: if gives_up { 80 } else { 0 },
         ..Profile::of(seed)
     };
     let run = || {

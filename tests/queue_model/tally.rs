@@ -386,6 +386,73 @@ const GIVING_UP: &[&str] = &[
     "foreign job met by a late cancel",
 ];
 
+/// What came with the seventh version of the rules.
+const SINCE_7: &[&str] = &[
+    "age from an add",
+    "age from a replace",
+    "merge extends a deadline",
+    "merge removes a deadline",
+    "merge changes a leased job's deadline",
+    "moved back in bulk",
+    "granted with another attempt limit",
+    "granted with text as its share",
+    "granted with text as its group",
+    "superseded instead of retried",
+    "superseded instead of moved",
+    "failed in place",
+    "shortage drops attempts",
+    "shortage drops progress",
+    "shortage cuts an error",
+    "unstarted release after a start",
+    "superseded at its release",
+    "expired at its release",
+    "expiry stays after a release",
+    "dead letter cancelled late",
+    "failed with a moved dead letter",
+    "dead letter moved a second time",
+    "dead letter moved in a shortage",
+    "age from the move of a dead letter",
+    "dead letter of version 6 moved out",
+    "finished dead letter moved out",
+    "dead letter returns to its group",
+    "move ends a dead letter's backoff",
+    "age from a move",
+    "age from a changed delay",
+    "no move back to a deleted queue",
+    "moved back and retried",
+    "moved back",
+    "queue's rate refunded",
+    "changed rate keeps its count",
+    "no refund to a later period",
+    "share's rate refunded",
+    "refund ends a period",
+    "claim meets a lowered rate",
+    "period of version 6 converted",
+    "period gets another length",
+    "changed rate opens a share",
+    "changed rate closes a share",
+    "retried job stops waiting",
+    "retry refused for a forgotten dependency",
+    "put back without its dependencies",
+    "put back as a dead letter",
+    "put back behind an expired one",
+    "put back behind a dead letter",
+    "age from a retry",
+    "superseded while it waits",
+    "superseded job stays for its dependents",
+    "delay inherited from a superseded job",
+    "dependencies use up the steps",
+    "age from the last dependency",
+    "add repeated after a move out of reach",
+    "replace keeps a protected delay",
+    "merged by a long key",
+    "key of a moved dead letter is free",
+    "key of a superseded job is free",
+    "fail repeated after a move out of reach",
+    "operation: invalid back",
+    "operation: invalid ignore_dependencies",
+];
+
 /// What only happens while a number bounds the tombstones.
 const BEFORE_5: &[&str] = &["full"];
 
@@ -394,9 +461,11 @@ const BEFORE_5: &[&str] = &["full"];
 /// than 20 times. The runs from version 6 on are fewer, and leave the earlier cases to those of version 5.
 pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
     if version >= 6 {
-        for name in [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP].concat() {
-            assert_has_seen(tally, name, 20);
-        }
+        let since_7 = if version >= 7 { SINCE_7 } else { &[] };
+        let names = [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP, since_7].concat();
+        let seen = names.into_iter().map(|name| (name, tally.get(name).copied().unwrap_or(0)));
+        let rare: Vec<_> = seen.filter(|(_, seen)| *seen < 20).collect();
+        assert!(rare.is_empty(), "these cases were seen too seldom: {rare:?}");
         return;
     }
     let onces = [CallEffect::First, CallEffect::Duplicate];
@@ -461,6 +530,7 @@ fn names_of(reply: &CommandReply) -> Vec<String> {
         CommandReply::Audited(once) => named("audited", once),
         CommandReply::SharePaused => vec!["pause of a share accepted".into()],
         CommandReply::AddedTo { once, .. } => named("added to a queue", once),
+        CommandReply::ShortageSet => vec!["shortage set".into()],
         CommandReply::LeaseSet => vec!["lease set".into()],
         CommandReply::RoomMade(0) => vec!["no room to make".into()],
         CommandReply::RoomMade(_) => vec!["room made".into()],

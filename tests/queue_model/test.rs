@@ -11,6 +11,7 @@
 
 mod commands;
 mod golden;
+mod large;
 mod looks;
 mod model;
 mod planted;
@@ -18,7 +19,6 @@ mod tally;
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     thread,
@@ -175,13 +175,23 @@ fn replay(profile: Profile, steps: &[Step]) -> Result<(), String> {
 
 /// Leaves out whatever the failure does not need: entries in ever smaller pieces, then commands.
 fn shrink(profile: Profile, mut steps: Vec<Step>) -> Vec<Step> {
+    // Without its switches, a run would fail for another reason.
+    let switches = |steps: &[Step]| {
+        steps
+            .iter()
+            .flat_map(|it| &it.entry.commands)
+            .filter(|it| matches!(it, Command::Switch(_)))
+            .count()
+    };
+    let all = switches(&steps);
+    let fails = |fewer: &[Step]| switches(fewer) == all && replay(profile, fewer).is_err();
     let mut piece = steps.len().div_ceil(2);
     while piece > 0 {
         let mut at = 0;
         while at < steps.len() {
             let mut fewer = steps.clone();
             fewer.drain(at..(at + piece).min(steps.len()));
-            if replay(profile, &fewer).is_err() {
+            if fails(&fewer) {
                 steps = fewer;
             } else {
                 at += piece;
@@ -193,7 +203,7 @@ fn shrink(profile: Profile, mut steps: Vec<Step>) -> Vec<Step> {
         for command in (0..steps[at].entry.commands.len()).rev() {
             let mut fewer = steps.clone();
             fewer[at].entry.commands.remove(command);
-            if replay(profile, &fewer).is_err() {
+            if fails(&fewer) {
                 steps = fewer;
             }
         }
@@ -226,7 +236,10 @@ impl Pair {
                 .map_err(|complaint| format!("{complaint}\nto {:?}", step.entry.commands[at]))?;
         }
         same("the changes", &applied, &expected)?;
-        looks::compare_everything(&self.state, &self.model)?;
+        // This takes most of the time, and the traces of a planted bug last for a while.
+        if self.model.ignored.is_none() || step.look.is_multiple_of(8) {
+            looks::compare_everything(&self.state, &self.model)?;
+        }
         looks::compare_at_random(&self.state, &self.model, &self.stored, step.look)?;
         if self.model.version >= 6 {
             looks::compare_why(&self.state, &mut self.model, step.look)?;
@@ -278,10 +291,12 @@ impl Pair {
 
     fn restore(&mut self) -> Result<(), String> {
         let image = self.state.freeze();
-        let records = image.records().map(Ok::<_, Infallible>);
+        let records =
+            image.records().map(|record| bincode::deserialize(&bincode::serialize(&record)?));
         let restored = State::restore(records).map_err(|error| error.to_string())?;
         same("the restored state", &restored, &self.state)?;
-        let sizes = |state: &State| (state.weight(), state.snapshot_bytes());
+        let sizes =
+            |state: &State| (state.weight(), state.snapshot_bytes(), state.reserved_weight());
         same("the sizes after a restore", &sizes(&restored), &sizes(&self.state))?;
         invariants::check(&restored).map_err(|violation| violation.to_string())?;
         if let Some(twin) = &self.twin {

@@ -96,7 +96,13 @@ impl Client {
     pub async fn add(&self, mut job: AddRequest) -> Result<Answer<AddResponse>, ClientError> {
         job.work_id.get_or_insert_with(fresh_job_id);
         ensure_payload(&mut job);
-        self.post("/work/add", &job).await
+        let added: Answer<AddResponse> = self.post("/work/add", &job).await?;
+        crate::merges::warn(
+            &added.value.work_id,
+            added.value.duplicate,
+            added.value.hint.as_deref(),
+        );
+        Ok(added)
     }
 
     /// Adds jobs. A job without `work_id` gets a new id, or the id that the server derives from the batch's
@@ -113,7 +119,13 @@ impl Client {
             }
         }
         batch.items.iter_mut().for_each(ensure_payload);
-        self.post("/work/add_batch", &batch).await
+        let added: Answer<AddBatchResponse> = self.post("/work/add_batch", &batch).await?;
+        for item in &added.value.items {
+            if let wire::Item::Done(item) = item {
+                crate::merges::warn(&item.work_id, item.duplicate, item.hint.as_deref());
+            }
+        }
+        Ok(added)
     }
 
     /// Claims a job, and waits up to `wait_ms` for it, even if that takes several long polls. A claim without
@@ -247,8 +259,18 @@ impl Client {
         &self,
         request: &ReleaseRequest,
     ) -> Result<Answer<SettleResponse>, ClientError> {
-        let send =
-            |request: ReleaseRequest| async move { self.post("/work/release", &request).await };
+        let send = |request: ReleaseRequest| async move {
+            let plain = ReleaseRequest { reason: None, unstarted: false, ..request.clone() };
+            match self.post("/work/release", &request).await {
+                // Servers up to 0.4 know neither field.
+                Err(ClientError::Api(refusal))
+                    if refusal.code == wire::Code::InvalidArgument && plain != request =>
+                {
+                    self.post("/work/release", &plain).await
+                }
+                response => response,
+            }
+        };
         self.pausing_if_possible(request, send).await
     }
 

@@ -46,7 +46,10 @@ impl Coalescing {
     pub async fn add(&self, mut job: AddRequest) -> Result<AddedItem, ClientError> {
         job.work_id.get_or_insert_with(fresh_job_id);
         ensure_payload(&mut job);
-        self.adds.ask(&self.client, job).await
+        let added = self.adds.ask(&self.client, job).await?;
+        // Another task has sent the batch, and doesn't know which job this task runs.
+        crate::merges::warn(&added.work_id, added.duplicate, None);
+        Ok(added)
     }
 
     /// Completes a job. Dropping the future doesn't cancel the call.

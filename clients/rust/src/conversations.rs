@@ -111,6 +111,8 @@ async fn make(client: &Coalescing, does: &Value) -> Result<Map<String, Value>, C
         json!({"id": added.work_id, "is_duplicate": added.duplicate})
     } else if does["call"] == "release" {
         let release = ReleaseRequest {
+            reason: None,
+            unstarted: false,
             work_id: JobId::parse(does["id"].as_str().unwrap()).unwrap(),
             token: Token(does["token"].as_u64().unwrap()),
             delay_ms: does["delay_ms"].as_u64(),

@@ -81,6 +81,8 @@ mod tests {
             work_type: WorkType::parse("send").ok(),
             tags: vec![("a".into(), "b, &=%é:c".into()), ("d".into(), String::new())],
             past: Past {
+                share: None,
+                paused: None,
                 node_id: WorkerId::parse("w1").ok(),
                 error: Some("no space & 100 %".into()),
                 error_group: Some(ErrorGroupId(0x1f)),

@@ -138,6 +138,15 @@ impl Client {
         self.names("/queues", after.map(QueueName::as_str)).await
     }
 
+    /// A page of the shares of a queue that are paused or at a limit.
+    pub async fn limited_shares(
+        &self,
+        queue: &QueueName,
+        after: Option<&ShareName>,
+    ) -> Result<Answer<wire::SharesResponse>, ClientError> {
+        self.names(&format!("/queues/{queue}/shares"), after.map(ShareName::as_str)).await
+    }
+
     /// One queue.
     pub async fn queue(&self, queue: &QueueName) -> Result<Answer<QueueResponse>, ClientError> {
         self.read(&format!("/queues/{queue}"), RetryPolicy::UntilDeadline).await
@@ -392,7 +401,10 @@ impl Client {
         after: Option<&str>,
     ) -> Result<Answer<T>, ClientError> {
         let path = match after {
-            Some(after) => format!("{path}?after={after}"),
+            Some(after) => format!(
+                "{path}?after={}",
+                after.bytes().map(crate::list::encoded).collect::<String>()
+            ),
             None => path.to_owned(),
         };
         self.read(&path, RetryPolicy::UntilDeadline).await

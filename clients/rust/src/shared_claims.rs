@@ -79,12 +79,8 @@ impl Drop for UndeliveredJob {
             return;
         };
         let (client, under_way) = (self.client.clone(), self.client.releasing.subscribe());
-        let release = ReleaseRequest {
-            work_id: work.work_id,
-            token: work.token,
-            delay_ms: None,
-            pause_share_ms: None,
-        };
+        let release =
+            ReleaseRequest::new(work.work_id, work.token).unstarted("the claim was abandoned");
         // If the release fails, the lease runs out.
         runtime.spawn(async move {
             drop(client.release(&release).await);

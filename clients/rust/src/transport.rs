@@ -515,7 +515,8 @@ impl Transport {
             .method(method)
             .uri(format!("{base}{}", rendered.path))
             .header("X-Queue-Hold-Ms", u64::try_from(hold.as_millis()).unwrap_or(u64::MAX))
-            .header(header::ACCEPT, "application/json");
+            .header(header::ACCEPT, "application/json")
+            .header(header::USER_AGENT, concat!("quorate-rust/", env!("CARGO_PKG_VERSION")));
         // The server is called by the name that the user gave, whichever of its addresses is used.
         if let Some(authority) = address.authority().filter(|_| server.socket.is_some()) {
             request = request.header(header::HOST, authority.as_str());

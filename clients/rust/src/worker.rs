@@ -291,8 +291,7 @@ impl Claimed {
     }
 
     fn release(&self) -> ReleaseRequest {
-        let (work_id, token) = (self.work_id.clone(), self.token);
-        ReleaseRequest { work_id, token, delay_ms: None, pause_share_ms: None }
+        ReleaseRequest::new(self.work_id.clone(), self.token)
     }
 
     /// Reports the job's outcome. With a claim, returns the next job, if there is one.
@@ -332,7 +331,10 @@ impl Claimed {
                     None => client.client().fail(&request).await.map(|_| None)?,
                 }
             }
-            JobOutcome::NotBegun => client.client().release(&self.release()).await.map(|_| None)?,
+            JobOutcome::NotBegun => {
+                let request = self.release().unstarted("the worker couldn't start it in time");
+                client.client().release(&request).await.map(|_| None)?
+            }
         };
         self.settled();
         Ok(next)

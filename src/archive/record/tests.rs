@@ -31,6 +31,12 @@ fn a_record_keeps_the_bytes_of_its_format() {
 }
 
 #[test]
+fn a_dead_letter_keeps_its_source() {
+    let view = JobView { dead_letter_of: Some("mail".parse().unwrap()), ..completed() };
+    assert_eq!(decode(&encode(view.clone())), Ok(view));
+}
+
+#[test]
 fn every_kind_of_job_comes_back_as_it_departed() {
     let mut bench = QueueFixture::new();
     for how in [JobState::Completed, JobState::Failed, JobState::Cancelled] {

@@ -67,6 +67,15 @@ impl Exit {
         }
     }
 
+    /// Returns the exit code for a job that the command waited for.
+    pub(crate) fn of_job(job: &wire::Job) -> Self {
+        if job.state.is_terminal() && !job.has_succeeded() {
+            Self::JOB_FAILED
+        } else {
+            Self::of_waited_for(job.state)
+        }
+    }
+
     /// Returns the exit code for the state of a job that the command waited for.
     pub const fn of_waited_for(state: JobState) -> Self {
         match state {

@@ -5,7 +5,7 @@ use clap::{ArgGroup, Args};
 use super::{past_time::moment, values};
 use crate::{
     client::ListRequest,
-    queue::{JobState, QueueName, WorkType, WorkerId},
+    queue::{JobState, QueueName, ShareName, WorkType, WorkerId},
     wire::{ErrorGroupId, JobFilter, Past},
 };
 
@@ -20,6 +20,9 @@ pub(crate) struct FilterArgs {
     /// Select jobs of this type.
     #[arg(long = "type", value_name = "TYPE", value_parser = WorkType::parse)]
     work_type: Option<WorkType>,
+    /// Select jobs of this share (tenant).
+    #[arg(long, value_name = "NAME", value_parser = ShareName::parse)]
+    share: Option<ShareName>,
     /// Select jobs with this tag; may be repeated.
     #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = values::tag)]
     tags: Vec<(String, String)>,
@@ -54,6 +57,7 @@ pub(crate) fn job_or_filter() -> ArgGroup {
     let found_by = [
         "queue",
         "work_type",
+        "share",
         "tags",
         "worker",
         "error",
@@ -81,6 +85,8 @@ impl FilterArgs {
 
     fn past(&self) -> Past {
         Past {
+            share: self.share.clone(),
+            paused: None,
             node_id: self.worker.clone(),
             error: self.error.clone(),
             error_group: self.error_group,

@@ -20,7 +20,7 @@ use crate::{
     },
     client::{Answer, fresh_job_id},
     config,
-    queue::{GroupName, JobId, OnDuplicate, QueueName, ShareName, UNIQUE_BYTES_MAX, WorkType},
+    queue::{GroupName, JobId, KEY_BYTES_MAX, OnDuplicate, QueueName, ShareName, WorkType},
     wire::{AddRequest, AddResponse, Need, PAYLOAD_BYTES_MAX},
 };
 
@@ -132,10 +132,10 @@ pub(crate) struct AddArgs {
 }
 
 fn unique_key(text: &str) -> Result<String, String> {
-    if (1..=UNIQUE_BYTES_MAX).contains(&text.len()) {
+    if (1..=KEY_BYTES_MAX).contains(&text.len()) {
         return Ok(text.to_owned());
     }
-    Err(format!("must have 1 to {UNIQUE_BYTES_MAX} bytes"))
+    Err(format!("must have 1 to {KEY_BYTES_MAX} bytes"))
 }
 
 impl AddArgs {
@@ -154,6 +154,14 @@ impl AddArgs {
         let response = added.map_err(|failure| with_retry_hint(failure, &work_id))?;
         if let Some(hint) = &response.value.hint {
             print_stderr(&format!("hint: {hint}\n"));
+        }
+        let job = &response.value.work_id;
+        if *job != work_id
+            && std::env::var("QUEUE_WORK_ID").is_ok_and(|running| running == job.as_str())
+        {
+            print_stderr(
+                "hint: The add was merged into the job that made it, and added nothing. To run again, use `--on-duplicate follow`.\n",
+            );
         }
         match wait {
             Some(_) => get::show(session, &response.value.work_id, wait).await,
@@ -308,7 +316,7 @@ mod tests {
             &["--tag", "k"],
             &["--file", "x", "--payload", "1"],
             &["--unique", ""],
-            &["--unique", &"é".repeat(129)],
+            &["--unique", &"é".repeat(2049)],
             &["--unique", "k", "--after", "a"],
             &["--unique", "k", "--on-duplicate", "keep"],
             &["--on-duplicate", "skip"],

@@ -73,13 +73,34 @@ pub(super) struct BulkOperation {
     pub(super) change: Option<JobChanges>,
     /// The user who asked for it.
     pub(super) by: Option<String>,
+    /// Whether [`BulkDeed::Retry`] runs the jobs without their dependencies.
+    pub(super) ignore_dependencies: bool,
 }
 
 impl BulkOperation {
     /// The action on jobs in any state that allows it, as for a single job.
     pub(super) fn of_any_state(deed: BulkDeed) -> Self {
         let states = JobState::ALL.into_iter().filter(|state| deed.is_for(*state)).collect();
-        Self { deed, filter: JobFilter { states, ..JobFilter::default() }, change: None, by: None }
+        Self::new(deed, JobFilter { states, ..JobFilter::default() })
+    }
+
+    /// The action on the jobs that match a filter.
+    pub(super) fn new(deed: BulkDeed, filter: JobFilter) -> Self {
+        Self { deed, filter, change: None, by: None, ignore_dependencies: false }
+    }
+
+    /// Explains why the servers refused jobs that matched.
+    pub(super) fn skipped(&self, count: u64) -> String {
+        let why = match self.deed {
+            BulkDeed::Retry => {
+                "a dependency expired and is gone (use --ignore-dependencies to run without it), or the queue was deleted"
+            }
+            BulkDeed::Change if self.change.as_ref().is_some_and(|it| it.back) => {
+                "the source queue was deleted (use --to QUEUE), or the job was claimed or has ended"
+            }
+            _ => "the state changed meanwhile, or doesn't allow this",
+        };
+        format!("skipped {}: {why}\n", jobs(count))
     }
 
     /// Processes the jobs with these ids, or only counts them. Ends with a conflict if some of them are skipped.
@@ -167,21 +188,23 @@ impl BulkOperation {
         self.end(session, &BulkResponse { count: count.get(), ..last }, exit)
     }
 
-    async fn rounds(
+    /// Processes at most `most` jobs, and counts them in `count`.
+    pub(super) async fn rounds(
         &self,
         session: &Session,
         most: u64,
         count: &Cell<u64>,
     ) -> Result<BulkResponse, Failure> {
         let mut request = self.request(false);
-        let mut bar = None;
+        let (mut bar, mut skipped) = (None, 0);
         loop {
             request.limit = page_size(most - count.get()).min(self.round_max());
             let round = session.client.bulk(request.clone()).await?.value;
             count.set(count.get() + round.count);
+            skipped += round.skipped.unwrap_or_default();
             let is_over = round.next.is_none() || round.stopped.is_some() || count.get() >= most;
             if is_over {
-                return Ok(round);
+                return Ok(BulkResponse { skipped: (skipped > 0).then_some(skipped), ..round });
             }
             if bar.is_none() && std::io::stderr().is_terminal() {
                 let left = session.client.count(&self.which()).await?.value.count;
@@ -219,6 +242,7 @@ impl BulkOperation {
             after: None,
             dry_run,
             by: self.by.clone(),
+            ignore_dependencies: self.ignore_dependencies,
             request_id: None,
         }
     }
@@ -247,6 +271,9 @@ impl BulkOperation {
         let is_more = response.next.is_some() && !response.dry_run && response.stopped.is_none();
         if is_more && !session.style.is_json() {
             print_stderr("there may be more jobs: use --limit N or --all\n");
+        }
+        if let Some(count) = response.skipped.filter(|_| !session.style.is_json()) {
+            print_stderr(&self.skipped(count));
         }
         session.end(&self.report(response), exit)
     }
@@ -285,7 +312,7 @@ mod tests {
     use super::*;
 
     fn bulk(deed: BulkDeed) -> BulkOperation {
-        BulkOperation { deed, filter: JobFilter::default(), change: None, by: None }
+        BulkOperation::new(deed, JobFilter::default())
     }
 
     #[test]

@@ -53,7 +53,7 @@ impl CancelArgs {
         }
         let deed = BulkDeed::Cancel;
         let states = if self.state.is_empty() { deed.states(None) } else { self.state };
-        let bulk = BulkOperation { deed, filter: which.filter(states), change: None, by: None };
+        let bulk = BulkOperation::new(deed, which.filter(states));
         bulk.run(session, amount.maximum(), dry_run).await
     }
 }

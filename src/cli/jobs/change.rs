@@ -30,7 +30,8 @@ worker holds it.";
 const EXAMPLES_OF_MOVE: &str = "\
 Examples:
   queue move --to bulk 01J8ZQ4N3V6W1T0R5B7C9D2E4F
-  queue move --to bulk --queue mail --type newsletter --all";
+  queue move --to bulk --queue mail --type newsletter --all
+  queue move --back --queue mail-dead --all";
 
 /// The jobs to change.
 #[derive(Debug, Args)]
@@ -77,13 +78,16 @@ pub(crate) struct ChangeArgs {
 /// Move jobs that no worker holds to another queue.
 #[derive(Debug, Args)]
 #[command(
-    override_usage = "queue move --to <QUEUE> <ID>...\n       queue move --to <QUEUE> --queue <QUEUE>|--error <TEXT>|… [--all]"
+    override_usage = "queue move --to <QUEUE>|--back <ID>...\n       queue move --to <QUEUE>|--back --queue <QUEUE>|--error <TEXT>|… [--all]"
 )]
 #[command(after_help = EXAMPLES_OF_MOVE, group = job_or_filter())]
 pub(crate) struct MoveArgs {
     /// Move the jobs to this queue.
-    #[arg(long, value_name = "QUEUE", value_parser = QueueName::parse)]
-    to: QueueName,
+    #[arg(long, value_name = "QUEUE", value_parser = QueueName::parse, required_unless_present = "back")]
+    to: Option<QueueName>,
+    /// Return jobs from a dead-letter queue to their source queues, with new attempts.
+    #[arg(long, conflicts_with = "to")]
+    back: bool,
     #[command(flatten)]
     jobs: ChangedJobsArgs,
 }
@@ -98,6 +102,7 @@ impl ChangeArgs {
             priority: self.priority,
             delay_ms: self.delay.map(input::milliseconds),
             run_at_ms: None,
+            back: false,
             tags: set.chain(removed).collect::<BTreeMap<_, _>>(),
             payload: self.payload.map(read).transpose()?,
         };
@@ -107,7 +112,7 @@ impl ChangeArgs {
 
 impl MoveArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let changes = JobChanges { queue: Some(self.to), ..JobChanges::default() };
+        let changes = JobChanges { queue: self.to, back: self.back, ..JobChanges::default() };
         self.jobs.change(session, changes).await
     }
 }
@@ -131,7 +136,11 @@ impl ChangedJobsArgs {
         }
         let deed = BulkDeed::Change;
         let states = if self.state.is_empty() { deed.states(Some(&changes)) } else { self.state };
-        let bulk = BulkOperation { deed, filter: which.filter(states), change: Some(changes), by };
+        let bulk = BulkOperation {
+            change: Some(changes),
+            by,
+            ..BulkOperation::new(deed, which.filter(states))
+        };
         bulk.run(session, amount.maximum(), dry_run).await
     }
 }

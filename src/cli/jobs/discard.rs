@@ -50,7 +50,9 @@ impl DiscardArgs {
         if work_id.is_none() && queue.is_none() {
             let (deed, change, by) = (BulkDeed::Discard, None, None);
             let filter = found_by.filter(deed.states(None));
-            return BulkOperation { deed, filter, change, by }.run(session, left, dry_run).await;
+            return BulkOperation { change, by, ..BulkOperation::new(deed, filter) }
+                .run(session, left, dry_run)
+                .await;
         }
         let mut count = 0;
         loop {

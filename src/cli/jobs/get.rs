@@ -58,7 +58,7 @@ pub(super) async fn show(
 ) -> Result<Exit, Failure> {
     let response = session.client.get(work_id, wait.unwrap_or_default()).await?;
     let exit = match wait {
-        Some(_) => Exit::of_waited_for(response.value.job.state),
+        Some(_) => Exit::of_job(&response.value.job),
         None => Exit::OK,
     };
     session.end(&report(&response), exit)
@@ -87,6 +87,7 @@ fn pairs(job: &Job) -> Vec<(&'static str, Cell)> {
         ("queue", job.queue.as_ref().and_then(|queue| plain(queue))),
         ("work_type", job.work_type.as_ref().and_then(|work_type| plain(work_type))),
         ("priority", job.priority.map(|priority| priority.to_string())),
+        ("dead letter of", job.dead_letter_of.as_ref().and_then(|queue| plain(queue))),
         ("group", job.group.as_ref().and_then(|group| plain(group))),
         ("share", job.share.as_ref().and_then(|share| plain(share))),
         ("tags", some(job.tags.iter().map(|(key, value)| format!("{key}={value}")))),
@@ -142,7 +143,7 @@ fn in_a_line(attempt: &Attempt, now_ms: u64) -> String {
     let how = attempt.end.map_or_else(|| "running".to_owned(), |end| serde_name(&end));
     let took = attempt.ended_at_ms.map(|end| end.saturating_sub(attempt.claimed_at_ms));
     let took = took.map_or_else(String::new, |took| format!(" after {}", for_people(took)));
-    let error = attempt.error.as_deref().map(gist);
+    let error = attempt.error.as_deref().or(attempt.reason.as_deref()).map(gist);
     let error =
         error.map_or_else(String::new, |error| format!(": {}", shortened(&error, LINE_MAX)));
     let Attempt { attempt: number, node_id, .. } = attempt;

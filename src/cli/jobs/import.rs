@@ -198,17 +198,22 @@ impl Import {
     /// Prints a hint for the first lines that seem to have a mistake; the rest of a file usually repeats it.
     fn print_hints(&mut self, batch: &Batch, progress: &ProgressBar) {
         for (job, line) in batch.jobs.iter().zip(&batch.lines) {
-            let Some(hint) = &job.hint else { continue };
-            self.hints += 1;
-            match self.hints {
-                ..=HINTS_MAX => {
-                    progress.suspend(|| print_stderr(&format!("hint: line {line}: {hint}\n")));
-                }
-                hints if hints == HINTS_MAX + 1 => {
-                    progress.suspend(|| print_stderr("hint: more lines have such mistakes\n"));
-                }
-                _ => {}
+            if let Some(hint) = &job.hint {
+                self.print_hint(line, hint, progress);
             }
+        }
+    }
+
+    fn print_hint(&mut self, line: impl std::fmt::Display, hint: &str, progress: &ProgressBar) {
+        self.hints += 1;
+        match self.hints {
+            ..=HINTS_MAX => {
+                progress.suspend(|| print_stderr(&format!("hint: line {line}: {hint}\n")));
+            }
+            hints if hints == HINTS_MAX + 1 => {
+                progress.suspend(|| print_stderr("hint: more lines have such mistakes\n"));
+            }
+            _ => {}
         }
     }
 
@@ -232,6 +237,12 @@ impl Import {
             Item::Refused(_) => None,
         };
         let added: Vec<AddedItem> = response.value.items.iter().filter_map(added).collect();
+        for ((item, line), sent) in added.iter().zip(&answered.lines).zip(&answered.ids) {
+            if let Some(hint) = item.hint.as_ref().filter(|_| Some(&item.work_id) != sent.as_ref())
+            {
+                self.print_hint(line, hint, progress);
+            }
+        }
         self.acknowledged += added.len() as u64;
         self.duplicates += added.iter().filter(|item| item.duplicate).count() as u64;
         let answered_ids = added.iter().map(|item| Some(&item.work_id)).zip(&answered.ids);

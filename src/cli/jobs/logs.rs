@@ -55,7 +55,7 @@ impl LogsArgs {
             if output.is_empty() && !is_json {
                 print_stderr("the job has no saved output\n");
             }
-            let exit = if self.follow { Exit::of_waited_for(job.state) } else { Exit::OK };
+            let exit = if self.follow { Exit::of_job(&job) } else { Exit::OK };
             let body = json!({"work_id": job.work_id, "state": job.state, "output": output, "rev": response.value.rev});
             let report = CommandOutput {
                 json: body.to_string().into(),

@@ -13,13 +13,13 @@ use crate::{
         },
         output::{
             pages::{PagePrinter, items_of, page_size},
-            report::{CommandOutput, Table, jobs},
+            report::{CommandOutput, Table, jobs, print_stderr},
         },
         session::Session,
     },
     client::{Answer, ClientError},
     queue::{JobId, JobState, QueueName},
-    wire::{BulkDeed, PAGE_MAX, Retried, RetriedJobs, RetryRequest, RetryResponse},
+    wire::{BulkDeed, JobFilter, PAGE_MAX, Retried, RetriedJobs, RetryRequest, RetryResponse},
 };
 
 const EXAMPLES: &str = "\
@@ -53,6 +53,9 @@ pub(crate) struct RetryArgs {
     /// Only print which jobs match; change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Run the jobs without waiting for their dependencies.
+    #[arg(long)]
+    ignore_dependencies: bool,
     #[command(flatten)]
     which: FilterArgs,
     /// Select jobs in this state.
@@ -63,19 +66,26 @@ pub(crate) struct RetryArgs {
 
 impl RetryArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let Self { dry_run, ignore_dependencies, .. } = self;
+        let bulk =
+            BulkOperation { ignore_dependencies, ..BulkOperation::of_any_state(BulkDeed::Retry) };
+        let once = |which| {
+            retry_once(
+                session,
+                RetryRequest { which, ignore_dependencies, dry_run, request_id: None },
+            )
+        };
         if !self.more.is_empty() {
             let ids = self.work_id.into_iter().chain(self.more);
-            return BulkOperation::of_any_state(BulkDeed::Retry)
-                .run_among(session, ids, self.dry_run)
-                .await;
+            return bulk.run_among(session, ids, self.dry_run).await;
         }
         let JobLimitArgs { all, limit } = self.amount;
-        match (self.work_id, self.which.queue_alone().cloned()) {
-            (Some(work_id), _) => retry_once(session, Retried::Job { work_id }, self.dry_run).await,
+        match (self.work_id, self.which.queue_alone().filter(|_| !ignore_dependencies).cloned()) {
+            (Some(work_id), _) => once(Retried::Job { work_id }).await,
             (None, Some(queue)) if self.dry_run => {
                 let limit = if all { PAGE_MAX } else { page_size(limit) };
                 let which = Retried::Jobs(RetriedJobs { queue, state: self.state, limit });
-                retry_once(session, which, true).await
+                once(which).await
             }
             (None, Some(queue)) => {
                 let limit = if all { None } else { Some(limit) };
@@ -83,15 +93,15 @@ impl RetryArgs {
             }
             (None, None) => {
                 let filter = self.which.filter(vec![self.state]);
-                let bulk = BulkOperation { deed: BulkDeed::Retry, filter, change: None, by: None };
+                let bulk = BulkOperation { filter, ..bulk };
                 bulk.run(session, self.amount.maximum(), self.dry_run).await
             }
         }
     }
 }
 
-async fn retry_once(session: &Session, which: Retried, dry_run: bool) -> Result<Exit, Failure> {
-    let response = session.client.retry(request(which, dry_run)).await?;
+async fn retry_once(session: &Session, request: RetryRequest) -> Result<Exit, Failure> {
+    let response = session.client.retry(request).await?;
     let note = note(response.value.count, &response.value);
     // The only page is printed as it came.
     PagePrinter::new(session.style, "work_ids").finish(
@@ -119,12 +129,19 @@ async fn retry_many(
     loop {
         let limit = page_size(left);
         let which = Retried::Jobs(RetriedJobs { queue: queue.clone(), state, limit });
-        let response = session.client.retry(request(which, false)).await;
+        let request =
+            RetryRequest { which, ignore_dependencies: false, dry_run: false, request_id: None };
+        let response = session.client.retry(request).await;
         let response = response.map_err(|error| after(Failure::from(error), count))?;
         let round = &response.value;
         count += round.count;
         left = left.saturating_sub(round.count as u64);
         if left == 0 || round.count < limit as usize {
+            if round.skipped.is_some() && left > 0 {
+                count += retry_behind_skipped(session, queue, state, left)
+                    .await
+                    .map_err(|it| after(it, count))?;
+            }
             let rest = json!({"status": round.status, "count": count, "dry_run": false,
                               "more": round.more, "rev": round.rev});
             pages.finish(&without_table(&response), &rest, Some(&note(count, round)))?;
@@ -135,6 +152,23 @@ async fn retry_many(
     }
 }
 
+/// Retries the jobs that come after those that the servers refuse. A retry of a queue skips only a limited number of these,
+/// but a bulk action has a cursor.
+async fn retry_behind_skipped(
+    session: &Session,
+    queue: &QueueName,
+    state: JobState,
+    most: u64,
+) -> Result<usize, Failure> {
+    let filter =
+        JobFilter { queue: Some(queue.clone()), states: vec![state], ..JobFilter::default() };
+    let (bulk, count) = (BulkOperation::new(BulkDeed::Retry, filter), std::cell::Cell::new(0));
+    if let Some(skipped) = bulk.rounds(session, most, &count).await?.skipped {
+        print_stderr(&bulk.skipped(skipped));
+    }
+    Ok(usize::try_from(count.get()).unwrap_or(usize::MAX))
+}
+
 /// Counts the jobs of a queue in a state.
 async fn count_in(
     session: &Session,
@@ -143,10 +177,6 @@ async fn count_in(
 ) -> Result<u64, ClientError> {
     let response = session.client.queue(queue).await?;
     Ok(response.value.queue.by_status.get(&state).copied().unwrap_or(0))
-}
-
-fn request(which: Retried, dry_run: bool) -> RetryRequest {
-    RetryRequest { which, dry_run, request_id: None }
 }
 
 /// Adds to a failure that `count` jobs were queued again in earlier rounds.

@@ -5,4 +5,5 @@ pub(crate) mod operate;
 #[expect(clippy::module_inception, reason = "the file of a command has its name")]
 pub(crate) mod queues;
 pub(crate) mod set_queue;
+pub(crate) mod shares;
 pub(crate) mod usage;

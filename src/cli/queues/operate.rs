@@ -38,7 +38,11 @@ impl PauseArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let (client, queue) = (&session.client, &self.of.queue);
         let response = match (&self.share, self.duration) {
-            (Some(share), Some(duration)) => client.pause_share(queue, share, duration).await?,
+            (Some(share), Some(duration)) => {
+                let response = client.pause_share(queue, share, duration).await?;
+                super::shares::warn_if_unknown(session, queue, share).await;
+                response
+            }
             (None, None) => client.pause_queue(queue).await?,
             _ => unreachable!("each requires the other"),
         };

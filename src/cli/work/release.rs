@@ -27,6 +27,12 @@ pub(crate) struct ReleaseArgs {
     /// Also pause the job's share: start none of its jobs in this queue for this long, at most 1d.
     #[arg(long, value_name = "DURATION", value_parser = settle::share_pause)]
     pause_share: Option<Duration>,
+    /// Record this reason in the job's history.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Declare that the work never began, so that the claim counts towards no rate limit.
+    #[arg(long)]
+    unstarted: bool,
 }
 
 impl ReleaseArgs {
@@ -34,6 +40,8 @@ impl ReleaseArgs {
         let request = ReleaseRequest {
             work_id: self.holding.work_id,
             token: self.holding.token,
+            reason: self.reason,
+            unstarted: self.unstarted,
             delay_ms: self.delay.map(input::milliseconds),
             pause_share_ms: self.pause_share.map(input::milliseconds),
         };

@@ -52,7 +52,8 @@ Examples:
   queue worker mail --slots 16 --post https://example.org/jobs --post-secret-file webhook.key
 
 The command gets the payload on stdin, and QUEUE_ADDR, QUEUE_WORK_ID, QUEUE_TOKEN, QUEUE_ATTEMPT,
-QUEUE_NAME (the queue), QUEUE_WORK_TYPE and QUEUE_WORKER in its environment. The job's result is
+QUEUE_NAME (the queue), QUEUE_WORK_TYPE, QUEUE_SHARE and QUEUE_WORKER in its environment.
+The job's result is
 the command's stdout if that is JSON, or else its last line that is JSON. An exit status other
 than 0 fails the attempt, with the end of stderr as the error. If the job is cancelled or its
 lease lost, the command and its child processes are stopped. If this machine can't run a job,

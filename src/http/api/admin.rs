@@ -85,7 +85,7 @@ pub(super) async fn backup(call: OperatorCall) -> Result<Response, Failure> {
         let change = RemedyCommand::on("change", job).flag("--payload @PAYLOAD");
         let error = format!(
             "No backup: the payload of job {job} is damaged, and no server that answers has a good copy. Give it its payload \
-             again ({change}), or discard it once it has failed. Jobs like this: {count}. To back up \
+             again ({change}), or cancel it. Jobs like this: {count}. To back up \
              everything else, use `queue backup --skip-damaged FILE`."
         );
         return Err(ApiError::new(Code::WrongState, error).with("work_id", job).into());

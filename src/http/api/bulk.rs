@@ -40,12 +40,16 @@ const QUEUES_MAX: usize = 20;
 pub(super) async fn change(mut call: Call) -> Result<Reply, Failure> {
     let request = ChangeRequest::parse(&call.body_alone()?)?;
     let job = request.work_id.clone();
-    let change = ChangeJob {
-        job: request.work_id,
-        change: command::job_change(request.changes),
-        by: request.by.map(Arc::from),
+    let by = request.by.map(Arc::from);
+    let action = if request.changes.back {
+        Action::MoveBack { job: request.work_id, by }
+    } else {
+        Action::ChangeJob(Box::new(ChangeJob {
+            job: request.work_id,
+            change: command::job_change(request.changes),
+            by,
+        }))
     };
-    let action = Action::ChangeJob(Box::new(change));
     let (done, rev) = call.operate(request.request_id, action).await?;
     let (status, duplicate) = (BulkDone::Changed, done.duplicate);
     let body = ChangeResponse { status, work_id: job, duplicate, rev };
@@ -60,8 +64,11 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
     let asked = serde_json::to_string(&among).expect("plain data serializes");
     let BulkAmong { request, work_ids } = among;
     let (action, status) = action_of(&request);
-    let mut filter =
-        Filter { ids: work_ids.unwrap_or_default(), ..command::filter_of(request.filter) };
+    let mut filter = Filter {
+        ids: work_ids.unwrap_or_default(),
+        only_dead_letters: action == BulkAction::MoveBack,
+        ..command::filter_of(request.filter)
+    };
     if filter.states.is_empty() {
         filter.states = request.deed.states(request.change.as_ref());
     }
@@ -77,6 +84,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
             work_ids: ids,
             next: found.next.map(|number| Cursor(number).to_string()),
             stopped: None,
+            skipped: None,
             dry_run: request.dry_run,
             duplicate: false,
             rev: found.rev,
@@ -92,7 +100,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
         by: request.by.map(Arc::from),
         next: None,
     };
-    let mut plan = plan_of(&on, &found);
+    let (mut plan, matched) = (plan_of(&on, &found), found.jobs.len() as u64);
     let (done, rev) = loop {
         if let Some(done) = steps.carry_out(plan).await? {
             break done;
@@ -109,9 +117,12 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
             plan = plan_of(&on, &found);
         }
     };
+    let count = done.count.unwrap_or_default();
+    let is_whole = done.stopped.is_none() && !done.duplicate;
     let body = BulkResponse {
         status,
-        count: done.count.unwrap_or_default(),
+        count,
+        skipped: (is_whole && matched > count).then(|| matched - count),
         work_ids: Vec::new(),
         next: done.next.map(|number| Cursor(number).to_string()),
         stopped: done.stopped.map(|reason| reason.to_string()),
@@ -125,7 +136,10 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
 /// Divides an action among the jobs that were found.
 fn plan_of(on: &BulkCommand, found: &SearchResult) -> StepPlan {
     let cost = |dependencies| match &on.action {
-        BulkAction::Retry | BulkAction::Cancel => JobActionCost { bytes: 0, dependencies },
+        BulkAction::Retry
+        | BulkAction::RetryIgnoringDependencies
+        | BulkAction::MoveBack
+        | BulkAction::Cancel => JobActionCost { bytes: 0, dependencies },
         BulkAction::Discard => JobActionCost::default(),
         BulkAction::Change(change) => JobActionCost { bytes: bytes_of(change), dependencies: 0 },
     };
@@ -150,9 +164,15 @@ fn bytes_of(change: &JobChange) -> usize {
 fn action_of(request: &BulkRequest) -> (BulkAction, BulkDone) {
     let change = || request.change.clone().map(command::job_change).unwrap_or_default();
     match request.deed {
+        BulkDeed::Retry if request.ignore_dependencies => {
+            (BulkAction::RetryIgnoringDependencies, BulkDone::Retried)
+        }
         BulkDeed::Retry => (BulkAction::Retry, BulkDone::Retried),
         BulkDeed::Cancel => (BulkAction::Cancel, BulkDone::Cancelled),
         BulkDeed::Discard => (BulkAction::Discard, BulkDone::Discarded),
+        BulkDeed::Change if request.change.as_ref().is_some_and(|it| it.back) => {
+            (BulkAction::MoveBack, BulkDone::Changed)
+        }
         BulkDeed::Change => (BulkAction::Change(change()), BulkDone::Changed),
     }
 }

@@ -31,7 +31,7 @@ pub(super) async fn history(call: Call) -> Result<Reply, Failure> {
     let archived = page.fill_from_archive(&call, query.states).await;
     let body = HistoryResponse {
         count: page.jobs.len(),
-        history: page.jobs,
+        history: page.jobs.into_iter().map(|job| call.shown(job)).collect(),
         archive_unavailable: archived.err().map(|unavailable| unavailable.to_string()),
         rev: view.rev,
     };

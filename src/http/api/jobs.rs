@@ -7,7 +7,7 @@ use crate::{
         answer::{Failure, Reply, SingleOrBatch, accepted},
         call::Call,
         convert::{
-            Hints,
+            JobHint,
             command::{self, JobToAdd},
             present,
         },
@@ -20,12 +20,14 @@ use crate::{
 };
 
 pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
-    let mut request = AddRequest::parse(&call.body_alone()?)?;
-    let hint = request.hint.take();
+    let request = AddRequest::parse(&call.body_alone()?)?;
+    let hint = JobHint::of(&request);
     let job = call.new_job(request, 0, call.idempotency_key.as_ref())?;
     let outcome = call.submit_one(command::add(vec![job])).await?;
     let (added, rev) = accepted(outcome, SingleOrBatch::Alone, present::added_one)?;
-    let body = AddResponse { hint, ..present::add_response(added, rev) };
+    let mut item = present::added_item(added.clone());
+    call.attach_hints(vec![(hint, &mut item)], rev).await;
+    let body = AddResponse { hint: item.hint, ..present::add_response(added, rev) };
     let status = if body.duplicate { StatusCode::OK } else { StatusCode::CREATED };
     Ok(Reply::ok(&body).with_status(status).at(rev))
 }
@@ -33,7 +35,8 @@ pub(super) async fn add(mut call: Call) -> Result<Reply, Failure> {
 pub(super) async fn add_batch(mut call: Call) -> Result<Reply, Failure> {
     let batch = AddBatchRequest::parse(&call.body_alone()?)?;
     let key = batch.request_id.or_else(|| call.idempotency_key.clone());
-    let hints = Hints::of(batch.items.iter().map(|job| job.as_ref().ok()));
+    let hints: Vec<_> =
+        batch.items.iter().map(|job| job.as_ref().map(JobHint::of).unwrap_or_default()).collect();
     let items = batch.items.into_iter().enumerate();
     let jobs = items.map(|(index, job)| {
         job.and_then(|job| call.new_job(job, index, key.as_ref())).map_err(|error| {
@@ -46,10 +49,11 @@ pub(super) async fn add_batch(mut call: Call) -> Result<Reply, Failure> {
     } else {
         add_each(&call, jobs.collect()).await?
     };
-    hints.attach(items.iter_mut().map(|item| match item {
-        Item::Done(added) => Some(added),
+    let added = hints.into_iter().zip(&mut items).filter_map(|(hint, item)| match item {
+        Item::Done(added) => Some((hint, added)),
         Item::Refused(_) => None,
-    }));
+    });
+    call.attach_hints(added.collect(), rev).await;
     Ok(batch_response(items, rev))
 }
 

@@ -17,7 +17,7 @@ use crate::{
     },
     node::{Consistency, ValueAtRevision},
     queue::{Filter, JobNumber, Order, Rev, State},
-    wire::{Cursor, Freshness, ListForm, ListOrder, ListResponse, PageQuery},
+    wire::{Cursor, Freshness, Job, ListForm, ListOrder, ListResponse, PageQuery},
 };
 
 /// The most reads for one page: enough for a million jobs.
@@ -63,7 +63,7 @@ async fn fill(
         // first.
         consistency = Consistency::Stale;
         first.get_or_insert(rev);
-        page.take(value);
+        page.take(value, |job| call.shown(job));
         if page.is_over() {
             break;
         }
@@ -99,10 +99,14 @@ impl PageBuilder {
     }
 
     /// Adds the jobs of one read, as long as the page has space for their bytes.
-    fn take(&mut self, (seen, next): (Vec<(JobNumber, views::JobAtTime)>, Option<JobNumber>)) {
+    fn take(
+        &mut self,
+        (seen, next): (Vec<(JobNumber, views::JobAtTime)>, Option<JobNumber>),
+        shown: impl Fn(Job) -> Job,
+    ) {
         for (number, seen) in seen {
             let job = if self.form.brief { views::brief(seen) } else { views::job(seen) };
-            let item = to_raw_value(&job).expect("a job has string keys");
+            let item = to_raw_value(&shown(job)).expect("a job has string keys");
             let bytes = self.bytes + item.get().len();
             if bytes > PAGE_BYTES && !self.items.is_empty() {
                 self.is_full = true;
@@ -140,13 +144,10 @@ mod tests {
     }
 
     fn look(state: &State, page: &mut PageBuilder) {
-        page.take(views::listed(
-            state,
-            &Filter::default(),
-            page.after,
-            page.remaining(),
-            page.form,
-        ));
+        page.take(
+            views::listed(state, &Filter::default(), page.after, page.remaining(), page.form),
+            |job| job,
+        );
     }
 
     #[test]

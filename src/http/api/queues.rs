@@ -1,4 +1,4 @@
-//! `GET /queues`, `GET|PUT|DELETE /queues/{name}`, `POST /queues/{name}/pause`, `…/resume`, `…/purge`.
+//! `GET /queues`, `GET|PUT|DELETE /queues/{name}`, `GET /queues/{name}/shares`, `POST /queues/{name}/pause`, `…/resume`, `…/purge`.
 
 use hyper::StatusCode;
 
@@ -12,10 +12,14 @@ use crate::{
         },
     },
     node::{Consistency, Unavailable, ValueAtRevision},
-    queue::{Action, QueueName, Rejection, RequestId},
+    queue::{
+        Action, ClockMs, Command, NAME_DEFAULT, Operation, Patch, QueueName, Rejection, RequestId,
+        SetPlacement, SetQueue, ShareName,
+    },
     wire::{
-        Done, Freshness, NamesQuery, OperationRequest, PauseQueueRequest, QueueOperated,
-        QueueResponse, QueuesResponse, ResumeQueueRequest, SetQueueRequest, SetQueueResponse,
+        Code, Done, Freshness, LimitedShare, NamesQuery, OperationRequest, PauseQueueRequest,
+        QueueOperated, QueueResponse, QueuesResponse, ResumeQueueRequest, SetQueueRequest,
+        SetQueueResponse, SharesResponse,
     },
 };
 
@@ -40,6 +44,34 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
         return Err(refused(Rejection::QueueNotFound { queue: name }, view.rev));
     };
     Ok(Reply::ok(&QueueResponse { queue, rev }).at(rev).seen(freshness))
+}
+
+pub(super) async fn shares(call: Call) -> Result<Reply, Failure> {
+    let name = call.named("queue", QueueName::parse)?;
+    let NamesQuery { limit, after, freshness } =
+        NamesQuery::parse(call.query.as_deref(), ShareName::parse)?;
+    let (handle, limit) = (&call.server.handle, limit as usize);
+    let wall_ms = handle.agreed_wall_ms();
+    let looked = |state: &queue::State| {
+        // The cluster clock stands still between entries.
+        let now = state.clock().0 + wall_ms.saturating_sub(state.wall().0);
+        let left_ms = |end: Option<ClockMs>| end.map(|end| end.0.saturating_sub(now));
+        let shares =
+            state.limited_shares(&name, after.as_ref()).take(limit + 1).map(|it| LimitedShare {
+                share: it.share,
+                paused_for_ms: left_ms(it.paused_until),
+                rate_resets_in_ms: left_ms(it.rate_until),
+                max_leased: it.max_leased,
+            });
+        state.queue(&name).map(|_| shares.collect())
+    };
+    let ValueAtRevision { value, rev } =
+        handle.read(consistency(freshness), call.hold, looked).await?;
+    let shares = value.ok_or_else(|| refused(Rejection::QueueNotFound { queue: name }, rev))?;
+    let (shares, next) = views::page(shares, limit, |it| &it.share);
+    Ok(Reply::ok(&SharesResponse { count: shares.len(), shares, next, rev })
+        .at(rev)
+        .seen(freshness))
 }
 
 pub(super) async fn set(mut call: Call) -> Result<Reply, Failure> {
@@ -72,7 +104,32 @@ pub(super) async fn pause(mut call: Call) -> Result<Reply, Failure> {
         Some((share, ms)) => Action::PauseShare { queue: name.clone(), share, ms },
         None => Action::PauseQueue { queue: name.clone(), is_paused: true },
     };
-    respond(&call, name, Done::Paused, request.request_id, action).await
+    let pause =
+        || respond(&call, name.clone(), Done::Paused, request.request_id.clone(), action.clone());
+    match pause().await {
+        Err(failure) if failure.error.code == Code::NotFound && has_worker(&call, &name).await => {
+            // A later add may ask for a private queue. The worker names this one, so it gets the jobs either way.
+            let placement = SetPlacement {
+                is_private: Some(name.as_str() != NAME_DEFAULT),
+                reserve_after_ms: Patch::Keep,
+            };
+            let create = Operation {
+                request_id: call.fresh_request_id(),
+                action: Action::PlaceQueue { set: SetQueue::unchanged(name.clone()), placement },
+            };
+            call.submit_one(Command::Operate(create)).await?;
+            pause().await
+        }
+        paused => paused,
+    }
+}
+
+/// Whether a worker asks for the jobs of a queue. Then its name is no typo, even if the queue has had no job yet.
+async fn has_worker(call: &Call, queue: &QueueName) -> bool {
+    let workers = call.server.handle.pollers_everywhere(Consistency::Linearizable).await;
+    workers.iter().any(|it| {
+        it.queues.contains(queue) || it.queues.is_empty() && queue.as_str() == NAME_DEFAULT
+    })
 }
 
 pub(super) async fn resume(mut call: Call) -> Result<Reply, Failure> {

@@ -36,12 +36,10 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
         left => found_in_archive(&call, &job, left).await,
     };
     let is_seen = |found: &Job| call.sees(found.queue.as_ref().or(queue.as_ref()));
-    let Some(mut found) = found.filter(is_seen) else {
+    let Some(mut found) = found.filter(is_seen).map(|job| call.shown(job)) else {
         return Err(Failure { rev: Some(rev), ..no_job(&job).into() });
     };
-    for change in &mut found.changes {
-        change.queue.take_if(|former| !call.sees(Some(former)));
-    }
+
     if call.limits().is_some() && !found.depends_on.is_empty() {
         hide_foreign_dependencies(&call, &mut found).await?;
     }
@@ -172,7 +170,7 @@ pub(super) async fn for_node(call: Call) -> Result<Reply, Failure> {
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let (rev, (count, mut held)) = (view.rev, view.value);
     call.server.handle.fill_payloads(held.iter_mut().filter_map(views::payload_of)).await?;
-    let work_items: Vec<Job> = held.into_iter().map(views::job).collect();
+    let work_items: Vec<Job> = held.into_iter().map(|job| call.shown(views::job(job))).collect();
     let body = ForNodeResponse { node_id: worker, work_items, count, rev };
     Ok(Reply::ok(&body).at(rev).seen(freshness))
 }

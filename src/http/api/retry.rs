@@ -12,16 +12,18 @@ use crate::{
         convert::{command, present::OperationResult},
     },
     node::{Consistency, ValueAtRevision},
-    queue::{Action, JobId, Rejection, RequestId, RetryJobs, Rev, State},
+    queue::{Action, Dependencies, JobId, Rejection, RequestId, RetryJobs, Rev, State},
     wire::{Done, Retried, RetriedJobs, RetryRequest, RetryResponse},
 };
 
 pub(super) async fn retry(mut call: Call) -> Result<Reply, Failure> {
     let request = RetryRequest::parse(&call.body_alone()?)?;
+    let dependencies =
+        if request.ignore_dependencies { Dependencies::Ignore } else { Dependencies::Await };
     let body = if request.dry_run {
-        dry_run_of(&call, &request.which).await?
+        dry_run_of(&call, &request.which, dependencies).await?
     } else {
-        retry_now(&call, request.which, request.request_id).await?
+        retry_now(&call, request.which, dependencies, request.request_id).await?
     };
     let rev = body.rev;
     Ok(Reply::ok(&body).at(rev))
@@ -30,16 +32,22 @@ pub(super) async fn retry(mut call: Call) -> Result<Reply, Failure> {
 async fn retry_now(
     call: &Call,
     which: Retried,
+    dependencies: Dependencies,
     request_id: Option<RequestId>,
 ) -> Result<RetryResponse, Failure> {
     let (done, rev) = match which.clone() {
+        Retried::Job { work_id } if dependencies == Dependencies::Ignore => {
+            call.operate(request_id, Action::RetryIgnoringDependencies(work_id)).await?
+        }
         Retried::Job { work_id } => call.operate(request_id, Action::RetryJob(work_id)).await?,
         Retried::Jobs(jobs) => retry_jobs(call, command::retry_jobs(jobs), request_id).await?,
     };
+    let (more, skipped) = left_after(call, which).await;
     Ok(RetryResponse {
         status: Done::Retried,
         count: done.jobs.len(),
-        more: has_more(call, which).await,
+        more,
+        skipped,
         work_ids: done.jobs,
         dry_run: false,
         duplicate: done.duplicate,
@@ -82,13 +90,17 @@ async fn retry_jobs(
     }
 }
 
-/// Whether jobs are left after a bulk retry. `false` if that is unknown: the retry is already done,
-/// so the call must not fail.
-async fn has_more(call: &Call, which: Retried) -> bool {
-    let Retried::Jobs(jobs) = which else { return false };
-    let looked = |state: &State| how_many(state, &jobs) > 0;
+/// Whether another call could retry more jobs, or else how many it would skip. If that is unknown, the call must not fail,
+/// because the retry is already done.
+async fn left_after(call: &Call, which: Retried) -> (bool, Option<usize>) {
+    let Retried::Jobs(jobs) = which else { return (false, None) };
+    let looked = |state: &State| {
+        let left = how_many(state, &jobs);
+        let more = left > 0 && state.has_retriable(&command::retry_jobs(jobs));
+        (more, (left > 0 && !more).then_some(left))
+    };
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
-    view.is_ok_and(|view| view.value)
+    view.map(|view| view.value).unwrap_or_default()
 }
 
 /// The number of the queue's jobs in the requested state.
@@ -99,8 +111,12 @@ fn how_many(state: &State, jobs: &RetriedJobs) -> usize {
 }
 
 /// The response to a dry run. Proposes nothing.
-async fn dry_run_of(call: &Call, which: &Retried) -> Result<RetryResponse, Failure> {
-    let looked = |state: &State| jobs_to_retry(state, which);
+async fn dry_run_of(
+    call: &Call,
+    which: &Retried,
+    dependencies: Dependencies,
+) -> Result<RetryResponse, Failure> {
+    let looked = |state: &State| jobs_to_retry(state, which, dependencies);
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
     let ValueAtRevision { value, rev } = view;
     let (work_ids, more) = value.map_err(|rejection| refused(rejection, rev))?;
@@ -109,6 +125,7 @@ async fn dry_run_of(call: &Call, which: &Retried) -> Result<RetryResponse, Failu
         count: work_ids.len(),
         work_ids,
         dry_run: true,
+        skipped: None,
         more,
         duplicate: false,
         rev,
@@ -116,10 +133,14 @@ async fn dry_run_of(call: &Call, which: &Retried) -> Result<RetryResponse, Failu
 }
 
 /// The jobs that a retry would affect, and whether the queue has more jobs in the same state.
-fn jobs_to_retry(state: &State, which: &Retried) -> Result<(Vec<JobId>, bool), Rejection> {
+fn jobs_to_retry(
+    state: &State,
+    which: &Retried,
+    dependencies: Dependencies,
+) -> Result<(Vec<JobId>, bool), Rejection> {
     match which {
         Retried::Job { work_id } => {
-            state.can_retry(work_id)?;
+            state.can_retry(work_id, dependencies)?;
             Ok((vec![work_id.clone()], false))
         }
         Retried::Jobs(jobs) => {

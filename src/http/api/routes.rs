@@ -21,7 +21,7 @@ use crate::{
             scopes::{ADD, ADMIN, ANY, CHANGE, CLAIM, EVERYONE, MANAGE, READ},
         },
     },
-    queue::{JobId, QueueName, ScheduleName, Scope, TokenName, WorkerId},
+    queue::{JobId, QueueName, ScheduleName, Scope, ShareName, TokenName, WorkerId},
     wire::{
         AccessResponse, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse,
         AddVoterRequest, ApiError, AuditQuery, AuditResponse, AwsKeyResponse, BackupQuery,
@@ -37,10 +37,10 @@ use crate::{
         RatesResponse, ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest,
         ResumeQueueRequest, RetryRequest, RetryResponse, RevokeTokenResponse, ScheduleOperated,
         ScheduleResponse, SchedulesQuery, SchedulesResponse, SetDeadLettersRequest,
-        SetQueueRequest, SetQueueResponse, SetScheduleRequest, SettleResponse, ShutdownResponse,
-        SnapshotResponse, StartRequest, StatusQuery, TokensResponse, TransferRequest,
-        TransferResponse, UsageQuery, UsageResponse, VoterRequest, VoterResponse, WhyResponse,
-        WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse,
+        SetQueueRequest, SetQueueResponse, SetScheduleRequest, SettleResponse, SharesResponse,
+        ShutdownResponse, SnapshotResponse, StartRequest, StatusQuery, TokensResponse,
+        TransferRequest, TransferResponse, UsageQuery, UsageResponse, VoterRequest, VoterResponse,
+        WhyResponse, WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse,
     },
 };
 
@@ -91,6 +91,10 @@ const BULK_AUDIT: &[&str] = &[
     "where.state",
     "where.work_type",
     "where.tags",
+    "where.share",
+    "where.paused",
+    "ignore_dependencies",
+    "change.back",
     "where.node_id",
     "where.error_group",
     "where.added_before_ms",
@@ -352,7 +356,10 @@ fn queues() -> Vec<Route> {
             .of::<QueueName>()
             .query::<ReadQuery>(&["consistency"])
             .returns::<WhyResponse>(),
-        Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
+        Route::new(Method::GET, "/queues/{name}/shares", READ, queues::shares).fails(&[Code::NotFound])
+.with_summary("Lists the shares of a queue that are paused or at a limit.").of::<QueueName>()
+.query::<NamesQuery<ShareName>>(&["limit", "after", "consistency"]).returns::<SharesResponse>(),
+Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
             .audits(QUEUE_AUDIT)
             .fails(&[Code::IdConflict])
             .with_summary("Changes a queue's settings, or creates the queue.")

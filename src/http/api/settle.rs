@@ -8,7 +8,7 @@ use crate::{
     http::{
         answer::{Failure, Reply, SingleOrBatch, accepted},
         call::Call,
-        convert::{Hints, command, present},
+        convert::{JobHint, command, present},
     },
     node::LeaseWatch,
     queue::{Command, Heartbeat, JobId, LeaseRef, Outcome},
@@ -75,7 +75,7 @@ pub(super) async fn complete(mut call: Call) -> Result<Reply, Failure> {
         AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
     call.server.rate_limits.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
     let work_id = complete.work_id.clone();
-    let hints = Hints::of(complete.then.iter().map(Some));
+    let hints = complete.then.iter().map(JobHint::of).collect();
     let command = call.complete(complete);
     end(&call, work_id, vec![command], next, hints).await
 }
@@ -86,17 +86,17 @@ async fn end(
     work_id: JobId,
     commands: Vec<Command>,
     next: Option<Box<ClaimRequest>>,
-    hints: Hints,
+    hints: Vec<JobHint>,
 ) -> Result<Reply, Failure> {
     let last = |mut outcomes: Vec<Outcome>| outcomes.pop().expect("one outcome a command");
     let Some(next) = next else {
         let mut body = present::settled(work_id, last(call.submit(commands).await?))?;
-        hints.attach(body.then.iter_mut().map(Some));
+        call.attach_hints(hints.into_iter().zip(&mut body.then).collect(), body.rev).await;
         return Ok(Reply::ok(&body).at(body.rev));
     };
     let (outcomes, mut next) = claims::end_and_claim(call, commands, *next, ClaimKind::One).await?;
     let mut answer = present::settled(work_id, last(outcomes))?;
-    hints.attach(answer.then.iter_mut().map(Some));
+    call.attach_hints(hints.into_iter().zip(&mut answer.then).collect(), answer.rev).await;
     let rev = answer.rev.max(next.rev);
     let body = AndNext { answer, next: next.work.pop() };
     Ok(next.carried_by(Reply::ok(&body).at(rev)))
@@ -107,6 +107,11 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
         AndClaim::<CompleteBatchRequest<_>>::parse(&call.body_alone()?)?;
     let then = batch.items.iter().flatten().flat_map(|item| &item.then).collect();
     call.server.rate_limits.wait_to_add(&call.caller, then).await?;
+    let hints: Vec<Vec<_>> = batch
+        .items
+        .iter()
+        .map(|item| item.iter().flat_map(|it| &it.then).map(JobHint::of).collect())
+        .collect();
     let items = batch.items.into_iter().map(|item| {
         let item = item?;
         Ok((item.work_id.clone(), call.complete(item)))
@@ -129,7 +134,14 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Reply, Failure> {
             completed(work_id, outcomes.next().expect("one outcome a command"), index)
         }
     });
-    let answer = CompleteBatchResponse { items: items.collect(), rev };
+    let mut answer = CompleteBatchResponse { items: items.collect(), rev };
+    let mut added = Vec::new();
+    for (hints, item) in hints.into_iter().zip(&mut answer.items) {
+        if let Item::Done(done) = item {
+            added.extend(hints.into_iter().zip(&mut done.then));
+        }
+    }
+    call.attach_hints(added, rev).await;
     let Some(mut next) = next else { return Ok(Reply::ok(&answer).at(rev)) };
     let rev = rev.max(next.rev);
     let body = AndNext { answer, next: mem::take(&mut next.work) };
@@ -149,14 +161,17 @@ pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
     let fail = command::fail(fail);
     let pause = command::pause_share(&fail.holding, pause_ms);
     let commands = pause.into_iter().chain([Command::Fail(fail)]).collect();
-    end(&call, work_id, commands, next, Hints::default()).await
+    end(&call, work_id, commands, next, Vec::new()).await
 }
 
 pub(super) async fn release(mut call: Call) -> Result<Reply, Failure> {
     let release = ReleaseRequest::parse(&call.body_alone()?)?;
     let (work_id, pause_ms) = (release.work_id.clone(), release.pause_share_ms);
     let release = command::release(release);
-    let pause = command::pause_share(&release.holding, pause_ms);
-    let commands = pause.into_iter().chain([Command::Release(release)]).collect();
-    end(&call, work_id, commands, None, Hints::default()).await
+    let pause = command::pause_share(&release.release.holding, pause_ms);
+    let commands = pause
+        .into_iter()
+        .chain([release.command(call.server.handle.log_version().in_force)])
+        .collect();
+    end(&call, work_id, commands, None, Vec::new()).await
 }

@@ -126,7 +126,7 @@ fn present(node::JobRunTotals { jobs, failed, run_ms }: node::JobRunTotals) -> U
     Usage { jobs, failed, run_ms }
 }
 
-/// A line for each period and name. Names have no brackets, so `(other)` and `(none)` aren't names.
+/// A line for each period and name.
 fn csv(series: &Series<node::JobRunTotals>, query: &UsageQuery, window: Window) -> String {
     let format = if query.step == UsageStep::Hour { "%F %R" } else { "%F" };
     let mut text =
@@ -147,12 +147,28 @@ fn csv(series: &Series<node::JobRunTotals>, query: &UsageQuery, window: Window) 
     text
 }
 
-/// A name as text for a spreadsheet, which would calculate a cell that begins with one of these signs. Names have no commas, quotes or
-/// line breaks.
+/// A name as text for a spreadsheet, which would calculate a cell that begins with one of these signs.
 fn cell(name: &str) -> String {
-    match name.chars().next() {
-        None => "(none)".to_owned(),
-        Some('=' | '+' | '-' | '@') => format!("'{name}"),
-        Some(_) => name.to_owned(),
+    if name.is_empty() {
+        return "(none)".to_owned();
+    }
+    let guard = if name.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
+    if name.contains([',', ';', '"']) {
+        format!("\"{guard}{}\"", name.replace('"', "\"\""))
+    } else {
+        format!("{guard}{name}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::cell;
+
+    #[test]
+    fn a_share_stays_text_in_one_cell() {
+        assert_eq!(
+            ["a,=1+1", "=\"a\"", " =1", "ann@example.org"].map(cell),
+            [r#""a,=1+1""#, r#""'=""a""""#, "' =1", "ann@example.org"]
+        );
     }
 }

@@ -7,6 +7,7 @@ mod body;
 mod local;
 mod queue_scope;
 mod request;
+mod responses;
 mod route;
 pub(crate) mod scopes;
 pub(crate) mod steps;

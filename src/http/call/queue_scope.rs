@@ -70,6 +70,7 @@ impl<'command> AffectedJobs<'command> {
             Command::PauseShare(pause) => held(&pause.holding),
             Command::Fail(fail) => held(&fail.holding),
             Command::Release(release) => held(&release.holding),
+            Command::ReleaseWith(it) => held(&it.release.holding),
             Command::Cancel(cancel) => Self { new: vec![], known: vec![&cancel.job] },
             Command::Heartbeat(heartbeat) => {
                 let known = heartbeat.items.iter().map(|beat| &beat.holding.job).collect();

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use hyper::{
     HeaderMap, Method, Request,
-    header::{CONTENT_LENGTH, HeaderName},
+    header::{ACCEPT, CONTENT_LENGTH, HeaderName, USER_AGENT},
 };
 
 use super::{
@@ -67,6 +67,9 @@ pub(crate) struct Call {
     body: Bytes,
     /// The header `Idempotency-Key`.
     pub(crate) idempotency_key: Option<RequestId>,
+    /// Whether the caller is the CLI or the Rust client of a release up to 0.4. They reject a whole response if one job has a
+    /// group or share that is no [simple key](crate::queue::is_simple_key).
+    pub(super) needs_simple_keys: bool,
     /// The request's connection.
     pub(crate) activity: Arc<Activity>,
     pub(crate) caller: Caller,
@@ -103,7 +106,19 @@ impl FromRequest for Call {
         let hold = hold(&parts.headers, server.limits.hold.get())?;
         let idempotency_key = idempotency_key(&parts.headers)?;
         let query = parts.uri.query().map(str::to_owned);
-        Ok(Self { server, hold, query, parameter, body, idempotency_key, activity, caller })
+        let has = |name| parts.headers.contains_key(name);
+        let needs_simple_keys = !has(USER_AGENT) && has(X_QUEUE_HOLD_MS) && has(ACCEPT);
+        Ok(Self {
+            server,
+            hold,
+            query,
+            parameter,
+            body,
+            idempotency_key,
+            needs_simple_keys,
+            activity,
+            caller,
+        })
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::runtime::Handle as Runtime;
 
 use crate::{
     node::Handle,
-    queue::{Command, LeaseRef, Release},
+    queue::{LeaseRef, ReleaseWithDetails},
 };
 
 /// How long a release waits for a leader; after that the lease ends the grant.
@@ -56,10 +56,10 @@ impl Drop for UndeliveredJobs {
         );
         let handle = self.handle.clone();
         self.runtime.spawn(async move {
-            let releases = holdings.into_iter();
-            let releases = releases.map(|holding| Release { holding, delay_ms: 0 });
-            let commands = releases.map(Command::Release).collect();
-            if let Err(unavailable) = handle.submit(commands, HOLD).await {
+            let version = handle.log_version().in_force;
+let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command(version);
+let commands = holdings.into_iter().map(release).collect();
+if let Err(unavailable) = handle.submit(commands, HOLD).await {
                 tracing::warn!(%unavailable, "could not release an undelivered job; its lease will expire");
             }
         });

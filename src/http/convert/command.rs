@@ -16,9 +16,9 @@ use crate::{
         Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue, Delay, Fail,
         Filter, Heartbeat, HeartbeatItem, JobChange, JobId, LeaseRef, MissedRunPolicy,
         NAME_DEFAULT, Need, NewJob, OnDuplicate, OverlapPolicy, PRIORITY_DEFAULT, Patch,
-        PauseShare, Payload, QueueName, RankedClaim, Recurrence, Release, RequestId, Resource,
-        Retry, RetryJobs, ScheduleName, SetPlacement, SetQueue, SetRetryPolicy, SetSchedule,
-        SetShareLimits, UNIQUE_TAG, WallMs, WorkType,
+        PauseShare, Payload, QueueName, RankedClaim, Recurrence, Release, ReleaseWithDetails,
+        RequestId, Resource, Retry, RetryJobs, ScheduleName, SetPlacement, SetQueue,
+        SetRetryPolicy, SetSchedule, SetShareLimits, UNIQUE_TAG, WallMs, WorkType,
     },
     wire,
 };
@@ -57,7 +57,7 @@ impl JobToAdd {
     }
 }
 
-fn need((name, need): (String, wire::Need)) -> (Arc<str>, Need) {
+pub(super) fn need((name, need): (String, wire::Need)) -> (Arc<str>, Need) {
     let need = match need {
         wire::Need::Amount(amount) => Need::Amount(amount),
         wire::Need::Kind(kind) => Need::Kind(kind.into()),
@@ -239,10 +239,12 @@ pub fn fail(fail: wire::FailRequest) -> Fail {
 }
 
 /// The release that a request describes.
-pub fn release(release: wire::ReleaseRequest) -> Release {
-    Release {
-        holding: LeaseRef { job: release.work_id, token: release.token },
-        delay_ms: release.delay_ms.unwrap_or(0),
+pub fn release(request: wire::ReleaseRequest) -> ReleaseWithDetails {
+    let holding = LeaseRef { job: request.work_id, token: request.token };
+    ReleaseWithDetails {
+        release: Release { holding, delay_ms: request.delay_ms.unwrap_or(0) },
+        reason: request.reason.map(Arc::from),
+        is_unstarted: request.unstarted,
     }
 }
 
@@ -321,6 +323,8 @@ pub(crate) fn filter_of(filter: wire::JobFilter) -> Filter {
 fn of_past(past: wire::Past) -> Filter {
     Filter {
         worker: past.node_id,
+        share: past.share,
+        is_paused: past.paused,
         error: past.error,
         error_group: past.error_group.map(|group| group.0),
         text: past.text,

@@ -4,4 +4,4 @@ pub mod command;
 mod hints;
 pub(crate) mod present;
 
-pub(crate) use hints::Hints;
+pub(crate) use hints::JobHint;

@@ -87,6 +87,7 @@ fn granted(grant: Grant) -> GrantedWork {
         lease_expires_in_ms: grant.lease_expires_in_ms,
         added_at_ms: grant.added_at.0,
         tags: grant.tags.to_map(),
+        share: grant.share.0,
         dependencies: None,
     }
 }

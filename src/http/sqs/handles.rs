@@ -14,8 +14,8 @@ use crate::{
     http::answer::{Failure, Reply, refused},
     node::Consistency,
     queue::{
-        CancelByToken, Command, Complete, JobId, LeaseRef, Outcome, QueueName, QueueView,
-        Rejection, SetLease, State, Token,
+        CancelByToken, Command, Complete, JobId, JobOrTombstone, LeaseRef, Outcome, QueueName,
+        QueueView, Rejection, SetLease, State, Token, Version, dead_letter_of,
     },
 };
 
@@ -36,6 +36,8 @@ enum StaleReceiptReason {
     Gone,
     /// The handle's attempt has ended, and the job is still unfinished in this queue.
     Late,
+    /// The job is a dead letter of this queue.
+    DeadLetter,
     /// The job is unfinished in this queue, and doesn't remember the token.
     Unknown,
 }
@@ -109,7 +111,7 @@ async fn act(
         results.push(match (stale, verb, queue.is_fifo()) {
             (None, ..) | (Some(StaleReceiptReason::Gone), ReceiptHandleAction::Delete, _) | (Some(StaleReceiptReason::Late), ReceiptHandleAction::Change, false) => Ok(EmptyResponse {}),
             // Otherwise a handler that is slower than the timeout would run again and again.
-            (Some(StaleReceiptReason::Late), ReceiptHandleAction::Delete, false) => {
+            (Some(StaleReceiptReason::Late | StaleReceiptReason::DeadLetter), ReceiptHandleAction::Delete, false) => {
                 late.push(Command::CancelLate(CancelByToken { holding, queue: queue.name.clone() }));
                 Ok(EmptyResponse {})
             }
@@ -152,14 +154,22 @@ async fn stale(
         Err(Rejection::StaleToken { job, state, ended_as, .. }) if !state.is_terminal() => {
             (job, ended_as)
         }
+        // The job may have moved out of the token's queues.
+        Err(Rejection::JobNotFound { job }) if sqs.call.limits().is_some() => (job, None),
         Err(Rejection::StaleToken { .. } | Rejection::JobNotFound { .. }) => {
             return Ok(Some(StaleReceiptReason::Gone));
         }
         Err(rejection) => return Err(refused(rejection, outcome.rev)),
     };
-    let is_here =
-        |state: &State| state.outline(&job).is_some_and(|job| job.queue.as_ref() == Some(queue));
-    Ok(Some(match (sqs.read_since(outcome.rev, is_here).await?, ended_as) {
+    let (found, version) =
+        sqs.read_since(outcome.rev, |state: &State| (state.job(&job), state.version())).await?;
+    let Some(JobOrTombstone::Job(job)) = found else { return Ok(Some(StaleReceiptReason::Gone)) };
+    let came_from_here =
+        [job.dead_letter_of.as_ref(), dead_letter_of(&job.edits)].contains(&Some(queue));
+    Ok(Some(match (job.queue == *queue, ended_as) {
+        (false, _) if came_from_here && Version(version) >= Version::SEVENTH => {
+            StaleReceiptReason::DeadLetter
+        }
         (false, _) => StaleReceiptReason::Gone,
         (true, Some(_)) => StaleReceiptReason::Late,
         (true, None) => StaleReceiptReason::Unknown,

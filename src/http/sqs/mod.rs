@@ -10,6 +10,7 @@ mod fields;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod handles;
+mod move_task;
 mod queues;
 mod receive;
 mod routes;

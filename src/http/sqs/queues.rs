@@ -8,7 +8,7 @@ use super::{
     call::{SqsCall, request_id},
     errors::{error, invalid, missing, no_queue},
     fields::{EmptyResponse, RawJsonFields, is_name},
-    settings::{self, ATTRIBUTE, AttributeChange, SINCE, TAG},
+    settings::{self, ADOPTED, ATTRIBUTE, AttributeChange, SINCE, TAG},
 };
 use crate::{
     http::{
@@ -61,7 +61,7 @@ pub(super) async fn create(sqs: &SqsCall, request: RawJsonFields) -> Result<Repl
         apply(sqs, "create", &change, QueuePrecondition::IsNew).await?;
         queue = after_change(sqs, &name).await?;
     }
-    let shown = queue.map(|queue| settings::shown(sqs, &queue));
+    let shown = queue.as_ref().map(|queue| settings::shown(sqs, queue));
     let differs = |(name, text): &(&&str, &String)| {
         shown.as_ref().is_some_and(|shown| shown.get(**name).map_or("", String::as_str) != *text)
     };
@@ -70,6 +70,26 @@ pub(super) async fn create(sqs: &SqsCall, request: RawJsonFields) -> Result<Repl
             "QueueNameExists",
             format!("The queue {name} exists with another {other}. Use SetQueueAttributes."),
         ));
+    }
+    let is_native = queue
+        .is_some_and(|it| settings::has_default_attempts(&it) && it.notes.get(ADOPTED).is_none());
+    if is_native && sqs.call.caller.must_have(&[ADD, MANAGE].concat()).is_ok() {
+        match operate(
+            sqs,
+            &name,
+            "adopt",
+            vec![set_notes(&name, [(ADOPTED.to_owned(), Some(String::new()))].into())],
+        )
+        .await
+        {
+            // Workers call this at their start, and a full cluster needs them.
+            Err(failure) if is_out_of_space(&failure) => {}
+            adopted => {
+                adopted?;
+                sqs.note_change();
+                after_change(sqs, &name).await?;
+            }
+        }
     }
     Ok(Reply::ok(&json!({"QueueUrl": sqs.url(&name)})))
 }

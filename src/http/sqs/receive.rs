@@ -234,7 +234,7 @@ impl RequestedAttributes {
                 .or(job.attempts.first())
         });
         let source = job
-            .and_then(|job| queue::dead_letter_of(&job.edits))
+            .and_then(|job| queue::dead_letter_of(&job.edits).or(job.dead_letter_of.as_ref()))
             .filter(|from| sqs.call.sees(Some(from)));
         let all = [
             ("SenderId", Some(ACCOUNT.to_owned())),

@@ -10,7 +10,7 @@ use super::{
     call::SqsCall,
     errors::{JSON, error, refusal},
     fields::RawJsonFields,
-    handles, queues, receive, send,
+    handles, move_task, queues, receive, send,
 };
 use crate::{
     http::{
@@ -81,6 +81,8 @@ impl SqsRouter {
             action!("UntagQueue", MANAGE, queues::untag).audits(AUDITED),
             action!("PurgeQueue", MANAGE, queues::purge).audits(AUDITED),
             action!("DeleteQueue", MANAGE, queues::delete).audits(AUDITED),
+            action!("StartMessageMoveTask", MANAGE, move_task::start)
+                .audits(&["SourceArn", "DestinationArn"]),
         ];
         Self {
             actions,
@@ -130,7 +132,7 @@ fn respond(reply: Reply) -> Response {
 async fn unsupported(arrival: AdmittedRequest) -> Result<Response, Failure> {
     let text = match action_in(arrival.request.headers()).unwrap_or_default() {
         "AddPermission" | "RemovePermission" => "This server has no permissions of SQS. Give each program its own access token: `queue token create`.".to_owned(),
-        action if action.contains("MessageMoveTask") => "This server has no move tasks. Move messages with `queue move --to QUEUE --queue DEAD_LETTER_QUEUE --all`.".to_owned(),
+        action if action.contains("MessageMoveTask") => "This server stores no move tasks: the messages have moved when StartMessageMoveTask returns.".to_owned(),
         action => format!("This server doesn't support the action {action:.80}."),
     };
     let failure = Call::of(arrival).await.err();

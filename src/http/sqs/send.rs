@@ -14,14 +14,15 @@ use super::{
     call::{SqsCall, hash, uuid},
     errors::{error, invalid, missing},
     fields::{RawJsonFields, batch_response},
-    settings::{DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, QueueAttributes as _, SINCE},
+    settings::{self, ADOPTED, DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, QueueAttributes as _, SINCE},
 };
 use crate::{
     http::answer::{Failure, Reply, refused},
     node::{Consistency, Unavailable},
     queue::{
-        self, AddToExistingQueue, CallEffect, Command, Conditions, Delay, GroupName, JobId, NewJob,
-        Outcome, Payload, QueueView, Rejection, ShareName, WorkType,
+        self, AddToExistingQueue, CallEffect, Command, Conditions, Delay, GroupName, JobId,
+        MAX_ATTEMPTS_MAX, NewJob, Outcome, Payload, QueueView, Rejection, ShareName, Version,
+        WorkType,
     },
 };
 
@@ -64,7 +65,7 @@ pub(super) async fn send(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply,
     let message = Message::of(&request)?;
     drop(request);
     message.check_fifo(&queue)?;
-    let (command, sent) = message.command(&queue, &sqs.identity(), "")?;
+    let (command, sent) = message.command(&queue, &sqs.identity(), "", log_version(sqs))?;
     let outcome = sqs.call.submit_one(command).await?;
     check_duplicate(sqs, &queue, &outcome).await?;
     Ok(Reply::ok(&sent.after(outcome, &queue)?))
@@ -88,9 +89,11 @@ pub(super) async fn send_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<
         .flatten()
         .try_for_each(|it| it.check_fifo(&queue))
         .map_err(|it| invalid(it.error.error))?;
-    let identity = sqs.identity();
-    let commands =
-        messages.into_iter().zip(&ids).map(|(message, id)| message?.command(&queue, &identity, id));
+    let (identity, version) = (sqs.identity(), log_version(sqs));
+    let commands = messages
+        .into_iter()
+        .zip(&ids)
+        .map(|(message, id)| message?.command(&queue, &identity, id, version));
     let done = sqs.submit_each(commands.collect()).await?;
     for (outcome, _) in done.iter().flatten() {
         check_duplicate(sqs, &queue, outcome).await?;
@@ -100,6 +103,10 @@ pub(super) async fn send_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<
         &ids,
         done.map(|done| done.and_then(|(outcome, sent)| sent.after(outcome, &queue))).collect(),
     ))
+}
+
+fn log_version(sqs: &SqsCall) -> Version {
+    Version(sqs.call.server.handle.log_version().in_force)
 }
 
 /// Makes the SDK retry if a message counted as a duplicate only because this server hadn't seen a purge yet.
@@ -183,6 +190,7 @@ impl Message {
         queue: &QueueView,
         identity: &str,
         entry: &str,
+        version: Version,
     ) -> Result<(Command, SendResponse), Failure> {
         let bytes_max = queue.number("MaximumMessageSize");
         if self.size() as u64 > bytes_max {
@@ -220,9 +228,9 @@ impl Message {
                 group.as_deref().filter(|_| queue.text("DeduplicationScope") == "messageGroup");
             hash(&[queue.notes.get(SINCE).unwrap_or_default(), scope.unwrap_or_default(), once])
         });
-        // SQS allows more characters than our names do.
+        // Before version 7, names had fewer characters than SQS allows. A FIFO group keeps its hash, and so its order.
         let name = group.as_deref().map(|id| {
-            if GroupName::parse(id).is_ok() {
+            if queue::is_simple_key(id) || !queue.is_fifo() && version >= Version::SEVENTH {
                 id.to_owned()
             } else {
                 format!("{:032x}", hash(&[id]))
@@ -246,6 +254,11 @@ impl Message {
                 .filter(|_| queue.is_fifo())
                 .and_then(|name| GroupName::parse(name).ok()),
             tags,
+            max_attempts: queue
+                .notes
+                .get(ADOPTED)
+                .filter(|_| settings::has_default_attempts(queue))
+                .and(Some(MAX_ATTEMPTS_MAX)),
             ..plain
         };
         let share = name.filter(|_| !queue.is_fifo()).and_then(|name| ShareName::parse(&name).ok());

@@ -31,6 +31,16 @@ pub(super) const ATTRIBUTE: &str = "sqs:";
 pub(super) const TAG: &str = "tag:";
 /// The note that changes with each purge. It is a part of each key, so that earlier deduplication ids no longer count.
 pub(super) const SINCE: &str = "since";
+/// The note of a native queue for which a `CreateQueue` has succeeded. Its callers expect a message to outlast three receives.
+pub(super) const ADOPTED: &str = "adopted";
+
+/// Whether nothing but the default of three attempts would end the retries of a queue's messages before its redrive policy.
+pub(super) fn has_default_attempts(queue: &QueueView) -> bool {
+    let policy = &queue.retry_policy;
+    queue.settings.max_attempts.is_none()
+        && policy.max_age_ms.is_none()
+        && policy.dead_letters_to.is_some() == policy.dead_letters_after.is_some()
+}
 /// The longest retention, s. Queues without one show it.
 const RETENTION_SECONDS_MAX: u64 = 1_209_600;
 

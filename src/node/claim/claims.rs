@@ -47,8 +47,8 @@ impl ClaimRouter {
         first_ticket: u64,
     ) -> Arc<Self> {
         let workers = Arc::new(WaitingWorkers::new(Arc::clone(&shared.clock)));
-        let (lifecycle, waiting) = (shared.lifecycle.clone(), || Arc::clone(waiting));
-        let grants = Arc::new(GrantDispatcher::new(lifecycle, Arc::clone(requests), waiting()));
+        let waiting = || Arc::clone(waiting);
+        let grants = Arc::new(GrantDispatcher::new(shared, Arc::clone(requests), waiting()));
         let at_leader = ClaimsAtLeader::new(
             shared,
             Arc::clone(routing),

@@ -17,9 +17,10 @@ use crate::{
         basics::Lifecycle,
         peers::AttemptError,
         request::{EncodedCommands, RequestExecutor},
-        state::{RESPONSE_BYTES, fitting, response_bytes},
+        shared::Shared,
+        state::{Machine, RESPONSE_BYTES, fitting, response_bytes},
     },
-    queue::{ClaimedJob, Command, CommandReply, Grant, LeaseRef, Outcome, Release},
+    queue::{ClaimedJob, Command, CommandReply, Grant, LeaseRef, Outcome, ReleaseWithDetails},
 };
 
 /// How long to try to release a job that nobody took.
@@ -29,17 +30,19 @@ const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct GrantDispatcher {
     lifecycle: Lifecycle,
+    replica: raft::Replica<Machine>,
     requests: Arc<RequestExecutor>,
     waiting: Arc<WaitingClaims>,
 }
 
 impl GrantDispatcher {
     pub(super) fn new(
-        lifecycle: Lifecycle,
+        shared: &Shared,
         requests: Arc<RequestExecutor>,
         waiting: Arc<WaitingClaims>,
     ) -> Self {
-        Self { lifecycle, requests, waiting }
+        let Shared { lifecycle, replica, .. } = shared.clone();
+        Self { lifecycle, replica, requests, waiting }
     }
 
     /// The outcome of a claim's entry. Releases the jobs that don't fit into one response.
@@ -108,16 +111,17 @@ impl GrantDispatcher {
 
     /// Releases granted jobs that nobody holds. Their attempts don't count.
     pub(super) fn release_unwanted<'a>(&self, grants: impl Iterator<Item = &'a Grant>) {
-        let releases: Vec<Command> = grants
-            .map(|grant| LeaseRef { job: grant.job.clone(), token: grant.token })
-            .map(|holding| Command::Release(Release { holding, delay_ms: 0 }))
-            .collect();
-        if releases.is_empty() {
+        let holdings: Vec<_> =
+            grants.map(|grant| LeaseRef { job: grant.job.clone(), token: grant.token }).collect();
+        if holdings.is_empty() {
             return;
         }
-        let requests = Arc::clone(&self.requests);
+        let (requests, replica) = (Arc::clone(&self.requests), self.replica.clone());
         self.lifecycle.spawn(async move {
-            let deadline = Instant::now() + GIVE_BACK_TIMEOUT;
+let version = replica.look(|machine| machine.state().version());
+let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command(version);
+let releases: Vec<Command> = holdings.into_iter().map(release).collect();
+let deadline = Instant::now() + GIVE_BACK_TIMEOUT;
             for work in EncodedCommands::cut(&releases) {
                 if let Err(reason) = requests.carry_out(work, deadline).await {
                     tracing::warn!(%reason, "granted jobs that no worker took stay leased until their leases end");

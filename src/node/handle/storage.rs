@@ -57,11 +57,14 @@ impl Handle {
         self.read(consistency, hold, |state| view(state, filter)).await
     }
 
-    /// Repairs the damaged payloads that this node knows of. Returns how many have no good copy, and up to `most` of their jobs.
+    /// Repairs the damaged payloads that this node knows of. Returns how many unfinished jobs have no good copy, and up to
+    /// `most` of them.
     pub async fn unrepaired_payloads(&self, most: usize) -> (usize, Vec<JobId>) {
         let payloads = &self.node().payloads;
         payloads.repair_known().await;
-        payloads.store().unrepaired(most)
+        let (_, mut jobs) = payloads.store().unrepaired(usize::MAX);
+        jobs.retain(|job| !self.shared().replica.look(|machine| machine.has_ended(job)));
+        (jobs.len(), jobs.into_iter().take(most).collect())
     }
 }
 

@@ -2,13 +2,13 @@
 //!
 //! The budget compares the state, which all voters share, with the space that a voter has in all: its free space and its own files.
 //! Outdated files don't count, because each replica deletes them by itself before they are in the way (`raft/src/disk_space.rs`). With S
-//! for the next snapshot and P for the long payloads, a voter needs:
+//! for the next snapshot, P for the long payloads and F for the record of one failed attempt of each job, a voter needs:
 //!
 //! | for | space |
 //! |---|---|
-//! | new jobs | the reserve + 3 S + 2 P + a 16th of the space: its own S and P, its next snapshot, and a copy from a peer |
+//! | new jobs | the reserve + 3 (S + F) + 2 P + a 16th of the space: its own S and P, its next snapshot, and a copy from a peer |
 //! | long results | half of the reserve + 2 S + P; and half of the reserve + S free, because outdated payloads can only be freed with some free space |
-//! | claims | a quarter of the reserve, free |
+//! | claims | a quarter of the reserve, free. If 2 S + P no longer fit, the log can't be freed, so also the snapshot that would follow a purge |
 //! | anything | a 16th of the reserve, free |
 //!
 //! In the last three, the reserve counts up to [`RESERVE_BYTES_USED`].
@@ -33,7 +33,7 @@ pub(crate) enum Pressure {
     None,
     /// Finished jobs leave early.
     Evicting,
-    /// Their results leave, too. New jobs, payloads, tags and schedules are refused.
+    /// Their results leave, too. New jobs, payloads, tags and schedules are refused, and failed attempts take no space.
     NoAdds,
     /// Long results, `then` and the operations that remove nothing are refused. Errors are cut, and progress is dropped.
     NoResults,
@@ -47,6 +47,10 @@ impl VoterDiskSpace {
     /// The step at which this disk is with this state, and with `more_bytes` on their way into it.
     pub(crate) fn pressure(&self, state: DiskFootprint, more_bytes: u64) -> Pressure {
         let reserve_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED);
+        let can_snapshot =
+            self.total_bytes >= reserve_bytes / 4 + 2 * state.snapshot_bytes + state.payload_bytes;
+        let kept_bytes =
+            if can_snapshot { 0 } else { state.drained_bytes.min(state.snapshot_bytes) };
         // The reserve has space for a few requests, so these are refused exactly while the disk is reported as short.
         let coming_bytes = more_bytes.saturating_sub(reserve_bytes / 16);
         let snapshot_bytes = state.snapshot_bytes + coming_bytes;
@@ -54,7 +58,7 @@ impl VoterDiskSpace {
         let needed_bytes = self.needed_bytes(state);
         if self.free_bytes < reserve_bytes / 16 {
             Pressure::Full
-        } else if self.free_bytes < reserve_bytes / 4 {
+        } else if self.free_bytes < reserve_bytes / 4 + kept_bytes {
             Pressure::NoClaims
         } else if self.total_bytes < reserve_bytes / 2 + 2 * snapshot_bytes + state.payload_bytes
             || self.free_bytes < reserve_bytes / 2 + state.snapshot_bytes - coming_bytes
@@ -72,7 +76,7 @@ impl VoterDiskSpace {
     /// The space in all that the voter needs to accept new jobs, bytes.
     pub(crate) fn needed_bytes(&self, state: DiskFootprint) -> u64 {
         self.reserve_bytes
-            + 3 * state.snapshot_bytes
+            + 3 * (state.snapshot_bytes + state.reserved_bytes)
             + 2 * state.payload_bytes
             + self.total_bytes / 16
     }
@@ -147,7 +151,12 @@ mod tests {
     }
 
     fn state(snapshot_mb: u64, payload_mb: u64) -> DiskFootprint {
-        DiskFootprint { snapshot_bytes: snapshot_mb * MB, payload_bytes: payload_mb * MB }
+        DiskFootprint {
+            reserved_bytes: 0,
+            drained_bytes: 0,
+            snapshot_bytes: snapshot_mb * MB,
+            payload_bytes: payload_mb * MB,
+        }
     }
 
     #[test]
@@ -165,6 +174,29 @@ mod tests {
         );
         let with = |more_mb| disk(1000, 1600).pressure(state(10, 607), more_mb * MB);
         assert_eq!([16, 17].map(with), [Evicting, NoAdds]);
+    }
+
+    #[test]
+    fn new_jobs_leave_space_for_their_failures() {
+        let of = |reserved_mb| {
+            disk(1000, 1600)
+                .pressure(DiskFootprint { reserved_bytes: reserved_mb * MB, ..state(10, 600) }, 0)
+        };
+        assert_eq!([4, 5, 900].map(of), [Pressure::Evicting, Pressure::NoAdds, Pressure::NoAdds]);
+    }
+
+    #[test]
+    fn claims_leave_space_for_the_snapshot_after_a_purge() {
+        let of = |(free_mb, snapshot_mb)| {
+            disk(free_mb, 1600)
+                .pressure(DiskFootprint { drained_bytes: 100 * MB, ..state(snapshot_mb, 0) }, 0)
+        };
+        assert_eq!([(164, 800), (163, 800)].map(of), [Pressure::NoResults, Pressure::NoClaims]);
+        assert_eq!(
+            of((163, 700)),
+            Pressure::NoResults,
+            "a snapshot that is being written frees its space again"
+        );
     }
 
     #[test]

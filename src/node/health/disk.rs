@@ -351,6 +351,8 @@ mod tests {
         disk.look().await.unwrap();
         let told = |payload_mb: u64| {
             disk.keep_archive_out(DiskFootprint {
+                reserved_bytes: 0,
+                drained_bytes: 0,
                 snapshot_bytes: 0,
                 payload_bytes: payload_mb * MB,
             });

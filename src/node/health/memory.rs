@@ -164,7 +164,7 @@ impl ReusableMemory {
 /// The memory that a node uses, and how much it may use before new jobs are refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryUse {
-    /// The memory that the node uses, bytes.
+    /// The memory that the node uses or has reserved for failed attempts, bytes.
     pub used_bytes: u64,
     /// The memory that it may use, bytes.
     pub max_bytes: u64,
@@ -217,8 +217,9 @@ impl MemoryMonitor {
         self.lock().limit_bytes = limit_bytes;
     }
 
-    /// Checks the memory. `weight` is the size of the state. If the memory can't be read, the last known values stay.
-    fn look(&self, weight: u64) -> io::Result<()> {
+    /// Checks the memory. `weight` is the size of the state, and `reserved_bytes` what its jobs need to fail once. If the memory
+    /// can't be read, the last known values stay.
+    fn look(&self, weight: u64, reserved_bytes: u64) -> io::Result<()> {
         let now = self.meter.now()?;
         let mut known = self.lock();
         let limit_bytes = known.limit_bytes.unwrap_or(u64::MAX).min(now.machine_bytes);
@@ -232,12 +233,13 @@ impl MemoryMonitor {
         let beside_jobs = BESIDE_JOBS_BYTES.min(max_bytes - max_bytes / 16);
         let most_bytes = weight + weight / 10 * 3 + beside_jobs;
         let used_bytes = now.process_bytes.saturating_sub(room_bytes).min(most_bytes);
-        known.use_now = Some(MemoryUse { used_bytes, max_bytes });
+        known.use_now = Some(MemoryUse { used_bytes: used_bytes + reserved_bytes, max_bytes });
         let was_short = known.lack.is_some_and(|lack| lack.degree >= MemorySeverity::Short);
         let severe_bytes =
             limit_bytes.saturating_sub(IN_FLIGHT_BYTES).min(max_bytes / 100 * SEVERE);
         let is_severe = used_bytes >= severe_bytes;
-        known.lack = lack(used_bytes, max_bytes, &now, was_short, is_severe);
+        // The reservation only keeps new jobs out. It must not hold up the calls that drain the backlog.
+        known.lack = lack(used_bytes + reserved_bytes, max_bytes, &now, was_short, is_severe);
         known.is_spent = used_bytes >= spent_bytes;
         Ok(())
     }
@@ -290,7 +292,9 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
             memory.read_limit();
             limit_read_at = Some(Instant::now());
         }
-        match memory.look(replica.look(|machine| machine.state().weight())) {
+        let (weight, reserved_bytes) =
+            replica.look(|it| (it.state().weight(), it.state().reserved_weight()));
+        match memory.look(weight, reserved_bytes) {
             Ok(()) => was_readable = true,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 tracing::warn!("the memory guard is off: it needs the /proc of Linux");
@@ -364,7 +368,7 @@ mod tests {
 
     /// How short the memory is.
     fn degree(memory: &MemoryMonitor, weight_mb: u64) -> Option<MemorySeverity> {
-        memory.look(weight_mb * MB).unwrap();
+        memory.look(weight_mb * MB, 0).unwrap();
         memory.need().map(|lack| lack.degree)
     }
 
@@ -377,6 +381,16 @@ mod tests {
         );
         let set = |max_mb: u64| degree(&memory(690, 4000, Some(max_mb * MB)), 5000);
         assert_eq!([600, 500, 700].map(set), [Some(Short), Some(Severe), Some(Nearly)]);
+    }
+
+    #[test]
+    fn the_reservation_for_failures_stops_only_adds() {
+        let memory = memory(500, 4000, None);
+        memory.look(400 * MB, 600 * MB).unwrap();
+        assert_eq!(
+            (memory.need().map(|lack| lack.degree), memory.is_spent()),
+            (Some(Short), false)
+        );
     }
 
     #[test]

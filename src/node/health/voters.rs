@@ -511,7 +511,12 @@ mod tests {
     #[test]
     fn an_older_build_is_asked_what_it_knows() {
         let (mut known, now) = (VoterHealthRecord::new(Instant::now()), Instant::now());
-        let state = DiskFootprint { snapshot_bytes: 1, payload_bytes: 20 };
+        let state = DiskFootprint {
+            reserved_bytes: 0,
+            drained_bytes: 0,
+            snapshot_bytes: 1,
+            payload_bytes: 20,
+        };
         assert_eq!(known.question(), Request::Room);
         known.hear(Some(&Response::Declined), state, now);
         assert_eq!(known.question(), Request::Health);

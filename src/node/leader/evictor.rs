@@ -1,5 +1,5 @@
 //! Evicts finished jobs before the end of their retention while a voter is nearly short of memory or disk,
-//! so that the cluster needn't refuse new jobs.
+//! so that the cluster needn't refuse new jobs. If it must refuse them, tells the state machine of the shortage.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,6 +20,8 @@ use crate::{
 const JOBS_MAX: u32 = 600;
 /// How often to check whether eviction is needed, and how long to wait when nothing is left to remove.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A shortage ends when new jobs have been accepted for this long, so that it doesn't flap while a backlog is at the limit.
+const SHORTAGE_ENDS_AFTER: Duration = Duration::from_secs(3);
 /// How long the removal may take until it is applied.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -43,15 +45,29 @@ impl FinishedJobEvictor {
 
     /// Removes finished jobs whenever a voter is short of space, until the future is dropped.
     pub(super) async fn make(self: Arc<Self>) {
+        // A new leader doesn't know yet which voters are short.
+        let mut short_at = Instant::now();
         loop {
-            if !self.has_removed().await {
+            let pressure = self.pressure();
+            if pressure >= Pressure::NoAdds {
+                short_at = Instant::now();
+                self.set_shortage(true).await;
+            } else if short_at.elapsed() >= SHORTAGE_ENDS_AFTER {
+                self.set_shortage(false).await;
+            }
+            if !self.has_removed(pressure).await {
                 sleep(CHECK_INTERVAL).await;
             }
         }
     }
 
-    /// Removes some jobs if a voter needs that. Returns `false` if nothing was removed.
-    async fn has_removed(&self) -> bool {
+    async fn set_shortage(&self, is_short: bool) {
+        if self.replica.look(|machine| machine.state().is_short_of_space()) != is_short {
+            self.propose(&Command::SetShortage(is_short)).await;
+        }
+    }
+
+    fn pressure(&self) -> Pressure {
         if self.health.knows_stalled_voter() {
             // That voter can't work through the log, but it may have space for a snapshot of the state as it is now.
             self.replica.reclaim_space();
@@ -61,19 +77,27 @@ impl FinishedJobEvictor {
         } else {
             self.health.disk_pressure(0)
         };
-        let pressure = disk.max(self.health.memory_pressure());
+        disk.max(self.health.memory_pressure())
+    }
+
+    /// Removes some jobs if a voter needs that. Returns `false` if nothing was removed.
+    async fn has_removed(&self, pressure: Pressure) -> bool {
         if pressure == Pressure::None {
             return false;
         }
         // Callers may still wait for results. These only go when the cluster refuses new jobs otherwise.
         let with_results = pressure >= Pressure::NoAdds;
         let command = &Command::MakeRoom(EvictFinishedJobs { most: JOBS_MAX, with_results });
+        matches!(self.propose(command).await, Some(CommandReply::RoomMade(1..)))
+    }
+
+    /// Returns `None` if the command wasn't applied. The next check proposes it again.
+    async fn propose(&self, command: &Command) -> Option<CommandReply> {
         if self.replica.look(|machine| machine.state().version()) < command.since() {
-            return false;
+            return None;
         }
         let proposed =
             self.requests.propose(EncodedCommands::one(command), Instant::now() + TIMEOUT);
-        let outcomes = proposed.await.unwrap_or_default();
-        outcomes.iter().any(|outcome| matches!(outcome.result, Ok(CommandReply::RoomMade(1..))))
+        proposed.await.ok()?.pop()?.result.ok()
     }
 }

@@ -105,6 +105,7 @@ fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
         Command::SetLease(set) => (Some(&set.holding), &[][..]),
         Command::Fail(fail) => (Some(&fail.holding), &[][..]),
         Command::Release(release) => (Some(&release.holding), &[][..]),
+        Command::ReleaseWith(it) => (Some(&it.release.holding), &[][..]),
         Command::Add(_)
         | Command::AddWith(_)
         | Command::AddUnique(_)
@@ -119,6 +120,7 @@ fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
         | Command::TakeOver(_)
         | Command::Fire(_)
         | Command::MakeRoom(_)
+        | Command::SetShortage(_)
         | Command::Within(_) => (None, &[][..]),
     };
     one.into_iter().chain(beats.iter().map(|beat| &beat.holding))

@@ -97,7 +97,7 @@ impl PriorityLane {
             | Command::SetLease(_)
             | Command::CancelLate(_)
             | Command::Fail(_)
-            | Command::Release(_)
+            | Command::Release(_) | Command::ReleaseWith(_) | Command::SetShortage(_)
             // The command is rare, and the jobs of a dead worker can't run elsewhere before it is
             // applied.
             | Command::WorkerDown(_)

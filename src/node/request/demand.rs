@@ -31,6 +31,8 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
         | Command::Heartbeat(_)
         | Command::Fail(_)
         | Command::Release(_)
+        | Command::ReleaseWith(_)
+        | Command::SetShortage(_)
         | Command::PauseShare(_)
         | Command::SetLease(_)
         | Command::Cancel(_)
@@ -59,12 +61,16 @@ fn action_refused_from(action: &Action) -> Pressure {
         Action::ChangeJob(one) => of_change(&one.change),
         Action::OnJobs(on) => match &on.action {
             BulkAction::Change(change) => of_change(change),
-            BulkAction::Retry => Pressure::NoResults,
+            BulkAction::Retry | BulkAction::RetryIgnoringDependencies | BulkAction::MoveBack => {
+                Pressure::NoResults
+            }
             BulkAction::Cancel | BulkAction::Discard => Pressure::Full,
         },
         // An operator may need these to get a backlog going, but there is no limit to the queues, pauses and workers that they create.
         Action::RetryJob(_)
         | Action::RetryJobs(_)
+        | Action::RetryIgnoringDependencies(_)
+        | Action::MoveBack { .. }
         | Action::SetQueue(_)
         | Action::PlaceQueue { .. }
         | Action::ConfigureQueue(_)
@@ -129,6 +135,8 @@ fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
         | Command::CompleteUnique(_)
         | Command::Fail(_)
         | Command::Release(_)
+        | Command::ReleaseWith(_)
+        | Command::SetShortage(_)
         | Command::PauseShare(_)
         | Command::SetLease(_)
         | Command::Cancel(_)
@@ -147,11 +155,17 @@ fn action_extra_cost(action: &Action) -> ExtraCommandCost<'_> {
             BulkAction::Change(change) => {
                 ExtraCommandCost::Copies(on.jobs.len() * added_bytes(change))
             }
-            BulkAction::Retry | BulkAction::Cancel | BulkAction::Discard => ExtraCommandCost::None,
+            BulkAction::Retry
+            | BulkAction::RetryIgnoringDependencies
+            | BulkAction::MoveBack
+            | BulkAction::Cancel
+            | BulkAction::Discard => ExtraCommandCost::None,
         },
         Action::ChangeJob(_)
         | Action::RetryJob(_)
         | Action::RetryJobs(_)
+        | Action::RetryIgnoringDependencies(_)
+        | Action::MoveBack { .. }
         | Action::DiscardJob(_)
         | Action::DiscardJobs(_)
         | Action::SetQueue(_)
@@ -254,6 +268,8 @@ mod tests {
             | Command::PauseShare(_)
             | Command::Fail(_)
             | Command::Release(_)
+            | Command::ReleaseWith(_)
+            | Command::SetShortage(_)
             | Command::Cancel(_)
             | Command::CancelLate(_)
             | Command::WorkerDown(_)
@@ -274,6 +290,8 @@ mod tests {
             }
             Action::RetryJob(_)
             | Action::RetryJobs(_)
+            | Action::RetryIgnoringDependencies(_)
+            | Action::MoveBack { .. }
             | Action::SetQueue(_)
             | Action::PlaceQueue { .. }
             | Action::ConfigureQueue(_)
@@ -294,7 +312,9 @@ mod tests {
             | Action::NoteTokenUse { .. } => Pressure::Full,
             Action::OnJobs(on) => match on.action {
                 BulkAction::Change(_) => Pressure::NoAdds,
-                BulkAction::Retry => Pressure::NoResults,
+                BulkAction::Retry
+                | BulkAction::RetryIgnoringDependencies
+                | BulkAction::MoveBack => Pressure::NoResults,
                 BulkAction::Cancel | BulkAction::Discard => Pressure::Full,
             },
         }

@@ -17,7 +17,8 @@ use crate::node::{
     basics::NotAppliedReason,
     health::{HealthMonitor, Pressure},
     peers::AttemptError,
-    state::Machine,
+    shared::Shared,
+    state::{Machine, Observers},
 };
 
 /// For this long after a disk became short, work waits instead of being refused. The leader removes finished jobs meanwhile.
@@ -26,10 +27,14 @@ const EVICTION_GRACE: Duration = Duration::from_millis(1_500);
 /// the memory is measured only after it is applied.
 const COPIED_BYTES_MAX: u64 = 16 << 20;
 
+/// Visiting this many lanes or queues costs a claim about as much as one job.
+const LANES_PER_STEP: usize = 20;
+
 /// Decides which work may enter the log.
 #[derive(Debug)]
 pub(super) struct ResourceGuard {
     replica: Replica<Machine>,
+    observers: Arc<Observers>,
     health: Arc<HealthMonitor>,
     /// The size of the work that was let in and isn't applied yet.
     coming_bytes: Arc<AtomicU64>,
@@ -48,8 +53,15 @@ impl Drop for InFlightBytesGuard {
 }
 
 impl ResourceGuard {
-    pub(super) fn new(replica: Replica<Machine>, health: Arc<HealthMonitor>) -> Self {
-        Self { replica, health, coming_bytes: Arc::default(), short_since: Mutex::default() }
+    pub(super) fn new(shared: &Shared, health: Arc<HealthMonitor>) -> Self {
+        let Shared { replica, observers, .. } = shared.clone();
+        Self {
+            replica,
+            observers,
+            health,
+            coming_bytes: Arc::default(),
+            short_since: Mutex::default(),
+        }
     }
 
     /// Refuses work that a voter has no memory for. Every node knows the voters that are short, and refuses its own clients. The
@@ -98,6 +110,7 @@ impl ResourceGuard {
             self.coming_bytes.fetch_add(bytes, Ordering::Relaxed);
             work.charge = Some(Arc::new(InFlightBytesGuard(Arc::clone(&self.coming_bytes), bytes)));
         }
+        work.steps += work.claims * (self.observers.lanes_per_claim() / LANES_PER_STEP);
         Ok(work)
     }
 

@@ -58,7 +58,7 @@ impl RequestExecutor {
         Self {
             lifecycle: shared.lifecycle.clone(),
             routing: Arc::clone(routing),
-            guard: ResourceGuard::new(shared.replica.clone(), Arc::clone(health)),
+            guard: ResourceGuard::new(shared, Arc::clone(health)),
             cluster_clock: Arc::new(ClusterClock::new(Arc::clone(&shared.clock))),
             admission: Admission::new(limits),
             proposed: Arc::new(Batcher::shedding()),
@@ -78,8 +78,11 @@ impl RequestExecutor {
         let (lifecycle, routing) = (&shared.lifecycle, || Arc::clone(&self.routing));
         let cluster_clock = Arc::clone(&self.cluster_clock);
         let (replica, adds) = (shared.replica.clone(), Arc::clone(&self.adds));
-        let answering =
-            Responder { payloads: Arc::clone(payloads), proposed: Arc::clone(&self.proposed) };
+        let answering = Responder {
+            replica: replica.clone(),
+            payloads: Arc::clone(payloads),
+            proposed: Arc::clone(&self.proposed),
+        };
         let proposer = Proposer::new(replica, routing(), cluster_clock, adds, answering);
         // The proposer runs on Raft's threads, because a message between two runtimes wakes a thread on
         // each side.

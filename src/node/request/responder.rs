@@ -12,11 +12,11 @@ use crate::{
     node::{
         health::{FetchError, PayloadRepair},
         peers::AttemptError,
-        state::{fitting, granted},
+        state::{Machine, fitting, granted},
     },
     queue::{
-        ClaimedJob, Command, CommandReply, Fail, LeaseRef, Outcome, PayloadBytes, Release, Retry,
-        Rev,
+        ClaimedJob, Command, CommandReply, Fail, LeaseRef, Outcome, PayloadBytes,
+        ReleaseWithDetails, Retry, Rev, Version,
     },
 };
 
@@ -30,6 +30,7 @@ const LOST: &str = "the payload is damaged on every server: give the job a new o
 /// Responds to callers, while this node leads.
 #[derive(Debug, Clone)]
 pub(super) struct Responder {
+    pub(super) replica: raft::Replica<Machine>,
     pub(super) payloads: Arc<PayloadRepair>,
     /// The commands for this node's own log.
     pub(super) proposed: Arc<Batcher>,
@@ -76,6 +77,11 @@ impl Responder {
         missing: &[(Rev, FetchError)],
     ) -> Result<(), AttemptError> {
         let Ok(CommandReply::Claimed(jobs)) = &mut outcome.result else { return Ok(()) };
+        let version = self.replica.look(|machine| machine.state().version());
+        let release =
+            |holding, delay_ms| ReleaseWithDetails::undelivered(holding, delay_ms).command(version);
+        let retry =
+            if Version(version) >= Version::SEVENTH { Retry::NeverInPlace } else { Retry::Never };
         let mut ends = Vec::new();
         // Without these, more jobs would fit into the response, whose payloads weren't read.
         let excess = jobs.split_off(fitting(jobs));
@@ -86,12 +92,10 @@ impl Responder {
             let reason = missing.iter().find(|(it, _)| Some(*it) == rev).map(|(_, reason)| reason);
             ends.push(match reason {
                 None if rev.is_none() && !is_excess => return false,
-                None => Command::Release(Release { holding, delay_ms: 0 }),
-                Some(FetchError::Unknown) => {
-                    Command::Release(Release { holding, delay_ms: UNKNOWN_DELAY_MS })
-                }
+                None => release(holding, 0),
+                Some(FetchError::Unknown) => release(holding, UNKNOWN_DELAY_MS),
                 Some(FetchError::Lost) => {
-                    Command::Fail(Fail { holding, error: Some(LOST.into()), retry: Retry::Never })
+                    Command::Fail(Fail { holding, error: Some(LOST.into()), retry })
                 }
             });
             true

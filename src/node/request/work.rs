@@ -36,6 +36,8 @@ pub(crate) struct EncodedCommands {
     pub(crate) bytes: usize,
     /// How many jobs the commands may change or look up.
     pub(crate) steps: usize,
+    /// How many of the commands are claims.
+    pub(super) claims: usize,
     /// The lane of the least urgent command.
     pub(crate) lane: PriorityLane,
     /// The step of a shortage from which one of the commands is refused.
@@ -60,6 +62,7 @@ impl EncodedCommands {
             commands: Vec::new(),
             bytes: 0,
             steps: 0,
+            claims: 0,
             lane: PriorityLane::Holder,
             refused_from: Pressure::Full,
             has_texts: false,
@@ -134,6 +137,7 @@ impl EncodedCommands {
     fn push(&mut self, command: &Command, encoded: Bytes) {
         self.bytes += encoded.len();
         self.steps += steps(command);
+        self.claims += usize::from(matches!(command, Command::Claim(_) | Command::ClaimWith(_)));
         self.lane = self.lane.max(PriorityLane::of(command));
         self.refused_from = self.refused_from.min(demand::refused_from(command));
         self.has_texts |= demand::has_texts(command);
@@ -172,6 +176,8 @@ fn steps(command: &Command) -> usize {
         Command::Start(_)
         | Command::Fail(_)
         | Command::Release(_)
+        | Command::ReleaseWith(_)
+        | Command::SetShortage(_)
         | Command::PauseShare(_)
         | Command::SetLease(_)
         | Command::Cancel(_)

@@ -65,7 +65,7 @@ impl RemovedJob {
 
     /// Returns the job with its payload. `None` if the payload was deleted meanwhile. Blocks on the disk.
     pub fn view(&self) -> Option<JobView> {
-        let mut view = self.job.view();
+        let mut view = self.job.archived_view();
         if let Some(payload) = view.payload.bytes.stored() {
             // The result of a job is worth keeping although a backup left its payload out.
             let bytes = if payload.is_lost() {

@@ -9,6 +9,8 @@
 //! `snapshot.rs` describes the snapshot.
 
 use std::{
+    cell::LazyCell,
+    collections::BTreeSet,
     io::{self, Write},
     sync::Arc,
     task::{Context, Poll},
@@ -26,7 +28,7 @@ use super::{
 };
 use crate::{
     node::basics::NotAppliedReason,
-    queue::{Rev, StateImage, StoredPayload},
+    queue::{Record, Rev, StateImage, StoredPayload},
 };
 
 const MAGIC: &[u8; 8] = b"QUEUEBAK";
@@ -45,7 +47,7 @@ const RETRY_AFTER_MS: u64 = 5_000;
 /// What a backup does about a payload that has no good copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DamagedPayloads {
-    /// The backup fails.
+    /// The backup fails, unless the job has finished.
     Refuse,
     /// The backup has the job without its payload. A restore fails the job, unless it has finished.
     Skip,
@@ -137,8 +139,10 @@ impl BackupWriter {
         damaged: DamagedPayloads,
         read: impl Fn(&StoredPayload) -> io::Result<Option<Bytes>>,
     ) {
+        let finished = LazyCell::new(|| payloads_of_finished_jobs(image));
         let mut bytes_of = |payload: &StoredPayload| {
-            let bytes = read(payload)?.or((damaged == DamagedPayloads::Skip).then(Bytes::new));
+            let may_omit = || damaged == DamagedPayloads::Skip || finished.contains(&payload.rev);
+            let bytes = read(payload)?.or_else(|| may_omit().then(Bytes::new));
             bytes.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a payload is damaged"))
         };
         let mut write = || {
@@ -178,6 +182,21 @@ impl Write for BackupWriter {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+fn payloads_of_finished_jobs(image: &StateImage) -> BTreeSet<Rev> {
+    let mut stored = None;
+    let of_finished = |record| match record {
+        Record::StoredPayload(payload) => {
+            stored = Some(payload.rev);
+            None
+        }
+        Record::Job { job, .. } | Record::JobWith { job, .. } => {
+            stored.take().filter(|_| job.retained_until().is_some())
+        }
+        _ => None,
+    };
+    image.records().filter_map(of_finished).collect()
 }
 
 fn send(pieces: &mpsc::Sender<io::Result<Bytes>>, piece: Bytes) -> io::Result<()> {

@@ -77,12 +77,20 @@ impl QueueAttemptFailureStreaks {
         }
     }
 
-    fn end(&self, job: JobView, has_failed: bool, at: WallMs) {
+    fn end(&self, mut job: JobView, has_failed: bool, at: WallMs) {
+        // This failure moved the job, so it belongs to the queue that the job came from.
+        if job.attempts_used == 0
+            && let Some(source) = queue::dead_letter_of(&job.edits).or(job.dead_letter_of.as_ref())
+        {
+            job.queue = source.clone();
+        }
         let mut runs = self.runs();
         if has_failed {
             let (before, since) =
                 runs.get(&job.queue).map_or((0, at), |run| (run.attempts, run.since));
-            let error = job.attempts.iter().rev().find_map(|attempt| attempt.error.as_deref());
+            let mut failed =
+                job.attempts.iter().rev().filter(|it| it.end == Some(queue::AttemptEnd::Failed));
+            let error = failed.find_map(|attempt| attempt.error.as_deref());
             let error = error.map(str::to_owned);
             let run =
                 QueueAttemptFailureStreak { attempts: before + 1, job: job.id, error, since, at };

@@ -3,7 +3,7 @@
 //! the log again, would count them twice.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard},
     time::Duration,
 };
@@ -74,6 +74,30 @@ pub struct JobMetrics {
     pub ran: HistogramSnapshot,
 }
 
+/// What happened between two checks of the queues, and may have left no trace in their counts.
+#[derive(Debug, Default)]
+pub(super) struct RecentTraffic {
+    /// The queues whose jobs were claimed.
+    pub(super) claimed: BTreeSet<QueueName>,
+    /// The queues that got SQS messages.
+    pub(super) sent_by_sqs: BTreeSet<QueueName>,
+}
+
+impl RecentTraffic {
+    fn note(&mut self, transition: &Transition) {
+        let queues = match transition.kind {
+            TransitionKind::Claimed => &mut self.claimed,
+            TransitionKind::Added if transition.work_type.as_str() == "sqs" => {
+                &mut self.sent_by_sqs
+            }
+            _ => return,
+        };
+        if !queues.contains(&transition.queue) {
+            queues.insert(transition.queue.clone());
+        }
+    }
+}
+
 /// Counts the changes of jobs.
 #[derive(Debug)]
 pub(crate) struct JobCounters {
@@ -89,6 +113,7 @@ struct CounterState {
     others: JobEventCounts,
     /// The pending jobs that weren't ready when they were added, and since when they are.
     ready: BTreeMap<JobId, WallMs>,
+    recent: RecentTraffic,
 }
 
 impl JobCounters {
@@ -124,6 +149,7 @@ impl JobCounters {
             });
             if counts {
                 inner.counts(&transition.queue).note(transition);
+                inner.recent.note(transition);
                 waited_ms.inspect(|ms| self.waited.note(Duration::from_millis(*ms)));
                 transition
                     .reported_run_ms()
@@ -137,6 +163,11 @@ impl JobCounters {
     /// Forgets the jobs that wait, because a snapshot replaced the state.
     pub(super) fn on_snapshot(&self) {
         self.lock().ready.clear();
+    }
+
+    /// The traffic since the last call.
+    pub(super) fn take_recent(&self) -> RecentTraffic {
+        std::mem::take(&mut self.lock().recent)
     }
 
     /// The metrics so far.

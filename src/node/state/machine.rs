@@ -96,6 +96,8 @@ impl Machine {
                 + self.payloads.listing_bytes()
                 + statistics_bytes,
             payload_bytes: self.state.stored_bytes(),
+            reserved_bytes: self.state.reserved_snapshot_bytes(),
+            drained_bytes: self.state.drained_snapshot_bytes() + statistics_bytes,
         }
     }
 
@@ -153,7 +155,7 @@ impl StateMachine for Machine {
         self.payloads.before_entry(&entry);
         let (applied, transitions) = self.state.apply_watched(entry);
         self.payloads.take(applied.to_store);
-        self.observers.publish_footprint(self.footprint());
+        self.observers.publish_size(self.footprint(), self.state.lanes_per_claim());
         if let Some(orders) = orders {
             losses.report(&orders, &transitions);
         }
@@ -215,7 +217,7 @@ impl StateMachine for Machine {
     }
 
     fn own_files(&self) -> ExternalFileUsage {
-        let DiskFootprint { snapshot_bytes, payload_bytes: needed_bytes } = self.footprint();
+        let DiskFootprint { snapshot_bytes, payload_bytes: needed_bytes, .. } = self.footprint();
         let (bytes, unwritten_bytes) = (self.payloads.bytes(), self.payloads.unwritten_bytes());
         ExternalFileUsage { bytes, needed_bytes, unwritten_bytes, snapshot_bytes }
     }
@@ -244,7 +246,7 @@ impl StateMachine for Machine {
 
     fn installed(&self) {
         self.payloads.remove_others();
-        self.observers.publish_footprint(self.footprint());
+        self.observers.publish_size(self.footprint(), self.state.lanes_per_claim());
         self.publish_deadlines();
         self.observers.publish_access(self.state.access());
         self.observers.job_ends().wake_all();

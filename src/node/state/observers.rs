@@ -4,7 +4,7 @@ use std::{
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
 };
 
@@ -47,6 +47,10 @@ pub(crate) struct DiskFootprint {
     pub(crate) snapshot_bytes: u64,
     /// The length of its stored payloads, bytes.
     pub(crate) payload_bytes: u64,
+    /// By how much the snapshot grows if all jobs fail in a shortage, bytes.
+    pub(crate) reserved_bytes: u64,
+    /// About the size of the snapshot once all jobs have left, bytes.
+    pub(crate) drained_bytes: u64,
 }
 
 /// The parts of the node that are notified of applied entries. None of them makes `apply` wait: a change
@@ -68,8 +72,10 @@ pub(crate) struct Observers {
     clock: Arc<dyn Clock>,
     /// The time of the last applied entry, by the machine's monotonic clock.
     applied_ms: AtomicU64,
-    /// The two fields of the [`DiskFootprint`], so that requests needn't wait for the state's lock.
-    footprint: [AtomicU64; 2],
+    /// The fields of the [`DiskFootprint`], so that requests needn't wait for the state's lock.
+    footprint: [AtomicU64; 4],
+    /// [`crate::queue::State::lanes_per_claim`], for the same reason.
+    lanes_per_claim: AtomicUsize,
     /// The size of the statistics in the last snapshot, bytes. They grow slowly.
     pub(super) statistics_bytes: AtomicU64,
 }
@@ -98,20 +104,29 @@ impl Observers {
             clock,
             applied_ms: AtomicU64::default(),
             footprint: Default::default(),
+            lanes_per_claim: AtomicUsize::default(),
             statistics_bytes: AtomicU64::default(),
         }
     }
 
     /// The space that the state takes on the disk.
     pub(crate) fn footprint(&self) -> DiskFootprint {
-        let [snapshot_bytes, payload_bytes] =
+        let [snapshot_bytes, payload_bytes, reserved_bytes, drained_bytes] =
             self.footprint.each_ref().map(|bytes| bytes.load(Ordering::Relaxed));
-        DiskFootprint { snapshot_bytes, payload_bytes }
+        DiskFootprint { snapshot_bytes, payload_bytes, reserved_bytes, drained_bytes }
     }
 
-    pub(super) fn publish_footprint(&self, footprint: DiskFootprint) {
+    /// How many lanes and queues a claim may visit.
+    pub(crate) fn lanes_per_claim(&self) -> usize {
+        self.lanes_per_claim.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn publish_size(&self, footprint: DiskFootprint, lanes_per_claim: usize) {
+        self.lanes_per_claim.store(lanes_per_claim, Ordering::Relaxed);
         self.footprint[0].store(footprint.snapshot_bytes, Ordering::Relaxed);
         self.footprint[1].store(footprint.payload_bytes, Ordering::Relaxed);
+        self.footprint[2].store(footprint.reserved_bytes, Ordering::Relaxed);
+        self.footprint[3].store(footprint.drained_bytes, Ordering::Relaxed);
     }
 
     /// The calls that wait for a job to end.

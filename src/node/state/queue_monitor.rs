@@ -14,7 +14,7 @@ use std::{
 use raft::Replica;
 use tokio::time::{Instant, sleep};
 
-use super::Machine;
+use super::{Machine, Observers, job_counters::RecentTraffic};
 use crate::{
     node::basics::Clock,
     queue::{FailureTimes, JobState, QueueName, QueueView, State, WallMs},
@@ -35,12 +35,17 @@ const MARKS_MAX: usize = 16;
 pub(crate) struct QueueMonitor {
     clock: Arc<dyn Clock>,
     replica: Replica<Machine>,
+    observers: Arc<Observers>,
     queues: Mutex<BTreeMap<QueueName, QueueObservation>>,
 }
 
 impl QueueMonitor {
-    pub(crate) fn new(clock: Arc<dyn Clock>, replica: Replica<Machine>) -> Self {
-        Self { clock, replica, queues: Mutex::default() }
+    pub(crate) fn new(
+        clock: Arc<dyn Clock>,
+        replica: Replica<Machine>,
+        observers: Arc<Observers>,
+    ) -> Self {
+        Self { clock, replica, observers, queues: Mutex::default() }
     }
 
     /// Checks the queues again and again until the future is dropped.
@@ -63,6 +68,7 @@ impl QueueMonitor {
     /// Checks every queue, [`QUEUES_PER_CHECK`] at a time.
     fn look(&self) {
         let at = Instant::now();
+        let recent = self.observers.job_counters().take_recent();
         let mut names = BTreeSet::new();
         let mut after = None;
         loop {
@@ -78,7 +84,8 @@ impl QueueMonitor {
                 let seen = queues.entry(view.name.clone()).or_default();
                 let oldest = view.totals.oldest_pending;
                 let oldest = oldest.map(|added| seen.marks.could_run_since(added));
-                seen.work = QueueActivity { failures, ..seen.work.next(view, oldest, at, now) };
+                seen.work =
+                    QueueActivity { failures, ..seen.work.next(view, &recent, oldest, at, now) };
                 // If no job is pending, all jobs that are added from now on have a later time than this.
                 let added = view.totals.oldest_pending.unwrap_or(WallMs(wall.0 + 1));
                 seen.marks.note(PendingJobAgeSample { at: now, added });
@@ -132,45 +139,59 @@ struct QueueObservation {
 pub(crate) struct QueueActivity {
     /// The number of pending jobs.
     pub(crate) pending: u64,
-    /// The time since which the oldest pending job could run.
+    /// While the queue stands still: the time since which a claim would have got a job, and none was leased.
     pub(crate) oldest: Option<WallMs>,
-    /// The number of jobs that wait for their start time.
-    pub(crate) scheduled: u64,
-    /// The number of jobs in a terminal state.
-    pub(crate) finished: u64,
-    /// The number of dead letters, which `finished` includes.
+    /// The last check at which the queue was served, or its pending jobs were held back.
+    pub(crate) busy_at: Option<WallMs>,
+    /// Whether only workers that name the queue get its jobs.
+    pub(crate) is_private: bool,
+    /// The queue's dead-letter queue.
+    pub(crate) dead_letters_to: Option<QueueName>,
+    /// The last check before which the queue got an SQS message.
+    pub(crate) sqs_at: Option<WallMs>,
+    /// The number of failed jobs.
     pub(crate) failed: u64,
     /// The times at which the dead letters failed.
     pub(crate) failures: Option<FailureTimes>,
     /// The last time at which more jobs became pending while the queue stood still.
     pub(crate) grew_at: Option<WallMs>,
-    /// The time since which jobs have been pending without any progress, although the queue isn't paused or
-    /// limited.
+    /// Since when this node has seen the queue stand still: a claim would get a job, and none is leased.
     pub(crate) still_since: Option<Instant>,
 }
 
 impl QueueActivity {
     /// The next observation, from a new view of the queue.
-    fn next(&self, view: &QueueView, oldest: Option<WallMs>, at: Instant, now: WallMs) -> Self {
+    fn next(
+        &self,
+        view: &QueueView,
+        recent: &RecentTraffic,
+        oldest: Option<WallMs>,
+        at: Instant,
+        now: WallMs,
+    ) -> Self {
         let count = |state| view.totals.by_status.get(&state).copied().unwrap_or(0);
-        let (pending, scheduled) = (count(JobState::Pending), count(JobState::Scheduled));
-        let terminal = JobState::ALL.into_iter().filter(|state| state.is_terminal());
-        let finished = terminal.map(count).sum();
-        let is_held_back = view.settings.is_paused
-            || view.settings.max_leased == Some(0)
-            || view.settings.rate_per_second.is_some();
-        let is_still = pending > 0
-            && !is_held_back
-            && count(JobState::Claimed) + count(JobState::Running) == 0
-            && pending >= self.pending
-            && scheduled <= self.scheduled
-            && finished == self.finished;
+        let pending = count(JobState::Pending);
+        let is_served = count(JobState::Claimed) + count(JobState::Running) > 0
+            || recent.claimed.contains(&view.name);
+        let is_still = view.is_claimable && !is_served;
+        let busy_at = (is_served || pending > 0 && !is_still).then_some(now).or(self.busy_at);
+        let oldest = self.oldest.or(oldest.max(busy_at)).filter(|_| is_still);
         let still_since = is_still.then(|| self.still_since.unwrap_or(at));
         let failed = count(JobState::Failed);
         let has_grown = self.still_since.is_some() && pending > self.pending;
         let grew_at = if has_grown { Some(now) } else { self.grew_at }.filter(|_| is_still);
-        let failures = self.failures;
-        Self { pending, oldest, scheduled, finished, failed, failures, grew_at, still_since }
+        Self {
+            pending,
+            oldest,
+            busy_at,
+            is_private: view.placement.is_private,
+            dead_letters_to: view.retry_policy.dead_letters_to.clone(),
+            sqs_at: recent.sent_by_sqs.contains(&view.name).then_some(now).or(self.sqs_at),
+            failed,
+            failures: self.failures,
+            grew_at,
+            still_since,
+        }
     }
 }
 
@@ -228,6 +249,7 @@ mod tests {
             totals,
             bytes: 0,
             placement: Placement::default(),
+            is_claimable: oldest.is_some(),
         }
     }
 
@@ -268,31 +290,35 @@ mod tests {
         assert_eq!(marks.could_run_since(WallMs(899)), WallMs(1_000));
     }
 
-    // Claim: a queue stands still while jobs are pending and no job makes any progress.
     #[test]
-    fn a_queue_is_still_while_nobody_works_on_it() {
-        let start = Instant::now();
-        let at = |second| start + Duration::from_secs(second);
+    fn a_queue_is_unattended_since_it_was_last_served_or_held_back() {
         let mut work = QueueActivity::default();
-        let mut is_still_after = |second, view: &QueueView| {
-            work = work.next(view, None, at(second), WallMs(second));
-            work.still_since
+        let mut since = |now, view: &QueueView, was_claimed: bool| {
+            let recent = RecentTraffic {
+                claimed: was_claimed.then(|| queue("q")).into_iter().collect(),
+                ..RecentTraffic::default()
+            };
+            work =
+                work.next(view, &recent, view.totals.oldest_pending, Instant::now(), WallMs(now));
+            assert_eq!(work.still_since.is_some(), work.oldest.is_some());
+            work.oldest.map(|at| at.0)
         };
-        let waits = |pending| view(&[(JobState::Pending, pending)], Some(1_000));
-        assert_eq!(is_still_after(1, &waits(2)), Some(at(1)));
-        assert_eq!(is_still_after(2, &waits(3)), Some(at(1)), "more was added");
-        assert_eq!(is_still_after(3, &waits(2)), None, "one was taken");
-        assert_eq!(is_still_after(4, &waits(2)), Some(at(4)));
-        let held = view(&[(JobState::Pending, 2), (JobState::Running, 1)], Some(1_000));
-        assert_eq!(is_still_after(5, &held), None);
-        let backs_off = view(&[(JobState::Pending, 2), (JobState::Scheduled, 1)], Some(1_000));
-        assert_eq!(is_still_after(6, &backs_off), None, "that one failed");
-        let paused = QueueView {
-            settings: QueueSettings { is_paused: true, ..QueueSettings::default() },
-            ..backs_off.clone()
-        };
-        assert_eq!(is_still_after(7, &paused), None);
-        assert_eq!(is_still_after(8, &backs_off), Some(at(8)));
-        assert_eq!(is_still_after(9, &view(&[], None)), None, "it is empty");
+        let waits = view(&[(JobState::Pending, 2)], Some(1));
+        assert_eq!(since(10, &waits, false), Some(1));
+        let expiring = view(&[(JobState::Pending, 1), (JobState::Expired, 1)], Some(5));
+        assert_eq!(since(20, &expiring, false), Some(1), "an expiry is no worker");
+        assert_eq!(
+            since(30, &waits, true),
+            None,
+            "a job was claimed and released between two checks"
+        );
+        assert_eq!(since(40, &waits, false), Some(30));
+        assert_eq!(
+            since(50, &view(&[(JobState::Pending, 2), (JobState::Running, 1)], Some(1)), false),
+            None
+        );
+        assert_eq!(since(60, &QueueView { is_claimable: false, ..waits.clone() }, false), None);
+        assert_eq!(since(70, &waits, false), Some(60), "the pause doesn't count");
+        assert_eq!(since(80, &view(&[], None), false), None);
     }
 }

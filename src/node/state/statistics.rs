@@ -47,7 +47,10 @@ impl UsageDimension {
         match self {
             Self::Queue => transition.queue.as_str(),
             Self::WorkType => transition.work_type.as_str(),
-            Self::Share => transition.share.as_ref().map_or("", ShareName::as_str),
+            Self::Share => {
+                let share = transition.share.as_ref().map_or("", ShareName::as_str);
+                &share[..share.floor_char_boundary(SHARE_BYTES_MAX)]
+            }
         }
     }
 }
@@ -62,6 +65,9 @@ pub struct TimeCoverage {
     /// The times between a backup and its restore, oldest first.
     pub gaps: Vec<(WallMs, WallMs)>,
 }
+
+/// A share is counted under this much of its name, because every bucket stores the name, bytes.
+const SHARE_BYTES_MAX: usize = 256;
 
 /// The rates and the usage. A clone shares all buckets.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,9 +8,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
     Add, AddToExistingQueue, AddUnique, AddWithConditions, Cancel, CancelByToken, Change, Command,
-    CommandReply, Complete, CompleteUnique, CompleteWithConditions, Fail, Heartbeat, LeaseRef,
-    NewJob, PauseShare, QueueName, QueuePattern, Rejection, Release, SetLease, State, WorkerId,
-    model::chain, state::FoundJobOrTombstone,
+    CommandReply, Complete, CompleteUnique, CompleteWithConditions, Fail, Heartbeat, JobId,
+    LeaseRef, NewJob, PauseShare, QueueName, QueuePattern, Rejection, Release, ReleaseWithDetails,
+    SetLease, State, WorkerId, model::chain, state::FoundJobOrTombstone,
 };
 
 /// The queues that a token is limited to.
@@ -77,6 +77,28 @@ impl State {
         result
     }
 
+    /// A dead letter that has moved out of a token's reach. The token may repeat its calls, and sees the job as failed.
+    pub(crate) fn find_moved(
+        &self,
+        reach: &QueueRestriction,
+        id: &JobId,
+    ) -> Option<FoundJobOrTombstone<'_>> {
+        self.find_anywhere(id).filter(|kept| {
+            let is_forgotten =
+                matches!(kept, FoundJobOrTombstone::Job(job) if self.has_reusable_id(job));
+            !is_forgotten && self.has_moved_from(kept, None, |queue| reach.has(queue))
+        })
+    }
+
+    /// Like [`State::find`], but includes the dead letters that have moved out of the current command's reach.
+    #[inline]
+    pub(crate) fn find_or_moved(&self, id: &JobId) -> Option<FoundJobOrTombstone<'_>> {
+        match &self.reach {
+            None => self.find_anywhere(id),
+            Some(reach) => self.find(id).or_else(|| self.find_moved(reach, id)),
+        }
+    }
+
     /// Checks that a new job is for a queue within reach, and that no job out of reach has its id.
     pub(crate) fn check_reach(&self, index: u32, job: &NewJob) -> Result<(), Rejection> {
         let Some(reach) = &self.reach else { return Ok(()) };
@@ -84,7 +106,9 @@ impl State {
             let reason = "isn't a queue of the access token".into();
             return Err(Rejection::Invalid { index, field: "queue".into(), reason });
         }
-        if self.find_anywhere(&job.id).is_some_and(|kept| !reach.has_job(&kept)) {
+        if self.find_anywhere(&job.id).is_some_and(|kept| !reach.has_job(&kept))
+            && self.find_moved(reach, &job.id).is_none()
+        {
             return Err(Rejection::JobIdConflict { job: job.id.clone(), index });
         }
         Ok(())
@@ -123,6 +147,7 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         AddTo(Box<AddToExistingQueue>),
         SetLease(SetLease),
         CancelLate(CancelByToken),
+        ReleaseWith(Box<ReleaseWithDetails>),
     }
 
     Ok(match RestrictedCommandDef::deserialize(source)? {
@@ -141,5 +166,6 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         RestrictedCommandDef::AddTo(it) => Command::AddTo(it),
         RestrictedCommandDef::SetLease(it) => Command::SetLease(it),
         RestrictedCommandDef::CancelLate(it) => Command::CancelLate(it),
+        RestrictedCommandDef::ReleaseWith(it) => Command::ReleaseWith(it),
     })
 }

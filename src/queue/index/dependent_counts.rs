@@ -6,32 +6,38 @@ use crate::{JobId, JobState, model::job::Job};
 
 /// How many unfinished jobs depend on each job. Derived from the jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct DependentCounts(BTreeMap<JobId, u32>);
+pub(crate) struct DependentCounts {
+    by_job: BTreeMap<JobId, u32>,
+    /// The sum of the counts.
+    pub(crate) total: usize,
+}
 
 impl DependentCounts {
     /// The number of jobs that others depend on.
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.by_job.len()
     }
 
     pub(crate) fn contains(&self, id: &JobId) -> bool {
-        self.0.contains_key(id)
+        self.by_job.contains_key(id)
     }
 
     /// Counts the dependencies of a job that was added or put back.
     pub(crate) fn enter(&mut self, job: &Job) {
-        for id in dependencies(job) {
-            *self.0.entry(id.clone()).or_default() += 1;
+        for id in job.depends_on() {
+            *self.by_job.entry(id.clone()).or_default() += 1;
+            self.total += 1;
         }
     }
 
     /// Removes the dependencies of a job that has finished.
     fn leave(&mut self, job: &Job) {
-        for id in dependencies(job) {
-            let Some(count) = self.0.get_mut(id) else { continue };
+        for id in job.depends_on() {
+            let Some(count) = self.by_job.get_mut(id) else { continue };
             *count -= 1;
+            self.total -= 1;
             if *count == 0 {
-                self.0.remove(id);
+                self.by_job.remove(id);
             }
         }
     }
@@ -44,8 +50,4 @@ impl DependentCounts {
             _ => {}
         }
     }
-}
-
-fn dependencies(job: &Job) -> impl Iterator<Item = &JobId> {
-    job.relations().into_iter().flat_map(|relations| &relations.depends_on)
 }

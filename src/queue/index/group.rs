@@ -36,6 +36,10 @@ impl Job {
 
     fn keys(&self) -> [Option<FifoKey>; 2] {
         let Some(group) = self.group() else { return [None, None] };
+        // A dead letter would hold up its group in all queues. A local group, as of a FIFO queue, keeps its order there.
+        if self.marks().dead_letter_of.is_some() && !self.attributes.is_local {
+            return [None, None];
+        }
         let across = (!self.attributes.is_local).then(|| (group.clone(), None));
         [across, Some((group.clone(), Some(self.attributes.queue.clone())))]
     }

@@ -27,7 +27,7 @@ use crate::{
     model::{
         chain,
         conditions::{DistinctNeeds, WorkerLoads},
-        job::{Attempt, Job, Phase},
+        job::{Attempt, AttemptFlags, Job, Phase},
         lease::Lease,
         tombstone::TombstoneNumber,
     },
@@ -73,6 +73,8 @@ pub(crate) struct Indexes {
     pub(crate) size: StateFootprint,
     /// The length of all stored payloads, bytes.
     pub(crate) stored_bytes: u64,
+    /// The number of unfinished jobs that have had no attempt.
+    pub(crate) untried: usize,
     pub(crate) garbage: DeferredDrops,
 }
 
@@ -82,6 +84,7 @@ pub(crate) struct PreviousIndexedFields {
     times: JobDeadlines,
     size: StateFootprint,
     stage: StartStatus,
+    is_untried: bool,
 }
 
 impl PreviousIndexedFields {
@@ -98,6 +101,7 @@ impl Indexes {
     /// Builds the indexes of a state.
     pub(crate) fn of(state: &State) -> Self {
         let mut indexes = Self::default();
+        indexes.dependents.version = state.version;
         indexes.ready.follow_on(&state.indexes.ready);
         for queue in state.queues.values() {
             indexes.bounds.enter(queue);
@@ -163,9 +167,9 @@ impl Indexes {
             })
         };
         for id in self.dependents.awaited() {
-            match job_of(&id).map(|job| job.phase) {
+            match job_of(&id) {
                 None => self.dependents.on_gone(&id),
-                Some(Phase::Ended(ending)) => self.dependents.on_end(&id, ending.how),
+                Some(job) if job.state().is_terminal() => self.dependents.on_end(job),
                 Some(_) => {}
             }
         }
@@ -184,6 +188,7 @@ impl Indexes {
         self.stored_bytes += job.stored_bytes();
         self.places.insert(&job.id, JobOrTombstoneNumber::Job(job.number));
         self.counts.add(job, purge);
+        self.untried += usize::from(job.is_untried());
         self.timers.enter(job);
         self.dependents.enter(job);
         self.groups.enter(job);
@@ -201,7 +206,7 @@ impl Indexes {
         if purge.is_none() && self.is_ready(job) {
             self.ready.insert(job);
         }
-        for attempt in &job.attempts {
+        for attempt in job.attempts.iter().filter(|it| !it.has(AttemptFlags::SHORTENED)) {
             let key = ClaimRequestHash::of(&attempt.worker, &attempt.request_id);
             self.claims.insert(key.with(attempt.token, job.number), job.number);
         }
@@ -270,6 +275,7 @@ impl Indexes {
             times: JobDeadlines::of(job),
             size: job.weigh(),
             stage: job.stage(),
+            is_untried: job.is_untried(),
         }
     }
 
@@ -278,6 +284,8 @@ impl Indexes {
         self.size -= before.size;
         self.size += job.weigh();
         self.counts.follow(before.phase.state(), job);
+        self.untried =
+            self.untried + usize::from(job.is_untried()) - usize::from(before.is_untried);
         self.timers.follow(before.times, job);
         self.dependents.enter(job);
         self.groups.enter(job);

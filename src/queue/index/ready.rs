@@ -14,8 +14,10 @@ mod reservations;
 mod turns;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
     iter,
+    ops::Bound,
 };
 
 pub use self::reservations::Reservation;
@@ -46,9 +48,21 @@ pub(crate) struct ReadyJobs {
     /// The shares that must not be served, even if they have no ready jobs.
     closed_shares: BTreeSet<Share>,
     turns: ShareRoundRobin,
+    /// The shares that the current claim has served, by their new positions: their queues, and their positions before the claim.
+    /// The rows of [`QueueLanes::line`] that the claim doesn't read still have the earlier position. Empty between commands.
+    served: BTreeMap<ClaimOrderKey, (QueueName, ClaimOrderKey)>,
     /// The memory of all lanes ([`Job::lane_bytes`]).
     lanes_bytes: usize,
     pub(crate) reservations: Reservations,
+}
+
+/// What the searches of one claim remember, so that the claim looks at each queue once. A grant changes only its own queue.
+#[derive(Default)]
+pub(crate) struct ClaimSearch {
+    /// How many of the claim's first queues have no job for it.
+    passed: usize,
+    /// For a claim that names no queue: the next job of each queue with shares. The first of them may have been granted since.
+    sharing: Option<BinaryHeap<Reverse<(ClaimOrderKey, QueueName)>>>,
 }
 
 /// The lanes of one queue. A lane is never empty.
@@ -75,14 +89,12 @@ impl ReadyJobs {
         self.lanes_bytes
     }
 
-    /// Returns the next job for a claim by a worker with this free capacity. `passed` counts how many of the claim's first
-    /// queues have no job for it; start with 0. Grants don't change that, so the search for the claim's next job skips these
-    /// queues.
+    /// Returns the next job for a claim by a worker with this free capacity.
     pub(crate) fn next(
         &self,
         claim: &Claim,
         room: &FreeCapacity<'_>,
-        passed: &mut usize,
+        search: &mut ClaimSearch,
     ) -> Option<ClaimOrderKey> {
         let types = &claim.work_types;
         if claim.queues.is_empty() {
@@ -90,19 +102,39 @@ impl ReadyJobs {
             if self.sharing.is_empty() {
                 return first;
             }
-            let is_found = |queue: &&QueueName| self.is_open(queue) && !self.is_private(queue);
-            let sharing = self.sharing.iter().filter(is_found);
-            return sharing.filter_map(|queue| self.next_in(queue, types, room)).chain(first).min();
+            return self.next_with_shares(types, room, search).into_iter().chain(first).min();
         }
-        while let Some(queue) = claim.queues.get(*passed) {
+        while let Some(queue) = claim.queues.get(search.passed) {
             let is_open = self.is_open(queue);
             let next = is_open.then(|| self.next_in(queue, types, room)).flatten();
             if next.is_some() {
                 return next;
             }
-            *passed += 1;
+            search.passed += 1;
         }
         None
+    }
+
+    /// The first job of all open and public queues that have shares.
+    fn next_with_shares(
+        &self,
+        types: &[WorkType],
+        room: &FreeCapacity<'_>,
+        search: &mut ClaimSearch,
+    ) -> Option<ClaimOrderKey> {
+        let next_of = |queue: &QueueName| {
+            let is_found = self.is_open(queue) && !self.is_private(queue);
+            Some(Reverse((is_found.then(|| self.next_in(queue, types, room))??, queue.clone())))
+        };
+        if let Some(queues) = &mut search.sharing
+            && let Some(Reverse((_, queue))) = queues.pop()
+            && self.sharing.contains(&queue)
+        {
+            queues.extend(next_of(&queue));
+        }
+        let queues =
+            search.sharing.get_or_insert_with(|| self.sharing.iter().filter_map(next_of).collect());
+        queues.peek().map(|Reverse((first, _))| *first)
     }
 
     /// The first job of a queue that has one of these types and that the worker has free capacity for.
@@ -227,6 +259,13 @@ impl ReadyJobs {
         if let Some((Some(_), None)) = lane.remove(job) {
             if is_in_line {
                 lanes.line.leave(job.needs(), &job.attributes.work_type, position, lane);
+                if let Some((_, before)) = self.served.get(&position) {
+                    lanes.line.replace(
+                        job.needs(),
+                        &job.attributes.work_type,
+                        (Some(*before), None),
+                    );
+                }
             }
             lanes.bytes -= job.lane_bytes();
             self.lanes_bytes -= job.lane_bytes();
@@ -244,13 +283,18 @@ impl ReadyJobs {
         }
     }
 
+    /// The number of queues that have ready jobs with shares.
+    pub(crate) fn sharing_len(&self) -> usize {
+        self.sharing.len()
+    }
+
     pub(crate) fn has_shares(&self) -> bool {
         !self.sharing.is_empty()
     }
 
-    /// Moves the share of a job that was just granted to the end of the round-robin order, if the queue has shares. Costs one step per lane
-    /// of the share.
-    pub(crate) fn note_served(&mut self, job: &Job) {
+    /// Moves the share of a job that was just granted to the end of the round-robin order, if the queue has shares. Updates only
+    /// the rows that a claim for these types reads. [`ReadyJobs::end_claim`] must follow.
+    pub(crate) fn note_served(&mut self, job: &Job, types: &[WorkType], has_capacity: bool) {
         let (queue, inverse_priority) = (&job.attributes.queue, job.rank().inverse_priority());
         if !self.sharing.contains(queue) {
             return;
@@ -268,10 +312,29 @@ impl ReadyJobs {
         );
         let Some(lanes) = self.queues.get_mut(queue) else { return };
         if let Some(lane_set) = lanes.shares.remove(&before) {
-            for (needs, work_type, _) in lane_set.heads().take_while(|_| is_in_line) {
-                lanes.line.replace(needs, work_type, (Some(before), Some(now)));
+            if is_in_line {
+                lanes.line.move_for_claim(
+                    &lane_set,
+                    types,
+                    has_capacity,
+                    (Some(before), Some(now)),
+                );
+                let first = self.served.remove(&before).unwrap_or_else(|| (queue.clone(), before));
+                self.served.insert(now, first);
             }
             lanes.shares.insert(now, lane_set);
+        }
+    }
+
+    /// Gives all lanes of the shares that a claim has served their new positions. Costs one step per lane of these shares.
+    #[inline]
+    pub(crate) fn end_claim(&mut self) {
+        while let Some((now, (queue, before))) = self.served.pop_first() {
+            if let Some(lanes) = self.queues.get_mut(&queue)
+                && let Some(lane_set) = lanes.shares.get(&now)
+            {
+                lanes.line.move_all(lane_set, (Some(before), Some(now)));
+            }
         }
     }
 
@@ -285,6 +348,11 @@ impl ReadyJobs {
             || job.share_in_queue().is_none_or(|share| self.is_share_open(&share))
     }
 
+    /// The closed shares from this one on, by queue and name.
+    pub(crate) fn closed_shares_from(&self, first: Bound<Share>) -> impl Iterator<Item = &Share> {
+        self.closed_shares.range((first, Bound::Unbounded))
+    }
+
     pub(crate) fn closed_shares_len(&self) -> usize {
         self.closed_shares.len()
     }
@@ -296,6 +364,9 @@ impl ReadyJobs {
         if has_changed && let Some(QueueLanes { shares, line, .. }) = self.queues.get_mut(&share.0)
         {
             for (position, lane_set) in positions_of(share, shares, &self.turns) {
+                if let Some((_, before)) = self.served.remove(&position) {
+                    line.move_all(lane_set, (Some(before), Some(position)));
+                }
                 let new_head =
                     if is_open { (None, Some(position)) } else { (Some(position), None) };
                 for (needs, work_type, _) in lane_set.heads() {
@@ -468,16 +539,17 @@ mod tests {
             work_types: vec![WorkType::parse("x").unwrap()],
             ..bench.fresh_claim()
         };
-        let mut passed = 0;
+        let mut search = ClaimSearch::default();
         let capacity = Capacity::new();
         let room = FreeCapacity { capacity: &capacity, taken: None };
-        assert!(bench.state.indexes.ready.next(&claim, &room, &mut passed).is_some());
-        assert_eq!(passed, 2);
+        assert!(bench.state.indexes.ready.next(&claim, &room, &mut search).is_some());
+        assert_eq!(search.passed, 2);
         assert_eq!(bench.claim_with(claim.clone()).len(), 1);
-        assert!(bench.state.indexes.ready.next(&claim, &room, &mut passed).is_some());
-        assert_eq!(passed, 3);
+        assert!(bench.state.indexes.ready.next(&claim, &room, &mut search).is_some());
+        assert_eq!(search.passed, 3);
         bench.claim_ids(|_| ());
-        assert_eq!((bench.state.indexes.ready.next(&claim, &room, &mut passed), passed), (None, 4));
+        assert_eq!(bench.state.indexes.ready.next(&claim, &room, &mut search), None);
+        assert_eq!(search.passed, 4);
     }
 
     #[test]

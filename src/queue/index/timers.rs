@@ -74,8 +74,7 @@ impl JobDeadlines {
         // A job that was put back doesn't expire.
         let is_waiting =
             matches!(job.phase, Phase::Scheduled(_) | Phase::Blocked(_) | Phase::Pending);
-        let expiry =
-            job.expires_at().filter(|_| is_waiting && (job.attempts.is_empty() || job.ages()));
+        let expiry = job.deadline().filter(|_| is_waiting);
         Self { next, expiry }
     }
 }

@@ -2,7 +2,7 @@
 //! second has tens of millions of them, so each takes little more memory than its id.
 //!
 //! ```text
-//! until 8 │ hash of the content 8 │ flags 1 │ queue 1 │ the last attempt, if any: token 8 │ its next run, if any 8 │ id
+//! until 8 │ hash of the content 8 │ flags 1 │ queue 1 │ source queue, if any 1 │ the last attempt, if any: token 8 │ its next run, if any 8 │ id
 //! ```
 //! This is the layout in memory, with the sizes in bytes. In a snapshot, each tombstone is a separate record.
 
@@ -37,6 +37,8 @@ const ATTEMPT_ENDS: [AttemptEnd; 6] = [
 const HAS_ATTEMPT: u8 = 1 << 5;
 const HAS_STARTED: u8 = 1 << 6;
 const HAS_RUN_AT: u8 = 1 << 7;
+/// In the byte of the queue: the source queue of a dead letter follows.
+const HAS_SOURCE: u8 = 1 << 7;
 
 /// All tombstones. Cloning them is O(1).
 #[derive(Debug, Clone, Default)]
@@ -145,6 +147,15 @@ impl PartialEq for Tombstones {
 impl Eq for Tombstones {}
 
 impl Block {
+    fn position_of(&mut self, queue: Option<&QueueName>) -> u8 {
+        let position =
+            self.queues.iter().rposition(|it| it.as_ref() == queue).unwrap_or_else(|| {
+                self.queues.push(queue.cloned());
+                self.queues.len() - 1
+            });
+        u8::try_from(position).expect("64 tombstones have at most 128 queues")
+    }
+
     fn push(&mut self, tombstone: &Tombstone) {
         let start = u16::try_from(self.bytes.len()).expect("ids have at most 128 characters");
         self.starts.push(start);
@@ -157,12 +168,10 @@ impl Block {
         self.bytes.extend(tombstone.until.0.to_le_bytes());
         self.bytes.extend(tombstone.content_hash.to_le_bytes());
         self.bytes.push(flags | tombstone.how as u8);
-        let position = self.queues.iter().rposition(|queue| *queue == tombstone.queue);
-        let position = position.unwrap_or_else(|| {
-            self.queues.push(tombstone.queue.clone());
-            self.queues.len() - 1
-        });
-        self.bytes.push(u8::try_from(position).expect("a block has at most 64 tombstones"));
+        let queue = self.position_of(tombstone.queue.as_ref());
+        let source = tombstone.dead_letter_of.as_ref().map(|source| self.position_of(Some(source)));
+        self.bytes.push(queue | source.map_or(0, |_| HAS_SOURCE));
+        self.bytes.extend(source);
         self.bytes.extend(last.iter().flat_map(|last| last.token.0.to_le_bytes()));
         let run_at = last.and_then(|last| last.run_at);
         self.bytes.extend(run_at.iter().flat_map(|run_at| run_at.0.to_le_bytes()));
@@ -173,8 +182,11 @@ impl Block {
 /// The size of a tombstone's id, and of its queue's name in a snapshot.
 fn texts_of(tombstone: &Tombstone) -> StateFootprint {
     let id = tombstone.id.as_str().len();
-    let queue = tombstone.queue.as_ref().map_or(0, |queue| 8 + queue.as_str().len());
-    StateFootprint { memory: id, snapshot: id + queue }
+    let name = |queue: &Option<QueueName>| queue.as_ref().map_or(0, |it| 8 + it.as_str().len());
+    StateFootprint {
+        memory: id,
+        snapshot: id + name(&tombstone.queue) + name(&tombstone.dead_letter_of),
+    }
 }
 
 /// The memory of the names of queues in a block, bytes. After a restart, each block has its own copies.
@@ -194,6 +206,7 @@ fn unpack(mut packed: &[u8], queues: &[Option<QueueName>]) -> Tombstone {
     let (until, content_hash) = (ClockMs(take(packed)), take(packed));
     let ([flags, queue], rest) = packed.split_first_chunk().expect("`Block::push` wrote it");
     *packed = rest;
+    let source = (queue & HAS_SOURCE != 0).then(|| packed.split_off_first()).flatten();
     let has = |flag| flags & flag != 0;
     let last_attempt = has(HAS_ATTEMPT).then(|| LastAttempt {
         token: Token(take(packed)),
@@ -208,7 +221,8 @@ fn unpack(mut packed: &[u8], queues: &[Option<QueueName>]) -> Tombstone {
         how: END_STATES[usize::from(flags & 3)],
         last_attempt,
         until,
-        queue: queues[usize::from(*queue)].clone(),
+        queue: queues[usize::from(queue & !HAS_SOURCE)].clone(),
+        dead_letter_of: source.and_then(|source| queues[usize::from(*source)].clone()),
     }
 }
 
@@ -233,6 +247,7 @@ mod tests {
             last_attempt,
             until: ClockMs(number),
             queue,
+            dead_letter_of: QueueName::parse(&"s".repeat((number % 129) as usize)).ok(),
         }
     }
 

@@ -53,7 +53,7 @@ impl State {
     }
 
     pub(crate) fn added_to(&self, id: &JobId, once: CallEffect) -> CommandReply {
-        let number = match self.find(id) {
+        let number = match self.find_or_moved(id) {
             Some(FoundJobOrTombstone::Job(job)) => Some(job.number),
             _ => None,
         };

@@ -1,8 +1,8 @@
 //! Bulk actions: one action on many jobs. A node has found the jobs on its replica; the rules check each job again.
 
 use crate::{
-    BulkAction, BulkCommand, CallEffect, Cancel, Change, CommandReply, JobId, JobNumber, RETRY_MAX,
-    Rejection, State, jobs::changes::can_apply,
+    BulkAction, BulkCommand, CallEffect, Cancel, Change, CommandReply, Dependencies, JobId,
+    JobNumber, RETRY_MAX, Rejection, State, jobs::changes::can_apply,
 };
 
 impl State {
@@ -47,7 +47,11 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<(), Rejection> {
         match &on.action {
-            BulkAction::Retry => self.retry_job(id, changes),
+            BulkAction::Retry => self.retry_job(id, Dependencies::Await, changes),
+            BulkAction::RetryIgnoringDependencies => {
+                self.retry_job(id, Dependencies::Ignore, changes)
+            }
+            BulkAction::MoveBack => self.move_back(id, on.by.as_ref(), changes),
             BulkAction::Cancel => self.cancel(&Cancel { job: id.clone() }, changes),
             BulkAction::Discard => self.discard_job(id),
             BulkAction::Change(change) => self.change_job(id, change, on.by.as_ref(), changes),

@@ -5,8 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    BulkAction, CallEffect, Change, CommandReply, Delay, JobChange, JobId, JobNumber, JobState,
-    NEEDS_A_QUEUE_MAX, PRIORITY_MAX, QueueName, Rejection, State, TAGS_MAX, WallMs,
+    BulkAction, CallEffect, Change, CommandReply, Delay, JobChange, JobId, JobMarks, JobNumber,
+    JobState, NEEDS_A_QUEUE_MAX, PRIORITY_MAX, QueueName, Rejection, State, TAGS_MAX, Version,
+    WallMs,
+    jobs::dead_letter_moves::{MOVED_BY, can_move_back},
     model::{
         attributes::SharedAttributes,
         job::{Job, Phase},
@@ -71,32 +73,48 @@ impl State {
         by: Option<&Arc<str>>,
         changes: &mut Vec<Change>,
     ) {
-        self.edit_job_and(number, change, by, changes, |_| {});
+        let has_marks = self.version >= Version::SEVENTH;
+        // A purged job has ended. After it's cleared, it can be changed like any job that has ended.
+        self.clear(number, changes);
+        // With this name, a user's move would look like that of a dead letter.
+        let by = by.filter(|by| !has_marks || &***by != MOVED_BY);
+        let Some(edit) = self.edit_of(number, change, by) else { return };
+        let job = self.job_numbered(number);
+        let moves = matches!(edit.what[0], EditedField::Queue(_));
+        let mut marks = job.marks().clone();
+        marks.dead_letter_of = job.dead_letter_of().filter(|_| has_marks).cloned();
+        marks.is_moved_out |= moves && marks.dead_letter_of.is_some();
+        let restarts = marks.is_moved_out && !job.state().is_terminal();
+        let ends_backoff = restarts && change.delay.is_none() && job.state() == JobState::Scheduled;
+        self.apply_change(
+            number,
+            change,
+            if restarts { JobMarks::default() } else { marks },
+            changes,
+            |job| {
+                job.add_edit(edit);
+                if restarts {
+                    job.reset_attempts();
+                }
+            },
+        );
+        if ends_backoff {
+            self.transition(number, changes, |job| job.phase = Phase::Pending);
+        }
+        if moves || change.delay.is_some() {
+            self.restart_age(number);
+        }
     }
 
-    /// Like [`State::edit_job`]. `more` may change the job's expiry and, if the job moves, its group.
-    pub(crate) fn edit_job_and(
-        &mut self,
+    /// The entry for a job's history. `None` if the change changes nothing.
+    pub(crate) fn edit_of(
+        &self,
         number: JobNumber,
         change: &JobChange,
         by: Option<&Arc<str>>,
-        changes: &mut Vec<Change>,
-        more: impl FnOnce(&mut Job),
-    ) {
+    ) -> Option<Edit> {
         let what = changed_attributes(self.job_numbered(number), change);
-        // A purged job has ended. After it's cleared, it can be changed like any job that has ended.
-        self.clear(number, changes);
-        if !what.is_empty() {
-            self.apply_change(number, change, changes, more);
-            let edit = Edit { at: self.wall, by: by.cloned(), what };
-            self.resize(number, |job| job.add_edit(edit));
-            self.rev.0 += 1;
-            let job = self.job_numbered(number);
-            if change.delay.is_none() && !job.state().is_terminal() {
-                changes.extend(self.indexes.change_of(job));
-            }
-            self.restart_delay(number, change, changes);
-        }
+        (!what.is_empty()).then(|| Edit { at: self.wall, by: by.cloned(), what })
     }
 
     fn check_change(&self, job: &Job, change: &JobChange) -> Result<(), Rejection> {
@@ -144,10 +162,12 @@ impl State {
         Ok(())
     }
 
-    fn apply_change(
+    /// Gives a job a change and these marks. `more` may edit its history, its expiry and, if the job moves, its group and attempts.
+    pub(crate) fn apply_change(
         &mut self,
         number: JobNumber,
         change: &JobChange,
+        marks: JobMarks,
         changes: &mut Vec<Change>,
         more: impl FnOnce(&mut Job),
     ) {
@@ -164,9 +184,10 @@ impl State {
             max_attempts: job.attributes.max_attempts,
             backoff: job.attributes.backoff,
             is_local: job.attributes.is_local,
+            marks: marks.kept(),
         };
         let tags = (!change.tags.is_empty()).then(|| tags_after(job, change));
-        // Otherwise a dead letter that is moved back would expire at the time that it had there, or never.
+        // Version 6 keeps the later deadline. Later versions restart the age after the change.
         let too_old_at = (queue != before && !job.state().is_terminal())
             .then(|| self.too_old_at(self.queues.get(&queue), Delay::None))
             .flatten();
@@ -188,6 +209,9 @@ impl State {
                 job.set_tags(&tags);
             }
             job.expire_at(too_old_at.max(job.expires_at()));
+            if change.delay.is_some() {
+                job.edit_holds(|holds| holds.not_before = None);
+            }
             more(job);
         });
         // A dead letter is deleted if its queue no longer exists.
@@ -196,6 +220,12 @@ impl State {
         if queue != before {
             self.drop_if_gone(&before);
         }
+        self.rev.0 += 1;
+        let job = self.job_numbered(number);
+        if change.delay.is_none() && !job.state().is_terminal() {
+            changes.extend(self.indexes.change_of(job));
+        }
+        self.restart_delay(number, change, changes);
     }
 
     /// Restarts the job's delay from now, if the change includes a delay.
@@ -252,7 +282,7 @@ impl Job {
     }
 
     /// Adds a change to the job's history.
-    fn add_edit(&mut self, edit: Edit) {
+    pub(crate) fn add_edit(&mut self, edit: Edit) {
         let edits = &mut self.extras.get_or_insert_default().edits;
         if edits.len() >= EDITS_KEPT {
             edits.remove(0);
@@ -271,7 +301,8 @@ impl Job {
 /// Whether an action can apply to a job in this state.
 pub(crate) fn can_apply(action: &BulkAction, state: JobState) -> bool {
     match action {
-        BulkAction::Retry => state.is_terminal(),
+        BulkAction::Retry | BulkAction::RetryIgnoringDependencies => state.is_terminal(),
+        BulkAction::MoveBack => can_move_back(state),
         BulkAction::Cancel => !state.is_terminal(),
         BulkAction::Discard => state == JobState::Failed,
         BulkAction::Change(_) => !matches!(state, JobState::Claimed | JobState::Running),

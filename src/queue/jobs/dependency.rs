@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Change, JobId, JobNumber, JobState, NewJob, OnDependencyFailure, State,
+    Change, JobId, JobNumber, JobState, NewJob, OnDependencyFailure, State, Version,
     model::{
         conditions::DependencyStatus,
         job::{EndState, Job, Phase, WakeTime},
@@ -29,6 +29,8 @@ pub(crate) struct Dependents {
     blocked: DependencyWaiters,
     /// The retried jobs that wait for dependencies ([`Phase::PutBack`]).
     put_back: DependencyWaiters,
+    /// The version of the rules, which decides for which ended dependencies retried jobs wait.
+    pub(crate) version: Version,
 }
 
 /// Jobs that wait for dependencies, by dependency.
@@ -50,7 +52,7 @@ impl Dependents {
         match job.phase {
             Phase::Blocked(_) => self.blocked.enter(job),
             Phase::PutBack => self.put_back.enter(job),
-            Phase::Ended(ending) => self.on_end(&job.id, ending.how),
+            Phase::Ended(_) => self.on_end(job),
             _ => {}
         }
     }
@@ -69,11 +71,23 @@ impl Dependents {
     }
 
     /// Records the end of a job, so that the jobs that wait for it are updated.
-    pub(crate) fn on_end(&mut self, id: &JobId, how: EndState) {
-        self.blocked.on_end(id);
-        if how != EndState::Failed {
-            self.put_back.on_end(id);
+    pub(crate) fn on_end(&mut self, job: &Job) {
+        self.blocked.on_end(&job.id);
+        if self.put_back.waiting.is_empty() {
+            return;
         }
+        if self.holds_retried_jobs(job) {
+            // A restore indexes a job before it reads the history, which may show that the job is a dead letter.
+            self.put_back.ended.remove(&job.id);
+        } else {
+            self.put_back.on_end(&job.id);
+        }
+    }
+
+    /// Whether retried jobs wait for this dependency although it has ended, until it is retried, too.
+    pub(crate) fn holds_retried_jobs(&self, job: &Job) -> bool {
+        let is_lost = job.state() == JobState::Expired || job.dead_letter_of().is_some();
+        job.state() == JobState::Failed || is_lost && self.version >= Version::SEVENTH
     }
 
     /// Records that a finished job left the state, so that it can't be retried any more.
@@ -175,12 +189,39 @@ impl State {
             .filter(|kept| !matches!(kept, FoundJobOrTombstone::Job(other) if is_strangers(other)))
     }
 
+    /// The state of a job, as its dependents see it.
+    pub(crate) fn state_for_dependents(&self, kept: &FoundJobOrTombstone<'_>) -> JobState {
+        let has_moved = self.version >= Version::SEVENTH && kept.dead_letter_of().is_some();
+        if has_moved { JobState::Failed } else { kept.state() }
+    }
+
+    pub(crate) fn state_of_dependency(&self, id: &JobId) -> Option<JobState> {
+        self.find_or_moved(id).map(|kept| self.state_for_dependents(&kept))
+    }
+
+    /// The dependencies that have expired or are moved dead letters, in ascending order. They may leave the state without any
+    /// user having decided that their dependents may run.
+    pub(crate) fn lost_among(&self, dependencies: &[JobId]) -> Vec<JobId> {
+        let is_lost = |id: &&JobId| {
+            self.version >= Version::SEVENTH
+                && self.find_or_moved(id).is_some_and(|kept| kept.is_lost())
+        };
+        dependencies.iter().filter(is_lost).cloned().collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// At the switch to version 7: retried jobs that weren't updated yet keep waiting for their lost dependencies.
+    pub(crate) fn keep_waiting_for_lost_dependencies(&mut self) {
+        let mut ended = std::mem::take(&mut self.indexes.dependents.put_back.ended);
+        ended.retain(|id| !matches!(self.find(id), Some(FoundJobOrTombstone::Job(job)) if self.indexes.dependents.holds_retried_jobs(&job)));
+        self.indexes.dependents.put_back.ended = ended;
+    }
+
     /// Returns the status of a new job's dependencies. Dependencies that aren't in the state are part of the same
     /// list.
     pub(crate) fn dependency_status(&self, new: &NewJob) -> InitialDependencyStatus {
         let mut unmet = BTreeSet::new();
         for dependency in &new.depends_on {
-            match self.find(dependency).map(|kept| kept.state()) {
+            match self.state_of_dependency(dependency) {
                 Some(JobState::Completed) => {}
                 Some(state) if state.is_terminal() => {
                     if new.on_dependency_failure == OnDependencyFailure::Fail {
@@ -207,7 +248,7 @@ impl State {
     ) -> (InitialDependencyStatus, u32) {
         let (mut met, mut unmet) = (0, BTreeSet::new());
         for dependency in new.depends_on.iter().collect::<BTreeSet<_>>() {
-            match self.find(dependency).map(|kept| kept.state()) {
+            match self.state_of_dependency(dependency) {
                 Some(JobState::Completed) => met += 1,
                 Some(state) if state.is_terminal() => {}
                 _ => _ = unmet.insert(dependency.clone()),
@@ -228,12 +269,14 @@ impl State {
         if self.clear(number, changes) {
             return true; // A purged job no longer waits for anything.
         }
-        let ended_as = self.find(&dependency).map_or(JobState::Failed, |kept| kept.state());
+        let ended_as = self.state_of_dependency(&dependency).unwrap_or(JobState::Failed);
         let job = self.job_numbered(number);
         match status_after(job, &dependency, ended_as) {
             DependencyStatus::Failed(reason) => {
-                let failed = self.ending(EndState::Failed);
+                let (failed, lost) =
+                    (self.ending(EndState::Failed), self.lost_among(job.depends_on()));
                 self.transition(number, changes, |job| {
+                    job.edit_holds(|holds| holds.lost_dependencies = lost);
                     job.report_mut().failure = Some(reason.into());
                     job.phase = failed;
                 });
@@ -250,8 +293,10 @@ impl State {
                 let freed = self.phase_after_dependencies(job);
                 self.transition(number, changes, |job| {
                     job.meet_all();
+                    job.edit_holds(|holds| holds.lost_dependencies.clear());
                     job.phase = freed;
                 });
+                self.restart_age(number);
             }
         }
         true
@@ -269,6 +314,12 @@ impl State {
 }
 
 impl FoundJobOrTombstone<'_> {
+    /// Whether the job has expired, or is a moved dead letter that wasn't discarded.
+    pub(crate) fn is_lost(&self) -> bool {
+        let is_discarded = matches!(self, Self::Tombstone(..)) && self.state() == JobState::Failed;
+        self.state() == JobState::Expired || self.dead_letter_of().is_some() && !is_discarded
+    }
+
     pub(crate) fn state(&self) -> JobState {
         match self {
             Self::Job(job) => job.state(),
@@ -339,6 +390,7 @@ fn status_after(job: &Job, dependency: &JobId, ended_as: JobState) -> Dependency
     }
 }
 
-fn reason(dependency: &JobId, ended_as: JobState) -> String {
+/// The error of a job that fails with this dependency.
+pub(crate) fn reason(dependency: &JobId, ended_as: JobState) -> String {
     format!("its dependency {dependency} is {}", ended_as.as_str())
 }

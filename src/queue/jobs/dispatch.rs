@@ -1,12 +1,12 @@
 //! Claims: which jobs a worker gets next and with which tokens, and which queues are open for claims.
 
 use crate::{
-    CLAIM_MAX, Capacity, Change, Claim, ClaimedJob, ClockMs, CommandReply, Grant, JobNumber,
-    QueueName, QueueRecord, Rejection, State, Token, Version,
-    index::indexes::Indexes,
+    CLAIM_BYTES_MAX, CLAIM_MAX, Capacity, Change, Claim, ClaimedJob, ClockMs, CommandReply, Grant,
+    GrantShare, JobNumber, QueueName, QueueRecord, Rejection, State, Tags, Token, Version,
+    index::{indexes::Indexes, ready::ClaimSearch},
     model::{
         chain,
-        job::{Attempt, Job, Phase},
+        job::{Attempt, AttemptFlags, Job, Phase},
         lease::{self, Lease},
     },
 };
@@ -18,6 +18,9 @@ pub(crate) const KINDS_REPORTED_MAX: usize = 100;
 /// A claim gets no further job once the tags of its jobs have this many bytes, because every replica hashes them. A read
 /// ends there, too. Only [`crate::Command::AddTo`] brings jobs whose tags are long enough for that.
 pub(crate) const TAG_BYTES_MAX: usize = 8 << 20;
+
+/// A claim gets no further job once its searches have compared this many sets of needs, or queues, with its worker's capacity.
+const COMPARISONS_MAX: usize = 100_000;
 
 impl State {
     pub(crate) fn claim(
@@ -35,25 +38,60 @@ impl State {
             return Ok(CommandReply::Claimed(Vec::new()));
         }
         let arguments = chain::claim_hash(claim);
-        let (mut granted, mut passed, mut tag_bytes) = (Vec::new(), 0, 0);
-        for _ in 0..claim.max.min(CLAIM_MAX) {
-            let Some(next) = self.next_for(claim, capacity, &mut passed) else { break };
+        let (mut granted, mut search) = (Vec::new(), ClaimSearch::default());
+        let (mut bytes, mut comparisons, mut closed) = (0, 0, 0);
+        while granted.len() < claim.max.min(CLAIM_MAX) as usize
+            && closed < self.limits.steps_max.max(1)
+        {
+            let Some(next) = self.next_for(claim, capacity, &mut search) else { break };
+            if !self.rate_changes.is_empty() && self.is_above_new_rate(next.number()) {
+                closed += 1;
+                continue;
+            }
+            if self.version >= Version::SEVENTH && claim.max > 1 {
+                bytes += self.job_numbered(next.number()).claim_bytes();
+                if !granted.is_empty()
+                    && (bytes > CLAIM_BYTES_MAX || comparisons >= COMPARISONS_MAX)
+                {
+                    break;
+                }
+            }
             if self.reserves(claim, capacity, next) {
                 break;
             }
             let grant = self.grant(next.number(), claim, arguments, changes);
-            if self.version >= Version::SIXTH {
-                tag_bytes += grant.tags.bytes();
+            if self.indexes.ready.has_shares() {
+                let served = self.jobs.get(next.number()).expect("the job was just leased");
+                self.indexes.ready.note_served(served, &claim.work_types, !capacity.is_empty());
             }
+            if !capacity.is_empty() {
+                comparisons += self.restart_search(claim, &grant.queue, &mut search);
+            }
+            let is_sixth = self.version == Version::SIXTH;
+            bytes += if is_sixth { grant.tags.bytes() } else { 0 };
             granted.push(ClaimedJob::Granted(grant));
-            if tag_bytes >= TAG_BYTES_MAX {
+            if is_sixth && bytes >= TAG_BYTES_MAX {
                 break;
             }
         }
+        self.indexes.ready.end_claim();
         if !granted.is_empty() {
             self.note_claim(claim);
         }
         Ok(CommandReply::Claimed(granted))
+    }
+
+    /// Prepares the next search of a worker with a capacity, which a grant may have reduced. Returns the search's comparisons.
+    fn restart_search(&self, claim: &Claim, queue: &QueueName, search: &mut ClaimSearch) -> usize {
+        let Indexes { distinct_needs, loads, ready, .. } = &*self.indexes;
+        if !claim.queues.is_empty() {
+            return distinct_needs.of(queue);
+        }
+        if loads.of(&claim.worker).is_none() {
+            return distinct_needs.len();
+        }
+        *search = ClaimSearch::default();
+        distinct_needs.len() + ready.sharing_len()
     }
 
     fn grant(
@@ -63,25 +101,32 @@ impl State {
         arguments: u64,
         changes: &mut Vec<Change>,
     ) -> Grant {
-        self.count_grant(number);
+        let token = Token(self.rev.0 + 1); // the revision after the transition
+        self.count_grant(number, token);
         if self.indexes.ready.has_shares() {
             self.count_share_grant(number);
         }
-        let token = Token(self.rev.0 + 1); // the revision after the transition
-        let (clock, wall) = (self.clock, self.wall);
-        let (mut forgotten, mut grant) = (None, None);
+        let (clock, wall, version) = (self.clock, self.wall, self.version);
+        let (mut forgotten, mut grant, mut is_plain) = (None, None, true);
         self.transition(number, changes, |job| {
             job.attempts_used += 1;
-            forgotten = job.push_attempt(Attempt {
-                number: job.attempts_used,
-                token,
-                worker: claim.worker.clone(),
-                request_id: claim.request_id.clone(),
-                arguments,
-                claimed_at: wall,
-                has_started: false,
-                ended: None,
-            });
+            forgotten = job.push_attempt(
+                Attempt {
+                    number: job.attempts_used,
+                    token,
+                    worker: claim.worker.clone(),
+                    request_id: claim.request_id.clone(),
+                    arguments,
+                    claimed_at: wall,
+                    flags: AttemptFlags::default(),
+                    ended: None,
+                },
+                version,
+            );
+            is_plain = job.extras.is_none() && job.attributes.marks.is_none() && !job.ages();
+            if !is_plain && version >= Version::SEVENTH && job.dead_letter_of().is_some() {
+                job.flag_last_attempt(AttemptFlags::DEAD_LETTER);
+            }
             let mut granted_ms = claim.lease_ms.map_or(job.attributes.lease_ms, lease::in_range);
             if let Some(conditional) = job.conditional_mut()
                 && let Some(run_max_ms) = conditional.run_max_ms
@@ -101,23 +146,50 @@ impl State {
         if let Some(forgotten) = forgotten {
             self.indexes.forget(number, &forgotten);
         }
-        if self.indexes.ready.has_shares() {
-            let served = self.jobs.get(number).expect("the job was just leased");
-            self.indexes.ready.note_served(served);
-        }
+
         self.indexes.remember(number, token, claim);
-        grant.expect("the job was just leased")
+        let mut grant = grant.expect("the job was just leased");
+        if !is_plain {
+            self.complete_grant(&mut grant, self.job_numbered(number));
+        }
+        grant
+    }
+
+    /// Since version 7, a worker learns the job's share, and the attempt limit that applies in the job's queue.
+    pub(crate) fn complete_grant(&self, grant: &mut Grant, job: &Job) {
+        if self.version >= Version::SEVENTH {
+            grant.share = GrantShare(job.share().cloned());
+            grant.max_attempts = self.attempt_limit(job).max(grant.attempt);
+        }
+    }
+
+    /// Returns the grant of an unstarted job to the rates of its queue and its share, unless their periods have ended since.
+    pub(crate) fn refund_grant(
+        &mut self,
+        number: JobNumber,
+        token: Token,
+        changes: &mut Vec<Change>,
+    ) {
+        let job = self.job_numbered(number);
+        let (queue, share) = (job.attributes.queue.clone(), job.share_in_queue());
+        if self.indexes.bounds.on_grants.contains(&queue)
+            && self.edit_queue(&queue, |record| record.refund_grant(token))
+        {
+            changes.push(Change::Opened { queue });
+        }
+        changes.extend(share.and_then(|share| self.refund_share_grant(&share, token)));
     }
 
     /// Counts a granted job against the rate limit of its queue, if there is one.
-    fn count_grant(&mut self, number: JobNumber) {
+    fn count_grant(&mut self, number: JobNumber, token: Token) {
         if self.indexes.bounds.on_grants.is_empty() {
             return;
         }
         let job = self.jobs.get(number).expect("indexes contain only jobs of the state");
         if self.indexes.bounds.on_grants.contains(&job.attributes.queue) {
             let (queue, clock) = (job.attributes.queue.clone(), self.clock);
-            self.edit_queue(&queue, |record| record.count_grant(clock));
+            let token = (self.version >= Version::SEVENTH).then_some(token);
+            self.edit_queue(&queue, |record| record.count_grant(clock, token));
         }
     }
 
@@ -176,6 +248,16 @@ impl State {
     }
 }
 
+impl Job {
+    /// The bytes that count towards [`CLAIM_BYTES_MAX`].
+    #[inline]
+    fn claim_bytes(&self) -> usize {
+        self.payload.len()
+            + self.tags().map_or(0, Tags::bytes)
+            + self.share().map_or(0, |it| it.as_str().len())
+    }
+}
+
 /// Returns a lease as the worker sees it at this cluster clock.
 pub(crate) fn grant_of(job: &Job, lease: &Lease, clock: ClockMs) -> Grant {
     Grant {
@@ -192,5 +274,6 @@ pub(crate) fn grant_of(job: &Job, lease: &Lease, clock: ClockMs) -> Grant {
         deadline: lease.deadline,
         added_at: job.added_at,
         tags: job.tags().cloned().unwrap_or_default(),
+        share: GrantShare::default(),
     }
 }

@@ -9,9 +9,10 @@ use thin_vec::ThinVec;
 
 use crate::{
     ATTEMPTS_UNLIMITED, AddedJob, CallEffect, Change, Command, CommandReply, ConditionState,
-    Conditions, Delay, JobId, JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN,
-    MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate,
-    PRIORITY_MAX, QueueName, Rejection, State, TAGS_MAX, Transition,
+    Conditions, Delay, JobHolds, JobId, JobMarks, JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX,
+    LEASE_MS_MIN, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob,
+    OnDuplicate, PRIORITY_MAX, QueueName, QueueRestriction, Rejection, State, TAGS_MAX, Transition,
+    Version,
     index::id_index,
     jobs::dependency::{self, InitialDependencyStatus},
     model::{
@@ -75,12 +76,15 @@ impl State {
     /// The reply to a command that adds only jobs which exist already; `None` for all other commands. Such a repeat changes
     /// nothing, so it can be served while the log has no space for it.
     pub fn repeated_add(&self, command: &Command) -> Option<CommandReply> {
-        let is_in_reach = |id| match command {
-            Command::Within(within) => match self.merged_add(id) {
-                Some(merged) => within.reach.has(&merged.answer.queue),
-                None => self.find(id).is_some_and(|kept| within.reach.has_job(&kept)),
-            },
-            _ => true,
+        let reach = if let Command::Within(within) = command { Some(&within.reach) } else { None };
+        let is_in_reach = |id| {
+            reach.is_none_or(|reach| match self.merged_add(id) {
+                Some(merged) => reach.has(&merged.answer.queue),
+                None => {
+                    self.find(id).is_some_and(|kept| reach.has_job(&kept))
+                        || self.find_moved(reach, id).is_some()
+                }
+            })
         };
         let (jobs, conditions) = match command.inner() {
             Command::Add(add) => (&add.jobs, &[][..]),
@@ -101,17 +105,21 @@ impl State {
         let repeated = jobs.iter().enumerate().map(|(index, job)| {
             let conditions = conditions.get(index).filter(|it| !it.is_empty());
             let is_same = self.content_hash_of(&job.id)? == chain::content_hash(job, conditions);
-            (is_same && is_in_reach(&job.id)).then(|| self.duplicate_of(job))
+            (is_same && is_in_reach(&job.id)).then(|| self.duplicate_of(job, reach))
         });
         repeated.collect::<Option<_>>().map(CommandReply::Added)
     }
 
-    fn duplicate_of(&self, new: &NewJob) -> AddedJob {
+    fn duplicate_of(&self, new: &NewJob, reach: Option<&QueueRestriction>) -> AddedJob {
         if let Some(merged) = self.merged_add(&new.id) {
             return merged.answer.clone();
         }
+        // Only a moved dead letter can be out of reach here.
+        let kept = self
+            .find_anywhere(&new.id)
+            .filter(|kept| reach.is_none_or(|reach| reach.has_job(kept)));
         AddedJob {
-            state: self.state_of(&new.id),
+            state: kept.map_or(JobState::Failed, |kept| kept.state()),
             id: new.id.clone(),
             queue: new.queue.clone(),
             work_type: new.work_type.clone(),
@@ -248,13 +256,23 @@ impl State {
         let mut added = Vec::with_capacity(checked.jobs.len());
         let has_conditions = !checked.conditions.is_empty();
         let mut conditions = checked.conditions.into_iter();
-        for (new, content_hash) in checked.jobs.into_iter().zip(checked.new) {
+        for (mut new, content_hash) in checked.jobs.into_iter().zip(checked.new) {
             let job_conditions = if has_conditions { conditions.next() } else { None };
             let reply = match content_hash {
                 Some(content_hash) => {
+                    let mut not_before = None;
                     if let Some(mode) = mode_at(added.len()) {
-                        if let Some(into) = self.job_with_key(&new, mode) {
-                            added.push(self.merge((new, content_hash), (into, mode), changes));
+                        let into = self.job_with_key(&new, mode);
+                        if mode == OnDuplicate::Replace {
+                            not_before = self.supersede_older(&mut new, into, changes);
+                        }
+                        if let Some(into) = into {
+                            added.push(self.merge(
+                                (new, content_hash),
+                                (into, mode),
+                                not_before,
+                                changes,
+                            ));
                             continue;
                         }
                         self.remove_dead_letter(&new.id);
@@ -262,10 +280,13 @@ impl State {
                     if !private.is_empty() && private.contains(&new.queue) {
                         self.make_private_queue(&new.queue);
                     }
-                    let job = self.job_of(new, job_conditions, content_hash, checked.are_local);
+                    let mut job = self.job_of(new, job_conditions, content_hash, checked.are_local);
+                    if not_before.is_some() {
+                        job.edit_holds(|holds| holds.not_before = not_before);
+                    }
                     self.insert(job, changes)
                 }
-                None => self.duplicate_of(&new),
+                None => self.duplicate_of(&new, self.reach.as_ref()),
             };
             added.push(reply);
         }
@@ -299,9 +320,22 @@ impl State {
         let queue = self.queues.get(&new.queue);
         let defaults = queue.map(|record| &record.settings);
         let lease_ms = new.lease_ms.or(defaults.and_then(|defaults| defaults.default_lease_ms));
+        let mut marks = None;
         let (max_attempts, expires_at) = match self.too_old_at(queue, new.delay) {
             Some(at) if new.max_attempts.is_none() && new.expires_in_ms.is_none() => {
-                (Some(ATTEMPTS_UNLIMITED), Some(at))
+                // As after `restart_age`, which would index the job a second time.
+                let is_due = matches!(phase, Phase::Pending | Phase::Scheduled(_));
+                if is_due && self.version >= Version::SEVENTH {
+                    marks = JobMarks {
+                        max_age_ms: queue.and_then(|it| it.retry_policy.max_age_ms),
+                        ..JobMarks::default()
+                    }
+                    .kept();
+                }
+                (
+                    Some(ATTEMPTS_UNLIMITED),
+                    (is_due || self.version < Version::SEVENTH).then_some(at),
+                )
             }
             _ => (
                 new.max_attempts.or(defaults.and_then(|it| it.max_attempts)),
@@ -317,6 +351,7 @@ impl State {
             max_attempts: max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT),
             backoff: new.backoff,
             is_local,
+            marks,
         });
         let extras = OptionalFields {
             tags: Tags::of(&new.tags),
@@ -396,8 +431,11 @@ impl State {
                 (Phase::Blocked(wake), Some(relations), None)
             }
             InitialDependencyStatus::Failed(reason) => {
+                let lost_dependencies = self.lost_among(&new.depends_on);
+                let holds = (!lost_dependencies.is_empty())
+                    .then(|| Box::new(JobHolds { lost_dependencies, not_before: None }));
                 let report =
-                    WorkerOutput { failure: Some(reason.into()), ..WorkerOutput::default() };
+                    WorkerOutput { failure: Some(reason.into()), holds, ..WorkerOutput::default() };
                 (self.ending(EndState::Failed), Some(relations), Some(Box::new(report)))
             }
         }
@@ -420,15 +458,11 @@ impl State {
         if let Some(merged) = self.merged_add(id) {
             return Some(merged.content_hash);
         }
-        Some(match self.find(id)? {
+        Some(match self.find_or_moved(id)? {
             FoundJobOrTombstone::Job(job) if self.has_reusable_id(&job) => return None,
             FoundJobOrTombstone::Job(job) => job.content_hash,
             FoundJobOrTombstone::Tombstone(_, tombstone) => tombstone.content_hash,
         })
-    }
-
-    fn state_of(&self, id: &JobId) -> JobState {
-        self.find(id).expect("the check found the job in the state or in the list").state()
     }
 
     pub(crate) fn full(&self) -> Rejection {

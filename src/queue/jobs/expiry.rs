@@ -14,10 +14,24 @@ impl State {
         self.clock = self.clock.max(stamp.clock);
         self.wall = stamp.wall;
         let mut steps_left = self.limits.steps_max;
-        while steps_left > 0 && self.step(changes) {
-            steps_left -= 1;
-        }
+        self.take_steps(&mut steps_left, |state| state.step(changes));
         steps_left
+    }
+
+    /// Takes steps until there is nothing to do or none is left. Since version 7, each dependency of a job that ends counts, too.
+    #[inline]
+    pub(crate) fn take_steps(&mut self, left: &mut u32, mut step: impl FnMut(&mut Self) -> bool) {
+        while *left > 0 {
+            let dependencies = self.indexes.needed.total;
+            if !step(self) {
+                return;
+            }
+            *left -= 1;
+            if self.version >= Version::SEVENTH {
+                let ended = dependencies.saturating_sub(self.indexes.needed.total);
+                *left = left.saturating_sub(u32::try_from(ended).unwrap_or(u32::MAX));
+            }
+        }
     }
 
     /// Whether [`State::pass_time`] has left work for the next entry.
@@ -30,6 +44,7 @@ impl State {
             || self.indexes.ready.reservations.ends_at().is_some_and(|end| end <= self.clock)
             || self.next_share_time().is_some_and(|at| at <= self.clock)
             || self.indexes.sessions.is_behind()
+            || !self.rate_changes.is_empty()
             || self.indexes.dependents.next().is_some()
             || !self.indexes.bounds.purging.is_empty()
             || (self.can_add_tombstones() && timers.due_to_reap(self.clock).is_some())
@@ -92,7 +107,10 @@ impl State {
 
     /// Continues work that an earlier step or command started. `false` if nothing is left.
     pub(crate) fn go_on(&mut self, changes: &mut Vec<Change>) -> bool {
-        self.end_session(changes) || self.settle_dependent(changes) || self.clear_next(changes)
+        self.end_session(changes)
+            || self.settle_dependent(changes)
+            || self.clear_next(changes)
+            || self.update_next_share(changes)
     }
 
     /// Handles the first deadline that has passed. `false` if there is none.
@@ -127,6 +145,10 @@ impl State {
     }
 
     fn wake(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+        // The jobs for which it was spared may have been cancelled meanwhile.
+        if self.ends_as_superseded(self.job_numbered(number)) {
+            return self.cancel_job(number, changes);
+        }
         self.transition(number, changes, |job| job.phase = Phase::Pending);
     }
 

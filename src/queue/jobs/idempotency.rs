@@ -7,7 +7,10 @@ use crate::{
     AddedJob, AttemptEnd, CallEffect, Claim, ClaimedJob, CommandReply, Job, JobNumber, LeaseRef,
     Rejection, State, Token, Tombstone, WallMs,
     jobs::dispatch,
-    model::{chain, job::Attempt},
+    model::{
+        chain,
+        job::{Attempt, AttemptFlags},
+    },
     state::FoundJobOrTombstone,
 };
 
@@ -47,7 +50,10 @@ impl State {
     ) -> Result<NewOrRepeatedCall, Rejection> {
         let LeaseRef { job: id, token } = holding;
         match self.find(id) {
-            None => Err(Rejection::JobNotFound { job: id.clone() }),
+            None => self
+                .repeat_after_move(holding, verb)
+                .map(NewOrRepeatedCall::Repeated)
+                .ok_or_else(|| Rejection::JobNotFound { job: id.clone() }),
             Some(FoundJobOrTombstone::Job(job)) if job.lease_under(*token).is_some() => {
                 Ok(NewOrRepeatedCall::Due(job.number))
             }
@@ -67,6 +73,27 @@ impl State {
                     .ok_or_else(|| stale_tombstone(&tombstone, attempt))
             }
         }
+    }
+
+    /// The reply to a repeated call about a job that has since moved out of the caller's reach as a dead letter.
+    #[cold]
+    fn repeat_after_move(
+        &self,
+        LeaseRef { job, token }: &LeaseRef,
+        verb: LeaseHolderCall,
+    ) -> Option<CommandReply> {
+        let reach = self.reach.as_ref()?;
+        let attempt = match self
+            .find_anywhere(job)
+            .filter(|kept| self.has_moved_from(kept, Some(*token), |queue| reach.has(queue)))?
+        {
+            FoundJobOrTombstone::Job(job) => EndedAttempt::of_attempt(job.attempt_under(*token)?),
+            // The attempt that moved the job has a next run.
+            FoundJobOrTombstone::Tombstone(_, it) => {
+                EndedAttempt::of_tombstone(&it, *token).filter(|it| it.run_at.is_some())
+            }
+        };
+        attempt?.answer(verb, || &[])
     }
 
     /// Returns how the attempt with this token ended, if the state still knows that.
@@ -101,7 +128,11 @@ impl State {
 
     fn claimed_now(&self, job: &Job, token: Token) -> ClaimedJob {
         match job.lease_under(token) {
-            Some(lease) => ClaimedJob::Granted(dispatch::grant_of(job, lease, self.clock)),
+            Some(lease) => {
+                let mut grant = dispatch::grant_of(job, lease, self.clock);
+                self.complete_grant(&mut grant, job);
+                ClaimedJob::Granted(grant)
+            }
             None => ClaimedJob::Lost { job: job.id.clone(), token, state: job.state() },
         }
     }
@@ -117,7 +148,11 @@ impl Attempt {
 impl EndedAttempt {
     fn of_attempt(attempt: &Attempt) -> Option<Self> {
         let ended = attempt.ended.as_ref()?;
-        Some(Self { ended_as: ended.how, has_started: attempt.has_started, run_at: ended.run_at })
+        Some(Self {
+            ended_as: ended.how,
+            has_started: attempt.has(AttemptFlags::STARTED),
+            run_at: ended.run_at,
+        })
     }
 
     fn of_tombstone(tombstone: &Tombstone, token: Token) -> Option<Self> {

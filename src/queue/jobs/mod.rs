@@ -1,8 +1,10 @@
 //! The rules of a job's life: from its add, through claims and retries, until it leaves the state.
 
 mod add_to;
+mod age;
 pub(crate) mod bulk;
 pub(crate) mod changes;
+pub(crate) mod dead_letter_moves;
 pub(crate) mod dead_letters;
 pub(crate) mod dependency;
 pub(crate) mod dispatch;
@@ -15,5 +17,7 @@ mod lost_payloads;
 pub(crate) mod removed;
 pub(crate) mod retry;
 pub(crate) mod settle;
+pub(crate) mod shortage;
+mod supersede;
 pub(crate) mod transition;
 pub(crate) mod unique;

@@ -6,35 +6,68 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    CallEffect, Change, CommandReply, Delay, Job, JobId, JobNumber, JobState, OnDependencyFailure,
-    RETRY_MAX, Rejection, RetryJobs, State, Version,
+    CallEffect, Change, CommandReply, Delay, Job, JobId, JobMarks, JobNumber, JobState,
+    OnDependencyFailure, RETRY_MAX, Rejection, RetryJobs, State, Version,
+    jobs::dependency,
     model::job::{JobRelations, Phase},
     state::FoundJobOrTombstone,
 };
 
+/// What a retry does about dependencies that haven't completed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dependencies {
+    /// The job waits for them, except those that a user has cancelled or discarded.
+    Await,
+    /// The job runs without them.
+    Ignore,
+}
+
+/// The dependencies of a job that is retried.
+#[derive(Default)]
+struct RetriedDependencies {
+    /// The job waits for these.
+    unmet: BTreeSet<JobId>,
+    completed: u32,
+    /// A required dependency that never succeeded, and can't be retried any more.
+    gone: Option<JobId>,
+}
+
 impl State {
     /// The dry run of a retry: checks whether it would put this job back now.
-    pub fn can_retry(&self, id: &JobId) -> Result<(), Rejection> {
-        self.check_retry(id).map(|_| ())
+    pub fn can_retry(&self, id: &JobId, dependencies: Dependencies) -> Result<(), Rejection> {
+        self.check_retry(id, dependencies).map(|_| ())
     }
 
     pub(crate) fn retry_job(
         &mut self,
         id: &JobId,
+        dependencies: Dependencies,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = self.check_retry(id)?;
-        Ok(self.put_back_all(&[number], changes))
+        let number = self.check_retry(id, dependencies)?;
+        self.put_back(number, dependencies, changes);
+        Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
     }
 
-    fn check_retry(&self, id: &JobId) -> Result<JobNumber, Rejection> {
+    fn check_retry(&self, id: &JobId, dependencies: Dependencies) -> Result<JobNumber, Rejection> {
         let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
+        if job.phase == Phase::PutBack && dependencies == Dependencies::Ignore {
+            return Ok(job.number);
+        }
         if !job.state().is_terminal() {
             return Err(Rejection::WrongState { job: id.clone(), state: job.state() });
         }
         self.existing(&job.attributes.queue)?;
+        if dependencies == Dependencies::Await
+            && let Some(gone) = self.gone_dependency(&job)
+        {
+            let reason = format!(
+                "is required, because the dependency {gone} had expired or was a dead letter, and can't be retried any more"
+            );
+            return Err(invalid("ignore_dependencies", reason));
+        }
         self.room(&job.attributes.queue).take(job.size())?;
         Ok(job.number)
     }
@@ -56,61 +89,91 @@ impl State {
 
     fn put_back_all(&mut self, numbers: &[JobNumber], changes: &mut Vec<Change>) -> CommandReply {
         let put_back = numbers.iter().map(|number| {
-            self.put_back(*number, changes);
+            self.put_back(*number, Dependencies::Await, changes);
             self.job_numbered(*number).id.clone()
         });
         CommandReply::Retried { once: CallEffect::First, jobs: put_back.collect() }
     }
 
-    fn put_back(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+    pub(crate) fn put_back(
+        &mut self,
+        number: JobNumber,
+        dependencies: Dependencies,
+        changes: &mut Vec<Change>,
+    ) {
         self.spare(number, changes);
-        let job = self.job_numbered(number);
-        let depends_on = job.relations().into_iter().flat_map(|relations| &relations.depends_on);
-        // A dependency that comes after this job in its group has the id of a forgotten job. It waits for this job, so this job
-        // must not wait for it.
-        let is_behind = |kept: &FoundJobOrTombstone<'_>| {
-            matches!(kept, FoundJobOrTombstone::Job(other) if other.number > number
-                && other.lines().any(|line| job.lines().any(|own| own == line)))
-        };
-        let waits = self.waits_for_failed(job);
-        let is_older = |kept: &FoundJobOrTombstone<'_>| matches!(kept, FoundJobOrTombstone::Job(other) if other.was_there_for(job));
-        let holds = |id: &&JobId| {
-            self.dependency_of(job, id).is_some_and(|kept| {
-                let state = kept.state();
-                let has_failed =
-                    state == JobState::Failed && matches!(kept, FoundJobOrTombstone::Job(_));
-                let is_its = !waits || is_older(&kept);
-                (!state.is_terminal() || waits && has_failed) && is_its && !is_behind(&kept)
-            })
-        };
-        let unmet: BTreeSet<JobId> = depends_on.clone().filter(holds).cloned().collect();
-        let has_completed = |id: &&JobId| {
-            self.dependency_of(job, id).is_some_and(|kept| kept.state() == JobState::Completed)
-        };
-        // For jobs that need only some of their dependencies: how many are needed, and how many have completed.
-        let met = job.some_of_dependencies().map(|(least, _)| {
-            let completed: BTreeSet<&JobId> = depends_on.filter(has_completed).collect();
-            (least, u32::try_from(completed.len()).unwrap_or(u32::MAX))
+        self.mark(number, |marks| {
+            let dead_letter_of = marks.dead_letter_of.take().filter(|_| !marks.is_moved_out);
+            *marks = JobMarks { dead_letter_of, ..JobMarks::default() };
         });
-        let are_enough = met.is_some_and(|(least, met)| met >= least);
-        let unmet = if are_enough { BTreeSet::new() } else { unmet };
-        let blocked = if waits { Phase::PutBack } else { Phase::Blocked(None) };
+        let job = self.job_numbered(number);
+        let RetriedDependencies { unmet, completed, .. } = match dependencies {
+            Dependencies::Await => self.retried_dependencies(job),
+            Dependencies::Ignore => RetriedDependencies::default(),
+        };
+        let lost = if unmet.is_empty() { Vec::new() } else { self.lost_among(job.depends_on()) };
+        let blocked =
+            if self.waits_for_failed(job) { Phase::PutBack } else { Phase::Blocked(None) };
         let too_old_at = self.too_old_at(self.queues.get(&job.attributes.queue), Delay::None);
         self.transition(number, changes, |job| {
             job.reset_attempts();
             job.expire_at(too_old_at);
+            job.edit_holds(|holds| holds.lost_dependencies = lost);
             job.phase = if unmet.is_empty() { Phase::Pending } else { blocked };
             if let Some(relations) = job.relations_mut() {
                 relations.wait_for(unmet);
             }
-            if let Some((conditional, (_, met))) = job.conditional_mut().zip(met) {
-                conditional.met = met;
+            if let Some(conditional) = job.conditional_mut().filter(|it| it.depends_min.is_some()) {
+                conditional.met = completed;
             }
         });
+        self.restart_age(number);
     }
-}
 
-impl State {
+    /// The dependency because of which a retry of this job is refused, if any.
+    pub(crate) fn gone_dependency(&self, job: &Job) -> Option<JobId> {
+        (self.version >= Version::SEVENTH && self.waits_for_failed(job))
+            .then(|| self.retried_dependencies(job).gone)?
+    }
+
+    fn retried_dependencies(&self, job: &Job) -> RetriedDependencies {
+        let (waits, mut found) = (self.waits_for_failed(job), RetriedDependencies::default());
+        let was_lost = |id: &JobId| {
+            // Version 6 recorded it only in the job's error.
+            let failure = job.report().and_then(|report| report.failure.as_deref());
+            job.holds().is_some_and(|holds| holds.lost_dependencies.binary_search(id).is_ok())
+                || failure.is_some_and(|it| it == dependency::reason(id, JobState::Expired))
+        };
+        for id in job.depends_on().iter().collect::<BTreeSet<_>>() {
+            let kept = self.dependency_of(job, id);
+            let state = kept.as_ref().map(|kept| self.state_for_dependents(kept));
+            let is_gone = match &kept {
+                _ if state == Some(JobState::Completed) => {
+                    found.completed += 1;
+                    false
+                }
+                Some(FoundJobOrTombstone::Job(other))
+                    if (!waits || other.was_there_for(job)) && !is_behind(other, job) =>
+                {
+                    if state.is_some_and(|it| !it.is_terminal())
+                        || waits && self.indexes.dependents.holds_retried_jobs(other)
+                    {
+                        found.unmet.insert(id.clone());
+                    }
+                    false
+                }
+                Some(tombstone @ FoundJobOrTombstone::Tombstone(..)) => tombstone.is_lost(),
+                _ => was_lost(id),
+            };
+            found.gone = found.gone.or_else(|| is_gone.then(|| id.clone()));
+        }
+        if let Some((least, _)) = job.some_of_dependencies() {
+            found.gone.take_if(|_| found.completed as usize + found.unmet.len() >= least as usize);
+            found.unmet.retain(|_| found.completed < least);
+        }
+        found
+    }
+
     /// Whether a job that is put back waits until its failed dependencies have completed. Otherwise the job waits only for the
     /// unfinished ones, and follows its `on_dependency_failure` if one of them fails.
     fn waits_for_failed(&self, job: &Job) -> bool {
@@ -118,6 +181,13 @@ impl State {
             |relations: &JobRelations| relations.on_dependency_failure == OnDependencyFailure::Fail;
         self.version >= Version::FOURTH && job.relations().is_some_and(fails_with)
     }
+}
+
+/// Whether a dependency comes after the job in their group. Then it has the id of a forgotten job. It waits for the job, so the
+/// job must not wait for it.
+fn is_behind(dependency: &Job, job: &Job) -> bool {
+    dependency.number > job.number
+        && dependency.lines().any(|line| job.lines().any(|own| own == line))
 }
 
 fn invalid(field: &str, reason: String) -> Rejection {

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use crate::{
     AttemptEnd, CallEffect, Cancel, CancelByToken, Change, CommandReply, Complete, Conditions,
     Delay, Fail, Heartbeat, HeartbeatItem, HeartbeatItemStatus, HeartbeatResult, JobNumber,
-    JobState, LeaseRef, OnDuplicate, Rejection, Release, Retry, SetLease, State,
+    JobState, LeaseRef, OnDuplicate, QueueName, Rejection, Release, ReleaseWithDetails, Retry,
+    SetLease, State,
     jobs::idempotency::{LeaseHolderCall, NewOrRepeatedCall},
     model::{
         backoff,
-        job::{AttemptOutcome, EndState, Job, Phase},
+        job::{AttemptFlags, AttemptOutcome, EndState, Job, Phase},
         lease,
     },
     queues::retry_policy::RetryDecision,
@@ -27,19 +28,14 @@ impl State {
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         let job = self.job_numbered(number);
-        let (state, has_started) =
-            (job.state(), job.attempts.last().is_some_and(|attempt| attempt.has_started));
+        let (state, has_started) = (job.state(), job.last_attempt_has(AttemptFlags::STARTED));
         if has_started {
             return Ok(CommandReply::Started(CallEffect::Duplicate));
         }
         if state == JobState::Claimed {
             self.transition(number, changes, start_running);
         }
-        self.adjust(number, |job| {
-            if let Some(attempt) = job.attempts.last_mut() {
-                attempt.has_started = true;
-            }
-        });
+        self.job_mut(number).flag_last_attempt(AttemptFlags::STARTED);
         Ok(CommandReply::Started(CallEffect::First))
     }
 
@@ -153,23 +149,27 @@ impl State {
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         let job = self.job_numbered(number);
-        let fate = self.retry_decision(job, fail.retry != Retry::Never);
+        let fate = match fail.retry {
+            Retry::NeverInPlace => RetryDecision::Fails,
+            retry => self.retry_decision(job, retry != Retry::Never),
+        };
         let wait_ms = match (&fate, fail.retry) {
-            (RetryDecision::Fails, _) => None,
-            (RetryDecision::Moves(_), _) => Some(0),
-            (RetryDecision::Retries, Retry::After(ms)) => Some(ms),
-            (RetryDecision::Retries, _) => {
-                Some(backoff::wait_ms(&job.attributes.backoff, &job.id, job.attempts_used))
+            (RetryDecision::Moves(_), _) | (_, Retry::Never | Retry::NeverInPlace) => 0,
+            (RetryDecision::Fails, _) if !job.marks().is_superseded => 0,
+            (_, Retry::After(ms)) => ms,
+            (_, Retry::Backoff) => {
+                backoff::wait_ms(&job.attributes.backoff, &job.id, job.attempts_used)
             }
         };
-        let run_at = wait_ms.map(|wait_ms| self.wall.after(wait_ms));
+        let goes_on = matches!(fate, RetryDecision::Retries | RetryDecision::Moves(_));
+        let run_at = goes_on.then(|| self.wall.after(wait_ms));
         let ended = AttemptOutcome {
             how: AttemptEnd::Failed,
             at: self.wall,
             error: fail.error.clone(),
             run_at,
         };
-        self.end_without_success(number, ended, (fate, wait_ms.unwrap_or(0)), changes);
+        self.end_without_success(number, ended, (fate, wait_ms), changes);
         Ok(match run_at {
             Some(run_at) => CommandReply::Retrying { once: CallEffect::First, run_at },
             None => CommandReply::Failed(CallEffect::First),
@@ -186,6 +186,7 @@ impl State {
     ) {
         let phase = match fate {
             RetryDecision::Fails => self.ending(EndState::Failed),
+            RetryDecision::IsSuperseded => self.ending(EndState::Cancelled),
             RetryDecision::Retries | RetryDecision::Moves(_) => {
                 self.phase_after(Delay::For(wait_ms))
             }
@@ -198,6 +199,8 @@ impl State {
                 job.reset_attempts();
             }
         });
+        self.protect_delay(number, wait_ms, changes);
+        self.shorten_history(number);
         if let RetryDecision::Moves(target) = fate {
             self.move_dead_letter(number, target, changes);
         }
@@ -205,20 +208,48 @@ impl State {
 
     pub(crate) fn release(
         &mut self,
-        release: &Release,
+        release: ReleaseWithDetails,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(&release.holding, LeaseHolderCall::Release)? {
+        let ReleaseWithDetails { release: Release { holding, delay_ms }, reason, is_unstarted } =
+            release;
+        let number = match self.judge(&holding, LeaseHolderCall::Release)? {
             NewOrRepeatedCall::Due(number) => number,
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
-        let ended = AttemptOutcome::plainly(AttemptEnd::Released, self.wall);
-        let phase = self.phase_after(Delay::For(release.delay_ms));
+        let job = self.job_numbered(number);
+        let is_unstarted = is_unstarted && !job.last_attempt_has(AttemptFlags::STARTED);
+        let ran_before =
+            job.attempts.iter().nth_back(1).is_some_and(|it| !it.has(AttemptFlags::UNSTARTED));
+        let ended = AttemptOutcome {
+            error: reason,
+            ..AttemptOutcome::plainly(AttemptEnd::Released, self.wall)
+        };
+        let is_due = |at| is_unstarted && !ran_before && !job.ages() && at <= self.promised_clock();
+        let phase = if self.ends_as_superseded(job) {
+            self.ending(EndState::Cancelled)
+        } else if job.expires_at().is_some_and(is_due) {
+            // A claim in this entry must not get it.
+            self.ending(EndState::Expired)
+        } else {
+            self.phase_after(Delay::For(delay_ms))
+        };
         self.transition(number, changes, |job| {
             job.end_attempt(ended);
             job.attempts_used -= 1;
             job.phase = phase;
+            if is_unstarted {
+                job.flag_last_attempt(AttemptFlags::UNSTARTED);
+                if ran_before && !job.ages() {
+                    job.set_expiry(None);
+                }
+            }
         });
+        if is_unstarted {
+            self.refund_grant(number, holding.token, changes);
+        }
+        self.protect_delay(number, delay_ms, changes);
+        self.shorten_history(number);
         Ok(CommandReply::Released(CallEffect::First))
     }
 
@@ -242,14 +273,27 @@ impl State {
         }
     }
 
-    /// A job in another queue is as unknown here as one that is gone. So is an unfinished job that others wait for: it runs
-    /// again, because a cancel would fail them.
+    /// A job in another queue is as unknown here as one that is gone, unless it is a dead letter of this queue. So is an unfinished
+    /// job that others wait for: it runs again, because a cancel would fail them.
     pub(crate) fn cancel_late(
         &mut self,
         cancel: &CancelByToken,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let LeaseRef { job: id, token } = &cancel.holding;
+        let is_own = |queue: &QueueName| {
+            *queue == cancel.queue && self.reach.as_ref().is_none_or(|reach| reach.has(queue))
+        };
+        if let Some(FoundJobOrTombstone::Job(job)) =
+            self.find_anywhere(id).filter(|kept| self.has_moved_from(kept, Some(*token), is_own))
+            && job.attempt_under(*token).is_some()
+        {
+            // The reply is the same in every state, because the caller may have no access to the dead-letter queue.
+            if let Some(number) = (!job.state().is_terminal()).then_some(job.number) {
+                self.cancel_job(number, changes);
+            }
+            return Ok(CommandReply::Cancelled(CallEffect::First));
+        }
         match self.find(id).filter(|kept| kept.queue() == Some(&cancel.queue)) {
             Some(FoundJobOrTombstone::Job(job))
                 if job.attempt_under(*token).is_some()
@@ -259,7 +303,7 @@ impl State {
         self.cancel(&Cancel { job: id.clone() }, changes)
     }
 
-    fn cancel_job(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+    pub(crate) fn cancel_job(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
         let ended = AttemptOutcome::plainly(AttemptEnd::Cancelled, self.wall);
         let phase = self.ending(EndState::Cancelled);
         self.transition(number, changes, |job| {

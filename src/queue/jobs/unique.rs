@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AddedJob, CallEffect, Change, ClockMs, Job, JobChange, JobId, JobNumber, NewJob, QueueName,
-    Rejection, State, WorkType, model::chain, read::weight::EstimateFootprint,
+    AddedJob, CallEffect, Change, ClockMs, Job, JobChange, JobId, JobNumber, KEY_BYTES_MAX, NewJob,
+    QueueName, Rejection, State, Version, WorkType, model::chain, read::weight::EstimateFootprint,
 };
 
 /// The tag that holds a job's key.
 pub const UNIQUE_TAG: &str = "unique";
-/// The length of the longest key, bytes.
+/// The length of the longest key before log version 7, bytes.
 pub const UNIQUE_BYTES_MAX: usize = 256;
 
 /// What an add does if an unfinished job has its key. A job has *started* once one of its attempts counts.
@@ -25,7 +25,8 @@ pub enum OnDuplicate {
     Skip,
     /// Adds nothing, unless all jobs with the key have started.
     Follow,
-    /// Like `Follow`, but the job that hasn't started gets this payload, and this delay from now.
+    /// Like `Follow`, but the job that hasn't started gets this payload, and this delay from now. Older jobs with the key
+    /// get no further attempt.
     Replace,
 }
 
@@ -52,9 +53,9 @@ pub struct MergedAdd {
 }
 
 /// A key, with the queue and the type in which it counts.
-type UniqueKey<'job> = (&'job QueueName, &'job WorkType, &'job str);
+pub(super) type UniqueKey<'job> = (&'job QueueName, &'job WorkType, &'job str);
 
-/// The unfinished jobs that have a key, and the merged adds. Derived; rebuilt at load.
+/// The unfinished jobs that have a key, except superseded jobs and moved dead letters, and the merged adds. Derived; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct UniqueIndex {
     /// The hash of each job's [`UniqueKey`], and whether the job has started.
@@ -72,6 +73,8 @@ impl UniqueIndex {
     pub(crate) fn follow(&mut self, job: &Job, before: StartStatus, after: StartStatus) {
         if before != after
             && let Some(key) = job.key()
+            && !job.marks().is_superseded
+            && job.marks().dead_letter_of.is_none()
         {
             let hash = chain::hash_of(&key);
             if let Some(has_started) = before {
@@ -94,7 +97,7 @@ impl Job {
     }
 
     /// A job with dependencies has no key, because `replace` would let it run before them.
-    fn key(&self) -> Option<UniqueKey<'_>> {
+    pub(super) fn key(&self) -> Option<UniqueKey<'_>> {
         let key = self.tags()?.get(UNIQUE_TAG)?;
         let is_free = self.relations().is_none_or(|relations| relations.depends_on.is_empty());
         is_free.then_some((&self.attributes.queue, &self.attributes.work_type, key))
@@ -102,7 +105,7 @@ impl Job {
 }
 
 impl NewJob {
-    fn key(&self) -> Option<UniqueKey<'_>> {
+    pub(super) fn key(&self) -> Option<UniqueKey<'_>> {
         let key = self.tags.get(UNIQUE_TAG).filter(|_| self.depends_on.is_empty())?;
         Some((&self.queue, &self.work_type, key))
     }
@@ -116,11 +119,13 @@ impl State {
         modes: &[Option<OnDuplicate>],
     ) -> Result<(), Rejection> {
         let needed: BTreeSet<&JobId> = jobs.iter().flat_map(|job| &job.depends_on).collect();
+        let longest =
+            if self.version >= Version::SEVENTH { KEY_BYTES_MAX } else { UNIQUE_BYTES_MAX };
         for (index, job) in (0..).zip(jobs) {
             let has_mode = modes.get(index as usize).is_some_and(Option::is_some);
             let len = job.tags.get(UNIQUE_TAG).map_or(0, String::len);
-            let reason = if has_mode && !(1..=UNIQUE_BYTES_MAX).contains(&len) {
-                format!("must be 1 to {UNIQUE_BYTES_MAX} bytes")
+            let reason = if has_mode && !(1..=longest).contains(&len) {
+                format!("must be 1 to {longest} bytes")
             } else if has_mode && !job.depends_on.is_empty() {
                 "can't be used with `depends_on`".to_owned()
             } else if needed.contains(&job.id) && (has_mode || self.merged_add(&job.id).is_some()) {
@@ -166,16 +171,28 @@ impl State {
         merges
     }
 
-    /// The job that an add is merged into: the newest with its key, and one that hasn't started before one that has.
+    /// The job that an add is merged into: the newest with its key, and one that hasn't started before one that has. `replace`
+    /// passes over no newer job, which would run the older payload last.
     pub(crate) fn job_with_key(&self, new: &NewJob, mode: OnDuplicate) -> Option<JobNumber> {
         let key = new.key()?;
-        let started = || (mode == OnDuplicate::Skip).then(|| self.newest_with(key, true))?;
-        self.newest_with(key, false).or_else(started)
+        let newest = |has_started| self.newest_with(key, has_started, JobNumber(u64::MAX));
+        match mode {
+            OnDuplicate::Skip => newest(false).or_else(|| newest(true)),
+            OnDuplicate::Replace if self.version >= Version::SEVENTH => {
+                newest(false).filter(|it| Some(*it) > newest(true))
+            }
+            OnDuplicate::Follow | OnDuplicate::Replace => newest(false),
+        }
     }
 
-    fn newest_with(&self, key: UniqueKey<'_>, has_started: bool) -> Option<JobNumber> {
+    /// The newest job with a key that has started, or hasn't, up to the job `last`.
+    pub(super) fn newest_with(
+        &self,
+        key: UniqueKey<'_>,
+        has_started: bool,
+        mut last: JobNumber,
+    ) -> Option<JobNumber> {
         let hash = chain::hash_of(&key);
-        let mut last = JobNumber(u64::MAX);
         loop {
             let range = (hash, has_started, JobNumber(0))..=(hash, has_started, last);
             let job = self.job_numbered(self.indexes.uniques.jobs.range(range).next_back()?.2);
@@ -190,21 +207,38 @@ impl State {
         }
     }
 
-    /// Merges an add into a job, and remembers it.
+    /// Merges an add into a job, and remembers it. `not_before` is the result of [`State::supersede_older`].
     pub(crate) fn merge(
         &mut self,
         (new, content_hash): (NewJob, u64),
         (into, mode): (JobNumber, OnDuplicate),
+        not_before: Option<ClockMs>,
         changes: &mut Vec<Change>,
     ) -> AddedJob {
+        let has_marks = self.version >= Version::SEVENTH;
         if mode == OnDuplicate::Replace {
-            let (payload, delay) = (Some(new.payload), Some(new.delay));
-            self.edit_job(
+            let change = JobChange {
+                delay: Some(new.delay),
+                payload: Some(new.payload.clone()),
+                ..JobChange::default()
+            };
+            let edit = self.edit_of(into, &change, None).expect("a delay is always a change");
+            self.apply_change(
                 into,
-                &JobChange { delay, payload, ..JobChange::default() },
-                None,
+                &change,
+                self.job_numbered(into).marks().clone(),
                 changes,
+                |job| {
+                    job.add_edit(edit);
+                    job.edit_holds(|holds| holds.not_before = not_before);
+                },
             );
+            if has_marks {
+                self.extend_age(into);
+            }
+        }
+        if has_marks {
+            self.keep_later_deadline(into, &new);
         }
         let reply = self.job_numbered(into).as_added(CallEffect::Duplicate);
         let until = self.clock.after(self.limits.memory_ms);

@@ -9,7 +9,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Backoff, Job, NAME_DEFAULT, QueueName, StoredPayload, WorkType, index::interner::Interner,
+    Backoff, Job, JobNumber, NAME_DEFAULT, QueueName, State, StoredPayload, WorkType,
+    index::interner::Interner,
 };
 
 /// How many different attributes a snapshot numbers. With more, it has some of them several times.
@@ -29,6 +30,62 @@ pub struct SharedAttributes {
     /// Whether the job's group and its tag `schedule` count only in its own queue. The kind of a snapshot's record says it.
     #[serde(skip)]
     pub(crate) is_local: bool,
+    /// `None` if the job has no marks. A snapshot stores them beside the attributes.
+    #[serde(skip)]
+    pub(crate) marks: Option<Box<JobMarks>>,
+}
+
+/// Facts about a job that the rules record since log version 7. Many jobs have equal marks, so they take no memory per job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct JobMarks {
+    /// The first queue that gave up on the job and moved it to a dead-letter queue.
+    pub(crate) dead_letter_of: Option<QueueName>,
+    /// Whether a user has moved this finished dead letter. It still counts as failed, until a retry removes the mark.
+    pub(crate) is_moved_out: bool,
+    /// The maximum age from which the job's deadline was computed, ms.
+    pub(crate) max_age_ms: Option<u64>,
+    /// Whether a `replace` has brought a newer payload for the job's key.
+    pub(crate) is_superseded: bool,
+}
+
+impl JobMarks {
+    /// The marks as attributes store them.
+    pub(crate) fn kept(self) -> Option<Box<Self>> {
+        (self != Self::default()).then(|| Box::new(self))
+    }
+}
+
+impl Job {
+    #[inline]
+    pub(crate) fn marks(&self) -> &JobMarks {
+        static NONE: JobMarks = JobMarks {
+            dead_letter_of: None,
+            is_moved_out: false,
+            max_age_ms: None,
+            is_superseded: false,
+        };
+        self.attributes.marks.as_deref().unwrap_or(&NONE)
+    }
+}
+
+impl State {
+    /// Edits the marks of a job. A group's lines depend on `dead_letter_of`, so only a move changes it for a job in a line.
+    pub(crate) fn mark(&mut self, number: JobNumber, edit: impl FnOnce(&mut JobMarks)) {
+        let job = self.jobs.get(number).expect("callers mark only jobs of the state");
+        let mut marks = job.marks().clone();
+        edit(&mut marks);
+        if marks == *job.marks() {
+            return;
+        }
+        self.indexes.uniques.follow(job, job.stage(), None);
+        let marked =
+            SharedAttributes { marks: marks.kept(), ..SharedAttributes::clone(&job.attributes) };
+        self.attributes.release(&job.attributes);
+        let attributes = self.attributes.share(marked);
+        self.adjust(number, |job| job.attributes = attributes);
+        let job = self.jobs.get(number).expect("the job was just marked");
+        self.indexes.uniques.follow(job, None, job.stage());
+    }
 }
 
 impl SharedAttributes {
@@ -45,6 +102,7 @@ impl SharedAttributes {
                 max_attempts: 0,
                 backoff: Backoff::default(),
                 is_local: false,
+                marks: None,
             })
         });
         Arc::clone(&NONE)
@@ -116,6 +174,7 @@ mod tests {
             max_attempts: 1,
             backoff: Backoff::default(),
             is_local: false,
+            marks: None,
         }
     }
 

@@ -79,6 +79,10 @@ pub enum Command {
     SetLease(SetLease),
     /// A worker whose lease has ended cancels the job.
     CancelLate(CancelByToken),
+    /// Like [`Command::Release`], with what the worker knows about the attempt.
+    ReleaseWith(Box<ReleaseWithDetails>),
+    /// The leader reports whether a voter is short of disk or memory. In a shortage, failed attempts take no space.
+    SetShortage(bool),
 }
 
 impl Command {
@@ -384,6 +388,8 @@ pub enum Retry {
     After(u64),
     /// Never: the job becomes `failed`, even if it has attempts left.
     Never,
+    /// Like `Never`, and the job doesn't move to a dead-letter queue, because nobody could receive it there.
+    NeverInPlace,
 }
 
 /// A job that a worker returns without having finished it.
@@ -393,6 +399,34 @@ pub struct Release {
     pub holding: LeaseRef,
     /// The wait before another worker may get the job, ms; 0: none.
     pub delay_ms: u64,
+}
+
+/// A release, and why it happened.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ReleaseWithDetails {
+    /// The job and its delay.
+    pub release: Release,
+    /// The reason, for the job's history.
+    pub reason: Option<Arc<str>>,
+    /// Whether the job's handler was never called. The claim then counts towards no rate, and `expires_in` stays in force.
+    /// Ignored after `start`.
+    pub is_unstarted: bool,
+}
+
+impl ReleaseWithDetails {
+    /// The release of a job that no worker got.
+    pub fn undelivered(holding: LeaseRef, delay_ms: u64) -> Self {
+        Self { release: Release { holding, delay_ms }, reason: None, is_unstarted: true }
+    }
+
+    /// The command for a log of this version. Before version 7, the details are dropped.
+    pub fn command(self, version: u32) -> Command {
+        if Version(version) >= Version::SEVENTH && (self.is_unstarted || self.reason.is_some()) {
+            Command::ReleaseWith(Box::new(self))
+        } else {
+            Command::Release(self.release)
+        }
+    }
 }
 
 /// A pause that a worker gives the share of its job. A job without a share pauses nothing.
@@ -553,6 +587,15 @@ pub enum Action {
         /// and its period.
         ms: u64,
     },
+    /// Retries a finished job, or a retried job that still waits, without waiting for its dependencies.
+    RetryIgnoringDependencies(JobId),
+    /// Returns a moved dead letter to its source queue.
+    MoveBack {
+        /// The job.
+        job: JobId,
+        /// The name of the caller, for the job's history.
+        by: Option<Arc<str>>,
+    },
 }
 
 /// Changes to all settings of a queue.
@@ -650,6 +693,10 @@ pub enum BulkAction {
     Discard,
     /// Changes jobs that no worker holds.
     Change(JobChange),
+    /// Retries finished jobs without waiting for their dependencies.
+    RetryIgnoringDependencies,
+    /// Returns moved dead letters to their source queues.
+    MoveBack,
 }
 
 /// A schedule to create or replace.

@@ -187,28 +187,39 @@ impl Job {
 /// The different `needs` among the unfinished jobs of each queue, and the number of jobs with each. Derived from the
 /// jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct DistinctNeeds(BTreeMap<QueueName, BTreeMap<Arc<Needs>, u64>>);
+pub(crate) struct DistinctNeeds {
+    by_queue: BTreeMap<QueueName, BTreeMap<Arc<Needs>, u64>>,
+    len: usize,
+}
 
 impl DistinctNeeds {
+    /// The sum of [`DistinctNeeds::of`] over all queues.
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
     /// Counts a job that is new or was retried.
     pub(crate) fn enter(&mut self, job: &Job) {
         let Some(needs) = job.needs() else { return };
-        let of_queue = self.0.entry(job.attributes.queue.clone()).or_default();
-        *of_queue.entry(Arc::clone(needs)).or_default() += 1;
+        let of_queue = self.by_queue.entry(job.attributes.queue.clone()).or_default();
+        let jobs = of_queue.entry(Arc::clone(needs)).or_default();
+        self.len += usize::from(*jobs == 0);
+        *jobs += 1;
     }
 
     /// Removes a job that has finished.
     pub(crate) fn leave(&mut self, job: &Job) {
         let Some(needs) = job.needs() else { return };
-        let Some(of_queue) = self.0.get_mut(&job.attributes.queue) else { return };
+        let Some(of_queue) = self.by_queue.get_mut(&job.attributes.queue) else { return };
         if let Some(jobs) = of_queue.get_mut(needs) {
             *jobs -= 1;
             if *jobs == 0 {
                 of_queue.remove(needs);
+                self.len -= 1;
             }
         }
         if of_queue.is_empty() {
-            self.0.remove(&job.attributes.queue);
+            self.by_queue.remove(&job.attributes.queue);
         }
     }
 
@@ -223,12 +234,12 @@ impl DistinctNeeds {
 
     /// Whether an unfinished job of the queue has these needs.
     pub(crate) fn has(&self, queue: &QueueName, needs: &Needs) -> bool {
-        self.0.get(queue).is_some_and(|of_queue| of_queue.contains_key(needs))
+        self.by_queue.get(queue).is_some_and(|of_queue| of_queue.contains_key(needs))
     }
 
     /// Returns the number of different needs in a queue.
     pub(crate) fn of(&self, queue: &QueueName) -> usize {
-        self.0.get(queue).map_or(0, BTreeMap::len)
+        self.by_queue.get(queue).map_or(0, BTreeMap::len)
     }
 }
 

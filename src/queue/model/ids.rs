@@ -104,6 +104,11 @@ macro_rules! name {
     };
 }
 
+/// Whether releases up to 0.4 can read this group or share: 1 to 128 characters of `A-Z a-z 0-9 . _ : -`.
+pub fn is_simple_key(key: &str) -> bool {
+    JobId::check(key).is_ok()
+}
+
 const fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-')
 }
@@ -122,11 +127,11 @@ name!(
 );
 name!(
     /// The name of a group of jobs that run one at a time.
-    GroupName, 128, "A-Z a-z 0-9 . _ : -", |byte| is_plain(byte) || byte == b':'
+    GroupName, 4096, "any text without ASCII control characters, counted in bytes", |byte| !byte.is_ascii_control()
 );
 name!(
     /// The name of a share, such as a user, a tenant or a campaign. Jobs of different shares take turns.
-    ShareName, 128, "A-Z a-z 0-9 . _ : -", |byte| is_plain(byte) || byte == b':'
+    ShareName, 4096, "any text without ASCII control characters, counted in bytes", |byte| !byte.is_ascii_control()
 );
 name!(
     /// A schedule's name. Together with the scheduled time, it forms the id of each job.

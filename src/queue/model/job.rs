@@ -11,7 +11,8 @@ use thin_vec::ThinVec;
 
 use crate::{
     ATTEMPTS_KEPT, AddedJob, AttemptEnd, ClockMs, ConditionState, Edit, GroupName, JobId, JobState,
-    OnDependencyFailure, PRIORITY_MAX, Payload, PayloadBytes, RequestId, Token, WallMs, WorkerId,
+    OnDependencyFailure, PRIORITY_MAX, Payload, PayloadBytes, RequestId, Token, Version, WallMs,
+    WorkerId,
     model::{attributes::SharedAttributes, lease::Lease, tags::Tags},
 };
 
@@ -39,7 +40,7 @@ pub struct Job {
     pub(crate) attempts_lost: u32,
     pub(crate) added_at: WallMs,
     pub(crate) phase: Phase,
-    /// The last [`ATTEMPTS_KEPT`] attempts, oldest first. Never empty again after the first attempt.
+    /// Up to [`ATTEMPTS_KEPT`] attempts, oldest first. Never empty again after the first attempt.
     pub(crate) attempts: ThinVec<Attempt>,
     /// `None` for most waiting jobs.
     pub(crate) extras: Option<Box<OptionalFields>>,
@@ -171,9 +172,31 @@ pub(crate) struct Attempt {
     /// The hash of that claim's arguments.
     pub(crate) arguments: u64,
     pub(crate) claimed_at: WallMs,
-    /// Whether the worker called `start` with this token.
-    pub(crate) has_started: bool,
+    pub(crate) flags: AttemptFlags,
     pub(crate) ended: Option<AttemptOutcome>,
+}
+
+/// Facts about an attempt. Before log version 7 only the first is set, so the byte is the `bool` that those versions stored.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AttemptFlags(u8);
+
+impl AttemptFlags {
+    /// The worker called `start`.
+    pub(crate) const STARTED: Self = Self(1);
+    /// The worker released the job without having run it.
+    pub(crate) const UNSTARTED: Self = Self(1 << 1);
+    /// The worker sent `pause_share_ms`.
+    pub(crate) const PAUSED_SHARE: Self = Self(1 << 2);
+    /// The job was claimed from a dead-letter queue.
+    pub(crate) const DEAD_LETTER: Self = Self(1 << 3);
+    /// The attempt ended in a shortage, and no longer has the names of its claim.
+    pub(crate) const SHORTENED: Self = Self(1 << 4);
+}
+
+impl Attempt {
+    pub(crate) fn has(&self, flag: AttemptFlags) -> bool {
+        self.flags.0 & flag.0 != 0
+    }
 }
 
 /// How an attempt ended. A repeat of the call that ended it gets its reply from this data.
@@ -181,7 +204,7 @@ pub(crate) struct Attempt {
 pub(crate) struct AttemptOutcome {
     pub(crate) how: AttemptEnd,
     pub(crate) at: WallMs,
-    /// The worker's error message.
+    /// The worker's error message, or the reason for a release.
     pub(crate) error: Option<Arc<str>>,
     /// The time of the next attempt, if the job was retried after `fail`.
     pub(crate) run_at: Option<WallMs>,
@@ -199,12 +222,27 @@ pub(crate) struct WorkerOutput {
     pub(crate) then: BTreeMap<Token, Vec<AddedJob>>,
     /// The reason why the job failed without an attempt, for example because of a dependency.
     pub(crate) failure: Option<Arc<str>>,
+    /// A snapshot stores them after the job.
+    #[serde(skip)]
+    pub(crate) holds: Option<Box<JobHolds>>,
+}
+
+/// The reasons why a `replace` or a retry must not start a job at once. Since log version 7.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobHolds {
+    /// The end of a delay that came with `pause_share_ms`, such as a `Retry-After`. Only for unique jobs.
+    pub(crate) not_before: Option<ClockMs>,
+    /// The dependencies that had expired or were moved dead letters when the job failed or was retried, in ascending order.
+    pub(crate) lost_dependencies: Vec<JobId>,
 }
 
 /// A job's position in the order of claims; the smallest comes first. Sorts by priority, highest first, then by add
 /// order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClaimOrderKey(pub(crate) u64);
+
+/// The number of latest attempts that a full history always keeps, because their calls may be repeated.
+const RECENT_ATTEMPTS: usize = 16;
 
 /// The number of low bits of a rank that hold the job's number. The inverted priority is stored above them.
 const NUMBER_BITS: u32 = 56;
@@ -270,6 +308,24 @@ impl Job {
         self.extras.get_or_insert_default().report.get_or_insert_default()
     }
 
+    pub(crate) fn holds(&self) -> Option<&JobHolds> {
+        self.report()?.holds.as_deref()
+    }
+
+    pub(crate) fn edit_holds(&mut self, edit: impl FnOnce(&mut JobHolds)) {
+        let mut holds = self.holds().cloned().unwrap_or_default();
+        edit(&mut holds);
+        let holds = (holds != JobHolds::default()).then(|| Box::new(holds));
+        if holds.is_some() || self.holds().is_some() {
+            self.report_mut().holds = holds;
+        }
+    }
+
+    /// All dependencies, as the caller named them.
+    pub(crate) fn depends_on(&self) -> &[JobId] {
+        self.relations().map_or(&[], |relations| &relations.depends_on)
+    }
+
     pub(crate) fn group(&self) -> Option<&GroupName> {
         self.relations()?.group.as_ref()
     }
@@ -323,9 +379,31 @@ impl Job {
         self.attempts_used < self.attributes.max_attempts
     }
 
-    /// Adds an attempt. Returns the oldest one if it's forgotten to stay within the limit.
-    pub(crate) fn push_attempt(&mut self, attempt: Attempt) -> Option<Attempt> {
-        let forgotten = (self.attempts.len() >= ATTEMPTS_KEPT).then(|| self.attempts.remove(0));
+    /// Whether the last attempt has this flag.
+    pub(crate) fn last_attempt_has(&self, flag: AttemptFlags) -> bool {
+        self.attempts.last().is_some_and(|attempt| attempt.has(flag))
+    }
+
+    pub(crate) fn flag_last_attempt(&mut self, flag: AttemptFlags) {
+        if let Some(attempt) = self.attempts.last_mut() {
+            attempt.flags.0 |= flag.0;
+        }
+    }
+
+    /// The position of the attempt to forget in a full history. Old releases go first, so that snoozes don't push out errors.
+    #[cold]
+    fn attempt_to_forget(&self, version: Version) -> usize {
+        let is_release =
+            |it: &Attempt| it.ended.as_ref().is_some_and(|it| it.how == AttemptEnd::Released);
+        let release = self.attempts[..ATTEMPTS_KEPT - RECENT_ATTEMPTS].iter().position(is_release);
+        release.filter(|_| version >= Version::SEVENTH).unwrap_or(0)
+    }
+
+    /// Adds an attempt. Returns the attempt that is forgotten to stay within the limit, if any.
+    pub(crate) fn push_attempt(&mut self, attempt: Attempt, version: Version) -> Option<Attempt> {
+        let position =
+            (self.attempts.len() >= ATTEMPTS_KEPT).then(|| self.attempt_to_forget(version));
+        let forgotten = position.map(|position| self.attempts.remove(position));
         if let Some(forgotten) = &forgotten
             && self.report().is_some()
         {

@@ -41,7 +41,11 @@ pub const RATE_MAX: u32 = 1_000_000;
 pub const SEEN_GRAIN_MS: u64 = 10_000;
 /// The maximum number of jobs that one claim gets.
 pub const CLAIM_MAX: u32 = 1000;
-/// How many attempts a job remembers. It forgets the oldest attempt first.
+/// The most bytes of payloads, tags and shares in the reply to a claim. A single job may have more.
+pub const CLAIM_BYTES_MAX: usize = 8 << 20;
+/// The length of the longest unique key, group or share since log version 7, bytes.
+pub const KEY_BYTES_MAX: usize = 4096;
+/// How many attempts a job remembers.
 pub const ATTEMPTS_KEPT: usize = 32;
 
 /// The limits of a queue state.

@@ -1,12 +1,15 @@
 //! The replies to commands. A rejection is a reply too: it is deterministic, the same on every replica, and changes nothing.
 
-use std::sync::Arc;
+use std::{
+    hash::{Hash, Hasher},
+    sync::Arc,
+};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
-    ClockMs, JobId, JobNumber, Payload, QueueName, Rev, ScheduleName, Tags, Token, TokenName,
-    WallMs, WorkType, WorkerId,
+    ClockMs, JobId, JobNumber, Payload, QueueName, Rev, ScheduleName, ShareName, Tags, Token,
+    TokenName, WallMs, WorkType, WorkerId,
 };
 
 /// The state of a job.
@@ -178,6 +181,8 @@ pub enum CommandReply {
     },
     /// The reply to [`crate::Command::SetLease`].
     LeaseSet,
+    /// The reply to [`crate::Command::SetShortage`].
+    ShortageSet,
 }
 
 /// Whether this call or an earlier one had the effect.
@@ -207,7 +212,7 @@ pub struct AddedJob {
 }
 
 /// One job of a claim's reply.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ClaimedJob {
     /// The worker holds this job now.
     Granted(Grant),
@@ -220,6 +225,49 @@ pub enum ClaimedJob {
         /// The job's current state.
         state: JobState,
     },
+}
+
+/// A [`ClaimedJob`] as servers send it to each other. Servers before log version 7 know only the first two variants.
+#[derive(Serialize, Deserialize)]
+enum SentJob<G> {
+    Granted(G),
+    Lost { job: JobId, token: Token, state: JobState },
+    GrantedWithShare(G, ShareName),
+}
+
+impl Serialize for ClaimedJob {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let sent = match self {
+            Self::Granted(grant) => match grant.share.0.clone() {
+                None => SentJob::Granted(grant),
+                Some(share) => SentJob::GrantedWithShare(grant, share),
+            },
+            Self::Lost { job, token, state } => {
+                SentJob::Lost { job: job.clone(), token: *token, state: *state }
+            }
+        };
+        sent.serialize(out)
+    }
+}
+
+impl<'de> Deserialize<'de> for ClaimedJob {
+    fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
+        Ok(match SentJob::deserialize(source)? {
+            SentJob::Granted(grant) => Self::Granted(grant),
+            SentJob::Lost { job, token, state } => Self::Lost { job, token, state },
+            SentJob::GrantedWithShare(grant, share) => {
+                Self::Granted(Grant { share: GrantShare(Some(share)), ..grant })
+            }
+        })
+    }
+}
+
+/// The share of a granted job. It hashes to nothing, so that the hash chains of earlier versions stay the same.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct GrantShare(pub Option<ShareName>);
+
+impl Hash for GrantShare {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 /// A claimed job with its lease, as the worker gets it.
@@ -251,6 +299,9 @@ pub struct Grant {
     pub added_at: WallMs,
     /// The job's tags. They aren't copied, because one entry may grant 2,000 jobs with 64 KiB of them each.
     pub tags: Tags,
+    /// The job's share, since log version 7.
+    #[serde(skip)]
+    pub share: GrantShare,
 }
 
 /// The result of a heartbeat for one lease.

@@ -37,9 +37,9 @@ schemas! {
     /// A worker's name.
     WorkerId { "type": "string", "pattern": "^[A-Za-z0-9._:-]{1,128}$" }
     /// The name of a group of jobs, of which at most one is leased at a time.
-    GroupName { "type": "string", "pattern": "^[A-Za-z0-9._:-]{1,128}$" }
+    GroupName { "type": "string", "minLength": 1, "maxLength": 4096, "pattern": "^[^\\x00-\\x1f\\x7f]+$" }
     /// Whose job it is: a user, a tenant, a campaign.
-    ShareName { "type": "string", "pattern": "^[A-Za-z0-9._:-]{1,128}$" }
+    ShareName { "type": "string", "minLength": 1, "maxLength": 4096, "pattern": "^[^\\x00-\\x1f\\x7f]+$" }
     /// A schedule's name.
     ScheduleName { "type": "string", "pattern": "^[A-Za-z0-9._-]{1,100}$" }
     /// An access token's name.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AttemptEnd, ClockMs, JobId, JobState, QueueName, Token, Version, WallMs,
-    model::job::{Attempt, EndState, Job, Phase},
+    model::job::{Attempt, AttemptFlags, EndState, Job, Phase},
 };
 
 /// The number of a tombstone, in the order in which tombstones were created, from 0.
@@ -27,6 +27,9 @@ pub struct Tombstone {
     /// The job's queue; `None` before version 6. A snapshot stores it next to the tombstone.
     #[serde(skip)]
     pub(crate) queue: Option<QueueName>,
+    /// The source queue of a moved dead letter; `None` before version 7. A snapshot stores it next to the tombstone.
+    #[serde(skip)]
+    pub(crate) dead_letter_of: Option<QueueName>,
 }
 
 /// The data of the last attempt: enough to recognize a repeated call.
@@ -49,6 +52,7 @@ impl Tombstone {
             last_attempt: job.attempts.last().and_then(LastAttempt::of),
             until,
             queue: (version >= Version::SIXTH).then(|| job.attributes.queue.clone()),
+            dead_letter_of: job.dead_letter_of().filter(|_| version >= Version::SEVENTH).cloned(),
         })
     }
 
@@ -68,7 +72,7 @@ impl LastAttempt {
         Some(Self {
             token: attempt.token,
             ended_as: ended.how,
-            has_started: attempt.has_started,
+            has_started: attempt.has(AttemptFlags::STARTED),
             run_at: ended.run_at,
         })
     }

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Action, CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, Operation, Rejection,
-    RequestId, SetSchedule, State, Version, model::chain, read::weight::EstimateFootprint,
+    Action, CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, Dependencies, Operation,
+    Rejection, RequestId, SetSchedule, State, Version, model::chain,
+    read::weight::EstimateFootprint,
 };
 
 /// An operation that was executed.
@@ -133,7 +134,11 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         match action {
-            Action::RetryJob(job) => self.retry_job(job, changes),
+            Action::RetryJob(job) => self.retry_job(job, Dependencies::Await, changes),
+            Action::RetryIgnoringDependencies(job) => {
+                self.retry_job(job, Dependencies::Ignore, changes)
+            }
+            Action::MoveBack { job, by } => self.move_back(job, by.as_ref(), changes),
             Action::RetryJobs(retry) => self.retry_jobs(retry, changes),
             Action::SetQueue(set) => self.set_queue(&set.clone().into(), changes),
             Action::PauseQueue { queue, is_paused } => self.pause_queue(queue, *is_paused, changes),
@@ -172,7 +177,7 @@ impl State {
     /// Checks that the state can remember an operation with this action, however many jobs it puts back.
     fn check_memory(&self, action: &Action) -> Result<(), Rejection> {
         let kept_free = match action {
-            Action::RetryJob(_) => 1,
+            Action::RetryJob(_) | Action::RetryIgnoringDependencies(_) => 1,
             Action::RetryJobs(retry) => u64::from(retry.limit),
             // Tokens that only add jobs may create queues. They must leave capacity for their own revocation.
             Action::ConfigureQueue(_) => self.limits.memory_max / 10,
@@ -240,7 +245,8 @@ impl CommandReply {
             | Self::Heartbeat { .. }
             | Self::RoomMade(_)
             | Self::SharePaused
-            | Self::LeaseSet => {}
+            | Self::LeaseSet
+            | Self::ShortageSet => {}
         }
         repeated
     }

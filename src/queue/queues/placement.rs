@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Capacity, Claim, JobNumber, LEASE_MS_MAX, Patch, QueueName, Rejection, State, WorkType,
     WorkerId,
+    index::ready::ClaimSearch,
     model::{
         conditions::FreeCapacity,
         job::{ClaimOrderKey, Job},
@@ -54,17 +55,17 @@ impl SetPlacement {
 }
 
 impl State {
-    /// Returns the next job for a claim. See [`crate::index::ready::Ready::next`] for `passed`.
+    /// Returns the next job for a claim.
     pub(crate) fn next_for(
         &self,
         claim: &Claim,
         capacity: &Capacity,
-        passed: &mut usize,
+        search: &mut ClaimSearch,
     ) -> Option<ClaimOrderKey> {
         let room = FreeCapacity { capacity, taken: self.indexes.loads.of(&claim.worker) };
         let ready = &self.indexes.ready;
         let Some(job) = ready.reservations.job_for(&claim.worker) else {
-            return ready.next(claim, &room, passed);
+            return ready.next(claim, &room, search);
         };
         let job = self.job_numbered(job);
         let has_room = job.needs().is_none_or(|needs| room.is_enough_for(needs));
@@ -113,7 +114,11 @@ impl State {
         if !may_reserve {
             return None;
         }
-        let first = ready.next(claim, &FreeCapacity { capacity, taken: None }, &mut 0)?;
+        let first = ready.next(
+            claim,
+            &FreeCapacity { capacity, taken: None },
+            &mut ClaimSearch::default(),
+        )?;
         let job = self.job_numbered(first.number());
         let queue = self.queues.get(&job.attributes.queue).filter(|_| first != next)?;
         Some((queue.name.clone(), job.number, queue.placement.reserve_after_ms?))

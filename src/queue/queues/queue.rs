@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, LEASE_MS_MAX, LEASE_MS_MIN,
     LIMIT_MAX, MAX_ATTEMPTS_MAX, Notes, Patch, Placement, QueueName, QueuePrecondition, RATE_MAX,
-    Rejection, RetryPolicy, SetQueue, ShareLimits, State, queues::purge::Purge,
+    Rejection, RetryPolicy, SetQueue, ShareLimits, State, Token, Version, queues::purge::Purge,
     read::weight::EstimateFootprint,
 };
 
@@ -59,6 +59,9 @@ pub struct QueueSettings {
 pub(crate) struct RateWindow {
     pub(crate) ends_at: ClockMs,
     pub(crate) granted: u32,
+    /// The token of the first grant; `None` before version 7. A snapshot stores it in a separate record.
+    #[serde(skip)]
+    pub(crate) first_token: Option<Token>,
 }
 
 const WINDOW_MS: u64 = 1_000;
@@ -102,7 +105,7 @@ impl QueueRecord {
     }
 
     /// Counts a grant for the rate limit.
-    pub(crate) fn count_grant(&mut self, clock: ClockMs) {
+    pub(crate) fn count_grant(&mut self, clock: ClockMs, token: Option<Token>) {
         if self.settings.rate_per_second.is_none() {
             return;
         }
@@ -110,11 +113,21 @@ impl QueueRecord {
             Some(window) if clock < window.ends_at => {
                 RateWindow { granted: window.granted.saturating_add(1), ..window }
             }
-            _ => RateWindow { ends_at: clock.after(WINDOW_MS), granted: 1 },
+            _ => RateWindow { ends_at: clock.after(WINDOW_MS), granted: 1, first_token: token },
         });
     }
 
-    fn change(&mut self, set: &SetQueue) {
+    /// Takes a grant out of the current second, if it was counted there.
+    pub(crate) fn refund_grant(&mut self, token: Token) {
+        if let Some(window) =
+            self.window.filter(|it| it.first_token.is_some_and(|first| first <= token))
+        {
+            self.window =
+                (window.granted > 1).then(|| RateWindow { granted: window.granted - 1, ..window });
+        }
+    }
+
+    fn change(&mut self, set: &SetQueue, version: Version) {
         let settings = &mut self.settings;
         let rate = settings.rate_per_second;
         settings.is_paused = set.is_paused.unwrap_or(settings.is_paused);
@@ -124,7 +137,9 @@ impl QueueRecord {
         set.max_attempts.apply(&mut settings.max_attempts);
         set.max_leased.apply(&mut settings.max_leased);
         set.rate_per_second.apply(&mut settings.rate_per_second);
-        if settings.rate_per_second != rate {
+        if settings.rate_per_second != rate
+            && (version < Version::SEVENTH || settings.rate_per_second.is_none())
+        {
             self.window = None;
         }
     }
@@ -188,9 +203,9 @@ impl State {
             has_made_target = self.make_private_queue(target);
         }
         let is_new = self.make_queue(queue);
-        let before = self.existing(queue)?.clone();
+        let (before, version) = (self.existing(queue)?.clone(), self.version);
         let has_opened = self.resize_queue(queue, |record| {
-            record.change(set);
+            record.change(set, version);
             placement.apply(&mut record.placement);
             shares.apply(&mut record.share_limits);
             (record.retry_policy, record.notes) = (retry_policy, notes);
@@ -296,7 +311,7 @@ impl State {
     ) -> bool {
         let record = self.queues.get_mut(queue).expect("callers edit only existing records");
         self.indexes.bounds.leave(record);
-        let (before, share_max_leased) = (record.placement, record.share_limits.max_leased);
+        let (before, limits_before) = (record.placement, record.share_limits);
         edit(record);
         self.indexes.bounds.enter(record);
         if record.placement != before {
@@ -306,8 +321,14 @@ impl State {
             }
         }
         self.indexes.timers.dead_letters.note_queue(queue, record.exists);
-        let has_opened_shares = record.share_limits.max_leased != share_max_leased
-            && self.follow_share_max_leased(queue);
+        let limits = record.share_limits;
+        if (limits.rate, limits.period_ms) != (limits_before.rate, limits_before.period_ms)
+            && self.version >= Version::SEVENTH
+        {
+            self.update_share_periods(queue);
+        }
+        let has_opened_shares =
+            limits.max_leased != limits_before.max_leased && self.follow_share_max_leased(queue);
         self.open_or_close(queue) || has_opened_shares && self.indexes.ready.is_open(queue)
     }
 

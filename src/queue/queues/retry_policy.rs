@@ -1,23 +1,16 @@
 //! When a queue gives up on a job: by the job's age, or by moving it to a queue for dead letters (guarantees, S29).
 
-use std::sync::Arc;
-
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ATTEMPTS_UNLIMITED, Change, ClockMs, Delay, Edit, EditedField, Job, JobChange, JobNumber,
-    MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, Patch, QueueName, QueueRecord, Rejection, SetQueue,
-    State,
-    model::attributes::SharedAttributes,
-    queues::{queue::check_range, schedules},
+    ATTEMPTS_UNLIMITED, Job, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, Patch, QueueName, Rejection,
+    SetQueue, State, Version, queues::queue::check_range,
 };
 
 /// The lowest maximum age of jobs, ms.
 pub const MAX_AGE_MS_MIN: u64 = 100;
 /// The highest maximum age of jobs, ms (100 years).
 pub const MAX_AGE_MS_MAX: u64 = 36_525 * 86_400_000;
-/// The caller's name in the history of a job that was moved as a dead letter.
-const MOVED_BY: &str = "dead_letters_to";
 /// The most queues that a dead letter may pass after its own.
 const TARGETS_MAX: usize = 10;
 
@@ -25,7 +18,7 @@ const TARGETS_MAX: usize = 10;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetryPolicy {
     /// Jobs without their own attempts and expiry get attempts until they are this old, ms. Then they expire, unless a worker
-    /// holds them. The age counts from the end of their delay.
+    /// holds them. The age counts from when they last became due.
     pub max_age_ms: Option<u64>,
     /// The private queue to which a job moves instead of failing.
     pub dead_letters_to: Option<QueueName>,
@@ -50,29 +43,8 @@ pub(crate) enum RetryDecision {
     Fails,
     /// It starts again in this queue.
     Moves(QueueName),
-}
-
-/// The queue that gave up on a job with this history, unless the job has moved again since.
-pub fn dead_letter_of(edits: &[Edit]) -> Option<&QueueName> {
-    let mut moves = edits.iter().filter_map(|edit| match edit.what.first()? {
-        EditedField::Queue(from) => Some((from, edit.by.as_deref())),
-        _ => None,
-    });
-    moves.next_back().filter(|(_, by)| *by == Some(MOVED_BY)).map(|(from, _)| from)
-}
-
-impl Job {
-    /// Whether the job's age limits its attempts, instead of their number.
-    pub(crate) fn ages(&self) -> bool {
-        self.attributes.max_attempts == ATTEMPTS_UNLIMITED
-    }
-
-    /// Lets a job with [`Job::ages`] expire at this time.
-    pub(crate) fn expire_at(&mut self, at: Option<ClockMs>) {
-        if self.ages() && at != self.expires_at() {
-            self.extras.get_or_insert_default().expires_at = at;
-        }
-    }
+    /// It is cancelled, because a newer job has its key.
+    IsSuperseded,
 }
 
 impl State {
@@ -125,37 +97,18 @@ impl State {
         Ok(())
     }
 
-    /// The time at which a job of this queue is too old, if its age counts from the end of this delay.
-    pub(crate) fn too_old_at(&self, queue: Option<&QueueRecord>, delay: Delay) -> Option<ClockMs> {
-        let max_age_ms = queue?.retry_policy.max_age_ms?;
-        let delay_ms = match delay {
-            Delay::None => 0,
-            Delay::For(ms) => ms,
-            Delay::Until(at) => at.0.saturating_sub(self.wall.0),
-        };
-        Some(self.promised_clock().after(delay_ms).after(max_age_ms))
-    }
-
-    /// Puts off the expiry of a job whose queue has raised or removed its maximum age. Returns whether it did.
-    pub(crate) fn outlives(&mut self, number: JobNumber) -> bool {
-        let job = self.job_numbered(number);
-        if !job.ages() {
-            return false;
-        }
-        let max_age_ms = self.queues[&job.attributes.queue].retry_policy.max_age_ms;
-        let left_ms = max_age_ms.map(|ms| job.added_at.after(ms).0.saturating_sub(self.wall.0));
-        if left_ms == Some(0) {
-            return false;
-        }
-        let at = left_ms.map(|ms| self.promised_clock().after(ms));
-        self.adjust(number, |job| job.expire_at(at));
-        true
-    }
-
     /// Decides on a leased job whose attempt ends without success. `may_retry` is `false` if its worker rules that out.
     pub(crate) fn retry_decision(&self, job: &Job, may_retry: bool) -> RetryDecision {
-        let may_retry =
-            may_retry && job.has_attempts_left() && !self.has_used_attempts_of_queue(job);
+        match self.decision_of_queue(job, may_retry && job.attempts_used < self.attempt_limit(job))
+        {
+            RetryDecision::Retries | RetryDecision::Moves(_) if self.ends_as_superseded(job) => {
+                RetryDecision::IsSuperseded
+            }
+            decision => decision,
+        }
+    }
+
+    fn decision_of_queue(&self, job: &Job, may_retry: bool) -> RetryDecision {
         let usual = if may_retry { RetryDecision::Retries } else { RetryDecision::Fails };
         if !self.indexes.bounds.moving.contains(&job.attributes.queue) {
             return usual;
@@ -174,42 +127,18 @@ impl State {
         }
     }
 
-    /// Whether a job with [`Job::ages`] is now in a queue without a maximum age, and has used that queue's attempts.
-    fn has_used_attempts_of_queue(&self, job: &Job) -> bool {
-        job.ages() && {
-            let queue = &self.queues[&job.attributes.queue];
-            let most = queue.settings.max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT);
-            queue.retry_policy.max_age_ms.is_none() && job.attempts_used >= most
+    /// The number of attempts that a job has in its present queue: [`ATTEMPTS_UNLIMITED`] while its age is the limit.
+    pub(crate) fn attempt_limit(&self, job: &Job) -> u32 {
+        if !job.ages() {
+            return job.attributes.max_attempts;
         }
-    }
-
-    /// Moves a job that has just begun anew. The target's limits don't apply, because the job has nowhere else to go.
-    pub(crate) fn move_dead_letter(
-        &mut self,
-        number: JobNumber,
-        target: QueueName,
-        changes: &mut Vec<Change>,
-    ) {
-        let too_old_at = self.too_old_at(self.queues.get(&target), Delay::None);
-        if too_old_at.is_some() {
-            let former = Arc::clone(&self.job_numbered(number).attributes);
-            let ageing = SharedAttributes { max_attempts: ATTEMPTS_UNLIMITED, ..(*former).clone() };
-            self.job_mut(number).attributes = self.attributes.share(ageing);
-            self.attributes.release(&former);
+        let queue = &self.queues[&job.attributes.queue];
+        let has_deadline = job.expires_at().is_some() || self.version < Version::SEVENTH;
+        match job.attributes.max_attempts {
+            _ if has_deadline && queue.retry_policy.max_age_ms.is_some() => ATTEMPTS_UNLIMITED,
+            ATTEMPTS_UNLIMITED => queue.settings.max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT),
+            own => own,
         }
-        let mut change = JobChange { queue: Some(target), ..JobChange::default() };
-        // Otherwise a schedule that skips overlaps would wait for it.
-        if self.job_numbered(number).tags().is_some_and(|tags| tags.get(schedules::TAG).is_some()) {
-            change.tags.insert(schedules::TAG.to_owned(), None);
-        }
-        self.edit_job_and(number, &change, Some(&MOVED_BY.into()), changes, |job| {
-            job.expire_at(too_old_at);
-            // It would hold up its group in all queues.
-            let is_local = job.attributes.is_local;
-            if let Some(relations) = job.relations_mut().filter(|_| !is_local) {
-                relations.group = None;
-            }
-        });
     }
 }
 

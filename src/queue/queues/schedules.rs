@@ -116,7 +116,8 @@ impl UnfinishedJobsBySchedule {
 
     #[inline]
     fn key(job: &Job) -> Option<(String, Option<QueueName>)> {
-        let schedule = job.tags()?.get(TAG)?.to_owned();
+        let schedule =
+            job.tags()?.get(TAG).filter(|_| job.marks().dead_letter_of.is_none())?.to_owned();
         Some((schedule, job.attributes.is_local.then(|| job.attributes.queue.clone())))
     }
 

@@ -3,17 +3,25 @@
 //! A share that must not be served is *closed*: [`crate::index::ready`] takes it out of the round-robin order, so that claims never
 //! see its jobs.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod periods;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::periods::PeriodUsage;
 use crate::{
-    CallEffect, Change, ClockMs, CommandReply, Job, JobNumber, LIMIT_MAX, Patch, PauseShare,
-    QueueName, RATE_MAX, Rejection, ShareName, State, WaitReason,
+    CallEffect, Change, ClockMs, CommandReply, Job, LIMIT_MAX, Patch, PauseShare, QueueName,
+    RATE_MAX, Rejection, ShareName, State, Version, WaitReason,
     jobs::{
         dispatch::KINDS_REPORTED_MAX,
         idempotency::{LeaseHolderCall, NewOrRepeatedCall},
     },
+    model::job::AttemptFlags,
     queues::queue::check_range,
     read::weight::EstimateFootprint,
 };
@@ -48,7 +56,7 @@ pub struct ShareLimits {
 pub struct SetShareLimits {
     /// See [`ShareLimits::max_leased`]: 1 to [`LIMIT_MAX`]. Running jobs go on if it is lowered.
     pub max_leased: Patch<u64>,
-    /// See [`ShareLimits::rate`]: 1 to [`RATE_MAX`]. It holds from each share's next period.
+    /// See [`ShareLimits::rate`]: 1 to [`RATE_MAX`]. It applies to current periods, too.
     pub rate: Patch<u32>,
     /// See [`ShareLimits::period_ms`]: [`SHARE_PERIOD_MS_MIN`] to [`SHARE_PERIOD_MS_MAX`].
     pub period_ms: Patch<u64>,
@@ -57,9 +65,25 @@ pub struct SetShareLimits {
 /// The period and the pause of a share. The state keeps them until both are over, also if the share has no jobs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareTimes {
-    /// The end of the period, and the grants that are *left* in it, so that a new rate needs no visit to each share.
+    /// The end of the period, and the grants that are *left* in it. They decide whether the share is open.
     period: Option<(ClockMs, u32)>,
     paused_until: Option<ClockMs>,
+    /// Since version 7, `period` is computed from this and the queue's limits. A snapshot stores it beside the times.
+    #[serde(skip)]
+    pub(crate) usage: Option<PeriodUsage>,
+}
+
+/// A share of which no job can start now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LimitedShare {
+    /// The share's name.
+    pub share: ShareName,
+    /// The end of its pause, on the cluster clock.
+    pub paused_until: Option<ClockMs>,
+    /// The end of the period whose rate it has used up, on the cluster clock.
+    pub rate_until: Option<ClockMs>,
+    /// The limit of leased jobs, if it has reached it.
+    pub max_leased: Option<u64>,
 }
 
 /// The leases and the next time of each share. Derived; rebuilt at load.
@@ -172,9 +196,13 @@ impl State {
         check_range("pause_share_ms", Patch::Set(pause.ms), 1..=SHARE_PAUSE_MS_MAX)?;
         if let NewOrRepeatedCall::Due(number) =
             self.judge(&pause.holding, LeaseHolderCall::Other)?
-            && let Some(share) = self.job_numbered(number).share_in_queue()
         {
-            self.pause_for(&share, pause.ms);
+            if self.version >= Version::SEVENTH {
+                self.job_mut(number).flag_last_attempt(AttemptFlags::PAUSED_SHARE);
+            }
+            if let Some(share) = self.job_numbered(number).share_in_queue() {
+                self.pause_for(&share, pause.ms);
+            }
         }
         Ok(CommandReply::SharePaused)
     }
@@ -206,16 +234,30 @@ impl State {
         }
     }
 
-    /// Counts a grant in the period of the job's share. Begins a period if there is none and the queue has a rate for shares.
-    pub(crate) fn count_share_grant(&mut self, number: JobNumber) {
-        let Some(share) = self.job_numbered(number).share_in_queue() else { return };
-        let (times, limits) = (self.times_of(&share), self.share_limits_of(&share.0));
-        let end = self.clock.after(limits.period_ms.unwrap_or(SHARE_PERIOD_MS_DEFAULT));
-        let current = times.period.filter(|period| self.clock < period.0);
-        if let Some((end, left)) = current.or(limits.rate.map(|rate| (end, rate))) {
-            let period = Some((end, left.saturating_sub(1)));
-            self.set_share_times(&share, ShareTimes { period, ..times });
-        }
+    /// The shares of a queue that are paused or at a limit, by name, after the share `after`.
+    pub fn limited_shares(
+        &self,
+        queue: &QueueName,
+        after: Option<&ShareName>,
+    ) -> impl Iterator<Item = LimitedShare> {
+        let closed = self.indexes.ready.closed_shares_from(shares_after(queue, after));
+        closed.take_while(move |share| share.0 == *queue).map(|share| {
+            let times = self.times_of(share);
+            LimitedShare {
+                share: share.1.clone(),
+                paused_until: times.paused_until,
+                rate_until: times.full_until(),
+                max_leased: self.indexes.share_loads.reached_limit(self, share),
+            }
+        })
+    }
+
+    /// Whether the job's queue or share is paused.
+    pub(crate) fn is_paused(&self, job: &Job) -> bool {
+        self.queues[&job.attributes.queue].settings.is_paused
+            || job
+                .share_in_queue()
+                .is_some_and(|share| self.times_of(&share).paused_until.is_some())
     }
 
     /// Reacts to a lease of a share that began or ended. Each freed slot is announced, even if others are free too, because a
@@ -265,10 +307,11 @@ impl State {
         let Some((_, share)) = first.filter(|first| first.0 <= clock).cloned() else {
             return false;
         };
-        let ShareTimes { period, paused_until } = self.times_of(&share);
+        let ShareTimes { period, paused_until, usage } = self.current_times(&share);
         let left = ShareTimes {
             period: period.filter(|period| clock < period.0),
             paused_until: paused_until.filter(|until| clock < *until),
+            usage,
         };
         changes.extend(self.set_share_times(&share, left));
         true
@@ -339,6 +382,11 @@ impl State {
     fn share_limits_of(&self, queue: &QueueName) -> ShareLimits {
         self.queues.get(queue).map(|record| record.share_limits).unwrap_or_default()
     }
+}
+
+/// The start of a queue's shares after this one, in a map of all shares.
+fn shares_after(queue: &QueueName, after: Option<&ShareName>) -> Bound<Share> {
+    Bound::Excluded((queue.clone(), after.cloned().unwrap_or_else(|| ShareName(Arc::default()))))
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use std::{
 use memchr::memchr2_iter;
 
 use crate::{
-    JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, State, StoredPayload, WallMs,
-    WorkType, WorkerId,
+    JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, ShareName, State, StoredPayload,
+    WallMs, WorkType, WorkerId,
     index::bit_set::SparseBitSet,
     model::job::{Job, Phase},
     read::errors,
@@ -30,6 +30,12 @@ pub struct Filter {
     pub states: Vec<JobState>,
     /// The type of work.
     pub work_type: Option<WorkType>,
+    /// The share.
+    pub share: Option<ShareName>,
+    /// Whether the job's queue or share is paused.
+    pub is_paused: Option<bool>,
+    /// Whether the job must be a moved dead letter.
+    pub only_dead_letters: bool,
     /// Tags with their values. The job must have all of them.
     pub tags: Vec<(String, String)>,
     /// The worker that holds the job or held it last.
@@ -85,7 +91,7 @@ impl State {
             if found >= limit || looked_at >= SCAN_MAX || bytes > SCAN_BYTES_MAX {
                 return next;
             }
-            if filter.matches_attributes(job, self.state_now(job)) {
+            if filter.matches_attributes(job, self) {
                 let has_text = match (&filter.text, &job.payload) {
                     (None, _) => true,
                     (Some(text), PayloadBytes::Here(payload)) => {
@@ -124,7 +130,7 @@ impl State {
                 break;
             }
             if let PayloadBytes::Stored(stored) = job.payload
-                && filter.matches_attributes(job, self.state_now(job))
+                && filter.matches_attributes(job, self)
             {
                 bytes += search_cost(stored.len as usize, text);
                 found.push(stored);
@@ -208,13 +214,16 @@ impl Filter {
         self.text.as_ref().is_none_or(|text| contains(payload, text))
     }
 
-    /// Whether a job that is in this state matches all of the filter except the ids and the text.
-    fn matches_attributes(&self, job: &Job, state: JobState) -> bool {
+    /// Whether a job matches all of the filter except the ids and the text.
+    fn matches_attributes(&self, job: &Job, state: &State) -> bool {
         let has_tag = |tag: &(String, String)| {
             job.tags().and_then(|tags| tags.get(&tag.0)).is_some_and(|value| value == tag.1)
         };
         self.queue.as_ref().is_none_or(|queue| *queue == job.attributes.queue)
-            && (self.states.is_empty() || self.states.contains(&state))
+            && (self.states.is_empty() || self.states.contains(&state.state_now(job)))
+            && self.share.as_ref().is_none_or(|share| job.share() == Some(share))
+            && self.is_paused.is_none_or(|is_paused| state.is_paused(job) == is_paused)
+            && (!self.only_dead_letters || job.dead_letter_of().is_some())
             && self
                 .work_type
                 .as_ref()

@@ -57,7 +57,7 @@ pub struct JobView {
     pub attempts_used: u32,
     /// How many of the used attempts ended because the lease was lost.
     pub attempts_lost: u32,
-    /// The last 32 attempts, oldest first.
+    /// Up to 32 attempts, oldest first.
     pub attempts: Vec<AttemptView>,
     /// The jobs in `depends_on`.
     pub depends_on: Vec<JobId>,
@@ -81,6 +81,8 @@ pub struct JobView {
     pub conditions: Conditions,
     /// The last edits of the job, oldest first.
     pub edits: Vec<Edit>,
+    /// The source queue, if the job is a moved dead letter.
+    pub dead_letter_of: Option<QueueName>,
 }
 
 /// A lease, as seen at the state's cluster clock.
@@ -109,7 +111,7 @@ pub struct AttemptView {
     pub ended_at: Option<WallMs>,
     /// How the attempt ended. `None` if it's still running.
     pub end: Option<AttemptEnd>,
-    /// The error that the worker reported.
+    /// The error that the worker reported, or its reason for a release.
     pub error: Option<Arc<str>>,
 }
 
@@ -122,6 +124,8 @@ pub struct TombstoneView {
     pub state: JobState,
     /// The job's queue. `None` if the job left before version 6 of the log.
     pub queue: Option<QueueName>,
+    /// The source queue, if the job was a moved dead letter.
+    pub dead_letter_of: Option<QueueName>,
     /// The token of the job's last grant.
     pub token: Option<Token>,
     /// The job's result, as JSON. Only jobs that left before the end of their retention have one, and only for a limited time.
@@ -200,6 +204,8 @@ pub struct QueueView {
     pub retry_policy: RetryPolicy,
     /// The texts that the queue keeps for others.
     pub notes: Notes,
+    /// Whether a claim would get a job, if its worker fits the job.
+    pub is_claimable: bool,
 }
 
 /// A worker that recently got jobs, or that was drained.
@@ -276,6 +282,9 @@ pub struct Page {
     pub next: Option<JobNumber>,
 }
 
+/// A bulk retry ends when the jobs that it has skipped have this many dependencies in all.
+const SKIPPED_DEPENDENCIES_MAX: usize = 10_000;
+
 /// How many finished jobs [`State::history`] searches at most.
 const HISTORY_MAX: usize = 10_000;
 /// How many of a queue's oldest and newest failed jobs [`State::failure_times`] checks, and how many of the latest failed
@@ -295,6 +304,7 @@ impl State {
                     id: tombstone.id,
                     queue: tombstone.queue,
                     result: self.result_of(number),
+                    dead_letter_of: tombstone.dead_letter_of,
                 })
             }
         })
@@ -408,13 +418,11 @@ impl State {
         let known = named.filter_map(|id| {
             let kept = self.dependency_of(&job, id)?;
             let queue = kept.queue().cloned();
-            let (state, result) = match kept {
-                FoundJobOrTombstone::Job(job) => {
-                    (job.state(), job.report().and_then(|it| it.result.clone()))
-                }
-                FoundJobOrTombstone::Tombstone(number, tombstone) => {
-                    (tombstone.state(), self.result_of(number))
-                }
+            let state = self.state_for_dependents(&kept);
+            let result = match kept {
+                _ if state == JobState::Failed => None,
+                FoundJobOrTombstone::Job(job) => job.report().and_then(|it| it.result.clone()),
+                FoundJobOrTombstone::Tombstone(number, _) => self.result_of(number),
             };
             Some(DependencyView { id: id.clone(), state, queue, result })
         });
@@ -499,14 +507,34 @@ impl State {
         chosen.map(|number| self.job_numbered(number).id.clone()).collect()
     }
 
+    /// Whether a bulk retry would put back a job if the queue had capacity for it.
+    pub fn has_retriable(&self, retry: &RetryJobs) -> bool {
+        self.candidates_for_retry(retry).next().is_some()
+    }
+
     /// The finished jobs that a bulk retry puts back now, in the order in which they were added. The list ends before the first
     /// job that the queue has no capacity for.
     pub(crate) fn chosen(&self, retry: &RetryJobs) -> Vec<JobNumber> {
-        let counts = self.indexes.counts.queues.get(&retry.queue);
-        let finished = counts.into_iter().flat_map(|counts| counts.in_terminal_state(retry.state));
         let mut room = self.room(&retry.queue);
         let has_room = |number: &JobNumber| room.take(self.job_numbered(*number).size()).is_ok();
-        finished.take(retry.limit.min(RETRY_MAX) as usize).take_while(has_room).collect()
+        self.candidates_for_retry(retry)
+            .take(retry.limit.min(RETRY_MAX) as usize)
+            .take_while(has_room)
+            .collect()
+    }
+
+    /// The jobs in the state of a bulk retry, except those whose retry would be refused because of a dependency.
+    fn candidates_for_retry(&self, retry: &RetryJobs) -> impl Iterator<Item = JobNumber> {
+        let counts = self.indexes.counts.queues.get(&retry.queue);
+        let finished = counts.into_iter().flat_map(|counts| counts.in_terminal_state(retry.state));
+        let mut lookups = 0;
+        let accepted = finished.map_while(move |number| {
+            let job = self.job_numbered(number);
+            let is_refused = self.gone_dependency(job).is_some();
+            lookups += if is_refused { job.depends_on().len() } else { 0 };
+            (lookups <= SKIPPED_DEPENDENCIES_MAX).then_some((!is_refused).then_some(number))
+        });
+        accepted.flatten()
     }
 
     fn queue_view(&self, record: &QueueRecord) -> QueueView {
@@ -519,6 +547,8 @@ impl State {
             share_limits: record.share_limits,
             retry_policy: record.retry_policy.clone(),
             notes: record.notes.clone(),
+            is_claimable: self.indexes.ready.is_open(&record.name)
+                && self.indexes.ready.head_of(&record.name).is_some(),
         }
     }
 
@@ -575,6 +605,7 @@ impl State {
             finished_at: finished_at(job),
             conditions: job.conditional().map(ConditionState::conditions).unwrap_or_default(),
             edits: job.edits().to_vec(),
+            dead_letter_of: job.dead_letter_of().cloned(),
         }
     }
 }
@@ -683,6 +714,9 @@ pub(crate) fn error_of(job: &Job) -> Option<Arc<str>> {
     if let Some(failure) = job.report().and_then(|report| report.failure.clone()) {
         return Some(failure);
     }
-    let mut ended = job.attempts.iter().rev().filter_map(|attempt| attempt.ended.as_ref());
-    ended.find_map(|ended| ended.error.clone())
+    if job.marks().is_superseded && job.state() == JobState::Cancelled {
+        return Some("superseded by a newer job with the same unique key".into());
+    }
+    let ended = job.attempts.iter().rev().filter_map(|attempt| attempt.ended.as_ref());
+    ended.filter(|ended| ended.how != AttemptEnd::Released).find_map(|ended| ended.error.clone())
 }

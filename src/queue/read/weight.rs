@@ -15,13 +15,15 @@ use std::{
 };
 
 use crate::{
-    AddedJob, CommandReply, ConditionState, Edit, EditedField, GroupName, Job, JobId, MergedAdd,
-    MergedId, Need, Needs, Notes, OperationRecord, QueueName, QueueRecord, Recurrence,
-    RetainedResult, RetryPolicy, Schedule, ShareName, State, TokenRecord, WorkerRecord,
+    AddedJob, CommandReply, ConditionState, Edit, EditedField, GroupName, Job, JobId,
+    KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs, Notes, OperationRecord, QueueName,
+    QueueRecord, Recurrence, RetainedResult, RetryPolicy, Schedule, ShareName, State, TokenRecord,
+    Version, WorkerRecord,
     index::{indexes::Indexes, ready::ShareKey},
+    jobs::shortage::SHORT_ERROR_BYTES,
     model::{
         attributes::SharedAttributes,
-        job::{Attempt, JobRelations, OptionalFields, WorkerOutput},
+        job::{Attempt, AttemptFlags, JobRelations, OptionalFields, WorkerOutput},
     },
     queues::{purge::Purge, share_limits::Share},
 };
@@ -48,6 +50,10 @@ const SINGLE_RECORDS: StateFootprint = size(0, 512);
 const JOB: StateFootprint = size(280, 94);
 const STORED_PAYLOAD: StateFootprint = size(0, 28);
 const ATTEMPT: StateFootprint = size(240, 76);
+/// An attempt that ended in a shortage, with the longest error. It isn't in the index of claims, and shares its names.
+const SHORT_ATTEMPT: StateFootprint = size(144 + SHORT_ERROR_BYTES, 78 + SHORT_ERROR_BYTES);
+const HOLDS: StateFootprint = size(48, 33);
+const MARKS: StateFootprint = size(48, 21);
 const EXTRAS: StateFootprint = size(80, 20);
 const TAGS: StateFootprint = size(24, 0);
 const TAG: StateFootprint = size(3, 16);
@@ -67,7 +73,7 @@ const LISTED: StateFootprint = size(36, 8);
 const ATTRIBUTES: StateFootprint = size(260, 69);
 const TOMBSTONE: StateFootprint = size(64, 59);
 const REMAINS: StateFootprint = size(170, 41);
-const QUEUE: StateFootprint = size(630, 150);
+const QUEUE: StateFootprint = size(650, 174);
 const RETRY_POLICY: StateFootprint = size(150, 48);
 const PURGE: StateFootprint = size(250, 44);
 /// A job that a purge doesn't cover.
@@ -80,7 +86,9 @@ const RESERVATION: StateFootprint = size(250, 306);
 const WORKER: StateFootprint = size(330, 51);
 const OPERATION: StateFootprint = size(280, 66);
 const MERGED: StateFootprint = size(290, 60);
-const SHARE_TIMES: StateFootprint = size(250, 46);
+const SHARE_TIMES: StateFootprint = size(310, 66);
+/// With the longest names.
+const RATE_CHANGE: StateFootprint = size(100, 153 + KEY_BYTES_MAX);
 const SCHEDULE: StateFootprint = size(1100, 300);
 const TOKEN: StateFootprint = size(520, 120);
 /// What a record of the audit takes beyond the bytes that the audit's limits count.
@@ -123,6 +131,37 @@ impl State {
         self.size_of_records().snapshot as u64
     }
 
+    /// By how much [`State::weight`] grows if every job that has had no attempt fails in a shortage, bytes. Costs O(1).
+    pub fn reserved_weight(&self) -> u64 {
+        self.reserved().memory as u64
+    }
+
+    /// The same for [`State::snapshot_bytes`].
+    pub fn reserved_snapshot_bytes(&self) -> u64 {
+        self.reserved().snapshot as u64
+    }
+
+    fn reserved(&self) -> StateFootprint {
+        // A unique job may also have to remember a `Retry-After`.
+        let reserved =
+            SHORT_ATTEMPT * self.indexes.untried + (REPORT + HOLDS) * self.indexes.uniques.len();
+        reserved * usize::from(self.version >= Version::SEVENTH)
+    }
+
+    /// About the size of a snapshot in which only tombstones are left of all jobs, bytes. Costs O(1).
+    pub fn drained_snapshot_bytes(&self) -> u64 {
+        let names = size(0, 64) * self.jobs.len() + self.tombstones.texts();
+        let tombstones = TOMBSTONE * (self.jobs.len() + self.tombstones.len()) + names;
+        tombstones.snapshot as u64
+    }
+
+    /// An upper bound of the lanes and queues that a claim visits once, whatever its number of jobs. Costs O(1).
+    pub fn lanes_per_claim(&self) -> usize {
+        let Indexes { ready, counts, bounds, .. } = &*self.indexes;
+        let reorders = ready.has_shares() || !bounds.on_grants.is_empty();
+        ready.sharing_len() + if reorders { counts.by_type.len() } else { 0 }
+    }
+
     fn size_of_records(&self) -> StateFootprint {
         let Indexes { size: counted, ready, .. } = &*self.indexes;
         let (audit_records, audit_bytes) = self.audit.len_and_bytes();
@@ -135,7 +174,7 @@ impl State {
             + self.tombstones.texts()
             + ready.turns().size
             + RESERVATION * ready.reservations.by_queue().len()
-            + AUDIT_RECORD * audit_records
+            + AUDIT_RECORD * audit_records + RATE_CHANGE * self.rate_changes.len()
             + text(audit_bytes)
     }
 }
@@ -192,6 +231,9 @@ impl Job {
 impl EstimateFootprint for Attempt {
     #[inline]
     fn weigh(&self) -> StateFootprint {
+        if self.has(AttemptFlags::SHORTENED) {
+            return SHORT_ATTEMPT;
+        }
         let error = self.ended.as_ref().and_then(|ended| ended.error.as_deref());
         let names = self.worker.whole().len() + self.request_id.as_str().len();
         ATTEMPT + text(names + error.map_or(0, str::len))
@@ -230,7 +272,8 @@ impl EstimateFootprint for WorkerOutput {
         let reported = [&self.progress, &self.result].into_iter().flatten().map(bytes::Bytes::len);
         let failure = self.failure.as_deref().map_or(0, str::len);
         let then = self.then.values().map(|then| THEN + then.iter().map(AddedJob::weigh).sum());
-        REPORT + text(reported.sum::<usize>() + failure) + then.sum()
+        let holds = self.holds.as_ref().map(|holds| HOLDS + ids(&holds.lost_dependencies));
+        REPORT + holds.unwrap_or_default() + text(reported.sum::<usize>() + failure) + then.sum()
     }
 }
 
@@ -268,7 +311,13 @@ impl EstimateFootprint for Edit {
 
 impl EstimateFootprint for SharedAttributes {
     fn weigh(&self) -> StateFootprint {
-        ATTRIBUTES + texts([self.queue.as_str(), self.work_type.as_str(), &self.content_type])
+        let marks = self
+            .marks
+            .as_ref()
+            .map(|it| MARKS + texts(it.dead_letter_of.as_ref().map(QueueName::as_str)));
+        ATTRIBUTES
+            + marks.unwrap_or_default()
+            + texts([self.queue.as_str(), self.work_type.as_str(), &self.content_type])
     }
 }
 
@@ -281,7 +330,7 @@ impl EstimateFootprint for RetainedResult {
 
 impl EstimateFootprint for QueueRecord {
     fn weigh(&self) -> StateFootprint {
-        // The records of the queue's placement and of the limits of its shares have the name, too.
+        // The records of the queue's placement, of its rate and of the limits of its shares have the name, too.
         let name = self.name.as_str().len();
         let has_policy =
             self.retry_policy != RetryPolicy::default() || self.notes != Notes::default();
@@ -289,7 +338,7 @@ impl EstimateFootprint for QueueRecord {
         let notes = self.notes.0.as_deref().map(BTreeMap::weigh).unwrap_or_default();
         let policy = RETRY_POLICY + text(name) + texts(target) + notes;
         QUEUE
-            + size(2 * name, 3 * name)
+            + size(2 * name, 4 * name)
             + policy * usize::from(has_policy)
             + self.purges.iter().map(Purge::weigh).sum()
     }

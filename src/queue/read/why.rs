@@ -127,7 +127,7 @@ impl State {
             needs: job.needs().cloned().unwrap_or_default(),
             is_private: self.indexes.ready.is_private(&queue),
             ages: job.ages(),
-            dead_letter_of: crate::dead_letter_of(job.edits()).cloned(),
+            dead_letter_of: job.dead_letter_of().cloned(),
             obstacles: self.obstacles(&job),
             queue,
         })
@@ -177,7 +177,7 @@ impl State {
     }
 
     fn dependencies_of(&self, job: &Job) -> WaitReason {
-        let state_of = |id: &JobId| (id.clone(), self.find(id).map(|kept| kept.state()));
+        let state_of = |id: &JobId| (id.clone(), self.state_of_dependency(id));
         WaitReason::Dependencies {
             open: job.unmet().take(DEPENDENCIES_SHOWN).map(state_of).collect(),
             count: job.unmet().count(),

@@ -60,3 +60,13 @@ pub(super) fn a_full_queue_gets_a_worker() {
     closed.await_cleared("schedule_late");
     worker.wait().unwrap();
 }
+
+pub(super) fn a_dead_letter_queue_is_restored() {
+    let closed = start(1);
+    closed.run(0, "queue set-queue mail --dead-letters-to=-dead");
+    for mistake in ["queue delete-queue -- -dead", "queue set-queue --private false -- -dead"] {
+        closed.run(0, mistake);
+        closed.run(0, &closed.remedy::<1>(0, "queue_misconfigured", "private")[0]);
+        closed.await_cleared("queue_misconfigured");
+    }
+}

@@ -39,6 +39,7 @@ remedies!(ProblemCode {
     ProblemCode::TokenExpiring => jobs::an_expiring_token_is_revoked;
     ProblemCode::JobsFailing => jobs::a_failing_queue_is_paused_and_resumed;
     ProblemCode::DeadLetters => jobs::dead_letters_are_retried_or_discarded;
+        ProblemCode::QueueMisconfigured => jobs::a_dead_letter_queue_is_restored;
     ProblemCode::QueueUnattended | ProblemCode::ScheduleLate => jobs::a_full_queue_gets_a_worker;
 } others {
     ProblemCode::VoterLagging => "see LagReason";

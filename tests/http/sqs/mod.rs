@@ -4,6 +4,7 @@
 
 mod keys;
 mod messages;
+mod pairs;
 mod queues;
 
 use std::sync::Arc;

@@ -113,11 +113,7 @@ async fn queues_are_tagged_listed_and_deleted_for_good() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_sqs_api_does_not_do_is_refused_with_the_way_out() {
     let sqs = SqsServer::with("q", json!({})).await;
-    for (action, way_out) in [
-        ("AddPermission", "queue token create"),
-        ("StartMessageMoveTask", "queue move"),
-        ("Nap", "Nap"),
-    ] {
+    for (action, way_out) in [("AddPermission", "queue token create"), ("Nap", "Nap")] {
         let reply = sqs.call_with(action, "q", json!({}), &[]).await;
         assert_eq!(code(&reply, 400), "UnsupportedOperation");
         assert!(reply.json()["message"].as_str().unwrap().contains(way_out), "{action}");
@@ -173,7 +169,7 @@ async fn native_jobs_give_up_by_age_and_move_as_dead_letters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_letter_frees_its_schedule_and_comes_back_with_a_limit() {
+async fn a_dead_letter_keeps_its_tags_and_comes_back_with_a_limit() {
     let SqsServer { site, .. } = SqsServer::start().await;
     site.put("/queues/dead", r#"{"private": true, "max_age_ms": "4d"}"#).await;
     site.put("/queues/q", r#"{"dead_letters_to": "dead"}"#).await;
@@ -184,7 +180,10 @@ async fn a_dead_letter_frees_its_schedule_and_comes_back_with_a_limit() {
             site.settle("fail", &site.claim().await, json!({"retry_in_ms": 0})).await;
         }
         let job = site.job("j").await;
-        assert_eq!((&job["queue"], &job["tags"]), (&json!("dead"), &json!({"own": "stays"})));
+        assert_eq!(
+            (&job["queue"], &job["tags"]),
+            (&json!("dead"), &json!({"schedule": "poll", "own": "stays"}))
+        );
         site.call("/work/change", json!({"work_id": "j", "queue": "q"})).await;
     }
 }

@@ -45,7 +45,7 @@ impl Generator {
         commands.extend(self.many.last().cloned().map(Command::Operate));
     }
 
-    fn change(&mut self) -> JobChange {
+    pub(super) fn change(&mut self) -> JobChange {
         let digits = self.below(40);
         let bytes = Bytes::from("1".repeat(self.payload_len(digits)));
         JobChange {
@@ -68,7 +68,7 @@ impl Generator {
         }
     }
 
-    fn on_jobs(&mut self) -> BulkCommand {
+    pub(super) fn on_jobs(&mut self) -> BulkCommand {
         let reach = self.numbers.min(60);
         let mut jobs: Vec<JobNumber> = (0..self.below(12))
             .map(|_| JobNumber((self.numbers - self.below(reach.max(1)).min(reach)).into()))

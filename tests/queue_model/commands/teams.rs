@@ -14,7 +14,7 @@ const TEAMS: [(&[&str], &[&str]); 4] = [
     (&["a"], &["a"]),
     (&["b", "c*"], &["b", "c"]),
     (&["a", "b"], &["a", "b"]),
-    (&["*"], &["a", "b", "c"]),
+    (&["*"], &["a", "b", "c", "d"]),
 ];
 
 fn reach(team: usize) -> QueueRestriction {
@@ -31,8 +31,12 @@ impl Generator {
     /// What came with the sixth version of the rules. Half of the commands about single jobs become those of a team.
     pub(super) fn add_teams(&mut self, commands: &mut Vec<Command>) {
         let without_teams = std::mem::take(commands);
-        if self.entries == self.profile.teams_from {
+        if [self.profile.teams_from, self.profile.marks_from].contains(&self.entries)
+            && self.has_marks()
+        {
             commands.push(Command::Switch(Version(self.profile.version)));
+        } else if self.entries == self.profile.teams_from {
+            commands.push(Command::Switch(Version(6)));
         }
         for command in without_teams {
             self.take_id_of_run(commands, &command);
@@ -88,6 +92,7 @@ impl Generator {
             | Command::Heartbeat(_)
             | Command::Fail(_)
             | Command::Release(_)
+            | Command::ReleaseWith(_)
             | Command::Cancel(_) => &mut [],
             _ => return command,
         };
@@ -168,7 +173,7 @@ impl Generator {
     }
 
     /// A job with a new id, which soon expires.
-    fn short_job(&mut self, name: &str) -> NewJob {
+    pub(super) fn short_job(&mut self, name: &str) -> NewJob {
         let id = JobId::parse(&format!("{name}-{}", self.entries)).unwrap();
         NewJob { queue: self.queue(), expires_in_ms: Some(100), ..NewJob::plain(id) }
     }

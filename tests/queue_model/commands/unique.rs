@@ -23,7 +23,7 @@ fn apart(list: Vec<Keyed>) -> (Vec<NewJob>, Vec<Conditions>, Vec<Option<OnDuplic
     (jobs, conditions, modes)
 }
 
-fn add(list: Vec<Keyed>) -> Command {
+pub(super) fn add(list: Vec<Keyed>) -> Command {
     let (jobs, conditions, modes) = apart(list);
     let add = AddWithConditions { jobs, conditions, private: BTreeSet::new() };
     if modes.is_empty() {

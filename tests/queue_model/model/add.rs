@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    AddedJob, CallEffect, CommandReply, Conditions, Delay, JobId, JobState, NewJob,
-    OnDependencyFailure, OnDuplicate, QueueName, Rejection,
+    AddedJob, CommandReply, Conditions, Delay, JobId, JobState, NewJob, OnDependencyFailure,
+    OnDuplicate, QueueName, Rejection,
 };
 
 use super::{
-    Job, Model, Rule, Wake,
+    Job, Marks, Model, Rule, Wake,
     conditions::{Fate, fate, unfit},
     giving_up::NO_LIMIT,
     invalid,
@@ -48,7 +48,7 @@ impl Model {
             return Some(&merged.new);
         }
         let is_outdated = self.position_of(id).is_some_and(|at| self.is_outdated(&self.jobs[at]));
-        self.known(id).filter(|_| !is_outdated).map(|known| known.0)
+        self.known_or_moved(id).filter(|_| !is_outdated).map(|known| known.0)
     }
 
     /// What it was held to.
@@ -76,19 +76,13 @@ impl Model {
         for (index, job) in jobs.iter().enumerate() {
             let held_to = conditions.get(index).cloned().unwrap_or_default();
             let mode = mode_at(modes, index);
-            if let Some(reply) = self.merge(job, &held_to, mode) {
-                added.push(reply);
-                continue;
-            }
-            if mode.is_some() {
-                self.remove_outdated(&job.id);
-            }
-            added.push(self.add_one(job, &held_to, private));
+            let reply = self.repeat_of(job, mode);
+            added.push(reply.unwrap_or_else(|| self.add_or_merge(job, &held_to, mode, private)));
         }
         added
     }
 
-    fn remove_outdated(&mut self, id: &JobId) {
+    pub(super) fn remove_outdated(&mut self, id: &JobId) {
         if let Some(at) = self.position_of(id).filter(|at| self.is_outdated(&self.jobs[*at])) {
             self.encounter("dead letter replaced");
             self.jobs.remove(at);
@@ -222,23 +216,13 @@ impl Model {
         }
     }
 
-    fn add_one(
+    /// Creates a job. Returns its index.
+    pub(super) fn add_one(
         &mut self,
         new: &NewJob,
         held_to: &Conditions,
         private: &BTreeSet<QueueName>,
-    ) -> AddedJob {
-        let answer = |state, once| AddedJob {
-            id: new.id.clone(),
-            queue: new.queue.clone(),
-            work_type: new.work_type.clone(),
-            priority: new.priority,
-            state,
-            once,
-        };
-        if let Some((_, state)) = self.known(&new.id) {
-            return answer(state, CallEffect::Duplicate);
-        }
+    ) -> usize {
         if self.ensure(&new.queue) && private.contains(&new.queue) {
             self.make_private(&new.queue);
         }
@@ -247,19 +231,23 @@ impl Model {
         }
         let at = self.push(new);
         self.jobs[at].held_to = held_to.clone();
-        if let Some(least) = held_to.depends_min {
-            return answer(self.place_by_some(at, least), CallEffect::First);
+        match held_to.depends_min {
+            Some(least) => self.place_by_some(at, least),
+            None => self.place_by_all(at, new),
         }
+        if !self.ignores(Rule::AgeAfterDelay) {
+            self.restart_age(at, "age from an add");
+        }
+        at
+    }
+
+    fn place_by_all(&mut self, at: usize, new: &NewJob) {
         for id in &new.depends_on {
-            match self.known(id).map(|known| known.1) {
+            match self.state_for_dependents(id) {
                 Some(JobState::Completed) => {}
                 Some(state) if state.is_terminal() => {
                     if new.on_dependency_failure == OnDependencyFailure::Fail {
-                        self.jobs[at].doomed = Some(doom(id, state));
-                        self.jobs[at].unmet.clear();
-                        self.jobs[at].wake = None;
-                        self.finish(at, JobState::Failed);
-                        return answer(JobState::Failed, CallEffect::First);
+                        return self.fail_by_dependency(at, doom(id, state));
                     }
                 }
                 _ => self.jobs[at].unmet.push(id.clone()),
@@ -273,19 +261,16 @@ impl Model {
         } else {
             self.make_ready(at);
         }
-        answer(self.jobs[at].phase, CallEffect::First)
     }
 
     /// Puts a job where some of its dependencies have it.
-    fn place_by_some(&mut self, at: usize, least: u32) -> JobState {
+    fn place_by_some(&mut self, at: usize, least: u32) {
         let new = self.jobs[at].new.clone();
         let (completed, open) = self.dependencies_of(&new.depends_on);
         self.jobs[at].met = completed;
         match fate(completed, open.len(), least, new.on_dependency_failure) {
             Fate::Fails(reason) => {
-                self.jobs[at].doomed = Some(reason);
-                self.jobs[at].wake = None;
-                self.finish(at, JobState::Failed);
+                self.fail_by_dependency(at, reason);
                 self.encounter("too few dependencies");
             }
             Fate::Waits => {
@@ -297,7 +282,6 @@ impl Model {
             }
             Fate::Runs => self.make_ready(at),
         }
-        self.jobs[at].phase
     }
 
     /// The next revision, if its job has a payload that the owner of the state stores.
@@ -357,6 +341,9 @@ impl Model {
             held_to: Conditions::default(),
             met: 0,
             ends_by: None,
+            marks: Marks::default(),
+            not_before: None,
+            lost_dependencies: Vec::new(),
         });
         self.added += 1;
         self.jobs.len() - 1

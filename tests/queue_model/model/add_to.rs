@@ -44,7 +44,7 @@ impl Model {
         self.adds_local_jobs = false;
         let CommandReply::Added(mut added) = added? else { panic!("an add adds") };
         let (job, once) = added.pop().map(|added| (added.id, added.once)).unwrap();
-        let at = self.position_of(&job).filter(|_| !self.is_hidden(&job));
+        let at = self.position_of(&job).filter(|_| self.known_or_moved(&job).is_some());
         let number = at.map(|at| JobNumber(self.jobs[at].number));
         if let Some((of, number)) = of.zip(number) {
             self.keys.push(Key {

@@ -1,8 +1,10 @@
 //! One thing done to many jobs, as version 4 of the log has it.
 
-use queue::{BulkAction, BulkCommand, CallEffect, CommandReply, JobNumber, JobState, Rejection};
+use queue::{
+    BulkAction, BulkCommand, CallEffect, CommandReply, Dependencies, JobNumber, JobState, Rejection,
+};
 
-use super::{Model, Rule, leased};
+use super::{Model, Rule, leased, marks::can_move_back};
 
 impl Model {
     pub(super) fn on_jobs(&mut self, on: &BulkCommand) -> CommandReply {
@@ -11,7 +13,8 @@ impl Model {
             let Some(job) = self.jobs.iter().find(|job| job.number == number.0) else { continue };
             let (id, state) = (job.new.id.clone(), job.state_seen());
             let is_for_it = match on.action {
-                BulkAction::Retry => state.is_terminal(),
+                BulkAction::Retry | BulkAction::RetryIgnoringDependencies => state.is_terminal(),
+                BulkAction::MoveBack => can_move_back(state),
                 BulkAction::Cancel => !state.is_terminal(),
                 BulkAction::Discard => state == JobState::Failed,
                 BulkAction::Change(_) => !leased(state),
@@ -22,13 +25,18 @@ impl Model {
                 continue;
             }
             let done = match &on.action {
-                BulkAction::Retry => self.retry_job(&id),
+                BulkAction::Retry => self.retry_job(&id, Dependencies::Await),
+                BulkAction::RetryIgnoringDependencies => self.retry_job(&id, Dependencies::Ignore),
+                BulkAction::MoveBack => self.move_back(&id, on.by.as_ref()),
                 BulkAction::Cancel => self.cancel(&id),
                 BulkAction::Discard => self.discard(&id),
                 BulkAction::Change(change) => self.change_job(&id, change, on.by.as_ref()),
             };
             match done {
-                Ok(_) => count += 1,
+                Ok(_) => {
+                    self.encounter_if(on.action == BulkAction::MoveBack, "moved back in bulk");
+                    count += 1;
+                }
                 Err(Rejection::Full { reason, .. }) => {
                     self.encounter("many stopped by what is full");
                     stopped = Some(reason);

@@ -7,7 +7,7 @@ use queue::{
     Rejection, WallMs,
 };
 
-use super::{Model, Rule, Wake, invalid, leased};
+use super::{Job, Model, Rule, Wake, invalid, leased};
 
 impl Model {
     pub(super) fn change_job(
@@ -40,22 +40,18 @@ impl Model {
         Ok(CommandReply::JobChanged(CallEffect::First))
     }
 
-    /// Makes a change that is allowed.
-    pub(super) fn make_change(&mut self, at: usize, change: &JobChange, by: Option<&Arc<str>>) {
-        self.make_change_and(at, change, by, false);
-    }
-
+    /// Changes a job, and applies `more` if that is a change. `is_given_up` is for the move to a dead-letter queue.
     pub(super) fn make_change_and(
         &mut self,
         at: usize,
         change: &JobChange,
         by: Option<&Arc<str>>,
-        leaves_group: bool,
+        is_given_up: bool,
+        more: impl FnOnce(&mut Job),
     ) {
         let job = &self.jobs[at];
-        let left = leaves_group.then(|| job.new.clone());
-        let mut new = changed(&job.new, change);
-        new.group = new.group.filter(|_| !leaves_group);
+        let left = (is_given_up && !job.is_local).then(|| job.new.clone());
+        let new = changed(&job.new, change);
         let (moves, has_other_priority) =
             (new.queue != job.new.queue, new.priority != job.new.priority);
         let mut what = Vec::new();
@@ -84,6 +80,8 @@ impl Model {
         let job = &mut self.jobs[at];
         job.new = new;
         job.payload_rev = payload_rev.unwrap_or(job.payload_rev);
+        job.not_before = job.not_before.filter(|_| change.delay.is_none());
+        more(job);
         job.edits.push(edit);
         if job.edits.len() > 8 {
             job.edits.remove(0);

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Capacity, Claim, ClaimedJob, ClockMs, CommandReply, Grant, JobState, Needs, QueueName,
-    Rejection, Token, WallMs,
+    Capacity, Claim, ClaimedJob, ClockMs, CommandReply, Grant, GrantShare, JobState, Need, Needs,
+    QueueName, Rejection, Token, WallMs,
 };
 
-use super::{Attempt, Job, Model, Rule};
+use super::{Attempt, Job, Model, Rule, leased};
 
 impl Model {
     /// The ready job that goes first: highest priority, then oldest.
@@ -124,8 +124,19 @@ impl Model {
             self.encounter_if(!has_record, "drained before it was known");
         }
         let mut granted = Vec::new();
-        while granted.len() < claim.max.min(1000) as usize {
+        let (mut bytes, mut comparisons, mut closed) = (0, 0, 0);
+        while granted.len() < claim.max.min(1000) as usize && closed < self.limits.steps_max {
             let Some(at) = self.next_for(claim, capacity) else { break };
+            if self.closes_by_new_rate(at) {
+                closed += 1;
+                continue;
+            }
+            bytes += claimed_bytes(&self.jobs[at]);
+            let is_full = bytes > 8 << 20 && self.follows(Rule::ClaimBytes)
+                || comparisons >= 100_000 && self.follows(Rule::ClaimComparisons);
+            if is_full && !granted.is_empty() {
+                break;
+            }
             if self.is_kept_free_now(claim, capacity, at) {
                 break;
             }
@@ -136,12 +147,15 @@ impl Model {
             self.note_group_of_granted(at);
             self.note_namesakes_of(claim, capacity, at);
             self.note_shares_passed_by(at);
-            self.lease(at, claim);
             self.count_start(at);
+            self.lease(at, claim);
             self.note_served(at);
             granted.push(ClaimedJob::Granted(self.grant(&self.jobs[at])));
             let queue = self.jobs[at].new.queue.clone();
             self.count_grant(&queue);
+            if self.version >= 7 && !capacity.is_empty() {
+                comparisons += self.comparisons(claim, &queue);
+            }
             if granted.len() < claim.max as usize {
                 self.note_closing_of(&queue);
             }
@@ -152,7 +166,43 @@ impl Model {
         Ok(CommandReply::Claimed(granted))
     }
 
+    /// What the next search of a claim compares with a capacity, after a grant from this queue: the different needs of the
+    /// queues that it searches. If it names none and its worker has a load, each queue with shares counts, too.
+    fn comparisons(&self, claim: &Claim, queue: &QueueName) -> usize {
+        let with_needs = || {
+            self.jobs.iter().filter(|job| !job.phase.is_terminal() && !job.held_to.needs.is_empty())
+        };
+        let searched =
+            with_needs().filter(|job| claim.queues.is_empty() || job.new.queue == *queue);
+        let needs: BTreeSet<_> = searched.map(|job| (&job.new.queue, &job.held_to.needs)).collect();
+        let held = with_needs().filter(|job| {
+            leased(job.phase) && job.attempts.last().unwrap().claim.worker == claim.worker
+        });
+        let restarts = claim.queues.is_empty()
+            && held
+                .flat_map(|job| job.held_to.needs.values())
+                .any(|it| matches!(it, Need::Amount(1..)));
+        needs.len() + self.queues.iter().filter(|it| restarts && self.has_shares(&it.name)).count()
+    }
+
     fn lease(&mut self, at: usize, claim: &Claim) {
+        let job = &self.jobs[at];
+        let is_of_dead_letter =
+            self.follows(Rule::LettersHaveOwnAttempts) && job.dead_letter_of().is_some();
+        self.encounter_all(&[
+            (
+                self.version >= 7 && self.attempts_of(job) != job.max_attempts,
+                "granted with another attempt limit",
+            ),
+            (
+                job.held_to.share.as_ref().is_some_and(|it| !it.as_str().is_ascii()),
+                "granted with text as its share",
+            ),
+            (
+                job.new.group.as_ref().is_some_and(|it| !it.as_str().is_ascii()),
+                "granted with text as its group",
+            ),
+        ]);
         let (token, clock, claimed_at) = (self.rev + 1, self.clock, self.wall);
         self.transition(at, |job| {
             job.phase = JobState::Claimed;
@@ -162,12 +212,19 @@ impl Model {
             job.deadline = clock + job.lease_ms;
             job.ends_by = job.held_to.run_max_ms.map(|ms| clock + ms);
             let (number, claim) = (job.used, claim.clone());
-            let attempt = Attempt { number, token, claim, claimed_at, started: false, end: None };
+            let attempt = Attempt {
+                number,
+                token,
+                claim,
+                claimed_at,
+                started: false,
+                has_paused_share: false,
+                is_of_dead_letter,
+                end: None,
+            };
             job.attempts.push(attempt);
-            if job.attempts.len() > 32 {
-                job.attempts.remove(0);
-            }
         });
+        self.trim_history(at);
     }
 
     /// Which jobs went first if this claim could have them.
@@ -205,7 +262,14 @@ impl Model {
             payload: job.payload(),
             priority: job.new.priority,
             attempt: attempt.number,
-            max_attempts: job.max_attempts,
+            max_attempts: if self.follows(Rule::GrantsHavePresentLimit) {
+                self.attempts_of(job).max(attempt.number)
+            } else {
+                job.max_attempts
+            },
+            share: GrantShare(
+                job.held_to.share.clone().filter(|_| self.follows(Rule::GrantsHaveShare)),
+            ),
             token: Token(attempt.token),
             lease_ms: job.lease_ms,
             lease_expires_in_ms: job.deadline.saturating_sub(self.clock),
@@ -214,4 +278,11 @@ impl Model {
             tags: queue::Tags::packed(&job.new.tags),
         }
     }
+}
+
+fn claimed_bytes(job: &Job) -> usize {
+    let tags: usize = job.new.tags.iter().map(|(key, value)| key.len() + value.len()).sum();
+    job.new.payload.bytes.len()
+        + tags
+        + job.held_to.share.as_ref().map_or(0, |it| it.as_str().len())
 }

@@ -56,7 +56,7 @@ impl Model {
     pub(super) fn dependencies_of(&self, ids: &[JobId]) -> (u32, Vec<JobId>) {
         let (mut completed, mut open) = (0, Vec::new());
         for id in ids.iter().collect::<BTreeSet<_>>() {
-            match self.known(id).map(|known| known.1) {
+            match self.state_for_dependents(id) {
                 Some(JobState::Completed) => completed += 1,
                 Some(state) if state.is_terminal() => {}
                 _ => open.push(id.clone()),

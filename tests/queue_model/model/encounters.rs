@@ -74,11 +74,15 @@ impl Model {
             Command::Complete(it) => (is_purged(&it.holding.job), "purged met by complete"),
             Command::Fail(fail) => (is_purged(&fail.holding.job), "purged met by fail"),
             Command::Release(it) => (is_purged(&it.holding.job), "purged met by release"),
+            Command::ReleaseWith(it) => {
+                (is_purged(&it.release.holding.job), "purged met by release")
+            }
             Command::Cancel(cancel) => (is_purged(&cancel.job), "purged met by cancel"),
             Command::Operate(operation) => self.purged_met_by(operation),
             // The jobs of a worker that is down are met one by one.
             Command::WorkerDown(_)
             | Command::Switch(_)
+            | Command::SetShortage(_)
             | Command::TakeOver(_)
             | Command::Fire(_)
             | Command::MakeRoom(_) => (false, ""),
@@ -91,7 +95,7 @@ impl Model {
             self.jobs.iter().any(|job| job.new.queue == *queue && job.purge.is_some())
         };
         match &operation.action {
-            Action::RetryJob(id) => {
+            Action::RetryJob(id) | Action::RetryIgnoringDependencies(id) => {
                 let at = self.position_of(id);
                 let is_purged = at.is_some_and(|at| self.jobs[at].purge.is_some());
                 (is_purged, "purged met by retry of one")
@@ -110,6 +114,7 @@ impl Model {
             | Action::PauseShare { .. }
             | Action::ChangeJob(_)
             | Action::OnJobs(_)
+            | Action::MoveBack { .. }
             | Action::SetSchedule(_)
             | Action::PauseSchedule { .. }
             | Action::DeleteSchedule(_)

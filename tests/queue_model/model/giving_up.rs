@@ -6,6 +6,7 @@ use queue::{
 
 use super::{
     Model, Rule, invalid,
+    marks::MOVER,
     queues::{in_range, patched},
 };
 
@@ -72,41 +73,40 @@ impl Model {
         max_age_ms.map(|ms| self.promised() + ms)
     }
 
-    /// A job's expiry has come. One that only its age limits gets what its queue allows now.
-    pub(super) fn expire(&mut self, at: usize) {
+    /// Decides on a job whose attempt has failed or was lost. `wait` is `None` if its worker rules out another attempt.
+    /// Returns the time until its next attempt, if there is one.
+    pub(super) fn after_failure(
+        &mut self,
+        at: usize,
+        wait: Option<u64>,
+        may_move: bool,
+    ) -> Option<u64> {
         let job = &self.jobs[at];
-        if job.max_attempts != NO_LIMIT {
-            return self.finish(at, JobState::Expired);
-        }
-        let has_attempts = !job.attempts.is_empty();
-        let too_old_at = self.policy(&job.new.queue).max_age_ms.map(|ms| job.added_at + ms);
-        if too_old_at.is_some_and(|it| it <= self.wall) || self.ignores(Rule::RaisedAgeSaves) {
-            self.encounter(if has_attempts {
-                "too old after attempts"
+        let mut next = wait.filter(|_| job.used < self.attempts_of(job));
+        let has_target =
+            self.policy(&job.new.queue).dead_letters_to.is_some_and(|it| self.is_private(&it));
+        if self.ends_as_superseded(at) && (next.is_some() || has_target && may_move) {
+            self.encounter(if next.take().is_some() {
+                "superseded instead of retried"
             } else {
-                "too old without an attempt"
+                "superseded instead of moved"
             });
-            return self.finish(at, JobState::Expired);
-        }
-        self.encounter(if too_old_at.is_some() {
-            "saved by a higher age"
+            self.finish(at, JobState::Cancelled);
+        } else if may_move && self.gives_up(at, next.is_none()) {
+            next = self.jobs[at].is_unfinished().then_some(0);
+        } else if let Some(wait) = next {
+            self.schedule(at, wait);
         } else {
-            "saved by no age"
-        });
-        self.jobs[at].expires_at = too_old_at.map(|it| self.promised() + it - self.wall);
-    }
-
-    /// A job that only its age limited has its queue's attempts where there is no such age.
-    pub(super) fn attempts_of(&self, at: usize) -> u32 {
-        let job = &self.jobs[at];
-        if job.max_attempts == NO_LIMIT && self.policy(&job.new.queue).max_age_ms.is_none() {
-            return self.settings(&job.new.queue).max_attempts.unwrap_or(3);
+            self.encounter_if(has_target, "failed in place");
+            self.finish(at, JobState::Failed);
         }
-        job.max_attempts
+        self.protect_delay(at, next.or(wait).unwrap_or(0));
+        self.shorten_history(at);
+        next
     }
 
     /// An attempt has ended without success. Returns whether the queue's `dead_letters_to` has dealt with the job.
-    pub(super) fn gives_up(&mut self, at: usize, would_fail: bool) -> bool {
+    fn gives_up(&mut self, at: usize, would_fail: bool) -> bool {
         let job = &self.jobs[at];
         let policy = self.policy(&job.new.queue);
         let Some(target) = policy.dead_letters_to else { return false };
@@ -117,10 +117,7 @@ impl Model {
             self.encounter("no move without a private target");
             return false;
         }
-        let id = &job.new.id;
-        let is_awaited =
-            self.jobs.iter().any(|it| it.phase == JobState::Blocked && it.unmet.contains(id));
-        if is_awaited && !self.ignores(Rule::AwaitedLettersFail) {
+        if self.is_awaited(&job.new.id) && !self.ignores(Rule::AwaitedLettersFail) {
             self.encounter("awaited job fails instead of moving");
             self.finish(at, JobState::Failed);
             return true;
@@ -140,21 +137,24 @@ impl Model {
     }
 
     fn move_dead_letter(&mut self, at: usize, target: QueueName) {
-        let keeps_attempts = self.ignores(Rule::LettersBeginAnew);
-        let has_age = self.policy(&target).max_age_ms.is_some();
-        let job = &mut self.jobs[at];
-        if !keeps_attempts {
-            (job.used, job.lost) = (0, 0);
+        let used = self.jobs[at].used;
+        self.jobs[at].begin_anew();
+        if self.ignores(Rule::LettersBeginAnew) {
+            self.jobs[at].used = used;
         }
-        (job.progress, job.result, job.doomed) = (None, None, None);
-        if has_age {
-            job.max_attempts = NO_LIMIT;
+        self.make_ready(at);
+        if self.follows(Rule::LettersKeepSettings) {
+            return self.move_with_mark(at, target);
+        }
+        if self.policy(&target).max_age_ms.is_some() {
+            self.jobs[at].max_attempts = NO_LIMIT;
         }
         self.jobs[at].expires_at = self.too_old_anew(at, &target);
-        self.make_ready(at);
         let leaves_group = !self.jobs[at].is_local && !self.ignores(Rule::LettersLeaveGroups);
         let tags = [("schedule".to_owned(), None)].into();
         let change = JobChange { queue: Some(target), tags, ..JobChange::default() };
-        self.make_change_and(at, &change, Some(&"dead_letters_to".into()), leaves_group);
+        self.make_change_and(at, &change, Some(&MOVER.into()), true, |job| {
+            job.new.group.take_if(|_| leaves_group);
+        });
     }
 }

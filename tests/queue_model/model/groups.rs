@@ -13,7 +13,9 @@ impl Job {
 impl Model {
     /// Whether two jobs run one after the other: in one queue always, and in two queues unless a job is local.
     pub(super) fn are_in_line(&self, one: &Job, other: &Job) -> bool {
-        if !one.is_of_group_of(other) {
+        let is_suspended =
+            |job: &Job| !job.is_local && self.suspends(job, Rule::MarksSuspendGroups);
+        if !one.is_of_group_of(other) || is_suspended(one) || is_suspended(other) {
             return false;
         }
         let in_one_queue = match self.ignored {

@@ -31,7 +31,11 @@ impl Model {
     ) -> Result<usize, Result<CommandReply, Rejection>> {
         let LeaseRef { job: id, token } = holding;
         let Some((_, state)) = self.known(id) else {
-            return Err(Err(Rejection::JobNotFound { job: id.clone() }));
+            let moved = self
+                .attempt_before_move(holding)
+                .filter(|_| self.follows(Rule::CallsRepeatAfterMove));
+            let again = moved.and_then(|(attempt, _)| again(verb, attempt, false));
+            return Err(again.ok_or_else(|| Rejection::JobNotFound { job: id.clone() }));
         };
         let at = self.position_of(id);
         let job = at.map(|at| &self.jobs[at]);
@@ -70,7 +74,11 @@ impl Model {
         of_job.chain(of_grave).find(|attempt| attempt.token == holding.token.0).cloned()
     }
 
-    fn end_attempt(&mut self, at: usize, how: AttemptEnd, error: Option<Arc<str>>) {
+    /// `expires_in` only holds until the first attempt.
+    pub(super) fn end_attempt(&mut self, at: usize, how: AttemptEnd, error: Option<Arc<str>>) {
+        if !self.jobs[at].ages() {
+            self.jobs[at].expires_at = None;
+        }
         let end = End { error, ..End::plain(how, self.wall) };
         self.jobs[at].attempts.last_mut().unwrap().end = Some(end);
     }
@@ -170,43 +178,60 @@ impl Model {
             Err(otherwise) => return otherwise,
         };
         self.end_attempt(at, AttemptEnd::Failed, fail.error.clone());
-        let most = self.attempts_of(at);
+
         let job = &self.jobs[at];
         let wait = match fail.retry {
-            _ if job.used >= most => None,
-            Retry::Never => None,
+            Retry::Never | Retry::NeverInPlace => None,
             Retry::After(ms) => Some(ms),
             Retry::Backoff => Some(backoff(&job.new.backoff, &job.new.id, job.used)),
         };
-        if self.gives_up(at, wait.is_none()) {
-            if self.jobs[at].phase == JobState::Failed {
-                return Ok(CommandReply::Failed(CallEffect::First));
-            }
-            self.jobs[at].attempts.last_mut().unwrap().end.as_mut().unwrap().run_at =
-                Some(self.wall);
-            return Ok(CommandReply::Retrying {
-                once: CallEffect::First,
-                run_at: WallMs(self.wall),
-            });
-        }
-        let Some(wait) = wait else {
-            self.finish(at, JobState::Failed);
+        let may_move = fail.retry != Retry::NeverInPlace || self.ignores(Rule::FailsInPlace);
+        let Some(wait) = self.after_failure(at, wait, may_move) else {
             return Ok(CommandReply::Failed(CallEffect::First));
         };
         let run_at = self.wall + wait;
-        self.schedule(at, wait);
         self.jobs[at].attempts.last_mut().unwrap().end.as_mut().unwrap().run_at = Some(run_at);
         Ok(CommandReply::Retrying { once: CallEffect::First, run_at: WallMs(run_at) })
     }
 
-    pub(super) fn release(&mut self, release: &Release) -> Result<CommandReply, Rejection> {
+    pub(super) fn release(
+        &mut self,
+        release: &Release,
+        reason: Option<Arc<str>>,
+        is_unstarted: bool,
+    ) -> Result<CommandReply, Rejection> {
         let at = match self.held(&release.holding, Verb::Release) {
             Ok(at) => at,
             Err(otherwise) => return otherwise,
         };
-        self.end_attempt(at, AttemptEnd::Released, None);
+        let has_started = self.jobs[at].attempts.last().unwrap().started
+            && self.follows(Rule::StartPreventsRefund);
+        self.encounter_if(is_unstarted && has_started, "unstarted release after a start");
+        let (is_unstarted, deadline) = (is_unstarted && !has_started, self.jobs[at].expires_at);
+        self.end_attempt(at, AttemptEnd::Released, reason);
+        if is_unstarted && self.follows(Rule::UnstartedJobsExpire) {
+            self.jobs[at].expires_at = deadline;
+        }
         self.jobs[at].used -= 1;
-        self.schedule(at, release.delay_ms);
+        let expiry = self.jobs[at].expires_at.filter(|_| !self.jobs[at].ages());
+        if self.ends_as_superseded(at) {
+            self.encounter("superseded at its release");
+            self.finish(at, JobState::Cancelled);
+        } else if expiry.is_some_and(|it| it <= self.promised())
+            && self.follows(Rule::LateReleaseExpires)
+        {
+            self.encounter("expired at its release");
+            self.finish(at, JobState::Expired);
+        } else {
+            self.encounter_if(expiry.is_some(), "expiry stays after a release");
+            self.schedule(at, release.delay_ms);
+        }
+        if is_unstarted {
+            self.refund_queue(&self.jobs[at].new.queue.clone(), release.holding.token.0);
+            self.refund_share(at, release.holding.token.0);
+        }
+        self.protect_delay(at, release.delay_ms);
+        self.shorten_history(at);
         Ok(CommandReply::Released(CallEffect::First))
     }
 
@@ -231,11 +256,21 @@ impl Model {
         cancel: &CancelByToken,
     ) -> Result<CommandReply, Rejection> {
         let LeaseRef { job: id, token } = &cancel.holding;
+        if self.follows(Rule::LateCancelsReachLetters)
+            && let Some(at) = self.position_of(id)
+            && self.attempt_before_move(&cancel.holding).is_some_and(|it| *it.1 == cancel.queue)
+        {
+            if self.jobs[at].is_unfinished() {
+                self.encounter("dead letter cancelled late");
+                self.cancel_job(at);
+            }
+            return Ok(CommandReply::Cancelled(CallEffect::First));
+        }
         let job = self.position_of(id).filter(|_| !self.is_hidden(id)).map(|at| &self.jobs[at]);
         let had_token = job.is_some_and(|job| job.attempts.iter().any(|it| it.token == token.0));
         let is_there = job.is_some_and(|job| job.new.queue == cancel.queue);
         let is_awaited = job.is_some_and(Job::is_unfinished)
-            && self.jobs.iter().any(|it| it.phase == JobState::Blocked && it.unmet.contains(id))
+            && self.is_awaited(id)
             && !self.ignores(Rule::LateCancelsSpareAwaitedJobs);
         self.encounter_all(&[
             (had_token && !is_there, "late cancel of a job in another queue"),
@@ -258,18 +293,21 @@ impl Model {
         if state.is_terminal() {
             return Err(Rejection::WrongState { job: id.clone(), state });
         }
-        let at = self.position_of(id).unwrap();
+        self.cancel_job(self.position_of(id).unwrap());
+        Ok(CommandReply::Cancelled(CallEffect::First))
+    }
+
+    fn cancel_job(&mut self, at: usize) {
         if self.jobs[at].is_leased() {
             self.end_attempt(at, AttemptEnd::Cancelled, None);
         }
         self.finish(at, JobState::Cancelled);
-        Ok(CommandReply::Cancelled(CallEffect::First))
     }
 }
 
 /// What the call that ended an attempt, or started it, returns again.
 fn again(verb: Verb, attempt: &Attempt, knows_then: bool) -> Option<CommandReply> {
-    let end = attempt.end.as_ref().unwrap();
+    let end = attempt.end.as_ref()?;
     let once = CallEffect::Duplicate;
     let then = end.then.iter().filter(|_| knows_then);
     match (verb, end.how) {

@@ -64,8 +64,10 @@ impl Model {
             .last()
             .and_then(|it| it.end.as_ref())
             .is_some_and(|end| !end.then.is_empty());
+        let keeps_mark = self.follows(Rule::TombstonesKeepMarks);
         let is_kept = leaves_early && (job.result.is_some() || has_then);
         self.graves.push(Grave {
+            dead_letter_of: job.dead_letter_of().filter(|_| keeps_mark).cloned(),
             new: job.asked,
             queue: (self.version >= 6).then_some(job.new.queue),
             held_to: job.held_to,

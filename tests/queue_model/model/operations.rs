@@ -1,6 +1,9 @@
 //! What is known again by its request id.
 
-use queue::{Action, CallEffect, CommandReply, ConfigureQueue, Operation, Rejection, SetSchedule};
+use queue::{
+    Action, CallEffect, CommandReply, ConfigureQueue, Dependencies, Operation, Rejection,
+    SetSchedule,
+};
 
 use super::{Memory, Model};
 
@@ -16,7 +19,7 @@ impl Model {
         }
         let needed = match action {
             Action::RetryJobs(retry) => 1 + u64::from(retry.limit),
-            Action::RetryJob(_) => 2,
+            Action::RetryJob(_) | Action::RetryIgnoringDependencies(_) => 2,
             Action::ConfigureQueue(_) => 1 + self.limits.memory_max / 10,
             _ => 1,
         };
@@ -30,7 +33,9 @@ impl Model {
             });
         }
         let reply = match action {
-            Action::RetryJob(job) => self.retry_job(job),
+            Action::RetryJob(job) => self.retry_job(job, Dependencies::Await),
+            Action::RetryIgnoringDependencies(job) => self.retry_job(job, Dependencies::Ignore),
+            Action::MoveBack { job, by } => self.move_back(job, by.as_ref()),
             Action::RetryJobs(retry) => self.retry_jobs(retry),
             Action::SetQueue(set) => self.set_queue(&set.clone().into()),
             Action::PauseQueue { queue, is_paused } => self.pause(queue, *is_paused),

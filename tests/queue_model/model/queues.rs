@@ -7,7 +7,7 @@ use queue::{
     QueuePrecondition, QueueSettings, Rejection, RetryPolicy, ShareLimits, WorkType,
 };
 
-use super::{Job, Model, invalid};
+use super::{Job, Model, Rule, invalid};
 
 pub(crate) struct Queue {
     pub(crate) name: QueueName,
@@ -16,6 +16,8 @@ pub(crate) struct Queue {
     pub(crate) settings: QueueSettings,
     /// (when it ends, how many grants it has seen)
     pub(crate) window: Option<(u64, u32)>,
+    /// The first token of that second, from version 7 on.
+    window_from: Option<u64>,
     pub(crate) placement: Placement,
     pub(crate) share_limits: ShareLimits,
     pub(crate) retry_policy: RetryPolicy,
@@ -63,6 +65,7 @@ impl Model {
             exists: true,
             settings: QueueSettings::default(),
             window: None,
+            window_from: None,
             placement: Placement::default(),
             share_limits: ShareLimits::default(),
             retry_policy: RetryPolicy::default(),
@@ -107,15 +110,32 @@ impl Model {
     }
 
     pub(super) fn count_grant(&mut self, name: &QueueName) {
-        let clock = self.clock;
+        let (clock, token) = (self.clock, (self.version >= 7).then_some(self.rev));
         let queue = self.record_mut(name);
         if queue.settings.rate_per_second.is_some() {
             queue.window = Some(match queue.window {
                 Some((ends_at, granted)) if clock < ends_at => (ends_at, granted + 1),
-                _ => (clock + 1000, 1),
+                _ => {
+                    queue.window_from = token;
+                    (clock + 1000, 1)
+                }
             });
         }
         self.review_reservations();
+    }
+
+    /// Only the second that counted a grant gets it back.
+    pub(super) fn refund_queue(&mut self, name: &QueueName, token: u64) {
+        let queue = self.record(name).unwrap();
+        let Some((ends_at, granted)) = queue.window else { return };
+        if queue.window_from.is_some_and(|first| first <= token)
+            && self.follows(Rule::QueuesAreRefunded)
+        {
+            self.encounter("queue's rate refunded");
+            self.alter(name, |queue| {
+                queue.window = (granted > 1).then_some((ends_at, granted - 1));
+            });
+        }
     }
 
     /// Of the full ones: (when it ends, whose)
@@ -166,6 +186,22 @@ impl Model {
         self.review_reservations();
     }
 
+    fn notes_after(
+        &self,
+        configure: &ConfigureQueue,
+    ) -> Result<BTreeMap<String, String>, Rejection> {
+        let mut notes =
+            self.record(&configure.set.queue).map(|queue| queue.notes.clone()).unwrap_or_default();
+        for (key, text) in &configure.notes {
+            notes.remove(key);
+            notes.extend(text.clone().map(|text| (key.clone(), text)));
+        }
+        if notes.iter().map(|(key, text)| key.len() + text.len()).sum::<usize>() > 32_768 {
+            return Err(invalid(0, "notes", "must be at most 100, with 32768 bytes in all"));
+        }
+        Ok(notes)
+    }
+
     pub(super) fn set_queue(
         &mut self,
         configure: &ConfigureQueue,
@@ -188,17 +224,9 @@ impl Model {
         in_range("share_rate", shares.rate, 1, 1_000_000)?;
         in_range("share_rate_period_ms", shares.period_ms, 100, 86_400_000)?;
         let policy = self.policy_after(set, &configure.retries)?;
-        let had_notes =
-            self.record(&set.queue).map(|queue| queue.notes.clone()).unwrap_or_default();
-        let mut notes = had_notes.clone();
-        for (key, text) in &configure.notes {
-            notes.remove(key);
-            notes.extend(text.clone().map(|text| (key.clone(), text)));
-        }
-        if notes.iter().map(|(key, text)| key.len() + text.len()).sum::<usize>() > 32_768 {
-            return Err(invalid(0, "notes", "must be at most 100, with 32768 bytes in all"));
-        }
-        let mut is_other = policy != self.policy(&set.queue) || notes != had_notes;
+        let notes = self.notes_after(configure)?;
+        let mut is_other = policy != self.policy(&set.queue)
+            || self.record(&set.queue).is_some_and(|it| it.notes != notes);
         if let Patch::Set(target) = &configure.retries.dead_letters_to
             && self.ensure(target)
         {
@@ -235,9 +263,17 @@ impl Model {
         {
             self.rev += 1;
         }
+        let is_other_rate = after.rate_per_second != before.rate_per_second;
+        let keeps_count =
+            after.rate_per_second.is_some() && self.follows(Rule::QueueRateKeepsCount);
+        let has_count = self.record(&set.queue).unwrap().window.is_some();
+        self.encounter_if(
+            is_other_rate && keeps_count && has_count,
+            "changed rate keeps its count",
+        );
         let changes_before = self.changes.len();
         self.alter(&set.queue, |queue| {
-            if after.rate_per_second != before.rate_per_second {
+            if is_other_rate && !keeps_count {
                 queue.window = None;
             }
             queue.settings = after;
@@ -286,9 +322,10 @@ impl Model {
         queue.settings = QueueSettings::default();
         queue.window = None;
         queue.placement = Placement::default();
-        queue.share_limits = ShareLimits::default();
+        let had_limits = std::mem::take(&mut queue.share_limits);
         queue.retry_policy = RetryPolicy::default();
         queue.notes.clear();
+        self.note_share_limits_of(name, had_limits);
         self.note_share_times_in(name, "period or pause outlives its queue");
         self.drop_deleted_queues_without_jobs();
         Ok(CommandReply::QueueDeleted(CallEffect::First))

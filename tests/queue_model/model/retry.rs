@@ -1,22 +1,41 @@
 //! Finished jobs put back.
 
-use queue::{CallEffect, CommandReply, JobId, JobState, OnDependencyFailure, Rejection, RetryJobs};
+use queue::{CallEffect, CommandReply, Dependencies, JobId, JobState, Rejection, RetryJobs};
 
-use super::{Job, Model, Rule, invalid, leased};
+use super::{Job, Marks, Model, Rule, invalid, leased};
 
 impl Model {
-    pub(super) fn retry_job(&mut self, id: &JobId) -> Result<CommandReply, Rejection> {
+    pub(super) fn retry_job(
+        &mut self,
+        id: &JobId,
+        dependencies: Dependencies,
+    ) -> Result<CommandReply, Rejection> {
         let Some(at) = self.position_of(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
         let job = &self.jobs[at];
-        if job.is_unfinished() {
-            let state = job.state_seen();
+        let state = job.state_seen();
+        if dependencies == Dependencies::Ignore && state == JobState::Blocked && job.is_patient {
+            self.encounter("retried job stops waiting");
+        } else if job.is_unfinished() {
             return Err(Rejection::WrongState { job: id.clone(), state });
+        } else {
+            self.existing(&job.new.queue)?;
+            if dependencies == Dependencies::Await
+                && let Some(gone) = self.gone_dependency(job)
+            {
+                let reason = format!(
+                    "is required, because the dependency {gone} had expired or was a dead letter, and can't be retried any more"
+                );
+                self.encounter_if(
+                    self.known(gone).is_none(),
+                    "retry refused for a forgotten dependency",
+                );
+                return Err(invalid(0, "ignore_dependencies", &reason));
+            }
+            self.room(&job.new.queue, 1, job.new.payload.bytes.len() as u64)?;
         }
-        self.existing(&job.new.queue)?;
-        self.room(&job.new.queue, 1, job.new.payload.bytes.len() as u64)?;
-        self.put_back(at);
+        self.put_back(at, dependencies);
         Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
     }
 
@@ -30,7 +49,7 @@ impl Model {
         }
         let jobs = self.retriable(retry);
         for id in &jobs {
-            self.put_back(self.position_of(id).unwrap());
+            self.put_back(self.position_of(id).unwrap(), Dependencies::Await);
         }
         Ok(CommandReply::Retried { once: CallEffect::First, jobs })
     }
@@ -38,13 +57,20 @@ impl Model {
     /// What a bulk retry would put back now.
     pub(crate) fn retriable(&self, retry: &RetryJobs) -> Vec<JobId> {
         let mut chosen: Vec<JobId> = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut skipped_dependencies) = (0, 0);
         if self.existing(&retry.queue).is_err() || !retry.state.is_terminal() {
             return chosen;
         }
         for job in &self.jobs {
             let fits = job.new.queue == retry.queue && job.state_seen() == retry.state;
             if !fits || chosen.len() >= retry.limit as usize {
+                continue;
+            }
+            if self.follows(Rule::BulkRetriesSkip) && self.gone_dependency(job).is_some() {
+                skipped_dependencies += job.new.depends_on.len();
+                if skipped_dependencies > 10_000 && self.follows(Rule::SkippingIsBounded) {
+                    break;
+                }
                 continue;
             }
             bytes += job.new.payload.bytes.len() as u64;
@@ -56,47 +82,38 @@ impl Model {
         chosen
     }
 
-    fn put_back(&mut self, at: usize) {
+    pub(super) fn put_back(&mut self, at: usize, dependencies: Dependencies) {
         if self.jobs[at].purge.is_some() {
             self.encounter("purged put back");
         }
         self.clear(at);
+        let Marks { source, is_moved_out, .. } = std::mem::take(&mut self.jobs[at].marks);
+        self.jobs[at].marks.source = source.filter(|_| !is_moved_out);
         let is_running = |it: &Job| self.are_in_line(&self.jobs[at], it) && leased(it.phase);
         if self.jobs[at..].iter().any(is_running) {
             self.encounter("put back before a leased one of its group");
         }
-        let fails_with = self.jobs[at].new.on_dependency_failure == OnDependencyFailure::Fail;
-        let is_patient = self.version >= 4 && fails_with;
-        let (mut waits_for_failed, mut waits_for_other_line) = (false, false);
-        let mut unmet: Vec<JobId> = Vec::new();
-        let dependencies = self.own_dependencies(&self.jobs[at]);
-        for id in &dependencies {
-            let mut holds = self.known(id).is_some_and(|(_, state)| !state.is_terminal());
-            if is_patient && let Some(other) = self.position_of(id).map(|other| &self.jobs[other]) {
-                let job = &self.jobs[at];
-                let is_its = other.number < job.number || other.added_at == job.added_at;
-                holds = is_its && (holds || other.phase == JobState::Failed);
-                if holds && other.phase == JobState::Failed {
-                    waits_for_failed = true;
-                }
-            }
-            let job = &self.jobs[at];
-            let later =
-                self.jobs[at..].iter().find(|it| it.new.id == *id && job.is_of_group_of(it));
-            let is_behind = later.is_some_and(|later| {
-                self.are_in_line(job, later) || self.ignores(Rule::LocalRetries)
-            });
-            waits_for_other_line |= holds && later.is_some() && !is_behind;
-            if holds && !is_behind && !unmet.contains(id) {
-                unmet.push(id.clone());
-            }
-        }
-        self.encounter_if(waits_for_other_line, "put back behind a later job of another line");
-        if waits_for_failed {
-            self.encounter("put back behind a failed one");
-        }
+        let job = &self.jobs[at];
+        let is_patient = self.waits_for_failed(job);
+        let mut awaited = self.unmet_after_retry(job);
+        let ignores =
+            dependencies == Dependencies::Ignore && self.follows(Rule::DependenciesCanBeIgnored);
+        let has_ignored = ignores && !std::mem::take(&mut awaited).is_empty();
+        let mut unmet: Vec<JobId> = awaited.iter().map(|it| it.new.id.clone()).collect();
+        let awaits = |is_such: &dyn Fn(&Job) -> bool| awaited.iter().any(|it| is_such(it));
+        self.encounter_all(&[
+            (has_ignored, "put back without its dependencies"),
+            (job.marks.source.is_some(), "put back as a dead letter"),
+            (
+                awaits(&|it| it.number > job.number && job.is_of_group_of(it)),
+                "put back behind a later job of another line",
+            ),
+            (awaits(&|it| it.phase == JobState::Failed), "put back behind a failed one"),
+            (awaits(&|it| it.phase == JobState::Expired), "put back behind an expired one"),
+            (awaits(&|it| it.marks.source.is_some()), "put back behind a dead letter"),
+        ]);
         if let Some(least) = self.jobs[at].held_to.depends_min {
-            let completed = self.dependencies_of(&dependencies).0;
+            let completed = self.dependencies_of(&self.own_dependencies(&self.jobs[at])).0;
             self.jobs[at].met = completed;
             if completed >= least {
                 unmet.clear();
@@ -110,13 +127,13 @@ impl Model {
             job.phase = if unmet.is_empty() { JobState::Pending } else { JobState::Blocked };
             job.unmet = unmet;
             job.wake = None;
+            job.begin_anew();
             job.expires_at = expires_at;
-            job.used = 0;
-            job.lost = 0;
-            job.result = None;
-            job.progress = None;
-            job.doomed = None;
         });
+        if self.jobs[at].phase == JobState::Blocked {
+            self.record_lost_dependencies(at);
+        }
+        self.restart_age(at, "age from a retry");
         self.note_key_met_by(at, "put back beside a job with its key");
         self.note_if_held_back(at, "put back into a closed share");
     }

@@ -159,6 +159,7 @@ impl Model {
             let last_is = last.is_some_and(|last| self.jobs[last].is_unfinished());
             let is_its = |job: &&super::Job| {
                 job.new.tags.get("schedule").is_some_and(|tag| *tag == *schedule.name.as_str())
+                    && !self.suspends(job, Rule::MarksSuspendSchedules)
             };
             let tagged = || self.jobs.iter().filter(is_its).filter(|job| job.is_unfinished());
             let is_own = |job: &super::Job| job.new.queue == schedule.job.queue;

@@ -1,27 +1,18 @@
 //! The limits and the pauses of each share, as version 6 of the log has them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use queue::{
-    AttemptEnd, CallEffect, Change, ClockMs, CommandReply, Patch, PauseShare, QueueName, Rejection,
-    ShareLimits, ShareName, WaitReason,
+    AttemptEnd, CallEffect, Change, ClockMs, CommandReply, LimitedShare, Patch, PauseShare,
+    QueueName, Rejection, ShareLimits, ShareName, WaitReason,
 };
 
-use super::{Job, Model, Rule, leased, queues::in_range};
+use super::{Job, Model, Rule, leased, queues::in_range, rates::Period};
 
 /// A share with its queue.
 pub(super) type Share = (QueueName, ShareName);
 
 const DAY_MS: u64 = 86_400_000;
-
-/// A period of a share's rate limit.
-#[derive(Clone, Copy)]
-pub(super) struct Period {
-    ends_at: u64,
-    /// The queue's rate when the period began.
-    rate: u32,
-    starts: u32,
-}
 
 impl Job {
     pub(super) fn share(&self) -> Option<Share> {
@@ -49,7 +40,7 @@ impl Model {
     }
 
     fn spent_until(&self, share: &Share) -> Option<u64> {
-        self.periods.get(share).filter(|it| it.starts >= it.rate).map(|period| period.ends_at)
+        self.periods.get(share).filter(|it| it.is_spent()).map(|period| period.ends_at)
     }
 
     fn is_share_open(&self, share: &Share) -> bool {
@@ -89,21 +80,20 @@ impl Model {
         of_queue.filter(|at| !self.has_open_share(*at) && self.is_ready(*at)).collect()
     }
 
-    /// Counts a job that has just been granted. A period begins with its first start, and keeps the rate of that moment.
-    pub(super) fn count_start(&mut self, at: usize) {
-        let Some(share) = self.jobs[at].share() else { return };
-        let (limits, clock) = (self.share_limits(&share.0), self.clock);
-        if let Some(period) = self.periods.get_mut(&share).filter(|it| clock < it.ends_at) {
-            period.starts += 1;
-            let rate = period.rate;
-            self.encounter_all(&[
-                (limits.rate.is_none(), "start in a period whose rate was removed"),
-                (limits.rate.is_some_and(|it| it != rate), "start in a period of another rate"),
-            ]);
-        } else if let Some(rate) = limits.rate {
-            let ends_at = clock + limits.period_ms.unwrap_or(1_000);
-            self.periods.insert(share, Period { ends_at, rate, starts: 1 });
-        }
+    /// The shares of a queue that can't start a job, by name.
+    pub(crate) fn limited_shares(&self, queue: &QueueName) -> Vec<LimitedShare> {
+        let with_leases = self.jobs.iter().filter(|job| leased(job.phase)).filter_map(Job::share);
+        let all = self.periods.keys().chain(self.pauses.keys()).cloned().chain(with_leases);
+        let is_listed = |it: &Share| {
+            it.0 == *queue && !self.is_share_open(it) && !self.ignores(Rule::LimitedShares)
+        };
+        let view = |share: Share| LimitedShare {
+            paused_until: self.pauses.get(&share).copied().map(ClockMs),
+            rate_until: self.spent_until(&share).map(ClockMs),
+            max_leased: self.reached_limit(&share),
+            share: share.1,
+        };
+        all.filter(is_listed).collect::<BTreeSet<_>>().into_iter().map(view).collect()
     }
 
     /// The job's lease has ended. If its share has a free slot, one claim is woken for each kind of the share's ready jobs.
@@ -147,6 +137,11 @@ impl Model {
     ) -> Result<CommandReply, Rejection> {
         in_range("pause_share_ms", Patch::Set(pause.ms), 1, DAY_MS)?;
         let held = self.held_now(&pause.holding);
+        if let Ok(at) = held
+            && self.follows(Rule::DelaysAreProtected)
+        {
+            self.jobs[at].attempts.last_mut().unwrap().has_paused_share = true;
+        }
         let share = self.position_of(&pause.holding.job).and_then(|at| self.jobs[at].share());
         match share {
             Some(share) if held.is_ok() || self.ignores(Rule::PauseNeedsToken) => {
@@ -171,7 +166,7 @@ impl Model {
             self.encounter_if(has_pause, "resume ends a pause");
             self.encounter_if(has_period, "resume ends a period");
             self.rev += u64::from(has_pause || has_period);
-            self.end_times_of(&share, u64::MAX);
+            self.set_times(&share, None, None);
         }
         Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
     }
@@ -188,11 +183,13 @@ impl Model {
         self.review_reservations();
     }
 
-    /// Ends the share's period and pause, if they last no longer than this.
-    fn end_times_of(&mut self, share: &Share, until: u64) {
+    pub(super) fn set_times(&mut self, share: &Share, period: Option<Period>, pause: Option<u64>) {
         let was_open = self.is_share_open(share);
-        self.periods.retain(|other, period| other != share || period.ends_at > until);
-        self.pauses.retain(|other, ends_at| other != share || *ends_at > until);
+        self.periods.remove(share);
+        self.periods.extend(period.map(|it| (share.clone(), it)));
+        self.pauses.remove(share);
+        self.pauses.extend(pause.map(|it| (share.clone(), it)));
+        self.review_reservations();
         if !was_open && self.is_share_open(share) && !self.ready_of(share).is_empty() {
             self.encounter("end of a period or pause announced");
             self.changes.push(Change::Opened { queue: share.0.clone() });
@@ -208,7 +205,8 @@ impl Model {
     pub(super) fn one_share_time_over(&mut self) -> bool {
         let over = self.next_share_time().filter(|next| next.0 <= self.clock);
         let Some(share) = over.map(|over| over.1.clone()) else { return false };
-        self.end_times_of(&share, self.clock);
+        let pause = self.pauses.get(&share).copied().filter(|until| *until > self.clock);
+        self.set_times(&share, self.current_period(&share), pause);
         true
     }
 
@@ -236,6 +234,10 @@ impl Model {
 
     /// The limits of a queue's shares have been set.
     pub(super) fn note_share_limits_of(&mut self, queue: &QueueName, before: ShareLimits) {
+        let ShareLimits { rate, period_ms, .. } = self.share_limits(queue);
+        if self.version >= 7 && (rate, period_ms) != (before.rate, before.period_ms) {
+            self.begin_rate_change(queue);
+        }
         let limit = self.share_limits(queue).max_leased;
         let Some(limit) = limit.filter(|_| limit != before.max_leased) else { return };
         let mut shares = self.jobs.iter().filter_map(Job::share).filter(|it| it.0 == *queue);

@@ -22,7 +22,7 @@ impl Model {
         (job.new.queue.clone(), job.new.priority, job.held_to.share.clone())
     }
 
-    fn has_shares(&self, queue: &QueueName) -> bool {
+    pub(super) fn has_shares(&self, queue: &QueueName) -> bool {
         let has_one = |job: &super::Job| {
             job.new.queue == *queue
                 && job.held_to.share.is_some()

@@ -7,9 +7,8 @@ use queue::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    End, Job, Model, Rule, Wake,
+    Job, Model, Rule, Wake,
     conditions::{Fate, fate},
-    giving_up::NO_LIMIT,
     leased,
 };
 
@@ -22,6 +21,30 @@ enum Due {
 }
 
 impl Model {
+    /// From version 7 on, a step that ends a job costs another step for each of the job's dependencies.
+    pub(super) fn take_steps(&mut self, left: &mut u32, step: fn(&mut Self) -> bool) {
+        let dependencies = |model: &Self| -> usize {
+            if !model.follows(Rule::DependenciesAreSteps) {
+                return 0;
+            }
+            model
+                .jobs
+                .iter()
+                .filter(|job| !job.phase.is_terminal())
+                .map(|job| job.new.depends_on.len())
+                .sum()
+        };
+        while *left > 0 {
+            let before = dependencies(self);
+            if !step(self) {
+                return;
+            }
+            let ended = u32::try_from(before - dependencies(self)).unwrap();
+            self.encounter_if(*left > 1 && ended >= *left - 1, "dependencies use up the steps");
+            *left = left.saturating_sub(1 + ended);
+        }
+    }
+
     /// One step, of the first kind of which there is one.
     pub(super) fn one_thing_due(&mut self) -> bool {
         self.one_deadline()
@@ -43,7 +66,10 @@ impl Model {
 
     /// One step of what a command or an earlier step began.
     pub(super) fn one_thing_begun(&mut self) -> bool {
-        self.end_one_session() || self.settle_one_dependent() || self.clear_one_purged()
+        self.end_one_session()
+            || self.settle_one_dependent()
+            || self.clear_one_purged()
+            || self.update_one_share()
     }
 
     /// What was promised for a time runs on this clock.
@@ -79,8 +105,7 @@ impl Model {
             if let Some(expires_at) = job.expires_at
                 && waits
                 && !(job.phase == Blocked && job.is_patient)
-                && (job.attempts.is_empty()
-                    || job.max_attempts == NO_LIMIT && !self.ignores(Rule::AgeAfterAttempts))
+                && (job.attempts.is_empty() || !job.ages() || !self.ignores(Rule::AgeAfterAttempts))
             {
                 due.push((expires_at, at, Due::Expires));
             }
@@ -127,6 +152,7 @@ impl Model {
         match due {
             Due::Expires => self.expire(at),
             Due::LosesLease => self.lose(at, AttemptEnd::Expired),
+            Due::Wakes if self.ends_as_superseded(at) => self.finish(at, JobState::Cancelled),
             Due::Wakes => self.make_ready(at),
         }
         true
@@ -139,6 +165,8 @@ impl Model {
         }
         if self.jobs[at].purge.is_some() {
             self.clear(at);
+        } else if self.ends_as_superseded(at) {
+            self.finish(at, JobState::Cancelled);
         } else {
             self.make_ready(at);
         }
@@ -146,20 +174,9 @@ impl Model {
     }
 
     pub(super) fn lose(&mut self, at: usize, how: AttemptEnd) {
-        let most = self.attempts_of(at);
-        let job = &mut self.jobs[at];
-        job.lost += 1;
-        let is_last = job.used >= most;
-        let end = End::plain(how, self.wall);
-        job.attempts.last_mut().unwrap().end = Some(end);
-        if self.gives_up(at, is_last) {
-            return;
-        }
-        if is_last {
-            self.finish(at, JobState::Failed);
-        } else {
-            self.make_ready(at);
-        }
+        self.jobs[at].lost += 1;
+        self.end_attempt(at, how, None);
+        self.after_failure(at, Some(0), true);
     }
 
     /// (what has ended, who waits for it), the first by names and then by age.
@@ -167,8 +184,10 @@ impl Model {
         let mut pairs = Vec::new();
         for (at, job) in self.jobs.iter().enumerate() {
             for id in job.unmet.iter().filter(|_| job.phase == JobState::Blocked) {
-                let other = self.position_of(id).map(|other| self.jobs[other].phase);
-                let holds = job.is_patient && other == Some(JobState::Failed);
+                let holds = job.is_patient
+                    && self
+                        .position_of(id)
+                        .is_some_and(|other| self.holds_retried_jobs(&self.jobs[other]));
                 if self.has_ended_and_is_cleared(id) && !holds {
                     pairs.push((job.is_patient, id.clone(), at));
                 }
@@ -189,7 +208,7 @@ impl Model {
             self.clear(at);
             return true;
         }
-        let state = self.known(&id).unwrap().1;
+        let state = self.state_for_dependents(&id).unwrap();
         if let Some(least) = self.jobs[at].held_to.depends_min {
             self.settle_by_some(at, &id, state, least);
             return true;
@@ -197,8 +216,7 @@ impl Model {
         let job = &mut self.jobs[at];
         let runs = job.new.on_dependency_failure == OnDependencyFailure::Run;
         if state != JobState::Completed && !runs {
-            job.doomed = Some(doom(&id, state));
-            self.finish(at, JobState::Failed);
+            self.fail_by_dependency(at, doom(&id, state));
             return true;
         }
         job.unmet.retain(|unmet| *unmet != id);
@@ -220,6 +238,10 @@ impl Model {
         } else {
             self.make_ready(at);
         }
+        self.jobs[at].lost_dependencies.clear();
+        if self.follows(Rule::AgeAfterDependencies) {
+            self.restart_age(at, "age from the last dependency");
+        }
     }
 
     /// One dependency has ended of a job for which some are enough.
@@ -229,10 +251,7 @@ impl Model {
         job.unmet.retain(|unmet| unmet != id);
         job.met += u32::from(state == JobState::Completed);
         match fate(job.met, job.unmet.len(), least, job.new.on_dependency_failure) {
-            Fate::Fails(reason) => {
-                job.doomed = Some(reason);
-                self.finish(at, JobState::Failed);
-            }
+            Fate::Fails(reason) => self.fail_by_dependency(at, reason),
             Fate::Waits => {}
             Fate::Runs => {
                 if !job.unmet.is_empty() {
@@ -302,6 +321,7 @@ impl Model {
             || has_passed(self.next_gossip_step())
             || self.next_of_sessions_over().is_some()
             || self.dependent().is_some()
+            || !self.rate_changes.is_empty()
             || self.jobs.iter().any(|job| job.purge.is_some())
             || (self.graves_left() && (has_passed(burial) || self.next_letter_to_go().is_some()));
         let by_clock =

@@ -1,7 +1,10 @@
 //! Adds that are merged into a job with the same key, as version 6 of the log has them.
 
+use std::collections::BTreeSet;
+
 use queue::{
-    AddedJob, CallEffect, Conditions, JobChange, JobId, JobState, NewJob, OnDuplicate, Rejection,
+    AddedJob, CallEffect, Conditions, Delay, JobChange, JobId, JobState, NewJob, OnDuplicate,
+    QueueName, Rejection,
 };
 
 use super::{Job, Model, Rule, invalid};
@@ -31,6 +34,17 @@ fn has_key_of(job: &NewJob, add: &NewJob) -> bool {
     has_same_tag(job, add) && job.depends_on.is_empty()
 }
 
+fn reply(job: &NewJob, state: JobState, once: CallEffect) -> AddedJob {
+    AddedJob {
+        id: job.id.clone(),
+        queue: job.queue.clone(),
+        work_type: job.work_type.clone(),
+        priority: job.priority,
+        state,
+        once,
+    }
+}
+
 fn size(job: &NewJob) -> u64 {
     job.payload.bytes.len() as u64
 }
@@ -47,12 +61,18 @@ impl Model {
         jobs: &[NewJob],
         modes: &Modes,
     ) -> Result<(), Rejection> {
+        let (longest, range) = if self.follows(Rule::LongKeys) {
+            (4096, "must be 1 to 4096 bytes")
+        } else {
+            (256, "must be 1 to 256 bytes")
+        };
         for (index, job) in jobs.iter().enumerate() {
             let has_mode = mode_at(modes, index).is_some();
-            let has_key = job.tags.get("unique").is_some_and(|key| (1..=256).contains(&key.len()));
+            let has_key =
+                job.tags.get("unique").is_some_and(|key| (1..=longest).contains(&key.len()));
             let is_needed = jobs.iter().any(|other| other.depends_on.contains(&job.id));
             let (what, reason) = if has_mode && !has_key {
-                ("mode without a valid key", "must be 1 to 256 bytes")
+                ("mode without a valid key", range)
             } else if has_mode && !job.depends_on.is_empty() {
                 ("unique job with dependencies", "can't be used with `depends_on`")
             } else if is_needed && (has_mode || self.merged_add(&job.id).is_some()) {
@@ -68,12 +88,14 @@ impl Model {
     }
 
     /// The unfinished jobs with the key of an add, oldest first.
-    fn holders_of_key(&self, new: &NewJob) -> Vec<usize> {
+    pub(super) fn holders_of_key(&self, new: &NewJob) -> Vec<usize> {
         let holds = |at: &usize| {
             let job = &self.jobs[*at];
             let state =
                 if self.ignores(Rule::PurgeFreesKey) { job.phase } else { job.state_seen() };
-            !state.is_terminal() && has_key_of(&job.new, new)
+            let has_lost_key = self.suspends(job, Rule::LettersHaveNoKey)
+                || job.marks.is_superseded && self.follows(Rule::SupersededJobsHaveNoKey);
+            !state.is_terminal() && !has_lost_key && has_key_of(&job.new, new)
         };
         (0..self.jobs.len()).filter(holds).collect()
     }
@@ -86,6 +108,9 @@ impl Model {
             OnDuplicate::Replace => false,
         };
         let holders = self.holders_of_key(new);
+        if mode == OnDuplicate::Replace && self.follows(Rule::ReplaceOnlyNewest) {
+            return holders.last().copied().filter(|at| self.jobs[*at].used == 0);
+        }
         let unstarted = holders.iter().rfind(|at| self.jobs[**at].used == 0);
         unstarted.or(holders.last().filter(|_| takes_started)).copied()
     }
@@ -116,11 +141,10 @@ impl Model {
         needed
     }
 
-    /// The reply to an add that is merged now, or was merged before. `None` if it is an add like any other.
-    pub(super) fn merge(
+    /// The reply to an add that has created a job before, or was merged.
+    pub(super) fn repeat_of(
         &mut self,
         new: &NewJob,
-        held_to: &Conditions,
         mode: Option<OnDuplicate>,
     ) -> Option<AddedJob> {
         if let Some(reply) = self.merged_add(&new.id).map(|merged| merged.answer.clone()) {
@@ -131,39 +155,55 @@ impl Model {
             self.encounter("merged add repeated");
             return Some(reply);
         }
-        if self.taken(&new.id).is_some() {
-            return None;
+        self.taken(&new.id)?;
+        self.encounter_if(self.is_hidden(&new.id), "add repeated after a move out of reach");
+        Some(reply(new, self.known_or_moved(&new.id)?.1, CallEffect::Duplicate))
+    }
+
+    pub(super) fn add_or_merge(
+        &mut self,
+        asked: &NewJob,
+        held_to: &Conditions,
+        mode: Option<OnDuplicate>,
+        private: &BTreeSet<QueueName>,
+    ) -> AddedJob {
+        let into = mode.and_then(|mode| self.job_to_merge_into(asked, mode));
+        match (mode, into) {
+            (Some(mode), Some(at)) => self.note_merge(asked, mode, at),
+            (Some(mode), None) => self.note_no_merge(asked, mode),
+            (None, _) => self.encounter_if(
+                !self.holders_of_key(asked).is_empty(),
+                "job with only the tag is added",
+            ),
         }
-        let Some(mode) = mode else {
-            let has_holder = !self.holders_of_key(new).is_empty();
-            self.encounter_if(has_holder, "job with only the tag is added");
-            return None;
+        let replaces = mode == Some(OnDuplicate::Replace);
+        let not_before = if replaces { self.supersede(asked, into) } else { None };
+        let mut new = asked.clone();
+        if let Some(end) = not_before.filter(|end| *end > self.end_of(new.delay)) {
+            self.encounter("replace keeps a protected delay");
+            new.delay = Delay::For(end - self.promised());
+        }
+        let Some(at) = into else {
+            self.remove_outdated(&new.id);
+            let at = self.add_one(&new, held_to, private);
+            (self.jobs[at].asked.delay, self.jobs[at].not_before) = (asked.delay, not_before);
+            return reply(&new, self.jobs[at].phase, CallEffect::First);
         };
-        let Some(at) = self.job_to_merge_into(new, mode) else {
-            self.note_no_merge(new, mode);
-            return None;
-        };
-        self.note_merge(new, mode, at);
-        if mode == OnDuplicate::Replace {
+        if replaces {
             let (payload, delay) = (Some(new.payload.clone()), Some(new.delay));
-            self.make_change(at, &JobChange { payload, delay, ..JobChange::default() }, None);
+            let change = JobChange { payload, delay, ..JobChange::default() };
+            self.make_change_and(at, &change, None, false, |job| job.not_before = not_before);
+            self.extend_age(at);
         }
-        let job = &self.jobs[at];
-        let reply = AddedJob {
-            id: job.new.id.clone(),
-            queue: job.new.queue.clone(),
-            work_type: job.new.work_type.clone(),
-            priority: job.new.priority,
-            state: job.state_seen(),
-            once: CallEffect::Duplicate,
-        };
+        self.keep_later_deadline(at, &new);
+        let answer = reply(&self.jobs[at].new, self.jobs[at].state_seen(), CallEffect::Duplicate);
         self.merged.push(Merged {
-            new: new.clone(),
+            new: asked.clone(),
             held_to: held_to.clone(),
-            answer: reply.clone(),
+            answer: answer.clone(),
             until: self.clock + self.limits.memory_ms,
         });
-        Some(reply)
+        answer
     }
 
     pub(super) fn one_merged_add_gone(&mut self) -> bool {
@@ -190,6 +230,7 @@ impl Model {
         self.encounter_all(&[
             (true, what),
             (is_long, "replace with a long payload"),
+            (new.tags["unique"].len() > 256, "merged by a long key"),
             (holders.first() != Some(&at), "merged into the newest of several jobs"),
             (holders.last() != Some(&at), "merged into an older job that hasn't started"),
             (job.new.queue != job.asked.queue, "merged into a job that has moved"),
@@ -220,9 +261,13 @@ impl Model {
             JobState::Failed => "key of a dead letter is free",
             JobState::Cancelled => "key of a cancelled job is free",
             JobState::Expired => "key of an expired job is free",
+            _ if job.marks.source.is_some() => "key of a moved dead letter is free",
+            _ if job.marks.is_superseded => "key of a superseded job is free",
             _ => "tag of a job with dependencies is no key",
         };
-        let last = self.jobs.iter().rfind(|job| has_same_tag(&job.new, new));
+        let mut tagged = self.jobs.iter().filter(|job| has_same_tag(&job.new, new));
+        let superseded = tagged.clone().find(|job| job.marks.is_superseded && job.is_unfinished());
+        let last = superseded.or_else(|| tagged.next_back());
         if let Some(what) = last.map(what) {
             self.encounter(what);
         }

@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use queue::{
-    AttemptView, DependencyView, Filter, HeldJobs, JobId, JobNumber, JobOrTombstone, JobState,
-    JobView, LeaseView, QueueName, QueueTotals, QueueView, Token, TombstoneView, Totals, WallMs,
-    WorkerId, WorkerView,
+    AttemptEnd, AttemptView, DependencyView, Filter, HeldJobs, JobId, JobNumber, JobOrTombstone,
+    JobState, JobView, LeaseView, QueueName, QueueTotals, QueueView, Token, TombstoneView, Totals,
+    WallMs, WorkerId, WorkerView,
 };
 
 use super::{Attempt, Job, Model, Rule, Worker};
@@ -22,6 +22,7 @@ impl Model {
             queue: grave.queue.clone().filter(|_| !self.ignores(Rule::TombstoneQueues)),
             token: grave.last.as_ref().map(|attempt| Token(attempt.token)),
             result: grave.result.clone(),
+            dead_letter_of: grave.dead_letter_of.clone(),
         }))
     }
 
@@ -29,11 +30,15 @@ impl Model {
     pub(crate) fn dependencies(&self, job: &Job) -> Vec<DependencyView> {
         let view = |id: &JobId| {
             let of_job = self.position_of(id).map(|at| &self.jobs[at].result);
+            let state = self.state_for_dependents(id)?;
             Some(DependencyView {
                 id: id.clone(),
-                state: self.known(id)?.1,
+                state,
                 queue: self.queue_of(id).filter(|_| !self.ignores(Rule::DependencyQueues)).cloned(),
-                result: of_job.or_else(|| Some(&self.grave_of(id)?.result))?.clone(),
+                result: of_job
+                    .or_else(|| Some(&self.grave_of(id)?.result))?
+                    .clone()
+                    .filter(|_| state != JobState::Failed),
             })
         };
         self.own_dependencies(job).iter().filter_map(view).collect()
@@ -41,19 +46,38 @@ impl Model {
 
     /// The job's dependencies, without the ids that a later job of another tenant has taken.
     pub(super) fn own_dependencies(&self, job: &Job) -> Vec<JobId> {
-        let is_taken = |id: &JobId| {
-            self.jobs.iter().filter(|it| it.new.id == *id).any(|other| {
+        job.new.depends_on.iter().filter(|id| !self.is_taken_from(job, id)).cloned().collect()
+    }
+
+    pub(super) fn is_taken_from(&self, job: &Job, id: &JobId) -> bool {
+        !self.ignores(Rule::DependenciesApart)
+            && self.jobs.iter().filter(|it| it.new.id == *id).any(|other| {
                 let is_later = other.number > job.number && other.added_at != job.added_at;
                 is_later && other.new.queue != job.new.queue && (other.is_local || job.is_local)
             })
-        };
-        let is_own = |id: &&JobId| !is_taken(id) || self.ignores(Rule::DependenciesApart);
-        job.new.depends_on.iter().filter(is_own).cloned().collect()
+    }
+
+    fn error_of(&self, job: &Job) -> Option<Arc<str>> {
+        let is_superseded = job.marks.is_superseded && job.state_seen() == JobState::Cancelled;
+        let superseded =
+            is_superseded.then_some("superseded by a newer job with the same unique key");
+        let ends = job.attempts.iter().rev().filter_map(|attempt| attempt.end.as_ref());
+        let mut failures = ends.filter(|end| {
+            end.how != AttemptEnd::Released || self.ignores(Rule::ReasonsAreNoErrors)
+        });
+        job.doomed
+            .as_deref()
+            .or(superseded)
+            .map(Arc::from)
+            .or_else(|| failures.find_map(|end| end.error.clone()))
+    }
+
+    fn is_paused(&self, job: &Job) -> bool {
+        let by_share = job.share().is_some_and(|share| self.pauses.contains_key(&share));
+        self.settings(&job.new.queue).is_paused || by_share && !self.ignores(Rule::FilterByPause)
     }
 
     pub(crate) fn view(&self, job: &Job) -> JobView {
-        let mut errors =
-            job.attempts.iter().filter_map(|attempt| attempt.end.as_ref()?.error.clone());
         JobView {
             number: JobNumber(job.number),
             id: job.new.id.clone(),
@@ -71,7 +95,7 @@ impl Model {
             result: job.result.clone(),
             depends_on: job.new.depends_on.clone(),
             group: job.new.group.clone(),
-            error: job.doomed.as_deref().map(Arc::from).or(errors.next_back()),
+            error: self.error_of(job),
             progress: job.progress.clone(),
             added_at: WallMs(job.added_at),
             run_at: job.run_at().map(WallMs),
@@ -89,6 +113,7 @@ impl Model {
             },
             conditions: job.held_to.clone(),
             edits: job.edits.clone(),
+            dead_letter_of: job.dead_letter_of().cloned(),
         }
     }
 
@@ -144,7 +169,11 @@ impl Model {
 
     pub(crate) fn queue(&self, name: &QueueName) -> Option<QueueView> {
         let queue = self.existing(name).ok()?;
+        let can_start = |at: usize| {
+            self.jobs[at].new.queue == *name && self.is_ready(at) && self.has_open_share(at)
+        };
         Some(QueueView {
+            is_claimable: self.is_open(name) && (0..self.jobs.len()).any(can_start),
             name: name.clone(),
             settings: queue.settings.clone(),
             totals: self.totals_of(name),
@@ -203,6 +232,13 @@ impl Model {
                     let last = job.attempts.last().map(|attempt| &attempt.claim.worker);
                     last.is_some_and(|last| self.has_name(last, worker, Rule::FilterByName))
                 })
+                && (filter.share.is_none()
+                    || filter.share == job.held_to.share
+                    || self.ignores(Rule::FilterByShare))
+                && filter.is_paused.is_none_or(|is_paused| self.is_paused(job) == is_paused)
+                && (!filter.only_dead_letters
+                    || job.dead_letter_of().is_some()
+                    || self.ignores(Rule::FilterByMark))
                 && filter.added_before.is_none_or(|before| job.added_at < before.0)
                 && filter.added_since.is_none_or(|since| job.added_at >= since.0)
                 && filter.ended_since.is_none_or(|since| {

@@ -8,7 +8,10 @@ impl Model {
     pub(super) fn within(&mut self, within: &RestrictedCommand) -> Result<CommandReply, Rejection> {
         self.reach = Some(within.reach.0.iter().map(ToString::to_string).collect());
         self.note_jobs_named_by(&within.command);
+        let was_hidden =
+            matches!(&within.command, Command::Fail(it) if self.is_hidden(&it.holding.job));
         let mut result = self.command(&within.command);
+        self.encounter_if(was_hidden && result.is_ok(), "fail repeated after a move out of reach");
         if let Ok(CommandReply::Completed { then, .. }) = &mut result
             && !self.ignores(Rule::ThenIsFiltered)
             && then.iter().any(|job| !self.reaches(&job.queue))
@@ -21,7 +24,7 @@ impl Model {
     }
 
     /// Whether the caller's token is for this queue. The generator's patterns have a star only at their end.
-    fn reaches(&self, queue: &QueueName) -> bool {
+    pub(super) fn reaches(&self, queue: &QueueName) -> bool {
         let fits = |pattern: &String| match pattern.strip_suffix('*') {
             Some(start) => queue.as_str().starts_with(start),
             None => queue.as_str() == pattern,
@@ -55,7 +58,10 @@ impl Model {
             self.encounter("new job for a foreign queue");
             return Err(invalid(index, "queue", "isn't a queue of the access token"));
         }
-        if !self.is_foreign(&job.id) || self.ignores(Rule::ForeignIdsConflict) {
+        if !self.is_foreign(&job.id)
+            || self.moved_out_of_reach(&job.id).is_some()
+            || self.ignores(Rule::ForeignIdsConflict)
+        {
             return Ok(());
         }
         let what = match self.position_of(&job.id).map(|at| &self.jobs[at]) {
@@ -96,6 +102,9 @@ impl Model {
             }
             Command::Fail(it) => ("foreign job met by fail", vec![&it.holding.job]),
             Command::Release(it) => ("foreign job met by release", vec![&it.holding.job]),
+            Command::ReleaseWith(it) => {
+                ("foreign job met by release", vec![&it.release.holding.job])
+            }
             Command::Cancel(it) => ("foreign job met by cancel", vec![&it.job]),
             other => panic!("{other:?} isn't about single jobs"),
         };

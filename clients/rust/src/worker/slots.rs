@@ -232,7 +232,10 @@ where
             if !claimed.is_first_to_decide() {
                 return JobOutcome::NotBegun;
             }
-            (pool.function)(claimed).await.map_or_else(JobOutcome::Failed, completed)
+            crate::merges::CURRENT_JOB
+                .scope(claimed.work_id.clone(), (pool.function)(claimed))
+                .await
+                .map_or_else(JobOutcome::Failed, completed)
         };
         doing.spawn_on(function, &self.runtime);
         let not_begun = async {

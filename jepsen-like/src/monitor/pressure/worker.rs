@@ -17,7 +17,7 @@ const PAUSE_MS: [u64; 3] = [300, 700, 1_500];
 const RETRY_MS: [u64; 2] = [0, 300];
 
 /// The ways to end an attempt without completing its job.
-enum Setback {
+enum Interruption {
     /// Fails or releases the job, and pauses its share.
     Pause,
     /// Releases the job, as unstarted if the cluster knows that.
@@ -75,7 +75,7 @@ impl Worker {
         let (_, response) = self.api.ask("/work/claim_batch", &claim).unwrap_or_default();
         std::thread::sleep(Duration::from_millis(*self.random.one_of(&HOLD_MS)));
         let jobs = response["items"].as_array().map_or(&[][..], Vec::as_slice);
-        let (mut completed, mut setbacks) = (vec![], vec![]);
+        let (mut completed, mut interruptions) = (vec![], vec![]);
         for job in jobs {
             let Some(token) = job["token"].as_u64() else { continue };
             let holding = json!({"work_id": job["work_id"], "token": token});
@@ -87,20 +87,22 @@ impl Worker {
                 );
             }
             match (queue == SHARES, self.random.below(16)) {
-                (true, 0) => setbacks.push((Setback::Pause, token, holding)),
-                (true, 1) | (false, 0 | 1) => setbacks.push((Setback::Release, token, holding)),
-                (false, 2 | 3) => setbacks.push((Setback::Fail, token, holding)),
+                (true, 0) => interruptions.push((Interruption::Pause, token, holding)),
+                (true, 1) | (false, 0 | 1) => {
+                    interruptions.push((Interruption::Release, token, holding))
+                }
+                (false, 2 | 3) => interruptions.push((Interruption::Fail, token, holding)),
                 _ => completed.push(holding),
             }
         }
         if !completed.is_empty() {
             self.api.ask("/work/complete_batch", &json!({"items": completed}));
         }
-        for (setback, token, holding) in setbacks {
-            match setback {
-                Setback::Pause => self.pause(token, holding),
-                Setback::Release => self.release(token, holding),
-                Setback::Fail => self.fail(holding),
+        for (interruption, token, holding) in interruptions {
+            match interruption {
+                Interruption::Pause => self.pause(token, holding),
+                Interruption::Release => self.release(token, holding),
+                Interruption::Fail => self.fail(holding),
             }
         }
         jobs.iter().filter_map(|job| job["work_id"].as_str().map(str::to_owned)).collect()

@@ -30,7 +30,9 @@ pub(super) fn time_limit(attempt: &AttemptView, run_max_ms: Option<u64>) -> Opti
 }
 
 fn lost(last: &AttemptView) -> Option<String> {
-    let (worker, attempt) = (&last.worker, last.attempt);
+    // A shortage drops the name.
+    let worker = if last.worker.as_str() == "-" { "its worker" } else { last.worker.as_str() };
+    let attempt = last.attempt;
     match last.end? {
         AttemptEnd::Expired => Some(format!(
             "attempt {attempt}, the last one, was lost: the lease of {worker} ran out, and it had not reported"

@@ -138,7 +138,12 @@ pub(crate) fn bytes_of(view: &JobView) -> usize {
     let tags = view.tags.iter().map(|(key, value)| key.len() + value.len());
     let depends_on = view.depends_on.iter().map(|job| job.as_str().len());
     let reported = view.progress.iter().chain(&view.result).map(bytes::Bytes::len).sum::<usize>();
-    let texts = errors.chain(tags).chain(depends_on).sum::<usize>();
+    let keys = view
+        .group
+        .iter()
+        .map(|it| it.as_str().len())
+        .chain(view.conditions.share.iter().map(|it| it.as_str().len()));
+    let texts = errors.chain(keys).chain(tags).chain(depends_on).sum::<usize>();
     view.payload.bytes.len() + reported + texts
 }
 
@@ -188,6 +193,7 @@ pub(crate) fn no_queue(name: QueueName) -> Queue {
             share_limits,
             retry_policy,
             notes,
+            is_claimable: false,
         },
         None,
     )
@@ -339,7 +345,7 @@ fn capacity(capacity: &Capacity) -> wire::Capacity {
 
 /// Cuts a list to `limit` items. If it was longer, also returns the name of the last remaining
 /// item.
-fn page<T, Name: Clone>(
+pub(crate) fn page<T, Name: Clone>(
     mut items: Vec<T>,
     limit: usize,
     name: impl Fn(&T) -> &Name,
@@ -391,6 +397,7 @@ pub(crate) fn whole(view: JobView, now: WallMs) -> Job {
         state: view.state,
         queue: Some(view.queue),
         work_type: Some(view.work_type),
+        dead_letter_of: view.dead_letter_of,
         // A damaged payload without a good copy is left out.
         payload: view.payload.bytes.here().map(json),
         priority: Some(view.priority),
@@ -430,6 +437,7 @@ fn left_over(view: TombstoneView) -> Job {
         state: view.state,
         token: view.token,
         tombstone: true,
+        dead_letter_of: view.dead_letter_of,
         archived: false,
         queue: None,
         work_type: None,
@@ -499,6 +507,8 @@ fn edit(edit: Edit) -> JobEdit {
 
 fn attempt(view: AttemptView, run_max_ms: Option<u64>) -> Attempt {
     let limit = lost::time_limit(&view, run_max_ms);
+    let mut error = view.error.map(|error| error.to_string());
+    let reason = error.take_if(|_| view.end == Some(queue::AttemptEnd::Released));
     Attempt {
         attempt: view.attempt,
         token: view.token,
@@ -506,6 +516,7 @@ fn attempt(view: AttemptView, run_max_ms: Option<u64>) -> Attempt {
         claimed_at_ms: view.claimed_at.0,
         ended_at_ms: view.ended_at.map(|ended| ended.0),
         end: view.end,
-        error: limit.or_else(|| view.error.map(|error| error.to_string())),
+        reason,
+        error: limit.or(error),
     }
 }

@@ -109,7 +109,14 @@ fn explain(
             reason(WhyCode::Delayed, format!("it is delayed, and can start in {left}"))
         }
         WaitReason::Dependencies { open, count, some } => {
-            reason(WhyCode::Blocked, dependencies(open, *count, *some))
+            let mut text = dependencies(open, *count, *some);
+            if open.iter().any(|(_, state)| state.is_some_and(JobState::is_terminal)) {
+                let ignore = RemedyCommand::on("retry", &waits.job).flag("--ignore-dependencies");
+                text = format!(
+                    "{text}; retry or move back what has failed or expired, or run {ignore}"
+                );
+            }
+            reason(WhyCode::Blocked, text)
         }
         WaitReason::Group { job, state } => {
             let state = state.as_str();

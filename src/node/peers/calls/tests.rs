@@ -30,6 +30,7 @@ fn contact() -> QuorumContact {
 
 fn grant() -> Grant {
     Grant {
+        share: queue::GrantShare::default(),
         job: id("j"),
         queue: queue("q"),
         work_type: work_type("t"),
@@ -186,7 +187,8 @@ fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
             | CommandReply::Audited(_)
             | CommandReply::SharePaused
             | CommandReply::AddedTo { .. }
-            | CommandReply::LeaseSet,
+            | CommandReply::LeaseSet
+            | CommandReply::ShortageSet,
         )
         | Err(
             Rejection::JobNotFound { .. }

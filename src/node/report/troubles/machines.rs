@@ -209,7 +209,12 @@ mod tests {
     /// The first voter leads. Each has a reserve of 300 MB, and this much free beside its own files of 100 MB.
     fn with_free(free_mb: [u64; 3], counted: usize) -> Observations {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
-        let state = DiskFootprint { snapshot_bytes: 0, payload_bytes: 100 << 20 };
+        let state = DiskFootprint {
+            reserved_bytes: 0,
+            drained_bytes: 0,
+            snapshot_bytes: 0,
+            payload_bytes: 100 << 20,
+        };
         for (number, (voter, free_mb)) in seen.voters.iter_mut().zip(free_mb).enumerate() {
             let (free_bytes, total_bytes) = (free_mb << 20, (free_mb + 100) << 20);
             let room = VoterDiskSpace {

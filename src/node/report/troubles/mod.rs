@@ -12,6 +12,7 @@ mod machines;
 mod observations;
 mod overview;
 mod problem;
+mod queue_settings;
 mod replicas;
 mod start_times;
 pub(super) mod text;

@@ -1,7 +1,7 @@
 //! Finds problems of the jobs: dead letters, queues whose jobs fail, queues without a worker, and late
 //! schedules.
 
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 use super::{
     observations::{LateSchedule, Observations},
@@ -21,8 +21,8 @@ const FAILURES_MIN: u64 = 5;
 /// If the last failure is older than this, the problem is no longer reported, because no attempts are
 /// made any more, ms.
 const FAILURES_WITHIN_MS: u64 = 600_000;
-/// A queue without a worker is reported when its oldest job has waited at least this long, ms, and no
-/// job has made progress for `STILL_MIN`.
+/// A queue without a worker is reported when it has stood still for this long, ms, and this node has seen that for
+/// `STILL_MIN`.
 const WAIT_MIN_MS: u64 = 60_000;
 const STILL_MIN: Duration = Duration::from_secs(5);
 /// The maximum number of queues that are listed separately for one type of problem.
@@ -30,7 +30,8 @@ const NAMED_MAX: usize = 5;
 
 pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let letters = [letters_dropped(seen), dead_letters(seen)].concat();
-    [failing(seen), unattended(seen), late(seen), letters].concat()
+    [failing(seen), unattended(seen), super::queue_settings::troubles(seen), late(seen), letters]
+        .concat()
 }
 
 /// The oldest dead letters are being deleted, or soon will be, because there are too many.
@@ -125,7 +126,13 @@ fn unattended(seen: &Observations) -> Vec<Problem> {
             && queue.still_since.is_some_and(|since| since.elapsed() >= STILL_MIN)
             && waited(queue) >= WAIT_MIN_MS
     };
-    let mut queues: Vec<_> = seen.queues.iter().filter(|(_, queue)| is_left(queue)).collect();
+    let targets: BTreeSet<_> =
+        seen.queues.iter().filter_map(|(_, queue)| queue.dead_letters_to.as_ref()).collect();
+    let mut queues: Vec<_> = seen
+        .queues
+        .iter()
+        .filter(|(name, queue)| is_left(queue) && !targets.contains(name))
+        .collect();
     let times = |queue: &QueueActivity| (queue.oldest, queue.grew_at);
     queues.sort_by_key(|(_, queue)| {
         Reverse((is_recent(queue.oldest.max(queue.grew_at), seen.now), waited(queue)))

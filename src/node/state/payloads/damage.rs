@@ -171,7 +171,11 @@ fn changed_payload(command: &Command) -> Option<&Bytes> {
         Action::ChangeJob(one) => &one.change,
         Action::OnJobs(on) => match &on.action {
             BulkAction::Change(change) => change,
-            BulkAction::Retry | BulkAction::Cancel | BulkAction::Discard => return None,
+            BulkAction::Retry
+            | BulkAction::RetryIgnoringDependencies
+            | BulkAction::MoveBack
+            | BulkAction::Cancel
+            | BulkAction::Discard => return None,
         },
         _ => return None,
     };

@@ -3,11 +3,13 @@
 use crate::queue::{ClaimedJob, CommandReply, Grant, Outcome, PayloadBytes};
 
 /// The most bytes of payloads and tags in one response; a single job may have more.
-pub(crate) const RESPONSE_BYTES: usize = 8 << 20;
+pub(crate) const RESPONSE_BYTES: usize = queue::CLAIM_BYTES_MAX;
 
 /// The approximate size of a granted job in a response, bytes.
 pub(crate) fn response_bytes(grant: &Grant) -> usize {
-    grant.payload.bytes.len() + grant.tags.bytes()
+    grant.payload.bytes.len()
+        + grant.tags.bytes()
+        + grant.share.0.as_ref().map_or(0, |share| share.as_str().len())
 }
 
 /// How many of a claim's jobs fit into one response. The first always does.

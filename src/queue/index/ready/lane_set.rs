@@ -122,6 +122,42 @@ impl LaneSet {
         }
     }
 
+    /// Changes the position of a share with these lanes, only in the sets that [`LaneSet::first`] reads for one claim. Only for
+    /// the round-robin order of shares.
+    pub(super) fn move_for_claim(
+        &mut self,
+        share: &Self,
+        types: &[WorkType],
+        has_capacity: bool,
+        (old, new): HeadChange,
+    ) {
+        for (needs, lanes) in share.rows().take_while(|(needs, _)| has_capacity || needs.is_none())
+        {
+            let row = self.row_for(needs);
+            replace(&mut row.heads, old, new);
+            for work_type in types.iter().filter(|it| lanes.by_type.contains_key(*it)) {
+                row.replace(work_type, old, new);
+            }
+        }
+    }
+
+    /// Like [`LaneSet::move_for_claim`], in all sets.
+    pub(super) fn move_all(&mut self, share: &Self, (old, new): HeadChange) {
+        for (needs, lanes) in share.rows() {
+            let row = self.row_for(needs);
+            replace(&mut row.heads, old, new);
+            for work_type in lanes.by_type.keys() {
+                replace(row.by_type.get_or_default(work_type), old, new);
+            }
+        }
+    }
+
+    /// The lanes of each set of needs that has any, those without needs first.
+    fn rows(&self) -> impl Iterator<Item = (Option<&Arc<Needs>>, &LanesByType)> {
+        let plain = (!self.plain.heads.is_empty()).then_some((None, &self.plain));
+        plain.into_iter().chain(self.by_needs.iter().map(|(needs, row)| (Some(needs), row)))
+    }
+
     fn row_for(&mut self, needs: Option<&Arc<Needs>>) -> &mut LanesByType {
         match needs {
             None => &mut self.plain,
@@ -133,9 +169,7 @@ impl LaneSet {
     pub(super) fn heads(
         &self,
     ) -> impl Iterator<Item = (Option<&Arc<Needs>>, &WorkType, Option<ClaimOrderKey>)> {
-        let by_needs = self.by_needs.iter().map(|(needs, row)| (Some(needs), row));
-        let rows = [(None, &self.plain)].into_iter().chain(by_needs);
-        rows.flat_map(|(needs, row)| {
+        self.rows().flat_map(|(needs, row)| {
             let lanes = row.by_type.iter();
             lanes.map(move |(work_type, lane)| (needs, work_type, lane.first().map(ClaimOrderKey)))
         })
@@ -165,6 +199,8 @@ impl LaneSet {
 impl LanesByType {
     /// The first job of these types. Without types, all match.
     fn first(&self, types: &[WorkType]) -> Option<ClaimOrderKey> {
+        #[cfg(test)]
+        tests::count_operation();
         if types.is_empty() {
             return self.heads.first().map(ClaimOrderKey);
         }
@@ -198,6 +234,8 @@ impl LanesByType {
 }
 
 fn replace(heads: &mut SparseBitSet, old: Option<ClaimOrderKey>, new: Option<ClaimOrderKey>) {
+    #[cfg(test)]
+    tests::count_operation();
     // Inserting first is cheaper: both numbers are often in the same word, which then stays allocated.
     if let Some(new) = new {
         heads.insert(new.0);
@@ -206,3 +244,6 @@ fn replace(heads: &mut SparseBitSet, old: Option<ClaimOrderKey>, new: Option<Cla
         heads.remove(old.0);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -123,6 +123,39 @@ impl Replica {
         self.settle(1, |_, holding| Command::Fail(Fail { holding, error: error.clone(), retry }))
     }
 
+    fn run_short(&mut self) -> &mut Self {
+        self.run([Command::SetShortage(true)]);
+        self
+    }
+
+    /// Gives a queue a maximum age, a dead-letter queue, or both.
+    fn give_up(&mut self, queue: &str, max_age_ms: Patch<u64>, to: Option<&str>) -> &mut Self {
+        let dead_letters_to = to.map_or(Patch::Keep, |to| Patch::Set(to.parse().unwrap()));
+        let retries = SetRetryPolicy { max_age_ms, dead_letters_to, ..Default::default() };
+        let configure =
+            ConfigureQueue { retries, ..SetQueue::unchanged(queue.parse().unwrap()).into() };
+        self.act(1, |_| Action::ConfigureQueue(Box::new(configure.clone())));
+        self
+    }
+
+    /// Releases all ready jobs as after a `Retry-After`.
+    fn pause_and_release(&mut self) -> &mut Self {
+        let held = self.claim(100, |_, _| ());
+        self.run(held.into_iter().flat_map(|holding| {
+            let pause = Command::PauseShare(PauseShare { holding: holding.clone(), ms: 100 });
+            [pause, Command::Release(Release { holding, delay_ms: 100 })]
+        }));
+        self
+    }
+
+    fn release(&mut self, reason_bytes: usize) -> &mut Self {
+        self.settle(1, |_, holding| {
+            let reason = Some("r".repeat(reason_bytes).into());
+            ReleaseWithDetails { reason, ..ReleaseWithDetails::undelivered(holding, 0) }
+                .command(VERSION)
+        })
+    }
+
     fn evict_finished(&mut self) {
         self.pass(2_000);
         let room = EvictFinishedJobs { most: 600, with_results: false };
@@ -151,6 +184,20 @@ fn depend(fed: &mut Replica, count: usize, id_len: usize) {
     fed.add_from(0, count, |n, job, _| job.id = named(n, id_len));
     let depends_on: Vec<JobId> = (0..count).map(|n| named(n, id_len)).collect();
     fed.add_from(count, 200, |_, job, _| job.depends_on.clone_from(&depends_on));
+}
+
+fn own_key(number: usize, job: &mut NewJob, len: usize) {
+    job.tags = [(UNIQUE_TAG.into(), named(number, len))].into();
+}
+
+/// Moves jobs from this many queues to a dead-letter queue, and leaves only their tombstones.
+fn bury_dead_letters(fed: &mut Replica, queues: usize) {
+    for queue in 0..queues {
+        fed.give_up(&named::<String>(queue, 128), Patch::Keep, Some("dead"));
+    }
+    fed.add(|n, job, _| job.queue = named(n % queues, 128)).fail(0, Retry::Never);
+    fed.act(1, |_| Action::PurgeQueue("dead".parse().unwrap()));
+    fed.evict_finished();
 }
 
 fn schedule(number: usize, job: NewJob) -> Action {
@@ -363,6 +410,83 @@ const WORKED_ON: &[Workload] = &[
     }),
 ];
 
+const DAY_MS: u64 = 86_400_000;
+
+const MARKED_AND_SHORTENED: &[Workload] = &[
+    ("shortened attempts", |fed| _ = fed.plain().run_short().fail(1000, Retry::After(0))),
+    ("shortened histories", |fed| {
+        fed.plain().fail(1000, Retry::After(0)).run_short().fail(1000, Retry::After(DAY_MS));
+    }),
+    ("reasons of releases", |fed| _ = fed.plain().release(256)),
+    ("ages", |fed| _ = fed.give_up(NAME_DEFAULT, Patch::Set(DAY_MS), None).plain()),
+    ("moved dead letters", |fed| {
+        fed.give_up(NAME_DEFAULT, Patch::Keep, Some("dead")).plain().fail(20, Retry::Never);
+    }),
+    ("own marks", |fed| {
+        fed.give_up(&named::<String>(0, 128), Patch::Keep, Some("dead"));
+        fed.give_up("dead", Patch::Set(DAY_MS), None);
+        fed.add(|n, job, _| (job.queue, job.backoff.initial_ms) = (named(0, 128), n as u64));
+        fed.run_short().fail(64, Retry::Never);
+    }),
+    ("tombstones of dead letters", |fed| bury_dead_letters(fed, 1)),
+    ("tombstones of dead letters from 100 queues", |fed| bury_dead_letters(fed, 100)),
+    ("protected delays", |fed| _ = fed.add(|n, job, _| own_key(n, job, 12)).pause_and_release()),
+    ("lost dependencies", |fed| {
+        fed.add_from(0, 100, |_, job, _| job.expires_in_ms = Some(100));
+        fed.add_from(100, 200, |_, job, _| {
+            job.depends_on = (0..100).map(|n| named(n, 26)).collect();
+        });
+        fed.pass(100);
+    }),
+    ("periods of shares without jobs", |fed| {
+        fed.act(1, |_| limit_shares(NAME_DEFAULT.parse().unwrap()));
+        fed.add(|n, _, with| with.share = Some(named(n, 12))).complete(0, 0).evict_finished();
+    }),
+];
+
+const LONG_KEYS: &[Workload] = &[
+    ("own keys", |fed| _ = fed.add_from(0, 200, |n, job, _| own_key(n, job, KEY_BYTES_MAX))),
+    ("own groups", |fed| {
+        _ = fed.add_from(0, 200, |n, job, _| job.group = Some(named(n, KEY_BYTES_MAX)));
+    }),
+    ("one group", |fed| {
+        _ = fed.add_from(0, 200, |_, job, _| job.group = Some(named(0, KEY_BYTES_MAX)));
+    }),
+    ("own shares", |fed| {
+        _ = fed.add_from(0, 200, |n, _, with| with.share = Some(named(n, KEY_BYTES_MAX)));
+    }),
+    ("one share", |fed| {
+        _ = fed.add_from(0, 200, |_, _, with| with.share = Some(named(0, KEY_BYTES_MAX)));
+    }),
+    ("shares at their limits", |fed| {
+        fed.act(1, |_| limit_shares(NAME_DEFAULT.parse().unwrap()));
+        fed.add_from(0, 400, |n, _, with| with.share = Some(named(n / 2, KEY_BYTES_MAX)));
+        fed.claim(100, |_, _| ());
+    }),
+    ("paused shares", |fed| {
+        fed.act(1, |_| limit_shares(named(0, 12)));
+        fed.act(200, |n| Action::PauseShare {
+            queue: named(0, 12),
+            share: named(n, KEY_BYTES_MAX),
+            ms: DAY_MS,
+        });
+    }),
+];
+
+/// The ways in which an attempt ends without success.
+const FAILURES: &[Workload] = &[
+    ("errors", |fed| _ = fed.fail(1000, Retry::After(0))),
+    ("backoffs", |fed| fed.fail(1000, Retry::After(100)).pass(100)),
+    ("releases", |fed| _ = fed.release(256)),
+    ("lost leases with progress", |fed| {
+        fed.settle(100, |_, holding| {
+            let items = vec![HeartbeatItem { holding, lease_ms: None, progress: Some(json(300)) }];
+            Command::Heartbeat(Heartbeat { worker: None, items })
+        });
+        fed.pass(LEASE_MS_DEFAULT);
+    }),
+];
+
 const WITHOUT_JOBS: &[Workload] = &[
     ("operations", |fed| fed.act(MANY, |_| Action::CloseCluster { is_closed: false })),
     ("empty queues", |fed| {
@@ -458,8 +582,9 @@ fn check(shapes: &[Workload]) {
 
         let memory = built.max(restarted);
         let written: u64 = records.iter().map(|record| 4 + record.len() as u64).sum();
-        // The bound assumes that each queue has all settings.
-        let settings = 150 * state.queues().len() as u64;
+        // The bound assumes that each queue has all settings and a rate window, and that each paused share has a period.
+        let pauses = state.share_times.values().filter(|it| it.usage.is_none()).count();
+        let settings = (186 * state.queues().len() + 20 * pauses) as u64;
         let fits = memory * 10 <= weight * 13
             && weight * 10 <= memory * 15
             && written <= bound
@@ -489,6 +614,78 @@ fn the_sizes_of_what_workers_leave_are_known() {
 #[test]
 fn the_sizes_of_everything_but_jobs_are_known() {
     check(WITHOUT_JOBS);
+}
+
+#[test]
+fn the_sizes_of_marks_holds_and_shortened_attempts_are_known() {
+    check(MARKED_AND_SHORTENED);
+}
+
+#[test]
+fn the_sizes_of_the_longest_keys_are_known() {
+    check(LONG_KEYS);
+}
+
+/// The memory and the snapshot size that admission counts.
+fn admitted(state: &State) -> (u64, u64) {
+    (
+        state.weight() + state.reserved_weight(),
+        state.snapshot_bytes() + state.reserved_snapshot_bytes(),
+    )
+}
+
+#[test]
+fn failures_take_no_space_in_a_shortage() {
+    for (name, fail) in FAILURES {
+        let mut fed = Replica::new();
+        // The first job gives the worker its record.
+        fed.add_from(0, 1, |_, _, _| ()).complete(0, 0);
+        fed.add_from(1, 100, |_, job, _| job.max_attempts = Some(1000)).run_short();
+        let before = admitted(&fed.state);
+        for round in 0..=ATTEMPTS_KEPT {
+            fail(&mut fed);
+            let after = admitted(&fed.state);
+            assert_eq!(fed.state.reserved_weight(), 0, "{name}: every job has had an attempt");
+            assert!(
+                after.0 <= before.0 && after.1 <= before.1,
+                "{name}, round {round}: {before:?} to {after:?}"
+            );
+        }
+    }
+}
+
+// Admission doesn't reserve a dead letter's deadline. A job has at most one.
+#[test]
+fn only_deadlines_exceed_the_reserve_in_a_shortage() {
+    let fail: fn(&mut Replica) = |fed| _ = fed.fail(1000, Retry::Never);
+    let cases: [(Workload, _); 3] = [
+        (("moves", |fed| _ = fed.plain()), fail),
+        (
+            ("moves to a maximum age", |fed| {
+                _ = fed.give_up("dead", Patch::Set(DAY_MS), None).plain();
+            }),
+            fail,
+        ),
+        (("protected delays", |fed| _ = fed.add(|n, job, _| own_key(n, job, 12))), |fed| {
+            fed.pause_and_release().pass(100);
+        }),
+    ];
+    let growth = cases.map(|((name, build), fail)| {
+        let mut fed = Replica::new();
+        build(fed.give_up(NAME_DEFAULT, Patch::Keep, Some("dead")));
+        let before = admitted(&fed.run_short().state);
+        fail(&mut fed);
+        let after = (fed.state.weight(), fed.state.snapshot_bytes());
+        let per_job = |after: u64, before| after.saturating_sub(before) / MANY as u64;
+        (name, per_job(after.0, before.0), per_job(after.1, before.1))
+    });
+    let most = [super::size(0, 0), super::EXTRAS, super::size(0, 0)];
+    for ((name, memory, snapshot), most) in growth.into_iter().zip(most) {
+        assert!(
+            memory <= most.memory as u64 && snapshot <= most.snapshot as u64,
+            "{name}: {memory} and {snapshot} bytes per job"
+        );
+    }
 }
 
 // A snapshot has each name as often as it is used, and the running state has it once.
