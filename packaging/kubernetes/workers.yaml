@@ -64,7 +64,7 @@ spec:
       metadata:
         # KEDA calls from its own namespace: replace `default` with that of the servers. Running jobs count, so that their workers
         # stay. Delayed and blocked jobs don't.
-        url: https://quorate.default.svc:8770/work/count?queue=mail&state=pending,claimed,running
+        url: https://quorate.default.svc:8770/work/count?queue=mail&state=pending,claimed,running&paused=false
         valueLocation: count
         # Jobs for each worker.
         targetValue: "20"
