@@ -497,7 +497,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(7, true),
-        (122_364, 2_785_212_993_295_089_351),
+        (122_304, 806_349_113_884_764_744),
         "version 7: {CHANGED}"
     );
     assert_eq!(

@@ -121,12 +121,14 @@ impl Dependents {
     }
 
     /// Returns the next job to update and its dependency that has ended.
-    #[inline]
     pub(crate) fn next(&self) -> Option<(JobId, JobNumber)> {
-        if self.blocked.ended.is_empty() && self.put_back.ended.is_empty() {
-            return None;
-        }
         self.blocked.next().or_else(|| self.put_back.next())
+    }
+
+    /// Whether any job must be updated.
+    #[inline]
+    pub(crate) fn is_behind(&self) -> bool {
+        !(self.blocked.ended.is_empty() && self.put_back.ended.is_empty())
     }
 }
 

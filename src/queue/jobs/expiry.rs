@@ -43,10 +43,7 @@ impl State {
             || self.indexes.bounds.window_over(self.clock).is_some()
             || self.indexes.ready.reservations.ends_at().is_some_and(|end| end <= self.clock)
             || self.next_share_time().is_some_and(|at| at <= self.clock)
-            || self.indexes.sessions.is_behind()
-            || !self.rate_changes.is_empty()
-            || self.indexes.dependents.next().is_some()
-            || !self.indexes.bounds.purging.is_empty()
+            || self.has_started_work()
             || (self.can_add_tombstones() && timers.due_to_reap(self.clock).is_some())
             || self.has_letter_to_drop()
             || self.remains.get_min().is_some_and(|first| first.1.until <= self.clock)
@@ -106,7 +103,21 @@ impl State {
     }
 
     /// Continues work that an earlier step or command started. `false` if nothing is left.
+    #[inline]
     pub(crate) fn go_on(&mut self, changes: &mut Vec<Change>) -> bool {
+        self.has_started_work() && self.continue_work(changes)
+    }
+
+    #[inline]
+    fn has_started_work(&self) -> bool {
+        self.indexes.sessions.is_behind()
+            || !self.rate_changes.is_empty()
+            || self.indexes.dependents.is_behind()
+            || !self.indexes.bounds.purging.is_empty()
+    }
+
+    #[cold]
+    fn continue_work(&mut self, changes: &mut Vec<Change>) -> bool {
         self.end_session(changes)
             || self.settle_dependent(changes)
             || self.clear_next(changes)

@@ -191,7 +191,9 @@ impl State {
                 self.phase_after(Delay::For(wait_ms))
             }
         };
+        let mut has_paused = false;
         self.transition(number, changes, |job| {
+            has_paused = job.last_attempt_has(AttemptFlags::PAUSED_SHARE);
             job.attempts_lost += u32::from(ended.how != AttemptEnd::Failed);
             job.end_attempt(ended);
             job.phase = phase;
@@ -199,7 +201,9 @@ impl State {
                 job.reset_attempts();
             }
         });
-        self.protect_delay(number, wait_ms, changes);
+        if has_paused {
+            self.protect_delay(number, wait_ms, changes);
+        }
         self.shorten_history(number);
         if let RetryDecision::Moves(target) = fate {
             self.move_dead_letter(number, target, changes);

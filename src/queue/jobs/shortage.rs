@@ -33,10 +33,15 @@ impl State {
     }
 
     /// In a shortage, replaces a job's history and progress with a record of bounded size for the attempt that has just ended.
+    #[inline]
     pub(crate) fn shorten_history(&mut self, number: JobNumber) {
-        if !self.is_short {
-            return;
+        if self.is_short {
+            self.keep_last_attempt(number);
         }
+    }
+
+    #[cold]
+    fn keep_last_attempt(&mut self, number: JobNumber) {
         for attempt in self.jobs.get(number).into_iter().flat_map(|job| &job.attempts) {
             self.indexes.forget(number, attempt);
         }

@@ -116,13 +116,7 @@ impl State {
     }
 
     /// Updates the next share after a change of its rate. Returns `false` if there is none.
-    #[inline]
     pub(crate) fn update_next_share(&mut self, changes: &mut Vec<Change>) -> bool {
-        !self.rate_changes.is_empty() && self.update_first_share(changes)
-    }
-
-    #[cold]
-    fn update_first_share(&mut self, changes: &mut Vec<Change>) -> bool {
         let Some((queue, done)) = self.rate_changes.get_min().cloned() else { return false };
         if let Some(share) = self.share_after(&queue, done.as_ref()) {
             changes.extend(self.set_share_times(&share, self.current_times(&share)));
