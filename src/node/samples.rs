@@ -439,5 +439,18 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         operate(Action::RetryIgnoringDependencies(id("j"))),
         operate(Action::MoveBack { job: id("j"), by: Some("me".into()) }),
     ]);
+    let commands = commands.chain(
+        [BulkAction::RetryIgnoringDependencies, BulkAction::MoveBack].map(|action| {
+            let bulk = BulkCommand {
+                asked: "".into(),
+                jobs: [].into(),
+                states: [].into(),
+                action,
+                by: None,
+                next: None,
+            };
+            operate(Action::OnJobs(Box::new(bulk)))
+        }),
+    );
     commands.map(|command| (name(&command), command)).collect()
 }

@@ -200,7 +200,7 @@ async fn without_a_good_copy_only_that_job_suffers() {
     let job = samples::id("j0");
     let state = node.read(Consistency::Linearizable, HOLD, |state| state.outline(&job)).await;
     assert_eq!(state.unwrap().value.unwrap().state, JobState::Failed);
-    assert_eq!(node.unrepaired_payloads(5).await, (1, vec![job.clone()]));
+    assert_eq!(node.unrepaired_payloads(5).await, (0, vec![]), "a failed job blocks no backup");
     let problem = node.troubles().remove(0);
     assert_eq!(
         (problem.code.as_str(), &*problem.headline),
@@ -213,7 +213,11 @@ async fn without_a_good_copy_only_that_job_suffers() {
         (RequestId::parse("c").unwrap(), Action::ChangeJob(Box::new(change)));
     submit(node, Command::Operate(Operation { request_id, action })).await;
     for node in cluster.running() {
-        eventually("it is mended", async || node.unrepaired_payloads(1).await.0 == 0).await;
+        eventually("it is repaired", async || {
+            node.unrepaired_payloads(1).await;
+            node.node().payloads.store().unrepaired(1).0 == 0
+        })
+        .await;
         has_all(node).await;
     }
     cluster.end().await;
