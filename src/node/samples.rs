@@ -420,8 +420,7 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
             conditions: vec![conditions],
         })),
     ];
-    let operate =
-        |action| Command::Operate(Operation { request_id: RequestId::parse("r").unwrap(), action });
+
     let commands = commands.into_iter().chain(actions().into_iter().map(operate));
     let since_4 = actions_since_4()
         .into_iter()
@@ -429,28 +428,36 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         .chain([fire(), Command::MakeRoom(EvictFinishedJobs { most: 600, with_results: true })]);
     let commands = commands.chain(since_4).chain(actions_since_5().map(operate));
     let commands = commands.chain(commands_since_6()).chain(actions_since_6().map(operate));
+    let commands = commands.chain(commands_since_7());
+    commands.map(|command| (name(&command), command)).collect()
+}
+
+fn commands_since_7() -> [Command; 6] {
     let release = queue::ReleaseWithDetails {
         reason: Some("why".into()),
         ..queue::ReleaseWithDetails::undelivered(holding("j", 4), 10)
     };
-    let commands = commands.chain([
+    let in_bulk = |action| {
+        let bulk = BulkCommand {
+            asked: "".into(),
+            jobs: [].into(),
+            states: [].into(),
+            action,
+            by: None,
+            next: None,
+        };
+        operate(Action::OnJobs(Box::new(bulk)))
+    };
+    [
         release.command(7),
         Command::SetShortage(true),
         operate(Action::RetryIgnoringDependencies(id("j"))),
         operate(Action::MoveBack { job: id("j"), by: Some("me".into()) }),
-    ]);
-    let commands = commands.chain(
-        [BulkAction::RetryIgnoringDependencies, BulkAction::MoveBack].map(|action| {
-            let bulk = BulkCommand {
-                asked: "".into(),
-                jobs: [].into(),
-                states: [].into(),
-                action,
-                by: None,
-                next: None,
-            };
-            operate(Action::OnJobs(Box::new(bulk)))
-        }),
-    );
-    commands.map(|command| (name(&command), command)).collect()
+        in_bulk(BulkAction::RetryIgnoringDependencies),
+        in_bulk(BulkAction::MoveBack),
+    ]
+}
+
+fn operate(action: Action) -> Command {
+    Command::Operate(Operation { request_id: RequestId::parse("r").unwrap(), action })
 }

@@ -154,6 +154,7 @@ fn every_format_is_taken_by_every_verb() {
             &["why", format],
             &["list"],
             &["queues"],
+            &["shares", format],
             &["count"],
             &["change", format, "--priority", "9"],
             &["move", format, "--to", format],

@@ -42,6 +42,7 @@ pub(crate) trait EventListeners: fmt::Debug + Send + Sync {
 
 /// The space that a state takes on the disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[expect(clippy::struct_field_names, reason = "each name has its unit")]
 pub(crate) struct DiskFootprint {
     /// The most that its next snapshot takes, bytes.
     pub(crate) snapshot_bytes: u64,

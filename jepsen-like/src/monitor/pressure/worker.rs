@@ -89,7 +89,7 @@ impl Worker {
             match (queue == SHARES, self.random.below(16)) {
                 (true, 0) => interruptions.push((Interruption::Pause, token, holding)),
                 (true, 1) | (false, 0 | 1) => {
-                    interruptions.push((Interruption::Release, token, holding))
+                    interruptions.push((Interruption::Release, token, holding));
                 }
                 (false, 2 | 3) => interruptions.push((Interruption::Fail, token, holding)),
                 _ => completed.push(holding),
