@@ -154,6 +154,7 @@ fn every_format_is_taken_by_every_verb() {
             &["why", format],
             &["list"],
             &["queues"],
+            &["pause", format, "--share", "s", "--for", "1h"],
             &["shares", format],
             &["count"],
             &["change", format, "--priority", "9"],
