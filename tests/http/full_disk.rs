@@ -115,7 +115,7 @@ async fn workers_can_end_their_jobs_but_not_fill_the_disk() {
     site.done("/work/fail", &holding(&job, json!({"error": "e".repeat(4000), "retry": false})))
         .await;
     let failed = site.job(job["work_id"].as_str().unwrap()).await;
-    assert_eq!((&failed["progress"], &failed["error"]), (&Value::Null, &json!("e".repeat(256))));
+    assert_eq!((&failed["progress"], &failed["error"]), (&Value::Null, &json!("e".repeat(64))));
     site.done("/work/complete", &holding(&site.claim().await, json!({"result": "ok"}))).await;
     site.done("/queues/default/purge", "{}").await;
     eventually("adds are taken again", async || {

@@ -57,9 +57,9 @@ impl Drop for UndeliveredJobs {
         let handle = self.handle.clone();
         self.runtime.spawn(async move {
             let version = handle.log_version().in_force;
-let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command(version);
-let commands = holdings.into_iter().map(release).collect();
-if let Err(unavailable) = handle.submit(commands, HOLD).await {
+            let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command(version);
+            let commands = holdings.into_iter().map(release).collect();
+            if let Err(unavailable) = handle.submit(commands, HOLD).await {
                 tracing::warn!(%unavailable, "could not release an undelivered job; its lease will expire");
             }
         });

@@ -118,10 +118,10 @@ impl GrantDispatcher {
         }
         let (requests, replica) = (Arc::clone(&self.requests), self.replica.clone());
         self.lifecycle.spawn(async move {
-let version = replica.look(|machine| machine.state().version());
-let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command(version);
-let releases: Vec<Command> = holdings.into_iter().map(release).collect();
-let deadline = Instant::now() + GIVE_BACK_TIMEOUT;
+            let version = replica.look(|machine| machine.state().version());
+            let release = |holding| ReleaseWithDetails::undelivered(holding, 0).command(version);
+            let releases: Vec<Command> = holdings.into_iter().map(release).collect();
+            let deadline = Instant::now() + GIVE_BACK_TIMEOUT;
             for work in EncodedCommands::cut(&releases) {
                 if let Err(reason) = requests.carry_out(work, deadline).await {
                     tracing::warn!(%reason, "granted jobs that no worker took stay leased until their leases end");
