@@ -223,6 +223,10 @@ impl Server {
         self.ended()
     }
 
+    pub(crate) fn signal(&self, which: Signal) {
+        signal(self.child.as_ref().unwrap(), which);
+    }
+
     /// Waits until it has ended by itself.
     #[track_caller]
     pub(crate) fn ended(mut self) -> Option<i32> {

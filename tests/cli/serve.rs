@@ -1,7 +1,13 @@
 //! `queue serve`: how it starts, how it refuses to, and how it ends.
 
-use std::{net::TcpListener, path::Path};
+use std::{
+    io::{Read as _, Write as _},
+    net::{TcpListener, TcpStream},
+    path::Path,
+    time::{Duration, Instant},
+};
 
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::harness::{Server, TIMEOUT, User, two_ports, until};
@@ -34,7 +40,7 @@ fn a_node_tells_systemd_when_it_answers_and_when_it_stops() {
     let port = two_ports();
     let server = Server::spawn(&user, port, &["serve", "--listen", &port.to_string()]);
     assert_eq!(hear(), "READY=1");
-    assert!(std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
+    assert!(TcpStream::connect(("127.0.0.1", port)).is_ok());
     assert_eq!(server.terminate(), Some(0));
     assert_eq!(hear(), "STOPPING=1");
 }
@@ -264,4 +270,49 @@ fn one_cluster_file_starts_three_nodes_and_one_may_die() {
         assert!(until(TIMEOUT, warns), "{}", server.log(&user));
     }
     assert_eq!(user.queue(&["get", "a", "--addr", &all]).with_code(0), "a pending");
+}
+
+// Situation: a stopping server stalls until its grace period is over, and requests arrive meanwhile on idle connections.
+// Claim: it responds to all of them.
+#[test]
+#[expect(clippy::print_stderr, reason = "says that it is skipped")]
+fn a_stopping_server_serves_the_requests_that_arrived_during_a_stall() {
+    let user = User::new();
+    let server = Server::start(&user, &user.path("data"));
+    let send = |mut stream: &TcpStream| {
+        stream.write_all(b"HEAD /health HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    };
+    let read = |mut stream: &TcpStream| {
+        let mut head = [0; 4096];
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let length = stream.read(&mut head).unwrap_or(0);
+        String::from_utf8_lossy(&head[..length]).into_owned()
+    };
+    let ask = |stream: &TcpStream| {
+        send(stream);
+        read(stream)
+    };
+    let [probe, idle @ ..] =
+        [(); 20].map(|()| TcpStream::connect(("127.0.0.1", server.port)).unwrap());
+    assert!(idle.iter().all(|stream| ask(stream).contains("200 OK")));
+    let mut was_open_at = Instant::now();
+    server.signal(Signal::TERM);
+    assert!(until(TIMEOUT, || {
+        let asked_at = Instant::now();
+        let is_open =
+            ask(&probe).split_once("200 OK").is_some_and(|it| !it.1.contains("connection: close"));
+        if is_open {
+            was_open_at = asked_at;
+        }
+        !is_open
+    }));
+    server.signal(Signal::STOP);
+    let grace = quorate::http::Limits::default().shutdown_grace;
+    if was_open_at.elapsed() >= grace {
+        return eprintln!("SKIPPED: the machine was too busy to stall the server in time");
+    }
+    std::thread::sleep(grace + Duration::from_millis(100));
+    idle.iter().for_each(send);
+    server.signal(Signal::CONT);
+    assert_eq!(idle.iter().filter(|stream| read(stream).contains("200 OK")).count(), idle.len());
 }

@@ -39,8 +39,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// node, and its faults would look like those of the whole cluster.
 const FALLBACK_TIME: Duration = Duration::from_secs(2);
 /// How long an idle connection stays usable. A stopping node announces this in its responses for half a second before
-/// it closes idle connections, so an older idle connection may close during the next call.
-const IDLE_MAX: Duration = Duration::from_millis(400);
+/// it closes idle connections, so an older idle connection may close during the next call. The other half is for
+/// stalls of the harness and the node on a busy machine.
+const IDLE_MAX: Duration = Duration::from_millis(250);
 
 /// The queue of the writes through each node.
 const BARRIER: &str = "barrier";
@@ -387,9 +388,11 @@ impl RecordingClient {
             Value::Null => (Method::GET, Bytes::new()),
             body => (Method::POST, body.to_string().into()),
         };
+        // The server counts the idle time from its response, which this thread may read much later.
+        let sent_at = Instant::now();
         let result = connection.call(method, &call.path, body, CALL_LIMIT).await;
         if matches!(&result, Ok(response) if response.status < 500) {
-            self.connection = Some((connection, Instant::now()));
+            self.connection = Some((connection, sent_at));
         } else {
             self.leave();
         }

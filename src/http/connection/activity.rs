@@ -253,6 +253,8 @@ impl Activity {
     /// request, so the connection must have been quiet for `shutdown_grace`.
     pub(crate) async fn may_close(&self, shutdown_grace: Duration) {
         loop {
+            // After a stall, a timer can fire before the runtime has seen the requests that arrived meanwhile.
+            tokio::time::sleep(Duration::from_millis(1)).await;
             let (in_flight, since) = {
                 let state = self.state();
                 if state.is_http2 {
@@ -263,7 +265,7 @@ impl Activity {
             let now = Instant::now();
             let next_look = match in_flight {
                 // The response to the request closes the connection, unless its head is already written.
-                1.. => now + shutdown_grace.max(Duration::from_millis(1)),
+                1.. => now + shutdown_grace,
                 0 if since + shutdown_grace <= now => return,
                 0 => since + shutdown_grace,
             };

@@ -301,6 +301,7 @@ impl ConnectionContext {
         };
         let served = async {
             tokio::select! {
+                biased;
                 ended = connection.as_mut() => return ended,
                 () = may_close => {}
                 () = is_used_up => {}
