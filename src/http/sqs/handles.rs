@@ -14,8 +14,8 @@ use crate::{
     http::answer::{Failure, Reply, refused},
     node::Consistency,
     queue::{
-        CancelByToken, Command, Complete, JobId, JobOrTombstone, LeaseRef, Outcome, QueueName,
-        QueueView, Rejection, SetLease, State, Token, Version, dead_letter_of,
+        CancelByToken, Command, Complete, EditedField, JobId, JobOrTombstone, LeaseRef, Outcome,
+        QueueName, QueueView, Rejection, SetLease, State, Token, Version, dead_letter_of,
     },
 };
 
@@ -32,13 +32,13 @@ enum ReceiptHandleAction {
 /// Why a handle doesn't hold its message.
 #[derive(Debug, Clone, Copy)]
 enum StaleReceiptReason {
-    /// The job has ended, has moved or is gone.
+    /// The job has ended, is gone, or was never in this queue.
     Gone,
     /// The handle's attempt has ended, and the job is still unfinished in this queue.
     Late,
     /// The job is a dead letter of this queue.
     DeadLetter,
-    /// The job is unfinished in this queue, and doesn't remember the token.
+    /// The job is unfinished, but a user has moved it away, or it doesn't remember the token.
     Unknown,
 }
 
@@ -107,7 +107,8 @@ async fn act(
                 continue;
             }
         };
-        let stale = if is_zero { None } else { stale(sqs, &queue.name, outcome).await? };
+        let stale =
+            if is_zero { None } else { stale(sqs, &queue.name, holding.token, outcome).await? };
         results.push(match (stale, verb, queue.is_fifo()) {
             (None, ..) | (Some(StaleReceiptReason::Gone), ReceiptHandleAction::Delete, _) | (Some(StaleReceiptReason::Late), ReceiptHandleAction::Change, false) => Ok(EmptyResponse {}),
             // Otherwise a handler that is slower than the timeout would run again and again.
@@ -147,6 +148,7 @@ fn command(
 async fn stale(
     sqs: &SqsCall,
     queue: &QueueName,
+    token: Token,
     outcome: Outcome,
 ) -> Result<Option<StaleReceiptReason>, Failure> {
     let (job, ended_as) = match outcome.result {
@@ -166,9 +168,17 @@ async fn stale(
     let Some(JobOrTombstone::Job(job)) = found else { return Ok(Some(StaleReceiptReason::Gone)) };
     let came_from_here =
         [job.dead_letter_of.as_ref(), dead_letter_of(&job.edits)].contains(&Some(queue));
+    let was_here = job
+        .edits
+        .iter()
+        .flat_map(|edit| &edit.what)
+        .any(|it| matches!(it, EditedField::Queue(from) if from == queue));
+    let has_token = job.attempts.iter().any(|attempt| attempt.token == token);
     Ok(Some(match (job.queue == *queue, ended_as) {
-        (false, _) if came_from_here && Version(version) >= Version::SEVENTH => {
-            StaleReceiptReason::DeadLetter
+        (false, _) if Version(version) < Version::SEVENTH => StaleReceiptReason::Gone,
+        (false, _) if came_from_here && has_token => StaleReceiptReason::DeadLetter,
+        (false, _) if (came_from_here || was_here) && !job.state.is_terminal() => {
+            StaleReceiptReason::Unknown
         }
         (false, _) => StaleReceiptReason::Gone,
         (true, Some(_)) => StaleReceiptReason::Late,
