@@ -44,6 +44,8 @@ fn unique_jobs_are_merged() {
     each_mode_merges_as_the_manual_says(&user);
     waiting_follows_the_other_job(&user, &server);
     files_have_unique_jobs(&user);
+    let long = format!("add long --unique {}", "k".repeat(1000));
+    assert_eq!(run(&user, &long), run(&user, &long));
     for flag in ["--unique k", "--on-duplicate skip"] {
         let refusal = user.queue(&words(&format!("schedule set s --every 1h {flag}"))).complaint(2);
         assert!(refusal.contains("use --overlap skip"), "{refusal}");

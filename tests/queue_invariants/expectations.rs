@@ -52,8 +52,6 @@ pub(crate) enum Fact {
     Ageless,
     /// Its worker ruled out another attempt.
     Refused,
-    /// Not even its tombstone is left.
-    Forgotten,
 }
 
 #[derive(Debug)]
@@ -81,8 +79,6 @@ pub(crate) struct Job {
     is_replacement: bool,
     /// The dependencies that a user has overridden.
     overridden: BTreeSet<usize>,
-    /// The dependencies that had expired or moved to the dead letters when they failed this job.
-    lost: BTreeSet<usize>,
     parents: BTreeSet<usize>,
 }
 
@@ -245,7 +241,6 @@ impl Expectations {
                 serial,
                 is_replacement: false,
                 overridden: [].into(),
-                lost: [].into(),
                 parents: add.job.depends_on.iter().map(|id| self.position(id)).collect(),
             });
         }
@@ -294,14 +289,10 @@ impl Expectations {
             let parent = &self.jobs[index];
             let is_removed = parent.is(Fact::Discarded)
                 || parent.state == JobState::Cancelled && parent.source.is_none();
-            // A known limitation: nothing records how a forgotten dependency ended, unless it failed this job.
-            let is_unknown =
-                parent.is(Fact::Forgotten) && !self.jobs[position].lost.contains(&index);
-            if ignores_dependencies || is_removed || is_unknown {
+            if ignores_dependencies || is_removed {
                 self.jobs[position].overridden.insert(index);
             }
         }
-        self.jobs[position].lost.clear();
         self.jobs[position].restart(self.now);
     }
 
@@ -484,11 +475,6 @@ impl Expectations {
                 let holds = job.parents.iter().any(|parent| {
                     self.jobs[*parent].has_failed() || self.jobs[*parent].is(Fact::Requeued)
                 });
-                let is_lost = |parent: &usize| {
-                    self.jobs[*parent].source.is_some()
-                        || self.jobs[*parent].state == JobState::Expired
-                };
-                self.jobs[position].lost = job.parents.iter().copied().filter(is_lost).collect();
                 (Invariant::NoSilentLoss, holds, Some(Feature::Dependencies))
             }
             _ if job.is(Fact::Final) => return,

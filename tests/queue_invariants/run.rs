@@ -196,10 +196,7 @@ impl Run {
     fn read(&mut self) {
         for position in 0..self.users.jobs.len() {
             let job = &mut self.users.jobs[position];
-            let Some(outline) = self.state.outline(&job.add.job.id) else {
-                job.facts.insert(Fact::Forgotten);
-                continue;
-            };
+            let Some(outline) = self.state.outline(&job.add.job.id) else { continue };
             let why = self.state.why(&outline.id);
             job.effects.extend(why.iter().flat_map(|why| &why.obstacles).filter_map(|reason| {
                 match reason {

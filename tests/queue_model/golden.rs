@@ -415,8 +415,8 @@ fn bytes_of_merged_adds_and_share_limits_are_those_of_version_6() {
 /// The first record of each new kind in random histories.
 #[test]
 fn bytes_of_marks_holds_and_periods_are_those_of_version_7() {
-    let mut firsts: [Option<Vec<u8>>; 7] = Default::default();
-    for seed in 1..4 {
+    let mut firsts: [Option<Vec<u8>>; 8] = Default::default();
+    for seed in 1..8 {
         let profile = Profile { version: 7, collides: true, marks_from: 0, ..Profile::of(seed) };
         let (mut generator, mut state) =
             (Generator::new(seed, profile), State::with_limits(profile.limits));
@@ -432,6 +432,7 @@ fn bytes_of_marks_holds_and_periods_are_those_of_version_7() {
                     Record::RateChange(..) => 4,
                     Record::RateWindowStart(..) => 5,
                     Record::Shortage => 6,
+                    Record::LostDependency(..) => 7,
                     _ => continue,
                 };
                 firsts[kind].get_or_insert_with(|| options().serialize(&record).unwrap());
@@ -439,7 +440,7 @@ fn bytes_of_marks_holds_and_periods_are_those_of_version_7() {
         }
     }
     let all = firsts.map(|first| first.expect("the histories have each kind")).concat();
-    assert_eq!((all.len(), xxh3_64(&all)), (307, 15_981_651_600_088_282_663), "{FORMAT}");
+    assert_eq!((all.len(), xxh3_64(&all)), (322, 8_367_813_890_958_682_768), "{FORMAT}");
 }
 
 /// What the rules make of a long history that follows one version of them.
@@ -497,7 +498,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(7, true),
-        (122_304, 806_349_113_884_764_744),
+        (122_681, 8_161_650_660_926_331_907),
         "version 7: {CHANGED}"
     );
     assert_eq!(

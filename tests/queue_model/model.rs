@@ -161,7 +161,7 @@ pub(crate) struct Job {
     marks: Marks,
     /// The end of a delay that `replace` doesn't shorten.
     not_before: Option<u64>,
-    /// The dependencies that had expired or were dead letters when it failed or was retried.
+    /// The dependencies that were lost when their ids were forgotten.
     lost_dependencies: Vec<JobId>,
 }
 
@@ -216,6 +216,8 @@ pub(crate) struct End {
 }
 
 pub(crate) struct Grave {
+    /// Whether it was dropped at the limit of dead letters.
+    is_dropped: bool,
     dead_letter_of: Option<QueueName>,
     pub(crate) new: NewJob,
     /// The job's last queue, if it left in version 6 or later.
@@ -251,7 +253,6 @@ impl Job {
     fn begin_anew(&mut self) {
         (self.used, self.lost, self.expires_at, self.not_before) = (0, 0, None, None);
         (self.progress, self.result, self.doomed) = (None, None, None);
-        self.lost_dependencies.clear();
     }
 
     /// What everybody is told that it is.

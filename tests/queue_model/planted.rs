@@ -91,6 +91,7 @@ pub(crate) enum Rule {
     RetriesAwaitExpired,
     RetriesAwaitLetters,
     LostDependenciesAreRecorded,
+    DroppedLettersAreLost,
     GoneDependenciesRefuse,
     AddsRepeatAfterMove,
     MarkNamesFirstSource,
@@ -198,7 +199,7 @@ const RULES_OF_GIVING_UP: [Rule; 14] = [
 ];
 
 /// The rules of version 7 that runs with collisions notice. `large.rs` has the others.
-const RULES_OF_COLLISIONS: [Rule; 55] = [
+const RULES_OF_COLLISIONS: [Rule; 56] = [
     Rule::BlockedJobsDontAge,
     Rule::LettersAge,
     Rule::AgeAfterReplace,
@@ -222,6 +223,7 @@ const RULES_OF_COLLISIONS: [Rule; 55] = [
     Rule::RetriesAwaitExpired,
     Rule::RetriesAwaitLetters,
     Rule::LostDependenciesAreRecorded,
+    Rule::DroppedLettersAreLost,
     Rule::GoneDependenciesRefuse,
     Rule::AddsRepeatAfterMove,
     Rule::MarkNamesFirstSource,

@@ -139,8 +139,8 @@ fn plan_of(on: &BulkCommand, found: &SearchResult) -> StepPlan {
         BulkAction::Retry
         | BulkAction::RetryIgnoringDependencies
         | BulkAction::MoveBack
-        | BulkAction::Cancel => JobActionCost { bytes: 0, dependencies },
-        BulkAction::Discard => JobActionCost::default(),
+        | BulkAction::Cancel
+        | BulkAction::Discard => JobActionCost { bytes: 0, dependencies },
         BulkAction::Change(change) => JobActionCost { bytes: bytes_of(change), dependencies: 0 },
     };
     let cut = steps::cut(found.jobs.iter().map(|(job, dependencies)| (*job, cost(*dependencies))));

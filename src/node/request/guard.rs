@@ -29,6 +29,8 @@ const COPIED_BYTES_MAX: u64 = 16 << 20;
 
 /// Visiting this many lanes or queues costs a claim about as much as one job.
 const LANES_PER_STEP: usize = 20;
+/// Up to this many lanes, claims are let in without a look at the state, which may have to wait for an entry.
+const LANES_UNCOUNTED: usize = 100;
 
 /// Decides which work may enter the log.
 #[derive(Debug)]
@@ -110,7 +112,15 @@ impl ResourceGuard {
             self.coming_bytes.fetch_add(bytes, Ordering::Relaxed);
             work.charge = Some(Arc::new(InFlightBytesGuard(Arc::clone(&self.coming_bytes), bytes)));
         }
-        work.steps += work.claims * (self.observers.lanes_per_claim() / LANES_PER_STEP);
+        if work.has_claims && self.observers.lanes_per_claim() > LANES_UNCOUNTED {
+            let claims = work.claims();
+            work.steps += self.replica.look(|machine| {
+                claims
+                    .iter()
+                    .map(|claim| machine.state().lanes_of_claim(claim) / LANES_PER_STEP)
+                    .sum::<usize>()
+            });
+        }
         Ok(work)
     }
 

@@ -36,8 +36,8 @@ pub(crate) struct EncodedCommands {
     pub(crate) bytes: usize,
     /// How many jobs the commands may change or look up.
     pub(crate) steps: usize,
-    /// How many of the commands are claims.
-    pub(super) claims: usize,
+    /// Whether a command is a claim.
+    pub(super) has_claims: bool,
     /// The lane of the least urgent command.
     pub(crate) lane: PriorityLane,
     /// The step of a shortage from which one of the commands is refused.
@@ -62,7 +62,7 @@ impl EncodedCommands {
             commands: Vec::new(),
             bytes: 0,
             steps: 0,
-            claims: 0,
+            has_claims: false,
             lane: PriorityLane::Holder,
             refused_from: Pressure::Full,
             has_texts: false,
@@ -121,6 +121,16 @@ impl EncodedCommands {
         work
     }
 
+    /// The claims among the commands.
+    pub(super) fn claims(&self) -> Vec<Claim> {
+        let claim_in = |encoded: &Bytes| match codec::decode_command(encoded).ok()? {
+            Command::Claim(claim) => Some(claim),
+            Command::ClaimWith(with) => Some(with.claim),
+            _ => None,
+        };
+        self.commands.iter().filter_map(claim_in).collect()
+    }
+
     /// Counts the work as in progress until its last clone is dropped.
     pub(crate) fn admit(mut self, admission: &Arc<Admission>) -> Result<Self, NotAppliedReason> {
         if self.bytes > codec::COMMAND_BYTES_MAX {
@@ -137,7 +147,7 @@ impl EncodedCommands {
     fn push(&mut self, command: &Command, encoded: Bytes) {
         self.bytes += encoded.len();
         self.steps += steps(command);
-        self.claims += usize::from(matches!(command, Command::Claim(_) | Command::ClaimWith(_)));
+        self.has_claims |= matches!(command, Command::Claim(_) | Command::ClaimWith(_));
         self.lane = self.lane.max(PriorityLane::of(command));
         self.refused_from = self.refused_from.min(demand::refused_from(command));
         self.has_texts |= demand::has_texts(command);

@@ -219,6 +219,10 @@ impl<T> SparseArray64<T> {
     }
 
     fn position_of(&self, digit: u32) -> usize {
+        // Most nodes have no gaps, and the baseline of x86-64 has no instruction that counts bits.
+        if digit <= self.used.trailing_ones() {
+            return digit as usize;
+        }
         (self.used & ((1 << digit) - 1)).count_ones() as usize
     }
 

@@ -1,15 +1,21 @@
-//! The jobs that unfinished jobs depend on, whether these dependencies are met or not.
+//! The jobs that other jobs depend on, whether these dependencies are met or not.
 
 use std::collections::BTreeMap;
 
 use crate::{JobId, JobState, model::job::Job};
 
-/// How many unfinished jobs depend on each job. Derived from the jobs; rebuilt at load.
+/// How many jobs depend on each job. Derived from the jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct DependentCounts {
-    by_job: BTreeMap<JobId, u32>,
-    /// The sum of the counts.
+    by_job: BTreeMap<JobId, Count>,
+    /// The sum of both counts of all jobs. It falls by a job's dependencies when the job ends, and again when it leaves.
     pub(crate) total: usize,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Count {
+    all: u32,
+    unfinished: u32,
 }
 
 impl DependentCounts {
@@ -18,36 +24,55 @@ impl DependentCounts {
         self.by_job.len()
     }
 
+    /// Whether an unfinished job depends on this one.
     pub(crate) fn contains(&self, id: &JobId) -> bool {
+        self.by_job.get(id).is_some_and(|count| count.unfinished > 0)
+    }
+
+    /// Whether any job of the state depends on this one.
+    pub(crate) fn is_named(&self, id: &JobId) -> bool {
         self.by_job.contains_key(id)
     }
 
-    /// Counts the dependencies of a job that was added or put back.
-    pub(crate) fn enter(&mut self, job: &Job) {
+    /// Counts the dependencies of a job that enters the state.
+    #[inline]
+    pub(crate) fn add(&mut self, job: &Job) {
         for id in job.depends_on() {
-            *self.by_job.entry(id.clone()).or_default() += 1;
-            self.total += 1;
+            let is_unfinished = !job.state().is_terminal();
+            let count = self.by_job.entry(id.clone()).or_default();
+            count.all += 1;
+            count.unfinished += u32::from(is_unfinished);
+            self.total += 1 + usize::from(is_unfinished);
         }
     }
 
-    /// Removes the dependencies of a job that has finished.
-    fn leave(&mut self, job: &Job) {
+    /// Removes the dependencies of a finished job that leaves the state.
+    pub(crate) fn remove(&mut self, job: &Job) {
         for id in job.depends_on() {
             let Some(count) = self.by_job.get_mut(id) else { continue };
-            *count -= 1;
+            count.all -= 1;
             self.total -= 1;
-            if *count == 0 {
+            if count.all == 0 {
                 self.by_job.remove(id);
             }
         }
     }
 
     /// Updates the counts after a job's state has changed.
+    #[inline]
     pub(crate) fn follow(&mut self, before: JobState, job: &Job) {
-        match (before.is_terminal(), job.state().is_terminal()) {
-            (false, true) => self.leave(job),
-            (true, false) => self.enter(job),
-            _ => {}
+        if job.depends_on().is_empty() || before.is_terminal() == job.state().is_terminal() {
+            return;
+        }
+        for id in job.depends_on() {
+            let Some(count) = self.by_job.get_mut(id) else { continue };
+            if before.is_terminal() {
+                count.unfinished += 1;
+                self.total += 1;
+            } else {
+                count.unfinished -= 1;
+                self.total -= 1;
+            }
         }
     }
 }

@@ -36,7 +36,7 @@ use crate::{
         schedules::UnfinishedJobsBySchedule,
         share_limits::{Share, ShareLoads},
     },
-    read::weight::{EstimateFootprint, StateFootprint},
+    read::weight::{EstimateFootprint, StateFootprint, lost_dependency},
     workers::{session::SessionLeaseIndex, worker::LastSeenIndex},
 };
 
@@ -114,6 +114,7 @@ impl Indexes {
             indexes.inter(&tombstone.id, number);
         }
         indexes.size += state.remains.values().map(RetainedResult::weigh).sum();
+        indexes.size += state.lost_dependencies.keys().map(lost_dependency).sum();
         indexes.size += state.schedules.values().map(Schedule::weigh).sum();
         indexes.size += state.access.tokens().map(TokenRecord::weigh).sum();
         for worker in state.workers.values() {
@@ -196,8 +197,8 @@ impl Indexes {
         if job.conditional().is_some() && !job.state().is_terminal() {
             self.distinct_needs.enter(job);
         }
+        self.needed.add(job);
         if !job.state().is_terminal() {
-            self.needed.enter(job);
             self.unfinished_runs.enter(job);
         }
         if let Some(lease) = job.lease() {
@@ -226,6 +227,7 @@ impl Indexes {
         self.timers.leave(job);
         self.dependents.leave(job);
         self.dependents.on_gone(&job.id);
+        self.needed.remove(job);
         for attempt in &job.attempts {
             self.forget(job.number, attempt);
         }

@@ -283,9 +283,14 @@ impl ReadyJobs {
         }
     }
 
-    /// The number of queues that have ready jobs with shares.
-    pub(crate) fn sharing_len(&self) -> usize {
-        self.sharing.len()
+    /// The queues that have ready jobs with shares.
+    pub(crate) fn sharing(&self) -> &BTreeSet<QueueName> {
+        &self.sharing
+    }
+
+    /// The memory of a queue's lanes, bytes.
+    pub(crate) fn lanes_bytes_of(&self, queue: &QueueName) -> usize {
+        self.queues.get(queue).map_or(0, |lanes| lanes.bytes)
     }
 
     pub(crate) fn has_shares(&self) -> bool {

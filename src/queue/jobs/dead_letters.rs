@@ -12,6 +12,9 @@ use crate::{
     state::FoundJobOrTombstone,
 };
 
+/// The most dependencies of the jobs that one discard removes. Its response says that there are more jobs.
+const DISCARDED_DEPENDENCIES_MAX: usize = 50_000;
+
 /// Limits for the dead letters that stay after their retention. Beyond either limit, the oldest are deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterBounds {
@@ -153,7 +156,10 @@ impl State {
     pub(crate) fn drop_dead_letter(&mut self) -> bool {
         let next = self.next_dropped().filter(|_| self.can_add_tombstones());
         let Some((number, is_beyond)) = next else { return false };
-        self.dead_letters.dropped += u64::from(is_beyond);
+        if is_beyond {
+            self.dead_letters.dropped += 1;
+            self.on_dropped(number);
+        }
         self.bury(number);
         true
     }
@@ -172,6 +178,7 @@ impl State {
         if let Some(FoundJobOrTombstone::Job(job)) = self.find(id) {
             let number = job.number;
             self.remove_finished(number);
+            self.on_forgotten(id, true);
         }
     }
 
@@ -200,7 +207,12 @@ impl State {
         }
         let counts = self.indexes.counts.queues.get(&discard.queue);
         let failed = counts.into_iter().flat_map(|it| it.in_terminal_state(JobState::Failed));
-        let chosen: Vec<JobNumber> = failed.take(discard.limit as usize).collect();
+        let mut dependencies = 0;
+        let fits = |number: &JobNumber| {
+            dependencies += self.job_numbered(*number).depends_on().len();
+            dependencies <= DISCARDED_DEPENDENCIES_MAX || self.version < Version::SEVENTH
+        };
+        let chosen: Vec<JobNumber> = failed.take(discard.limit as usize).take_while(fits).collect();
         self.discard_all(&chosen)
     }
 

@@ -201,16 +201,6 @@ impl State {
         self.find_or_moved(id).map(|kept| self.state_for_dependents(&kept))
     }
 
-    /// The dependencies that have expired or are moved dead letters, in ascending order. They may leave the state without any
-    /// user having decided that their dependents may run.
-    pub(crate) fn lost_among(&self, dependencies: &[JobId]) -> Vec<JobId> {
-        let is_lost = |id: &&JobId| {
-            self.version >= Version::SEVENTH
-                && self.find_or_moved(id).is_some_and(|kept| kept.is_lost())
-        };
-        dependencies.iter().filter(is_lost).cloned().collect::<BTreeSet<_>>().into_iter().collect()
-    }
-
     /// At the switch to version 7: retried jobs that weren't updated yet keep waiting for their lost dependencies.
     pub(crate) fn keep_waiting_for_lost_dependencies(&mut self) {
         let mut ended = std::mem::take(&mut self.indexes.dependents.put_back.ended);
@@ -275,10 +265,8 @@ impl State {
         let job = self.job_numbered(number);
         match status_after(job, &dependency, ended_as) {
             DependencyStatus::Failed(reason) => {
-                let (failed, lost) =
-                    (self.ending(EndState::Failed), self.lost_among(job.depends_on()));
+                let failed = self.ending(EndState::Failed);
                 self.transition(number, changes, |job| {
-                    job.edit_holds(|holds| holds.lost_dependencies = lost);
                     job.report_mut().failure = Some(reason.into());
                     job.phase = failed;
                 });
@@ -295,7 +283,6 @@ impl State {
                 let freed = self.phase_after_dependencies(job);
                 self.transition(number, changes, |job| {
                     job.meet_all();
-                    job.edit_holds(|holds| holds.lost_dependencies.clear());
                     job.phase = freed;
                 });
                 self.restart_age(number);
@@ -316,12 +303,6 @@ impl State {
 }
 
 impl FoundJobOrTombstone<'_> {
-    /// Whether the job has expired, or is a moved dead letter that wasn't discarded.
-    pub(crate) fn is_lost(&self) -> bool {
-        let is_discarded = matches!(self, Self::Tombstone(..)) && self.state() == JobState::Failed;
-        self.state() == JobState::Expired || self.dead_letter_of().is_some() && !is_discarded
-    }
-
     pub(crate) fn state(&self) -> JobState {
         match self {
             Self::Job(job) => job.state(),

@@ -91,7 +91,7 @@ impl State {
             return distinct_needs.len();
         }
         *search = ClaimSearch::default();
-        distinct_needs.len() + ready.sharing_len()
+        distinct_needs.len() + ready.sharing().len()
     }
 
     fn grant(

@@ -9,10 +9,9 @@ use thin_vec::ThinVec;
 
 use crate::{
     ATTEMPTS_UNLIMITED, AddedJob, CallEffect, Change, Command, CommandReply, ConditionState,
-    Conditions, Delay, JobHolds, JobId, JobMarks, JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX,
-    LEASE_MS_MIN, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob,
-    OnDuplicate, PRIORITY_MAX, QueueName, QueueRestriction, Rejection, State, TAGS_MAX, Transition,
-    Version,
+    Conditions, Delay, JobId, JobMarks, JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN,
+    MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate,
+    PRIORITY_MAX, QueueName, QueueRestriction, Rejection, State, TAGS_MAX, Transition, Version,
     index::id_index,
     jobs::dependency::{self, InitialDependencyStatus},
     model::{
@@ -431,11 +430,8 @@ impl State {
                 (Phase::Blocked(wake), Some(relations), None)
             }
             InitialDependencyStatus::Failed(reason) => {
-                let lost_dependencies = self.lost_among(&new.depends_on);
-                let holds = (!lost_dependencies.is_empty())
-                    .then(|| Box::new(JobHolds { lost_dependencies, not_before: None }));
                 let report =
-                    WorkerOutput { failure: Some(reason.into()), holds, ..WorkerOutput::default() };
+                    WorkerOutput { failure: Some(reason.into()), ..WorkerOutput::default() };
                 (self.ending(EndState::Failed), Some(relations), Some(Box::new(report)))
             }
         }

@@ -36,11 +36,10 @@ impl State {
     /// are removed first. When no job is left, their results are removed in the same order. Failed jobs stay, and so do jobs
     /// that others depend on. Replies with the number of steps; 0 if nothing is left to remove.
     pub(crate) fn evict_finished(&mut self, room: EvictFinishedJobs) -> CommandReply {
-        let mut steps = 0;
-        while steps < room.most.min(self.limits.steps_max) && self.remove_early(room.with_results) {
-            steps += 1;
-        }
-        CommandReply::RoomMade(steps)
+        let most = room.most.min(self.limits.steps_max);
+        let mut left = most;
+        self.take_steps(&mut left, |state| state.remove_early(room.with_results));
+        CommandReply::RoomMade(most - left)
     }
 
     fn remove_early(&mut self, with_results: bool) -> bool {

@@ -18,7 +18,8 @@ impl State {
         steps_left
     }
 
-    /// Takes steps until there is nothing to do or none is left. Since version 7, each dependency of a job that ends counts, too.
+    /// Takes steps until there is nothing to do or none is left. Since version 7, each dependency of a job that ends or
+    /// leaves counts, too.
     #[inline]
     pub(crate) fn take_steps(&mut self, left: &mut u32, mut step: impl FnMut(&mut Self) -> bool) {
         while *left > 0 {
@@ -226,6 +227,7 @@ impl State {
     pub(crate) fn remove_finished(&mut self, number: JobNumber) {
         let Some(job) = self.jobs.remove(number) else { return };
         self.indexes.remove(&job);
+        self.forget_lost_of(&job);
         self.attributes.release(&job.attributes);
         if let Some(conditional) = job.conditional() {
             self.needs.release(&conditional.needs);
@@ -241,6 +243,7 @@ impl State {
             return false;
         };
         self.indexes.places.remove(&gone.id, JobOrTombstoneNumber::Tombstone(number));
+        self.on_forgotten(&gone.id, gone.is_lost());
         true
     }
 }

@@ -13,6 +13,7 @@ pub(crate) mod eviction;
 pub(crate) mod expiry;
 pub(crate) mod idempotency;
 pub(crate) mod leaderless_time;
+mod lost_dependencies;
 mod lost_payloads;
 pub(crate) mod removed;
 pub(crate) mod retry;

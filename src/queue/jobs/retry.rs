@@ -111,14 +111,12 @@ impl State {
             Dependencies::Await => self.retried_dependencies(job),
             Dependencies::Ignore => RetriedDependencies::default(),
         };
-        let lost = if unmet.is_empty() { Vec::new() } else { self.lost_among(job.depends_on()) };
         let blocked =
             if self.waits_for_failed(job) { Phase::PutBack } else { Phase::Blocked(None) };
         let too_old_at = self.too_old_at(self.queues.get(&job.attributes.queue), Delay::None);
         self.transition(number, changes, |job| {
             job.reset_attempts();
             job.expire_at(too_old_at);
-            job.edit_holds(|holds| holds.lost_dependencies = lost);
             job.phase = if unmet.is_empty() { Phase::Pending } else { blocked };
             if let Some(relations) = job.relations_mut() {
                 relations.wait_for(unmet);
@@ -141,7 +139,7 @@ impl State {
         let was_lost = |id: &JobId| {
             // Version 6 recorded it only in the job's error.
             let failure = job.report().and_then(|report| report.failure.as_deref());
-            job.holds().is_some_and(|holds| holds.lost_dependencies.binary_search(id).is_ok())
+            self.has_lost(job, id)
                 || failure.is_some_and(|it| it == dependency::reason(id, JobState::Expired))
         };
         for id in job.depends_on().iter().collect::<BTreeSet<_>>() {
@@ -162,7 +160,9 @@ impl State {
                     }
                     false
                 }
-                Some(tombstone @ FoundJobOrTombstone::Tombstone(..)) => tombstone.is_lost(),
+                Some(FoundJobOrTombstone::Tombstone(_, tombstone)) => {
+                    tombstone.is_lost() || self.has_lost(job, id)
+                }
                 _ => was_lost(id),
             };
             found.gone = found.gone.or_else(|| is_gone.then(|| id.clone()));

@@ -236,7 +236,10 @@ impl State {
             // A claim in this entry must not get it.
             self.ending(EndState::Expired)
         } else {
-            self.phase_after(Delay::For(delay_ms))
+            let not_before = job.holds().and_then(|holds| holds.not_before).unwrap_or_default();
+            self.phase_after(Delay::For(
+                delay_ms.max(not_before.0.saturating_sub(self.promised_clock().0)),
+            ))
         };
         self.transition(number, changes, |job| {
             job.end_attempt(ended);

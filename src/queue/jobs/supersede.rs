@@ -66,7 +66,8 @@ impl State {
             return;
         };
         let heir = if job.marks().is_superseded {
-            self.newest_with(key, false, JobNumber(u64::MAX))
+            let newest = |has_started| self.newest_with(key, has_started, JobNumber(u64::MAX));
+            newest(false).or_else(|| newest(true))
         } else {
             Some(number)
         };
@@ -75,7 +76,9 @@ impl State {
         self.resize(heir, |job| {
             job.edit_holds(|holds| holds.not_before = holds.not_before.max(Some(end)));
         });
-        if self.due_at(self.job_numbered(heir)).is_some_and(|due| due < end) {
+        // A prefetched job gets the delay when its worker releases it.
+        let job = self.job_numbered(heir);
+        if job.lease().is_none() && self.due_at(job).is_some_and(|due| due < end) {
             let phase = self.phase_after(Delay::For(delay_ms));
             self.transition(heir, changes, |job| job.phase = phase);
             self.extend_age(heir);

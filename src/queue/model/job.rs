@@ -227,13 +227,11 @@ pub(crate) struct WorkerOutput {
     pub(crate) holds: Option<Box<JobHolds>>,
 }
 
-/// The reasons why a `replace` or a retry must not start a job at once. Since log version 7.
+/// The reasons why a `replace` must not start a job at once. Since log version 7.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobHolds {
     /// The end of a delay that came with `pause_share_ms`, such as a `Retry-After`. Only for unique jobs.
     pub(crate) not_before: Option<ClockMs>,
-    /// The dependencies that had expired or were moved dead letters when the job failed or was retried, in ascending order.
-    pub(crate) lost_dependencies: Vec<JobId>,
 }
 
 /// A job's position in the order of claims; the smallest comes first. Sorts by priority, highest first, then by add

@@ -15,7 +15,7 @@ use std::{
 };
 
 use crate::{
-    AddedJob, CommandReply, ConditionState, Edit, EditedField, GroupName, Job, JobId,
+    AddedJob, Claim, CommandReply, ConditionState, Edit, EditedField, GroupName, Job, JobId,
     KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs, Notes, OperationRecord, QueueName,
     QueueRecord, Recurrence, RetainedResult, RetryPolicy, Schedule, ShareName, State, TokenRecord,
     Version, WorkerRecord,
@@ -52,7 +52,7 @@ const STORED_PAYLOAD: StateFootprint = size(0, 28);
 const ATTEMPT: StateFootprint = size(240, 76);
 /// An attempt that ended in a shortage, with the longest error. It isn't in the index of claims, and shares its names.
 const SHORT_ATTEMPT: StateFootprint = size(144 + SHORT_ERROR_BYTES, 78 + SHORT_ERROR_BYTES);
-const HOLDS: StateFootprint = size(48, 33);
+const HOLDS: StateFootprint = size(16, 25);
 const MARKS: StateFootprint = size(48, 21);
 const EXTRAS: StateFootprint = size(80, 20);
 const TAGS: StateFootprint = size(24, 0);
@@ -73,6 +73,7 @@ const LISTED: StateFootprint = size(36, 8);
 const ATTRIBUTES: StateFootprint = size(260, 69);
 const TOMBSTONE: StateFootprint = size(64, 59);
 const REMAINS: StateFootprint = size(170, 41);
+const LOST_DEPENDENCY: StateFootprint = size(80, 24);
 const QUEUE: StateFootprint = size(650, 174);
 const RETRY_POLICY: StateFootprint = size(150, 48);
 const PURGE: StateFootprint = size(250, 44);
@@ -104,7 +105,7 @@ const QUEUE_WITH_READY_JOBS_BYTES: usize = 560;
 /// A line of a group.
 const GROUP_BYTES: usize = 150;
 const UNMET_DEPENDENCY_BYTES: usize = 40;
-const NEEDED_JOB_BYTES: usize = 44;
+const NEEDED_JOB_BYTES: usize = 52;
 const SCHEDULE_UNDER_WAY_BYTES: usize = 340;
 /// A worker or a session that holds jobs.
 const HOLDER_BYTES: usize = 280;
@@ -117,6 +118,9 @@ const QUEUE_WITH_BUSY_SHARES_BYTES: usize = 360;
 const LANE_BYTES: usize = 160;
 /// With most of the tree that the first lane with needs of a queue or a share allocates.
 const LANE_WITH_NEEDS_BYTES: usize = 1000;
+
+/// With more queues that have shares or limits, a claim that names no queue is assumed to visit all lanes.
+const QUEUES_COUNTED_MAX: usize = 100;
 
 impl State {
     /// The approximate memory of the state, bytes, without stored payloads. The allocator hands out at most 1.3 times as much.
@@ -159,7 +163,29 @@ impl State {
     pub fn lanes_per_claim(&self) -> usize {
         let Indexes { ready, counts, bounds, .. } = &*self.indexes;
         let reorders = ready.has_shares() || !bounds.on_grants.is_empty();
-        ready.sharing_len() + if reorders { counts.by_type.len() } else { 0 }
+        ready.sharing().len() + if reorders { counts.by_type.len() } else { 0 }
+    }
+
+    /// The same bound for one claim, without the queues that it can't get jobs from. Costs one step per queue that it names.
+    pub fn lanes_of_claim(&self, claim: &Claim) -> usize {
+        let Indexes { ready, bounds, .. } = &*self.indexes;
+        let lanes = |queue: &QueueName| ready.lanes_bytes_of(queue) / LANE_BYTES;
+        let own = if !claim.queues.is_empty() {
+            let reorders = |queue: &&QueueName| {
+                ready.sharing().contains(*queue) || bounds.on_grants.contains(*queue)
+            };
+            claim.queues.iter().filter(reorders).map(lanes).sum()
+        } else if ready.sharing().len() + bounds.on_grants.len() <= QUEUES_COUNTED_MAX {
+            ready
+                .sharing()
+                .iter()
+                .chain(&bounds.on_grants)
+                .map(|queue| if ready.is_private(queue) { 1 } else { lanes(queue) })
+                .sum()
+        } else {
+            usize::MAX
+        };
+        own.min(self.lanes_per_claim())
     }
 
     fn size_of_records(&self) -> StateFootprint {
@@ -272,7 +298,7 @@ impl EstimateFootprint for WorkerOutput {
         let reported = [&self.progress, &self.result].into_iter().flatten().map(bytes::Bytes::len);
         let failure = self.failure.as_deref().map_or(0, str::len);
         let then = self.then.values().map(|then| THEN + then.iter().map(AddedJob::weigh).sum());
-        let holds = self.holds.as_ref().map(|holds| HOLDS + ids(&holds.lost_dependencies));
+        let holds = self.holds.as_ref().map(|_| HOLDS);
         REPORT + holds.unwrap_or_default() + text(reported.sum::<usize>() + failure) + then.sum()
     }
 }
@@ -426,6 +452,11 @@ impl EstimateFootprint for BTreeMap<String, String> {
     fn weigh(&self) -> StateFootprint {
         map(self.iter().map(|(name, value)| name.len() + value.len()))
     }
+}
+
+/// The size of an entry in [`State::lost_dependencies`].
+pub(crate) fn lost_dependency(id: &JobId) -> StateFootprint {
+    LOST_DEPENDENCY + texts([id.as_str()])
 }
 
 /// The size of a map whose entries have texts of these lengths.

@@ -444,3 +444,61 @@ async fn a_superseded_job_is_spared_only_while_it_has_dependents() {
     it.skip(61).await;
     assert_eq!(it.site.state_of("parent").await, "cancelled");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_is_refused_if_a_dependency_was_lost_after_the_job_failed() {
+    for is_lost in [true, false] {
+        let it = SqsServer::of(json!({})).await;
+        it.add("first", json!({})).await;
+        it.add("parent", json!({"expires_in_ms": "1m"})).await;
+        it.add("child", json!({"depends_on": ["first", "parent"]})).await;
+        it.on_job("cancel", "first", json!({})).await;
+        if !is_lost {
+            it.end_next("q", "complete", json!({})).await;
+        }
+        it.forget().await;
+        let retried = it.site.call("/work/retry", json!({"queue": "q"})).await;
+        assert_eq!(retried["count"], u64::from(!is_lost));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_that_was_dropped_at_the_limit_is_not_overridden() {
+    let it = SqsServer::of(json!({})).await;
+    assert_eq!(it.site.put("/dead-letters", r#"{"max_jobs":1}"#).await.status, 200);
+    it.add("parent", json!({})).await;
+    it.add("child", after_parent()).await;
+    it.give_up("q").await;
+    for _ in 0..3 {
+        it.skip(HOUR + 1).await;
+        it.site.refuses("/work/retry", json!({"work_id": "child"}), "ignore_dependencies").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prefetched_job_inherits_a_retry_after_at_its_release() {
+    let it = SqsServer::of(json!({})).await;
+    let job = json!({"unique": "k", "on_duplicate": "replace"});
+    it.add("old", job.clone()).await;
+    let old = it.take("q").await;
+    it.add("new", job).await;
+    let new = it.take("q").await;
+    it.site.settle("fail", &old, json!({"retry_in_ms": "10m", "pause_share_ms": "10m"})).await;
+    it.site.settle("release", &new, json!({"unstarted": true})).await;
+    assert_eq!(it.site.state_of("new").await, "scheduled");
+    it.skip(601).await;
+    assert_eq!(it.take("q").await["payload"], "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delete_fails_after_its_message_has_moved_back() {
+    let it = SqsServer::with("dead", json!({})).await;
+    it.create("q", json!({"RedrivePolicy": redrive("dead", 1)})).await;
+    it.add("a", json!({})).await;
+    it.give_up("q").await;
+    let message = it.next("dead").await;
+    it.skip(31).await;
+    it.on_job("change", "a", json!({"back": true})).await;
+    assert_eq!(it.call_with("DeleteMessage", "dead", handle(&message), &[]).await.status, 400);
+    assert_eq!(it.site.state_of("a").await, "pending");
+}

@@ -86,6 +86,7 @@ impl Model {
         if let Some(at) = self.position_of(id).filter(|at| self.is_outdated(&self.jobs[*at])) {
             self.encounter("dead letter replaced");
             self.jobs.remove(at);
+            self.record_lost(id);
             self.drop_deleted_queues_without_jobs();
         }
     }

@@ -24,8 +24,9 @@ impl Model {
 
     pub(super) fn evict_finished(&mut self, room: EvictFinishedJobs) -> CommandReply {
         let most = room.most.min(self.limits.steps_max);
-        let steps = (0..most).take_while(|_| self.one_job_leaves_early(room.with_results)).count();
-        CommandReply::RoomMade(u32::try_from(steps).unwrap())
+        let mut left = most;
+        self.take_steps(&mut left, |model| model.one_job_leaves_early(room.with_results));
+        CommandReply::RoomMade(most - left)
     }
 
     fn one_job_leaves_early(&mut self, with_results: bool) -> bool {

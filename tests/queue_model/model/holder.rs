@@ -224,7 +224,9 @@ impl Model {
             self.finish(at, JobState::Expired);
         } else {
             self.encounter_if(expiry.is_some(), "expiry stays after a release");
-            self.schedule(at, release.delay_ms);
+            let inherited =
+                self.jobs[at].not_before.map_or(0, |end| end.saturating_sub(self.promised()));
+            self.schedule(at, release.delay_ms.max(inherited));
         }
         if is_unstarted {
             self.refund_queue(&self.jobs[at].new.queue.clone(), release.holding.token.0);

@@ -50,6 +50,8 @@ impl Model {
         });
         self.letters_dropped += u64::from(is_one_too_many);
         self.lay_to_rest(at);
+        self.graves.last_mut().unwrap().is_dropped =
+            is_one_too_many && self.follows(Rule::DroppedLettersAreLost);
         true
     }
 
@@ -67,6 +69,7 @@ impl Model {
         let keeps_mark = self.follows(Rule::TombstonesKeepMarks);
         let is_kept = leaves_early && (job.result.is_some() || has_then);
         self.graves.push(Grave {
+            is_dropped: false,
             dead_letter_of: job.dead_letter_of().filter(|_| keeps_mark).cloned(),
             new: job.asked,
             queue: (self.version >= 6).then_some(job.new.queue),
@@ -113,6 +116,11 @@ impl Model {
             .jobs
             .iter()
             .filter(|job| job.new.queue == discard.queue && job.state_seen() == JobState::Failed);
+        let mut dependencies = 0;
+        let failed = failed.take_while(|job| {
+            dependencies += job.new.depends_on.len();
+            self.version < 7 || dependencies <= 50_000
+        });
         let failed = failed.take(discard.limit as usize).map(|job| job.new.id.clone()).collect();
         self.discard_all(failed)
     }

@@ -4,7 +4,18 @@ use std::collections::BTreeSet;
 
 use queue::{JobId, JobState, OnDependencyFailure};
 
-use super::{Job, Model, Rule, time::doom};
+use super::{Grave, Job, Model, Rule, time::doom};
+
+impl Grave {
+    /// A discarded job isn't lost: a user has decided about it.
+    pub(super) fn is_lost(&self) -> bool {
+        match self.state {
+            JobState::Expired => true,
+            JobState::Failed => self.is_dropped,
+            _ => self.dead_letter_of.is_some(),
+        }
+    }
+}
 
 impl Model {
     /// For its dependents, a moved dead letter has failed, however it ends.
@@ -21,25 +32,18 @@ impl Model {
             || self.follows(Rule::RetriesAwaitLetters) && job.dead_letter_of().is_some()
     }
 
-    /// A discarded job isn't lost: a user has decided about it.
-    fn is_lost(&self, id: &JobId) -> bool {
-        let is_discarded = self.grave_of(id).is_some_and(|it| it.state == JobState::Failed);
-        self.known_or_moved(id).is_some_and(|(_, state)| {
-            state == JobState::Expired || self.source_of(id).is_some() && !is_discarded
-        })
-    }
-
-    pub(super) fn record_lost_dependencies(&mut self, at: usize) {
+    /// The id of a lost job is forgotten.
+    pub(super) fn record_lost(&mut self, id: &JobId) {
         if self.follows(Rule::LostDependenciesAreRecorded) {
-            let lost = self.jobs[at].new.depends_on.iter().filter(|id| self.is_lost(id));
-            self.jobs[at].lost_dependencies = lost.cloned().collect();
+            for job in self.jobs.iter_mut().filter(|job| job.new.depends_on.contains(id)) {
+                job.lost_dependencies.push(id.clone());
+            }
         }
     }
 
     pub(super) fn fail_by_dependency(&mut self, at: usize, reason: String) {
-        self.record_lost_dependencies(at);
-        let has_letter =
-            self.jobs[at].lost_dependencies.iter().any(|id| self.source_of(id).is_some());
+        let has_letter = self.version >= 7
+            && self.jobs[at].new.depends_on.iter().any(|id| self.source_of(id).is_some());
         self.encounter_if(has_letter, "failed with a moved dead letter");
         self.jobs[at].doomed = Some(reason);
         self.finish(at, JobState::Failed);
@@ -82,8 +86,9 @@ impl Model {
             return None;
         }
         let is_gone = |id: &&JobId| {
-            if self.grave_of(id).is_some() {
-                return self.is_lost(id);
+            if let Some(grave) = self.grave_of(id) {
+                return grave.is_lost()
+                    || grave.state != JobState::Completed && job.lost_dependencies.contains(id);
             }
             let was_lost = job.lost_dependencies.contains(id)
                 || job.doomed == Some(doom(id, JobState::Expired));

@@ -130,9 +130,6 @@ impl Model {
             job.begin_anew();
             job.expires_at = expires_at;
         });
-        if self.jobs[at].phase == JobState::Blocked {
-            self.record_lost_dependencies(at);
-        }
         self.restart_age(at, "age from a retry");
         self.note_key_met_by(at, "put back beside a job with its key");
         self.note_if_held_back(at, "put back into a closed share");

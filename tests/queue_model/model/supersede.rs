@@ -46,13 +46,13 @@ impl Model {
             return;
         }
         let heir = if job.marks.is_superseded && self.follows(Rule::DelaysAreInherited) {
-            self.holders_of_key(&job.new).into_iter().rfind(|at| self.jobs[*at].used == 0)
+            self.holders_of_key(&job.new).into_iter().max_by_key(|at| self.jobs[*at].used == 0)
         } else {
             Some(at)
         };
         let Some(heir) = heir else { return };
         self.jobs[heir].not_before = self.jobs[heir].not_before.max(Some(end));
-        if self.due_at(heir).is_some_and(|due| due < end) {
+        if !self.jobs[heir].is_leased() && self.due_at(heir).is_some_and(|due| due < end) {
             self.encounter("delay inherited from a superseded job");
             self.schedule(heir, ms);
             self.extend_age(heir);

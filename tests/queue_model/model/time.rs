@@ -21,8 +21,8 @@ enum Due {
 }
 
 impl Model {
-    /// From version 7 on, a step that ends a job costs another step for each of the job's dependencies.
-    pub(super) fn take_steps(&mut self, left: &mut u32, step: fn(&mut Self) -> bool) {
+    /// From version 7 on, a step that ends or removes a job costs another step for each of the job's dependencies.
+    pub(super) fn take_steps(&mut self, left: &mut u32, step: impl Fn(&mut Self) -> bool) {
         let dependencies = |model: &Self| -> usize {
             if !model.follows(Rule::DependenciesAreSteps) {
                 return 0;
@@ -30,8 +30,7 @@ impl Model {
             model
                 .jobs
                 .iter()
-                .filter(|job| !job.phase.is_terminal())
-                .map(|job| job.new.depends_on.len())
+                .map(|job| job.new.depends_on.len() * if job.phase.is_terminal() { 1 } else { 2 })
                 .sum()
         };
         while *left > 0 {
@@ -238,7 +237,6 @@ impl Model {
         } else {
             self.make_ready(at);
         }
-        self.jobs[at].lost_dependencies.clear();
         if self.follows(Rule::AgeAfterDependencies) {
             self.restart_age(at, "age from the last dependency");
         }
@@ -266,7 +264,10 @@ impl Model {
     fn one_grave_gone(&mut self) -> bool {
         let is_due = self.graves.first().is_some_and(|grave| grave.until <= self.clock);
         if is_due {
-            self.graves.remove(0);
+            let grave = self.graves.remove(0);
+            if grave.is_lost() {
+                self.record_lost(&grave.new.id);
+            }
         }
         is_due
     }

@@ -590,3 +590,19 @@ fn state_with_retried_jobs_is_restored_as_it_was_frozen() {
     let records = image.records().map(Ok::<_, std::convert::Infallible>);
     assert_eq!(State::restore(records).unwrap(), bench.state);
 }
+
+#[test]
+fn a_discard_stops_at_a_number_of_dependencies() {
+    let mut bench = Fixture::new();
+    bench.run(Command::Switch(Version::SEVENTH)).unwrap();
+    bench.add(job("parent")).unwrap();
+    cancel(&mut bench, "parent");
+    for n in 0..60 {
+        bench.add(after(&format!("child-{n}"), &["parent"; 1000])).unwrap();
+    }
+    let discard = crate::DiscardJobs { queue: QueueName::parse("default").unwrap(), limit: 100 };
+    for count in [50, 10] {
+        let reply = bench.act(Action::DiscardJobs(discard.clone()));
+        assert_eq!(reply, Ok(CommandReply::Discarded { once: CallEffect::First, count }));
+    }
+}

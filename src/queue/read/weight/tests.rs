@@ -701,3 +701,19 @@ fn a_restart_shares_names_as_the_running_state_does() {
         assert!(restarted * 100 <= running * 105, "{restarted} bytes instead of {running}");
     }
 }
+
+#[test]
+fn a_claim_is_charged_only_for_the_lanes_of_its_own_queues() {
+    use crate::state::tests::{Fixture, job_in};
+    let mut bench = Fixture::new();
+    bench.run(Command::Switch(Version::SEVENTH)).unwrap();
+    let jobs = (0..50).map(|n| job_in(&format!("j{n}"), "wide", &format!("t{n}"), 0)).collect();
+    let conditions =
+        vec![Conditions { share: Some("s".parse().unwrap()), ..Conditions::default() }; 50];
+    let private = ["wide".parse().unwrap()].into();
+    bench.run(Command::AddWith(AddWithConditions { jobs, conditions, private })).unwrap();
+    for (queue, lanes) in [("wide", 50), ("other", 0), ("", 1)] {
+        let claim = Claim { queues: queue.parse().into_iter().collect(), ..bench.fresh_claim() };
+        assert_eq!(bench.state.lanes_of_claim(&claim), lanes, "{queue}");
+    }
+}
