@@ -67,12 +67,17 @@ jobs:
         uses: pypa/gh-action-pypi-publish@release/v1
         with: {packages-dir: target/release-files/pypi, skip-existing: true}
 
+      # Trusted publishing needs npm 11.5.1, which Node 24 includes, and a package that names this repository.
       - if: matrix.place == 'npm'
+        uses: actions/setup-node@v5
+        with: {node-version: 24, check-latest: true}
+      - if: matrix.place == 'npm'
+        working-directory: target/release-files/npm
         run: |
-          npm config set "//registry.npmjs.org/:_authToken=$NPM_TOKEN"
-          npm publish ./target/release-files/npm/*.tgz
-        env:
-          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
+          tar -xzf quorate-*.tgz
+          (cd package && npm pkg set repository.type=git "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git")
+          tar -tzf quorate-*.tgz | tar -czf package.tgz --files-from -
+          npm publish ./package.tgz
 
       - if: matrix.place == 'image'
         uses: docker/setup-qemu-action@v3
