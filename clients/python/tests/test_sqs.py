@@ -9,7 +9,7 @@ from pathlib import Path
 import boto3
 import pytest
 from botocore.exceptions import ClientError
-from servers import program, until
+from servers import Server, program, until
 
 PAGE = (Path(__file__).parents[3] / "docs/sqs.md").read_text()
 
@@ -72,13 +72,28 @@ def test_boto3_raises_its_own_errors(own_server):
 
 # smoothmq#32
 def test_a_celery_worker_gets_tasks_over_https(own_server, tmp_path):
+    run_a_celery_task(own_server, tmp_path)
+
+
+def test_a_celery_worker_gets_tasks_over_http(tmp_path, monkeypatch):
+    with Server(tmp_path, "--gossip", "off", is_closed=False) as server:
+        server.revoke("tests")
+        monkeypatch.delenv("AWS_CA_BUNDLE")
+        for name in ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_SQS"):
+            monkeypatch.setenv(name, server.address)
+        for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+            monkeypatch.setenv(name, "any")
+        run_a_celery_task(server, tmp_path)
+
+
+def run_a_celery_task(server, tmp_path):
     with (tmp_path / "worker.log").open("w") as log:
         command = [sys.executable, "-m", "celery", "-A", "tasks", "worker", "--concurrency", "1"]
         worker = subprocess.Popen(command, stdout=log, stderr=log)
     try:
         run(sys.executable, "-c", "import tasks; tasks.greet.delay('Ann')")
         until(lambda: "hello, Ann" in (tmp_path / "worker.log").read_text(), 90)
-        until(lambda: own_server.operate("list", "--queue", "celery", "--state", "completed"))
+        until(lambda: server.operate("list", "--queue", "celery", "--state", "completed"))
     finally:
         print((tmp_path / "worker.log").read_text())
         worker.terminate()
