@@ -263,3 +263,48 @@ fn a_file_without_jobs_says_so() {
     let error = user.queue(&["add", "--file", "header"]).complaint(1);
     assert!(error.contains("line 1: found no jobs"), "{error}");
 }
+
+#[test]
+fn the_named_queue_is_the_default_for_jobs_that_name_none() {
+    let (user, _server) = user_and_server();
+    user.write("jobs.csv", "queue,n\n,1\ndefault,2\n");
+    user.queue(&["add", "mail", "--file", "jobs.csv", "--import-id", "a"]).with_code(0);
+    assert_eq!(payloads(&user, "mail"), [("a-2".to_owned(), json!({"n": 1}))]);
+    assert_eq!(payloads(&user, "default"), [("a-3".to_owned(), json!({"n": 2}))]);
+    user.write("jobs.json", "{\"n\": 3}\n{\"priority\": 900}\n");
+    let said = user.queue(&["add", "--queue", "sms", "--file", "jobs.json", "--import-id", "b"]);
+    assert!(said.stderr.contains("queue add sms --file jobs.json --import-id b"), "{said:?}");
+    assert_eq!(payloads(&user, "sms"), [("b-1".to_owned(), json!({"n": 3}))]);
+}
+
+#[test]
+fn a_hint_about_a_column_appears_once() {
+    let (user, _server) = user_and_server();
+    user.write("jobs.csv", &format!("priorty,share\n{}2,a\n,b\n", "1,\n".repeat(1100)));
+    let said = user.queue(&["add", "--file", "jobs.csv"]);
+    let hints: Vec<_> = said.stderr.lines().collect();
+    assert_eq!(hints.len(), 2, "{hints:?}");
+    assert!(hints[0].starts_with("hint: line 2: `priorty`"), "{hints:?}");
+    assert!(hints[1].starts_with("hint: line 1102: `share`"), "{hints:?}");
+}
+
+#[test]
+fn formatted_numbers_and_a_total_get_notes_and_are_added_unchanged() {
+    let (user, _server) = user_and_server();
+    user.write("jobs.csv", "to,mass,price,zip\na,1.250E+01,$12.50,01067\nTOTAL,,$12.50,\n");
+    let said = user.queue(&["add", "--file", "jobs.csv"]);
+    for note in
+        ["`mass` stays text", "`price` stays text", "line 3: the last row looks like a total"]
+    {
+        assert!(said.stderr.contains(note), "{said:?}");
+    }
+    assert_eq!(said.stderr.lines().count(), 3, "{said:?}");
+    let jobs = payloads(&user, "default");
+    assert_eq!(
+        jobs[0].1,
+        json!({"to": "a", "mass": "1.250E+01", "price": "$12.50", "zip": "01067"})
+    );
+    assert_eq!(jobs[1].1, json!({"to": "TOTAL", "price": "$12.50"}));
+    user.write("plain.csv", "title;price\n$9;1,5\nUp;2\nTotal Recall;3,5\n");
+    assert_eq!(user.queue(&["add", "--file", "plain.csv"]).stderr, "");
+}

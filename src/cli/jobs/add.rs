@@ -81,7 +81,7 @@ enum DuplicatePolicy {
 /// Add a job, or a file of jobs; prints the id.
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
-    /// Queue to add the job to [default: default].
+    /// Queue to add the job to; with `--file`, for jobs that name none [default: default].
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse)]
     queue: Option<QueueName>,
     /// The queue as a flag, as in other commands.
@@ -116,7 +116,7 @@ pub(crate) struct AddArgs {
     /// Add the jobs in this file (`-`: stdin): JSON objects with the fields of `POST /work/add`, or a table
     /// with a header (CSV, TSV).
     #[arg(long, value_name = "FILE", conflicts_with_all =
-          ["queue", "named_queue", "payload", "work_type", "id", "priority", "delay", "lease", "max_attempts",
+          ["payload", "work_type", "id", "priority", "delay", "lease", "max_attempts",
            "expires_in", "after", "group", "tag", "need", "after_min", "run_max", "share", "private",
            "unique", "on_duplicate", "wait"])]
     file: Option<PathBuf>,
@@ -141,7 +141,8 @@ fn unique_key(text: &str) -> Result<String, String> {
 impl AddArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         if let Some(file) = self.file {
-            let import = import::Import::new(self.import_id, usize::from(self.in_flight));
+            let queue = self.queue.or(self.named_queue);
+            let import = import::Import::new(self.import_id, queue, usize::from(self.in_flight));
             return import.run(session, &file).await;
         }
         if let Some(note) = self.missing_flag_note() {

@@ -7,6 +7,7 @@
 //! Ids are printed in the order of the lines, after the server acknowledged the jobs. A batch in which a job
 //! depends on another (`depends_on`) or replaces another is sent only after all earlier batches are acknowledged.
 
+mod amounts;
 mod batches;
 mod cells;
 mod error;
@@ -18,7 +19,7 @@ mod rows;
 mod sheet;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     io::{self, IsTerminal as _},
     path::Path,
     sync::{
@@ -54,7 +55,7 @@ use crate::{
     },
     client::{Answer, ClientError},
     config::Format,
-    queue::JobId,
+    queue::{JobId, QueueName},
     wire::{AddBatchRequest, AddBatchResponse, AddedItem, Item},
 };
 
@@ -76,6 +77,8 @@ const HINTS_MAX: usize = 10;
 /// One import.
 pub(super) struct Import {
     id: String,
+    /// The queue of jobs that name none.
+    queue: Option<QueueName>,
     in_flight_max: usize,
     started: Instant,
     acknowledged: u64,
@@ -84,6 +87,8 @@ pub(super) struct Import {
     merged: u64,
     /// How many lines seem to have a mistake.
     hints: usize,
+    /// The hints that were printed, without their digits, which can differ between lines.
+    hinted: BTreeSet<String>,
     /// How many bytes of the file have been read.
     read: Arc<AtomicU64>,
 }
@@ -111,16 +116,18 @@ async fn oldest_response(under_way: &mut VecDeque<SentBatch>) -> Option<Finished
 }
 
 impl Import {
-    pub(super) fn new(id: Option<String>, in_flight_max: usize) -> Self {
+    pub(super) fn new(id: Option<String>, queue: Option<QueueName>, in_flight_max: usize) -> Self {
         let id = id.unwrap_or_else(|| Ulid::generate().to_string());
         Self {
             id,
+            queue,
             in_flight_max,
             started: Instant::now(),
             acknowledged: 0,
             duplicates: 0,
             merged: 0,
             hints: 0,
+            hinted: BTreeSet::new(),
             read: Arc::default(),
         }
     }
@@ -129,7 +136,7 @@ impl Import {
         let (source, length) = open(file)?;
         let progress = progress_bar(length);
         let source = CountingReader { source, read: Arc::clone(&self.read) };
-        let batches = read_ahead(source, file, &self.id, progress.clone());
+        let batches = read_ahead(source, file, &self.id, self.queue.clone(), progress.clone());
         let ended = tokio::select! {
             ended = self.send_all(session, batches, &progress) => ended,
             _ = tokio::signal::ctrl_c() => Err(Failure::new(Exit::INTERRUPTED, "interrupted", "interrupted")),
@@ -195,11 +202,14 @@ impl Import {
         Ok(())
     }
 
-    /// Prints a hint for the first lines that seem to have a mistake; the rest of a file usually repeats it.
+    /// Prints a hint for the first line with each mistake; the rest of a file usually repeats it.
     fn print_hints(&mut self, batch: &Batch, progress: &ProgressBar) {
         for (job, line) in batch.jobs.iter().zip(&batch.lines) {
-            if let Some(hint) = &job.hint {
-                self.print_hint(line, hint, progress);
+            for hint in job.hint.iter().flat_map(|hints| split_hints(hints)) {
+                if self.hints <= HINTS_MAX && self.hinted.insert(hint.replace(char::is_numeric, ""))
+                {
+                    self.print_hint(line, &hint, progress);
+                }
             }
         }
     }
@@ -287,7 +297,8 @@ impl Import {
     /// Adds to a failure how many jobs were added, and how to continue.
     fn explained(&self, failure: Failure, file: &Path) -> Failure {
         let acknowledged = self.acknowledged;
-        let go_on = format!("queue add --file {} --import-id {}", file.display(), self.id);
+        let queue = self.queue.as_ref().map(|queue| format!(" {queue}")).unwrap_or_default();
+        let go_on = format!("queue add{queue} --file {} --import-id {}", file.display(), self.id);
         failure
             .map_message(|message| {
                 let added = jobs(acknowledged);
@@ -296,6 +307,11 @@ impl Import {
             .with("acknowledged", acknowledged)
             .with("import_id", self.id.as_str())
     }
+}
+
+/// Splits the hints of a job. Each hint starts a sentence with the name of its field.
+fn split_hints(hints: &str) -> Vec<String> {
+    hints.replace(". `", ".\n`").replace("? `", "?\n`").lines().map(str::to_owned).collect()
 }
 
 /// Adds the line number to an error about an item of the batch.
@@ -365,6 +381,7 @@ fn read_ahead(
     source: impl io::Read + Send + 'static,
     file: &Path,
     import_id: &str,
+    queue: Option<QueueName>,
     progress: ProgressBar,
 ) -> mpsc::Receiver<(Batch, Option<ImportError>)> {
     let (sender, receiver) = mpsc::channel(BATCHES_READ_AHEAD);
@@ -385,14 +402,24 @@ fn read_ahead(
             note("more columns have such cells");
         }
         let header = jobs.layout().map(|layout| layout.header);
-        let mut batches = BatchReader::new(jobs, &import_id).peekable();
+        let mut reader = BatchReader::new(jobs, &import_id);
+        let mut batches = reader.by_ref().peekable();
         if batches.peek().is_none() {
             note(&no_jobs(&file, header));
         }
-        for batch in batches {
-            if sender.blocking_send(batch).is_err() {
+        for (mut batch, error) in batches {
+            for job in batch.jobs.iter_mut().filter(|job| job.queue.is_none()) {
+                job.queue.clone_from(&queue);
+            }
+            let has_failed = error.is_some();
+            if sender.blocking_send((batch, error)).is_err() || has_failed {
                 return;
             }
+        }
+        if let Some(line) = reader.line_of_total() {
+            note(&format!(
+                "line {line}: the last row looks like a total, but becomes a job, too. If it is a total, cancel that job"
+            ));
         }
     });
     receiver
@@ -452,7 +479,7 @@ mod tests {
 
     #[test]
     fn a_failed_import_says_how_far_it_came_and_how_to_go_on() {
-        let import = Import { acknowledged: 1500, ..Import::new(Some("imp".into()), 4) };
+        let import = Import { acknowledged: 1500, ..Import::new(Some("imp".into()), None, 4) };
         let failure = Failure::new(Exit::FAILED, "bad_line", "line 1501: no");
         let failure = import.explained(failure, Path::new("jobs.ndjson"));
         let text = failure.render(false);

@@ -58,6 +58,14 @@ impl BatchReader {
         Self { jobs, import_id: import_id.into(), left_over: None, is_over: false }
     }
 
+    /// The line of the last row that was read, if that row looks like the total of a table.
+    pub(super) fn line_of_total(&self) -> Option<u64> {
+        match &self.jobs {
+            JobReader::Json(_) => None,
+            JobReader::Sheet(sheet) => sheet.total.line(),
+        }
+    }
+
     fn next_job(&mut self) -> Result<Option<ParsedJob>, ImportError> {
         let Some(mut found) = self.jobs.next()? else { return Ok(None) };
         if found.job.work_id.is_none() {

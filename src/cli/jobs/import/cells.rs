@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, value::RawValue};
 
+use super::amounts;
 use crate::{
     cli::output::report::shortened,
     wire::job_fields::{Allowed, JOB_FIELDS, JobField, Wanted},
@@ -82,6 +83,8 @@ pub(super) struct TypeCounts {
     count: u64,
     /// For each of [`KINDS`], the cells that don't fit it.
     odd: [Option<TypeMismatches>; KINDS.len()],
+    /// The numbers in a format such as `$12.50`.
+    formatted: Option<TypeMismatches>,
 }
 
 /// The cells of a column that don't fit a type.
@@ -100,14 +103,16 @@ impl TypeCounts {
             return;
         }
         self.count += 1;
+        let count_in = |odd: &mut Option<TypeMismatches>| {
+            odd.get_or_insert_with(|| TypeMismatches { count: 0, line, cell: visible(cell) })
+                .count += 1;
+        };
+        if amounts::is_formatted(cell) && !ColumnType::CommaNumber.fits(cell, delimiter) {
+            count_in(&mut self.formatted);
+        }
         for (kind, odd) in KINDS.into_iter().zip(&mut self.odd) {
             if !kind.fits(cell, delimiter) {
-                odd.get_or_insert_with(|| TypeMismatches {
-                    count: 0,
-                    line,
-                    cell: visible(cell),
-                })
-                .count += 1;
+                count_in(odd);
             }
         }
     }
@@ -132,6 +137,18 @@ impl TypeCounts {
             visible(column),
             kind.name()
         ))
+    }
+
+    /// Returns a note if formatted numbers make the column text, and at most half of its cells are other text.
+    fn format_note(&self, column: &str) -> Option<String> {
+        let TypeMismatches { count, line, cell } = self.formatted.as_ref()?;
+        let texts = self.odd.iter().flatten().map(|odd| odd.count).min()?;
+        (texts <= count + self.count / 2).then(|| {
+            format!(
+                "line {line}: the column `{}` stays text, because it has cells like `{cell}`. To get numbers, write them like `1250.5`",
+                visible(column)
+            )
+        })
     }
 }
 
@@ -188,7 +205,8 @@ impl Column {
     /// Sets the type that all of its cells have.
     pub(super) fn set_kind(&mut self, cells: &TypeCounts) {
         if let ColumnDestination::Payload(kind) = &mut self.destination {
-            (*kind, self.note) = (cells.kind(), cells.note(&self.name));
+            *kind = cells.kind();
+            self.note = cells.note(&self.name).or_else(|| cells.format_note(&self.name));
         }
     }
 

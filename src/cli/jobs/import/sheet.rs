@@ -3,6 +3,7 @@
 use std::io::BufRead;
 
 use super::{
+    amounts::TotalDetector,
     cells,
     error::ImportError,
     layout::{CsvLayout, unnamed},
@@ -15,11 +16,17 @@ use crate::wire::{AddRequest, ApiError};
 pub(super) struct CsvJobReader<R> {
     layout: CsvLayout,
     rows: RowReader<R>,
+    /// Sees each row that becomes a job.
+    pub(super) total: TotalDetector,
 }
 
 impl<R: BufRead> CsvJobReader<R> {
     pub(super) fn new(source: R, layout: CsvLayout) -> Self {
-        Self { rows: RowReader::new(source, layout.delimiter), layout }
+        Self {
+            rows: RowReader::new(source, layout.delimiter),
+            layout,
+            total: TotalDetector::default(),
+        }
     }
 
     /// See [`CsvLayout::scan_all`].
@@ -38,7 +45,9 @@ impl<R: BufRead> CsvJobReader<R> {
             if row.line > self.layout.header {
                 let job = self.job(&row);
                 let job = job.map_err(|reason| ImportError::Bad { line: row.line, reason })?;
-                return Ok(Some(ParsedJob { line: row.line, in_line: 1, bytes: row.bytes, job }));
+                let job = ParsedJob { line: row.line, in_line: 1, bytes: row.bytes, job };
+                self.total.observe(row);
+                return Ok(Some(job));
             }
         }
     }
