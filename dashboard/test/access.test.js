@@ -98,6 +98,17 @@ test("usage is shown by share, and downloads with a token", async (t) => {
   assert.match(await save(page, "Download CSV"), /^usage-by-share\.csv: .*acme,3,3,/s);
 });
 
+test("behind a proxy that drops the port from Host, the page says what to set", async (t) => {
+  const isFromDisk = Boolean(process.env.DASHBOARD_FROM_DISK);
+  const proxy = await startProxy(await freePort(), cluster.nodes[0], { dropsPort: true, isFromDisk });
+  t.after(proxy.close);
+  const page = await openPage(t, browser, proxy.url);
+  await see(page, "--host-names");
+  await see(page, "proxy_set_header Host $http_host;");
+  await page.goto(cluster.page);
+  assert.equal(await page.getByText("--host-names").count(), 0);
+});
+
 test("the page works below a path prefix", async (t) => {
   const isFromDisk = Boolean(process.env.DASHBOARD_FROM_DISK);
   const proxy = await startProxy(await freePort(), cluster.nodes[0], { prefix: "/tools/queue", isFromDisk });

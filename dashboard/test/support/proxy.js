@@ -15,14 +15,15 @@ function selfSigned() {
 }
 
 /** Serves the node below `prefix`, and nothing elsewhere. With `isFromDisk`, the page's files are those in dist/. */
-export async function startProxy(port, { url, ca }, { prefix = "", isFromDisk = false }) {
+export async function startProxy(port, { url, ca }, { prefix = "", isFromDisk = false, dropsPort = false }) {
   const { createServer, request } = ca ? https : http;
   const server = createServer(ca ? selfSigned() : {}, (incoming, outgoing) => {
     const { method, headers } = incoming;
+    if (dropsPort) headers.host = "127.0.0.1";
     if (!`${incoming.url}/`.startsWith(`${prefix}/`)) return outgoing.writeHead(404).end();
     const path = incoming.url.slice(prefix.length) || "/";
     const passed = request(url, { method, headers, path, ca }, (answer) => {
-      if (!isFromDisk || !FILES[path]) {
+      if (!isFromDisk || !FILES[path] || answer.statusCode === 403) {
         outgoing.writeHead(answer.statusCode, answer.headers).flushHeaders();
         return pipeline(answer, outgoing, () => {});
       }
