@@ -22,6 +22,7 @@ mod power;
 mod remedies;
 mod restore;
 mod rolling;
+mod rust_client;
 mod seed_commands;
 mod statistics;
 mod support;
