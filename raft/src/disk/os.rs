@@ -10,7 +10,7 @@ use std::{
 use super::{DirectoryLock, Disk, File};
 
 /// The operating system's file system. `sync_data` is `fdatasync`, which also flushes the drive's
-/// cache (`sync_file_range` doesn't).
+/// cache (`sync_file_range` doesn't). An exceeded quota is reported as `StorageFull`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OsDisk;
 
@@ -20,7 +20,7 @@ impl Disk for OsDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        create_dir(path, 0o700)
+        create_dir(path, 0o700).map_err(quota_as_full)
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
@@ -36,15 +36,15 @@ impl Disk for OsDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        fs::rename(from, to).map_err(quota_as_full)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        fs::remove_file(path).map_err(quota_as_full)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        fs::File::open(dir)?.sync_all()
+        fs::File::open(dir)?.sync_all().map_err(quota_as_full)
     }
 
     fn lock(&self, path: &Path) -> io::Result<DirectoryLock> {
@@ -57,8 +57,23 @@ impl Disk for OsDisk {
     }
 }
 
+/// Lets callers handle an exceeded quota like a full disk. The message still names the quota.
+fn quota_as_full(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::QuotaExceeded => io::Error::new(io::ErrorKind::StorageFull, error),
+        _ => error,
+    }
+}
+
 fn open(path: &Path) -> io::Result<fs::File> {
-    OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)
+    OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(path)
+        .map_err(quota_as_full)
 }
 
 /// Creates a directory with this mode, and the missing ones above it with the usual mode.
@@ -88,18 +103,31 @@ impl File for OsFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        self.0.write_all_at(bytes, offset).map_err(quota_as_full)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.0.sync_data().map_err(quota_as_full)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.0.set_len(len).map_err(quota_as_full)
     }
 
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exceeded_quota_is_a_full_disk() {
+        let error = quota_as_full(io::ErrorKind::QuotaExceeded.into());
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        assert!(error.to_string().contains("quota"), "{error}");
+        assert_eq!(quota_as_full(io::ErrorKind::NotFound.into()).kind(), io::ErrorKind::NotFound);
     }
 }
