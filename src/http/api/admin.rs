@@ -95,7 +95,8 @@ pub(super) async fn backup(call: OperatorCall) -> Result<Response, Failure> {
     let Rev(rev) = backup.rev();
     let disposition = format!("attachment; filename=\"queue-{rev}.backup\"");
     let disposition = HeaderValue::from_str(&disposition).expect("it is ASCII");
-    let mut response = answer::stream(OCTETS, BackupBody(backup), Some(Rev(rev)));
+    let mut response =
+        answer::stream(OCTETS, BackupBody { backup, has_yielded: false }, Some(Rev(rev)));
     response.headers_mut().insert(CONTENT_DISPOSITION, disposition);
     Ok(response)
 }
@@ -103,7 +104,10 @@ pub(super) async fn backup(call: OperatorCall) -> Result<Response, Failure> {
 /// A backup as a response's body of unknown length. An error ends the body early and closes the
 /// connection.
 #[derive(Debug)]
-struct BackupBody(Backup);
+struct BackupBody {
+    backup: Backup,
+    has_yielded: bool,
+}
 
 impl hyper::body::Body for BackupBody {
     type Data = Bytes;
@@ -113,7 +117,12 @@ impl hyper::body::Body for BackupBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let piece = self.0.poll_piece(context);
+        // Lets hyper send the head. It would drop that after an early error, and the server would seem to be down.
+        if !std::mem::replace(&mut self.has_yielded, true) {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let piece = self.backup.poll_piece(context);
         piece.map(|piece| piece.map(|piece| piece.map(Frame::data)))
     }
 }
