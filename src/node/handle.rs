@@ -16,6 +16,7 @@ use tokio::{
 use ulid::Ulid;
 
 use super::{
+    CallerId, Limits,
     basics::{NotAppliedReason, Phase, Unavailable},
     claim::claimed_by,
     members::Gossip,
@@ -44,6 +45,8 @@ const POLLERS_WITHIN_STALE: Duration = Duration::from_millis(200);
 #[derive(Debug, Clone)]
 pub struct Handle {
     life: Arc<ShutdownGuard>,
+    /// The caller for whom this handle's waiting claims count.
+    caller: CallerId,
 }
 
 /// Ends the node when its last handle is dropped.
@@ -86,7 +89,7 @@ impl Handle {
     pub(super) fn new(node: Arc<Node>) -> Self {
         let onsets = Arc::new(ProblemStartTimes::default());
         node.shared.lifecycle.spawn_until_stopped(Arc::clone(&onsets).watch(Arc::downgrade(&node)));
-        Self { life: Arc::new(ShutdownGuard { node, onsets }) }
+        Self { life: Arc::new(ShutdownGuard { node, onsets }), caller: CallerId::ANONYMOUS }
     }
 
     pub(super) fn node(&self) -> &Arc<Node> {
@@ -133,6 +136,16 @@ impl Handle {
             commands.iter().map(|command| state.repeated_add(command).map(outcome)).collect()
         };
         self.read(Consistency::Linearizable, hold, repeated).await.ok()?.value
+    }
+
+    /// A handle whose waiting claims count for this caller.
+    pub(crate) fn for_caller(&self, caller: CallerId) -> Self {
+        Self { caller, ..self.clone() }
+    }
+
+    /// The limits of requests that wait at this node.
+    pub(crate) fn limits(&self) -> Limits {
+        *self.node().requests.admission().limits()
     }
 
     /// Claims, and waits up to `wait` for a job; `hold` is separate from that. No other caller knows the claim's
@@ -205,7 +218,7 @@ impl Handle {
         self.must_run()?;
         self.node().sessions.note_claim(&asked.with.claim);
         self.node().suspect_workers.note(&asked.with.claim.worker);
-        self.node().claims.claim(asked, wait_until, hold, may_come_again).await
+        self.node().claims.claim(asked, self.caller, wait_until, hold, may_come_again).await
     }
 
     /// Reads the state. `view` runs under the state's lock, so keep it short.

@@ -41,6 +41,7 @@ mod schedules;
 mod shared;
 mod state;
 
+pub(crate) use basics::{Allowance, CallerId, SharedLimit};
 pub use basics::{
     Clock, MachineClock, NotAppliedReason, OpenError, RaftRuntimeChoice, RemedyCommand, Unavailable,
 };

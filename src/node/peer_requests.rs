@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use raft::{PeerId, net::BoxFuture};
 
 use super::{
+    CallerId,
     claim::ResponseByteBudget,
     parts::Node,
     peers::{
@@ -32,9 +33,11 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
             Response::Submitted(on_submit(node, submitted, remaining).await)
         }
         Request::Claim(claim) => {
-            on_claim(node, from, ForwardedClaimWithCapacity::plain(claim)).await
+            on_claim(node, from, CallerId::ANONYMOUS, ForwardedClaimWithCapacity::plain(claim))
+                .await
         }
-        Request::ClaimWith(claim) => on_claim(node, from, claim).await,
+        Request::ClaimWith(claim) => on_claim(node, from, CallerId::ANONYMOUS, claim).await,
+        Request::ClaimOf(caller, claim) => on_claim(node, from, caller, claim).await,
         Request::Settle(settlement) => node.claims.sent().on_settle(settlement),
         Request::Forget(withdrawal) => node.claims.received().on_forget(from, withdrawal),
         Request::Ping => node.claims.received().on_ping(from),
@@ -87,8 +90,13 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
     }
 }
 
-async fn on_claim(node: &Node, from: PeerId, claim: ForwardedClaimWithCapacity) -> Response {
-    let response = node.claims.received().on_claim(from, claim).await;
+async fn on_claim(
+    node: &Node,
+    from: PeerId,
+    caller: CallerId,
+    claim: ForwardedClaimWithCapacity,
+) -> Response {
+    let response = node.claims.received().on_claim(from, caller, claim).await;
     response.unwrap_or_else(|refusal| Response::Claimed(Err(refusal)))
 }
 

@@ -82,12 +82,36 @@ pub struct AwsAuthorizationHeader<'header> {
 /// The parts of a `POST` request that its signature covers.
 #[derive(Debug, Clone, Copy)]
 pub struct AwsRequest<'request> {
-    /// The path, as it was sent.
+    /// The path, as the client has signed it.
     pub path: &'request str,
     /// The header `X-Amz-Date`.
     pub date: &'request str,
     /// The body, as it was sent.
     pub body: &'request [u8],
+}
+
+impl AwsRequest<'_> {
+    /// A path as AWS's SDKs sign it: without empty and dot segments, and percent-encoded once more.
+    pub fn canonical_path(path: &str) -> String {
+        let mut segments = Vec::new();
+        for segment in path.split('/') {
+            match segment {
+                "" | "." => {}
+                ".." => _ = segments.pop(),
+                _ => segments.push(segment),
+            }
+        }
+        segments.extend(path.ends_with('/').then_some(""));
+        let mut canonical = "/".to_owned();
+        for byte in segments.join("/").bytes() {
+            if byte.is_ascii_alphanumeric() || b"/-_.~".contains(&byte) {
+                canonical.push(byte.into());
+            } else {
+                _ = write!(canonical, "%{byte:02X}");
+            }
+        }
+        canonical
+    }
 }
 
 impl<'header> AwsAuthorizationHeader<'header> {
@@ -222,5 +246,18 @@ mod tests {
             "AmazonSQS.CreateQueue"
         ));
         assert!(!is_valid("secret", AwsRequest { path: "/a", ..request }, "AmazonSQS.CreateQueue"));
+    }
+
+    #[test]
+    fn paths_are_normalized_and_encoded_again() {
+        for (sent, signed) in [
+            ("/", "/"),
+            ("//", "/"),
+            ("/a/..", "/"),
+            ("//a/./b//", "/a/b/"),
+            ("/a%20b/c:d", "/a%2520b/c%3Ad"),
+        ] {
+            assert_eq!(AwsRequest::canonical_path(sent), signed);
+        }
     }
 }

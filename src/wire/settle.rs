@@ -156,6 +156,11 @@ pub struct FailRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("maximum" = DELAY_MS_MAX))]
     pub retry_in_ms: Option<u64>,
+    /// Raises the job's `backoff` to this time, but to no more than half the time that its maximum age leaves. `retry_in_ms`
+    /// overrides it. Since release 0.5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<DurationMs>", extend("maximum" = DELAY_MS_MAX))]
+    pub min_backoff_ms: Option<u64>,
     /// Also pauses the job's share: none of its jobs in this queue start for that long. Has no effect on a job without
     /// a share.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -176,6 +181,7 @@ impl FailRequest {
             error: fields.text("error").map(|error| text::cut(error, ERROR_BYTES_MAX)),
             retry: fields.value("retry", "true or false")?,
             retry_in_ms: fields.duration_ms("retry_in_ms", 0..=DELAY_MS_MAX)?,
+            min_backoff_ms: fields.duration_ms("min_backoff_ms", 0..=DELAY_MS_MAX)?,
             pause_share_ms: fields.duration_ms("pause_share_ms", 1..=SHARE_PAUSE_MS_MAX)?,
         };
         finish::<Self>(fields)?;

@@ -4,7 +4,7 @@ use std::{
     ffi::{OsStr, OsString},
     future::pending,
     process::ExitStatus,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -17,6 +17,7 @@ use tokio::{
 };
 
 use super::{
+    breaker::{Admitted, CircuitBreaker, HeldBack, PROBE_INTERVAL},
     child::{Child, StdioMode},
     command_worker::{JobHandler, Observer, WorkerEvent, WorkerOptions},
     live_output,
@@ -24,6 +25,7 @@ use super::{
     output::{self, Inspector, SharedStdoutStderr, SharedWriter, StdoutCapture, Tee},
     post::Endpoint,
     program::StartError,
+    reply::PostOutcome,
     result::ScanResult,
     secrets::{Secrets, StreamMasker},
     settlement::{Settlement, last_moment},
@@ -52,6 +54,20 @@ const RELEASE_DELAY: Duration = Duration::from_secs(5);
 /// When a job that was posted is reported as running. Most requests end sooner, and save the servers a write.
 const RUNNING_AFTER: Duration = Duration::from_millis(500);
 
+/// The circuit breaker of a worker and its attempts. That of a worker with a command never opens.
+#[derive(Clone)]
+pub(super) struct SharedBreaker(Arc<Mutex<CircuitBreaker>>);
+
+impl SharedBreaker {
+    pub(super) fn new(options: &WorkerOptions) -> Self {
+        Self(Arc::new(Mutex::new(CircuitBreaker::new(options.queues.clone()))))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, CircuitBreaker> {
+        self.0.lock().expect("nothing panics while it is locked")
+    }
+}
+
 /// The data that an attempt needs.
 pub(super) struct AttemptContext {
     pub(super) client: Client,
@@ -61,6 +77,7 @@ pub(super) struct AttemptContext {
     pub(super) lease: Lease,
     pub(super) outputs: SharedStdoutStderr,
     pub(super) record: Arc<ReleasedJobHistory>,
+    pub(super) breaker: SharedBreaker,
     /// The session for claiming the next job when this job ends; `None` while the worker must not, or claims by itself.
     pub(super) next_session: watch::Receiver<Option<u64>>,
     /// The time at which the worker stops the command; `None` while the worker works.
@@ -83,17 +100,51 @@ pub(super) enum HostHealthVerdict {
 impl AttemptContext {
     /// Has the job done until it ends or must end, and reports the result. Returns when nothing runs any more, and the
     /// result was accepted or can't be reported.
-    pub(super) async fn run(self) -> HostHealthVerdict {
+    pub(super) async fn run(self, admitted: Result<Admitted, HeldBack>) -> HostHealthVerdict {
+        let admitted = match admitted {
+            Ok(admitted) => admitted,
+            Err(held_back) => return self.hold_back(held_back).await,
+        };
         self.observe(&WorkerEvent::Started { work: Arc::clone(&self.work) });
         match &self.options.handler {
             JobHandler::Command { program, arguments } => {
                 self.run_command(program, arguments).await
             }
-            JobHandler::Post(endpoint) => self.post(endpoint).await,
+            JobHandler::Post(endpoint) => self.post(endpoint, admitted).await,
         }
     }
 
-    async fn post(&self, endpoint: &Endpoint) -> HostHealthVerdict {
+    async fn hold_back(&self, HeldBack { why, pause_share }: HeldBack) -> HostHealthVerdict {
+        let release = match pause_share {
+            Some(delay) => Settlement::Postpone { delay, why, is_unstarted: true },
+            None => Settlement::Release { delay: Duration::ZERO, why, is_unstarted: true },
+        };
+        self.settle(release, None, SETTLE_TIMEOUT).await;
+        HostHealthVerdict::Nothing
+    }
+
+    /// Tells the circuit breaker how a request has ended.
+    fn settlement_of(&self, outcome: PostOutcome, admitted: Admitted) -> Settlement {
+        let mut breaker = self.breaker.lock();
+        let was_open = breaker.is_open();
+        let settlement = match outcome {
+            PostOutcome::AboutJob(settlement) => {
+                breaker.on_response(&self.work, admitted);
+                settlement
+            }
+            PostOutcome::Unclear(error) if !admitted.is_probe => Settlement::fail(error),
+            PostOutcome::ReceiverFailed(error) | PostOutcome::Unclear(error) => {
+                let delays = breaker.on_failure(&self.work, admitted, &error, Instant::now());
+                Settlement::Fail(error, delays)
+            }
+        };
+        if breaker.is_open() != was_open {
+            self.observe(&WorkerEvent::CircuitBreaker { is_open: !was_open });
+        }
+        settlement
+    }
+
+    async fn post(&self, endpoint: &Endpoint, admitted: Admitted) -> HostHealthVerdict {
         let request = endpoint.request(&self.work);
         let body = request.body().clone();
         let say_so = async {
@@ -113,7 +164,7 @@ impl AttemptContext {
             () = say_so => unreachable!("it never returns"),
         };
         match ended {
-            Ok(Ok(settlement)) => self.settle_and_claim(settlement).await,
+            Ok(Ok(outcome)) => self.settle_and_claim(self.settlement_of(outcome, admitted)).await,
             Ok(Err(local_failure)) => self.release(local_failure, true).await,
             Err(why) => self.on_stopped(why, body.take().is_some()).await,
         }
@@ -146,7 +197,7 @@ impl AttemptContext {
             Ok(Ok(status)) => self.on_end(status, streams, arguments).await,
             Ok(Err(error)) => {
                 let error = format!("can't wait for the command: {error}");
-                self.settle(Settlement::Fail(error), None, SETTLE_TIMEOUT).await;
+                self.settle(Settlement::fail(error), None, SETTLE_TIMEOUT).await;
                 HostHealthVerdict::Nothing
             }
             Err(why) => {
@@ -205,15 +256,22 @@ impl AttemptContext {
 
     /// Reports the outcome of work that was done, and claims the worker's next job if the worker allows that.
     async fn settle_and_claim(&self, settlement: Settlement) -> HostHealthVerdict {
-        let session = *self.next_session.borrow();
-        let claim = session.map(|session| self.options.claim(session));
+        let queues = self.breaker.lock().claim_limits(Instant::now()).queues;
+        let claim = self
+            .next_session
+            .borrow()
+            .zip(queues)
+            .map(|(session, queues)| ClaimRequest { queues, ..self.options.claim(session) });
         HostHealthVerdict::Worked { next: self.settle(settlement, claim, SETTLE_TIMEOUT).await }
     }
 
     /// Releases the job. Its attempt doesn't count, because the failure was local.
     async fn release(&self, local_failure: LocalFailure, is_unstarted: bool) -> HostHealthVerdict {
         let release = Settlement::Release {
-            delay: RELEASE_DELAY,
+            delay: match self.options.handler {
+                JobHandler::Command { .. } => RELEASE_DELAY,
+                JobHandler::Post(_) => PROBE_INTERVAL,
+            },
             why: local_failure.to_string(),
             is_unstarted,
         };

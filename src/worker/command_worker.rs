@@ -16,8 +16,9 @@ use tokio::{
 
 use super::{
     access::{self, AccessRefusalPeriod, is_transient},
-    attempt::{AttemptContext, HostHealthVerdict, SHUTDOWN_GRACE},
+    attempt::{AttemptContext, HostHealthVerdict, SHUTDOWN_GRACE, SharedBreaker},
     backoff::LocalFailureBackoff,
+    breaker::{ClaimLimits, PROBE_INTERVAL},
     local_failure::{LocalFailure, ReleasedJobHistory},
     output::SharedStdoutStderr,
     post::Endpoint,
@@ -31,6 +32,8 @@ use crate::{
 
 /// How long one claim waits for jobs.
 const CLAIM_WAIT_MS: u64 = 20_000;
+/// The same while the circuit breaker leaves out a queue, which may soon need a probe or have recovered.
+const PARTIAL_CLAIM_WAIT_MS: u64 = 400;
 /// The pause after a claim that no server responded.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
 /// How long the worker tries to release jobs that it was granted when it began to drain.
@@ -104,6 +107,7 @@ impl WorkerOptions {
             labels: self.labels.clone(),
             capacity: self.capacity.clone(),
             rank: self.rank,
+            dependencies: matches!(&self.handler, JobHandler::Post(it) if it.options.has_dependencies),
             ..ClaimRequest::new(self.worker.clone())
         }
     }
@@ -174,6 +178,11 @@ pub enum WorkerEvent {
         /// How long the worker claims nothing.
         pause: Duration,
     },
+    /// The circuit breaker of the queues has opened or closed.
+    CircuitBreaker {
+        /// Whether the worker now posts only single jobs.
+        is_open: bool,
+    },
     /// A claim or a heartbeat got no response. The worker tries again.
     NoResponse {
         /// The error.
@@ -221,6 +230,7 @@ pub struct CommandWorker {
     outputs: SharedStdoutStderr,
     record: Arc<ReleasedJobHistory>,
     backoff: LocalFailureBackoff,
+    breaker: SharedBreaker,
     /// Whether the worker's death would be noticed at once, however long its leases are.
     is_watched: watch::Receiver<bool>,
     /// The session under which the worker claims jobs.
@@ -273,6 +283,7 @@ impl CommandWorker {
         Self {
             client,
             session: watch::Sender::new(options.session),
+            breaker: SharedBreaker::new(&options),
             options: Arc::new(options),
             observer,
             outputs: SharedStdoutStderr::of_process(),
@@ -311,7 +322,7 @@ impl CommandWorker {
         let mut ended_by = None;
         while !self.is_ending() || !self.attempts.is_empty() || !self.releasing.is_empty() {
             self.claim_if_due();
-            let wake_at = [self.may_claim().then_some(self.claim_at), self.backoff.proven_at()];
+            let wake_at = [self.may_claim().then(|| self.claim_due_at()), self.backoff.proven_at()];
             tokio::select! {
                 biased;
                 order = orders.recv(), if self.accepts_shutdown => match order {
@@ -361,8 +372,10 @@ impl CommandWorker {
         if self.backoff.proven_at().is_some_and(|at| at <= now) {
             self.backoff.end();
         }
-        if self.may_claim() && self.claim_at <= now {
-            let claim = self.claim();
+        if self.may_claim()
+            && self.claim_at <= now
+            && let Some(claim) = self.claim(now)
+        {
             let (client, asked, leases) = (self.client.clone(), claim.clone(), self.leases.clone());
             let claimed = tokio::spawn(async move {
                 leases.expect_jobs().await;
@@ -384,16 +397,30 @@ impl CommandWorker {
         self.backoff.free_slots(self.options.slots.saturating_sub(self.attempts.len()))
     }
 
+    fn claim_due_at(&self) -> Instant {
+        match self.breaker.lock().claim_limits(Instant::now()) {
+            ClaimLimits { queues: None, until: Some(at) } => at.max(self.claim_at),
+            _ => self.claim_at,
+        }
+    }
+
     fn may_claim(&self) -> bool {
         self.free_slots() > 0 && self.claiming.is_none() && !self.is_ending() && !self.is_drained
     }
 
-    fn claim(&self) -> ClaimRequest {
-        ClaimRequest {
-            wait_ms: Some(CLAIM_WAIT_MS),
-            max: Some(u32::try_from(self.free_slots()).unwrap_or(u32::MAX).min(1000)),
-            ..self.options.claim(*self.session.borrow())
-        }
+    /// `None` while the circuit breaker stops all claims.
+    fn claim(&self, now: Instant) -> Option<ClaimRequest> {
+        let (claim, breaker) = (self.options.claim(*self.session.borrow()), self.breaker.lock());
+        let ClaimLimits { queues, until } = breaker.claim_limits(now);
+        // The results of dependencies have a limit for each claim.
+        let max =
+            if claim.dependencies || breaker.is_probe_due(now) { 1 } else { self.free_slots() };
+        Some(ClaimRequest {
+            queues: queues?,
+            wait_ms: Some(if until.is_some() { PARTIAL_CLAIM_WAIT_MS } else { CLAIM_WAIT_MS }),
+            max: Some(u32::try_from(max).unwrap_or(u32::MAX).min(1000)),
+            ..claim
+        })
     }
 
     fn on_ended(&mut self, ended: FinishedAttempt) -> Result<(), WorkerError> {
@@ -422,6 +449,7 @@ impl CommandWorker {
                 if is_command && self.backoff.is_permanent() && self.attempts.is_empty() {
                     return Err(WorkerError::LocalFailure(why));
                 }
+                let pause = if is_command { pause } else { pause.min(PROBE_INTERVAL) };
                 self.claim_at = now + pause;
                 self.observer.observe(&WorkerEvent::LocalFailure { why, pause });
             }
@@ -474,7 +502,9 @@ impl CommandWorker {
         let now = Instant::now();
         self.accepted_at = self.accepted_at.min(now);
         self.backoff.begin(now);
+        let admitted = self.breaker.lock().admit(&work, now);
         let attempt = AttemptContext {
+            breaker: self.breaker.clone(),
             client: self.client.clone(),
             options: Arc::clone(&self.options),
             observer: Arc::clone(&self.observer),
@@ -486,8 +516,9 @@ impl CommandWorker {
             stop_by: self.stop_by.subscribe(),
             settle_by: self.settle_by.subscribe(),
         };
-        self.attempts
-            .spawn(async move { FinishedAttempt { began: now, verdict: attempt.run().await } });
+        self.attempts.spawn(async move {
+            FinishedAttempt { began: now, verdict: attempt.run(admitted).await }
+        });
     }
 
     /// Notes a failed heartbeat, and whether the servers let the worker claim more jobs.
@@ -585,7 +616,10 @@ async fn until(at: Option<Instant>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{client::Options, worker::Url};
+    use crate::{
+        client::Options,
+        worker::{PostOptions, Url},
+    };
 
     struct NoopObserver;
 
@@ -622,7 +656,11 @@ mod tests {
     fn posting() -> CommandWorker {
         let url = Url::parse("http://127.0.0.1:1").unwrap();
         command_worker(JobHandler::Post(Box::new(
-            Endpoint::new(url, None, Duration::from_secs(30)).unwrap(),
+            Endpoint::new(
+                url,
+                PostOptions { timeout: Duration::from_secs(30), ..PostOptions::default() },
+            )
+            .unwrap(),
         )))
     }
 

@@ -22,6 +22,7 @@
 mod access;
 mod attempt;
 mod backoff;
+mod breaker;
 mod child;
 mod command_worker;
 mod error_text;
@@ -45,7 +46,7 @@ pub use command_worker::{
 };
 pub use local_failure::LocalFailure;
 pub use orphans::OrphanReaper;
-pub use post::{Endpoint, Url};
+pub use post::{Endpoint, PostOptions, Url};
 pub use program::{StartError, find};
 pub use secrets::Secrets;
 pub use signature::{SECRET_PREFIX, Signer};

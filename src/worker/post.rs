@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::{
-    Request, Uri,
+    HeaderMap, Request, Uri,
     body::{Body, Frame},
     header::{CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT},
 };
@@ -30,7 +30,9 @@ use tokio::{
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
 use super::{
-    local_failure::LocalFailure, reply::EndpointReply, secrets::Secrets, settlement::Settlement,
+    local_failure::LocalFailure,
+    reply::{EndpointReply, PostOutcome},
+    secrets::Secrets,
     signature::Signer,
 };
 use crate::{client::address, wire::GrantedWork};
@@ -61,7 +63,7 @@ impl Url {
         };
         if authority.as_str().contains('@') {
             return Err(
-                "can't have a user or a password: let the endpoint check the signature of --post-secret-file",
+                "can't have a user or a password: send them with --post-header 'Authorization: @FILE'",
             );
         }
         let origin = address::base_url(&format!("{scheme}://{authority}"));
@@ -98,14 +100,27 @@ impl fmt::Debug for Url {
     }
 }
 
+/// How jobs are posted.
+#[derive(Debug, Clone, Default)]
+pub struct PostOptions {
+    /// Signs the requests.
+    pub signer: Option<Signer>,
+    /// How long the endpoint may take from the start of a request to the end of its reply.
+    pub timeout: Duration,
+    /// Further headers. They replace the default ones of the same names.
+    pub headers: HeaderMap,
+    /// The statuses that trip the circuit breaker.
+    pub breaker_statuses: Vec<u16>,
+    /// Whether requests have the ids and results of the job's dependencies.
+    pub has_dependencies: bool,
+}
+
 /// A web application that does jobs. Clones share their connections. It knows neither the access token nor the
 /// cluster's CA.
 #[derive(Debug, Clone)]
 pub struct Endpoint {
     url: Url,
-    signer: Option<Signer>,
-    /// How long the endpoint may take from the start of a request to the end of its reply.
-    timeout: Duration,
+    pub(super) options: PostOptions,
     http: Client<HttpsConnector<HttpConnector>, TakeOnceBody>,
 }
 
@@ -114,7 +129,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// A sentence fragment, if the URL requires CAs and this machine has none.
-    pub fn new(url: Url, signer: Option<Signer>, timeout: Duration) -> Result<Self, &'static str> {
+    pub fn new(url: Url, options: PostOptions) -> Result<Self, &'static str> {
         let mut roots = RootCertStore::empty();
         if url.uri.scheme_str() == Some("https") {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -134,15 +149,15 @@ impl Endpoint {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_MAX)
             .build(connector.enable_http1().wrap_connector(tcp));
-        Ok(Self { url, signer, timeout, http })
+        Ok(Self { url, options, http })
     }
 
     /// How long a request waits for its connection.
     pub(super) fn connect_timeout(&self) -> Duration {
-        self.timeout.min(CONNECT_MAX)
+        self.options.timeout.min(CONNECT_MAX)
     }
 
-    /// Posts a job, and returns how to settle it. Dropping the future closes its connection.
+    /// Posts a job. Dropping the future closes its connection.
     ///
     /// # Errors
     /// A local failure, if the endpoint can't be reached. The job wasn't sent then, and never will be.
@@ -150,7 +165,7 @@ impl Endpoint {
         &self,
         request: Request<TakeOnceBody>,
         secrets: &Secrets,
-    ) -> Result<Settlement, LocalFailure> {
+    ) -> Result<PostOutcome, LocalFailure> {
         let (parcel, mut reply) = (request.body().clone(), None);
         let problem = tokio::select! {
             biased;
@@ -163,9 +178,9 @@ impl Endpoint {
             }
             // A success counts only when it is whole, or else the job would lose its result.
             (Some(reply), problem) if problem.is_none() || !reply.is_success() => {
-                Ok(reply.settlement(SystemTime::now(), || secrets.mask()))
+                Ok(reply.outcome(SystemTime::now(), &self.options.breaker_statuses, secrets))
             }
-            (_, problem) => Ok(Settlement::Fail(problem.unwrap_or_default())),
+            (_, problem) => Ok(PostOutcome::Unclear(problem.unwrap_or_default())),
         }
     }
 
@@ -181,8 +196,11 @@ impl Endpoint {
             .header(USER_AGENT, concat!("quorate/", env!("CARGO_PKG_VERSION")))
             .header("webhook-id", &id)
             .header("webhook-timestamp", timestamp);
-        if let Some(signer) = &self.signer {
+        if let Some(signer) = &self.options.signer {
             request = request.header("webhook-signature", signer.sign(&id, timestamp, &body));
+        }
+        if let Some(headers) = request.headers_mut() {
+            headers.extend(self.options.headers.clone());
         }
         request
             .body(TakeOnceBody::new(body.into()))
@@ -215,8 +233,8 @@ impl Endpoint {
         if timeout(time_limit, parcel.taken.notified()).await.is_err() {
             return format!("timeout: no connection within {time_limit:?}");
         }
-        sleep(self.timeout).await;
-        format!("timeout: no complete reply within {:?}", self.timeout)
+        sleep(self.options.timeout).await;
+        format!("timeout: no complete reply within {:?}", self.options.timeout)
     }
 }
 

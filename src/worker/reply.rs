@@ -4,20 +4,33 @@ use std::time::{Duration, SystemTime};
 
 use hyper::{
     HeaderMap, StatusCode,
-    header::{CONTENT_TYPE, RETRY_AFTER},
+    header::{CONTENT_TYPE, LOCATION, RETRY_AFTER},
 };
 use serde_json::value::RawValue;
 
 use super::{
-    result::ScanResult, secrets::StreamMasker, settlement::Settlement, terminal::OutputTail,
+    breaker::FailureDelays, result::ScanResult, secrets::Secrets, settlement::Settlement,
+    terminal::OutputTail,
 };
 use crate::wire::RESULT_BYTES_MAX;
 
 /// How much of a body to keep in a job's error, bytes.
 const ERROR_BYTES_MAX: usize = 4 << 10;
+/// How much of a redirect's target to keep, bytes.
+const LOCATION_MAX: usize = 500;
 /// The range of `Retry-After`. Without a minimum, an endpoint could make its worker spin.
 const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
+
+/// How a request has ended that was sent.
+pub(super) enum PostOutcome {
+    /// The response says what becomes of the job.
+    AboutJob(Settlement),
+    /// The status describes the receiver rather than the job.
+    ReceiverFailed(String),
+    /// Another server error, a timeout, or a broken connection. That may be the fault of either.
+    Unclear(String),
+}
 
 /// An endpoint's reply, as far as it has arrived.
 #[derive(Debug)]
@@ -51,21 +64,36 @@ impl EndpointReply {
         self.body.extend_from_slice(&piece[..piece.len().min(free_bytes)]);
     }
 
-    /// How to settle the job. `mask` is only called for an error, which may repeat a secret.
-    pub(super) fn settlement(
+    /// What the reply means, if these statuses describe the receiver.
+    pub(super) fn outcome(
         &self,
         now: SystemTime,
-        mask: impl FnOnce() -> StreamMasker,
-    ) -> Settlement {
-        match (self.status.as_u16(), self.retry_after(now)) {
+        breaker_statuses: &[u16],
+        secrets: &Secrets,
+    ) -> PostOutcome {
+        PostOutcome::AboutJob(match (self.status.as_u16(), self.retry_after(now)) {
             (200..=299, _) => Settlement::of_result(self.result()),
-            (status @ (429 | 503), Some(delay)) => {
-                let why = format!("HTTP {status}, retry after {} s", delay.as_secs());
-                Settlement::Postpone { delay, why }
+            (429 | 503, Some(delay)) => {
+                let why = format!("{}, retry after {} s", self.status_line(), delay.as_secs());
+                Settlement::Postpone { delay, why, is_unstarted: false }
             }
-            (410 | 422, _) => Settlement::FailForGood(self.error(mask())),
-            _ => Settlement::Fail(self.error(mask())),
-        }
+            (status, None) if breaker_statuses.contains(&status) => {
+                return PostOutcome::ReceiverFailed(self.error(secrets));
+            }
+            (status, min_backoff) if breaker_statuses.contains(&status) => Settlement::Fail(
+                self.error(secrets),
+                FailureDelays { min_backoff, ..FailureDelays::default() },
+            ),
+            (500.., None) => return PostOutcome::Unclear(self.error(secrets)),
+            (410 | 422, _) => Settlement::FailForGood(self.error(secrets)),
+            _ => Settlement::fail(self.error(secrets)),
+        })
+    }
+
+    /// With the standard reason phrase, because groups of errors ignore numbers.
+    fn status_line(&self) -> String {
+        let phrase = self.status.canonical_reason().unwrap_or_default();
+        format!("HTTP {} {phrase}", self.status.as_u16()).trim_end().to_owned()
     }
 
     fn result(&self) -> ScanResult {
@@ -86,14 +114,13 @@ impl EndpointReply {
         }
     }
 
-    fn error(&self, mut mask: StreamMasker) -> String {
-        let mut body = OutputTail::new(ERROR_BYTES_MAX);
-        body.take(&mask.take(&self.body));
-        // The end of a body that was cut may be the beginning of a secret.
-        if !self.is_cut {
-            body.take(&mask.rest());
+    fn error(&self, secrets: &Secrets) -> String {
+        let mut line = self.status_line();
+        if let Some(target) = self.headers.get(LOCATION).filter(|_| self.status.is_redirection()) {
+            let (start, rest) = target.as_bytes().split_at(target.len().min(LOCATION_MAX));
+            line = format!("{line}, redirects to {}", masked(start, !rest.is_empty(), secrets));
         }
-        format!("HTTP {}\n{}", self.status.as_u16(), body.end()).trim_end().to_owned()
+        format!("{line}\n{}", masked(&self.body, self.is_cut, secrets)).trim_end().to_owned()
     }
 
     /// The time in `Retry-After`, which has seconds or a date (RFC 9110 §10.2.3). Real servers also send fractions of a
@@ -110,10 +137,20 @@ impl EndpointReply {
     }
 }
 
+/// A part of a reply as text, without secrets and control sequences.
+fn masked(bytes: &[u8], is_cut: bool, secrets: &Secrets) -> String {
+    let (mut text, mut mask) = (OutputTail::new(ERROR_BYTES_MAX), secrets.mask());
+    text.take(&mask.take(bytes));
+    // The end of a text that was cut may be the beginning of a secret.
+    if !is_cut {
+        text.take(&mask.rest());
+    }
+    text.end()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::worker::Secrets;
 
     #[test]
     fn retry_after_has_seconds_or_a_date_within_limits() {
@@ -148,6 +185,6 @@ mod tests {
         let mut reply = EndpointReply::new(StatusCode::BAD_GATEWAY, HeaderMap::new());
         let filler = "x".repeat(ERROR_BYTES_MAX - 6);
         reply.take(format!("{filler}the-secret").as_bytes());
-        assert_eq!(reply.error(secrets.mask()), format!("HTTP 502\n{filler}"));
+        assert_eq!(reply.error(&secrets), format!("HTTP 502 Bad Gateway\n{filler}"));
     }
 }

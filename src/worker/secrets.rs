@@ -10,7 +10,7 @@ use crate::wire::AccessToken;
 /// The text in place of a secret.
 const MASK: &[u8] = b"***";
 /// The most secrets to remember. Beyond that, the oldest is forgotten.
-const SECRETS_MAX: usize = 64;
+const SECRETS_MAX: usize = 256;
 
 /// The secrets that a worker's commands may print. Clones share them.
 #[derive(Clone, Default)]
@@ -27,9 +27,23 @@ impl Secrets {
         Self { known: Arc::new(Mutex::new(texts)), token }
     }
 
-    /// Adds these texts to the secrets.
+    /// Adds these texts to the secrets, also as they are escaped in URLs and in JSON.
     pub fn add(&self, texts: Vec<String>) {
-        self.current().extend(texts);
+        let in_url = |byte: u8| {
+            if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
+                char::from(byte).to_string()
+            } else {
+                format!("%{byte:02X}")
+            }
+        };
+        let mut known = self.current();
+        for text in texts {
+            for form in [text.bytes().map(in_url).collect(), text.replace('/', "\\/"), text] {
+                if !known.contains(&form) {
+                    known.push(form);
+                }
+            }
+        }
     }
 
     /// A mask for one stream.

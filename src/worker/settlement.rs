@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     access::is_transient,
+    breaker::FailureDelays,
     error_text,
     live_output::{LOG_BYTES_MAX, is_free},
     output::end_of,
@@ -33,7 +34,7 @@ pub(super) enum Settlement {
         /// Notes and output to store beside the result, or instead of it.
         remark: Diagnostics,
     },
-    Fail(String),
+    Fail(String, FailureDelays),
     /// Fails the job, even if it has attempts left.
     FailForGood(String),
     Release {
@@ -47,6 +48,7 @@ pub(super) enum Settlement {
     Postpone {
         delay: Duration,
         why: String,
+        is_unstarted: bool,
     },
 }
 
@@ -81,7 +83,12 @@ impl Settlement {
         }
         // Many programs print their errors to stdout.
         let complaint = if complaint.is_empty() { output } else { complaint };
-        Self::Fail(error_text::error(&format!("the command ended with {status}"), complaint))
+        Self::fail(error_text::error(&format!("the command ended with {status}"), complaint))
+    }
+
+    /// Fails the attempt, with the job's own backoff.
+    pub(super) fn fail(error: String) -> Self {
+        Self::Fail(error, FailureDelays::default())
     }
 
     /// Completes a job with the result that was found, or with the reason why there is none.
@@ -92,14 +99,14 @@ impl Settlement {
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Complete { .. } => "completed",
-            Self::Fail(_) | Self::FailForGood(_) => "failed",
+            Self::Fail(..) | Self::FailForGood(_) => "failed",
             Self::Release { .. } | Self::Postpone { .. } => "released",
         }
     }
 
     pub(super) fn detail(&self) -> Option<String> {
         match self {
-            Self::Fail(why) | Self::FailForGood(why) | Self::Postpone { why, .. } => {
+            Self::Fail(why, _) | Self::FailForGood(why) | Self::Postpone { why, .. } => {
                 Some(why.clone())
             }
             Self::Complete { remark, .. } => remark.note.clone(),
@@ -122,7 +129,11 @@ impl Settlement {
                     remark: Diagnostics { note, ..remark.clone() },
                 })
             }
-            Self::Fail(said) => plainer(said).map(Self::Fail),
+            Self::Fail(said, delays) if delays.min_backoff.is_some() => Some(Self::Fail(
+                said.clone(),
+                FailureDelays { retry_in: delays.min_backoff, min_backoff: None, ..*delays },
+            )),
+            Self::Fail(said, delays) => plainer(said).map(|said| Self::Fail(said, *delays)),
             Self::FailForGood(said) => plainer(said).map(Self::FailForGood),
             _ => None,
         }
@@ -178,31 +189,42 @@ impl Settlement {
                     None => client.complete(&request).await.map(|_| None),
                 }
             }
-            Self::Fail(error) | Self::FailForGood(error) => {
+            Self::Fail(error, _) | Self::FailForGood(error) => {
+                let delays = if let Self::Fail(_, delays) = self {
+                    *delays
+                } else {
+                    FailureDelays::default()
+                };
                 let request = FailRequest {
                     work_id,
                     token,
                     error: Some(error.clone()),
                     retry: matches!(self, Self::FailForGood(_)).then_some(false),
-                    retry_in_ms: None,
-                    pause_share_ms: None,
+                    retry_in_ms: delays.retry_in.and_then(milliseconds),
+                    min_backoff_ms: delays.min_backoff.and_then(milliseconds),
+                    pause_share_ms: delays.pause_share.and_then(milliseconds),
                 };
                 match next {
                     Some(claim) => Ok(client.fail_and_claim(&request, claim).await?.1),
                     None => client.fail(&request).await.map(|_| None),
                 }
             }
-            Self::Release { delay, why, .. } | Self::Postpone { delay, why } => {
-                let delay_ms = u64::try_from(delay.as_millis()).ok().filter(|delay| *delay > 0);
+            Self::Release { delay, why, is_unstarted }
+            | Self::Postpone { delay, why, is_unstarted } => {
+                let delay_ms = milliseconds(*delay);
                 let pause_share_ms = delay_ms.filter(|_| matches!(self, Self::Postpone { .. }));
-                let (reason, unstarted) =
-                    (Some(why.clone()), matches!(self, Self::Release { is_unstarted: true, .. }));
+                let (reason, unstarted) = (Some(why.clone()), *is_unstarted);
                 let request =
                     ReleaseRequest { work_id, token, delay_ms, pause_share_ms, reason, unstarted };
                 client.release(&request).await.map(|_| None)
             }
         }
     }
+}
+
+/// `None` for no delay.
+fn milliseconds(delay: Duration) -> Option<u64> {
+    u64::try_from(delay.as_micros().div_ceil(1000)).ok().filter(|ms| *ms > 0)
 }
 
 /// An error with only printable ASCII and line breaks; `None` if it has nothing else.
@@ -302,7 +324,7 @@ mod tests {
         assert!(matches!(rest, Settlement::Complete { result: None, .. }));
         assert!(rest.without(&refused(Code::InvalidJson)).is_none());
         assert!(complete.without(&refused(Code::StaleToken)).is_none());
-        let fail = Settlement::Fail("a\u{1f600}\u{0}".to_owned());
+        let fail = Settlement::fail("a\u{1f600}\u{0}".to_owned());
         let rest = fail.without(&refused(Code::InvalidArgument)).unwrap();
         assert_eq!(rest.detail().unwrap(), "a??");
         assert!(rest.without(&refused(Code::InvalidArgument)).is_none());

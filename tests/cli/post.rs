@@ -5,7 +5,10 @@ mod receiver;
 use std::{
     fs,
     net::TcpListener,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -152,19 +155,19 @@ fn other_replies_fail_the_attempt_or_the_job() {
             "503" => Reply::of(503, "retry-after: soon\r\n", "why"),
             status => Reply::of(status.parse().unwrap(), "", "why"),
         },
-        &[],
+        &["--post-breaker", "none"],
     );
-    let long = format!("HTTP 500\n{}", "x".repeat(4096));
+    let long = format!("HTTP 500 Internal Server Error\n{}", "x".repeat(4096));
     let cases = [
-        ("410", 1, "HTTP 410\nwhy"),
-        ("422", 1, "HTTP 422\nwhy"),
-        ("302", 2, "HTTP 302"),
-        ("404", 2, "HTTP 404\nwhy"),
-        ("429", 2, "HTTP 429\nwhy"),
-        ("500", 2, "HTTP 500\nwhy"),
-        ("503", 2, "HTTP 503\nwhy"),
+        ("410", 1, "HTTP 410 Gone\nwhy"),
+        ("422", 1, "HTTP 422 Unprocessable Entity\nwhy"),
+        ("302", 2, "HTTP 302 Found, redirects to /elsewhere"),
+        ("404", 2, "HTTP 404 Not Found\nwhy"),
+        ("429", 2, "HTTP 429 Too Many Requests\nwhy"),
+        ("500", 2, "HTTP 500 Internal Server Error\nwhy"),
+        ("503", 2, "HTTP 503 Service Unavailable\nwhy"),
         ("long", 2, &long),
-        ("binary", 2, "HTTP 500\na\u{fffd}b"),
+        ("binary", 2, "HTTP 500 Internal Server Error\na\u{fffd}b"),
         ("closed", 2, "connection closed before message completed"),
         ("half", 2, "end of file before message length reached"),
         ("no-http", 2, "invalid HTTP version parsed"),
@@ -226,7 +229,7 @@ fn retry_after_gives_the_job_back_and_pauses_its_share() {
     add(&user, "of-bob", &["--share", "bob"]);
     settled(&user, "of-bob", "completed");
     let why = user.queue(&["why", "of-ann"]).with_code(0);
-    assert!(why.contains("is paused for another"), "{why}");
+    assert!(why.contains("is paused for another") && why.contains("retry after 600 s"), "{why}");
     assert_eq!(receiver.requests().len(), 3);
 }
 
@@ -349,7 +352,10 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
     assert!(job["progress"]["note"].is_string() && job["result"].is_null(), "{job}");
     add(&closed.operator, "busy", &["mail", "--share", "ann"]);
     add(&closed.operator, "tells", &["mail"]);
-    assert_eq!(closed.job_when("tells", &["failed"])["error"], "HTTP 422\nPOST ***?*** whsec_***");
+    assert_eq!(
+        closed.job_when("tells", &["failed"])["error"],
+        "HTTP 422 Unprocessable Entity\nPOST ***?*** whsec_***"
+    );
     closed.job_when("busy", &["scheduled"]);
     add(&closed.operator, "waits", &["mail", "--share", "ann"]);
     assert!(closed.operator.queue(&["why", "waits"]).with_code(0).contains("is paused"));
@@ -418,6 +424,15 @@ fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
     refuses(&["--post-timeout", "1s", "--", "true"], "cannot be used with");
     refuses(&["--post", &url, "--post-timeout", "0s"], "--post-timeout must be longer than 0");
     refuses(&["--post", &url, "--post-timeout", "5"], "has no unit");
+    for (flag, value, fault) in [
+        ("--post-header", "hidden", "write 'NAME: VALUE'"),
+        ("--post-header", "A: hidden\nB: 1", "must be one line"),
+        ("--post-header", "Content-Length: 1", "can't be replaced"),
+        ("--post-header", "A: @missing", "cannot read missing"),
+        ("--post-breaker", "401,200", "not `200`"),
+    ] {
+        refuses(&["--post", &url, flag, value], fault);
+    }
     let with_file =
         |file: &str, fault| refuses(&["--post", &url, "--post-secret-file", file], fault);
     with_file("missing", "--post-secret-file: cannot read missing: No such file");
@@ -432,4 +447,95 @@ fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
     ] {
         with_file(&user.write("secrets", &content), fault);
     }
+}
+
+#[test]
+fn an_outage_fails_no_job_and_work_resumes_after_it() {
+    static IS_UP: AtomicBool = AtomicBool::new(false);
+    let (user, _server, receiver, _worker) =
+        site(|_| Reply::of(if IS_UP.load(Ordering::Relaxed) { 200 } else { 401 }, "", ""), &[]);
+    user.queue(&["add", "--file", &user.write("jobs.ndjson", &"{\"payload\": 1}\n".repeat(40))])
+        .with_code(0);
+    says(&user, "the circuit breaker is open");
+    let is_parked =
+        |request: &Request| get(&user, request.id())["ready_in_ms"].as_u64() > Some(200_000);
+    assert!(until(TIMEOUT, || receiver.requests().iter().any(is_parked)));
+    let why = || user.queue(&["why", "--queue", "default"]).with_code(0);
+    assert!(until(TIMEOUT, || why().contains("HTTP 401 Unauthorized")), "{}", why());
+    IS_UP.store(true, Ordering::Relaxed);
+    says(&user, "the circuit breaker is closed");
+    let count = |state| user.queue(&["count", "--state", state]).with_code(0);
+    assert!(until(TIMEOUT, || count("pending") == "0"));
+    assert_eq!(count("failed"), "0");
+}
+
+#[test]
+fn the_failures_of_a_share_hold_back_only_that_share() {
+    let (user, _server, receiver, _worker) = site(
+        |request| Reply::of(if request.work["share"] == "gone" { 404 } else { 200 }, "", ""),
+        &["--slots", "4"],
+    );
+    let pair = "{\"payload\": 1, \"share\": \"gone\"}\n{\"payload\": 1, \"share\": \"well\"}\n";
+    user.queue(&["add", "--file", &user.write("jobs.ndjson", &pair.repeat(50))]).with_code(0);
+    assert!(until(TIMEOUT, || user.queue(&["count", "--state", "completed"]).with_code(0) == "50"));
+    assert!(receiver.requests().len() < 50 + 25);
+    assert!(!says(&user, "HTTP 404").contains("the receiver keeps failing"));
+}
+
+#[test]
+fn requests_have_further_headers_and_the_results_of_dependencies() {
+    let ((user, _server), port) = (user_and_server(), two_ports());
+    let receiver = Receiver::start(port, None, |request| match request.id() {
+        "part" => Reply::of(200, "", "12"),
+        _ => Reply::of(307, "location: /login?with=hidden%2Ftoken%3D\r\n", ""),
+    });
+    let secret = format!("Authorization: @{}", user.write("token", "Bearer hidden/token=\r\n"));
+    let flags = ["--dependencies", "--post-header", &secret, "--post-header", "User-Agent: shop"];
+    let _worker = worker(&user, &format!("http://127.0.0.1:{port}"), &flags);
+    add(&user, "part", &[]);
+    add(&user, "sum", &["--after", "part", "--max-attempts", "1"]);
+    assert_eq!(
+        settled(&user, "sum", "failed")["error"],
+        "HTTP 307 Temporary Redirect, redirects to /login?with=***"
+    );
+    let Request { headers, work, .. } = &receiver.requests_for("sum")[0];
+    assert_eq!(
+        [&headers["authorization"], &headers["user-agent"]],
+        ["Bearer hidden/token=", "shop"]
+    );
+    assert_eq!(
+        work["dependencies"],
+        json!([{"work_id": "part", "state": "completed", "result": 12}])
+    );
+}
+
+#[test]
+fn the_failures_of_a_queue_hold_back_only_that_queue() {
+    let (user, _server, receiver, _worker) = site(
+        |request| Reply::of(if request.work["queue"] == "gone" { 404 } else { 200 }, "", ""),
+        &["gone", "well"],
+    );
+    user.queue(&[
+        "add",
+        "gone",
+        "--file",
+        &user.write("jobs.ndjson", &"{\"payload\": 1}\n".repeat(100)),
+    ])
+    .with_code(0);
+    says(&user, "the circuit breaker is open");
+    add(&user, "a", &["well"]);
+    settled(&user, "a", "completed");
+    assert!(receiver.requests().len() < 25);
+}
+
+#[test]
+fn a_gateway_error_with_retry_after_uses_an_attempt_and_waits_that_long() {
+    let (user, _server, _receiver, _worker) =
+        site(|_| Reply::of(502, "retry-after: 600\r\n", ""), &[]);
+    add(&user, "a", &[]);
+    let job = settled(&user, "a", "failed");
+    assert!(
+        standing(&job) == ("scheduled", 1) && job["ready_in_ms"].as_u64() > Some(500_000),
+        "{job}"
+    );
 }

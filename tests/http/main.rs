@@ -42,6 +42,7 @@ mod rust_client;
 mod schedules;
 mod schemas;
 mod share_limits;
+mod shared_limits;
 mod shutdown;
 mod sqs;
 mod statistics;

@@ -90,6 +90,8 @@ pub(crate) struct Model {
     pub(crate) is_closed: bool,
     /// The calls in the audit with their numbers, oldest first.
     pub(crate) audit: Vec<(u64, queue::AuditRecord)>,
+    /// The numbers of the failed calls that count among the refused ones.
+    failed_calls: Vec<u64>,
     /// Of the rules.
     pub(crate) version: u32,
     /// How many failed jobs stay, and how many bytes of them.
@@ -295,6 +297,7 @@ impl Model {
             gossip_keys_since: 0,
             is_closed: false,
             audit: Vec::new(),
+            failed_calls: Vec::new(),
             version: 1,
             letters_max: 1_000_000,
             letter_bytes_max: 268_435_456,

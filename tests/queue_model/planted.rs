@@ -20,6 +20,7 @@ pub(crate) enum Rule {
     NoOverlap,
     RevokedTokensEnd,
     AuditIsBounded,
+    FailedCallsCountAsRefused,
     GossipKeyChanges,
     ForeignJobsAreUnknown,
     OldTombstonesAreForeign,
@@ -129,7 +130,7 @@ pub(crate) enum Rule {
     FilterByMark,
 }
 
-const RULES: [Rule; 38] = [
+const RULES: [Rule; 39] = [
     Rule::RefusedScheduleStaysLate,
     Rule::Needs,
     Rule::Shares,
@@ -144,6 +145,7 @@ const RULES: [Rule; 38] = [
     Rule::NoOverlap,
     Rule::RevokedTokensEnd,
     Rule::AuditIsBounded,
+    Rule::FailedCallsCountAsRefused,
     Rule::GossipKeyChanges,
     Rule::ForeignJobsAreUnknown,
     Rule::OldTombstonesAreForeign,

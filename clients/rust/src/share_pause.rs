@@ -116,6 +116,7 @@ mod tests {
     fn failure(pause_share_ms: Option<u64>) -> FailRequest {
         let (work_id, error) = (JobId::parse("a").unwrap(), Some("429".to_owned()));
         FailRequest {
+            min_backoff_ms: None,
             work_id,
             token: Token(7),
             error,

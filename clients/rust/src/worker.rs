@@ -324,6 +324,7 @@ impl Claimed {
                     error: Some(failure.error.clone()),
                     retry: failure.retry,
                     retry_in_ms: failure.retry_in.map(milliseconds),
+                    min_backoff_ms: None,
                     pause_share_ms: failure.pause_share_ms,
                 };
                 match claim {

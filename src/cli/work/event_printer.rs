@@ -92,6 +92,12 @@ impl Observer for EventPrinter {
                     "{what}{why}. The job is released without using up an attempt; taking no new jobs for {pause}\n"
                 )
             }
+            WorkerEvent::CircuitBreaker { is_open: true } => {
+                "the circuit breaker is open: the receiver keeps failing, so it gets only single jobs until it recovers\n".to_owned()
+            }
+            WorkerEvent::CircuitBreaker { is_open: false } => {
+                "the circuit breaker is closed: the receiver has recovered\n".to_owned()
+            }
             WorkerEvent::NotSettled { work, how, error } => {
                 format!("job {} could not be {how}: {error}\n", work.work_id)
             }

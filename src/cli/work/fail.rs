@@ -43,6 +43,7 @@ impl FailArgs {
             error: self.error,
             retry: self.no_retry.then_some(false),
             retry_in_ms: self.retry_in.map(input::milliseconds),
+            min_backoff_ms: None,
             pause_share_ms: self.pause_share.map(input::milliseconds),
         };
         let response = session.client.fail(&request).await?;

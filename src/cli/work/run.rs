@@ -362,6 +362,7 @@ impl RunningJob<'_> {
             error: Some(error),
             retry: Some(false),
             retry_in_ms: None,
+            min_backoff_ms: None,
             pause_share_ms: None,
         };
         self.report(async || self.client.fail(&request).await).await

@@ -53,16 +53,16 @@ Examples:
 
 The command gets the payload on stdin, and QUEUE_ADDR, QUEUE_WORK_ID, QUEUE_TOKEN, QUEUE_ATTEMPT,
 QUEUE_NAME (the queue), QUEUE_WORK_TYPE, QUEUE_SHARE and QUEUE_WORKER in its environment.
-The job's result is
-the command's stdout if that is JSON, or else its last line that is JSON. An exit status other
-than 0 fails the attempt, with the end of stderr as the error. If the job is cancelled or its
-lease lost, the command and its child processes are stopped. If this machine can't run a job,
-another worker gets it, and the attempt isn't counted.
+The job's result is the command's stdout if that is JSON, or else its last line that is JSON. An
+exit status other than 0 fails the attempt, with the end of stderr as the error. If the job is
+cancelled or its lease lost, the command and its child processes are stopped. If this machine
+can't run a job, another worker gets it, and the attempt isn't counted.
 
 With --post, the URL gets each job as JSON. A status of 2xx completes the job, with a JSON body as
 its result. 429 or 503 with Retry-After delays the job for that long and pauses its share. 410 and
 422 fail it permanently, and any other response fails the attempt. While the URL is unreachable,
-jobs are released, and their attempts aren't counted.
+jobs are released, and their attempts aren't counted. After statuses of --post-breaker in a row,
+the worker posts only single jobs until the receiver recovers.
 
 After SIGTERM or Ctrl-C, the worker takes no new jobs and finishes the running ones; a second
 signal releases them. Exit codes: 0 after a signal, 4 if a newer worker took over the name, 6

@@ -72,9 +72,9 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<ClaimedJobs, Failure
     }
     // Granted jobs are always sent, however much memory the response takes. So the memory limit is checked before the
     // claim.
-    call.activity.check_capacity()?;
+    call.activity.check_capacity(call.caller.id())?;
     call.claims_within(&claim.with.claim.queues)?;
-    let handle = call.server.handle.clone();
+    let handle = call.server.handle.for_caller(call.caller.id());
     let outcome = if is_ours {
         handle.claim(claim, wait, call.hold).await?
     } else {
@@ -129,7 +129,7 @@ pub(super) async fn end_and_claim(
     call.claims_within(&claim.with.claim.queues)?;
     let can_claim = claim.command().since() <= handle.log_version().in_force;
     let can_claim = can_claim && !call.server.rate_limits.is_used_up(&call.caller);
-    if ends.is_empty() || !can_claim || call.activity.check_capacity().is_err() {
+    if ends.is_empty() || !can_claim || call.activity.check_capacity(call.caller.id()).is_err() {
         return Ok((call.submit(ends).await?, NextJobs::default()));
     }
     call.must_follow_all(&ends).await?;

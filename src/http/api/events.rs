@@ -67,9 +67,14 @@ pub(super) async fn events(listening: SubscribeRequest) -> Result<Response, Fail
     }
     let after = after(&headers, &query)?;
     let (pieces, body) = mpsc::channel(1);
-    match call.server.handle.listen(after).map_err(refused) {
-        Ok(listener) => {
-            tokio::spawn(feed(listener, query, pieces, call.server.limits.event_heartbeat));
+    let slot = call.server.wait_limits.listeners.take(&call.caller);
+    match slot.and_then(|slot| Ok((slot, call.server.handle.listen(after)?))).map_err(refused) {
+        Ok((slot, listener)) => {
+            let fed = feed(listener, query, pieces, call.server.limits.event_heartbeat);
+            tokio::spawn(async move {
+                fed.await;
+                drop(slot);
+            });
         }
         // A browser's `EventSource` never reconnects after a status other than 200. So it gets a stream that ends at
         // once, and then reconnects.

@@ -115,6 +115,7 @@ async fn when_ended(
         // calls may wait.
         drop(view);
         call.activity.pass_end();
+        let _slot = call.server.wait_limits.ended.take(&call.caller)?;
         handle.ended(job, remaining).await?;
     }
 }

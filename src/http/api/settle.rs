@@ -10,8 +10,8 @@ use crate::{
         call::Call,
         convert::{JobHint, command, present},
     },
-    node::LeaseWatch,
-    queue::{Command, Heartbeat, JobId, LeaseRef, Outcome},
+    node::{Consistency, LeaseWatch},
+    queue::{Command, Heartbeat, JobId, LeaseRef, Outcome, State},
     wire::{
         AndClaim, AndNext, ApiError, BeatStatus, ClaimKind, ClaimRequest, CompleteBatchRequest,
         CompleteBatchResponse, CompleteRequest, FailRequest, HeartbeatRequest, HeartbeatResponse,
@@ -36,6 +36,7 @@ pub(super) async fn heartbeat(mut call: Call) -> Result<Reply, Failure> {
         body.lost = wait.map(|_| Vec::new());
         return Ok(Reply::ok(&body).at(body.rev));
     };
+    let _slot = call.server.wait_limits.heartbeats.take(&call.caller)?;
     // The watch starts before the leases are extended, so that no lost job is missed in between.
     let ended_by = call.activity.mark_vital();
     let watch = call.server.handle.watch_leases(&worker, ended_by)?;
@@ -156,8 +157,15 @@ fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleRespo
 }
 
 pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
-    let AndClaim { request: fail, next } = AndClaim::<FailRequest>::parse(&call.body_alone()?)?;
+    let AndClaim { request: mut fail, next } = AndClaim::<FailRequest>::parse(&call.body_alone()?)?;
     let (work_id, pause_ms) = (fail.work_id.clone(), fail.pause_share_ms);
+    if let Some(min_ms) =
+        fail.min_backoff_ms.filter(|_| fail.retry_in_ms.is_none() && fail.retry != Some(false))
+    {
+        let backoff = |state: &State| state.backoff_at_least(&work_id, min_ms);
+        fail.retry_in_ms =
+            call.server.handle.read(Consistency::Linearizable, call.hold, backoff).await?.value;
+    }
     let fail = command::fail(fail);
     let pause = command::pause_share(&fail.holding, pause_ms);
     let commands = pause.into_iter().chain([Command::Fail(fail)]).collect();

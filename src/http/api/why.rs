@@ -51,8 +51,15 @@ async fn respond(
 ) -> Result<Reply, Failure> {
     let freshness = Freshness::parse(call.query.as_deref())?;
     let (handle, consistency) = (&call.server.handle, consistency(freshness));
-    let looked = |state: &State| (looked(state), state.clock());
-    let ValueAtRevision { value: (found, clock), rev } =
+    let looked = |state: &State| {
+        let found = looked(state);
+        let attempt = match &found {
+            Some(JobLookup::Job(waits, _)) => state.last_unsuccessful_attempt(&waits.job),
+            _ => None,
+        };
+        (found, attempt, state.clock())
+    };
+    let ValueAtRevision { value: (found, attempt, clock), rev } =
         handle.read(consistency, call.hold, looked).await?;
     let (queue, job, reasons) = match found {
         None => return Err(refused(unknown(), rev)),
@@ -67,7 +74,8 @@ async fn respond(
             };
             let now = why::ClockReadings { clock, wall_ms: handle.agreed_wall_ms() };
             let shortage = handle.shortage_for_claims();
-            let reasons = why::reasons(&waits, error.as_deref(), &pollers, shortage, now);
+            let mut reasons = why::reasons(&waits, error.as_deref(), &pollers, shortage, now);
+            reasons.extend(attempt.map(|attempt| why::last_attempt(&attempt, &waits.job, now)));
             (Some(waits.queue), Some((waits.job, waits.state)), reasons)
         }
     };

@@ -22,10 +22,14 @@ use crate::{
     http::{
         answer::{ContentEncoding, Failure},
         connection::Limits,
-        shared::{BodyMemoryBudget, BudgetPermit, ServerState},
+        shared::{BodyMemoryBudget, BudgetPermit, SLOW_AFTER, ServerState},
     },
+    node::CallerId,
     wire::{ApiError, Code},
 };
+
+/// A body of this size needs no budget, so heartbeats and completions always get through. A request's head may be as large.
+const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// The body of a request. Over HTTP/2, the rest of a body that nobody reads is discarded as it arrives. Otherwise its stream would
 /// be reset, its further frames would count as errors, and some refused calls would end all calls of the connection.
@@ -52,7 +56,7 @@ impl RequestBody {
     ) -> Result<Bytes, Failure> {
         let nothing = Self { incoming: None, discard_for: None, ahead: None };
         let body = std::mem::replace(request.body_mut(), nothing);
-        let body = read(request.headers(), None, body, &server.limits, &server.budget).await?;
+        let body = read(request.headers(), None, body, server, CallerId::UNVERIFIED).await?;
         request.body_mut().ahead = Some(body.clone());
         Ok(body)
     }
@@ -94,25 +98,26 @@ pub(crate) async fn read(
     headers: &HeaderMap,
     encoding: Option<ContentEncoding>,
     body: RequestBody,
-    limits: &Limits,
-    budget: &BodyMemoryBudget,
+    ServerState { limits, budget, .. }: &ServerState,
+    caller: CallerId,
 ) -> Result<Bytes, Failure> {
-    let mut part = BudgetPermit::default();
+    let mut part = budget.permit(caller);
     let body = read_as_it_comes(headers, body, limits, budget, &mut part)
         .await
         .map_err(|failure| Failure { closes_connection: true, ..failure })?;
     // An empty body isn't compressed, even if the headers name an encoding (as with `curl -d ''`).
     let Some(encoding) = encoding.filter(|_| !body.is_empty()) else { return Ok(body) };
     let bytes_max = limits.body_bytes_max;
-    let take = |bytes| budget.take(bytes, &mut part);
+    let mut total = body.len();
+    let take = |bytes| {
+        total += bytes;
+        if total <= SMALL_BYTES_MAX { Ok(()) } else { part.keep(total) }
+    };
     Ok(encoding.unpack(&body, bytes_max, take, || too_large(bytes_max)).await?)
 }
 
 /// Makes a body count towards the memory for all bodies until its last slice is dropped.
-pub(super) fn counted(body: Bytes, budget: &BodyMemoryBudget) -> Result<Bytes, ApiError> {
-    /// No more than the headers of a call may have, bytes.
-    const UNCOUNTED_BYTES: usize = 16 << 10;
-
+pub(super) fn counted(body: Bytes, mut part: BudgetPermit) -> Result<Bytes, ApiError> {
     struct BudgetedBody {
         body: Bytes,
         _part: BudgetPermit,
@@ -124,11 +129,10 @@ pub(super) fn counted(body: Bytes, budget: &BodyMemoryBudget) -> Result<Bytes, A
         }
     }
 
-    if body.len() <= UNCOUNTED_BYTES {
+    if body.len() <= SMALL_BYTES_MAX {
         return Ok(body);
     }
-    let mut part = BudgetPermit::default();
-    budget.take(body.len(), &mut part)?;
+    part.keep(body.len())?;
     Ok(Bytes::from_owner(BudgetedBody { body, _part: part }))
 }
 
@@ -145,21 +149,36 @@ async fn read_as_it_comes(
     let bytes_max = limits.body_bytes_max;
     let declared =
         headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    if declared.is_some_and(|length: u64| length > bytes_max as u64) {
+    if declared.is_some_and(|length: usize| length > bytes_max) {
         return Err(too_large(bytes_max).into());
     }
     let (mut read, start) = (BytesMut::new(), Instant::now());
+    let mut time_max = Duration::MAX;
     loop {
-        let time_limit = time_left(limits, read.len(), start.elapsed());
-        let Ok(frame) = timeout(time_limit, body.frame()).await else { return Err(too_slow()) };
+        let elapsed = start.elapsed();
+        let time_limit =
+            time_left(limits, read.len(), elapsed).min(time_max.saturating_sub(elapsed));
+        let frame = tokio::select! {
+            biased;
+            error = part.evicted() => return Err(error.into()),
+            frame = timeout(time_limit, body.frame()) => frame.map_err(|_| too_slow())?,
+        };
         let Some(frame) = frame else { return Ok(read.freeze()) };
         let Ok(chunk) = frame.map_err(|problem| broken_off(&problem))?.into_data() else {
             continue;
         };
-        if read.len() + chunk.len() > bytes_max {
+        let bytes = read.len() + chunk.len();
+        if bytes > bytes_max {
             return Err(too_large(bytes_max).into());
         }
-        budget.take(chunk.len(), part)?;
+        // One connection of HTTP/2 may have many unfinished bodies. A small one that finds no room must arrive quickly.
+        if bytes > SMALL_BYTES_MAX || body.discard_for.is_some() && !body.is_end_stream() {
+            time_max = match budget.receive(part, bytes, declared.unwrap_or(0)).await {
+                Ok(()) => Duration::MAX,
+                Err(_) if bytes <= SMALL_BYTES_MAX => SLOW_AFTER,
+                Err(busy) => return Err(busy.into()),
+            };
+        }
         if read.is_empty() && body.is_end_stream() {
             return Ok(chunk);
         }

@@ -90,8 +90,7 @@ impl FromRequest for Call {
         let encoding = if takes_body { ContentEncoding::of(&parts.headers) } else { Ok(None) };
         let encoding = encoding.map_err(Failure::unsupported_encoding)?;
         // Reads the body even if nothing uses it, because hyper closes the connection otherwise.
-        let body =
-            body::read(&parts.headers, encoding, body, &server.limits, &server.budget).await?;
+        let body = body::read(&parts.headers, encoding, body, &server, caller.id()).await?;
         // The dispatcher only counted the length that a request declares. A body may have none, or be compressed.
         let declared =
             parts.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
@@ -139,7 +138,7 @@ impl Call {
 
     /// Takes the body out of the call, for a request that keeps it while it waits. Fails if bodies take too much memory.
     pub(crate) fn take_counted_body(&mut self) -> Result<Bytes, ApiError> {
-        body::counted(self.take_body(), &self.server.budget)
+        body::counted(self.take_body(), self.server.budget.permit(self.caller.id()))
     }
 
     /// Takes the body of a call that has no query; refuses any query.

@@ -6,10 +6,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     task::{Context, Waker},
     time::Duration,
 };
@@ -22,7 +19,7 @@ use super::{
     limits::Limits,
 };
 use crate::{
-    node::DisconnectReason,
+    node::{Allowance, CallerId, DisconnectReason, SharedLimit},
     wire::{ApiError, Code},
 };
 
@@ -50,10 +47,8 @@ pub(crate) struct Activity {
     idle_timeout: Duration,
     write_timeout: Duration,
     answer_bytes_per_second_min: u32,
-    /// The bytes that the responses of all connections take, beyond [`OWN_BYTES`] for each connection, and their
-    /// limit.
-    shared_bytes: Arc<AtomicUsize>,
-    shared_bytes_max: usize,
+    /// The bytes that the responses of all connections take, beyond [`OWN_BYTES`] for each connection.
+    shared_bytes: Arc<SharedLimit>,
     now: Mutex<ActivityState>,
     /// The reason why the connection ended, if the client didn't close it.
     ended_by: Arc<OnceLock<DisconnectReason>>,
@@ -69,7 +64,7 @@ struct ActivityState {
     /// through its flow-control windows without blocking any write, so writes don't show this.
     answers: BTreeSet<(Instant, u64)>,
     next_answer: u64,
-    /// The bytes that complete responses take; streams don't count.
+    /// The part of [`OWN_BYTES`] that complete responses take; streams don't count.
     answers_bytes: usize,
     /// Over HTTP/1: the response whose available pieces hyper has all copied, while the kernel doesn't have all of
     /// them yet.
@@ -103,14 +98,13 @@ enum EofMode {
 
 impl Activity {
     /// All connections of a server share the same `shared_bytes`.
-    pub(crate) fn new(limits: &Limits, shared_bytes: Arc<AtomicUsize>) -> Arc<Self> {
+    pub(crate) fn new(limits: &Limits, shared_bytes: &Arc<SharedLimit>) -> Arc<Self> {
         Arc::new(Self {
             header_timeout: limits.header_timeout,
             idle_timeout: limits.idle_timeout,
             write_timeout: limits.write_timeout,
             answer_bytes_per_second_min: limits.answer_bytes_per_second_min,
-            shared_bytes,
-            shared_bytes_max: limits.answers_bytes_max,
+            shared_bytes: Arc::clone(shared_bytes),
             now: Mutex::new(ActivityState {
                 in_flight: 0,
                 answers: BTreeSet::new(),
@@ -273,29 +267,13 @@ impl Activity {
         }
     }
 
-    /// Fails while responses that clients haven't read yet take more than [`Limits::answers_bytes_max`].
-    pub(crate) fn check_capacity(&self) -> Result<(), ApiError> {
-        if self.shared_bytes.load(Ordering::Relaxed) <= self.shared_bytes_max {
+    /// Fails while the caller's unread responses take too much of [`Limits::answers_bytes_max`].
+    pub(crate) fn check_capacity(&self, caller: CallerId) -> Result<(), ApiError> {
+        if self.shared_bytes.has_room_for(caller) {
             return Ok(());
         }
         let error = "This node is still sending too many large answers. Try again later.";
         Err(ApiError::new(Code::RateLimited, error).with("retry_after_ms", 1000))
-    }
-
-    /// Sets how many bytes this connection's responses take. Fails if the number grew and all connections together
-    /// exceed their limit; the bytes count even then.
-    fn count(&self, state: &mut ActivityState, answers_bytes: usize) -> Result<(), ApiError> {
-        let before = state.answers_bytes.saturating_sub(OWN_BYTES);
-        let now = answers_bytes.saturating_sub(OWN_BYTES);
-        state.answers_bytes = answers_bytes;
-        if now > before {
-            self.shared_bytes.fetch_add(now - before, Ordering::Relaxed);
-            return self.check_capacity();
-        }
-        if now < before {
-            self.shared_bytes.fetch_sub(before - now, Ordering::Relaxed);
-        }
-        Ok(())
     }
 
     /// How long this many bytes take at the minimum rate.
@@ -334,6 +312,8 @@ struct UnreadResponse {
     answer: Option<(Instant, u64)>,
     /// Its part of [`ActivityState::answers_bytes`]; 0 for a stream.
     bytes: usize,
+    /// The rest of its bytes, if any.
+    shared_bytes: Option<Allowance>,
     /// The pieces of a stream that hyper hasn't finished with.
     pieces: usize,
 }
@@ -346,11 +326,15 @@ impl InFlightRequest {
 
     /// Notes that a response of this many bytes is ready, so that the client must now read it in time. Fails if there
     /// is no memory left for the response. The response counts even then, until a smaller response replaces it.
-    pub(crate) fn answered(&self, bytes: usize) -> Result<(), ApiError> {
+    pub(crate) fn answered(&self, caller: CallerId, bytes: usize) -> Result<(), ApiError> {
         let (mut due, mut state) = (self.due(), self.activity.state());
         self.set_deadline(&mut due, &mut state, bytes as u64);
-        let others = state.answers_bytes - std::mem::replace(&mut due.bytes, bytes);
-        self.activity.count(&mut state, others + bytes)
+        let others = state.answers_bytes - due.bytes;
+        due.bytes = bytes.min(OWN_BYTES - others);
+        state.answers_bytes = others + due.bytes;
+        let rest = bytes - due.bytes;
+        due.shared_bytes = (rest > 0).then(|| self.activity.shared_bytes.force(caller, rest));
+        if rest > 0 { self.activity.check_capacity(caller) } else { Ok(()) }
     }
 
     /// Notes that another piece of the response, of this many bytes, is ready and must be read in time.
@@ -414,8 +398,7 @@ impl Drop for InFlightRequest {
                 state.copied = None;
             }
         }
-        let others = state.answers_bytes - due.bytes;
-        _ = self.activity.count(&mut state, others);
+        state.answers_bytes -= due.bytes;
         state.in_flight -= 1;
         if state.in_flight == 0 {
             state.is_receiving = false;
@@ -431,7 +414,7 @@ mod tests {
     use super::*;
 
     fn activity() -> Arc<Activity> {
-        Activity::new(&Limits::default(), Arc::default())
+        Activity::new(&Limits::default(), &SharedLimit::new(usize::MAX))
     }
 
     /// A request whose response of this many bytes is ready.
@@ -441,7 +424,7 @@ mod tests {
         bytes: usize,
     ) -> InFlightRequest {
         let in_flight = activity.begin(version);
-        in_flight.answered(bytes).unwrap();
+        in_flight.answered(CallerId::ANONYMOUS, bytes).unwrap();
         in_flight
     }
 
@@ -525,16 +508,16 @@ mod tests {
             activity.may_close(shutdown_grace).await;
             before.elapsed().as_millis()
         };
-        assert_eq!(waited(&activity).await, 500, "a fresh one may just be sending its first");
-        assert_eq!(waited(&activity).await, 0);
+        assert_eq!(waited(&activity).await, 501, "a fresh one may just be sending its first");
+        assert_eq!(waited(&activity).await, 1);
         let in_flight = activity.begin(hyper::Version::HTTP_11);
         let still =
             tokio::time::timeout(Duration::from_mins(1), activity.may_close(shutdown_grace));
         assert!(still.await.is_err());
         drop(in_flight);
-        assert_eq!(waited(&activity).await, 500);
+        assert_eq!(waited(&activity).await, 501);
         let _in_flight = activity.begin(hyper::Version::HTTP_2);
-        assert_eq!(waited(&activity).await, 0);
+        assert_eq!(waited(&activity).await, 1);
     }
 
     #[tokio::test(start_paused = true)]
@@ -616,25 +599,26 @@ mod tests {
     // memory.
     #[tokio::test]
     async fn answers_that_nobody_takes_share_one_bound() {
-        let limits = Limits { answers_bytes_max: 8 << 20, ..Limits::default() };
-        let shared = Arc::default();
-        let connect = || Activity::new(&limits, Arc::clone(&shared));
-        let (first, second) = (connect(), connect());
+        let shared = SharedLimit::new(8 << 20);
+        let [first, second] = [(); 2].map(|()| Activity::new(&Limits::default(), &shared));
         let taken_late = answered(&first, hyper::Version::HTTP_2, OWN_BYTES + (8 << 20));
         let refused = second.begin(hyper::Version::HTTP_2);
-        assert_eq!(refused.answered(1 << 20).unwrap_err().code, Code::RateLimited);
+        assert_eq!(
+            refused.answered(CallerId::ANONYMOUS, 1 << 20).unwrap_err().code,
+            Code::RateLimited
+        );
         assert!(
-            second.check_capacity().is_err(),
+            second.check_capacity(CallerId::ANONYMOUS).is_err(),
             "it is counted, for a claim is answered all the same"
         );
-        refused.answered(100).unwrap();
-        second.check_capacity().unwrap();
+        refused.answered(CallerId::ANONYMOUS, 100).unwrap();
+        second.check_capacity(CallerId::ANONYMOUS).unwrap();
         let small = [(); 63].map(|()| answered(&second, hyper::Version::HTTP_2, 1 << 10));
         let many = second.begin(hyper::Version::HTTP_2);
-        assert!(many.answered(1 << 10).is_err(), "small ones add up");
+        assert!(many.answered(CallerId::ANONYMOUS, 1 << 10).is_err(), "small ones add up");
         drop(taken_late);
-        many.answered(1 << 20).unwrap();
+        many.answered(CallerId::ANONYMOUS, 1 << 20).unwrap();
         drop((small, many, refused));
-        assert_eq!(shared.load(Ordering::Relaxed), 0);
+        assert!(shared.by_caller().is_empty());
     }
 }

@@ -5,7 +5,7 @@ use std::{
     future::pending,
     io,
     net::{Ipv4Addr, SocketAddr},
-    sync::{Arc, atomic::AtomicUsize},
+    sync::Arc,
     time::Duration,
 };
 
@@ -24,7 +24,7 @@ use tokio::{
 use super::{
     dispatch::Dispatcher,
     options::{HttpOptions, ServeError},
-    slots::{ReservedConnection, Slot, Slots},
+    slots::{Slot, SlotKind, Slots},
     socket::ClientSocket,
     stream::Stream,
 };
@@ -33,10 +33,10 @@ use crate::{
         connection::{Activity, ConnectionAddresses, Exposure, Limits},
         shared::{
             BodyMemoryBudget, ConnectionLimitMonitor, HttpMetrics, ServerState, TokenRateLimiter,
-            TokenUseReporter,
+            TokenUseReporter, WaitLimits,
         },
     },
-    node::{DisconnectReason, Handle},
+    node::{DisconnectReason, Handle, SharedLimit},
     queue::WallMs,
 };
 
@@ -119,6 +119,7 @@ pub fn serve_on(
     }
     let limits = options.limits;
     let server = ServerState {
+        wait_limits: WaitLimits::new(handle.limits()),
         handle,
         budget: BodyMemoryBudget::new(limits.bodies_bytes_max),
         connection_limit: ConnectionLimitMonitor::new(limits.connections_max),
@@ -137,8 +138,8 @@ pub fn serve_on(
     let builder = builder(&server.limits);
     let context = Arc::new(ConnectionContext {
         builder,
+        answers_bytes: SharedLimit::new(server.limits.answers_bytes_max),
         dispatcher: Dispatcher::new(server),
-        answers_bytes: Arc::default(),
     });
     let accepting = tokio::spawn(context.accept_until(shutdown, listener));
     Ok(Server { local_addr, accepting })
@@ -178,7 +179,7 @@ struct ConnectionContext {
     dispatcher: Dispatcher,
     builder: Builder<TokioExecutor>,
     /// The bytes that the responses of all connections take; see [`Activity::new`].
-    answers_bytes: Arc<AtomicUsize>,
+    answers_bytes: Arc<SharedLimit>,
 }
 
 impl ConnectionContext {
@@ -187,14 +188,14 @@ impl ConnectionContext {
         shutdown: impl Future<Output = ()> + Send,
         listener: TcpListener,
     ) {
-        let limits = &self.dispatcher.server.limits;
+        let server @ ServerState { limits, .. } = &*self.dispatcher.server;
         let mut connections = Connections::new(limits);
         tokio::pin!(shutdown);
         loop {
             tokio::select! {
                 () = &mut shutdown => break,
                 Some(_) = connections.open.join_next() => {}
-                accepted = admit(&listener, &mut connections.waiting, &connections.slots) => {
+                accepted = admit(server, &listener, &mut connections.waiting, &connections.slots) => {
                     connections.start(&self, accepted);
                 }
             }
@@ -206,7 +207,7 @@ impl ConnectionContext {
             tokio::select! {
                 () = &mut shutdown_grace => break,
                 Some(_) = connections.open.join_next() => {}
-                accepted = admit(&listener, &mut connections.waiting, &connections.slots) => {
+                accepted = admit(server, &listener, &mut connections.waiting, &connections.slots) => {
                     connections.start(&self, accepted);
                 }
             }
@@ -224,27 +225,22 @@ impl ConnectionContext {
         slot: Slot,
         closing: watch::Receiver<bool>,
     ) {
-        if let Some(reserved) = &slot.reserved {
-            self.dispatcher.server.connection_limit.note_excess();
-            tokio::select! {
-                biased;
-                () = self.serve(stream, Some(reserved), closing) => {}
-                () = reserved.expired() => tracing::debug!("closed a connection above the connection limit"),
-            }
-        } else {
-            self.serve(stream, None, closing).await;
+        tokio::select! {
+            biased;
+            () = self.serve(stream, &slot.kind, closing) => {}
+            () = slot.kind.lost() => tracing::debug!("closed a connection at the connection limit"),
         }
     }
 
     async fn serve(
         self: Arc<Self>,
         stream: TcpStream,
-        reserved: Option<&Arc<ReservedConnection>>,
+        slot: &Arc<SlotKind>,
         mut closing: watch::Receiver<bool>,
     ) {
         let ServerState { handle, limits, http_metrics, tls, .. } = &*self.dispatcher.server;
         let (_open, activity) =
-            (http_metrics.connection(), Activity::new(limits, Arc::clone(&self.answers_bytes)));
+            (http_metrics.connection(), Activity::new(limits, &self.answers_bytes));
         // A connection that has already ended has no addresses.
         let ip = |end: io::Result<SocketAddr>| {
             end.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip())
@@ -272,17 +268,17 @@ impl ConnectionContext {
             ConnectionAddresses { from, to, is_encrypted: matches!(socket, ClientSocket::Tls(_)) };
         let stream = TokioIo::new(Stream::new(socket, Arc::clone(&activity)));
         let (context, own_activity) = (Arc::clone(&self), Arc::clone(&activity));
-        let (own_reserved, is_reserved) = (reserved.cloned(), reserved.is_some());
+        let own_slot = Arc::clone(slot);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
-            if let Some(reserved) = &own_reserved {
+            if let Some(reserved) = own_slot.reserved() {
                 reserved.on_request(&request);
             }
             let (context, activity) = (Arc::clone(&context), Arc::clone(&own_activity));
+            let slot = Arc::clone(&own_slot);
             // Not in the future, because hyper looks for the end before it polls that.
             activity.withhold_end(request.version());
             async move {
-                let response =
-                    context.dispatcher.respond(activity, peer, is_reserved, request).await;
+                let response = context.dispatcher.respond(activity, peer, &slot, request).await;
                 Ok::<_, Infallible>(response)
             }
         });
@@ -294,7 +290,7 @@ impl ConnectionContext {
             activity.may_close(limits.shutdown_grace).await;
         };
         let is_used_up = async {
-            match reserved {
+            match slot.reserved() {
                 Some(reserved) => reserved.requested().await,
                 None => pending().await,
             }
@@ -401,12 +397,23 @@ fn prepare(stream: &TcpStream) {
 /// Returns the next connection and its slot. Further connections stay in the listener's backlog meanwhile. Safe to drop
 /// between two polls, because `waiting` keeps the accepted connection.
 async fn admit(
+    server: &ServerState,
     listener: &TcpListener,
     waiting: &mut Option<TcpStream>,
     slots: &Slots,
 ) -> (TcpStream, Slot) {
     if waiting.is_none() {
         *waiting = Some(accept(listener).await);
+    }
+    if slots.are_full() {
+        server.connection_limit.note_excess();
+        // Without tokens, a caller gains nothing by identifying itself.
+        if server.tls.is_some()
+            || server.access.is_some()
+            || server.handle.access().tokens().next().is_some()
+        {
+            slots.evict_unidentified().await;
+        }
     }
     let slot = slots.take().await;
     (waiting.take().expect("it was set above"), slot)
@@ -443,10 +450,10 @@ mod tests {
     async fn a_client_that_takes_a_large_answer_slowly_is_not_idle() {
         const RESPONSE_BYTES: usize = 8 << 20;
         let limits = Limits::default();
-        let activity = Activity::new(&limits, Arc::default());
+        let activity = Activity::new(&limits, &SharedLimit::new(usize::MAX));
         let service = service_fn(|request: hyper::Request<Incoming>| {
             let in_flight = activity.begin(request.version());
-            in_flight.answered(RESPONSE_BYTES).unwrap();
+            in_flight.answered(crate::node::CallerId::ANONYMOUS, RESPONSE_BYTES).unwrap();
             let body = Either::Left(FullBody::new(vec![b' '; RESPONSE_BYTES].into(), None));
             async { Ok::<_, Infallible>(hyper::Response::new(TrackedBody::new(body, in_flight))) }
         });

@@ -15,7 +15,12 @@ use hyper::{
 };
 use tokio::time::Instant;
 
-use super::{audit_guard::AuditGuard, auth::check, signature::signer, slots::is_probe};
+use super::{
+    audit_guard::AuditGuard,
+    auth::check,
+    signature::signer,
+    slots::{SlotKind, is_probe},
+};
 use crate::{
     http::{
         answer::{self, Failure, Response, X_QUEUE_REV},
@@ -27,7 +32,7 @@ use crate::{
         shared::{Caller, ServerState},
         sqs::{self, SqsRouter},
     },
-    node::Handle,
+    node::{CallerId, Handle},
     queue::{Rev, TokenRecord},
     wire::{ApiError, Code, percent_decoded},
 };
@@ -70,19 +75,18 @@ impl Dispatcher {
         self.server.handle.end_waits();
     }
 
-    /// Handles one request of a connection. Never fails: an error becomes a response, too. `is_reserved` says whether
-    /// the connection is above the connection limit.
+    /// Handles one request of a connection. Never fails: an error becomes a response, too.
     pub(super) async fn respond(
         &self,
         activity: Arc<Activity>,
         peer: ConnectionAddresses,
-        is_reserved: bool,
+        slot: &SlotKind,
         request: Request<Incoming>,
     ) -> hyper::Response<TrackedBody> {
         let (method, came_at) = (request.method().clone(), Instant::now());
         let version = request.version();
         let request_bytes = request.body().size_hint().lower();
-        let is_over_limit = is_reserved && !is_probe(&request);
+        let (is_probe, mut is_last) = (is_probe(&request), slot.reserved().is_some());
         let mut request = request.map(|body| RequestBody::new(body, version, &self.server.limits));
         let in_flight = activity.begin(version);
         let id = request_id(request.headers(), &self.server.handle);
@@ -91,26 +95,32 @@ impl Dispatcher {
         let refuse = |failure: Failure| {
             Box::new(if sqs_route.is_some() { sqs::refusal(failure) } else { failure.into() })
         };
-        let mut admitted =
-            admitted(&request, &self.server, is_over_limit).map(|()| None).map_err(Failure::from);
-        if admitted.is_ok() && sqs_route.is_some_and(|route| !route.scopes.is_empty()) {
-            // Boxed, so that other calls don't carry its state.
-            admitted = Box::pin(signer(&self.server, peer, &mut request)).await;
-        }
-        let signer = admitted.as_ref().ok().and_then(Clone::clone);
-        let found = admitted.map_err(refuse).and_then(|_| match sqs_route {
-            Some(route) => Ok(RouteMatch { route, parameter: None }),
-            None => self.router.find(&method, request.uri().path()),
-        });
-        let found = match found {
-            Ok(found) => self
-                .authorize(peer, found.route, request.headers(), request_bytes, signer.clone())
-                .await
-                .map(|caller| (found, caller))
-                .map_err(refuse),
-            Err(refusal) => Err(refusal),
+        let mut signed_by = None;
+        let found = async {
+            admitted(&request, &self.server, is_last && !is_probe)
+                .map_err(|it| refuse(it.into()))?;
+            if sqs_route.is_some_and(|route| !route.scopes.is_empty()) {
+                // Boxed, so that other calls don't carry its state.
+                signed_by =
+                    Box::pin(signer(&self.server, peer, &mut request)).await.map_err(refuse)?;
+            }
+            let found = self.route(sqs_route, &mut request).await?;
+            let caller = self.authorize(
+                peer,
+                found.route,
+                request.headers(),
+                request_bytes,
+                signed_by.clone(),
+            );
+            let caller = caller.await.map_err(refuse)?;
+            is_last |= !slot.identify(caller.id());
+            if is_last && !is_probe {
+                return Err(refuse(self.server.connection_limit.refusal_of_caller().into()));
+            }
+            Ok((found, caller))
         };
-        let origin = (from, sqs_route.map(|route| route.path), signer.as_deref());
+        let found = found.await;
+        let origin = (from, sqs_route.map(|route| route.path), signed_by.as_deref());
         let own_caller = found.as_ref().ok().map(|(_, caller)| caller.clone());
         if let Ok((found, caller)) = &found
             && let Some(credentials) = caller.credentials
@@ -149,20 +159,21 @@ impl Dispatcher {
         if method == Method::HEAD {
             response = answer::without_body(response);
         }
+        let caller_id = own_caller.as_ref().map_or(CallerId::UNVERIFIED, Caller::id);
         // A call that may have changed something gets its response however much memory that takes, because its client
         // must learn the result.
-        if let Err(over_capacity) = in_flight.answered(whole_bytes(&response))
+        if let Err(over_capacity) = in_flight.answered(caller_id, whole_bytes(&response))
             && (method == Method::GET || sqs::only_reads(route))
         {
             response = *refuse(over_capacity.into());
-            _ = in_flight.answered(whole_bytes(&response));
+            _ = in_flight.answered(caller_id, whole_bytes(&response));
         }
         if let Some(caller) = &own_caller {
             self.server.rate_limits.add_bytes(caller, route, whole_bytes(&response) as u64);
         }
         self.server.http_metrics.answered(&method, route, &response, came_at.elapsed());
         // HTTP/2 announces the end of a connection in a frame, not in a header.
-        if version < Version::HTTP_2 && (is_reserved || self.is_closing.load(Ordering::Relaxed)) {
+        if version < Version::HTTP_2 && (is_last || self.is_closing.load(Ordering::Relaxed)) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if sqs_route.is_some() {
@@ -170,6 +181,29 @@ impl Dispatcher {
         }
         self.stamp(response.headers_mut(), id);
         response.map(|body| TrackedBody::new(body, in_flight))
+    }
+
+    /// The route of a request. A call in the XML protocol of SQS may have no header that shows it.
+    async fn route<'router>(
+        &'router self,
+        of_sqs: Option<&'router Route>,
+        request: &mut Request<RequestBody>,
+    ) -> Result<RouteMatch<'router>, Box<Response>> {
+        let of = |route| RouteMatch { route, parameter: None };
+        if let Some(route) = of_sqs {
+            return Ok(of(route));
+        }
+        let found = self.router.find(request.method(), request.uri().path());
+        if found.is_ok() && request.uri().path() != "/" {
+            return found;
+        }
+        let mut xml =
+            self.sqs_router.find_xml(request.uri().query().unwrap_or_default().as_bytes());
+        if xml.is_none() && SqsRouter::may_have_form(request) {
+            let form = Box::pin(RequestBody::read_ahead(request, &self.server)).await;
+            xml = self.sqs_router.find_xml(&form.map_err(|failure| Box::new(failure.into()))?);
+        }
+        xml.map_or(found, |route| Ok(of(route)))
     }
 
     /// Checks that the caller may make this call now.
@@ -183,7 +217,13 @@ impl Dispatcher {
     ) -> Result<Caller, Failure> {
         let server = &self.server;
         let caller = check(server, peer, route, headers, signer).await?;
-        server.rate_limits.take(&caller, route.path, request_bytes)?;
+        server.rate_limits.take(&caller, route.path, request_bytes).map_err(|error| {
+            if route.path.starts_with("/sqs/") {
+                sqs::named("RequestThrottled", error)
+            } else {
+                error.into()
+            }
+        })?;
         // Only a server with the cluster key can take part in closing the cluster.
         if server.tls.is_some() && !route.scopes.is_empty() {
             // SDKs for SQS sign with a dummy key, too.

@@ -75,9 +75,14 @@ pub(super) async fn signer(
         let of_header = (name != "host").then(|| headers.get_all(name).iter().filter_map(text));
         host.filter(|_| name == "host").into_iter().chain(of_header.into_iter().flatten())
     };
-    let signed = signature.text(AwsRequest { path: uri.path(), date: &date, body: &body }, values);
+    let is_signed = |path: &str| {
+        let signed = signature.text(AwsRequest { path, date: &date, body: &body }, values);
+        tls.is_signed_by(&token, |secret| signature.is_by(secret, &signed))
+    };
+    // Some libraries sign the path as they send it.
+    let canonical = AwsRequest::canonical_path(uri.path());
     if uri.query().is_some_and(|query| !query.is_empty())
-        || !tls.is_signed_by(&token, |secret| signature.is_by(secret, &signed))
+        || !(is_signed(&canonical) || canonical != uri.path() && is_signed(uri.path()))
     {
         return Err(mismatch(
             "The signature is wrong. Check the secret key (`queue token aws` prints it), and that proxies keep `Host` with its port.",

@@ -3,10 +3,13 @@
 //! A connection in the reserve serves one request. The dispatcher refuses that request unless it is a probe. While the
 //! reserve is full and another connection waits, connections in the reserve are closed early. So the listener's backlog
 //! keeps moving, whatever the clients in it do.
+//!
+//! A regular connection counts for the caller of its last request, who must leave slots for others. Until it has a caller, it can be
+//! evicted for a new connection.
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -18,7 +21,13 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
-use crate::http::connection::Limits;
+use crate::{
+    http::{
+        connection::Limits,
+        shared::{Evictable, EvictionList},
+    },
+    node::{Allowance, CallerId, SharedLimit},
+};
 
 /// The probes that are answered at once.
 const HEALTH_CHECKS: [&str; 2] = ["/health", "/ready"];
@@ -33,6 +42,9 @@ const CROWDED_LIFETIME: Duration = Duration::from_millis(50);
 /// The same for a connection that has requested one of [`REPORTS`].
 const CROWDED_REPORT_LIFETIME: Duration = Duration::from_secs(1);
 
+/// How long a connection has for its handshake and its first request before it can be evicted.
+const IDENTIFY_WITHIN: Duration = Duration::from_millis(250);
+
 /// Whether a connection in the reserve may make this request.
 pub(super) fn is_probe(request: &Request<impl Body>) -> bool {
     let path = request.uri().path();
@@ -46,6 +58,8 @@ pub(super) fn is_probe(request: &Request<impl Body>) -> bool {
 pub(super) struct Slots {
     regular: Arc<Semaphore>,
     reserve: Arc<Semaphore>,
+    by_caller: Arc<SharedLimit>,
+    unidentified: Arc<EvictionList<()>>,
     /// Whether a connection waits for a slot.
     is_crowded: watch::Sender<bool>,
 }
@@ -54,8 +68,57 @@ pub(super) struct Slots {
 #[derive(Debug)]
 pub(super) struct Slot {
     _permit: OwnedSemaphorePermit,
-    /// `None` for a regular slot.
-    pub(super) reserved: Option<Arc<ReservedConnection>>,
+    pub(super) kind: Arc<SlotKind>,
+}
+
+/// The state of a connection, which depends on its slot.
+#[derive(Debug)]
+pub(super) enum SlotKind {
+    Regular(RegularConnection),
+    Reserved(ReservedConnection),
+}
+
+impl SlotKind {
+    pub(super) fn reserved(&self) -> Option<&ReservedConnection> {
+        match self {
+            Self::Regular(_) => None,
+            Self::Reserved(reserved) => Some(reserved),
+        }
+    }
+
+    /// Counts the connection for this caller. `false` if the caller has too many.
+    pub(super) fn identify(&self, caller: CallerId) -> bool {
+        let Self::Regular(RegularConnection { by_caller, counted, unidentified }) = self else {
+            return true;
+        };
+        let mut counted = counted.lock().unwrap_or_else(PoisonError::into_inner);
+        if caller == CallerId::UNVERIFIED {
+            return true;
+        }
+        // A proxy uses one connection for many callers. That takes no further slot.
+        if let Some(counted) = &mut *counted {
+            counted.transfer(caller);
+            return true;
+        }
+        *counted = by_caller.take(caller, 1);
+        counted.as_ref().inspect(|_| unidentified.exempt()).is_some()
+    }
+
+    /// Waits until the connection must be closed.
+    pub(super) async fn lost(&self) {
+        match self {
+            Self::Regular(regular) => regular.unidentified.evicted().await,
+            Self::Reserved(reserved) => reserved.expired().await,
+        }
+    }
+}
+
+/// The state of a connection in a regular slot.
+#[derive(Debug)]
+pub(super) struct RegularConnection {
+    by_caller: Arc<SharedLimit>,
+    counted: Mutex<Option<Allowance>>,
+    unidentified: Evictable<()>,
 }
 
 impl Slots {
@@ -63,6 +126,8 @@ impl Slots {
         Self {
             regular: Arc::new(Semaphore::new(connections_max)),
             reserve: Arc::new(Semaphore::new(Limits::RESERVED_CONNECTIONS)),
+            by_caller: SharedLimit::new(connections_max),
+            unidentified: EvictionList::new(),
             is_crowded: watch::Sender::new(false),
         }
     }
@@ -70,7 +135,7 @@ impl Slots {
     /// Takes a free slot, from the reserve if no regular slot is free.
     pub(super) fn try_take(&self) -> Option<Slot> {
         if let Ok(permit) = Arc::clone(&self.regular).try_acquire_owned() {
-            return Some(Slot { _permit: permit, reserved: None });
+            return Some(self.of_regular(permit));
         }
         Arc::clone(&self.reserve).try_acquire_owned().ok().map(|permit| self.of_reserve(permit))
     }
@@ -84,7 +149,7 @@ impl Slots {
             tokio::select! {
                 biased;
                 permit = Arc::clone(&self.regular).acquire_owned() => {
-                    Slot { _permit: permit.expect("it is never closed"), reserved: None }
+                    self.of_regular(permit.expect("it is never closed"))
                 }
                 permit = Arc::clone(&self.reserve).acquire_owned() => {
                     self.of_reserve(permit.expect("it is never closed"))
@@ -95,6 +160,29 @@ impl Slots {
         slot
     }
 
+    /// Whether all regular slots are taken.
+    pub(super) fn are_full(&self) -> bool {
+        self.regular.available_permits() == 0
+    }
+
+    /// Closes the oldest connection without a caller, if there are several.
+    pub(super) async fn evict_unidentified(&self) {
+        let evicted = self.unidentified.evict(|all| {
+            let (number, oldest) = all.first_key_value()?;
+            (all.len() > 1 && oldest.since.elapsed() >= IDENTIFY_WITHIN).then_some(*number)
+        });
+        evicted.await;
+    }
+
+    fn of_regular(&self, permit: OwnedSemaphorePermit) -> Slot {
+        let regular = RegularConnection {
+            by_caller: Arc::clone(&self.by_caller),
+            counted: Mutex::default(),
+            unidentified: self.unidentified.enter(()),
+        };
+        Slot { _permit: permit, kind: Arc::new(SlotKind::Regular(regular)) }
+    }
+
     fn of_reserve(&self, permit: OwnedSemaphorePermit) -> Slot {
         let reserved = ReservedConnection {
             opened_at: Instant::now(),
@@ -102,7 +190,7 @@ impl Slots {
             wants_report: AtomicBool::new(false),
             requested: Notify::new(),
         };
-        Slot { _permit: permit, reserved: Some(Arc::new(reserved)) }
+        Slot { _permit: permit, kind: Arc::new(SlotKind::Reserved(reserved)) }
     }
 }
 
@@ -130,7 +218,7 @@ impl ReservedConnection {
     }
 
     /// Waits until the connection must be closed.
-    pub(super) async fn expired(&self) {
+    async fn expired(&self) {
         let evicted = async {
             self.crowded_after(CROWDED_LIFETIME).await;
             if self.wants_report.load(Ordering::Relaxed) {
@@ -157,7 +245,7 @@ mod tests {
     /// Keeps a slot of the reserve for as long as it may. Returns how long that was.
     fn occupy(slot: Slot) -> tokio::task::JoinHandle<Duration> {
         tokio::spawn(async move {
-            let reserved = slot.reserved.as_ref().unwrap();
+            let reserved = slot.kind.reserved().unwrap();
             reserved.expired().await;
             let lifetime = reserved.opened_at.elapsed();
             drop(slot);
@@ -169,10 +257,10 @@ mod tests {
     async fn a_backlog_of_idle_connections_is_cleared_within_seconds_and_spares_a_scrape() {
         let (slots, start) = (Slots::new(1), Instant::now());
         let regular = slots.take().await;
-        assert!(regular.reserved.is_none());
+        assert!(regular.kind.reserved().is_none());
         let scrape = slots.take().await;
         let request = Request::get("/metrics").body(Empty::<bytes::Bytes>::new()).unwrap();
-        scrape.reserved.as_ref().unwrap().on_request(&request);
+        scrape.kind.reserved().unwrap().on_request(&request);
         let scrape = occupy(scrape);
         for _ in 0..1024 {
             occupy(slots.take().await);
@@ -182,6 +270,6 @@ mod tests {
         assert!((CROWDED_REPORT_LIFETIME..LIFETIME).contains(&scrape.await.unwrap()));
         assert!(last.await.unwrap() >= LIFETIME, "no other connection waits");
         drop(regular);
-        assert!(slots.take().await.reserved.is_none());
+        assert!(slots.take().await.kind.reserved().is_none());
     }
 }

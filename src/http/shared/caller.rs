@@ -4,9 +4,13 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     http::connection::{ConnectionAddresses, Credentials},
+    node::CallerId,
     queue::{AccessControl, Permission, Scope, SecretHash, TokenName, TokenRecord},
     wire::{ApiError, Code},
 };
+
+/// The holders of the cluster key.
+const OPERATOR: CallerId = CallerId(2);
 
 /// The caller of a request.
 #[derive(Debug, Clone)]
@@ -65,6 +69,19 @@ impl Caller {
             }),
             file_scope: None,
             token: Some(token),
+        }
+    }
+
+    /// The caller's identity in shared limits. Tokens of the access file have one for each scope.
+    pub(crate) fn id(&self) -> CallerId {
+        match (self.secret(), self.file_scope) {
+            (Some(SecretHash(hash)), _) => CallerId(u64::from_le_bytes(
+                *hash.first_chunk().expect("8 bytes are fewer than 32"),
+            )),
+            (None, Some(scope)) => CallerId(OPERATOR.0 + 1 + scope as u64),
+            _ if self.reach == AllowedAdminOrigin::Everywhere => OPERATOR,
+            _ if self.credentials.is_some() => CallerId::ANONYMOUS,
+            _ => CallerId::UNVERIFIED,
         }
     }
 

@@ -63,6 +63,17 @@ impl ConnectionLimitMonitor {
         ApiError::new(Code::NotReady, error).with("retry_after_ms", 250)
     }
 
+    /// The error for a request of a caller that has too many connections.
+    pub(crate) fn refusal_of_caller(&self) -> ApiError {
+        self.note_excess();
+        let error = format!(
+            "Your access token has too many of this server's {} connections (`max_connections`). Reuse connections, or use \
+             another server.",
+            self.connections_max
+        );
+        ApiError { error, ..self.refusal() }
+    }
+
     /// The problem, if the limit was exceeded recently. `name` returns the server's name.
     pub(crate) fn problem(&self, name: impl FnOnce() -> String, now: WallMs) -> Option<Problem> {
         let began = (*self.current())?.began;
@@ -74,8 +85,8 @@ impl ConnectionLimitMonitor {
             &name,
             &format!("{name} has reached its connection limit"),
             format!(
-                "{name} has reached its limit of {limit} connections within the last minute. At the limit, it refuses requests \
-                 on new connections."
+                "{name} has reached its limit of {limit} connections within the last minute, or an access token its \
+                 part of them. At the limit, it refuses requests on new connections."
             ),
             format!(
                 "Raise `max_connections` on {name}, and its limit of open files (`ulimit -Hn`) if that is lower, then restart \

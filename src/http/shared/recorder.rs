@@ -1,7 +1,7 @@
 //! Writes calls to the log, and brings them to the cluster's audit in the background.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     mem,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -24,6 +24,8 @@ const WAITING_MAX: usize = 1000;
 const BATCH_MAX: usize = 100;
 /// The most refused calls that get a record in one minute. Each address gets one, and one for each access token.
 const REFUSALS_MAX: usize = 20;
+/// The most failed calls of one access token that get a record in one minute.
+const FAILURES_MAX: usize = 20;
 const MINUTE_MS: u64 = 60_000;
 /// How long one attempt may wait for a leader, and the pause after it.
 const HOLD: Duration = Duration::from_secs(5);
@@ -54,14 +56,21 @@ struct PendingRecords {
 struct RecentlyRefusedCallers {
     minute: u64,
     callers: BTreeSet<(Box<str>, Option<Box<str>>)>,
+    /// The number of failed calls by access token.
+    failures: BTreeMap<Option<Box<str>>, usize>,
 }
 
 impl RecentlyRefusedCallers {
-    /// Whether a refused call gets a record.
+    /// Whether a refused or failed call gets a record.
     fn admit(&mut self, record: &AuditRecord) -> bool {
         let minute = record.at.0 / MINUTE_MS;
         if minute != self.minute {
-            *self = Self { minute, callers: BTreeSet::new() };
+            *self = Self { minute, ..Self::default() };
+        }
+        if !record.is_refusal() {
+            let failures = self.failures.entry(record.caller.clone()).or_default();
+            *failures += 1;
+            return *failures <= FAILURES_MAX;
         }
         let caller = (record.from.clone(), record.caller.clone());
         self.callers.len() < REFUSALS_MAX && self.callers.insert(caller)
@@ -72,7 +81,7 @@ impl AuditRecorder {
     /// Records a call. Never waits.
     pub(crate) fn record(self: &Arc<Self>, handle: &Handle, mut record: AuditRecord) {
         let mut waiting = self.lock();
-        if record.is_refusal() && !waiting.refusals.admit(&record) {
+        if record.has_failed() && !waiting.refusals.admit(&record) {
             waiting.left_out += 1;
             return;
         }

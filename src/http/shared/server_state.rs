@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc};
 use super::{
     access_file::FileTokens, budget::BodyMemoryBudget, connection_limit::ConnectionLimitMonitor,
     http_metrics::HttpMetrics, process_control::ProcessControl, rate_limits::TokenRateLimiter,
-    recorder::AuditRecorder, tls::Tls, token_use::TokenUseReporter,
+    recorder::AuditRecorder, tls::Tls, token_use::TokenUseReporter, wait_limits::WaitLimits,
 };
 use crate::{
     http::connection::{ConnectionAddresses, Exposure, Limits},
@@ -20,6 +20,7 @@ pub(crate) struct ServerState {
     pub(crate) limits: Limits,
     pub(crate) budget: BodyMemoryBudget,
     pub(crate) connection_limit: ConnectionLimitMonitor,
+    pub(crate) wait_limits: WaitLimits,
     pub(crate) bound: SocketAddr,
     pub(crate) exposure: Exposure,
     pub(crate) access: Option<FileTokens>,

@@ -27,6 +27,8 @@ use crate::{
 pub(super) const ACCOUNT: &str = "123456789012";
 /// The longest name in DNS with a port, bytes.
 const HOST_BYTES_MAX: usize = 260;
+/// The longest trace header that messages get, bytes. X-Ray allows 256.
+const TRACE_BYTES_MAX: usize = 1024;
 
 /// One call of SQS.
 #[derive(Debug)]
@@ -34,6 +36,8 @@ pub(super) struct SqsCall {
     pub(super) call: Call,
     /// The id that the SDK sends with each retry of the call.
     pub(super) invocation: Option<String>,
+    /// The header `X-Amzn-Trace-Id`.
+    pub(super) trace: Option<String>,
     /// The scheme and the host that the client called.
     origin: String,
     authorization: Option<HeaderValue>,
@@ -49,6 +53,8 @@ impl FromRequest for SqsCall {
         let invocation = header("amz-sdk-invocation-id")
             .or_else(|| header("aws-sdk-invocation-id"))
             .map(str::to_owned);
+        let trace =
+            header("x-amzn-trace-id").filter(|it| it.len() <= TRACE_BYTES_MAX).map(str::to_owned);
         let is_encrypted = arrival.peer.is_encrypted
             || header("x-forwarded-proto").is_some_and(|it| it.starts_with("https"));
         let host = host(arrival.request.uri(), headers)?
@@ -60,7 +66,14 @@ impl FromRequest for SqsCall {
         let origin = format!("{}://{host}", if is_encrypted { "https" } else { "http" });
         let authorization = headers.get(AUTHORIZATION).cloned();
         let details = arrival.details.clone();
-        Ok(Self { call: Call::of(arrival).await?, invocation, origin, authorization, details })
+        Ok(Self {
+            call: Call::of(arrival).await?,
+            invocation,
+            trace,
+            origin,
+            authorization,
+            details,
+        })
     }
 }
 

@@ -31,6 +31,11 @@ pub(super) fn invalid(text: impl Into<String>) -> Failure {
     ApiError::new(Code::InvalidArgument, text.into()).into()
 }
 
+/// An invalid parameter, in the wording of AWS. Libraries match on it, because all such errors have one code.
+pub(super) fn invalid_value(field: &str, value: &str, reason: &str) -> Failure {
+    invalid(format!("Value {value:.1024} for parameter {field} is invalid. Reason: {reason}"))
+}
+
 pub(super) fn missing(field: &str) -> Failure {
     error(
         "MissingRequiredParameterException",
@@ -42,7 +47,7 @@ pub(super) fn no_queue(name: Option<&QueueName>) -> Failure {
     let name = name.map_or("with this name", QueueName::as_str);
     ApiError::new(
         Code::NotFound,
-        format!("There is no queue {name}, or it isn't a queue of your access token."),
+        format!("The specified queue does not exist. There is no queue {name}, or it isn't a queue of your access token."),
     )
     .into()
 }

@@ -6,7 +6,7 @@ use data_encoding::BASE64URL_NOPAD;
 
 use super::{
     call::SqsCall,
-    errors::{error, invalid, missing},
+    errors::{error, invalid_value, missing},
     fields::{EmptyResponse, RawJsonFields, batch_response},
     settings::{QueueAttributes as _, VISIBILITY_SECONDS_MAX},
 };
@@ -110,14 +110,27 @@ async fn act(
         let stale =
             if is_zero { None } else { stale(sqs, &queue.name, holding.token, outcome).await? };
         results.push(match (stale, verb, queue.is_fifo()) {
-            (None, ..) | (Some(StaleReceiptReason::Gone), ReceiptHandleAction::Delete, _) | (Some(StaleReceiptReason::Late), ReceiptHandleAction::Change, false) => Ok(EmptyResponse {}),
-            // Otherwise a handler that is slower than the timeout would run again and again.
-            (Some(StaleReceiptReason::Late | StaleReceiptReason::DeadLetter), ReceiptHandleAction::Delete, false) => {
-                late.push(Command::CancelLate(CancelByToken { holding, queue: queue.name.clone() }));
+            (None, ..)
+            | (Some(StaleReceiptReason::Gone), ReceiptHandleAction::Delete, _)
+            | (Some(StaleReceiptReason::Late), ReceiptHandleAction::Change, false) => {
                 Ok(EmptyResponse {})
             }
-            (Some(StaleReceiptReason::Unknown), ReceiptHandleAction::Delete, false) => Err(no_handle()),
-            _ => Err(invalid("The ReceiptHandle has expired: its visibility timeout has ended, or its message was deleted.")),
+            // Otherwise a handler that is slower than the timeout would run again and again.
+            (
+                Some(StaleReceiptReason::Late | StaleReceiptReason::DeadLetter),
+                ReceiptHandleAction::Delete,
+                false,
+            ) => {
+                late.push(Command::CancelLate(CancelByToken {
+                    holding,
+                    queue: queue.name.clone(),
+                }));
+                Ok(EmptyResponse {})
+            }
+            (Some(StaleReceiptReason::Unknown), ReceiptHandleAction::Delete, false) => {
+                Err(no_handle())
+            }
+            _ => Err(expired(&encode(&queue.name, &holding), verb, queue.is_fifo())),
         });
     }
     // If the rules reject one, its job has ended or moved meanwhile.
@@ -186,6 +199,20 @@ async fn stale(
     }))
 }
 
+fn expired(handle: &str, verb: ReceiptHandleAction, is_fifo: bool) -> Failure {
+    const EXPIRED: &str = "The receipt handle has expired.";
+    const GONE: &str = "Message does not exist or is not available for visibility timeout change.";
+    let reason = match verb {
+        ReceiptHandleAction::Delete => EXPIRED,
+        ReceiptHandleAction::Change if is_fifo => &format!("{EXPIRED} {GONE}"),
+        ReceiptHandleAction::Change => GONE,
+    };
+    invalid_value("ReceiptHandle", handle, reason)
+}
+
 fn no_handle() -> Failure {
-    error("ReceiptHandleIsInvalid", "The ReceiptHandle is no handle of a message in this queue.")
+    error(
+        "ReceiptHandleIsInvalid",
+        "The input receipt handle is invalid. It is not a valid receipt handle of this queue.",
+    )
 }

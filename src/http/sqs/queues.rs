@@ -46,7 +46,6 @@ pub(super) async fn create(sqs: &SqsCall, request: RawJsonFields) -> Result<Repl
     let mut queue = sqs.read(Linearizable, |state| state.queue(&name)).await?;
     if queue.is_none() {
         sqs.call.caller.must_have(&[ADD, MANAGE].concat())?;
-        sqs.note_change();
         let configure = &mut change.configure;
         // Otherwise native workers that name no queue would take its messages.
         configure.placement.is_private = Some(true);
@@ -68,7 +67,9 @@ pub(super) async fn create(sqs: &SqsCall, request: RawJsonFields) -> Result<Repl
     if let Some((other, _)) = change.values.iter().find(differs) {
         return Err(error(
             "QueueNameExists",
-            format!("The queue {name} exists with another {other}. Use SetQueueAttributes."),
+            format!(
+                "A queue already exists with the same name and a different value for attribute {other}. Use SetQueueAttributes."
+            ),
         ));
     }
     let is_native = queue
@@ -114,8 +115,9 @@ async fn apply(
     if let Patch::Set(target) = &change.configure.retries.dead_letters_to {
         sqs.read(Linearizable, |state| state.queue(target))
             .await?
-            .ok_or_else(settings::no_target)?;
+            .ok_or_else(|| settings::no_target(&change.values["RedrivePolicy"]))?;
     }
+    sqs.note_change();
     let mut configure = ConfigureQueue { only_if: Some(only_if), ..change.configure.clone() };
     configure.notes.extend([now(sqs, "LastModifiedTimestamp")]);
     let step = format!("{step} {:?}", change.values);
@@ -276,12 +278,12 @@ pub(super) async fn url(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, 
 }
 
 pub(super) async fn attributes(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
-    let mut shown = settings::shown(sqs, &sqs.queue(&request, Linearizable).await?);
+    let mut shown = settings::as_set(sqs, &sqs.queue(&request, Linearizable).await?);
     let asked = request.list("AttributeNames")?;
     let is_known =
         |name: &str| name == "All" || shown.contains_key(name) || settings::is_settable(name);
     if let Some(unknown) = asked.iter().find(|name| !is_known(name)) {
-        return Err(error("InvalidAttributeName", format!("There is no attribute {unknown:.80}.")));
+        return Err(error("InvalidAttributeName", format!("Unknown Attribute {unknown:.80}.")));
     }
     shown.retain(|name, _| asked.iter().any(|asked| asked == "All" || asked == name));
     Ok(Reply::ok(&if shown.is_empty() { json!({}) } else { json!({"Attributes": shown}) }))

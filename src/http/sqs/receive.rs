@@ -130,12 +130,13 @@ async fn claim_once(
     named: Option<RequestId>,
     wait: Duration,
 ) -> Result<(Vec<Grant>, Rev, Option<UndeliveredJobs>), Failure> {
-    let (handle, activity) = (&sqs.call.server.handle, &sqs.call.activity);
+    let (handle, activity) =
+        (sqs.call.server.handle.for_caller(sqs.call.caller.id()), &sqs.call.activity);
     if !wait.is_zero() {
         activity.pass_end();
     }
     // Granted jobs are always sent, however much memory the response takes. So the memory limit is checked before the claim.
-    activity.check_capacity()?;
+    activity.check_capacity(sqs.call.caller.id())?;
     if let Some(request_id) = named {
         let outcome = handle.claim_named(claim(request_id), wait, sqs.hold()).await?;
         if outcome.result != Err(Rejection::RequestIdConflict) {

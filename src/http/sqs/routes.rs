@@ -1,7 +1,7 @@
 //! The table of SQS calls. They are routes named `/sqs/ACTION`, so scopes, limits, metrics and the audit work as for any call.
 
 use hyper::{
-    HeaderMap, Method, StatusCode,
+    HeaderMap, Method, Request, StatusCode,
     header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderName},
 };
 use tls::AwsAuthorizationHeader;
@@ -35,7 +35,8 @@ const AUDITED: &[&str] = &[
     "Attributes.DelaySeconds",
 ];
 const NO_XML: &str = "<ErrorResponse><Error><Type>Sender</Type><Code>InvalidAction</Code><Message>This server speaks only the \
-    JSON protocol of SQS, not the XML protocol. Use an AWS SDK from 2024 or later.</Message></Error></ErrorResponse>";
+    JSON protocol of SQS, not the XML protocol. AWS's own SDKs have used JSON since about November 2023: update yours. \
+    Some other libraries speak only XML even in their newest release, and must be replaced.</Message></Error></ErrorResponse>";
 
 /// Finds the routes of SQS calls.
 #[derive(Debug)]
@@ -103,6 +104,23 @@ impl SqsRouter {
             .filter(|it| it.as_bytes().starts_with(tls::AWS_SCHEME.as_bytes()))?;
         let signature = AwsAuthorizationHeader::parse(given.to_str().ok()?)?;
         (signature.service == "sqs").then_some(&self.xml)
+    }
+
+    /// The route for the XML protocol, if this query or form has the parameter `Action`.
+    pub(crate) fn find_xml(&self, form: &[u8]) -> Option<&Route> {
+        form.split(|byte| *byte == b'&').any(|it| it.starts_with(b"Action=")).then_some(&self.xml)
+    }
+
+    /// Whether the body of a request that is no call of the API may be a form of the XML protocol.
+    pub(crate) fn may_have_form<B>(request: &Request<B>) -> bool {
+        let first = request.uri().path().split('/').nth(1).unwrap_or_default();
+        let is_queue_url =
+            ["queue", "sqs"].contains(&first) || first.bytes().all(|byte| byte.is_ascii_digit());
+        let is_signed = request
+            .headers()
+            .get(AUTHORIZATION)
+            .is_some_and(|it| it.as_bytes().starts_with(b"AWS"));
+        request.method() == Method::POST && (is_queue_url || is_signed)
     }
 }
 

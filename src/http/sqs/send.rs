@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use super::{
     attributes::{self, Attributes, SYSTEM},
     call::{SqsCall, hash, uuid},
-    errors::{error, invalid, missing},
+    errors::{error, invalid, invalid_value, missing},
     fields::{RawJsonFields, batch_response},
     settings::{self, ADOPTED, DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, QueueAttributes as _, SINCE},
 };
@@ -65,7 +65,7 @@ pub(super) async fn send(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply,
     let message = Message::of(&request)?;
     drop(request);
     message.check_fifo(&queue)?;
-    let (command, sent) = message.command(&queue, &sqs.identity(), "", log_version(sqs))?;
+    let (command, sent) = message.command(sqs, &queue, &sqs.identity(), "")?;
     let outcome = sqs.call.submit_one(command).await?;
     check_duplicate(sqs, &queue, &outcome).await?;
     Ok(Reply::ok(&sent.after(outcome, &queue)?))
@@ -80,7 +80,9 @@ pub(super) async fn send_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<
     if bytes > MESSAGE_BYTES_MAX {
         return Err(error(
             "BatchRequestTooLong",
-            format!("A batch has at most {MESSAGE_BYTES_MAX} bytes, not {bytes}."),
+            format!(
+                "Batch requests cannot be longer than {MESSAGE_BYTES_MAX} bytes. You have sent {bytes} bytes."
+            ),
         ));
     }
     // As in SQS, this refuses the whole batch.
@@ -89,11 +91,11 @@ pub(super) async fn send_batch(sqs: &SqsCall, request: RawJsonFields) -> Result<
         .flatten()
         .try_for_each(|it| it.check_fifo(&queue))
         .map_err(|it| invalid(it.error.error))?;
-    let (identity, version) = (sqs.identity(), log_version(sqs));
+    let identity = sqs.identity();
     let commands = messages
         .into_iter()
         .zip(&ids)
-        .map(|(message, id)| message?.command(&queue, &identity, id, version));
+        .map(|(message, id)| message?.command(sqs, &queue, &identity, id));
     let done = sqs.submit_each(commands.collect()).await?;
     for (outcome, _) in done.iter().flatten() {
         check_duplicate(sqs, &queue, outcome).await?;
@@ -177,34 +179,46 @@ impl Message {
             && queue.text("ContentBasedDeduplication") != "true"
         {
             return Err(invalid(
-                "Send a MessageDeduplicationId, or set the queue's ContentBasedDeduplication.",
+                "The queue should either have ContentBasedDeduplication enabled or MessageDeduplicationId provided explicitly",
             ));
         }
         Ok(())
+    }
+
+    /// Refuses the parameters that only the other type of queue has.
+    fn check_queue_type(&self, queue: &QueueView) -> Result<(), Failure> {
+        const REASON: &str = "The request include parameter that is not valid for this queue type.";
+        let (field, value, advice) =
+            match (queue.is_fifo(), self.delay_seconds, &self.deduplication) {
+                (true, Some(seconds @ 1..), _) => {
+                    ("DelaySeconds", seconds.to_string(), "Set the delay of the FIFO queue.")
+                }
+                (false, _, Some(id)) => {
+                    ("MessageDeduplicationId", id.clone(), "Only FIFO queues deduplicate.")
+                }
+                _ => return Ok(()),
+            };
+        Err(invalid_value(field, &value, &format!("{REASON} {advice}")))
     }
 
     /// The command that adds the message, and most of its response. Its id follows from the call and the entry's id, so an
     /// SDK's retry adds nothing.
     fn command(
         self,
+        sqs: &SqsCall,
         queue: &QueueView,
         identity: &str,
         entry: &str,
-        version: Version,
     ) -> Result<(Command, SendResponse), Failure> {
         let bytes_max = queue.number("MaximumMessageSize");
         if self.size() as u64 > bytes_max {
             return Err(invalid(format!(
-                "A message of this queue has at most {bytes_max} bytes, not {}.",
+                "One or more parameters are invalid. Reason: Message must be shorter than {bytes_max} bytes. It has {}.",
                 self.size()
             )));
         }
+        self.check_queue_type(queue)?;
         let Self { body, attributes, system, group, mut deduplication, delay_seconds } = self;
-        if queue.is_fifo() && delay_seconds.is_some_and(|seconds| seconds > 0) {
-            return Err(invalid(
-                "A message of a FIFO queue takes no DelaySeconds. Set that of the queue.",
-            ));
-        }
         let delay_seconds = delay_seconds
             .filter(|_| !queue.is_fifo())
             .unwrap_or_else(|| queue.number("DelaySeconds"));
@@ -230,7 +244,8 @@ impl Message {
         });
         // Before version 7, names had fewer characters than SQS allows. A FIFO group keeps its hash, and so its order.
         let name = group.as_deref().map(|id| {
-            if queue::is_simple_key(id) || !queue.is_fifo() && version >= Version::SEVENTH {
+            if queue::is_simple_key(id) || !queue.is_fifo() && log_version(sqs) >= Version::SEVENTH
+            {
                 id.to_owned()
             } else {
                 format!("{:032x}", hash(&[id]))
@@ -243,6 +258,10 @@ impl Message {
             .collect();
         attributes.add_to(&mut tags, "")?;
         system.add_to(&mut tags, SYSTEM)?;
+        // It isn't in the MD5, which the SDK computes from the attributes that it sent.
+        if let Some(trace) = sqs.trace.as_ref().filter(|_| system_md5.is_none()) {
+            tags.insert(format!("{SYSTEM}AWSTraceHeader"), trace.clone());
+        }
         let (plain, content_type) = PLAIN.clone();
         let job = NewJob {
             id: id.clone(),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     call::SqsCall,
-    errors::{error, invalid},
+    errors::{error, invalid, invalid_value},
     fields::RawJsonFields,
 };
 use crate::{
@@ -33,6 +33,8 @@ pub(super) const TAG: &str = "tag:";
 pub(super) const SINCE: &str = "since";
 /// The note of a native queue for which a `CreateQueue` has succeeded. Its callers expect a message to outlast three receives.
 pub(super) const ADOPTED: &str = "adopted";
+/// The note with the redrive policy as it was set, if that differs from the text that the settings give.
+const REDRIVE: &str = "redrive";
 
 /// Whether nothing but the default of three attempts would end the retries of a queue's messages before its redrive policy.
 pub(super) fn has_default_attempts(queue: &QueueView) -> bool {
@@ -170,12 +172,8 @@ impl AttributeChange {
         let mut change =
             Self { configure: SetQueue::unchanged(queue.clone()).into(), values: BTreeMap::new() };
         for (given, text) in request.texts("Attributes")? {
-            let unknown = || {
-                error(
-                    "InvalidAttributeName",
-                    format!("This queue has no attribute {given:.80} that can be set."),
-                )
-            };
+            let unknown =
+                || error("InvalidAttributeName", format!("Unknown Attribute {given:.80}."));
             let (name, kind, _) = SETTABLE.iter().find(|it| it.0 == given).ok_or_else(unknown)?;
             let is = |word| text.eq_ignore_ascii_case(word);
             match *name {
@@ -202,11 +200,14 @@ impl AttributeChange {
             "MessageRetentionPeriod" => retries.max_age_ms = Patch::Set(ms()),
             "RedrivePolicy" if text.is_empty() || text == "{}" => {
                 retries.dead_letters_to = Patch::Clear;
+                notes.insert(REDRIVE.to_owned(), None);
                 text.clear();
             }
             "RedrivePolicy" => {
-                let (target, attempts) = redrive(sqs, &set.queue, &text).ok_or_else(no_target)?;
+                let (target, attempts) = redrive(sqs, &set.queue, &text)?;
+                let given = with_numeric_count(text, attempts);
                 text = redrive_text(sqs, &target, attempts);
+                notes.insert(REDRIVE.to_owned(), (given != text).then_some(given));
                 (retries.dead_letters_to, retries.dead_letters_after) =
                     (Patch::Set(target), Patch::Set(attempts));
             }
@@ -252,22 +253,60 @@ fn checked(name: &str, kind: &AttributeKind, text: String) -> Result<String, Fai
     }
 }
 
-fn redrive(sqs: &SqsCall, queue: &QueueName, policy: &str) -> Option<(QueueName, u32)> {
-    let policy =
-        RawJsonFields::of("RedrivePolicy", &Bytes::copy_from_slice(policy.as_bytes())).ok()?;
-    let target = sqs.name_in(&policy.text("deadLetterTargetArn").ok()??).ok()?;
-    let attempts = policy.number("maxReceiveCount", 1..=MAX_ATTEMPTS_MAX.into()).ok()??;
-    (target != *queue && is_fifo(&target) == is_fifo(queue))
-        .then_some((target, attempts.try_into().ok()?))
+/// The target and the number of receives in a redrive policy.
+fn redrive(sqs: &SqsCall, queue: &QueueName, policy: &str) -> Result<(QueueName, u32), Failure> {
+    let wrong = |reason: &str| invalid_value("RedrivePolicy", policy, reason);
+    let lacks =
+        |name| wrong(&format!("Redrive policy does not contain mandatory attribute: {name}."));
+    let fields = RawJsonFields::of("RedrivePolicy", &Bytes::copy_from_slice(policy.as_bytes()));
+    let fields = fields.map_err(|_| wrong("Redrive policy is not a valid JSON map."))?;
+    let arn = fields
+        .text("deadLetterTargetArn")
+        .map_err(|_| wrong("Invalid value for deadLetterTargetArn."))?;
+    let arn = arn.ok_or_else(|| lacks("deadLetterTargetArn"))?;
+    let range = format!("valid values are from 1 to {MAX_ATTEMPTS_MAX} both inclusive");
+    let attempts = fields
+        .number("maxReceiveCount", 1..=MAX_ATTEMPTS_MAX.into())
+        .map_err(|_| wrong(&format!("Invalid value for maxReceiveCount, {range}.")))?;
+    let attempts =
+        attempts.and_then(|it| it.try_into().ok()).ok_or_else(|| lacks("maxReceiveCount"))?;
+    let target = sqs.name_in(&arn).map_err(|_| no_target(policy))?;
+    if target == *queue {
+        return Err(wrong("A queue can't be its own dead-letter queue."));
+    }
+    if is_fifo(&target) != is_fifo(queue) {
+        return Err(wrong("Dead-letter queue must be same type of queue as the source."));
+    }
+    Ok((target, attempts))
+}
+
+/// AWS accepts `maxReceiveCount` as a string, and returns it as a number.
+fn with_numeric_count(policy: String, attempts: u32) -> String {
+    match serde_json::from_str::<serde_json::Value>(&policy) {
+        Ok(mut json) if json["maxReceiveCount"].is_string() => {
+            json["maxReceiveCount"] = attempts.into();
+            json.to_string()
+        }
+        _ => policy,
+    }
+}
+
+/// Like [`shown`], but with the redrive policy as it was set, unless the native API has changed it since.
+pub(super) fn as_set(sqs: &SqsCall, queue: &QueueView) -> BTreeMap<&'static str, String> {
+    let mut shown = shown(sqs, queue);
+    let meaning = |policy: &str| redrive(sqs, &queue.name, policy).ok();
+    if let Some((policy, given)) = shown.get_mut("RedrivePolicy").zip(queue.notes.get(REDRIVE))
+        && meaning(given).is_some_and(|it| Some(it) == meaning(policy))
+    {
+        given.clone_into(policy);
+    }
+    shown
 }
 
 pub(super) fn too_many_notes() -> Failure {
     invalid(format!("The tags and attributes of a queue have at most {NOTES_BYTES_MAX} bytes."))
 }
 
-pub(super) fn no_target() -> Failure {
-    invalid(format!(
-        "RedrivePolicy needs JSON with the deadLetterTargetArn of another queue that exists and is of the same kind, and a \
-         maxReceiveCount of 1 to {MAX_ATTEMPTS_MAX}."
-    ))
+pub(super) fn no_target(policy: &str) -> Failure {
+    invalid_value("RedrivePolicy", policy, "Dead letter target does not exist.")
 }

@@ -4,6 +4,7 @@ mod clock;
 pub(crate) mod codec;
 mod lifecycle;
 mod remedy_command;
+mod shared_limit;
 mod threads;
 mod unavailable;
 
@@ -11,6 +12,7 @@ pub(crate) use clock::whole_ms;
 pub use clock::{Clock, MachineClock};
 pub(crate) use lifecycle::{Lifecycle, Phase};
 pub use remedy_command::RemedyCommand;
+pub(crate) use shared_limit::{Allowance, CallerId, SharedLimit};
 pub(crate) use threads::DedicatedRuntime;
 pub use threads::RaftRuntimeChoice;
 pub use unavailable::{NotAppliedReason, OpenError, Unavailable};

@@ -157,7 +157,7 @@ impl ClaimsAtLeader {
         claimant: &mut PendingClaim<E>,
         until: Instant,
     ) -> Result<(), AttemptError> {
-        let is_clients = matches!(claimant.caller, Caller::Client);
+        let is_clients = matches!(claimant.caller, Caller::Client(_));
         tokio::select! {
             biased;
             () = self.routing.rerouted(route) => Err(AttemptError::NotProposed),
@@ -168,20 +168,29 @@ impl ClaimsAtLeader {
         }
     }
 
-    /// The empty response, from a linearizable read, which writes nothing to the log.
+    /// The response to a claim that waits no longer. If it is empty, nothing is written to the log.
     async fn respond_empty<E>(&self, claimant: &PendingClaim<E>) -> Result<Outcome, AttemptError> {
-        let barrier =
-            timeout_at(claimant.deadline, self.requests.reads().reach_barrier_here()).await;
+        let (empty, would_grant) = self.read_empty(&claimant.asked, claimant.deadline).await?;
+        if would_grant && !claimant.is_abandoned() {
+            return self.propose(claimant).await;
+        }
+        Ok(empty)
+    }
+
+    /// The empty response, from a linearizable read, and whether the claim would get another one.
+    pub(super) async fn read_empty(
+        &self,
+        asked: &RankedClaim,
+        deadline: Instant,
+    ) -> Result<(Outcome, bool), AttemptError> {
+        let barrier = timeout_at(deadline, self.requests.reads().reach_barrier_here()).await;
         if barrier != Ok(true) {
             return Err(AttemptError::NotProposed);
         }
         let (would_grant, rev) = self
             .replica
-            .look(|machine| (would_grant(machine.state(), &claimant.asked), machine.state().rev()));
-        if would_grant && !claimant.is_abandoned() {
-            return self.propose(claimant).await;
-        }
-        Ok(Outcome { rev, result: Ok(CommandReply::Claimed(Vec::new())) })
+            .look(|machine| (would_grant(machine.state(), asked), machine.state().rev()));
+        Ok((Outcome { rev, result: Ok(CommandReply::Claimed(Vec::new())) }, would_grant))
     }
 
     async fn propose<E>(&self, claimant: &PendingClaim<E>) -> Result<Outcome, AttemptError> {

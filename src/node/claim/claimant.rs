@@ -12,7 +12,10 @@ use tokio::{sync::oneshot, time::Instant};
 
 use super::{UndeliveredGrant, forwarded::SendingNode};
 use crate::{
-    node::request::{EncodedCommands, RetryState},
+    node::{
+        basics::CallerId,
+        request::{EncodedCommands, RetryState},
+    },
     queue::RankedClaim,
 };
 
@@ -20,7 +23,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) enum Caller {
     /// A client of this node. It stops waiting when this node is about to stop.
-    Client,
+    Client(CallerId),
     /// Another node. It finds the next leader by itself after this node has handed over.
     Node(SendingNode),
 }

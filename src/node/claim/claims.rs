@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     node::{
-        basics::{Lifecycle, NotAppliedReason, Phase, Unavailable},
+        basics::{CallerId, Lifecycle, NotAppliedReason, Phase, Unavailable},
         peers::AttemptError,
         request::{ATTEMPT_TIMEOUT, Backoff, EncodedCommands, RequestExecutor, RetryState},
         routing::{Route, Routing},
@@ -105,6 +105,7 @@ impl ClaimRouter {
     pub(crate) async fn claim(
         self: &Arc<Self>,
         asked: RankedClaim,
+        caller_id: CallerId,
         wait_until: Instant,
         hold: Duration,
         may_come_again: bool,
@@ -113,11 +114,19 @@ impl ClaimRouter {
         self.requests.check_memory(&work)?;
         let permit = self.requests.admission().admit_claim(work.bytes);
         let _permit = permit.map_err(Unavailable::NotApplied)?;
+        let may_wait = wait_until > Instant::now();
+        let allowance = self.requests.admission().admit_waiter(
+            caller_id,
+            &asked.with.claim,
+            work.bytes,
+            may_wait,
+        );
+        let _allowance = allowance.map_err(Unavailable::NotApplied)?;
         let asked = Arc::new(asked);
         let _waiting = self.workers.enter(&asked);
         let (reply, response) = oneshot::channel();
         let claimant = PendingClaim {
-            caller: Caller::Client,
+            caller: Caller::Client(caller_id),
             work,
             asked,
             wait_until,

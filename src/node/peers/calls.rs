@@ -17,7 +17,10 @@ use super::{
     WorkerLivenessReport,
 };
 use crate::{
-    node::basics::codec::{self, CodecError, GROUP},
+    node::basics::{
+        CallerId,
+        codec::{self, CodecError, GROUP},
+    },
     queue::{Outcome, StoredPayload, WorkerId},
 };
 
@@ -113,6 +116,8 @@ pub(crate) enum Request {
         /// The log index at which the hashes are compared.
         index: u64,
     },
+    /// Like [`Request::ClaimWith`], with the caller for whom the claim counts. Since version 7 of the log.
+    ClaimOf(CallerId, ForwardedClaimWithCapacity),
 }
 
 /// The commands of one caller.

@@ -9,11 +9,19 @@ use std::{
 
 use tokio::sync::Notify;
 
-use crate::{node::basics::NotAppliedReason, queue::Command};
+use crate::{
+    node::basics::{Allowance, CallerId, NotAppliedReason, SharedLimit},
+    queue::{Claim, Command},
+};
 
 /// How long a client should wait when a lane is full, ms: about the time in which a full
 /// lane drains.
 pub(crate) const RETRY_AFTER_MS: u64 = 500;
+
+/// A waiting claim counts as this many pairs of a queue and a type, unless it names more or is very large. With the default
+/// limits, the units of all claims then match both the pairs in the wait list and [`Limits::lane_bytes`].
+const CLAIM_UNITS_MIN: usize = 50;
+const CLAIM_UNIT_BYTES: usize = 64;
 
 /// Limits of the requests that may wait on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,6 +145,7 @@ pub(crate) struct Admission {
     limits: Limits,
     in_flight: Mutex<InFlight>,
     emptied: Notify,
+    waiting_claims: Arc<SharedLimit>,
 }
 
 #[derive(Debug, Default)]
@@ -173,7 +182,12 @@ impl InFlight {
 
 impl Admission {
     pub(crate) fn new(limits: Limits) -> Arc<Self> {
-        Arc::new(Self { limits, in_flight: Mutex::default(), emptied: Notify::new() })
+        Arc::new(Self {
+            limits,
+            in_flight: Mutex::default(),
+            emptied: Notify::new(),
+            waiting_claims: SharedLimit::new(limits.claims.saturating_mul(CLAIM_UNITS_MIN)),
+        })
     }
 
     /// The limits of this node.
@@ -209,6 +223,25 @@ impl Admission {
         }
         load.add(1, bytes);
         Ok(self.permit(PermitKind::Claim { bytes }))
+    }
+
+    /// Counts a claim of this size for its caller. A claim that may wait must leave room for those of other callers.
+    pub(crate) fn admit_waiter(
+        &self,
+        caller: CallerId,
+        claim: &Claim,
+        bytes: usize,
+        may_wait: bool,
+    ) -> Result<Option<Allowance>, NotAppliedReason> {
+        if !may_wait {
+            return Ok(None);
+        }
+        let pairs = claim.queues.len().max(1) * claim.work_types.len().max(1);
+        let units = pairs.max(bytes / CLAIM_UNIT_BYTES).max(CLAIM_UNITS_MIN);
+        self.waiting_claims
+            .take(caller, units)
+            .map(Some)
+            .ok_or(NotAppliedReason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS })
     }
 
     /// Admits a linearizable read until the permit is dropped.

@@ -1,14 +1,15 @@
 //! The audit: calls with which operators changed the cluster, and refused calls.
 //!
 //! Servers make the records. The rules number them, and drop the oldest beyond a limit. Refused calls have a limit of their
-//! own, so that strangers can't push out the others. Records don't change the revision, because they don't change the queue.
+//! own, which failed calls share since version 7, so that they can't push out the others.
+//! Records don't change the revision, because they don't change the queue.
 
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::{CallEffect, CommandReply, Rev, State, WallMs};
+use crate::{CallEffect, CommandReply, Rev, State, Version, WallMs};
 
 /// The maximum number of calls in the audit, without refused calls.
 pub const AUDIT_CALLS_MAX: usize = 10_000;
@@ -51,6 +52,11 @@ impl AuditRecord {
     /// Whether the server refused the call because of the caller.
     pub fn is_refusal(&self) -> bool {
         matches!(self.status, Some(401 | 403))
+    }
+
+    /// Whether the call certainly changed nothing. Status 504 leaves that open.
+    pub fn has_failed(&self) -> bool {
+        self.status.is_some_and(|status| status >= 400 && status != 504)
     }
 
     fn bytes(&self) -> usize {
@@ -117,15 +123,26 @@ impl Audit {
         })
     }
 
-    /// All records, in the order of their numbers.
-    pub(crate) fn records(&self) -> impl Iterator<Item = (u64, &Arc<AuditRecord>)> {
-        let both = [&self.calls, &self.refusals].into_iter();
-        both.flat_map(|records| records.by_number.iter().map(|(number, record)| (*number, record)))
+    /// All records, each with its number, and whether it is a failed call among the refused ones.
+    pub(crate) fn records(&self) -> impl Iterator<Item = (u64, &Arc<AuditRecord>, bool)> {
+        let calls = self.calls.by_number.iter().map(|(number, record)| (*number, record, false));
+        calls.chain(
+            self.refusals
+                .by_number
+                .iter()
+                .map(|(number, record)| (*number, record, !record.is_refusal())),
+        )
     }
 
     /// Adds a record. Returns `false` if another one had its number.
-    pub(crate) fn insert(&mut self, number: u64, record: Arc<AuditRecord>) -> bool {
-        let records = if record.is_refusal() { &mut self.refusals } else { &mut self.calls };
+    pub(crate) fn insert(
+        &mut self,
+        number: u64,
+        record: Arc<AuditRecord>,
+        is_failure: bool,
+    ) -> bool {
+        let records =
+            if is_failure || record.is_refusal() { &mut self.refusals } else { &mut self.calls };
         records.insert(number, record)
     }
 
@@ -138,7 +155,9 @@ impl Audit {
             let bytes: usize = records.by_number.values().map(|record| record.bytes()).sum();
             records.are_within(count_max)
                 && records.bytes == bytes
-                && all.all(|record| record.is_refusal() == are_refusals)
+                && all.all(
+                    |record| if are_refusals { record.has_failed() } else { !record.is_refusal() },
+                )
         })
     }
 }
@@ -152,7 +171,8 @@ impl State {
     /// Adds records to the audit, and drops the oldest beyond the limits.
     pub(crate) fn record(&mut self, records: &[AuditRecord]) -> CommandReply {
         for record in records {
-            self.audit.insert(self.audit.last() + 1, Arc::new(record.clone()));
+            let is_failure = self.version >= Version::SEVENTH && record.has_failed();
+            self.audit.insert(self.audit.last() + 1, Arc::new(record.clone()), is_failure);
             self.audit.calls.drop_beyond(AUDIT_CALLS_MAX);
             self.audit.refusals.drop_beyond(AUDIT_REFUSALS_MAX);
         }

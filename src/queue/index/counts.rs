@@ -304,6 +304,11 @@ impl UnfinishedJobs {
         self.pending.first().into_iter().chain(self.others.first()).min().map(JobNumber)
     }
 
+    /// The oldest jobs: up to `count` that are pending, and as many others.
+    pub(crate) fn oldest(&self, count: usize) -> impl Iterator<Item = JobNumber> {
+        self.pending.iter().take(count).chain(self.others.iter().take(count)).map(JobNumber)
+    }
+
     /// Returns the oldest pending job.
     pub(crate) fn first_pending(&self) -> Option<JobNumber> {
         self.pending.first().map(JobNumber)

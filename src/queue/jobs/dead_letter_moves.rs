@@ -188,3 +188,30 @@ pub(crate) fn can_move_back(state: JobState) -> bool {
         JobState::Claimed | JobState::Running | JobState::Completed | JobState::Cancelled
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        Action, Command, ConfigureQueue, Patch, Retry, SetQueue,
+        state::tests::{Fixture, job},
+    };
+
+    #[test]
+    fn the_archive_gets_a_source_queue_only_from_version_7_on() {
+        for version in [Version::SIXTH, Version::SEVENTH] {
+            let mut bench = Fixture::new();
+            bench.run(Command::Switch(version)).unwrap();
+            let mut configure =
+                ConfigureQueue::from(SetQueue::unchanged("default".parse().unwrap()));
+            configure.retries.dead_letters_to = Patch::Set("dead".parse().unwrap());
+            bench.act(Action::ConfigureQueue(Box::new(configure))).unwrap();
+            bench.add(job("a")).unwrap();
+            let grant = bench.claim();
+            bench.fail(&grant, Retry::Never).unwrap();
+            let moved = bench.state.jobs.values().next().unwrap();
+            assert!(moved.dead_letter_of().is_some());
+            assert_eq!(moved.archived_view().dead_letter_of.is_some(), version == Version::SEVENTH);
+        }
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     AttemptEnd, CallEffect, Cancel, CancelByToken, Change, CommandReply, Complete, Conditions,
-    Delay, Fail, Heartbeat, HeartbeatItem, HeartbeatItemStatus, HeartbeatResult, JobNumber,
+    Delay, Fail, Heartbeat, HeartbeatItem, HeartbeatItemStatus, HeartbeatResult, JobId, JobNumber,
     JobState, LeaseRef, OnDuplicate, QueueName, Rejection, Release, ReleaseWithDetails, Retry,
     SetLease, State,
     jobs::idempotency::{LeaseHolderCall, NewOrRepeatedCall},
@@ -174,6 +174,19 @@ impl State {
             Some(run_at) => CommandReply::Retrying { once: CallEffect::First, run_at },
             None => CommandReply::Failed(CallEffect::First),
         })
+    }
+
+    /// A job's backoff if its attempt fails now, raised to `min_ms` as far as that leaves it half of its remaining age.
+    pub fn backoff_at_least(&self, id: &JobId, min_ms: u64) -> Option<u64> {
+        let FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
+        let left_ms = job
+            .expires_at()
+            .filter(|_| job.ages())
+            .map_or(u64::MAX, |at| at.0.saturating_sub(self.promised_clock().0));
+        Some(
+            backoff::wait_ms(&job.attributes.backoff, id, job.attempts_used)
+                .max(min_ms.min(left_ms / 2)),
+        )
     }
 
     /// Ends an attempt that failed or lost its lease. If the job gets another one, it waits for `wait_ms` first.

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use crate::{
-    ClockMs, Job, JobId, JobNumber, JobState, Needs, QueueName, ShareName, State, WallMs, WorkType,
-    WorkerId,
+    AttemptEnd, ClockMs, Job, JobId, JobNumber, JobState, Needs, QueueName, ShareName, State,
+    WallMs, WorkType, WorkerId,
     model::job::{ClaimOrderKey, Phase},
 };
 
 /// How many dependencies an explanation lists.
 const DEPENDENCIES_SHOWN: usize = 10;
+/// How many jobs of a queue to search for the cause of an outage.
+const JOBS_SEARCHED: usize = 1000;
 
 /// A job, and the reasons why no worker can claim it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +34,19 @@ pub struct WaitExplanation {
     pub dead_letter_of: Option<QueueName>,
     /// The reasons. If there are none, the job goes to the next worker that asks for such jobs and has free capacity.
     pub obstacles: Vec<WaitReason>,
+}
+
+/// An attempt that a worker ended with an error, or released with a reason.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnsuccessfulAttempt {
+    /// The job's id.
+    pub job: JobId,
+    /// Whether it failed or was released.
+    pub how: AttemptEnd,
+    /// When it ended.
+    pub at: WallMs,
+    /// The error or the reason.
+    pub text: Arc<str>,
 }
 
 /// A reason why no worker can claim a job.
@@ -130,6 +145,38 @@ impl State {
             dead_letter_of: job.dead_letter_of().cloned(),
             obstacles: self.obstacles(&job),
             queue,
+        })
+    }
+
+    /// The attempt that best explains why a job waits: its own last one. Otherwise the latest among the oldest jobs of its share, if
+    /// that is closed, or of its queue, if nothing runs there. A worker whose receiver is down tries only those.
+    pub fn last_unsuccessful_attempt(&self, id: &JobId) -> Option<UnsuccessfulAttempt> {
+        let crate::state::FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
+        let last_of = |job: &Job| {
+            let ended = job.attempts.last()?.ended.as_ref()?;
+            Some(UnsuccessfulAttempt {
+                job: job.id.clone(),
+                how: ended.how,
+                at: ended.at,
+                text: ended.error.clone()?,
+            })
+        };
+        let (counts, queue) = (&self.indexes.counts, &job.attributes.queue);
+        let is_open = self.indexes.ready.has_open_share(&job);
+        if job.state().is_terminal() || job.dead_letter_of().is_some() {
+            return None;
+        }
+        last_of(&job).or_else(|| {
+            (job.phase == Phase::Pending && (!is_open || counts.of(queue).leased() == 0))
+                .then_some(())?;
+            let others = counts
+                .queues
+                .get(queue)?
+                .unfinished
+                .oldest(JOBS_SEARCHED)
+                .map(|number| self.job_numbered(number));
+            let others = others.filter(|other| is_open || other.share() == job.share());
+            others.filter_map(|other| last_of(other)).max_by_key(|attempt| attempt.at)
         })
     }
 

@@ -305,3 +305,26 @@ async fn each_side_gets_the_answers_that_it_gets_alone() {
         assert!(errors.contains(error), "no {error} among {errors:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unfinished_bodies_with_a_key_id_do_not_hold_up_the_owner_of_the_key() {
+    let http = quorate::http::Limits { bodies_bytes_max: 2_140_000, ..Default::default() };
+    let site = Setup { key: Some(1), http, ..Setup::default() }.start().await;
+    site.until_ready().await;
+    site.until_upgraded().await;
+    let mut program = SignedClient::new(&site, json!({"name": "shop", "scopes": ["work"]})).await;
+    succeeded(&program.call("CreateQueue", "", json!({"QueueName": "q"})).await);
+    let (request, mut unfinished) =
+        (program.request("SendMessage", &" ".repeat(3 << 20)), Vec::new());
+    for _ in 0..4 {
+        let mut stream = Box::pin(encrypted(site.connect().await, 1, b"http/1.1")).await;
+        stream.write_all(&request.as_bytes()[..500_000]).await.unwrap();
+        stream.flush().await.unwrap();
+        unfinished.push(stream);
+    }
+    for _ in 0..5 {
+        succeeded(
+            &program.call("SendMessage", "q", json!({"MessageBody": "x".repeat(200_000)})).await,
+        );
+    }
+}

@@ -6,6 +6,7 @@ mod keys;
 mod messages;
 mod pairs;
 mod queues;
+mod sdks;
 
 use std::sync::Arc;
 

@@ -502,3 +502,19 @@ async fn a_delete_fails_after_its_message_has_moved_back() {
     assert_eq!(it.call_with("DeleteMessage", "dead", handle(&message), &[]).await.status, 400);
     assert_eq!(it.site.state_of("a").await, "pending");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_minimum_backoff_neither_shortens_a_backoff_nor_outlasts_the_maximum_age() {
+    let long = json!({"backoff": {"initial_ms": "1h", "max_ms": "1h", "jitter": 0}});
+    for (settings, job, seconds) in [
+        (json!({}), json!({}), 300),
+        (json!({}), long, HOUR),
+        (json!({"max_age_ms": "4m"}), json!({}), 120),
+    ] {
+        let it = SqsServer::of(settings).await;
+        it.add("a", job).await;
+        it.end_next("q", "fail", json!({"min_backoff_ms": "5m"})).await;
+        let waits = it.site.job("a").await["ready_in_ms"].as_u64().unwrap() / 1000;
+        assert!((seconds - 30..=seconds).contains(&waits), "{waits} s instead of {seconds}");
+    }
+}

@@ -12,6 +12,11 @@ impl Model {
         for record in records {
             let number = self.audit.last().map_or(1, |last| last.0 + 1);
             self.audit.push((number, record.clone()));
+            if self.follows(Rule::FailedCallsCountAsRefused)
+                && matches!(record.status, Some(400..=503))
+            {
+                self.failed_calls.push(number);
+            }
             while !self.ignores(Rule::AuditIsBounded) && self.one_record_gone() {}
         }
         CommandReply::Audited(CallEffect::First)
@@ -19,11 +24,13 @@ impl Model {
 
     fn one_record_gone(&mut self) -> bool {
         for (kind, (count_max, bytes_max)) in MOST.into_iter().enumerate() {
-            let is_kind = |record: &AuditRecord| is_refused(record) == (kind == 1);
-            let of_kind = || self.audit.iter().filter(|(_, record)| is_kind(record));
+            let is_kind = |(number, record): &(u64, AuditRecord)| {
+                (is_refused(record) || self.failed_calls.contains(number)) == (kind == 1)
+            };
+            let of_kind = || self.audit.iter().filter(|it| is_kind(it));
             let bytes: usize = of_kind().map(|(_, record)| size(record)).sum();
             if of_kind().count() > count_max || bytes > bytes_max {
-                let first = self.audit.iter().position(|(_, record)| is_kind(record)).unwrap();
+                let first = self.audit.iter().position(is_kind).unwrap();
                 self.audit.remove(first);
                 self.encounter("call left the audit");
                 return true;

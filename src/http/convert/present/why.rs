@@ -3,8 +3,8 @@
 use crate::{
     node::{PollingWorker, RemedyCommand},
     queue::{
-        ClockMs, JobId, JobState, Need, Needs, QueueName, Resource, WaitExplanation, WaitReason,
-        are_asked_for, could_take,
+        AttemptEnd, ClockMs, JobId, JobState, Need, Needs, QueueName, Resource,
+        UnsuccessfulAttempt, WaitExplanation, WaitReason, are_asked_for, could_take,
     },
     wire::{Reason, WhyCode, for_people},
 };
@@ -60,6 +60,23 @@ pub(crate) fn reasons(
         other("dead_letter", text)
     }));
     reasons
+}
+
+/// Quotes what a worker last reported about this job, or about another one of its queue.
+pub(crate) fn last_attempt(
+    attempt: &UnsuccessfulAttempt,
+    job: &JobId,
+    now: ClockReadings,
+) -> Reason {
+    let whose = if attempt.job == *job {
+        "its last attempt".to_owned()
+    } else {
+        format!("an attempt of job {}", attempt.job)
+    };
+    let how = if attempt.how == AttemptEnd::Released { "was released" } else { "failed" };
+    let ago = for_people(now.wall_ms.saturating_sub(attempt.at.0));
+    let text = attempt.text.trim().lines().next().unwrap_or_default();
+    other("last_attempt", format!("{whose} {how} {ago} ago: {text:.600}"))
 }
 
 /// The reason for a queue without unfinished jobs.

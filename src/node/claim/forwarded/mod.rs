@@ -24,10 +24,11 @@
 //! reached or doesn't want it.
 //!
 //! Three rules keep a job from being granted to nobody:
-//! - A claim that is sent again replaces its earlier copy, because two waiting copies would take two jobs.
+//! - A claim that is sent again replaces its earlier copy, because two waiting copies would take two jobs. The earlier copy
+//!   is settled at once, because a client may still wait for it.
 //! - The leader grants nothing to a follower that has been silent for 1.5 s. It responds to the follower's next `Ping` with
 //!   `Declined`, and the follower sends its claims again.
-//! - An outcome that was sent and not acknowledged counts as taken. A lease that nobody holds then runs out by itself.
+//! - An outcome that was sent and not acknowledged counts as taken. The follower's next `Ping` is declined, so that it asks again.
 
 mod received;
 mod sent;

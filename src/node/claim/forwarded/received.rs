@@ -18,7 +18,7 @@ use tokio::{
 use super::sent::{PING_EVERY, PING_TIMEOUT};
 use crate::{
     node::{
-        basics::Lifecycle,
+        basics::{Allowance, CallerId, Lifecycle},
         claim::{
             Caller, ClaimsAtLeader, PendingClaim, UndeliveredGrant, WaitingWorkerGuard,
             WaitingWorkers,
@@ -72,6 +72,7 @@ impl ReceivedClaims {
     pub(crate) async fn on_claim(
         self: &Arc<Self>,
         from: PeerId,
+        caller: CallerId,
         ForwardedClaimWithCapacity { forwarded, capacity, rank }: ForwardedClaimWithCapacity,
     ) -> Result<Response, AttemptError> {
         if !self.at_leader.leads() {
@@ -83,6 +84,8 @@ impl ReceivedClaims {
         let work = EncodedCommands::one(&asked.command());
         let permit =
             self.requests.admission().admit_claim(work.bytes).map_err(AttemptError::from)?;
+        let allowance =
+            self.requests.admission().admit_waiter(caller, claim, work.bytes, wait_ms > 0)?;
         let now = Instant::now();
         let (reply, mut outcome) = oneshot::channel();
         let (begins_to_wait, mut waits) = oneshot::channel();
@@ -91,7 +94,7 @@ impl ReceivedClaims {
         let claimant = PendingClaim {
             caller: Caller::Node(SendingNode { register: Arc::clone(&self.register), id: from }),
             work,
-            asked,
+            asked: Arc::clone(&asked),
             wait_until: now + Duration::from_millis(wait_ms),
             hold: Duration::ZERO,
             deadline: now + Duration::from_millis(remaining_ms),
@@ -110,7 +113,12 @@ impl ReceivedClaims {
             }
             Ok(()) = &mut waits => {}
         }
-        self.lifecycle.spawn(Arc::clone(self).settle(received, outcome, (permit, waiting)));
+        self.lifecycle.spawn(Arc::clone(self).settle(
+            received,
+            asked,
+            outcome,
+            (permit, allowance, waiting),
+        ));
         Ok(Response::Waiting)
     }
 
@@ -134,23 +142,33 @@ impl ReceivedClaims {
     async fn settle(
         self: Arc<Self>,
         claim: ReceivedClaim,
+        asked: Arc<RankedClaim>,
         mut outcome: DeliveryReceiver,
-        _counted: (Permit, WaitingWorkerGuard),
+        _counted: (Permit, Option<Allowance>, WaitingWorkerGuard),
     ) {
         let delivery = tokio::select! {
             biased;
-            delivery = &mut outcome => delivery.unwrap_or(Err(AttemptError::Unknown)),
-            // Dropping `outcome` tells the claim that nobody waits for it any more.
-            () = claim.cancelled() => return,
+            () = claim.cancelled() => None,
+            delivery = &mut outcome => Some(delivery.unwrap_or(Err(AttemptError::Unknown))),
+        };
+        // This tells a cancelled claim that nobody waits for it any more.
+        drop(outcome);
+        let outcome = match &delivery {
+            Some(Ok(delivery)) => Ok(delivery.outcome().clone()),
+            Some(Err(attempt_error)) => Err(*attempt_error),
+            None if claim.cancel.is_superseded.load(Ordering::Acquire) => {
+                match self.at_leader.read_empty(&asked, Instant::now() + CALL_TIMEOUT).await {
+                    Ok((empty, false)) => Ok(empty),
+                    // The node sends the claim again, and it gets the same jobs as its repeat.
+                    _ => Err(AttemptError::Unknown),
+                }
+            }
+            None => return,
         };
         let Some(peer) = self.peers.find(claim.from) else { return };
-        let outcome = match &delivery {
-            Ok(delivery) => Ok(delivery.outcome().clone()),
-            Err(attempt_error) => Err(*attempt_error),
-        };
         let settle = Request::Settle(ClaimResult { ticket: claim.ticket, outcome });
         if self.is_taken(&peer, &settle).await
-            && let Ok(delivery) = delivery
+            && let Some(Ok(delivery)) = delivery
         {
             delivery.take();
         }
@@ -165,7 +183,12 @@ impl ReceivedClaims {
         while Instant::now() < give_up_at {
             match self.peers.ask(peer, request.clone(), CALL_TIMEOUT).await {
                 Ok(Response::Settled { is_wanted: false } | Response::Declined) => return false,
-                Ok(_) | Err(NoResponse::Lost | NoResponse::Unreadable(_)) => return true,
+                Ok(_) => return true,
+                Err(NoResponse::Lost | NoResponse::Unreadable(_)) => {
+                    // If the outcome didn't arrive, the node gets it by sending its claims again after its next ping.
+                    self.register.lock().given_up.insert(peer.id);
+                    return true;
+                }
                 Err(NoResponse::Unreachable) if self.register.maybe_give_up(peer.id) => break,
                 Err(NoResponse::Unreachable) => sleep(REACH_PAUSE).await,
             }
@@ -220,8 +243,8 @@ impl RegistryState {
 }
 
 impl ClaimRegistry {
-    /// Notes a claim from a peer. If the peer sent the same claim before, under a ticket that it has given up
-    /// since, the earlier claim is cancelled: two waiting claims would take two jobs, and nobody would take the
+    /// Notes a claim from a peer. If the peer sent the same claim before, by itself or because its client
+    /// did, the earlier claim is cancelled: two waiting claims would take two jobs, and nobody would take the
     /// second job.
     fn receive(self: &Arc<Self>, from: PeerId, ticket: u64, claim: &Claim) -> ReceivedClaim {
         let identity = (from, claim.worker.clone(), claim.request_id.clone());

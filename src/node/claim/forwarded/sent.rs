@@ -16,8 +16,8 @@ use tokio::{
 
 use crate::{
     node::{
-        basics::{Lifecycle, Phase, Unavailable, whole_ms},
-        claim::PendingClaim,
+        basics::{CallerId, Lifecycle, Phase, Unavailable, whole_ms},
+        claim::{Caller, PendingClaim},
         peers::{
             AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim,
             ForwardedClaimWithCapacity, Request, Response,
@@ -25,8 +25,9 @@ use crate::{
         request::ATTEMPT_TIMEOUT,
         routing::{Route, Routing},
         shared::Shared,
+        state::Machine,
     },
-    queue::{ClaimWithCapacity, Outcome, RankedClaim},
+    queue::{ClaimWithCapacity, Outcome, RankedClaim, Version},
 };
 
 /// How much longer than its wait a claim may stay at the leader without an outcome.
@@ -42,6 +43,7 @@ pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct SentClaims {
     lifecycle: Lifecycle,
+    replica: raft::Replica<Machine>,
     routing: Arc<Routing>,
     tickets: Arc<PendingClaimTickets>,
 }
@@ -54,7 +56,12 @@ impl SentClaims {
         first_ticket: u64,
     ) -> Self {
         let tickets = PendingClaimTickets::starting_at(first_ticket);
-        Self { lifecycle: shared.lifecycle.clone(), routing, tickets }
+        Self {
+            lifecycle: shared.lifecycle.clone(),
+            replica: shared.replica.clone(),
+            routing,
+            tickets,
+        }
     }
 
     /// Claims at the leader, where the claim waits while there is no job for it. If the caller goes away, the claim is
@@ -76,12 +83,20 @@ impl SentClaims {
             ticket: settled.ticket,
             may_come_again: claimant.may_come_again,
         };
-        // Without a capacity or a rank, uses the older message, which every version can read.
-        let request = if capacity.is_empty() && *rank == 0 {
-            Request::Claim(forwarded)
-        } else {
-            let (capacity, rank) = (capacity.clone(), *rank);
-            Request::ClaimWith(ForwardedClaimWithCapacity { forwarded, capacity, rank })
+        let with = |forwarded| ForwardedClaimWithCapacity {
+            forwarded,
+            capacity: capacity.clone(),
+            rank: *rank,
+        };
+        let has_callers =
+            || Version(self.replica.look(|machine| machine.state().version())) >= Version::SEVENTH;
+        // Uses the oldest message that has all fields, so that earlier versions can read it.
+        let request = match claimant.caller {
+            Caller::Client(id) if id != CallerId::ANONYMOUS && has_callers() => {
+                Request::ClaimOf(id, with(forwarded))
+            }
+            _ if capacity.is_empty() && *rank == 0 => Request::Claim(forwarded),
+            _ => Request::ClaimWith(with(forwarded)),
         };
         let timeout = claimant.hold.max(ATTEMPT_TIMEOUT).min(remaining);
         match self.routing.ask(route, &request, timeout).await? {

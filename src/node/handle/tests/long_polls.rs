@@ -266,7 +266,7 @@ async fn only_an_entry_tells_a_repeated_claim_of_nothing() {
     let claim = claim("w", "r");
     let (reply, _answer) = oneshot::channel();
     let mut claimant = PendingClaim {
-        caller: Caller::Client,
+        caller: Caller::Client(CallerId::ANONYMOUS),
         work: EncodedCommands::one(&Command::Claim(claim.clone())),
         asked: Arc::new(claim.into()),
         wait_until: Instant::now(),

@@ -300,7 +300,7 @@ fn requests_keep_the_bytes_of_their_format() {
         ("remove_voter", Request::ChangeVoters { change: remove, wait_ms: 5 }),
         ("condition", Request::Health),
         ("readiness", Request::Readiness(UpgradeReadiness { newest: 2, is_held: true })),
-        ("claim_with", Request::ClaimWith(with)),
+        ("claim_with", Request::ClaimWith(with.clone())),
         ("askers", Request::Pollers),
         ("listen_for", Request::ListenFor { workers: vec![WorkerId::parse("w").unwrap()] }),
         ("hearing_of", Request::HearingOf { workers: vec![WorkerId::parse("w").unwrap()] }),
@@ -312,6 +312,7 @@ fn requests_keep_the_bytes_of_their_format() {
         ("payload", Request::Payload(StoredPayload { rev: Rev(7), len: 300, hash: 9 })),
         ("callers_since", Request::CallersSince),
         ("condition", Request::Condition { index: 7 }),
+        ("claim_of", Request::ClaimOf(CallerId(9), with)),
     ];
     let encoded = requests.each_ref().map(|(name, it)| ((*name).to_owned(), it.encode()));
     assert_golden("peers/calls/golden_requests.txt", &encoded);

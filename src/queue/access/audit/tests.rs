@@ -34,11 +34,12 @@ fn a_repeated_request_adds_no_record() {
 }
 
 #[test]
-fn refused_calls_do_not_push_out_others() {
+fn refused_and_failed_calls_do_not_push_out_others() {
     let mut bench = Fixture::new();
+    bench.run(crate::Command::Switch(Version::SEVENTH)).unwrap();
     bench.act(Action::Audit(vec![record("purge", 200)])).unwrap();
-    for _ in 0..3 {
-        bench.act(Action::Audit(vec![record("refused", 401); AUDIT_REFUSALS_MAX])).unwrap();
+    for status in [400, 401, 503] {
+        bench.act(Action::Audit(vec![record("refused", status); AUDIT_REFUSALS_MAX])).unwrap();
     }
     let kept = numbers(&bench.state, u64::MAX);
     assert_eq!((kept.len(), kept.first(), kept.last()), (1_001, Some(&3_001), Some(&1)));
