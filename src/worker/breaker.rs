@@ -176,7 +176,7 @@ impl CircuitBreaker {
         };
         let queue = self.queue_of(work);
         let queue = self.queues.entry(queue).or_insert_with(|| Circuit::new(request.at));
-        let mut pause_share = None;
+        let (mut pause_share, mut has_others) = (None, false);
         if let Some(share) = share_of(work) {
             if self.shares.len() >= SHARES_MAX && !self.shares.contains_key(&share) {
                 self.shares.pop_first();
@@ -190,13 +190,14 @@ impl CircuitBreaker {
             queue.is_probing &= !request.is_probe;
             count(circuit, job());
             circuit.probe_at = circuit.probe_at.or(queue.probe_at);
-            pause_share = circuit.pause(now);
+            (pause_share, has_others) = (circuit.pause(now), circuit.sources.len() > 1);
         } else {
             count(queue, job());
         }
         // The job's last attempt must not follow within the same outage. Other workers may have seen its earlier ones.
-        let is_healthy =
-            queue.failures <= 1 && self.responded_at.is_some_and(|at| now < at + HEALTHY_FOR);
+        let is_healthy = queue.failures <= 1
+            && !has_others
+            && self.responded_at.is_some_and(|at| now < at + HEALTHY_FOR);
         let may_be_outage =
             pause_share.is_some() || queue.probe_at.is_some() || work.attempt > 1 && !is_healthy;
         let waits = request.is_probe

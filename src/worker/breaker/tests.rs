@@ -86,3 +86,16 @@ fn many_failing_shares_do_not_hold_back_another_until_it_looks_like_an_outage() 
     }
     assert!(breaker.claim_limits(now).queues.is_none());
 }
+
+#[test]
+fn a_last_attempt_is_delayed_unless_only_its_job_fails() {
+    for (failed_before, waits) in [(0, false), (1, true)] {
+        let (mut breaker, now, other) =
+            (CircuitBreaker::default(), Instant::now(), work(9, Some(1), 1));
+        fail(&mut breaker, &work(failed_before, Some(0), 1), now).unwrap();
+        let request = breaker.admit(&other, now).unwrap();
+        breaker.on_response(&other, request);
+        let delays = fail(&mut breaker, &work(0, Some(0), 2), now).unwrap();
+        assert_eq!(delays.min_backoff.is_some(), waits);
+    }
+}
