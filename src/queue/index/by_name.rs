@@ -8,6 +8,8 @@ use crate::{QueueName, WorkType};
 
 /// The most names that are searched one after the other.
 const FEW_MAX: usize = 4;
+/// Looking a name up costs about as much as passing over this many.
+pub(crate) const LOOKUP_COST: usize = 8;
 
 /// A map in the order of its names. All of them are in one of its two parts.
 #[derive(Debug)]
@@ -106,6 +108,22 @@ impl<N: Name, Value> NameMap<N, Value> {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&N, &Value)> {
         let few = self.few.iter().map(|(name, value)| (name, value));
         few.chain(self.many.iter().map(|(key, value)| (&key.1, value)))
+    }
+
+    /// Edits the value of each name of `subset`, all of which must be in this map.
+    pub(crate) fn edit_each(&mut self, subset: &Self, mut edit: impl FnMut(&mut Value)) {
+        if self.len() > LOOKUP_COST * subset.len() {
+            return subset
+                .keys()
+                .for_each(|name| self.get_mut(name).into_iter().for_each(&mut edit));
+        }
+        let mut names = subset.keys().peekable();
+        let few = self.few.iter_mut().map(|(name, value)| (&*name, value));
+        for (name, value) in few.chain(self.many.iter_mut().map(|(key, value)| (&key.1, value))) {
+            if names.next_if(|next| *next == name).is_some() {
+                edit(value);
+            }
+        }
     }
 
     fn position_of(&self, name: &N) -> Option<usize> {

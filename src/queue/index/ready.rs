@@ -25,7 +25,7 @@ pub(crate) use self::turns::{ShareKey, ShareRoundRobin};
 use self::{lane_set::LaneSet, reservations::Reservations};
 use crate::{
     Claim, QueueName, ShareName, WorkType,
-    index::by_name::NameMap,
+    index::by_name::{LOOKUP_COST, NameMap},
     model::{
         conditions::FreeCapacity,
         job::{ClaimOrderKey, Job},
@@ -122,18 +122,27 @@ impl ReadyJobs {
         room: &FreeCapacity<'_>,
         search: &mut ClaimSearch,
     ) -> Option<ClaimOrderKey> {
-        let next_of = |queue: &QueueName| {
-            let is_found = self.is_open(queue) && !self.is_private(queue);
-            Some(Reverse((is_found.then(|| self.next_in(queue, types, room))??, queue.clone())))
+        let next_among = |(queue, lanes): (&QueueName, &QueueLanes)| {
+            let is_found =
+                !lanes.shares.is_empty() && self.is_open(queue) && !self.is_private(queue);
+            Some(Reverse((
+                is_found.then(|| self.first_among(queue, lanes, |it| it.first(types, room)))??,
+                queue.clone(),
+            )))
         };
+        let next_of = |queue: &QueueName| next_among((queue, self.queues.get(queue)?));
         if let Some(queues) = &mut search.sharing
             && let Some(Reverse((_, queue))) = queues.pop()
-            && self.sharing.contains(&queue)
         {
             queues.extend(next_of(&queue));
         }
-        let queues =
-            search.sharing.get_or_insert_with(|| self.sharing.iter().filter_map(next_of).collect());
+        let queues = search.sharing.get_or_insert_with(|| {
+            if self.queues.len() <= LOOKUP_COST * self.sharing.len() {
+                self.queues.iter().filter_map(next_among).collect()
+            } else {
+                self.sharing.iter().filter_map(next_of).collect()
+            }
+        });
         queues.peek().map(|Reverse((first, _))| *first)
     }
 
@@ -164,7 +173,15 @@ impl ReadyJobs {
         queue: &QueueName,
         first: impl Fn(&LaneSet) -> Option<ClaimOrderKey>,
     ) -> Option<ClaimOrderKey> {
-        let lanes = self.queues.get(queue)?;
+        self.first_among(queue, self.queues.get(queue)?, first)
+    }
+
+    fn first_among(
+        &self,
+        queue: &QueueName,
+        lanes: &QueueLanes,
+        first: impl Fn(&LaneSet) -> Option<ClaimOrderKey>,
+    ) -> Option<ClaimOrderKey> {
         let common = first(&lanes.common);
         if lanes.shares.is_empty() {
             return common;

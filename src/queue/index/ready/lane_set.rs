@@ -146,9 +146,7 @@ impl LaneSet {
         for (needs, lanes) in share.rows() {
             let row = self.row_for(needs);
             replace(&mut row.heads, old, new);
-            for work_type in lanes.by_type.keys() {
-                replace(row.by_type.get_or_default(work_type), old, new);
-            }
+            row.by_type.edit_each(&lanes.by_type, |lane| replace(lane, old, new));
         }
     }
 
