@@ -7,13 +7,16 @@ import type { Claimed } from "./claimed.js";
 import { Client, inlining, type ClientOptions } from "./client.js";
 import { requeueUnread, readWhole, referencesIn, refuseReferences } from "./dependencies.js";
 import { ApiError, Refuse } from "./errors.js";
-import { InlineClient } from "./inline.js";
-import type { JobOptions } from "./jobs.js";
+import { InlineClient, type InlineOptions } from "./inline.js";
+import type { Job, JobOptions } from "./jobs.js";
 import { changeOf, isGenerator } from "./json.js";
 import type { CallOrigin } from "./platform/platform.js";
 import { roundingOf } from "./rounded-integers.js";
 import type { ScheduleOptions } from "./schedules.js";
+import { ordinaryTags, TAGS_MAX } from "./tags.js";
 import { setSchedules, type TaskSchedule } from "./task-schedules.js";
+import type { Tracer } from "./tracer.js";
+import { problemOf } from "./validation.js";
 import { Worker, type WorkerOptions } from "./worker.js";
 
 /** The most types that one claim names. */
@@ -22,8 +25,6 @@ const TYPES_MAX = 100;
 const RETRY_DELAY = 1000;
 /** The tag of a job whose input is `undefined`. Its payload is `null`, for which a parameter wouldn't take its default. */
 const NO_INPUT = "quorate.input";
-/** The most tags of a job. A schedule takes one of them, and so does `unique`. */
-const TAGS_MAX = 16;
 
 /** How the jobs of a task are added, unless a call says otherwise. With `cron` or `everyMs` the task also runs by itself. */
 export interface TaskOptions
@@ -39,7 +40,7 @@ export interface Task<Input, Output> {
   readonly type: string;
   /** Adds a call as a job: any worker of the app does it. */
   add: (input: Input, options?: Omit<JobOptions, "type">) => Promise<Added<Output>>;
-  /** A call as one of the jobs that `Claimed.complete` adds. */
+  /** A call as one of the jobs that `Client.addBatch` or `Claimed.complete` adds. */
   job: (input: Input, options?: Omit<JobOptions, "type">) => { payload: Input } & JobOptions;
 }
 
@@ -64,6 +65,9 @@ export class App {
   readonly #tasks = new Map<string, TaskSchedule & RegisteredFunction<(input: never, job: Claimed) => unknown>>();
   #hooks: RegisteredFunction<Hook>[] = [];
   #tags: RegisteredFunction<() => Record<string, string | undefined>>[] = [];
+  #startHooks: RegisteredFunction<() => unknown>[] = [];
+  #stopHooks: RegisteredFunction<() => unknown>[] = [];
+  #tracer: Tracer | undefined;
   /** The clients of the calls of `inline` that haven't ended. */
   readonly #inlines: Client[] = [];
   #client: Client | undefined;
@@ -75,7 +79,13 @@ export class App {
 
   /** The client that tasks use, for all that is not a task's: `app.client.cancel(job.id)`. */
   get client(): Client {
-    return inlining.getStore()?.get(this) ?? this.#inlines.at(-1) ?? (this.#client ??= new Client(this.#settings));
+    return inlining.getStore()?.get(this) ?? this.#inlines.at(-1) ?? (this.#client ??= this.#traced(new Client(this.#settings)));
+  }
+
+  /** Makes its spans. For `quorate/otel`. */
+  set tracer(tracer: Tracer | undefined) {
+    this.#tracer = tracer;
+    for (const client of [this.#client, ...this.#inlines]) if (client) this.#traced(client);
   }
 
   /**
@@ -99,15 +109,21 @@ export class App {
     if (isScheduled && work.length > 0 && payload === undefined) {
       throw new TypeError(`${type} runs by a schedule: its options need the payload that it gets then`);
     }
+    const problem = nameProblemOf(type, common.queue);
+    if (problem !== undefined) (this.#settings.onWarning ?? console.warn)(problem);
     const isInputRead = readsInput(work);
     const jobWith = <Given>(input: Given, more: JobOptions, traced: object[], tagsMax: number): { payload: Given } & JobOptions => {
       const change = input === undefined ? undefined : changeOf(input);
       if (change !== undefined) throw new TypeError(`${type}: input${change}, and wouldn't arrive as it is. Pass plain JSON`);
-      const tags = Object.assign({}, ...traced, common.tags, more.tags) as Record<string, string>;
+      const tags = Object.assign({}, ...traced) as Record<string, string>;
+      // The servers set these two, and they describe only the job that has them.
+      delete tags["unique"];
+      delete tags["schedule"];
+      Object.assign(tags, common.tags, more.tags);
       // A job that passes its tags on must not change the input of the next one.
       Reflect.deleteProperty(tags, NO_INPUT);
       const limit = (more.unique ?? common.unique) ? tagsMax - 1 : tagsMax;
-      const isMarked = input === undefined && isInputRead && Object.values<unknown>(tags).filter((tag) => tag !== undefined).length < limit;
+      const isMarked = input === undefined && isInputRead && ordinaryTags(tags).length < limit;
       if (isMarked) tags[NO_INPUT] = "undefined";
       // An option that is `undefined` isn't given, so the task's own holds.
       const given = Object.fromEntries(Object.entries(more).filter(([, value]) => value !== undefined));
@@ -142,9 +158,23 @@ export class App {
     this.#tags = withHook(this.#tags, { work: hook, origin: originOf("tags") });
   }
 
+  /** Runs a function before each worker's first claim. If it throws, `run` rejects. */
+  onStart(hook: () => unknown): void {
+    this.#startHooks = withHook(this.#startHooks, { work: hook, origin: originOf("onStart") });
+  }
+
+  /** Runs a function after each worker's last job. The last hook runs first, and all run even if one throws. */
+  onStop(hook: () => unknown): void {
+    this.#stopHooks = withHook(this.#stopHooks, { work: hook, origin: originOf("onStop") });
+  }
+
   /** A worker for all tasks, which `run` would run. */
   worker({ queues, ...options }: RunOptions = {}): Worker {
     if (this.#tasks.size === 0) throw new TypeError("this app has no tasks: import the modules that have them");
+    for (const [type, { queue }] of this.#tasks) {
+      const problem = nameProblemOf(type, queues === undefined ? queue : undefined);
+      if (problem !== undefined) throw new TypeError(problem);
+    }
     const named = queues ?? [...new Set(Array.from(this.#tasks.values(), ({ queue }) => queue))];
     const { client } = this;
     const work = (job: Claimed): Promise<unknown> => {
@@ -153,7 +183,13 @@ export class App {
       return this.#do(job, client);
     };
     const types = this.#tasks.size > TYPES_MAX ? undefined : Array.from(this.#tasks.keys());
-    return new Worker(named, work, { killWhenBlocked: true, ...options, ...(types && { types }), client });
+    const onStart = async (): Promise<void> => {
+      for (const hook of this.#startHooks) await hook.work();
+      await options.onStart?.();
+    };
+    const onStop = (): Promise<unknown> =>
+      this.#stopHooks.reduceRight((before, hook) => before.finally(hook.work), Promise.resolve().then(options.onStop));
+    return new Worker(named, work, { killWhenBlocked: true, ...options, ...(types && { types }), client, onStart, onStop });
   }
 
   /** Works on the jobs of all tasks until it is stopped, as `Worker.run` does, and sets the schedules of those that have one. */
@@ -173,18 +209,23 @@ export class App {
 
   /**
    * Has tasks run where they are added, until `doing` ends: for tests that need no server. A task that fails is tried again
-   * without a pause, and `add` throws what its last attempt throws.
+   * without a pause, and `add` throws what its last attempt throws. `doing` gets the list of added jobs, which grows with each add.
    */
-  async inline<Result>(doing: () => Result | Promise<Result>): Promise<Result> {
-    const client: Client = new InlineClient((job) => this.#do(job, client));
-    this.#inlines.push(client);
+  async inline<Result>(doing: (added: readonly Job[]) => Result | Promise<Result>, { run = true }: InlineOptions = {}): Promise<Result> {
+    const client: InlineClient = new InlineClient(run ? (job) => this.#do(job, client) : undefined);
+    this.#inlines.push(this.#traced(client));
     const endInline = platform.beginInline();
     try {
-      return await inlining.run(new Map([...(inlining.getStore() ?? []), [this, client]]), doing);
+      return await inlining.run(new Map([...(inlining.getStore() ?? []), [this, client]]), () => doing(client.added));
     } finally {
       this.#inlines.splice(this.#inlines.indexOf(client), 1);
       endInline();
     }
+  }
+
+  #traced(client: Client): Client {
+    client.tracer = this.#tracer;
+    return client;
   }
 
   async #do(job: Claimed, client: Client): Promise<unknown> {
@@ -213,6 +254,13 @@ export class App {
   }
 }
 
+/** Why a server would refuse the name of a task or of its queue, if it would. */
+function nameProblemOf(type: string, queue: string | undefined): string | undefined {
+  const [ofType, ofQueue] = [problemOf("work_type", type), problemOf("queue", queue)];
+  const problem = ofType ? `name ${ofType}` : ofQueue && `queue ${ofQueue}`;
+  return problem && `the task "${type}" can't run: its ${problem}`;
+}
+
 /** False for `() => …` and `(_, job) => …`, whose jobs need no tag for `undefined`. `length` doesn't count a parameter with a default. */
 function readsInput(work: (...given: never[]) => unknown): boolean {
   const text = String(work);
@@ -220,7 +268,7 @@ function readsInput(work: (...given: never[]) => unknown): boolean {
 }
 
 /** Where the running call of a method of `App` comes from. */
-function originOf(method: "task" | "around" | "tags"): CallOrigin {
+function originOf(method: "task" | "around" | "tags" | "onStart" | "onStop"): CallOrigin {
   return platform.originOf(Reflect.get(App.prototype, method));
 }
 

@@ -16,6 +16,7 @@ const IN_FLIGHT_MAX = 3;
 interface PendingItem<Result> {
   item: string;
   key: string | undefined;
+  isOrdered: boolean;
   resolve: (result: Result) => void;
   reject: (error: unknown) => void;
 }
@@ -33,10 +34,13 @@ export class Batcher<Result> {
     this.#send = send;
   }
 
-  /** Sends an item with the next request, and gives the response to it. Items with the same `key` arrive in their order. */
-  put(item: string, key?: string): Promise<Result> {
+  /**
+   * Sends an item with the next request, and gives the response to it. Items with the same `key` arrive in their order. With
+   * `isOrdered`, the item overtakes no other.
+   */
+  put(item: string, key?: string, isOrdered = false): Promise<Result> {
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ item, key, resolve, reject });
+      this.#waiting.push({ item, key, isOrdered, resolve, reject });
       if (!this.#isWoken && this.#inFlight < IN_FLIGHT_MAX) {
         this.#isWoken = true;
         // Whoever else is about to ask does so first.
@@ -52,10 +56,10 @@ export class Batcher<Result> {
     while (this.#waiting.length > 0 && this.#inFlight < IN_FLIGHT_MAX) {
       let [count, length] = [0, 0];
       const keys: string[] = [];
-      for (const { item, key } of this.#waiting) {
+      for (const { item, key, isOrdered } of this.#waiting) {
         length += item.length;
         if (count === ITEMS_MAX || (count > 0 && length > LENGTH_MAX)) break;
-        if (key !== undefined && this.#keys.has(key)) break;
+        if ((isOrdered && this.#inFlight > 0) || (key !== undefined && this.#keys.has(key))) break;
         if (key !== undefined) keys.push(key);
         count += 1;
       }

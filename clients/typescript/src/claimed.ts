@@ -3,16 +3,17 @@
 import { platform } from "#platform";
 
 import type { NextClaimOptions } from "./claims.js";
-import { ApiError, needsNewerLog, type PauseOptions } from "./errors.js";
+import { ApiError, needsNewerLog, Retry, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
 import {
   newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type LostLease, type RunStateSlot,
 } from "./heartbeat-messages.js";
-import { newId } from "./ids.js";
-import { asSent, jobOf, type Job, type JobOptions, type Json, type RawJob, type State } from "./jobs.js";
+import { asItems, jobOf, type Job, type Json, type NewJob, type RawJob, type State } from "./jobs.js";
 import { changeOf, resultOf } from "./json.js";
+import { fieldsOf, type WarningHandler } from "./logs.js";
 import { checkedNumber, checkedJson, sharePauseOf } from "./options.js";
 import { withNote } from "./results.js";
+import { tracedSend, type Tracer } from "./tracer.js";
 
 /** How long the end of a job waits for the heartbeater to report its last progress, ms. */
 const PROGRESS_ACK_TIMEOUT = 30_000;
@@ -23,12 +24,13 @@ const warned = new WeakSet<ClaimingClient>();
 /** What a job needs of the client that holds it. */
 export interface ClaimingClient {
   call: (method: string, path: string, body?: Record<string, unknown>) => Promise<unknown>;
-  settle: (body: string) => Promise<void>;
-  endAndClaim: (path: string, body: string, options: NextClaimOptions) => Promise<Claimed[]>;
+  settle: (body: string, then?: RawJob[]) => Promise<void>;
+  endAndClaim: (path: string, body: string, options: NextClaimOptions, onResponse?: (response: unknown) => void) => Promise<Claimed[]>;
   keep: (command: HeartbeatCommand) => void;
   drop: (job: Claimed) => void;
   masked: (text: string) => string;
-  warn: (message: string) => void;
+  warn: WarningHandler;
+  tracer?: Tracer | undefined;
 }
 
 /** Why a client no longer holds a job: it went to another worker, was cancelled, its lease ended, or its worker requeued it. */
@@ -85,6 +87,8 @@ export class Claimed {
   onLose: (() => void) | undefined;
   /** Called for a call that pauses the job's share. For `Worker`. */
   onPause: ((call: Promise<unknown>) => void) | undefined;
+  /** Called when a server has accepted a failure after which no attempt follows. For `Worker`. */
+  onFinalFailure: ((job: Claimed, error: unknown) => void) | undefined;
   readonly #client: ClaimingClient;
   readonly #runState: RunStateSlot | undefined;
   #why: Why | undefined;
@@ -139,6 +143,18 @@ export class Claimed {
     return this.#runState !== undefined && runStateAt(this.#runState) === RunState.Overdue;
   }
 
+  /** Whether this attempt is the last of its `maxAttempts`. */
+  get isLastAttempt(): boolean {
+    return this.attempt >= Number(this.job.raw["max_attempts"]);
+  }
+
+  /** Calls the job's function in its own context, and in a span if the client has a tracer. For `Worker`. */
+  enter<Result>(work: () => Result | Promise<Result>): Result | Promise<Result> {
+    const { tracer } = this.#client;
+    if (tracer === undefined) return platform.runFor(this, work);
+    return platform.runFor(this, () => tracer.process(this, work, (thrown) => this.isLastAttempt || !(thrown instanceof Retry)));
+  }
+
   /** Marks the job's function as ended. For `Worker`. */
   finish(): void {
     this.onLose = undefined;
@@ -155,17 +171,22 @@ export class Claimed {
    * Ends the job as completed, and adds the jobs that follow from it in the same step. A result is any JSON of up to 256 KiB;
    * anything else is kept as a text.
    */
-  async complete(result?: unknown, then: Iterable<{ payload?: unknown } & JobOptions> = []): Promise<void> {
-    const follow = Array.from(then, ({ payload, ...options }) => ({ work_id: newId(), ...asSent(payload, options) }));
+  async complete(result?: unknown, then: Iterable<NewJob> = []): Promise<void> {
+    const follow = asItems(then);
+    await (follow.length === 0 ? this.#complete(result) : tracedSend(this.#client.tracer, follow, () => this.#complete(result, follow)));
+  }
+
+  async #complete(result: unknown, follow?: RawJob[]): Promise<void> {
     const { body, noting } = this.#completion(result, follow);
     if (noting !== undefined) await noting;
-    await this.#client.settle(body);
+    await this.#client.settle(body, follow);
     this.#end();
   }
 
   /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */
   async fail(error: string, how: Omit<Failure, "error"> = {}): Promise<void> {
-    await this.#call("/work/fail", this.#failure({ ...how, error }));
+    const failure = { ...how, error };
+    this.#noteFailure(failure, await this.#call("/work/fail", this.#failure(failure)));
   }
 
   /**
@@ -178,7 +199,7 @@ export class Claimed {
       ? ["/work/fail", { body: JSON.stringify({ work_id: this.id, token: this.token, ...this.#failure(end) }) }]
       : ["/work/complete", this.#completion(end.result)];
     if (noting !== undefined) await noting;
-    const jobs = await this.#client.endAndClaim(path, body, next);
+    const jobs = await this.#client.endAndClaim(path, body, next, "error" in end ? this.#noteFailure.bind(this, end) : undefined);
     this.#end();
     return jobs;
   }
@@ -206,7 +227,7 @@ export class Claimed {
   async do<Result>(work: () => Result | Promise<Result>): Promise<Result> {
     let result: Result;
     try {
-      result = await platform.runFor(this, work);
+      result = await this.enter(work);
     } catch (error) {
       const { error: message, ...how } = failureOf(error);
       if (this.isHeld) await this.fail(message, how);
@@ -224,7 +245,7 @@ export class Claimed {
   /** The call that completes the job. */
   #completion(result: unknown, follow: unknown[] = []): EndRequest {
     const { json, flaw } = resultOf(result);
-    if (flaw !== undefined) this.#client.warn(`job ${this.id} has its result as a text, because that${flaw}`);
+    if (flaw !== undefined) this.#client.warn(`job ${this.id} has its result as a text, because that${flaw}`, fieldsOf(this.job));
     const body = JSON.stringify({ work_id: this.id, token: this.token, ...(follow.length > 0 && { then: follow }) });
     if (json === undefined) return { body };
     const change = this.#isTask ? (flaw ?? changeOf(result)) : undefined;
@@ -259,17 +280,25 @@ export class Claimed {
     return { error: message, retry, retry_in_ms: delay, pause_share_ms: sharePauseOf(pauseShareMs) };
   }
 
+  #noteFailure({ error, thrown, retry }: Failure, response: unknown): void {
+    // A job that moves to a dead-letter queue has the status `retrying`.
+    const isFinal = retry === false || this.isLastAttempt || (response as { status?: string }).status === "failed";
+    if (isFinal) this.onFinalFailure?.(this, thrown ?? new Error(error));
+  }
+
   /** Fails or releases the job. */
-  async #call(path: string, body: Record<string, unknown>): Promise<void> {
+  async #call(path: string, body: Record<string, unknown>): Promise<unknown> {
     const call = this.#send(path, body);
     if (body["pause_share_ms"] !== undefined) this.onPause?.(call);
-    await call;
+    return call;
   }
 
   /** Repeats the call without the fields that an older cluster refuses. */
-  async #send(path: string, body: Record<string, unknown>): Promise<void> {
+  async #send(path: string, body: Record<string, unknown>): Promise<unknown> {
     try {
-      await this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
+      const response = await this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
+      this.#end();
+      return response;
     } catch (error) {
       const field = error instanceof ApiError && error.details["field"];
       if ((field === "reason" || field === "unstarted") && body[field] !== undefined) {
@@ -280,7 +309,6 @@ export class Claimed {
       warned.add(this.#client);
       return this.#send(path, { ...body, pause_share_ms: undefined });
     }
-    this.#end();
   }
 
   #end(): void {

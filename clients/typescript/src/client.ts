@@ -13,14 +13,19 @@ import {
   newRunStates, RunState, setIfOpen, type HeartbeatCommand, type HeldLease, type LostLease, type SharedRunStates,
 } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
-import { asSent, hasEnded, jobOf, type Job, type JobOptions, type RawJob } from "./jobs.js";
+import { asItems, asSent, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob } from "./jobs.js";
+import type { ErrorHandler, WarningHandler } from "./logs.js";
 import { LongPollLimiter } from "./long-polls.js";
 import { MergeWarnings } from "./merges.js";
 import { checkedNumber, pathSegment, toApiFields } from "./options.js";
+import { afterDependencies } from "./pending-adds.js";
 import type { HeartbeaterHandle } from "./platform/platform.js";
+import { asSettings, queueOf, queuePath, type Queue, type QueueSettings } from "./queues.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
 import { masked } from "./secrets.js";
 import { ServerPool, type CallOptions } from "./servers.js";
+import { now } from "./stopwatch.js";
+import { tracedSend, type Tracer } from "./tracer.js";
 
 /** How long one request waits for a job, or for the end of one, ms: the servers' longest. */
 const WAIT_MAX = 60_000;
@@ -28,7 +33,7 @@ const WAIT_MAX = 60_000;
 const DROP_BATCH_DELAY = 50;
 /** How many jobs `waitAll` asks for at a time. */
 const WAITING_MAX = 64;
-/** The most schedules of one response. */
+/** The most entries of one response. */
 const PAGE_MAX = 1000;
 
 /** The options of a client. */
@@ -52,7 +57,19 @@ export interface ClientOptions {
   /** Its name as a worker. */
   nodeId?: string;
   /** Receives warnings about merged adds and jobs that it holds; by default `console.warn`. */
-  onWarning?: (message: string) => void;
+  onWarning?: WarningHandler;
+  /** The default `onError` of its workers. */
+  onError?: ErrorHandler;
+}
+
+/** How jobs are listed. */
+export interface ListOptions {
+  /** The most jobs: all by default. */
+  limit?: number;
+  /** Which job comes first: `oldest`. */
+  order?: "oldest" | "newest";
+  /** Leaves out payloads and results: false. */
+  brief?: boolean;
 }
 
 /** In `App.inline`: the client of each app that runs its tasks in place. No call from there reaches a real server. */
@@ -79,7 +96,9 @@ export class Client {
   /** Its name as a worker. */
   readonly nodeId: string;
   /** Says something in the log. For `Claimed`. */
-  readonly warn: (message: string) => void;
+  readonly warn: WarningHandler;
+  /** The option of this name. For `Worker`. */
+  readonly onError: ErrorHandler | undefined;
   readonly #servers: ServerPool;
   readonly #adds: Batcher<Record<string, unknown>>;
   readonly #completes: Batcher<Record<string, unknown>>;
@@ -94,8 +113,18 @@ export class Client {
     this.#servers = new ServerPool(addresses, { accessToken, caFile }, timeoutMs, patienceMs);
     this.nodeId = nodeId ?? `${platform.host()}-${newId().slice(-6)}`;
     this.warn = onWarning ?? ((message) => { console.warn(message); });
+    this.onError = options.onError;
     this.#adds = new Batcher((items) => this.#send("/work/add_batch", `"atomic":false,`, items));
     this.#completes = new Batcher((items) => this.#send("/work/complete_batch", "", items));
+  }
+
+  /** Makes its spans. For `quorate/otel`. */
+  get tracer(): Tracer | undefined {
+    return this.#servers.tracer;
+  }
+
+  set tracer(tracer: Tracer | undefined) {
+    this.#servers.tracer = tracer;
   }
 
   /** Ends what it keeps running. Jobs that it still holds go to others when their leases end. */
@@ -115,18 +144,39 @@ export class Client {
   /** Adds a job. `payload` is any JSON of up to 1 MiB. */
   async add(payload?: unknown, options: JobOptions = {}): Promise<Added> {
     this.#checkInline();
-    const body = asSent(payload, options);
-    const id = (body["work_id"] ??= newId()) as string;
+    const body = asSent(payload, options) as RawJob;
+    body.work_id = options.id ?? newId();
     // With `replace`, an older payload must not overtake a newer one.
     const key = body["on_duplicate"] === "replace" ? (body["unique"] as string | undefined) : undefined;
-    const response = await this.#adds.put(JSON.stringify(body), key);
+    const response = await tracedSend(this.tracer, [body], () => {
+      const item = JSON.stringify(body);
+      // No job can depend on a generated id yet.
+      if (options.id === undefined && options.dependsOn === undefined) return this.#adds.put(item, key);
+      return afterDependencies([body], (isOrdered) => this.#adds.put(item, key, isOrdered), this.#adds);
+    });
+    return this.#added(body, response);
+  }
+
+  /** Adds up to 1000 jobs atomically: all or none. They may depend on each other by their `id`. */
+  async addBatch(jobs: Iterable<NewJob>): Promise<Added[]> {
+    this.#checkInline();
+    const items = asItems(jobs);
+    if (items.length === 0) return [];
+    const response = await tracedSend(this.tracer, items, () => {
+      const body = JSON.stringify({ items });
+      return afterDependencies(items, () => this.#target.call("POST", "/work/add_batch", body));
+    });
+    return (response["items"] as RawJob[]).map((added, index) => this.#added(items[index] as RawJob, added));
+  }
+
+  #added(body: RawJob, response: Record<string, unknown>): Added {
     if (response["duplicate"] === true && body["unique"] !== undefined) {
       this.#mergeWarnings.hint(response);
       const caller = currentJob();
       if (caller?.isHeld && caller.id === response["work_id"]) this.#mergeWarnings.mergedIntoCaller(caller.id);
     }
     // A merged add has the id of the other job.
-    return new Added(this, (response["work_id"] as string | undefined) ?? id, response["duplicate"] === true);
+    return new Added(this, (response["work_id"] as string | undefined) ?? body.work_id, response["duplicate"] === true);
   }
 
   /** Adds a job for each payload, with the same options. */
@@ -142,14 +192,14 @@ export class Client {
 
   /** A job once it has ended. Throws when it has not within `timeoutMs`. */
   async wait(id: string, { timeoutMs = Infinity, signal }: WaitOptions = {}): Promise<Job> {
-    const until = performance.now() + checkedNumber("timeoutMs", timeoutMs);
+    const until = now() + checkedNumber("timeoutMs", timeoutMs);
     for (;;) {
-      const longest = Math.min(WAIT_MAX, Math.max(until - performance.now(), 0));
+      const longest = Math.min(WAIT_MAX, Math.max(until - now(), 0));
       const raw = (await WAIT_LIMITER.take(longest, (waitsMs) =>
         this.call("GET", `${jobPath("get", id)}?wait_ms=${waitsMs}`, undefined, { waitsMs, signal }),
       )) as RawJob;
       if (hasEnded(raw.state)) return jobOf(raw);
-      if (performance.now() >= until) throw new Error(`job ${id} is ${raw.state ?? "there"} yet`);
+      if (now() >= until) throw new Error(`job ${id} is ${raw.state ?? "there"} yet`);
     }
   }
 
@@ -189,6 +239,13 @@ export class Client {
     await this.call("POST", "/work/change", { work_id: id, ...asChanges(changes), by, request_id: newId() });
   }
 
+  /** The jobs that the filter finds, read page by page: `for await (const job of client.list({ state: "failed" }))`. */
+  async *list(filter: JobFilter = {}, { limit = Infinity, ...options }: ListOptions = {}): AsyncGenerator<Job, void, undefined> {
+    const query = new URLSearchParams(asQuery(filter));
+    for (const [name, value] of Object.entries(toApiFields(options, { order: "order", brief: "brief" }, "a list"))) query.set(name, String(value));
+    for await (const raw of this.#entries<RawJob>("/work/list", "items", query, checkedNumber("limit", limit))) yield jobOf(raw);
+  }
+
   /** How many jobs the filter finds. */
   async count(filter: JobFilter = {}): Promise<number> {
     return Number((await this.call("GET", `/work/count?${asQuery(filter)}`))["count"]);
@@ -220,6 +277,34 @@ export class Client {
     return this.#doToAll(filter, { do: "change", change: asChanges(changes), by }, options);
   }
 
+  /** All queues, by name. */
+  async queues(): Promise<Queue[]> {
+    const found: Queue[] = [];
+    for await (const raw of this.#entries<Queue["raw"]>("/queues", "queues")) found.push(queueOf(raw));
+    return found;
+  }
+
+  /** A queue's settings and counts; `undefined` when there is none of that name. */
+  async queue(name: string): Promise<Queue | undefined> {
+    const raw = await this.#find(queuePath(name));
+    return raw && queueOf(raw);
+  }
+
+  /** Changes a queue's settings, or creates the queue. */
+  async setQueue(name: string, settings: QueueSettings = {}): Promise<Queue> {
+    return queueOf(await this.call("PUT", queuePath(name), { ...asSettings(settings), request_id: newId() }));
+  }
+
+  /** Pauses a queue, also before its first job. It still accepts jobs, and running jobs go on. */
+  async pauseQueue(name: string): Promise<void> {
+    await this.setQueue(name, { paused: true });
+  }
+
+  /** Resumes a paused queue. */
+  async resumeQueue(name: string): Promise<void> {
+    await this.call("POST", `${queuePath(name)}/resume`, { request_id: newId() });
+  }
+
   /** Makes a schedule, or puts this one in its place. */
   async setSchedule(name: string, options: ScheduleOptions): Promise<Schedule> {
     const { schedule } = await this.call("PUT", pathOf(name), { ...asSchedule(options), request_id: newId() });
@@ -229,13 +314,7 @@ export class Client {
   /** All schedules, by name. */
   async schedules(): Promise<Schedule[]> {
     const found: Schedule[] = [];
-    let next: unknown;
-    do {
-      const after = typeof next === "string" ? `&after=${encodeURIComponent(next)}` : "";
-      const page = await this.call("GET", `/schedules?limit=${PAGE_MAX}${after}`);
-      found.push(...(page["schedules"] as RawSchedule[]).map(scheduleOf));
-      next = page["next"];
-    } while (next);
+    for await (const raw of this.#entries<RawSchedule>("/schedules", "schedules")) found.push(scheduleOf(raw));
     return found;
   }
 
@@ -276,17 +355,17 @@ export class Client {
   async claim({ waitMs = 0, signal, mustBegin = false, ...options }: ClaimOptions = {}): Promise<Claimed[]> {
     this.#checkInline();
     const which = asClaim({ most: 1, ...options });
-    const until = performance.now() + checkedNumber("waitMs", waitMs);
+    const until = now() + checkedNumber("waitMs", waitMs);
     // The heartbeater is there when the first job is.
     if (this.#heartbeater === undefined) this.keep({});
     for (;;) {
       const body = { node_id: this.nodeId, request_id: newId(), ...which };
-      const longest = Math.min(WAIT_MAX, Math.max(until - performance.now(), 0));
+      const longest = Math.min(WAIT_MAX, Math.max(until - now(), 0));
       try {
         const jobs = await this.#claimBy(mustBegin ? body : undefined, options, () =>
           CLAIM_LIMITER.take(longest, (waitsMs) => this.call("POST", "/work/claim_batch", { ...body, wait_ms: waitsMs }, { waitsMs, signal })),
         );
-        if (jobs.length > 0 || performance.now() >= until) return jobs;
+        if (jobs.length > 0 || now() >= until) return jobs;
       } catch (error) {
         if (signal?.aborted) {
           // Nobody will end what it may have been granted just now.
@@ -322,17 +401,20 @@ export class Client {
    * the errors of the call without a claim, and an `ApiError` for the field `next` if the server is of release 0.2 or older. For
    * `Claimed`.
    */
-  async endAndClaim(path: string, body: string, { mustBegin = false, ...options }: NextClaimOptions): Promise<Claimed[]> {
+  async endAndClaim(
+    path: string, body: string, { mustBegin = false, ...options }: NextClaimOptions, onResponse?: (response: unknown) => void,
+  ): Promise<Claimed[]> {
     const next = { node_id: this.nodeId, request_id: newId(), ...asClaim(options) };
     return this.#claimBy(mustBegin ? { ...next, max: 1 } : undefined, options, async () => {
       const response = await this.#target.call("POST", path, `${body.slice(0, -1)},"next":${JSON.stringify(next)}}`);
+      onResponse?.(response);
       return { items: response["next"] ? [response["next"]] : [] };
     });
   }
 
   /** Ends a job that is held, by its JSON. For `Claimed`. */
-  async settle(body: string): Promise<void> {
-    const { then = [] } = await this.#completes.put(body);
+  async settle(body: string, follow?: RawJob[]): Promise<void> {
+    const { then = [] } = await (follow ? afterDependencies(follow, () => this.#completes.put(body)) : this.#completes.put(body));
     for (const added of then as Record<string, unknown>[]) this.#mergeWarnings.hint(added);
   }
 
@@ -410,6 +492,18 @@ export class Client {
     for (const job of jobs) this.#held.set(job.token, job);
     if (jobs.length > 0) this.keep({ hold: jobs.map((job, at) => leaseOf(job, at + 1)), runStates });
     return jobs;
+  }
+
+  /** The first `limit` entries of a paginated list. */
+  async *#entries<Entry>(path: string, field: string, query = new URLSearchParams(), limit = Infinity): AsyncGenerator<Entry> {
+    for (let left = limit; left > 0;) {
+      query.set("limit", String(Math.min(left, PAGE_MAX)));
+      const { [field]: entries, next } = await this.call("GET", `${path}?${query.toString()}`);
+      yield* entries as Entry[];
+      if (typeof next !== "string") return;
+      left -= (entries as Entry[]).length;
+      query.set("after", next);
+    }
   }
 
   /** What there is at a path, if there is anything. */

@@ -4,6 +4,7 @@ import type { Claimed, Dependency } from "./claimed.js";
 import type { Client } from "./client.js";
 import { ApiError, QuorateError, Refuse } from "./errors.js";
 import type { Job, Json, RawJob } from "./jobs.js";
+import { fieldsOf } from "./logs.js";
 import { intactResult } from "./results.js";
 
 /** How many dependencies of a job are read at a time. */
@@ -39,7 +40,7 @@ export async function refuseReferences({ id, job }: Claimed, ids: string[], clie
 /** Requeues a job, uncounted, because a read for it has failed. Tries for as long as the job is held. Throws other errors. */
 export async function requeueUnread(job: Claimed, error: unknown, client: Client): Promise<void> {
   if (!(error instanceof QuorateError)) throw error;
-  client.warn(`job ${job.id} is requeued, because its dependencies can't be read: ${error.message}`);
+  client.warn(`job ${job.id} is requeued, because its dependencies can't be read: ${error.message}`, fieldsOf(job.job));
   const options = { reason: "its dependencies couldn't be read", unstarted: true };
   while (job.isHeld) await job.release(RETRY_DELAY, options).catch(() => new Promise((resolve) => setTimeout(resolve, RETRY_DELAY)));
 }

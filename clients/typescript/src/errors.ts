@@ -84,3 +84,8 @@ export class Retry extends Error {
     this.pauseShareMs = sharePauseOf(pauseShareMs);
   }
 }
+
+// Minifiers rename classes, and programs compare `error.name`.
+for (const [value, type] of Object.entries({ QuorateError, Unreachable, OutcomeUnknown, ApiError, JobEnded, Refuse, Retry })) {
+  Object.defineProperty(type, "name", { value });
+}

@@ -8,6 +8,8 @@ const ERROR_MAX = 8000;
 const MESSAGE_MAX = 2000;
 /** The most frames of one error. */
 const FRAMES_MAX = 20;
+/** So many of the innermost frames are kept, also if they are a library's. */
+const INNERMOST_FRAMES = 5;
 const FRAME = /^\s+at |^[^\s(]*@.*:\d+$/;
 /** Frames that say little about the user's program. */
 const FOREIGN = /node_modules|node:|<anonymous>|native code/;
@@ -19,12 +21,14 @@ export interface Failure extends PauseOptions {
   error: string;
   retry?: boolean;
   retryInMs?: number | undefined;
+  /** The exception, for the log. */
+  thrown?: unknown;
 }
 
 export function failureOf(thrown: unknown): Failure {
-  if (thrown instanceof Refuse) return { error: plain(thrown.message), retry: false };
-  if (thrown instanceof Retry) return { error: plain(thrown.message), retryInMs: thrown.afterMs, pauseShareMs: thrown.pauseShareMs };
-  return { error: described(thrown) };
+  if (thrown instanceof Refuse) return { thrown, error: plain(thrown.message), retry: false };
+  if (thrown instanceof Retry) return { thrown, error: plain(thrown.message), retryInMs: thrown.afterMs, pauseShareMs: thrown.pauseShareMs };
+  return { thrown, error: described(thrown) };
 }
 
 /**
@@ -47,7 +51,9 @@ export function described(thrown: unknown): string {
   } catch {
     parts.push(textOf(thrown));
   }
-  return plain(parts.join("\n"));
+  const text = parts.join("\n");
+  // The root cause is at the end.
+  return plain(text.length > ERROR_MAX ? `${text.slice(0, ERROR_MAX / 2 - 3)}\n…\n${text.slice(-ERROR_MAX / 2)}` : text);
 }
 
 /** Such as `TypeError: x is not a function`. */
@@ -61,10 +67,14 @@ function lineOf(error: unknown): string {
 }
 
 function framesOf(error: unknown): string[] {
-  const { stack } = Object(error) as { stack?: unknown };
-  const frames = typeof stack === "string" ? stack.split("\n").filter((line) => FRAME.test(line)) : [];
-  const own = frames.filter((frame) => !FOREIGN.test(frame));
-  return [...own, ...frames.filter((frame) => FOREIGN.test(frame))].slice(0, FRAMES_MAX);
+  const { stack, message } = Object(error) as { stack?: unknown; message?: unknown };
+  if (typeof stack !== "string") return [];
+  // A message may quote another stack.
+  const lines = (typeof message === "string" && message.includes("\n") ? stack.replace(message.trimEnd(), "") : stack).split("\n");
+  const frames = lines.filter((line) => FRAME.test(line));
+  const ownFirst = (some: string[]): string[] => some.sort((one, other) => Number(FOREIGN.test(one)) - Number(FOREIGN.test(other)));
+  const kept = ownFirst([...frames.slice(0, INNERMOST_FRAMES), ...ownFirst(frames.slice(INNERMOST_FRAMES))].slice(0, FRAMES_MAX));
+  return frames.length > FRAMES_MAX ? [...kept, `    … ${frames.length - FRAMES_MAX} more frames`] : kept;
 }
 
 /** Also true for an error of another window or `vm` context. */

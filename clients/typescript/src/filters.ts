@@ -5,7 +5,7 @@ import { toApiFields } from "./options.js";
 
 /** The jobs that meet all of these conditions: `{}` means every job. */
 export interface JobFilter {
-  /** Their ids, at most 1000. Not for `count` and `errors`. */
+  /** Their ids, at most 1000. Not for `list`, `count` and `errors`. */
   ids?: string[];
   queue?: string;
   /** One state, or several. */

@@ -1,12 +1,41 @@
 // Does jobs where they are added, for tests: `App.inline`.
 
-import { Added } from "./added.js";
+import { platform } from "#platform";
+
+import { Added, type WaitOptions } from "./added.js";
 import { Claimed } from "./claimed.js";
 import { Client } from "./client.js";
-import { ApiError } from "./errors.js";
+import { ApiError, JobEnded, QuorateError } from "./errors.js";
 import { RunState, setIfOpen, type HeartbeatCommand } from "./heartbeat-messages.js";
-import { newId } from "./ids.js";
-import { asSent, type JobOptions, type RawJob, type State } from "./jobs.js";
+import { asItems, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob, type State } from "./jobs.js";
+import { tracedSend } from "./tracer.js";
+import { validate } from "./validation.js";
+
+/** A chain counts as endless beyond so many jobs or snoozes in a row, or so many runs in all. */
+const DEPTH_MAX = 1000;
+const RUNS_MAX = 100_000;
+/** The most jobs that a server takes in one batch. */
+const BATCH_MAX = 1000;
+
+/** The options of `App.inline`. */
+export interface InlineOptions {
+  /** With false, jobs are only validated and recorded: true. */
+  run?: boolean;
+}
+
+/** The jobs that follow from one outermost add. */
+interface Chain {
+  runs: number;
+  /** The adds that its jobs have made, awaited or not. */
+  adds: Promise<void>[];
+  /** The last errors of its failed jobs. The outermost add throws the first. */
+  errors: unknown[];
+  endless?: Error;
+  hasEnded?: boolean;
+}
+
+/** The chain of the running job, and the number of jobs that led to its children. */
+const running = platform.newContext<{ chain: Chain; depth: number }>();
 
 /** A job that no server knows. */
 interface InlineJob extends RawJob {
@@ -17,10 +46,13 @@ interface InlineJob extends RawJob {
 
 /** A client that knows the jobs that it has done, and no server. */
 export class InlineClient extends Client {
-  readonly #work: (job: Claimed) => unknown;
+  /** The jobs as they were added, in their order. */
+  readonly added: Job[] = [];
+  readonly #work: ((job: Claimed) => unknown) | undefined;
   readonly #jobs = new Map<string, InlineJob>();
 
-  constructor(work: (job: Claimed) => unknown) {
+  /** Without `work`, it only records jobs. */
+  constructor(work?: (job: Claimed) => unknown) {
     super({ addresses: "inline.invalid", accessToken: "none" });
     this.#work = work;
   }
@@ -31,7 +63,21 @@ export class InlineClient extends Client {
   }
 
   override async add(payload?: unknown, options: JobOptions = {}): Promise<Added> {
-    return this.#run({ work_id: newId(), ...asSent(payload, options) });
+    return (await this.addBatch([{ ...options, payload }]))[0] as Added;
+  }
+
+  override async addBatch(jobs: Iterable<NewJob>): Promise<Added[]> {
+    const items = asItems(jobs);
+    return tracedSend(this.tracer, items, async () => {
+      const { added, fresh } = this.#store(items.map(copyOf));
+      await this.#runAll(fresh);
+      return added;
+    });
+  }
+
+  override async wait(id: string, options?: WaitOptions): Promise<Job> {
+    if (this.#work === undefined) throw new QuorateError(`job ${id} never ends: \`inline\` with \`run: false\` only records jobs`);
+    return super.wait(id, options);
   }
 
   override call(_: string, path: string, given: Record<string, unknown> = {}): Promise<Record<string, unknown>> {
@@ -41,18 +87,22 @@ export class InlineClient extends Client {
     if (job === undefined) {
       return Promise.reject(new ApiError({ error: `${path}: there is no such job, and no server`, code: "not_found" }));
     }
-    if (path === "/work/fail" || path === "/work/release") {
+    if (path === "/work/release") job.attempt -= 1;
+    if (path === "/work/fail") {
       job.state = body["retry"] === false || job.attempt >= job.max_attempts ? "failed" : "pending";
       job["error"] = body["error"];
     }
     if ("progress" in body) job["progress"] = body["progress"];
+    // A wait must let the timers and I/O of the job run.
+    if (path.includes("wait_ms") && !hasEnded(job.state)) return new Promise((resolve) => setTimeout(resolve, 1, copyOf(job)));
     return Promise.resolve(copyOf(job));
   }
 
   override async settle(body: string): Promise<void> {
     const { work_id: id, result, then = [] } = JSON.parse(body) as { work_id: string; result?: unknown; then?: RawJob[] };
+    const { fresh } = this.#store(then);
     Object.assign(this.#jobs.get(id) ?? {}, { state: "completed", result });
-    for (const job of then) await this.#run(job);
+    if (fresh.length > 0) await this.#runAll(fresh);
   }
 
   override keep({ progress }: HeartbeatCommand): void {
@@ -65,22 +115,65 @@ export class InlineClient extends Client {
     // Nothing was kept.
   }
 
-  async #run(sent: RawJob): Promise<Added> {
-    const id = sent.work_id;
-    if (this.#jobs.has(id)) return new Added(this, id, true);
-    const body = copyOf(sent);
-    const dependencies = ((body["depends_on"] ?? []) as string[]).map((id) => this.#jobs.get(id) ?? { work_id: id });
-    const common = { queue: "default", work_type: "default", tags: {}, token: 0, dependencies, max_attempts: 3 };
-    const job: InlineJob = { ...common, ...body, state: "pending", attempt: 0 };
-    this.#jobs.set(id, job);
-    while (job.state === "pending") {
+  /** Stores all jobs, or none if a server would refuse one. `fresh` has the new jobs, each after its dependencies. */
+  #store(items: RawJob[]): { added: Added[]; fresh: InlineJob[] } {
+    if (items.length > BATCH_MAX) throw new ApiError({ error: `a batch has at most ${BATCH_MAX} jobs`, code: "invalid_argument" });
+    for (const item of items) validate(item, (id) => this.#jobs.has(id) || items.some((other) => other.work_id === id));
+    const jobs = new Map<string, InlineJob>();
+    const common = { queue: "default", work_type: "default", priority: 50, tags: {}, token: 0, max_attempts: 3 };
+    const added = items.map((item) => {
+      const isDuplicate = this.#jobs.has(item.work_id) || jobs.has(item.work_id);
+      if (!isDuplicate) jobs.set(item.work_id, { ...common, ...item, state: "pending", attempt: 0 });
+      return new Added(this, item.work_id, isDuplicate);
+    });
+    const fresh = inDependencyOrder(jobs);
+    for (const [id, job] of jobs) {
+      this.#jobs.set(id, job);
+      this.added.push(jobOf(copyOf(job)));
+    }
+    return { added, fresh };
+  }
+
+  /** Runs jobs. Only the outermost add throws their errors: in production, a job doesn't fail with its children. */
+  async #runAll(jobs: InlineJob[]): Promise<void> {
+    if (this.#work === undefined) return;
+    const parent = running.getStore();
+    const { chain, depth } = parent && !parent.chain.hasEnded ? parent : { chain: { runs: 0, adds: [], errors: [] } as Chain, depth: 0 };
+    const add = running.run({ chain, depth: depth + 1 }, async () => {
+      // A long chain would overflow the stack.
+      if (depth > 0) await Promise.resolve();
+      for (const job of jobs) await this.#run(job, chain, depth);
+    });
+    chain.adds.push(add);
+    if (depth > 0) return add;
+    for (const next of chain.adds) await next;
+    chain.hasEnded = true;
+    if (chain.endless) throw chain.endless;
+    if (chain.errors.length > 0) throw chain.errors[0];
+  }
+
+  async #run(job: InlineJob, chain: Chain, depth: number): Promise<void> {
+    const dependencies = dependenciesOf(job).map((id) => this.#jobs.get(id));
+    const usable = dependencies.filter((other) => other?.state !== "failed").length;
+    if (job["on_dependency_failure"] !== "run" && usable < Number(job["depends_min"] ?? dependencies.length)) {
+      Object.assign(job, { state: "failed", error: "a dependency has failed" });
+    }
+    for (let runs = 0; job.state === "pending"; runs += 1) {
+      if (chain.endless || Math.max(depth, runs) > DEPTH_MAX || ++chain.runs > RUNS_MAX) {
+        const advice = "`inline` ignores delays: pass `{ run: false }` to record jobs instead";
+        chain.endless ??= new QuorateError(`the task ${String(job["work_type"])} is in an endless chain of adds or snoozes. ${advice}`);
+        job.state = "failed";
+        return;
+      }
       job.attempt += 1;
-      const claimed = new Claimed(this, copyOf(job));
+      const claimed = new Claimed(this, copyOf({ ...job, dependencies }));
       await claimed.do(() => this.#inTime(claimed, job)).catch((error: unknown) => {
-        if (job.state === "failed") throw error;
+        if (job.state !== "failed") return;
+        // The outermost job's own error comes first, unless it only repeats a child's.
+        if (depth === 0 && !(error instanceof JobEnded)) chain.errors.unshift(error);
+        else chain.errors.push(error);
       });
     }
-    return new Added(this, id, false);
   }
 
   /** Runs a job's function, and ends the attempt at the job's time limit. */
@@ -96,9 +189,27 @@ export class InlineClient extends Client {
         reject(error);
       };
       if (typeof limitMs === "number") timer = setTimeout(onLimit, Math.min(limitMs, 2 ** 31 - 1));
-      Promise.resolve(this.#work(claimed)).then(resolve, reject);
+      Promise.resolve(this.#work?.(claimed)).then(resolve, reject);
     }).finally(() => { clearTimeout(timer); });
   }
+}
+
+function dependenciesOf(job: RawJob): string[] {
+  return (job["depends_on"] ?? []) as string[];
+}
+
+/** The jobs of a batch, each after its dependencies. Throws for a cycle. */
+function inDependencyOrder(jobs: Map<string, InlineJob>): InlineJob[] {
+  const [entered, sorted] = [new Set<InlineJob>(), new Set<InlineJob>()];
+  const visit = (job: InlineJob | undefined): void => {
+    if (job === undefined || sorted.has(job)) return;
+    if (entered.has(job)) throw new ApiError({ error: `job ${job.work_id} depends on itself`, code: "dependency_cycle" });
+    entered.add(job);
+    for (const id of dependenciesOf(job)) visit(jobs.get(id));
+    sorted.add(job);
+  };
+  jobs.forEach(visit);
+  return [...sorted];
 }
 
 /** A job as a server would send it: a function that changes it changes nothing for the next attempt or another job. */

@@ -1,6 +1,8 @@
 // Jobs as they are added, and as they stand.
 
+import { newId } from "./ids.js";
 import { checkedJson, optionsOf, toApiFields } from "./options.js";
+import { fittedTags } from "./tags.js";
 import { keyOf } from "./unique.js";
 
 /** Any JSON. */
@@ -71,6 +73,9 @@ export interface JobOptions {
   /** If this makes the queue: whether only workers that name it get its jobs. */
   private?: boolean;
 }
+
+/** A job to add together with others, as `Task.job` returns it. */
+export type NewJob = { payload?: unknown } & JobOptions;
 
 /** A job as the HTTP API has it. */
 export interface RawJob {
@@ -145,7 +150,8 @@ const NAMES: Record<keyof JobOptions, string> = {
 export function asSent(payload: unknown, options: JobOptions): Record<string, unknown> {
   // Every add comes through here, so the usual job makes one object and copies none.
   const { dependsOn, backoff, unique } = options;
-  const body = toApiFields(dependsOn === undefined ? options : { ...options, dependsOn: undefined }, NAMES, "a job");
+  const tags = options.tags && fittedTags(options.tags, unique);
+  const body = toApiFields(dependsOn === undefined && tags === options.tags ? options : { ...options, tags, dependsOn: undefined }, NAMES, "a job");
   body["payload"] = checkedJson("payload", payload ?? null);
   if (unique === true) body["unique"] = keyOf(body["payload"]);
   else if (unique === false) {
@@ -158,6 +164,11 @@ export function asSent(payload: unknown, options: JobOptions): Record<string, un
     body["backoff"] = { ...rest, initial_ms, max_ms };
   } else if ("backoff" in body) delete body["backoff"];
   return body;
+}
+
+/** Several jobs as `asSent` makes them, each with an id. */
+export function asItems(jobs: Iterable<NewJob>): RawJob[] {
+  return Array.from(jobs, ({ payload, ...options }) => ({ work_id: newId(), ...asSent(payload, options) }));
 }
 
 /** The payload and the options that `asSent` made a body of. */

@@ -9,6 +9,8 @@ import { checkedNumber } from "./options.js";
 import { isToken, WrongServerError, NotSentError, type AccessSettings, type HttpResponse } from "./platform/platform.js";
 import { noteRounded } from "./rounded-integers.js";
 import { hasSecret, masked } from "./secrets.js";
+import { Stopwatch } from "./stopwatch.js";
+import type { Tracer } from "./tracer.js";
 
 /** A server that failed is asked last for so long, ms. */
 const FAILURE_COOLDOWN = 5000;
@@ -44,12 +46,12 @@ export interface CallOptions {
   signal?: AbortSignal | undefined;
 }
 
-const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
-
 export class ServerPool {
   access: AccessSettings;
   /** Whether a server for tests has taken the place of the given ones. */
   isForTests = false;
+  /** Suppresses the spans of HTTP requests. */
+  tracer: Tracer | undefined;
   #servers: Server[];
   readonly #timeoutMs: number;
   readonly #patienceMs: number;
@@ -87,8 +89,8 @@ export class ServerPool {
   async call(method: string, path: string, body = "", { waitsMs = 0, signal }: CallOptions = {}): Promise<Record<string, unknown>> {
     // With `@` at its beginning it would name another server.
     if (!/^\/[!-~]*$/.test(path)) throw new TypeError(`${JSON.stringify(path)} is no path of the HTTP API, such as /work/count`);
-    const begun = performance.now();
-    const deadline = begun + this.#timeoutMs + waitsMs;
+    const stopwatch = new Stopwatch();
+    const deadline = this.#timeoutMs + waitsMs;
     let [wasSent, wasReached, wait] = [false, false, BACKOFF_MIN];
     const wrongServers = new Set<Server>();
     let last: unknown;
@@ -100,7 +102,8 @@ export class ServerPool {
       let isUnavailable = false;
       causes.delete(server);
       try {
-        const response = await this.#sendRequest(server, method, path, body, deadline, signal);
+        const send = (): Promise<HttpResponse> => this.#sendRequest(server, method, path, body, stopwatch, deadline, signal);
+        const response = await (this.tracer?.untraced(send) ?? send());
         wasReached = true;
         const parsed = parse(response, server, this.access);
         if (response.status < 400) {
@@ -127,12 +130,12 @@ export class ServerPool {
         if (error instanceof WrongServerError) wrongServers.add(server);
         else if (!(error instanceof NotSentError)) wasSent = wasReached = true;
       }
-      const limit = wasReached ? deadline : Math.min(deadline, begun + this.#patienceMs);
+      const limit = wasReached ? deadline : Math.min(deadline, this.#patienceMs);
       const isHopeless = wrongServers.size === this.#servers.length;
       const movesOn = isUnavailable && this.#hasAnother(server);
-      const isLate = performance.now() + (movesOn ? BACKOFF_MIN : wait) > limit;
+      const isLate = stopwatch.elapsedMs + (movesOn ? BACKOFF_MIN : wait) > limit;
       if (isHopeless || isLate) throw this.#failure(wasSent ? last : ([...causes.values()].at(-1) ?? last), wasSent);
-      if (!movesOn) await pause(wait);
+      if (!movesOn) await new Promise<void>((resolve) => stopwatch.after(wait, resolve));
       wait = Math.min(wait * 2, BACKOFF_MAX);
     }
   }
@@ -161,7 +164,7 @@ export class ServerPool {
 
   /** Waits for a response for as long as the server lives. */
   async #sendRequest(
-    server: Server, method: string, path: string, body: string, deadline: number, signal: AbortSignal | undefined,
+    server: Server, method: string, path: string, body: string, stopwatch: Stopwatch, deadline: number, signal: AbortSignal | undefined,
   ): Promise<HttpResponse> {
     const ending = new AbortController();
     const end = (reason: unknown): void => { ending.abort(reason); };
@@ -170,9 +173,9 @@ export class ServerPool {
     let watch: ReturnType<typeof setTimeout> | undefined;
     let isOver = false;
     const check = (quiet: number): void => {
-      const left = deadline - performance.now();
-      watch = setTimeout(() => {
-        if (performance.now() >= deadline) end(new Error("the time is up"));
+      const left = deadline - stopwatch.elapsedMs;
+      watch = stopwatch.after(Math.max(Math.min(quiet, left), 0), () => {
+        if (stopwatch.elapsedMs >= deadline) end(new Error("the time is up"));
         else if (!this.#hasAnother(server)) check(HEALTH_CHECK_INTERVAL);
         else {
           void this.#isAlive(server, quiet).then((isAlive) => {
@@ -181,7 +184,7 @@ export class ServerPool {
             else end(new Error(`${server.url} says nothing any more`));
           });
         }
-      }, Math.max(Math.min(quiet, left), 0));
+      });
     };
     check(HEALTH_CHECK_AFTER);
     try {

@@ -7,8 +7,10 @@ import type { ClaimOptions, NextClaimOptions } from "./claims.js";
 import { Client } from "./client.js";
 import { ApiError, QuorateError } from "./errors.js";
 import { described, failureOf } from "./failures.js";
+import { errorOfLost, logFailure } from "./final-failures.js";
 import { RunState } from "./heartbeat-messages.js";
 import { isGenerator } from "./json.js";
+import { fieldsOf, type ErrorHandler, type WarningHandler } from "./logs.js";
 import { checkedNumber } from "./options.js";
 import { SharePauseTracker } from "./pauses.js";
 import { BUSY } from "./requeue.js";
@@ -34,6 +36,10 @@ const TOKEN_ROTATION_TIMEOUT = 3000;
 const UNSUPPORTED_RETRY_DELAY = 300_000;
 /** How long a worker that gives up tries to requeue its jobs, ms. */
 const REQUEUE_TIMEOUT = 2000;
+/** How long a worker that ends waits for the export of spans, ms. */
+const FLUSH_TIMEOUT = 5000;
+/** How long a worker waits for `onError`, and for its cleanup if the process must end now, ms. */
+const HANDLER_TIMEOUT = 2000;
 
 const STOPPING = "the worker was stopping";
 
@@ -51,7 +57,15 @@ export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | 
   /** By default one of its own. */
   client?: Client;
   /** Receives warnings; by default `console.warn`. */
-  onWarning?: (message: string) => void;
+  onWarning?: WarningHandler;
+  /** Receives the final failures of jobs; by default the client's `onError`, or `console.error`. */
+  onError?: ErrorHandler;
+  /** Whether SIGTERM and SIGINT stop it: true. With false, the program calls `stop`. */
+  handleSignals?: boolean;
+  /** Runs before the first claim. If it throws, `run` rejects. */
+  onStart?: () => unknown;
+  /** Runs after the last job, unless `onStart` has thrown. */
+  onStop?: () => unknown;
 }
 
 /**
@@ -65,7 +79,7 @@ export class Worker {
   readonly #options: WorkerOptions;
   readonly #concurrency: number;
   readonly #drainMs: number;
-  readonly #warn: (message: string) => void;
+  readonly #warn: WarningHandler;
   readonly #stopping = new AbortController();
   readonly #underWay = new Map<Claimed, Promise<void>>();
   readonly #reports = new Set<Promise<void>>();
@@ -103,28 +117,62 @@ export class Worker {
    * uncounted, and ends the program.
    */
   async run(): Promise<void> {
+    let [hasStarted, cleanup]: [boolean, Promise<void>?] = [false];
+    const cleanUp = (): Promise<void> => (cleanup ??= this.#cleanUp(hasStarted));
     const leave = platform.registerWorker({
+      handlesSignals: this.#options.handleSignals ?? true,
       stop: (signal, endProcess) => {
         this.#endProcess = endProcess;
         const count = this.#underWay.size;
         if (count > 0) this.#warn(`${signal}: finishing ${count} jobs. A second ${signal} requeues them and ends this program.`);
         this.stop();
       },
-      requeue: () => this.#requeueRunning(),
+      requeue: async () => {
+        await this.#requeueRunning();
+        await finishesWithin(HANDLER_TIMEOUT, cleanUp());
+      },
       leave: () => { this.client.leave(); },
-      warn: (message, error) => { this.#warn(`${message}: ${this.client.masked(described(error))}`); },
+      warn: (message, error, { job }) => { this.#warn(`${message}: ${this.client.masked(described(error))}`, fieldsOf(job)); },
     });
     this.#isRunning = true;
     try {
+      if (this.#options.onStart) await this.#options.onStart();
+      hasStarted = true;
       const refused = await this.#claimAndWork();
       if (refused instanceof Error && this.#underWay.size > 0) this.#warn(`this worker ends after its running jobs: ${refused.message}`);
       if (!(await finishesWithin(this.#drainMs, this.#end()))) await (this.#endProcess ?? (() => this.#requeueRunning()))();
       if (refused !== undefined) throw refused as Error;
     } finally {
       this.#isRunning = false;
-      leave();
-      if (this.#options.client === undefined) await this.client.close();
+      await cleanUp().finally(async () => {
+        leave();
+        if (this.#options.client === undefined) await this.client.close();
+      });
     }
+  }
+
+  async #cleanUp(hasStarted: boolean): Promise<void> {
+    // The flush doesn't wait for `onStop`, which may outlast the process.
+    const flushing = this.client.tracer?.flush();
+    try {
+      if (hasStarted) await this.#options.onStop?.();
+    } finally {
+      if (flushing) await finishesWithin(FLUSH_TIMEOUT, Promise.all([flushing, this.client.tracer?.flush()]));
+    }
+  }
+
+  readonly #logFailure = (job: Claimed, error: unknown): void => {
+    const logging = logFailure(job, error, this.client, this.#options.onError ?? this.client.onError);
+    void this.#track(finishesWithin(HANDLER_TIMEOUT, logging).then(() => undefined));
+  };
+
+  async #logLost(job: Claimed, thrown?: unknown): Promise<void> {
+    const error = await errorOfLost(job, thrown, this.client);
+    if (error !== undefined) this.#logFailure(job, error);
+  }
+
+  #warnOf({ job }: Claimed, rest: string): void {
+    this.#warn(`job ${job.id}${rest}`, fieldsOf(job));
   }
 
   /** Works until it is told to stop, or its claims are refused: then it returns why. */
@@ -183,6 +231,7 @@ export class Worker {
           this.#meanDurationMs = Math.max(this.#meanDurationMs, PREFETCH_WINDOW * 10);
           continue;
         }
+        job.onFinalFailure = this.#logFailure;
         job.onPause = (call) => { pauses.add(job, call); };
         const doing = this.#do(job, end).finally(() => {
           this.#underWay.delete(job);
@@ -202,7 +251,7 @@ export class Worker {
   /** Waits for the jobs that are under way. */
   async #end(): Promise<void> {
     await Promise.all(this.#underWay.values());
-    await Promise.all(this.#reports);
+    while (this.#reports.size > 0) await Promise.all(this.#reports);
   }
 
   async #requeueRunning(): Promise<void> {
@@ -265,7 +314,8 @@ export class Worker {
     // One slow job among many short ones says little.
     const counts = Math.min(lasted, this.#meanDurationMs * 4 + 0.1);
     this.#meanDurationMs = this.#meanDurationMs === Infinity ? lasted : this.#meanDurationMs * 0.9 + counts * 0.1;
-    if (how !== undefined && !job.isSettled) await end(job, how);
+    if (how === undefined) void this.#track(this.#logLost(job));
+    else if (!job.isSettled) await end(job, how);
   }
 
   /** Calls the function, and tells how it ended; or `undefined` if it runs on after its time limit, because nothing can stop it. */
@@ -275,13 +325,13 @@ export class Worker {
       if (job.isSettled || job.lost === "released" || !this.#isRunning) return;
       const { isOverdue } = job;
       const message = isOverdue ? "has reached its time limit, and its slot goes to the next job" : `is no longer held (${String(job.lost)})`;
-      if (isOverdue || isFirst) this.#warn(`job ${job.id} ${message}, but its function still runs: pass \`job.signal\` to what it waits for`);
+      if (isOverdue || isFirst) this.#warnOf(job, ` ${message}, but its function still runs: pass \`job.signal\` to what it waits for`);
       if (isOverdue) onEnd(undefined);
       else late = setTimeout(check, ABORT_TIMEOUT, false);
     };
     job.onLose = () => { late = setTimeout(check, ABORT_TIMEOUT, true); };
     try {
-      onEnd({ result: await platform.runFor(job, () => this.#work(job)) });
+      onEnd({ result: await job.enter(() => this.#work(job)) });
     } catch (thrown) {
       onEnd(failureOf(thrown));
     } finally {
@@ -320,7 +370,7 @@ export class Worker {
             continue;
           }
           // No report can pass. The job isn't at fault, and runs again when its lease ends.
-          this.#warn(`job ${job.id}: its end can't be reported: ${message}`);
+          this.#warnOf(job, `: its end can't be reported: ${message}`);
           this.client.drop(job);
           job.lose("lost");
           return;
@@ -328,17 +378,18 @@ export class Worker {
         if (!(error instanceof QuorateError) || (error instanceof ApiError && !error.retryable)) {
           how = { error: `its end was refused: ${message}`, retry: false };
         }
-        this.#warn(`job ${job.id}: what came of it is not known to the queue yet: ${message}`);
+        this.#warnOf(job, `: what came of it is not known to the queue yet: ${message}`);
         await pause(RETRY_DELAY);
       }
     }
-    this.#warn(`job ${job.id} is no longer held: ${job.lost ?? "another worker has it"}`);
+    this.#warnOf(job, ` is no longer held: ${job.lost ?? "another worker has it"}`);
+    await this.#logLost(job, "error" in how ? how.thrown : undefined);
   }
 }
 
 /** Whether a job may wait for a slot. On its last attempt it would fail if the process died, though it never ran. */
-function mayWait({ attempt, job: { raw } }: Claimed): boolean {
-  return !(attempt >= Number(raw["max_attempts"]) || Number(raw["lease_ms"]) < LEASE_MIN);
+function mayWait({ isLastAttempt, job: { raw } }: Claimed): boolean {
+  return !(isLastAttempt || Number(raw["lease_ms"]) < LEASE_MIN);
 }
 
 /** Requeues jobs that this worker hasn't begun, or won't end. */

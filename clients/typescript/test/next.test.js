@@ -3,9 +3,12 @@
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
 import { mock, test } from "node:test";
+import timers from "node:timers";
 import { setTimeout as pause } from "node:timers/promises";
 
-import { Client, Worker } from "quorate";
+// The client keeps the timers that it finds when it is loaded.
+const clientTimer = mock.method(timers, "setTimeout").mock;
+const { Client, Worker } = await import("quorate");
 
 /** Jobs that last this long, ms, are not prefetched. */
 const LONG = 25;
@@ -109,8 +112,8 @@ test("a server of an earlier release gets separate calls for five minutes", asyn
   let later = 0;
   context.mock.method(performance, "now", () => now() + later);
   // A pause of half a second or more before the report would last a minute, which no stall does.
-  const { setTimeout: start } = globalThis;
-  context.mock.method(globalThis, "setTimeout", (call, ms, ...given) => start(call, ms >= 500 ? Math.max(ms, 60_000) : ms, ...given));
+  clientTimer.mockImplementation((call, ms, ...given) => setTimeout(call, ms >= 500 ? Math.max(ms, 60_000) : ms, ...given));
+  context.after(() => clientTimer.mockImplementation(setTimeout));
   // Nothing waits for a response while a job runs, so the clock can jump.
   const work = async (job) => {
     if (job.id === "job4") later += 290_000;

@@ -177,7 +177,7 @@ test("inline, a job sees the test's context and leaves nothing behind", async ()
 test("inline, a time limit ends each attempt", async () => {
   const signals = [];
   const hangs = app.task("hangs", (_, { signal }) => new Promise(() => signals.push(signal)), { runMaxMs: 60_000, maxAttempts: 2 });
-  await assert.rejects(app.inline(() => hangs.add(1, { runMaxMs: 10 })), /time limit of 10 ms/);
+  await assert.rejects(app.inline(() => hangs.add(1, { runMaxMs: 100 })), /time limit of 100 ms/);
   assert.deepEqual(signals.map(({ aborted }) => aborted), [true, true]);
 });
 

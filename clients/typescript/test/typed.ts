@@ -1,11 +1,13 @@
 // Tasks are typed on both sides: each line with an error that is expected must have one.
 
 import { App, Retry, type Task } from "quorate";
+import { instrument } from "quorate/otel";
 
 interface Mail { to: string; subject?: string }
 interface Sent { at: number }
 
 const app = new App();
+instrument(app);
 const send = app.task<Mail, Sent>("send", async ({ to }, job) => ({ at: to.length + job.attempt }), { queue: "mail", maxAttempts: 5 });
 const told: Task<Mail, string> = app.task("told", ({ subject = "hello" }: Mail) => subject);
 const nightly = app.task("nightly", () => undefined, { cron: "30 3 * * *" });

@@ -3,6 +3,8 @@
 import { isIP, type Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 
+import { Stopwatch } from "../stopwatch.js";
+
 /** How long a connection to an address may take to stand, ms. Looking its name up has time of its own: 5 s if a name server is down. */
 const CONNECT_TIMEOUT = 1000;
 /**
@@ -21,7 +23,13 @@ export function whenConnected(socket: Socket, url: URL, onConnected: () => void)
   let late: ReturnType<typeof setTimeout> | undefined;
   const allow = (ms: number, step: string): void => {
     clearTimeout(late);
-    late = setTimeout(() => socket.destroy(new Error(`no ${step} within ${ms} ms`)), ms);
+    const stopwatch = new Stopwatch();
+    const check = (): void => {
+      const leftMs = ms - stopwatch.elapsedMs;
+      if (leftMs > 0) late = stopwatch.after(leftMs, check);
+      else socket.destroy(new Error(`no ${step} within ${ms} ms`));
+    };
+    check();
   };
   const begin = (): void => { allow(CONNECT_TIMEOUT, "connection"); };
   // A name with several addresses has an attempt for each. Node doesn't announce the attempts before 20.12.

@@ -83,8 +83,10 @@ export const platform: Platform = {
     try {
       // The heartbeater sets this and sends a message. Until it is cleared here, this thread counts as blocked.
       const asked = new Int32Array(new SharedArrayBuffer(4));
+      // An SDK in `NODE_OPTIONS` is also loaded in the thread, and would trace each heartbeat.
+      const env = { ...process.env, OTEL_SDK_DISABLED: "true" };
       // Without `execArgv` it would inherit `--input-type=module`, and whatever else is meant for the program.
-      thread = new Worker(HEARTBEAT_THREAD, { eval: true, execArgv: [], workerData: { settings, asked } });
+      thread = new Worker(HEARTBEAT_THREAD, { eval: true, execArgv: [], env, workerData: { settings, asked } });
       thread.on("message", (lost: LostLease | null) => {
         if (lost === null) Atomics.store(asked, 0, 0);
         else onLost(lost);

@@ -1,6 +1,6 @@
 // Where a task is defined: that tells a module that is loaded again from a second function under the same name.
 
-import { createRequire } from "node:module";
+import Module from "node:module";
 import { isAbsolute } from "node:path";
 
 import type { CallOrigin } from "./platform.js";
@@ -30,7 +30,8 @@ export function originOf(callee: (...given: never[]) => unknown): CallOrigin {
 function loadOf(name: string, hash: string | undefined, site: NodeJS.CallSite): unknown {
   // Node evaluates an ES module once for each URL, and a CommonJS module once for each entry of its cache.
   if (name.startsWith("file:")) return name;
-  const cached = isAbsolute(name) ? createRequire(name).cache[name] : undefined;
+  // Bundlers rewrite the calls of `createRequire` that they recognize.
+  const cached = isAbsolute(name) ? Reflect.get(Module, "createRequire")(name).cache[name] : undefined;
   if (cached !== undefined) return cached;
   // Vite and webpack evaluate modules themselves. A module's body defines its tasks in one turn; a named function isn't a body.
   const isBody = ["", "eval", "module code"].includes(site.getFunctionName() ?? "");

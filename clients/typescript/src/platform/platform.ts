@@ -1,6 +1,7 @@
 // What differs between Node and a browser.
 
 import type { HeldLease, LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
+import type { LoggedJob } from "../logs.js";
 
 /** The version in `package.json`, which the build fills in. */
 declare const VERSION: string;
@@ -67,6 +68,7 @@ export interface HeartbeaterHandle {
 export interface CurrentJob {
   id: string;
   token: number;
+  job: LoggedJob;
 }
 
 /** A value that follows the calls, promises and timers of some code, where the platform can do that. */
@@ -87,14 +89,16 @@ export type CallOrigin = {
 
 /** A worker that runs, for the signals and errors of its process. */
 export interface RunningWorker {
+  /** Whether signals stop it. */
+  handlesSignals: boolean;
   /** Claims nothing more, because of this signal. `endProcess` requeues the jobs of all workers first. */
   stop: (signal: string, endProcess: () => Promise<void>) => void;
-  /** Requeues what it still holds. */
+  /** Requeues what it still holds, and cleans up: the process ends. */
   requeue: () => Promise<void>;
   /** Requeues the jobs that it hasn't begun, and blocks meanwhile. */
   leave: () => void;
   /** Says in the worker's log what an error was about. */
-  warn: (message: string, error: unknown) => void;
+  warn: (message: string, error: unknown, job: CurrentJob) => void;
 }
 
 /** One platform. */

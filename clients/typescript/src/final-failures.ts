@@ -1,0 +1,36 @@
+// Logs the jobs that get no further attempt.
+
+import type { Claimed } from "./claimed.js";
+import type { Client } from "./client.js";
+import { described } from "./failures.js";
+import { textOf } from "./json.js";
+import { fieldsOf, type ErrorHandler } from "./logs.js";
+
+/** How long a worker tries to read why it lost a job, ms. */
+const READ_TIMEOUT = 2000;
+
+/** Logs a final failure as an error. Never rejects: a broken handler must not stop the worker. */
+export async function logFailure({ job }: Claimed, error: unknown, client: Client, onError: ErrorHandler | undefined): Promise<void> {
+  const message = `job ${job.id} (${job.type}) has failed permanently in attempt ${job.attempt}`;
+  const print = (line: string, thrown: unknown): void => {
+    const text = textOf(thrown);
+    // Error reporters that watch the console need the exception itself.
+    console.error(`${line}:`, client.masked(text) === text ? thrown : client.masked(described(thrown)), fieldsOf(job));
+  };
+  try {
+    await (onError ?? print)(message, error, fieldsOf(job));
+  } catch (thrown) {
+    print(message, error);
+    print("`onError` has failed", thrown);
+  }
+}
+
+/** The error of a job that lost its lease, such as at its time limit; `undefined` unless that is a final failure. */
+export async function errorOfLost(job: Claimed, cause: unknown, client: Client): Promise<Error | undefined> {
+  if (!job.isLastAttempt || job.lost === "released" || job.lost === "cancel_requested") return undefined;
+  const signal = AbortSignal.timeout(READ_TIMEOUT);
+  const stored = await client.call("GET", `/work/get/${encodeURIComponent(job.id)}`, undefined, { signal }).catch(() => undefined);
+  const { state, error } = (stored ?? {}) as { state?: string; error?: string };
+  if (state === "completed" || state === "cancelled") return undefined;
+  return new Error(state === "failed" && error ? error : "the job reached its time limit or lost its lease", cause === undefined ? {} : { cause });
+}

@@ -1,0 +1,123 @@
+// OpenTelemetry spans for adds and jobs, by the semantic conventions for messaging.
+
+import {
+  context, createContextKey, diag, propagation, ROOT_CONTEXT, SpanKind, SpanStatusCode, trace,
+  type Attributes, type Span, type SpanOptions,
+} from "@opentelemetry/api";
+
+import type { App } from "./app.js";
+import type { Client } from "./client.js";
+import { masked } from "./secrets.js";
+import { fittedTags, TRACE_TAGS } from "./tags.js";
+import type { Tracer } from "./tracer.js";
+
+/** The key that `suppressTracing` of `@opentelemetry/core` sets. */
+const SUPPRESS = createContextKey("OpenTelemetry SDK Context Key SUPPRESS_TRACING");
+
+/** The parts of the SDK's tracer provider, and of the API's proxy for it, that a flush needs. */
+interface Provider {
+  getDelegate?: () => Provider;
+  forceFlush?: () => Promise<void>;
+}
+
+let flushesAtExit = false;
+
+/** Traces the adds and jobs of an app, or of a client and its workers. Call it before or after the SDK's setup. */
+export function instrument(target: App | Client): void {
+  target.tracer = tracer;
+}
+
+const tracer: Tracer = {
+  async send(jobs, send) {
+    const queues = new Set(jobs.map((job) => (job["queue"] ?? "default") as string));
+    const [only] = jobs.length === 1 ? jobs : [];
+    const attributes = only ? attributesOf(only.work_id, only["work_type"] as string | undefined) : { "messaging.batch.message_count": jobs.length };
+    const span = startSpan("send", queues.size === 1 ? [...queues][0] : undefined, { kind: SpanKind.PRODUCER, attributes });
+    const tags = tagsOf(span);
+    if (Object.keys(tags).length > 0) for (const job of jobs) job["tags"] = fittedTags({ ...(job["tags"] as object), ...tags }, job["unique"]);
+    try {
+      return await send();
+    } catch (error) {
+      recordError(span, error);
+      throw error;
+    } finally {
+      span.end();
+    }
+  },
+
+  async process(claimed, work, isError): Promise<Awaited<ReturnType<typeof work>>> {
+    const { job, signal } = claimed;
+    const parent = propagation.extract(ROOT_CONTEXT, job.tags);
+    const producer = trace.getSpanContext(parent);
+    const attributes = { ...attributesOf(job.id, job.type), "messaging.quorate.job.attempt": job.attempt };
+    const span = startSpan("process", job.queue, { kind: SpanKind.CONSUMER, attributes, links: producer ? [{ context: producer }] : [] }, parent);
+    // After a time limit, the function may never return.
+    signal.addEventListener("abort", () => {
+      if (claimed.isSettled || !span.isRecording()) return;
+      recordError(span, signal.reason);
+      span.end();
+    });
+    try {
+      return await context.with(trace.setSpan(parent, span), work);
+    } catch (error) {
+      if (span.isRecording() && isError(error)) recordError(span, error);
+      throw error;
+    } finally {
+      if (span.isRecording()) span.end();
+    }
+  },
+
+  untraced: (call) => context.with(ROOT_CONTEXT.setValue(SUPPRESS, true), call),
+
+  async flush() {
+    const provider = trace.getTracerProvider() as Provider;
+    try {
+      await (provider.getDelegate?.() ?? provider).forceFlush?.();
+    } catch (error) {
+      diag.warn("quorate: spans can't be exported", error);
+    }
+  },
+};
+
+function startSpan(operation: string, queue: string | undefined, options: SpanOptions, parent = context.active()): Span {
+  if (!flushesAtExit) {
+    flushesAtExit = true;
+    process.once("beforeExit", () => {
+      flushesAtExit = false;
+      void tracer.flush();
+    });
+  }
+  const attributes = {
+    "messaging.system": "quorate",
+    "messaging.operation.name": operation,
+    "messaging.operation.type": operation,
+    ...(queue && { "messaging.destination.name": queue }),
+    ...options.attributes,
+  };
+  // A tracer from before the SDK's setup stays a no-op if the SDK has another copy of the API.
+  return trace.getTracer("quorate").startSpan(queue ? `${operation} ${queue}` : operation, { ...options, attributes }, parent);
+}
+
+function attributesOf(id: string, type = "default"): Attributes {
+  return { "messaging.message.id": id, "messaging.quorate.job.type": type };
+}
+
+/** The trace context of a span. The keys of other propagators would make a repeated add a different job. */
+function tagsOf(span: Span): Record<string, string> {
+  const carrier: Record<string, string> = {};
+  try {
+    propagation.inject(trace.setSpan(context.active(), span), carrier);
+  } catch (error) {
+    diag.warn("quorate: trace context can't be injected", error);
+  }
+  return Object.fromEntries(Object.entries(carrier).filter(([key]) => TRACE_TAGS.includes(key)));
+}
+
+function recordError(span: Span, thrown: unknown): void {
+  const error = (typeof thrown === "string" ? { message: thrown } : Object(thrown)) as Record<string, unknown>;
+  const text = (value: unknown): string => (typeof value === "string" ? masked(value, undefined) : "");
+  const name = text(error["name"] === "Error" ? error.constructor.name : error["name"]) || "_OTHER";
+  const message = text(error["message"]);
+  span.recordException({ name, message, stack: text(error["stack"]) });
+  span.setAttribute("error.type", name).setStatus({ code: SpanStatusCode.ERROR, message });
+}

@@ -1,0 +1,32 @@
+// Timeouts that don't blame a server for the time in which the program blocked its event loop.
+
+/** A timer that is later than this, ms, shows that the event loop was blocked. */
+const BLOCKED_MIN = 250;
+
+/** The monotonic time in ms, also if a test replaces `performance.now` later. */
+export const now = performance.now.bind(performance);
+
+/** Measures the time of one operation, without the blocks that its timers notice. */
+export class Stopwatch {
+  #begun = now();
+  #wasBlocked = false;
+
+  /** The time that counts so far. */
+  get elapsedMs(): number {
+    return now() - this.#begun;
+  }
+
+  /** Like `setTimeout`. After a block, timers run before any I/O, so the callback must check `elapsedMs`. */
+  after(ms: number, callback: () => void): ReturnType<typeof setTimeout> {
+    const dueAt = now() + ms;
+    return setTimeout(() => {
+      const lateMs = now() - dueAt;
+      if (lateMs > BLOCKED_MIN) {
+        // The block may have taken the timer's own time, too. Returning that only once keeps the operation finite.
+        this.#begun += this.#wasBlocked ? lateMs : lateMs + ms;
+        this.#wasBlocked = true;
+      }
+      callback();
+    }, ms);
+  }
+}

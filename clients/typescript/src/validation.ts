@@ -1,0 +1,91 @@
+// The server's rules for the fields of a job, for `App.inline` and the names of tasks. A test compares them with a real server.
+
+import { ApiError } from "./errors.js";
+import type { RawJob } from "./jobs.js";
+import { isTextWithin, TAG_BYTES_MAX, TAGS_MAX } from "./tags.js";
+
+const CENTURY = 36_525 * 86_400_000;
+const KEY_BYTES_MAX = 4096;
+const PAYLOAD_BYTES_MAX = 1 << 20;
+
+/** What a field must be, in words and as a check. */
+type Rule = [wanted: string, isValid: (value: unknown) => boolean];
+
+const text = (wanted: string, pattern: RegExp): Rule => [wanted, (value) => isTextWithin(value, KEY_BYTES_MAX) && pattern.test(value)];
+const oneOf = (...values: unknown[]): Rule => [values.join(" or "), (value) => values.includes(value)];
+const isBetween = (value: unknown, min: number, max: number): boolean => typeof value === "number" && value >= min && value <= max;
+const integer = (min: number, max: number): Rule =>
+  [`an integer from ${min} to ${max}`, (value) => Number.isInteger(value) && isBetween(value, min, max)];
+const isObject = (value: unknown): value is object => typeof value === "object" && !Array.isArray(value);
+const isShort = (value: unknown): boolean => isTextWithin(value, TAG_BYTES_MAX);
+
+/** A server also takes strings such as "30s". Only their beginning is checked here. */
+function duration(min: number, max = CENTURY): Rule {
+  const [wanted, isValid] = integer(min, max);
+  return [wanted, (value) => (typeof value === "string" ? /^(PT?)?[\d.]+ ?[a-z]/i.test(value) : isValid(value))];
+}
+
+function entries(what: string, isValid: Rule[1]): Rule {
+  return [`an object of at most ${TAGS_MAX} ${what} of at most ${TAG_BYTES_MAX} bytes`, (value) =>
+    isObject(value) && Object.keys(value).length <= TAGS_MAX && Object.entries(value).every(([key, inner]) => isShort(key) && isValid(inner))];
+}
+
+const ID = text("1 to 128 characters of A-Z a-z 0-9 . _ : -", /^[\w.:-]{1,128}$/);
+const KEY = text(`1 to ${KEY_BYTES_MAX} bytes without control characters`, /^[ -~\u0080-\uffff]+$/);
+
+const RULES: Record<string, Rule> = {
+  work_id: ID,
+  queue: text("1 to 128 characters of a-z A-Z 0-9 . _ -", /^[\w.-]{1,128}$/),
+  work_type: text("1 to 64 characters of a-z A-Z 0-9 . _ -", /^[\w.-]{1,64}$/),
+  priority: integer(0, 100),
+  delay_ms: duration(0),
+  run_at_ms: integer(0, Number.MAX_SAFE_INTEGER),
+  lease_ms: duration(100, 43_200_000),
+  max_attempts: integer(1, 1000),
+  backoff: ["an object", isObject],
+  "backoff.initial_ms": duration(0),
+  "backoff.max_ms": duration(0),
+  "backoff.factor": ["a number from 1 to 1000", (value) => isBetween(value, 1, 1000)],
+  "backoff.jitter": ["a number from 0 to 1", (value) => isBetween(value, 0, 1)],
+  expires_in_ms: duration(1),
+  depends_on: ["at most 1000 ids", (ids) => Array.isArray(ids) && ids.length <= 1000 && ids.every(ID[1])],
+  depends_min: integer(1, 1000),
+  on_dependency_failure: oneOf("fail", "run"),
+  group: KEY,
+  share: KEY,
+  tags: entries("strings", isShort),
+  needs: entries("whole numbers or strings", (need) => isShort(need) || (Number.isInteger(need) && Number(need) >= 0)),
+  run_max_ms: duration(100),
+  private: oneOf(true, false),
+  unique: text(`1 to ${KEY_BYTES_MAX} bytes`, /./s),
+  on_duplicate: oneOf("skip", "follow", "replace"),
+};
+
+/** Why a server would refuse this value of a field, such as `must be an object`; `undefined` if it is valid or absent. */
+export function problemOf(field: string, value: unknown): string | undefined {
+  const rule = RULES[field];
+  if (rule === undefined) return "is an unknown field";
+  return value == null || rule[1](value) ? undefined : `must be ${rule[0]}`;
+}
+
+/** Throws the `ApiError` with which a server would refuse this job. `isKnown` says whether a job exists. */
+export function validate({ payload, ...job }: RawJob, isKnown: (id: string) => boolean): void {
+  const refuse = (field: string, problem: string, code = "invalid_argument"): never => {
+    throw new ApiError({ error: `\`${field}\` ${problem}`, code, details: { field } });
+  };
+  const backoff = Object.entries(job["backoff"] ?? {}).map(([key, value]): [string, unknown] => [`backoff.${key}`, value]);
+  for (const [field, value] of [...Object.entries(job), ...backoff]) {
+    const problem = problemOf(field, value);
+    if (problem !== undefined) refuse(field, problem);
+  }
+  if (!isTextWithin(JSON.stringify(payload), PAYLOAD_BYTES_MAX)) refuse("payload", "must have at most 1 MiB", "payload_too_large");
+  if (job["delay_ms"] != null && job["run_at_ms"] != null) refuse("run_at_ms", "can't be combined with `delay_ms`");
+  const dependencies = new Set(job["depends_on"] as string[] | undefined);
+  if (job["unique"] != null) {
+    const tags = Object.keys(job["tags"] ?? {});
+    if (dependencies.size > 0) refuse("unique", "can't be used with `depends_on`");
+    if (tags.length === TAGS_MAX || tags.includes("unique")) refuse("tags", "must leave one tag, named `unique`, for the job's key");
+  } else if (job["on_duplicate"] != null) refuse("on_duplicate", "requires `unique`");
+  if (Number(job["depends_min"]) > dependencies.size) refuse("depends_min", `must be 1 to ${dependencies.size}`);
+  for (const id of dependencies) if (!isKnown(id)) refuse("depends_on", `names ${id}, which is not known`);
+}

@@ -1,0 +1,66 @@
+// Final failures reach the log, and stored errors keep their origin.
+
+import assert from "node:assert/strict";
+import { setTimeout as pause } from "node:timers/promises";
+import { after, before, test } from "node:test";
+import { inspect } from "node:util";
+
+import { Client, Refuse, Retry, Worker } from "quorate";
+
+import { startClosedServer, until } from "./server.js";
+
+let [server, client] = [];
+
+before(async () => {
+  server = await startClosedServer();
+  client = new Client({ patienceMs: 20_000 });
+});
+
+after(() => server.stop());
+
+let queues = 0;
+
+/** Runs one job until its failure is logged. Returns the job and the log records. */
+async function fail(work, options, settings = {}, onError = () => undefined) {
+  const [queue, records] = [`fails${queues += 1}`, []];
+  await client.setQueue(queue, settings);
+  const { id } = await client.add(1, { queue, type: "send", maxAttempts: 2, backoff: { initialMs: 1 }, ...options });
+  const worker = new Worker(queue, work, { onWarning() {}, onError: (...record) => { records.push(record); return onError(); } });
+  const running = worker.run();
+  await until("the failure is logged", () => records.length).finally(() => { worker.stop(); return running; });
+  return { job: await client.get(id), records, queue };
+}
+
+for (const [thrown, jobAttempt] of [[new RangeError("no"), 2], [new Retry("busy", 1), 2], [new Refuse("never"), 1]]) {
+  test(`a final ${thrown.constructor.name} is logged once, also with a dead-letter queue`, async () => {
+    for (const settings of [{}, { deadLettersTo: "dead" }]) {
+      const { job, records, queue } = await fail(() => { throw thrown; }, {}, settings);
+      assert.deepEqual(records.map((record) => record.slice(1)), [[thrown, { jobId: job.id, jobType: "send", jobAttempt, jobQueue: queue }]]);
+    }
+  });
+}
+
+test("a function that fails its job itself is logged", async () => {
+  assert.deepEqual((await fail((job) => job.fail("by hand"))).records.map(([, error]) => error.message), ["by hand"]);
+});
+
+test("a last time limit is logged, whether or not the function ends", async () => {
+  await Promise.all([() => new Promise(() => {}), ({ signal }) => pause(60_000, 0, { signal })].map(async (work) => {
+    const { records } = await fail(work, { runMaxMs: 2000, maxAttempts: 1 });
+    assert.deepEqual(records.map(([, error]) => /time limit/.test(error.message)), [true]);
+  }));
+});
+
+test("if `onError` fails, the console gets the error without the token", async (context) => {
+  const { mock } = context.mock.method(console, "error", () => undefined);
+  await fail(() => { throw new Refuse(`bad ${server.token}`); }, {}, {}, () => Promise.reject(new Error("no logger")));
+  const printed = inspect(mock.calls.map((call) => call.arguments));
+  assert.match(printed, /Refuse: bad[^]*no logger/);
+  assert.ok(!printed.includes(server.token));
+});
+
+test("a stored error keeps its innermost frame and its root cause", async () => {
+  let error = Object.assign(new Error("root"), { stack: `Error: root\n    at raise (node_modules/a.js:1:1)${"\n    at own (b.js:1:1)".repeat(30)}` });
+  for (let level = 0; level < 6; level += 1) error = new Error("wrapped ".repeat(200), { cause: error });
+  assert.match((await fail(() => { throw error; })).job.error, /^Error: wrapped[^]*Error: root[^]*at raise.*\n.*11 more frames$/);
+});

@@ -1,0 +1,88 @@
+// Trace tags, `quorate/otel`, and the NestJS example.
+
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+
+import * as api from "@opentelemetry/api";
+import { BatchSpanProcessor, InMemorySpanExporter, NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+import { buildSync } from "esbuild";
+import { App, Client, Retry } from "quorate";
+import { instrument } from "quorate/otel";
+
+import { startProgram } from "./program.js";
+import { freePort, startClosedServer, until } from "./server.js";
+
+let [server, client] = [];
+
+before(async () => {
+  server = await startClosedServer();
+  client = new Client({ patienceMs: 20_000 });
+});
+
+after(() => server.stop());
+
+test("trace tags that don't fit are dropped, and `unique` and `schedule` aren't passed on", async () => {
+  const app = new App();
+  app.tags(() => ({ baggage: "ü".repeat(129), tracestate: "s", traceparent: "p", "sentry-trace": null, unique: "u", schedule: "n" }));
+  const task = app.task("tagged", (input) => input, { queue: "tags" });
+  const kept = async (input, length, unique) => {
+    const { id } = await task.add(input, { unique, tags: Object.fromEntries(Array.from({ length }, (_, n) => [n, ""])) });
+    return Object.keys((await client.get(id)).tags).slice(length).join();
+  };
+  const tags = await Promise.all([kept(1, 0), kept(1, 15), kept(1, 16), kept(1, 15, "key"), kept(undefined, 15)]);
+  assert.deepEqual(tags, ["traceparent,tracestate", "traceparent", "", "unique", "quorate.input"]);
+});
+
+test("jobs continue the trace of their add, with its state and baggage", { timeout: 60_000 }, async () => {
+  const [app, exporter] = [new App(), new InMemorySpanExporter()];
+  instrument(app);
+  await app.client.add(1, { queue: "before-the-sdk" });
+  new NodeTracerProvider({ spanProcessors: [new BatchSpanProcessor(exporter, { scheduledDelayMillis: 600_000 })] }).register();
+  const last = app.task("last", () => { worker.stop(); return api.propagation.getActiveBaggage().getEntry("user").value; }, { queue: "b" });
+  const first = app.task("first", (_, job) => {
+    if (job.attempt < 3) throw job.attempt === 1 ? new Retry("busy") : new RangeError("no");
+    return job.complete(1, [last.job(1, { id: "last" })]);
+  }, { queue: "a", backoff: { initialMs: 1 } });
+  const request = { traceparent: `00-${"a".repeat(32)}-${"b".repeat(16)}-01`, tracestate: "vendor=1", baggage: "user=ann" };
+  const { id } = await api.context.with(api.propagation.extract(api.ROOT_CONTEXT, request), () => first.add());
+  const worker = app.worker();
+  await worker.run();
+  const spans = exporter.getFinishedSpans();
+  assert.deepEqual(
+    spans.map(({ name, attributes }) => `${name} ${attributes["error.type"] ?? "ok"}`),
+    ["send a ok", "process a ok", "process a RangeError", "send b ok", "process a ok", "process b ok"],
+  );
+  for (const span of spans) assert.deepEqual([span.spanContext().traceId, span.spanContext().traceState.get("vendor")], ["a".repeat(32), "1"]);
+  const [send, { kind, links, attributes }] = spans;
+  assert.deepEqual([kind, links[0].context.spanId, attributes["messaging.message.id"]], [api.SpanKind.CONSUMER, send.spanContext().spanId, id]);
+  assert.equal((await client.get("last")).result, "ann");
+});
+
+test("a program that only adds exports its spans before it exits", async (context) => {
+  const program = startProgram(context, `const sdk = require("@opentelemetry/sdk-trace-node"), client = new (require("quorate").Client)();
+    new sdk.NodeTracerProvider({ spanProcessors: [new sdk.BatchSpanProcessor(new sdk.ConsoleSpanExporter())] }).register();
+    require("quorate/otel").instrument(client);
+    client.addBatch([{}, {}]);`);
+  assert.deepEqual(await program.ended, [0, null]);
+  assert.match(program.output, /send default[^]*message_count/);
+});
+
+test("the NestJS example retries a job in its request's trace, and finishes it after SIGTERM", async (context) => {
+  const entryPoints = [join(import.meta.dirname, "../../../examples/nestjs/main.ts")];
+  const [{ text }] = buildSync({ entryPoints, bundle: true, platform: "node", packages: "external", write: false }).outputFiles;
+  const PORT = await freePort();
+  const program = startProgram(context, text, { PORT });
+  await program.prints("successfully started");
+  const url = `http://127.0.0.1:${PORT}/signups`;
+  const response = await until("it listens", () => fetch(url, { method: "POST", body: new URLSearchParams({ email: "ann" }) }).catch(() => false));
+  const { job } = await response.json();
+  await program.prints("sending to ann");
+  program.child.kill("SIGTERM");
+  assert.deepEqual(await program.ended, [null, "SIGTERM"]);
+  const { result, attempt, tags } = await client.get(job);
+  assert.deepEqual([result, attempt], ["sent to ann", 2]);
+  // HTTP is instrumented, and the worker's requests still have no spans.
+  const spans = ["POST (ok)", "process mail (ok)", "process mail (the mail server is busy)", "send mail (ok)"];
+  assert.deepEqual(program.output.match(/^trace .*/gm).sort(), spans.map((span) => `trace ${tags.traceparent.split("-")[1]}: ${span}`));
+});
