@@ -30,6 +30,7 @@ from .errors import (
     WrongState,
 )
 from .jobs import Ability, Attempt, Backoff, Dependency, Job, JobOptions
+from .queues import Queue, QueueSettings
 from .schedules import Schedule, ScheduleOptions
 from .worker import Worker, current_job, worker
 
@@ -60,7 +61,9 @@ __all__ = [
     "NotFound",
     "NotPermitted",
     "OutcomeUnknown",
+    "Queue",
     "QueueFull",
+    "QueueSettings",
     "QuorateError",
     "Refuse",
     "Retry",

@@ -10,6 +10,7 @@ import time
 from importlib import import_module
 from pathlib import Path
 
+from ._flags import add_worker_flags, worker_options
 from .app import App
 from .errors import NotPermitted
 
@@ -21,19 +22,7 @@ def main() -> None:
         "worker", help="run tasks until Ctrl-C or SIGTERM"
     )
     worker.add_argument("app", metavar="MODULE:APP", help="where the `quorate.App` is, such as shop.tasks:app")
-    worker.add_argument("--processes", type=int, metavar="N", help="run N worker processes, and restart any that exits")
-    worker.add_argument(
-        "--jobs-per-process", type=int, metavar="N", help="restart each process after N jobs (requires --processes)"
-    )
-    worker.add_argument(
-        "--concurrency", type=int, default=1, metavar="N", help="run N jobs at a time in each process (default: 1)"
-    )
-    worker.add_argument(
-        "--queues", metavar="NAME,…", help="claim from these queues only, in strict order (default: the queues of all tasks)"
-    )
-    worker.add_argument(
-        "--drain", type=float, metavar="SECONDS", help="let running jobs continue this long after Ctrl-C or SIGTERM"
-    )
+    add_worker_flags(worker)
     worker.add_argument("--reload", action="store_true", help="restart whenever a Python file below this folder changes")
     given = parser.parse_args()
     if given.jobs_per_process is not None and given.processes is None:
@@ -45,10 +34,8 @@ def main() -> None:
     if given.reload:
         reload([it for it in sys.argv[1:] if it != "--reload"])
         return
-    queues = [name.strip() for name in (given.queues or "").split(",") if name.strip()]
-    options = {"processes": given.processes, "concurrency": given.concurrency, "queues": queues, "drain": given.drain}
     try:
-        find(given.app).run(jobs_per_process=given.jobs_per_process, **options)
+        find(given.app).run(**worker_options(vars(given)))
     except KeyboardInterrupt:
         sys.exit(130)
     except NotPermitted as refusal:

@@ -14,6 +14,8 @@ from .errors import Refuse, Retry
 _ERROR_MAX = 8000
 #: How much of that is the exception's own message, and how many frames there are of each exception.
 _MESSAGE_MAX, _FRAMES_MAX = 2000, 20
+#: How many exceptions of a chain or group are reported, and how many characters of each frame.
+_EXCEPTIONS_MAX, _FRAME_MAX = 8, 450
 _HERE = str(Path(__file__).parent)
 _COLOURS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 
@@ -35,18 +37,40 @@ def described(error: BaseException, masked: Callable[[str], str] = str) -> str:
     # A task group wraps what went wrong in it, and its own line is always the same.
     message = _line(_first(error), masked)
     shown: set[int] = set()
-    parts = [message]
+    sections: list[tuple[str, BaseException]] = []
     cause: BaseException | None = error
     while cause is not None and id(cause) not in shown:
         shown.add(id(cause))
-        if len(shown) > 1:
-            parts.append(f"\nCaused by {_line(cause, masked)}")
-        parts += _frames(cause)
-        if isinstance(cause, BaseExceptionGroup):
-            for inner in cause.exceptions:
-                parts += [f"\nIn the group: {_line(inner, masked)}", *_frames(inner)]
+        sections.append((f"\nCaused by {_line(cause, masked)}" if sections else message, cause))
+        sections += [(f"\nIn the group: {_line(inner, masked)}", inner) for inner in _members(cause)]
         cause = cause.__cause__ or (None if cause.__suppress_context__ else cause.__context__)
-    return as_text(masked("\n".join(parts)))[:_ERROR_MAX]
+    if (omitted := len(sections) - _EXCEPTIONS_MAX) > 0:
+        del sections[_EXCEPTIONS_MAX - 1 : -1]
+        sections[-1] = f"\n… {omitted} exceptions omitted\n{sections[-1][0]}", sections[-1][1]
+    # Each exception gets an equal part, so that the root cause is never cut off.
+    size, parts = _ERROR_MAX // len(sections), []
+    for line, exception in sections:
+        parts.append(heading := as_text(line)[: size // 2])
+        parts += _shortened([as_text(masked(it))[:_FRAME_MAX] for it in _frames(exception)], size - len(heading))
+    return "\n".join(parts)
+
+
+def _shortened(frames: list[str], size: int) -> list[str]:
+    """Return the innermost frames that fit into `size` characters, after the outermost frame if that fits, too."""
+    if len(frames) <= _FRAMES_MAX and len("\n".join(frames)) + 2 <= size:
+        return frames
+    for inner in range(min(len(frames) - 2, _FRAMES_MAX - 1), 0, -1):
+        kept = [frames[0], f"  … {len(frames) - inner - 1} frames omitted", *frames[-inner:]]
+        if len("\n".join(kept)) + 2 <= size:
+            return kept
+    return [f"  … {len(frames) - 1} frames omitted", frames[-1]]
+
+
+def _members(error: BaseException) -> list[BaseException]:
+    """Return the exceptions in a group and in its nested groups."""
+    return (
+        [it for inner in error.exceptions for it in _members(inner) or [inner]] if isinstance(error, BaseExceptionGroup) else []
+    )
 
 
 def as_text(text: str) -> str:
@@ -69,4 +93,4 @@ def _frames(error: BaseException) -> list[str]:
     stack = traceback.extract_tb(error.__traceback__)
     while stack and (stack[0].filename.startswith(_HERE) or "concurrent/futures" in stack[0].filename):
         stack.pop(0)
-    return [f'  File "{it.filename}", line {it.lineno}, in {it.name}\n    {it.line}' for it in stack[:_FRAMES_MAX]]
+    return [f'  File "{it.filename}", line {it.lineno}, in {it.name}\n    {it.line}' for it in stack]

@@ -2,34 +2,32 @@
 
 from __future__ import annotations
 
-import time
 from asyncio import AbstractEventLoop
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
-from contextvars import ContextVar
+from contextvars import Context
 from functools import cached_property
 from types import TracebackType
 from typing import Any, Protocol, Self
 
+from ._clock import monotonic
 from ._failures import as_text, described, failure
 from ._heartbeat import BUSY
 from ._ids import new_id
 from ._io import IOBackend
 from ._json import encoded
 from ._leases import Leases
+from ._logs import log_failure
 from ._results import with_note
 from ._servers import Settings
-from .errors import JobEnded, QuorateError
+from .errors import JobEnded, QuorateError, Refuse, Retry
 from .jobs import Dependency, Job, Seconds, as_pause, as_sent, has_succeeded, milliseconds
 
 #: The most bytes of a progress.
 _PROGRESS_MAX = 256 << 10
 #: How long a job waits for a response of the heartbeat process, and how often it looks for that, s.
 _ECHO_TIMEOUT, _POLL_INTERVAL = 15.0, 0.002
-
-#: The `Claimed` or `AsyncClaimed` that the running code works on.
-_current: ContextVar[Any] = ContextVar("quorate_job", default=None)
 
 
 class ClientProtocol(Protocol):
@@ -95,6 +93,13 @@ class AsyncClaimed:
     _pauses: dict[Future[None], AsyncClaimed] | None = None
     #: While the function of a task runs: what looks at a result that it gives to `complete`.
     _check: Callable[[AsyncClaimed, Any], Awaitable[None]] | None = None
+    #: The failure that was reported through `fail`, and whether the job has reached its time limit.
+    _failure: Exception | None = None
+    _has_timed_out = False
+    #: Set by integrations: the context in which a final failure is logged, its listener, and the text to store as the error.
+    _log_context: Context | None = None
+    _on_final_failure: Callable[[BaseException], object] | None = None
+    _error_text: str | None = None
 
     def __init__(self, client: ClientProtocol, raw: Mapping[str, Any]) -> None:
         self._client = client
@@ -155,6 +160,11 @@ class AsyncClaimed:
         `pause_share` is as for `release`.
         """
         await self._end("/work/fail", self._as_failure(error, retry=retry, retry_in=retry_in, pause_share=pause_share))
+        self._failure = Retry(error) if retry else Refuse(error)
+
+    def _is_final(self, error: BaseException) -> bool:
+        """Return whether no attempt follows this error."""
+        return isinstance(error, Refuse) or 0 < self._max_attempts <= self.attempt
 
     async def release(
         self, delay: Seconds = 0, *, pause_share: Seconds | None = None, reason: str | None = None, unstarted: bool = False
@@ -185,8 +195,8 @@ class AsyncClaimed:
                 self.progress(progress := with_note(before, self.attempt, note))
                 # An earlier progress that the heartbeat process is sending would overwrite the note.
                 with self._leases.echo(self.token) as echoed:
-                    until = time.monotonic() + _ECHO_TIMEOUT
-                    while not echoed.is_set() and time.monotonic() < until:
+                    until = monotonic() + _ECHO_TIMEOUT
+                    while not echoed.is_set() and monotonic() < until:
                         await self._client._io.sleep(_POLL_INTERVAL)
                 item = {"work_id": self.id, "token": self.token, "progress": progress}
                 await self._client.call("POST", "/work/heartbeat", {"items": [item]})
@@ -215,7 +225,7 @@ class AsyncClaimed:
     def _begin(self) -> bool:
         """Mark the job as begun. If it is too late, requeue it and return `False`: the heartbeat process may have done so."""
         self._leases.shared.run_states[self._slot] = -self.token
-        if time.monotonic() <= self._begins_by:
+        if monotonic() <= self._begins_by:
             return True
         self._leases.shared.run_states[self._slot] = self.token
         self._release_later(BUSY)
@@ -230,6 +240,7 @@ class AsyncClaimed:
         self, error: str, *, retry: bool = True, retry_in: Seconds | None = None, pause_share: Seconds | None = None
     ) -> dict[str, Any]:
         """Return the end of an attempt as `POST /work/fail` takes it."""
+        error = self._error_text or error
         body: dict[str, Any] = {"error": self._masked(error) if isinstance(error, str) else error, "retry": retry}
         if retry and retry_in is not None:
             body["retry_in_ms"] = milliseconds("retry_in", retry_in)
@@ -243,8 +254,10 @@ class AsyncClaimed:
         self.is_settled = True
         self._leases.drop(self.token)
 
-    def _lose(self, why: str) -> None:
-        self.lost = why
+    def _lose(self, why: str, at_limit: bool) -> None:
+        self._has_timed_out, self.lost = at_limit, why
+        if at_limit:
+            log_failure(self, "has reached its run_max", TimeoutError(f"{self.type}: the time limit (`run_max`) was reached"))
         if self._on_lose is not None:
             self._on_lose()
 

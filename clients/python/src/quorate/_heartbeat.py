@@ -33,6 +33,7 @@ from functools import partial
 from typing import IO, Any
 from urllib.parse import quote
 
+from ._clock import monotonic
 from ._heartbeat_connection import ConnectionSettings, HeartbeatConnection
 from ._pins import TrustStore
 from ._shared_memory import MARGIN, SharedRunStates
@@ -143,7 +144,7 @@ class Heartbeater:
         while True:
             with self._changed:
                 while not self._commands and (due := min((it.due_at for it in self._leases.values()), default=_NEVER)) > (
-                    now := time.monotonic()
+                    now := monotonic()
                 ):
                     self._changed.wait(min(due - now, 3600))
                 command = self._commands.popleft() if self._commands else {}
@@ -155,7 +156,7 @@ class Heartbeater:
                 self._beat()
 
     def _apply(self, command: Message) -> None:
-        now = time.monotonic()
+        now = monotonic()
         with self._changed:
             self._may_kill = command.get("may_kill", self._may_kill)
             for fields in command.get("hold", ()):
@@ -177,7 +178,7 @@ class Heartbeater:
 
     def _beat(self) -> None:
         """Extend what is due, and what soon will be."""
-        now = time.monotonic()
+        now = monotonic()
         with self._changed:
             due = [it for it in self._leases.values() if it.due_at - now < it.seconds * _RENEW_FRACTION / 2][:_ITEMS_MAX]
             self._is_beating = True
@@ -190,7 +191,7 @@ class Heartbeater:
         """Requeue what a worker held that is gone. Only the attempts of jobs that have begun count."""
         with self._changed:
             held, self._leases, self._lost = list(self._leases.values()), {}, {}
-            self._gives_up_at = time.monotonic() + _SHUTDOWN_TIMEOUT
+            self._gives_up_at = monotonic() + _SHUTDOWN_TIMEOUT
         self._take_over_claims(0, _NEVER, _GONE)
         # A job that may have ended the process goes last, or the next worker could get it while others still count as held.
         for lease in sorted(held, key=self._is_running):
@@ -219,10 +220,10 @@ class Heartbeater:
 
     def _call_with_retries(self, path: str, body: Message | None, connection: HeartbeatConnection) -> Message:
         """Make a call until a server responds or the time is up. Returns the response; empty if there is none."""
-        until = time.monotonic() + _RETRY_TIMEOUT
-        while time.monotonic() < min(until, self._gives_up_at):
+        until = monotonic() + _RETRY_TIMEOUT
+        while monotonic() < min(until, self._gives_up_at):
             if (response := connection.call(path, body)) is not None:
-                self._gives_up_at = max(self._gives_up_at, time.monotonic() + _SHUTDOWN_TIMEOUT)
+                self._gives_up_at = max(self._gives_up_at, monotonic() + _SHUTDOWN_TIMEOUT)
                 return response[1]
             time.sleep(_RETRY_INTERVAL)
         return {}
@@ -238,7 +239,7 @@ class Heartbeater:
         repeated_at = 0.0
         while self._gives_up_at == _NEVER:
             time.sleep(_POLL_INTERVAL)
-            now = time.monotonic() - MARGIN
+            now = monotonic() - MARGIN
             with self._changed:
                 late = [it for it in self._leases.values() if it.begins_by < now and self._is_waiting(it)]
                 for lease in late:
@@ -306,7 +307,7 @@ class Heartbeater:
             for token, why in lost:
                 if (lease := self._leases.pop(token, None)) is not None:
                     self._lost[token] = lease
-                    events.append({"lost": token, "why": why, "at_limit": time.monotonic() >= lease.limit_at})
+                    events.append({"lost": token, "why": why, "at_limit": monotonic() >= lease.limit_at})
         self._emit(*events)
         return bool(events)
 
@@ -328,12 +329,12 @@ class Heartbeater:
                 while not self._leases or self._is_beating:
                     self._changed.wait()
                 oldest = min(lease.since for lease in self._leases.values())
-                if (early := oldest + _LONG_POLL_AFTER - time.monotonic()) > 0:
+                if (early := oldest + _LONG_POLL_AFTER - monotonic()) > 0:
                     self._changed.wait(early)
                     continue
                 held = list(self._leases.values())[:_ITEMS_MAX]
                 for lease in held:
-                    lease.postpone_heartbeat(time.monotonic())
+                    lease.postpone_heartbeat(monotonic())
             gossip = gossip or _gossip(self._access, self._node_id)
             waits = min(_WAIT_MAX, *(lease.seconds * _WAIT_FRACTION for lease in held))
             knows = self._extend(self._long_polls, held, {"wait_ms": round(waits * 1000)}, waits)
@@ -344,7 +345,7 @@ class Heartbeater:
 
     def _extend(self, connection: HeartbeatConnection, leases: list[_Lease], more: Message, waits: float = 0) -> bool:
         """Send a heartbeat, and take note of what is lost. `False`: the server doesn't know such calls."""
-        now = time.monotonic()
+        now = monotonic()
         # A waiting call has no progress: if it is cut and repeated, it would overwrite newer progress.
         items: list[Message] = [
             {"work_id": it.job, "token": it.token, **({"progress": it.progress} if it.has_progress and not waits else {})}
@@ -362,8 +363,8 @@ class Heartbeater:
                     # A progress that no server takes costs nobody a lease: the next heartbeat goes without.
                     was_refused = response is not None and response[0] != 401 and "progress" in sent
                     lease.has_progress &= not was_refused
-                    lease.due_at = time.monotonic() + (0 if was_refused else min(0.5, lease.seconds * _RENEW_FRACTION / 4))
-                    if lease.ends_at <= time.monotonic():
+                    lease.due_at = monotonic() + (0 if was_refused else min(0.5, lease.seconds * _RENEW_FRACTION / 4))
+                    if lease.ends_at <= monotonic():
                         lost.append((lease.token, "expired"))
             else:
                 for lease, sent, item in zip(leases, items, response[1]["items"], strict=True):

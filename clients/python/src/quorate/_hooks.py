@@ -15,6 +15,8 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
+from ._django_caches import restore_caches, save_caches
+
 Hook = Callable[[Any], Iterator[None]]
 
 
@@ -63,7 +65,10 @@ async def surround_async(hooks: Sequence[Hook], job: Any, work: Callable[[], Cor
         except BaseException as error:
             await there(stack.__exit__, type(error), error, error.__traceback__)
             raise
-        await there(stack.close)
+        else:
+            await there(stack.close)
+        finally:
+            restore_caches(context.copy().run(save_caches))
         return result
 
 

@@ -5,16 +5,20 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
-import time
+import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import copy_context
+from dataclasses import dataclass
 from importlib import import_module
 from math import inf
 from typing import Any, Unpack
 
-from ._handles import AsyncAdded, AsyncClaimed, _current, check_progress
+from . import _clock as time
+from ._context import _current, running_job
+from ._failures import failure
+from ._handles import AsyncAdded, AsyncClaimed, check_progress
 from ._hooks import has_django
 from ._ids import new_id
 from ._io import has_loop
@@ -23,46 +27,86 @@ from ._pins import TrustStore
 from ._results import cut, with_note
 from ._servers import Settings
 from ._token import AccessToken
+from ._validation import RESULT_MAX, invalid, validated
 from .aio import AsyncClient
 from .client import Claimed
-from .errors import Refuse, TooLarge
-from .jobs import Job, JobOptions, Seconds, milliseconds
+from .errors import JobEnded, QuorateError, TooLarge
+from .jobs import Job, JobOptions, Seconds, as_sent
 
-#: The most bytes of a result that a server takes.
-_RESULT_MAX = 256 << 10
+#: A chain of jobs counts as endless at this depth, and a job after this many snoozes.
+_DEPTH_MAX, _SNOOZES_MAX = 200, 1000
+#: A chain also ends when fewer frames than this are left below Python's recursion limit.
+_STACK_HEADROOM = 100
+
+
+@dataclass
+class _Chain:
+    """The state that an outermost add shares with all jobs below it."""
+
+    #: The first final failure of one of those jobs.
+    error: Exception | None = None
+    is_endless: bool = False
+
+    def abort(self, why: str) -> Exception:
+        """Stop all jobs of the chain, and return the error to raise."""
+        if not self.is_endless or self.error is None:
+            self.error = QuorateError(f"{why}: `inline()` runs jobs at once, but `inline(run=False)` only records them")
+        self.is_endless = True
+        return self.error
 
 
 class InlineClient(AsyncClient):
-    """A client that does each job as it is added, and knows those that it has done."""
+    """A client that records each job as it is added, and with `run` also does it."""
 
-    def __init__(self, function_for: Callable[[AsyncClaimed], Callable[[Any], Any]]) -> None:
+    def __init__(self, function_for: Callable[[AsyncClaimed], Callable[[Any], Any]], *, run: bool) -> None:
         self._set_up(Settings((), AccessToken(""), TrustStore.of(None), 30.0, 3.0), None)
-        self._function_for = function_for
-        self._done: dict[str, Job] = {}
+        self._function_for, self._runs = function_for, run
+        self._jobs: dict[str, Job] = {}
+        #: The jobs as they were added.
+        self.added: list[Job] = []
 
     async def add(self, payload: Any = None, **options: Unpack[JobOptions]) -> AsyncAdded:
-        """Do a job, without pauses between its attempts. Raises what the last one raises."""
-        name = options.get("id") or new_id()
-        if is_new := name not in self._done:
-            before = [self._done[getattr(it, "id", it)] for it in options.get("depends_on", ())]
-            raw = {
-                "work_id": name,
-                "work_type": options.get("type", ""),
-                "queue": options.get("queue", "default"),
-                "share": options.get("share"),
-                "payload": json.loads(encoded(payload)),
-                "tags": dict(options.get("tags", {})),
-                "dependencies": [{"work_id": it.id, "state": it.state, "result": it.result} for it in before],
-                "token": 0,
-            }
-            completed = sum(it.state == "completed" for it in before)
-            if completed < (options.get("depends_min") or len(before)) and options.get("on_dependency_failure") != "run":
-                self._done[name] = Job.of(raw | {"state": "failed", "error": "a job that it depends on didn't complete"})
-            else:
-                limit = milliseconds("run_max", it) / 1000 if (it := options.get("run_max")) else None
-                with _time_stopped():
-                    self._done[name] = await self._try(raw, options.get("max_attempts", 3), limit)
+        """Do a job, without pauses between its attempts. The outermost add raises the error of a last attempt."""
+        defaults = {"work_id": new_id(), "queue": "default", "work_type": "default", "priority": 50, "max_attempts": 3}
+        raw = defaults | validated(as_sent(payload, options))
+        name = str(raw["work_id"])
+        if is_new := name not in self._jobs:
+            job = self._record(raw)
+            if self._runs:
+                await self._run(job)
         return AsyncAdded(self, name, is_duplicate=not is_new)
+
+    def _record(self, raw: dict[str, Any]) -> Job:
+        for name in raw.get("depends_on", ()):
+            if name not in self._jobs or (self._runs and not self._jobs[name].has_ended):
+                raise invalid("depends_on", f"names the job {name}, which is unknown or still running within `inline()`")
+        state = "blocked" if raw.get("depends_on") else "scheduled" if raw.get("delay_ms") or "run_at_ms" in raw else "pending"
+        job = self._jobs[raw["work_id"]] = Job.of(raw | {"state": state})
+        self.added.append(job)
+        return job
+
+    async def _run(self, job: Job) -> None:
+        before = [self._jobs[it] for it in job.raw.get("depends_on", ())]
+        raw = {**job.raw, "token": 0}
+        raw["dependencies"] = [{"work_id": it.id, "state": it.state, "result": it.result} for it in before]
+        completed = sum(it.state == "completed" for it in before)
+        if completed < raw.get("depends_min", len(before)) and raw.get("on_dependency_failure") != "run":
+            self._jobs[job.id] = Job.of(raw | {"state": "failed", "error": "a job that it depends on didn't complete"})
+            return
+        parent = running_job()
+        chain, depth = (parent.chain, parent.depth + 1) if isinstance(parent, InlineJob) else (_Chain(), 0)
+        if chain.is_endless or depth >= _DEPTH_MAX or (depth and _is_stack_full()):
+            raise chain.abort(f"{job.type} seems to be in an endless chain, {depth} jobs deep")
+        try:
+            with _time_stopped():
+                self._jobs[job.id] = await self._try(raw, chain, depth)
+        except Exception as error:
+            self._jobs[job.id] = Job.of(raw | {"state": "failed", "error": failure(error, str)["error"]})
+            # The outermost job's own error wins, unless it only results from a child's.
+            if chain.error is None or not (depth or chain.is_endless or isinstance(error, JobEnded)):
+                chain.error = error
+        if chain.error is not None and not depth:
+            raise chain.error
 
     async def add_all(
         self,
@@ -75,29 +119,33 @@ class InlineClient(AsyncClient):
         return [await self.add(payload, **options) for payload in payloads]
 
     async def get(self, id: str) -> Job | None:
-        """Return a job that was done."""
-        return self._done.get(id)
+        """Return a job that was added."""
+        return self._jobs.get(id)
 
     async def wait(self, id: str, timeout: Seconds | None = None) -> Job:  # noqa: ARG002
         """Return a job that was done."""
-        return self._done[id]
+        if not (job := self._jobs[id]).has_ended:
+            raise QuorateError(f"job {id} can't end: it is the caller, or `inline(run=False)` has only recorded it")
+        return job
 
-    async def _try(self, raw: Mapping[str, Any], attempts: int, limit: float | None) -> Job:
-        attempt = 1
-        while True:
-            job = InlineJob(self, {**raw, "attempt": attempt, "max_attempts": attempts})
-            job.ends_at = time.monotonic() + (limit or inf)
+    async def _try(self, raw: Mapping[str, Any], chain: _Chain, depth: int) -> Job:
+        attempt, snoozes, limit = 1, 0, raw.get("run_max_ms", inf) / 1000
+        while snoozes < _SNOOZES_MAX:
+            job = InlineJob(self, {**json.loads(encoded(raw)), "state": "claimed", "attempt": attempt})
+            job.ends_at, job.chain, job.depth = time.monotonic() + limit, chain, depth
             try:
                 text = encoded(result := await self._call(job))
                 if job.is_late:
                     raise TimeoutError(f"{job.type}: the time limit of {limit:g} s (`run_max`) was reached")
-                end = {"state": "completed", "result": json.loads(text) if len(text) <= _RESULT_MAX else cut(result)}
+                if not job.is_snoozed and (job._failure is None or job._is_final(job._failure)):
+                    end = {"state": "completed", "result": json.loads(text) if len(text) <= RESULT_MAX else cut(result)}
+                    return Job.of({**raw, **end, **job.end, "attempt": attempt, "progress": job._progress})
             except Exception as error:
-                if attempt == attempts or isinstance(error, Refuse):
+                if chain.is_endless or (job._is_final(error) and not job.is_snoozed):
                     raise
-                attempt += 1
-            else:
-                return Job.of({**raw, **end, **job.end, "attempt": attempt, "progress": job._progress})
+            snoozes += job.is_snoozed
+            attempt += not job.is_snoozed
+        raise chain.abort(f"{raw['work_type']} seems to be in an endless loop, after {snoozes} snoozes")
 
     async def _call(self, job: InlineJob) -> Any:
         function = self._function_for(job)
@@ -117,10 +165,17 @@ class InlineClient(AsyncClient):
         return context.run(function, Claimed(job))
 
 
+def _is_stack_full() -> bool:
+    with suppress(ValueError):
+        # Calls through C count towards the limit, but have no frames.
+        return bool(sys._getframe(sys.getrecursionlimit() * 3 // 4 - _STACK_HEADROOM))
+    return False
+
+
 @contextmanager
 def _time_stopped() -> Iterator[None]:
     """Keep a block from using up the time limit of the job that runs: with a server, it wouldn't wait for jobs that it adds."""
-    job = getattr(current := _current.get(), "_claimed", current)
+    job = running_job()
     if not isinstance(job, InlineJob):
         yield
         return
@@ -174,6 +229,9 @@ class InlineJob(AsyncClaimed):
     end: Mapping[str, Any] = {}
     #: When its time limit is reached, by the monotonic clock, and how many jobs that it has added are running.
     ends_at, stops = inf, 0
+    chain: _Chain
+    #: How many jobs are above it in its chain, and whether its function has released it.
+    depth, is_snoozed = 0, False
 
     @property
     def is_late(self) -> bool:
@@ -184,10 +242,12 @@ class InlineJob(AsyncClaimed):
         """End the job, and do those that follow from it."""
         if self._check is not None:
             await self._check(self, result)
-        if len(text := encoded(result)) > _RESULT_MAX:
+        if len(text := encoded(result)) > RESULT_MAX:
             raise TooLarge(413, {"error": "a result has at most 256 KiB of JSON", "code": "payload_too_large"})
         if self.is_late:
             return
+        for job in (then := list(then)):
+            validated(as_sent(job.get("payload"), {**job, "payload": None}))
         self.end, self.is_settled = {"state": "completed", "result": json.loads(text)}, True
         for job in then:
             await self._client.add(**job)
@@ -203,5 +263,6 @@ class InlineJob(AsyncClaimed):
     def _leave(self, why: str | None = None) -> None:
         self.end, self.is_settled = {"state": "failed", "error": why}, True
 
-    async def _end(self, path: str, body: dict[str, Any]) -> None:  # noqa: ARG002
+    async def _end(self, path: str, body: dict[str, Any]) -> None:
+        self.is_snoozed = path == "/work/release"
         self.end, self.is_settled = {"state": "failed", "error": body.get("error")}, True

@@ -18,12 +18,16 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, Protocol, TypeVar
 
+from ._clock import is_frozen, monotonic
+from ._gevent import isolate_event_loops
 from ._http import HandshakeError, Response, ResponseParser
 
 T = TypeVar("T")
 
 #: How long a server may take none of a request, s.
 _SEND_TIMEOUT = 30.0
+#: A timeout that fires this late shows that the event loop was blocked, s. Connecting is then repeated that many times.
+_BLOCKED_AFTER, _BLOCKED_RETRIES = 0.5, 3
 
 
 class Address(NamedTuple):
@@ -96,13 +100,21 @@ def has_loop() -> bool:
     return False
 
 
+async def with_real_clock(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Run the main coroutine of an event loop that the client owns, with timers that ignore a frozen clock."""
+    with suppress(AttributeError):  # Other kinds of loops have their own clock.
+        asyncio.get_running_loop().time = monotonic  # type: ignore[method-assign]
+    return await coroutine
+
+
 def in_a_loop(begin: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """Return what a coroutine comes to, on an event loop in a thread of its own: the caller's may have one that runs."""
+    isolate_event_loops()
     runner = asyncio.Runner()
 
     def carry_out() -> T:
         with runner:
-            return runner.run(begin())
+            return runner.run(with_real_clock(begin()))
 
     with ThreadPoolExecutor(1, "quorate-loop") as thread:
         ended = thread.submit(carry_out)
@@ -183,9 +195,9 @@ class _BlockingConnection:
         self._socket.sendall(request)
 
     async def read_response(self, timeout: float) -> Response | None:
-        until = time.monotonic() + timeout
+        until = monotonic() + timeout
         while self._socket is not None:
-            self._socket.settimeout(max(until - time.monotonic(), 0.001))
+            self._socket.settimeout(max(until - monotonic(), 0.001))
             try:
                 data = self._socket.recv(1 << 16)
             except TimeoutError:
@@ -233,6 +245,17 @@ class EventLoopIO:
 
     async def connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
         """Connect, and agree on encryption."""
+        for _ in range(_BLOCKED_RETRIES):
+            begun = monotonic()
+            try:
+                return await self._connect(address, timeout, tls)
+            except (TimeoutError, HandshakeError) as error:
+                allowed = tls.timeout if tls and isinstance(error, HandshakeError) else timeout
+                if monotonic() - begun < allowed + _BLOCKED_AFTER:
+                    raise
+        return await self._connect(address, timeout, tls)
+
+    async def _connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
         loop = asyncio.get_running_loop()
         # asyncio sends small pieces at once only if the socket says that it is TCP.
         sock = socket.socket(address.family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
@@ -256,7 +279,7 @@ class EventLoopIO:
 
     async def sleep(self, seconds: float) -> None:
         """Wait."""
-        await asyncio.sleep(seconds)
+        await (asyncio.to_thread(time.sleep, seconds) if is_frozen() else asyncio.sleep(seconds))
 
     async def finish(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Carry this out, even when the caller is cancelled meanwhile."""

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 import os
 import socket
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from importlib import resources
@@ -18,16 +16,16 @@ from pathlib import Path
 from typing import IO, Any
 
 from . import _heartbeat
+from ._clock import monotonic
 from ._ids import new_id
 from ._io import has_loop
 from ._servers import Settings
 from ._shared_memory import PendingClaim, SharedRunStates
 from .errors import ApiError, api_error
 
-log = logging.getLogger("quorate")
-
-#: What is called when a job is lost, with the reason: `lost`, `cancel_requested` or `expired`. It runs in a thread of its own.
-LeaseLostCallback = Callable[[str], None]
+#: What is called when a job is lost, with the reason: `lost`, `cancel_requested` or `expired`, and whether the job has
+#: reached its time limit. It runs in a thread of its own.
+LeaseLostCallback = Callable[[str, bool], None]
 #: What the heartbeat process knows of a job: the first fields of its `_Lease`, which begin with the job's id and its token.
 LeaseFields = tuple[Any, ...]
 
@@ -37,7 +35,7 @@ _DROP_BATCH_DELAY = 0.05
 _START_TIMEOUT = 2.0
 #: The modules of the heartbeat process by their names there, with their files, in the order of their imports.
 _MODULES = {
-    f"heartbeat.{it}": f"{it}.py" for it in ("_token", "_pins", "_version", "_heartbeat_connection", "_shared_memory")
+    f"heartbeat.{it}": f"{it}.py" for it in ("_clock", "_token", "_pins", "_version", "_heartbeat_connection", "_shared_memory")
 } | {"__main__": "_heartbeat.py"}
 #: Reads their sources from the first line of its input, so that it starts from a zip file, too.
 _START = """import sys,json
@@ -175,7 +173,7 @@ class Leases:
     def _start(self) -> None:
         _refuse_at_exit()
         events: IO[bytes]
-        self._started_at = time.monotonic()
+        self._started_at = monotonic()
         if self._uses_thread or (program := _program()) is None:
             events, self._commands = _start_thread(self.shared)
         else:
@@ -212,14 +210,12 @@ class Leases:
             with self._lock:
                 held = self._held.pop(event["lost"], None)
             if held is not None:
-                if event["at_limit"]:
-                    log.warning("%s has reached its run_max: its attempt has ended", held[0][0])
-                held[1](event["why"])
+                held[1](event["why"], event["at_limit"])
         with self._lock:
             if self._commands is commands:
                 self._commands = None
                 # Python itself doesn't start in that way, in an environment of its own.
-                self._uses_thread = time.monotonic() - self._started_at < _START_TIMEOUT
+                self._uses_thread = monotonic() - self._started_at < _START_TIMEOUT
                 if self._held:
                     self._send({})
 

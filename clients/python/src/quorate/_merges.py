@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Mapping
 from math import inf
 from typing import Any
+
+from ._clock import monotonic
 
 log = logging.getLogger("quorate")
 
@@ -32,6 +33,6 @@ class MergeWarnings:
         )
 
     def _throttled(self, template: str, value: str) -> None:
-        if (now := time.monotonic()) - self._warned_at.get(template, -inf) >= _WARNING_INTERVAL:
+        if (now := monotonic()) - self._warned_at.get(template, -inf) >= _WARNING_INTERVAL:
             self._warned_at[template] = now
             log.warning(template, value)

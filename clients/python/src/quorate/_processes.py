@@ -17,6 +17,8 @@ from multiprocessing import connection
 from types import FrameType
 from typing import Any, Protocol
 
+from ._clock import monotonic
+from ._io import with_real_clock
 from ._logs import log_to_terminal
 from ._signals import SignalHandler
 from .errors import NotPermitted
@@ -90,9 +92,7 @@ class Supervisor:
 
     def _stop(self) -> None:
         drain = self._options["drain"]
-        self._ends_at = (
-            float("inf") if drain is None else time.monotonic() + milliseconds("drain", drain) / 1000 + _EXIT_TIMEOUT
-        )
+        self._ends_at = float("inf") if drain is None else monotonic() + milliseconds("drain", drain) / 1000 + _EXIT_TIMEOUT
         for child in self._children:
             child.stop()
 
@@ -102,7 +102,7 @@ class Supervisor:
 
     def _poll(self) -> None:
         """Start what is missing, and wait a moment for something to happen."""
-        now = time.monotonic()
+        now = monotonic()
         if self._ends_at is None and len(self._children) < self._count and now >= self._next_at:
             self._start()
             return
@@ -146,9 +146,9 @@ class Supervisor:
             if self._pickled is not None:
                 self._fork(child.problem or f"one has ended with exit code {code} while it read the program")
             return
-        lived = time.monotonic() - child.began_at
+        lived = monotonic() - child.began_at
         self._backoff = min(max(self._backoff * 2, _BACKOFF_MIN), _BACKOFF_MAX) if lived < _STABLE_AFTER else 0.0
-        self._next_at = time.monotonic() + self._backoff
+        self._next_at = monotonic() + self._backoff
         how = signal.Signals(-code).name if code < 0 else f"exit code {code}"
         log.warning("process %d ended (%s), another starts in %.1f s", child.process.pid, how, self._backoff)
 
@@ -183,7 +183,7 @@ class _WorkerProcess:
         self.process = context.Process(target=_work, args=arguments)
         with status_pipe:
             self.process.start()
-        self.began_at = time.monotonic()
+        self.began_at = monotonic()
 
     def listen(self) -> None:
         """Take note of what it has said."""
@@ -250,6 +250,7 @@ def _work(
     status_pipe.send(("has_app", True))
     log_to_terminal()
     worker._owns_process = worker._is_replaced = True
+    worker._is_forked = not isinstance(app, bytes)
     # If all processes began with the same queue, those that do a single job would never get to the others.
     worker._turn(number)
 
@@ -264,10 +265,10 @@ def _work(
     run = _WorkerRun(worker, jobs_max)
     with _ChildSignalHandler(run.stop, run.give_up):
         try:
-            asyncio.run(run.work())
+            asyncio.run(with_real_clock(run.work()))
         except NotPermitted as refusal:
             status_pipe.send(("refusal", refusal))
             sys.exit(1)
     if not run.jobs_left:
         with suppress(OSError):  # The parent may have died.
-            status_pipe.send(("ends_by", time.monotonic() + _EXIT_TIMEOUT))
+            status_pipe.send(("ends_by", monotonic() + _EXIT_TIMEOUT))

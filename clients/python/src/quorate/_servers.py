@@ -10,7 +10,6 @@ import json
 import os
 import re
 import ssl
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from copy import copy
@@ -19,6 +18,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from . import _pins, _testing
+from ._clock import monotonic
 from ._http import HandshakeError, Request, Response, WrongServerError
 from ._io import Connection, IOBackend, TlsOptions
 from ._pins import TrustStore
@@ -123,7 +123,7 @@ class _Server:
 
     async def connect(self, io: IOBackend, token: Secret, handshake_timeout: float) -> Connection:
         """Return an open connection that may carry this token. Raises `OSError`."""
-        pin, asked_at = self._trust.pin_for(token), time.monotonic()
+        pin, asked_at = self._trust.pin_for(token), monotonic()
         if pin and pin not in self._trust.authorities:
             async with self._fetching:
                 if pin not in self._trust.authorities:
@@ -137,7 +137,7 @@ class _Server:
 
     def keep(self, connection: Connection, token: Secret) -> None:
         """Take back a connection from `connect` whose response has come."""
-        self.responded_at = time.monotonic()
+        self.responded_at = monotonic()
         if connection.is_open:
             self._idle.setdefault(token.pin, []).append(connection)
 
@@ -180,7 +180,7 @@ class _Server:
             except ssl.SSLError as failed:
                 raise WrongServerError(f"{self.url}: {self._trust.explain_failure(failed, token)}") from failed
         except OSError as failed:
-            self._failure = time.monotonic(), token.pin, copy(failed)
+            self._failure = monotonic(), token.pin, copy(failed)
             raise
 
     def _tls(self, token: Secret, timeout: float) -> TlsOptions | None:
@@ -257,42 +257,42 @@ class ServerPool:
             raise ValueError(f"{method} {path!r} isn't a call of the API: quote what isn't part of the path itself")
         if not self._servers:
             raise QuorateError(f"{method} {path} needs a server, and `app.inline()` has none: use the fixture `quorate_server`")
-        begun = time.monotonic()
+        begun = monotonic()
         deadline = begun + (self._settings.timeout if timeout is None else timeout) + waits
         was_sent, was_reached, backoff = False, False, _BACKOFF_MIN
         access = self._settings.token
         wrong: set[str] = set()
         last: Exception | None = None
         while True:
-            server, token = self._next(time.monotonic()), access.current
+            server, token = self._next(monotonic()), access.current
             is_unavailable = False
             handshake = _CONNECT_TIMEOUT if self._has_another(server) else _HANDSHAKE_TIMEOUT
             try:
                 connection = await server.connect(
-                    self._io, token, min(handshake, max(deadline - time.monotonic(), _FIRST_CONNECT_TIMEOUT))
+                    self._io, token, min(handshake, max(deadline - monotonic(), _FIRST_CONNECT_TIMEOUT))
                 )
             except OSError as error:
                 last = error
                 # A busy program may fail to connect in time, while the server serves its other calls.
                 was_reached |= isinstance(error, HandshakeError) or server.responded_at > begun
                 wrong |= {server.url} if isinstance(error, WrongServerError) else set()
-                server.failed_at = time.monotonic()
+                server.failed_at = monotonic()
             else:
                 was_reached = True
                 try:
                     response = await self._request(
                         server, connection, token, server.request(method, path, token, body), deadline
                     )
-                    if response.status in REFUSALS and time.monotonic() < deadline and access.renew(token):
+                    if response.status in REFUSALS and monotonic() < deadline and access.renew(token):
                         continue
                     parsed = _parse(response, server, access)
                 except WrongServerError as error:
                     last = error
                     wrong.add(server.url)
-                    server.failed_at = time.monotonic()
+                    server.failed_at = monotonic()
                 except OSError as error:
                     last, was_sent = error, True
-                    server.failed_at = time.monotonic()
+                    server.failed_at = monotonic()
                 else:
                     if response.status < 400:
                         self._preferred = self._servers.index(server)
@@ -308,14 +308,14 @@ class ServerPool:
                         raise refusal
                     is_unavailable = refusal.code in _SERVER_UNAVAILABLE
                     if is_unavailable:
-                        server.failed_at = time.monotonic()
+                        server.failed_at = monotonic()
                     backoff = max(backoff, float(refusal.details.get("retry_after_ms", 0)) / 1000)
             # A server cuts the calls of a revoked token, and the new token may name another CA.
             if isinstance(last, OSError) and access.renew(token):
                 wrong.clear()
             limit = deadline if was_reached else min(deadline, begun + self._settings.patience)
             pause = 0 if is_unavailable and self._has_another(server) else backoff
-            if time.monotonic() + max(pause, _BACKOFF_MIN) > limit or len(wrong) == len(self._servers):
+            if monotonic() + max(pause, _BACKOFF_MIN) > limit or len(wrong) == len(self._servers):
                 raise self._failure(last, was_sent)
             await self._io.sleep(pause)
             backoff = min(backoff * 2, _BACKOFF_MAX)
@@ -334,7 +334,7 @@ class ServerPool:
         return min(order, key=lambda server: (now - server.failed_at < _FAILURE_COOLDOWN, max(server.failed_at, 0)))
 
     def _has_another(self, server: _Server) -> bool:
-        now = time.monotonic()
+        now = monotonic()
         return any(now - other.failed_at >= _FAILURE_COOLDOWN for other in self._servers if other is not server)
 
     async def _request(
@@ -344,8 +344,8 @@ class ServerPool:
         quiet = _HEALTH_CHECK_AFTER
         try:
             connection.send_request(request)
-            while (response := await connection.read_response(min(quiet, max(deadline - time.monotonic(), 0)))) is None:
-                if time.monotonic() >= deadline:
+            while (response := await connection.read_response(min(quiet, max(deadline - monotonic(), 0)))) is None:
+                if monotonic() >= deadline:
                     raise TimeoutError("the time is up")
                 if self._has_another(server) and not await self._is_alive(server, token, quiet):
                     raise TimeoutError(f"{server.url} says nothing any more")
@@ -358,7 +358,7 @@ class ServerPool:
 
     async def _is_alive(self, server: _Server, token: Secret, quiet: float) -> bool:
         """Ask for its health, unless it has said something since."""
-        if time.monotonic() - server.responded_at < quiet:
+        if monotonic() - server.responded_at < quiet:
             return True
         connection = None
         try:

@@ -9,16 +9,17 @@ then reads the run state.
     for each job:  8 bytes, its token while it waits, the negative token while its function runs, else anything
     for each run:  8 bytes, the deadline of its claim (0 for no claim) | 8 bytes, the length of the request | the request
 
-The heartbeat process runs this file, too: it imports nothing of the package.
+The heartbeat process runs this file, too: it imports only `_clock` of the package.
 """
 
 from __future__ import annotations
 
 import mmap
 import os
-import time
 import weakref
 from typing import Self
+
+from ._clock import monotonic
 
 _JOBS_MAX, _RUNS_MAX = 1 << 16, 64
 #: The bytes of each run. A claim has at most 100 queues and 100 types, of 100 characters each.
@@ -87,7 +88,7 @@ class PendingClaim:
         """Set another deadline, if there is a claim."""
         if before := self._deadline[0]:
             self._deadline[0] = deadline
-            self._is_late |= time.monotonic() > before
+            self._is_late |= monotonic() > before
 
     def close(self) -> bool:
         """Record that the response was read. Returns whether its jobs may begin: if not, they may have been requeued."""

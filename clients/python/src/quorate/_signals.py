@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import signal
 import threading
-import time
 from collections.abc import Callable
 from types import FrameType, TracebackType
 from typing import Any
+
+from . import _clock as time
 
 #: Signals within that time are one, s: launchers pass on what a terminal sends to all processes.
 _DEBOUNCE_WINDOW = 0.2

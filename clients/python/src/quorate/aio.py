@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import builtins
 import logging
 import os
 import threading
-import time
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from types import TracebackType
-from typing import Any, Self, Unpack
+from typing import Any, Literal, Self, Unpack
 from urllib.parse import quote
 
+from ._add_order import earlier_adds, in_flight, wait_for_adds
 from ._batches import BYTES_MAX, AsyncBatcher, Batcher, BlockingBatcher, ItemResult, send_bisecting
-from ._handles import AsyncAdded, AsyncClaimed, _current
+from ._clock import monotonic
+from ._context import running_job
+from ._handles import AsyncAdded, AsyncClaimed
 from ._ids import new_id
 from ._io import BlockingIO, EventLoopIO, IOBackend
 from ._json import encoded
@@ -27,6 +30,7 @@ from ._token import AccessToken
 from .bulk import ErrorGroup, JobChanges, JobFilter, as_change, as_query, as_where
 from .errors import ApiError, InvalidArgument, NotFound, QueueFull, QuorateError, StaleToken, api_error, needs_newer_log
 from .jobs import ENDED, Ability, Job, JobOptions, Seconds, as_sent, milliseconds
+from .queues import Queue, QueueSettings, as_settings, queue_path
 from .schedules import Schedule, ScheduleOptions, as_schedule, path
 
 log = logging.getLogger("quorate")
@@ -36,6 +40,8 @@ _WAIT_MAX = 60.0
 
 #: The most jobs that `add_all` puts into one request.
 _ADDS_MAX = 1000
+#: The most entries on a page of a list.
+_PAGE_MAX = 1000
 #: How long a client claims jobs separately after a server of an earlier release has refused `next`, s.
 _UNSUPPORTED_RETRY_DELAY = 300.0
 #: How long an interrupted claim takes to requeue what it may have got, s.
@@ -154,14 +160,21 @@ class AsyncClient:
     async def add(self, payload: Any = None, **options: Unpack[JobOptions]) -> AsyncAdded:
         """Add a job. `payload` is any JSON of up to 1 MiB."""
         body = {"work_id": new_id()} | as_sent(payload, options)
-        return self._added(await self._sessions.get().adds.put(encoded(body)), options)
+        item, adds = encoded(body), self._sessions.get().adds
+        if "id" not in options and "depends_on" not in body:
+            return self._added(await adds.put(item), options)
+        # Only earlier adds are waited for, so a cycle can't deadlock.
+        earlier = earlier_adds(body.get("depends_on", ()), by_loop=self._io.by_loop)
+        with in_flight(str(body["work_id"])):
+            await wait_for_adds(earlier, self._servers.timeout, by_loop=self._io.by_loop)
+            return self._added(await adds.put(item), options)
 
     def _added(self, response: Mapping[str, Any], options: JobOptions) -> AsyncAdded:
         """Return the handle of an added job, and warn of a merge that loses something."""
         added = AsyncAdded(self, response["work_id"], is_duplicate=bool(response.get("duplicate")))
         if added.is_duplicate and options.get("unique"):
             self._merge_warnings.hint(response)
-            caller = getattr(current := _current.get(), "_claimed", current)
+            caller = running_job()
             if caller is not None and caller.id == added.id and not caller.is_settled:
                 self._merge_warnings.merged_into_caller(added.id)
         return added
@@ -172,6 +185,10 @@ class AsyncClient:
         """Add a job for each payload, with the same options, and show a bar if asked to. One that fails stops the rest."""
         added: list[AsyncAdded] = []
         items: list[bytes] = []
+        if options.get("depends_on"):
+            options["depends_on"] = as_sent(None, options)["depends_on"]
+            earlier = earlier_adds(options["depends_on"], by_loop=self._io.by_loop)
+            await wait_for_adds(earlier, self._servers.timeout, by_loop=self._io.by_loop)
 
         async def send() -> None:
             for _, outcome in zip(items, await send_bisecting(self._sessions.get().send_adds, items), strict=True):
@@ -203,13 +220,13 @@ class AsyncClient:
 
     async def wait(self, id: str, timeout: Seconds | None = None) -> Job:
         """Return a job once it has ended. Raises `TimeoutError` when it has not by then."""
-        until = None if timeout is None else time.monotonic() + milliseconds("timeout", timeout) / 1000
+        until = None if timeout is None else monotonic() + milliseconds("timeout", timeout) / 1000
         while True:
-            waits = _WAIT_MAX if until is None else min(_WAIT_MAX, max(until - time.monotonic(), 0))
+            waits = _WAIT_MAX if until is None else min(_WAIT_MAX, max(until - monotonic(), 0))
             raw = await self.call("GET", f"/work/get/{quote(id, safe='')}?wait_ms={round(waits * 1000)}", waits=waits)
             if raw["state"] in ENDED:
                 return Job.of(raw)
-            if until is not None and time.monotonic() >= until:
+            if until is not None and monotonic() >= until:
                 raise TimeoutError(f"job {id} is {raw['state']} yet")
 
     async def wait_all(self, jobs: Iterable[AsyncAdded | str], *, progress: bool = False) -> list[Job]:
@@ -368,7 +385,7 @@ class AsyncClient:
             except InvalidArgument as refusal:
                 if not str(refusal.details.get("field")).startswith("next"):
                     raise
-                self._next_refused_until = time.monotonic() + _UNSUPPORTED_RETRY_DELAY
+                self._next_refused_until = monotonic() + _UNSUPPORTED_RETRY_DELAY
             except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
                 await self._io.finish(self._release_claim(claim | {"max": 1}))
                 raise
@@ -396,7 +413,7 @@ class AsyncClient:
     @property
     def _knows_next(self) -> bool:
         """Whether the servers can claim a job with the end of another one, as far as is known."""
-        return time.monotonic() >= self._next_refused_until
+        return monotonic() >= self._next_refused_until
 
     def _as_claim(self, queues: Sequence[str], types: Sequence[str], lease: Seconds | None, **ability: Any) -> dict[str, Any]:
         """Return a new claim as the servers take it."""
@@ -409,7 +426,7 @@ class AsyncClient:
     def _hold(self, asked: Mapping[str, Any], items: Iterable[Mapping[str, Any]]) -> list[AsyncClaimed]:
         """Return the jobs of a claim, and have their leases kept."""
         if claimed := self._handles(asked, items, leases := self._leases.get()):
-            now = time.monotonic()
+            now = monotonic()
             leases.hold([((it.id, it.token, it._raw["lease_expires_in_ms"] / 1000, now), it._lose) for it in claimed])
         return claimed
 
@@ -464,6 +481,48 @@ class AsyncClient:
         while not claimed:
             claimed = await self.claim(*queues, wait=_WAIT_MAX, **claim)
         return claimed[0]
+
+    async def _pages(self, path: str, key: str, *query: str, limit: int | None = None) -> list[dict[str, Any]]:
+        """Return the entries of a paginated list."""
+        found: list[dict[str, Any]] = []
+        after = ""
+        while limit is None or len(found) < limit:
+            size = _PAGE_MAX if limit is None else min(limit - len(found), _PAGE_MAX)
+            response = await self.call("GET", f"{path}?" + "&".join(filter(None, [*query, f"limit={size}", after])))
+            found += response[key]
+            if response.get("next") is None:
+                break
+            after = f"after={quote(str(response['next']), safe='')}"
+        return found
+
+    async def queues(self) -> list[Queue]:
+        """Return all queues, by name."""
+        return [Queue.of(it) for it in await self._pages("/queues", "queues")]
+
+    async def queue(self, name: str) -> Queue | None:
+        """Return a queue with its counts and settings, or `None` if it doesn't exist."""
+        try:
+            return Queue.of(await self.call("GET", queue_path(name)))
+        except NotFound:
+            return None
+
+    async def set_queue(self, name: str, **settings: Unpack[QueueSettings]) -> Queue:
+        """Create or configure a queue. Other settings stay unchanged."""
+        return Queue.of(await self.call("PUT", queue_path(name), as_settings(settings) | {"request_id": new_id()}))
+
+    async def pause_queue(self, name: str) -> None:
+        """Pause a queue: it accepts jobs, but workers get none."""
+        await self.call("POST", f"{queue_path(name)}/pause", {"request_id": new_id()})
+
+    async def resume_queue(self, name: str) -> None:
+        """Resume a paused queue."""
+        await self.call("POST", f"{queue_path(name)}/resume", {"request_id": new_id()})
+
+    async def list(
+        self, *, limit: int | None = None, order: Literal["oldest", "newest"] = "oldest", **filter: Unpack[JobFilter]
+    ) -> builtins.list[Job]:
+        """Return the jobs that meet the conditions: all of them, or the first `limit`."""
+        return [Job.of(it) for it in await self._pages("/work/list", "items", as_query(filter), f"order={order}", limit=limit)]
 
 
 def _unpickle_client(settings: Settings, node_id: str | None) -> AsyncClient:

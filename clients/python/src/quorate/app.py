@@ -5,42 +5,47 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
-import logging
 import os
 import sys
 import threading
+import warnings
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from contextvars import copy_context
 from importlib import import_module
 from inspect import Parameter
 from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
 from . import _testing
+from ._context import _current, running_job
 from ._definitions import HookRegistry, ModuleLoad, is_same, name_of, variables_of_main
 from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
 from ._equality import difference, outline
-from ._handles import AsyncAdded, AsyncClaimed, _current
-from ._hooks import Hook, keep_transactions, outcome, surround, surround_async
+from ._handles import AsyncAdded, AsyncClaimed
+from ._hooks import Hook, has_django, keep_transactions, outcome, surround, surround_async
 from ._inline import InlineClient, InlineJob, finish
 from ._io import has_loop, run
-from ._logs import log_to_terminal
+from ._lifecycle import WorkerHook
+from ._logs import log_for, log_to_terminal
 from ._results import text_of
 from ._signatures import bound, by_parameter, kind_of, signature_of
+from ._tags import TAGS_MAX, TRACE_TAGS
 from ._task_schedules import is_scheduled, set_schedules
+from ._tracing import Tracer, trace_tags
+from ._validation import problem_of, validated
 from ._values import ValueCodec
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
 from .errors import Refuse
-from .jobs import Ability, JobOptions, Seconds, check_name, milliseconds
+from .jobs import Ability, Job, JobOptions, Seconds, as_sent, check_name, milliseconds
 from .schedules import ScheduleOptions
 from .worker import Worker, is_coroutine_function, refuse_generator
-
-log = logging.getLogger("quorate")
 
 P = ParamSpec("P")
 #: What a task's job produces, and what a plain call returns: the same, or the coroutine of an `async` function.
 R = TypeVar("R")
 C = TypeVar("C")
+H = TypeVar("H", bound=WorkerHook)
 
 #: The most types that one claim names.
 _TYPES_MAX = 100
@@ -106,6 +111,22 @@ class Task(Generic[P, R, C]):
     def __repr__(self) -> str:
         return f"<task {self.type}>"
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle it by its name, like a function, or else by its app and type."""
+        name = getattr(self, "__qualname__", "")
+        found = getattr(sys.modules.get(self.__module__), name, None)
+        if isinstance(found, Task) and found._kinds is self._kinds:
+            return _unpickle_task, (self.__module__, name, self._options)
+        return _unpickle_task, (self._app, self.type, self._options)
+
+    def _name_problem(self, *, with_queue: bool = True) -> str | None:
+        """Return why a server would refuse the task's type or queue, or `None`."""
+        if problem := problem_of("work_type", self.type):
+            return f"the task {name_of(self._function)} needs another `type`: {self.type!r} {problem}"
+        if with_queue and (problem := problem_of("queue", queue := self._options.get("queue"))):
+            return f"the task {name_of(self._function)} needs another `queue`: {queue!r} {problem}"
+        return None
+
     def options(self, **options: Unpack[JobOptions]) -> Self:
         """Return the task with other options for its jobs: `send.options(delay=60).add("a@example.org")`."""
         other = object.__new__(type(self))
@@ -117,16 +138,27 @@ class Task(Generic[P, R, C]):
 
         An argument may be an added job or a list of them. The new job waits for those, and its function gets their results.
         """
-        return AddedTask(self._app.client.add(**self.job(*args, **kwargs))._added, self._values("return"))
+        return AddedTask(run(self._app._add(self._app.client._client, self._job(args, kwargs))), self._values("return"))
+
+    def add_on_commit(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
+        """Add a call when the transaction of Django's default database commits, or at once outside a transaction.
+
+        The arguments and options are checked now, so an error still rolls the transaction back.
+        """
+        if not has_django():
+            raise RuntimeError("add_on_commit requires Django: with other libraries, call `add` after the commit")
+        self._app._add_on_commit(self._job(args, kwargs), "default")
 
     async def add_async(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncAddedTask[R]:
         """Add a call as a job, for asyncio."""
-        return AsyncAddedTask(await self._app.async_client.add(**self.job(*args, **kwargs)), self._values("return"))
+        return AsyncAddedTask(await self._app._add(self._app.async_client, self._job(args, kwargs)), self._values("return"))
 
     def job(self, /, *args: P.args, **kwargs: P.kwargs) -> dict[str, Any]:
         """Return a call as `Client.add` takes it, or `then` of `Claimed.complete`: the payload and the options."""
+        return self._app._tagged(self._job(args, kwargs))
+
+    def _job(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         options: dict[str, Any] = {name: it for name, it in self._options.items() if name in JobOptions.__annotations__}
-        tags = {name: value for hook in self._app._tags.all for name, value in hook().items()} | dict(options.get("tags") or {})
         given = options.get("depends_on") or ()
         needs = [given] if isinstance(given, str) or _is_job(given) else list(given)
         payload: dict[str, Any] = {}
@@ -134,8 +166,7 @@ class Task(Generic[P, R, C]):
         needs += [it for name in arguments for it in items_of(arguments[name], self._is_rest(name)).values() if _is_job(it)]
         for name, value in arguments.items():
             payload[name] = self._send(name, value, needs)
-        extra = {"depends_on": needs, "tags": tags}
-        return options | {name: it for name, it in extra.items() if it} | {"payload": payload}
+        return options | ({"depends_on": needs} if needs else {}) | {"payload": payload}
 
     def _is_rest(self, name: str) -> bool:
         return self._signature.parameters[name].kind is Parameter.VAR_KEYWORD
@@ -232,7 +263,7 @@ async def _check_result(job: AsyncClaimed, value: Any) -> None:
 
 async def _note_change(job: AsyncClaimed, value: Any, change: str, *, is_whole: bool) -> None:
     if not job.is_settled and job.lost is None:
-        log.warning("%s: a job that takes its result as an argument may fail: the result%s", job.id, change)
+        log_for(job).warning("%s: a job that takes its result as an argument may fail: the result%s", job.id, change)
         await job._note({"change": text_of(change)[:200], "outline": outline(value) if is_whole else ""})
 
 
@@ -291,6 +322,9 @@ class App:
         self._tasks: dict[str, Task[Any, Any, Any]] = {}
         self._around: HookRegistry[Hook] = HookRegistry()
         self._tags: HookRegistry[Callable[[], Mapping[str, str]]] = HookRegistry()
+        self._on_start: HookRegistry[WorkerHook] = HookRegistry()
+        self._on_stop: HookRegistry[WorkerHook] = HookRegistry()
+        self._tracers: dict[str, Tracer] = {}
 
     def __reduce__(self) -> Any:
         """Let it cross to another process, which finds it by its name."""
@@ -322,6 +356,44 @@ class App:
             self._clients = made, Client._of(made)
         return self._clients
 
+    def _tagged(self, job: dict[str, Any]) -> dict[str, Any]:
+        """Return a job with the tags of the hooks and the tracers. Its own tags take precedence."""
+        if not (self._tags.all or self._tracers):
+            return job
+        tags, own = {name: value for hook in self._tags.all for name, value in hook().items()}, dict(job.get("tags") or {})
+        if (parent := running_job()) is not None:
+            for name in ("unique", "schedule"):
+                if tags.get(name) == parent.job.tags.get(name):
+                    tags.pop(name, None)
+        tags |= trace_tags(self._tracers.values(), TAGS_MAX - len({*tags, *own} - {*TRACE_TAGS}) - bool(job.get("unique")))
+        return job | {"tags": tags | own} if tags else job
+
+    async def _add(self, client: AsyncClient, job: dict[str, Any]) -> AsyncAdded:
+        if not self._tracers:
+            return await client.add(**self._tagged(job))
+        with ExitStack() as stack:
+            setters = [
+                stack.enter_context(it.send(job.get("queue") or "default", job["type"])) for it in self._tracers.values()
+            ]
+            added = await client.add(**self._tagged(job))
+            for set_attribute in setters:
+                set_attribute("messaging.message.id", added.id)
+            return added
+
+    def _add_on_commit(self, job: dict[str, Any], database: str | None, then: Callable[[], object] = lambda: None) -> None:
+        """Add a job and call `then`: after the commit if this Django database is in a transaction, or else at once."""
+
+        def add() -> None:
+            run(self._add(self.client._client, job))
+            then()
+
+        if database and (connection := import_module("django.db").connections[database]).in_atomic_block:
+            # The caller may change the arguments, or leave its span, before the commit.
+            job["payload"], context = validated(as_sent(job["payload"], job | {"payload": None}))["payload"], copy_context()
+            connection.on_commit(lambda: context.run(add))
+        else:
+            add()
+
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
     @overload
@@ -337,7 +409,7 @@ class App:
         for name in options:
             check_name(name, ScheduleOptions, "option of a task")
         if function is None:
-            return functools.partial(self._add_task, options)
+            return lambda function: self._add_task(options, function)
         return self._add_task(options, function)
 
     def _add_task(self, options: ScheduleOptions, function: Callable[..., Any]) -> Task[Any, Any, Any]:
@@ -354,6 +426,8 @@ class App:
                 task._signature.bind()
             except TypeError as error:
                 raise TypeError(f"{task.type} runs by a schedule, so that its parameters need defaults: {error}") from None
+        if problem := task._name_problem():
+            warnings.warn(problem, stacklevel=3)
         self._tasks[task.type] = task
         return task
 
@@ -361,8 +435,8 @@ class App:
         """Return the module that defines something now. If it is loaded again, forget its earlier tasks and hooks."""
         if (now := ModuleLoad.current()).file is not None:
             self._tasks = {name: it for name, it in self._tasks.items() if not now.repeats(it._module_load)}
-            self._around.forget(now)
-            self._tags.forget(now)
+            for hooks in (self._around, self._tags, self._on_start, self._on_stop):
+                hooks.forget(now)
         return now
 
     def around(self, hook: Callable[[Any], Iterator[None]]) -> Callable[[Any], Iterator[None]]:
@@ -381,19 +455,32 @@ class App:
         self._tags.add(hook, self._module_load())
         return hook
 
+    def on_start(self, hook: H) -> H:
+        """Call a plain or `async` function in each worker process before its first claim. An error ends the worker."""
+        refuse_generator(hook)
+        self._on_start.add(hook, self._module_load())
+        return hook
+
+    def on_stop(self, hook: H) -> H:
+        """Call a plain or `async` function in each worker process after its last job. An error is logged."""
+        refuse_generator(hook)
+        self._on_stop.add(hook, self._module_load())
+        return hook
+
     @contextmanager
-    def inline(self) -> Iterator[None]:
+    def inline(self, *, run: bool = True) -> Iterator[list[Job]]:
         """Have `add` run tasks at once and in this process, until the block ends: for tests that need no server.
 
+        The block gets the list of added jobs. With `run=False`, jobs are only recorded there.
         A task that fails is tried again without a pause; `add` raises what its last attempt raises. No client of the
         process, or of a Python program that it starts, reaches a server meanwhile, except for that of the fixture
         `quorate_server`: their calls raise `QuorateError`.
         """
-        made = InlineClient(self._function_for)
+        made = InlineClient(self._function_for, run=run)
         before, self._clients = self._clients, (made, Client._of(made))
         try:
             with _testing.instead(""):
-                yield
+                yield made.added
         finally:
             self._clients = before
 
@@ -449,12 +536,25 @@ class App:
 
     def _outline(self) -> list[str]:
         """Name its tasks, their variables and its hooks, which another process must find, too."""
-        hooks = [getattr(it, "__qualname__", "hook") for it in (*self._around.all, *self._tags.all)]
+        hooks = [
+            getattr(it, "__qualname__", "hook")
+            for it in (*self._around.all, *self._tags.all, *self._on_start.all, *self._on_stop.all)
+        ]
         variables = [name for task in self._tasks.values() for name in variables_of_main(task._function)]
-        return sorted([*self._tasks, *hooks, *variables])
+        return sorted([*self._tasks, *self._tracers, *hooks, *variables])
 
     def _hooks(self, job: AsyncClaimed) -> list[Hook]:
-        return [keep_transactions, *self._around.all] if isinstance(job, InlineJob) else self._around.all
+        hooks = [*(it.process for it in self._tracers.values()), *self._around.all] if self._tracers else self._around.all
+        return [keep_transactions, *hooks] if isinstance(job, InlineJob) else hooks
+
+    def _subscription(self) -> tuple[list[str], list[str]]:
+        """Return the queues and the types that a worker claims by default. An empty list means all."""
+        if not self._tasks:
+            raise RuntimeError(
+                f"the app of {self._home} has no tasks: import the modules that have them, or name them in `modules`"
+            )
+        queues = dict.fromkeys(task._options.get("queue", "default") for task in self._tasks.values())
+        return list(queues), list(self._tasks) if len(self._tasks) <= _TYPES_MAX else []
 
     def _result_type(self, type: str) -> ValueCodec | None:
         return self._tasks[type]._values("return") if type in self._tasks else None
@@ -472,20 +572,21 @@ class _AppWorker(Worker):
     def __init__(self, app: App, queues: Sequence[str], **options: Any) -> None:
         for module in app._modules:
             import_module(module)
-        if not app._tasks:
-            raise RuntimeError(
-                f"the app of {app._home} has no tasks: import the modules that have them, or name them in `modules`"
-            )
+        named, types = app._subscription()
         for task in app._tasks.values():
+            if problem := task._name_problem(with_queue=not queues):
+                raise ValueError(problem)
             for name in task._signature.parameters:
                 task._values(name)  # That Pydantic is missing is reported now, not by each job.
-        types = list(app._tasks) if len(app._tasks) <= _TYPES_MAX else []
-        named = queues or dict.fromkeys(task._options.get("queue", "default") for task in app._tasks.values())
         options |= {"types": types, "client": app.async_client, "dependencies": True}
-        super().__init__(_leave, *named, **options)
-        self._app, self._takes_turns = app, not queues
+        super().__init__(_leave, *(queues or named), **options)
+        self._app, self._takes_turns = app, bool(named) and not queues
+        self._on_start, self._on_stop = app._on_start.all, app._on_stop.all[::-1]
         limits = {name: task._options.get("run_max") for name, task in app._tasks.items()}
         self._limits = {name: milliseconds("run_max", it) / 1000 for name, it in limits.items() if it}
+
+    def _flushes(self) -> list[WorkerHook]:
+        return [it.flush for it in self._app._tracers.values()]
 
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:
         self._turn(1)
@@ -502,3 +603,8 @@ def _unpickle_app(module: str, name: str, others: Sequence[str] = ()) -> App:
     for other in others:
         import_module(other)
     return cast(App, app)
+
+
+def _unpickle_task(owner: App | str, name: str, options: JobOptions) -> Any:
+    task = owner._tasks[name] if isinstance(owner, App) else getattr(import_module(owner), name)
+    return task if task._options == options else task.options(**options)

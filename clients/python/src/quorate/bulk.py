@@ -14,7 +14,7 @@ from .jobs import Seconds, State, as_sent, check_name, since_epoch
 class JobFilter(TypedDict, total=False):
     """The jobs that meet all of these conditions; without any, all jobs."""
 
-    #: Their ids, at most 1000. Not for `count` and `errors`.
+    #: Their ids, at most 1000. Not for `list`, `count` and `errors`.
     ids: Iterable[str]
     #: The queue that they are in.
     queue: str
@@ -119,6 +119,8 @@ def as_change(changes: Mapping[str, Any]) -> dict[str, Any]:
     """Return changes as `POST /work/change` takes them."""
     for name in changes:
         check_name(name, JobChanges, "change of a job")
-    body = as_sent(None, {name: value for name, value in changes.items() if name != "payload"})
+    body = as_sent(changes.get("payload"), {name: value for name, value in changes.items() if name != "payload"})
     del body["payload"]
+    if "tags" in body:
+        body["tags"] = changes["tags"]  # Only adds drop trace tags.
     return body | ({"payload": changes["payload"]} if "payload" in changes else {})

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import builtins
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from types import TracebackType
-from typing import Any, Self, Unpack
+from typing import Any, Literal, Self, Unpack
 
 from ._handles import AsyncAdded, AsyncClaimed
 from ._io import in_a_loop, run
@@ -14,6 +15,7 @@ from .aio import AsyncClient
 from .bulk import ErrorGroup, JobChanges, JobFilter
 from .errors import JobEnded
 from .jobs import Ability, Dependency, Job, JobOptions, Seconds, has_succeeded
+from .queues import Queue, QueueSettings
 from .schedules import Schedule, ScheduleOptions
 
 
@@ -298,3 +300,29 @@ class Client:
             except GeneratorExit:
                 job._leave()
                 raise
+
+    def queues(self) -> list[Queue]:
+        """Return all queues, by name."""
+        return run(self._client.queues())
+
+    def queue(self, name: str) -> Queue | None:
+        """Return a queue with its counts and settings, or `None` if it doesn't exist."""
+        return run(self._client.queue(name))
+
+    def set_queue(self, name: str, **settings: Unpack[QueueSettings]) -> Queue:
+        """Create or configure a queue. Other settings stay unchanged."""
+        return run(self._client.set_queue(name, **settings))
+
+    def pause_queue(self, name: str) -> None:
+        """Pause a queue: it accepts jobs, but workers get none."""
+        run(self._client.pause_queue(name))
+
+    def resume_queue(self, name: str) -> None:
+        """Resume a paused queue."""
+        run(self._client.resume_queue(name))
+
+    def list(
+        self, *, limit: int | None = None, order: Literal["oldest", "newest"] = "oldest", **filter: Unpack[JobFilter]
+    ) -> builtins.list[Job]:
+        """Return the jobs that meet the conditions: all of them, or the first `limit`."""
+        return run(self._client.list(limit=limit, order=order, **filter))

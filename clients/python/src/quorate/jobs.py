@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict
 
+from ._multidicts import has_multidicts, refuse_repeated_values
+from ._tags import fit_trace_tags
 from ._unique import key_of
 
 #: A time span: seconds, or a `timedelta`.
@@ -128,6 +130,8 @@ def check_name(name: str, options: type, what: str) -> None:
 
 def as_sent(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
     """Return a job as `POST /work/add` takes it."""
+    if has_multidicts():
+        refuse_repeated_values([payload, options.get("tags")])
     body: dict[str, Any] = {"payload": payload}
     for name, value in options.items():
         if value is None:
@@ -152,6 +156,8 @@ def as_sent(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
     elif body.get("unique") is False:
         del body["unique"]
         body.pop("on_duplicate", None)
+    if "tags" in body and isinstance(body["tags"], Mapping):
+        body["tags"] = fit_trace_tags(body["tags"], is_unique="unique" in body)
     return body
 
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import functools
 import inspect
 import logging
 import os
 import sys
-import time
+import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
@@ -17,11 +18,17 @@ from contextvars import Context, copy_context
 from types import FunctionType, MethodType
 from typing import Any, Unpack
 
-from ._failures import described, failure
-from ._handles import AsyncClaimed, _current
+from ._clock import monotonic
+from ._context import _current
+from ._django_caches import Caches, restore_caches, save_caches
+from ._failures import failure
+from ._gevent import isolate_event_loops
+from ._handles import AsyncClaimed
 from ._heartbeat import BUSY
-from ._io import has_loop, in_a_loop
+from ._io import has_loop, in_a_loop, with_real_clock
 from ._json import encoded
+from ._lifecycle import WorkerHook, run_hook, run_stop_hooks
+from ._logs import enable_logger, log_failure, log_for
 from ._results import cut, text_of
 from ._shared_memory import PendingClaim
 from ._signals import SignalHandler
@@ -52,6 +59,8 @@ _REPORTS_MAX = 512
 _RETRY_DELAY = 1.0
 #: How long a worker whose token is refused waits for another in its file, s. A token's name is free only once it is revoked.
 _TOKEN_ROTATION_TIMEOUT = 3.0
+#: How long each stop hook may take when a worker has to abandon running functions, s.
+_CLEANUP_TIMEOUT = 5.0
 
 _STOPPING = "the worker was stopping"
 
@@ -77,6 +86,11 @@ class Worker:
     _limits: Mapping[str, float] = {}
     #: Whether its queues take turns at being the first.
     _takes_turns = False
+    #: Whether its process was forked, so that the `atexit` handlers are those of the parent.
+    _is_forked = False
+    #: The hooks for its start and end.
+    _on_start: Sequence[WorkerHook] = ()
+    _on_stop: Sequence[WorkerHook] = ()
 
     def __init__(
         self,
@@ -117,6 +131,10 @@ class Worker:
         """Return the function that does a job."""
         return self._function
 
+    def _flushes(self) -> list[WorkerHook]:
+        """Return the functions that send buffered traces."""
+        return []
+
     def _turn(self, turns: int) -> None:
         """Put a later queue first, if the queues take turns. The servers look at the others only when the first is empty."""
         if self._takes_turns:
@@ -139,7 +157,7 @@ class Worker:
         run = _WorkerRun(self)
         with SignalHandler(run.stop, run.give_up):
             # In a notebook this thread has an event loop that runs.
-            in_a_loop(run.work) if has_loop() else asyncio.run(run.work())
+            in_a_loop(run.work) if has_loop() else asyncio.run(with_real_clock(run.work()))
 
     async def work(self) -> None:
         """Do what `run` does, as a coroutine, until it is stopped."""
@@ -175,6 +193,9 @@ class _WorkerRun:
         #: Whether a claim is on its way, alone or with the end of a job.
         self._is_claiming = False
         self._threads = ThreadPool()
+        #: Django's cache connections: those of each thread, and the idle connections of `async` functions.
+        self._thread_caches: dict[int, Caches] = {}
+        self._idle_caches: list[Caches] = []
         #: How long the function takes, s, smoothed.
         self._mean_duration = float("inf")
         #: How long jobs may wait for their beginning, s, and whether one has begun, or was too late, since the last claim.
@@ -222,28 +243,33 @@ class _WorkerRun:
         assert self._loop is not None
         with suppress(RuntimeError):  # The loop has just ended.
             self._loop.call_soon_threadsafe(self._on_overdue, token)
+        # If the function blocks the event loop, the process is about to be killed.
+        for flush in self._worker._flushes():
+            threading.Thread(target=flush, name="quorate-flush", daemon=True).start()
 
     def _on_overdue(self, token: int) -> None:
         """Free the slot of a function that outlasts its time limit. Only the end of the process can end the function."""
         for task, job in [it for it in self._under_way.items() if it[1].token == token]:
+            if job.lost in ("lost", "expired") and not job._has_timed_out:
+                job._lose(job.lost, at_limit=True)  # The limit wasn't known yet when the lease ended.
             job._return()
             self._overdue.add(task)
             self._free(task)
             if self._worker._is_replaced or len(self._overdue) > self._worker._concurrency + _OVERDUE_MAX:
-                log.error("%s has exceeded its run_max, and its function goes on: this worker ends", job.id)
+                log_for(job).error("%s has exceeded its run_max, and its function goes on: this worker ends", job.id)
                 self._is_stopping = self._is_stuck = True
             else:
-                log.error("%s has exceeded its run_max, and its function goes on: other jobs get its slot", job.id)
+                log_for(job).error("%s has exceeded its run_max, and its function goes on: other jobs get its slot", job.id)
 
     def _on_refusal(self, refusal: ApiError) -> None:
         """End the run unless another token may come: without one it can neither keep a job nor report it."""
         token = self._client._servers.token
         token.renew(token.current)
         if self._refused is None or self._refused[0] != token.current:
-            self._refused = token.current, time.monotonic()
+            self._refused = token.current, monotonic()
             if token.file:
                 log.warning("the access token is refused: %s", refusal)
-        if self._refusal is None and not (token.file and time.monotonic() - self._refused[1] < _TOKEN_ROTATION_TIMEOUT):
+        if self._refusal is None and not (token.file and monotonic() - self._refused[1] < _TOKEN_ROTATION_TIMEOUT):
             self._refusal, self._is_stopping, self._has_given_up = refusal, True, True
             self._leave_all()
             self._wake.set()
@@ -257,11 +283,26 @@ class _WorkerRun:
     async def work(self) -> None:
         """Claim jobs and have them done, until told to stop."""
         self._loop = asyncio.get_running_loop()
-        with self._leases.claims() as self._pending_claim:
-            await self._work()
+        isolate_event_loops()
+        self._worker._runs.add(self)
+        try:
+            for hook in self._worker._on_start:
+                await run_hook(hook, self._threads)
+            enable_logger()
+            try:
+                with self._leases.claims() as self._pending_claim:
+                    await self._work()
+            finally:
+                await self._clean_up()
+        finally:
+            self._worker._runs.discard(self)
+            self._threads.end()
+
+    async def _clean_up(self, *more: WorkerHook) -> None:
+        timeout = _CLEANUP_TIMEOUT if self._overdue or self._has_given_up else None
+        await run_stop_hooks([*self._worker._on_stop, *self._worker._flushes(), *more], self._threads, timeout)
 
     async def _work(self) -> None:
-        self._worker._runs.add(self)
         self._leases.prepare(may_kill=self._worker._owns_process)
         self._leases.on_refusal.add(self._forward_refusal)
         self._leases.on_overdue.add(self._forward_overdue)
@@ -291,13 +332,11 @@ class _WorkerRun:
             self._leases.on_overdue.discard(self._forward_overdue)
             if self._worker._owns_process:
                 self._leases.prepare(may_kill=False)
-            self._worker._runs.discard(self)
             # Ends of jobs may still be on their way, and a job that comes with one must be requeued.
             self._is_stopping = True
             self._leave_all()
             for task in [*self._under_way, *self._overdue, *([claiming] if claiming else [])]:
                 task.cancel()
-            self._threads.end()
 
     async def _finish(self) -> None:
         """Wait for the jobs that are under way, and raise the reason for the end of the run, if there is one."""
@@ -309,6 +348,7 @@ class _WorkerRun:
             raise self._refusal
         if self._overdue and self._worker._owns_process:
             # Python's own end would wait for such functions.
+            await self._clean_up(*([] if self._worker._is_forked else [atexit._run_exitfuncs]))
             self._leave_all()
             logging.shutdown()
             with suppress(AttributeError, OSError, ValueError):
@@ -370,7 +410,7 @@ class _WorkerRun:
         )
 
     def _claim_deadline(self) -> float:
-        return time.monotonic() + _START_TIMEOUT if self._under_way else float("inf")
+        return monotonic() + _START_TIMEOUT if self._under_way else float("inf")
 
     async def _take(self, claim: dict[str, Any], send_claim: Callable[[], Awaitable[list[dict[str, Any]]]]) -> None:
         """Make a claim that the heartbeat process knows of. Its jobs become ready, unless they can't wait for a slot."""
@@ -403,7 +443,7 @@ class _WorkerRun:
         is_starved = self._was_late and not self._has_begun
         self._start_timeout = self._start_timeout * 2 if is_starved else _START_TIMEOUT
         self._has_begun = self._was_late = False
-        now, limits = time.monotonic(), self._worker._limits
+        now, limits = monotonic(), self._worker._limits
         begins_by, held = now + self._start_timeout, []
         for job, slot in zip(jobs, self._leases.enter([job.token for job in jobs]), strict=True):
             job._slot, job._begins_by, job._loop, job._pauses = slot, begins_by, self._loop, self._pauses
@@ -440,14 +480,14 @@ class _WorkerRun:
 
     async def _do(self, job: AsyncClaimed) -> None:
         """Have the function do a job, free its slot for another, and report what came of it."""
-        begun = time.monotonic()
+        begun = monotonic()
         if (outcome := await self._call(job)) is None:
             # It waited for a job that took long, and has been requeued.
             self._mean_duration, self._was_late = max(self._mean_duration, _START_TIMEOUT), True
             self.jobs_left += 1
             return
         result, error = outcome
-        lasted = time.monotonic() - begun
+        lasted = monotonic() - begun
         # One slow job among many short ones says little.
         self._mean_duration = (
             lasted
@@ -455,11 +495,15 @@ class _WorkerRun:
             else self._mean_duration * 0.9 + min(lasted, self._mean_duration * 4 + 1e-4) * 0.1
         )
         if job.lost is not None:
-            log.warning("%s isn't this worker's any more: %s", job.id, job.lost)
-        elif error is not None and not job.is_settled:
-            log.warning("%s failed after %.3f s: %s", job.id, lasted, described(error, job._masked))
+            log_for(job).warning("%s isn't this worker's any more: %s", job.id, job.lost)
+            if job.attempt == job._max_attempts and not (
+                job._has_timed_out or job.is_settled or job.lost == "cancel_requested"
+            ):
+                log_failure(job, "has lost its lease", TimeoutError(f"{job.type}: the lease ended before the function"))
+        elif (failed := job._failure if job.is_settled else error) is not None:
+            log_failure(job, f"failed after {lasted:.3f} s", failed)
         elif log.isEnabledFor(logging.INFO):
-            log.info("%s ended after %.3f s", job.id, lasted)
+            log_for(job).info("%s ended after %.3f s", job.id, lasted)
         if job.is_settled or job.lost is not None:
             return
         if isinstance(error, Retry) and error.pause_share:
@@ -516,6 +560,8 @@ class _WorkerRun:
         assert self._loop is not None
         job._on_lose = functools.partial(self._loop.call_soon_threadsafe, this.cancel)
         _current.set(job)
+        if self._idle_caches:
+            restore_caches(self._idle_caches.pop())
         try:
             return await function(job), None
         except BaseException as error:  # A function may raise anything, `SystemExit` and a `CancelledError` of its own as well.
@@ -527,18 +573,24 @@ class _WorkerRun:
         finally:
             job._on_lose = None
             job._return()
+            if caches := save_caches():
+                self._idle_caches.append(caches)
 
     def _call_here(self, function: Callable[[Claimed], Any], job: AsyncClaimed) -> tuple[Any, BaseException | None] | None:
         """Do the same for a function that blocks, in its thread."""
         if not self._may_begin(job):
             return None
         _current.set(claimed := Claimed(job))
+        if self._thread_caches:
+            restore_caches(self._thread_caches.get(threading.get_ident()))
         result = None
         try:
             return (result := function(claimed)), None
         except BaseException as error:  # A function may raise anything, `SystemExit` and `StopIteration` as well.
             return None, error
         finally:
+            if caches := save_caches():
+                self._thread_caches[threading.get_ident()] = caches
             if not inspect.isawaitable(result):
                 job._return()
 
@@ -549,7 +601,7 @@ class _WorkerRun:
             return False
         self._has_begun = True
         if log.isEnabledFor(logging.INFO):
-            log.info("%s begins: %s, attempt %d", job.id, job.type, job.attempt)
+            log_for(job).info("%s begins: %s, attempt %d", job.id, job.type, job.attempt)
         return True
 
     async def _report(self, job: AsyncClaimed, result: Any, error: BaseException | None) -> None:
@@ -560,29 +612,29 @@ class _WorkerRun:
                     return await job.complete(result)
                 return await job.fail(**failure(error, job._masked))
             except StaleToken as stale:
-                log.warning("%s was given to another worker: %s", job.id, stale)
+                log_for(job).warning("%s was given to another worker: %s", job.id, stale)
                 return None
             except (TypeError, ValueError, RecursionError) as problem:
                 # The work is done all the same.
-                log.warning("%s: its result is kept as text, for it isn't JSON: %s", job.id, problem)
+                log_for(job).warning("%s: its result is kept as text, for it isn't JSON: %s", job.id, problem)
                 result = text_of(result)
                 continue
             except TooLarge:
-                log.warning("%s: its result is too large, and only its beginning is kept", job.id)
+                log_for(job).warning("%s: its result is too large, and only its beginning is kept", job.id)
                 result = cut(result)
                 continue
             except ApiError as refusal:
                 if refusal.status == 401:
                     self._on_refusal(refusal)
                 elif isinstance(refusal, InvalidArgument) and error is None and not isinstance(result, str):
-                    log.warning("%s: its result is kept as text, because the server refuses it: %s", job.id, refusal)
+                    log_for(job).warning("%s: its result is kept as text, because the server refuses it: %s", job.id, refusal)
                     result = cut(result)
                     continue
                 elif not refusal.retryable:
-                    log.warning("%s: what became of it is refused: %s", job.id, refusal)
+                    log_for(job).warning("%s: what became of it is refused: %s", job.id, refusal)
                     error, result = (refusal, None) if error is None else (QuorateError(str(refusal)), None)
             except QuorateError as problem:
-                log.warning("%s: the queue doesn't know yet what became of it: %s", job.id, problem)
+                log_for(job).warning("%s: the queue doesn't know yet what became of it: %s", job.id, problem)
             await asyncio.sleep(_RETRY_DELAY)
         return None
 

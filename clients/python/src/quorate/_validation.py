@@ -1,0 +1,106 @@
+"""The server's checks of a new job, for code that can't ask a server. A test compares the two."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from ._json import encoded
+from ._tags import TAGS_MAX, fits
+from .errors import InvalidArgument, TooLarge
+
+#: A test of a value, and what it requires.
+Rule = tuple[Callable[[Any], object], str]
+
+RESULT_MAX = 256 << 10
+_PAYLOAD_MAX, _KEY_MAX, _DELAY_MAX = 1 << 20, 4096, 100 * 365 * 86_400_000
+
+
+def _name(longest: int, more: str = "") -> Rule:
+    pattern = f"[A-Za-z0-9._{more}-]{{1,{longest}}}"
+    return lambda it: isinstance(it, str) and re.fullmatch(pattern, it), f"1 to {longest} characters of A-Z a-z 0-9 ._{more}-"
+
+
+def _number(least: int, most: int, *, whole: bool = True) -> Rule:
+    wanted = f"{'an integer' if whole else 'a number'} from {least} to {most}"
+    return lambda it: type(it) in (int, float) and least <= it <= most and not (whole and it % 1), wanted
+
+
+def _choice(*words: str) -> Rule:
+    return words.__contains__, f"one of {', '.join(words)}"
+
+
+def _entries(test: Callable[[str, Any], bool], of: str) -> Rule:
+    return (
+        lambda it: isinstance(it, dict) and len(it) <= TAGS_MAX and all(fits(key) and test(key, it[key]) for key in it),
+        f"a dict of at most {TAGS_MAX} {of} of at most 256 bytes",
+    )
+
+
+_ID = _name(128, ":")
+_KEY: Rule = (
+    lambda it: fits(it, _KEY_MAX) and re.fullmatch(r"[^\x00-\x1f\x7f]+", it),
+    "1 to 4096 bytes without control characters",
+)
+_RULES: dict[str, Rule] = {
+    "work_id": _ID,
+    "queue": _name(128),
+    "work_type": _name(64),
+    "group": _KEY,
+    "share": _KEY,
+    "unique": (lambda it: it and fits(it, _KEY_MAX), "1 to 4096 bytes"),
+    "priority": _number(0, 100),
+    "delay_ms": _number(0, _DELAY_MAX),
+    "run_at_ms": _number(0, 2**53 - 1),
+    "lease_ms": _number(100, 43_200_000),
+    "run_max_ms": _number(100, _DELAY_MAX),
+    "expires_in_ms": _number(1, _DELAY_MAX),
+    "max_attempts": _number(1, 1000),
+    "depends_min": _number(1, 1000),
+    "depends_on": (lambda it: len(it) <= 1000 and all(map(_ID[0], it)), "at most 1000 job ids"),
+    "on_dependency_failure": _choice("fail", "run"),
+    "on_duplicate": _choice("skip", "follow", "replace"),
+    "private": (lambda it: isinstance(it, bool), "true or false"),
+    "tags": _entries(lambda key, it: fits(it, _KEY_MAX) if key == "unique" else fits(it), "strings"),
+    "needs": _entries(lambda _, it: fits(it) or (type(it) is int and it >= 0), "whole numbers or strings"),
+    "backoff.initial_ms": _number(0, _DELAY_MAX),
+    "backoff.max_ms": _number(0, _DELAY_MAX),
+    "backoff.factor": _number(1, 1000, whole=False),
+    "backoff.jitter": _number(0, 1, whole=False),
+}
+
+
+def problem_of(field: str, value: Any) -> str | None:
+    """Return why a server would refuse the value of a field, or `None`."""
+    if field not in _RULES:
+        return "is unknown"
+    test, wanted = _RULES[field]
+    return None if value is None or test(value) else f"must be {wanted}"
+
+
+def validated(body: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy of the body of an add, as a server reads it. Raises the error that a server would return."""
+    job: dict[str, Any] = json.loads(encoded(body))
+    if len(encoded(job["payload"])) > _PAYLOAD_MAX:
+        raise TooLarge(413, {"error": "a payload has at most 1 MiB of JSON", "code": "payload_too_large"})
+    for field, value in (job | {f"backoff.{name}": it for name, it in job.get("backoff", {}).items()}).items():
+        if field not in ("payload", "backoff") and (problem := problem_of(field, value)):
+            raise invalid(field, problem)
+    for field, is_wrong, problem in (
+        ("run_at_ms", "delay_ms" in job, "can't be combined with `delay_ms`"),
+        ("on_duplicate", "unique" not in job, "requires `unique`"),
+        ("unique", job.get("depends_on"), "can't be combined with `depends_on`"),
+        ("unique", len({"unique", *job.get("tags", ())}) > TAGS_MAX, f"allows at most {TAGS_MAX - 1} other tags"),
+        ("unique", "unique" in job.get("tags", ()), "can't be combined with the tag `unique`"),
+        ("depends_min", job.get("depends_min", 0) > len(set(job.get("depends_on", ()))), "exceeds the number of dependencies"),
+    ):
+        if field in job and is_wrong:
+            raise invalid(field, problem)
+    return job
+
+
+def invalid(field: str, problem: str) -> InvalidArgument:
+    """Return a server's error for a field."""
+    return InvalidArgument(400, {"error": f"`{field}` {problem}", "code": "invalid_argument", "details": {"field": field}})

@@ -1,0 +1,132 @@
+"""`inline()` behaves like a server."""
+
+import asyncio
+from datetime import UTC, datetime
+
+import pytest
+
+import quorate
+
+TAGS = {str(it): "" for it in range(16)}
+VALUES = {
+    "id": ["inline:1", "a/b", "", 7],
+    "queue": ["a:b", "q" * 129, "a\n"],
+    "type": ["t" * 64, "t" * 65],
+    "priority": [0, 100, -1, 101, 1.5, 2.0, True, "1", None],
+    "share": ["a@example.org", "", "a\n", "ä" * 2049, 7],
+    "group": ["a b", ""],
+    "delay": [-1, 1e12, "1"],
+    "run_at": [datetime(2040, 1, 1), datetime(1960, 1, 1, tzinfo=UTC)],
+    "lease": [0.1, 0.09, 43201],
+    "run_max": [0, 0.1],
+    "expires_in": [0],
+    "max_attempts": [0, 1000, 1001],
+    "backoff": [{"factor": 0.5}, {"jitter": 2}, {"first": 1}, {"initial": 9, "most": 1}],
+    "tags": [TAGS, TAGS | {"a": ""}, {"a": 7}, {"a": None}, {"": ""}, {"a": "ä" * 129}, {"unique": "k"}, ["a"]],
+    "needs": [{"a": 0}, {"a": -1}, {"a": 1.5}, {"a": "b"}],
+    "unique": ["", "a\n", 7, True],
+    "on_duplicate": ["skip"],
+    "on_dependency_failure": ["run", "skip"],
+    "depends_on": [["missing"], ["a b"], []],
+    "depends_min": [1],
+    "private": [1],
+    "payload": ["x" * 2**20],
+    "colour": ["red"],
+}
+PAIRS = [
+    {"delay": 1, "run_at": datetime.now(UTC)},
+    {"unique": "a", "tags": TAGS},
+    {"unique": "b", "tags": {"unique": "c"}},
+    {"unique": "d", "tags": {"unique": "d"}},
+]
+
+
+@pytest.fixture
+def app():
+    return quorate.App()
+
+
+def test_options_are_validated_as_by_a_server(app, client):
+    def outcome(client, options):
+        try:
+            client.add(**{"queue": "validated"} | options)
+        except Exception as error:
+            return type(error)
+
+    different = []
+    for options in [*({name: it} for name, values in VALUES.items() for it in values), *PAIRS]:
+        real = outcome(client, options)
+        with app.inline(run=False):
+            if outcome(app.client, options) != real:
+                different.append(f"{options!s:.80}: {real}")
+    client.cancel_all(queue="validated")
+    assert not different, "\n".join(different)
+
+
+def test_a_snooze_uses_no_attempt_but_a_failure_does(app):
+    attempts = []
+
+    @app.task(delay=3600)
+    def deliver():
+        attempts.append((job := quorate.current_job()).attempt)
+        return job.release(60) if len(attempts) == 1 else job.fail("busy") if len(attempts) == 2 else "sent"
+
+    with app.inline():
+        assert (deliver.add().result(), attempts) == ("sent", [1, 1, 2])
+
+
+def test_a_failing_child_does_not_retry_its_parent(app):
+    calls = []
+
+    @app.task(max_attempts=2)
+    def child():
+        calls.append("child")
+        raise KeyError
+
+    @app.task
+    def parent():
+        child.add()
+        calls.append("parent")
+
+    with app.inline() as jobs:
+        with pytest.raises(KeyError):
+            parent.add()
+        assert [app.client.get(it.id).state for it in jobs] == ["completed", "failed"]
+    assert calls == ["child", "child", "parent"]
+
+
+def test_endless_chains_end_with_an_error(app):
+    @app.task
+    def fork():
+        fork.add()
+        fork.add()
+
+    @app.task
+    async def poll():
+        await poll.add_async()
+
+    @app.task
+    def follow():
+        quorate.current_job().complete(then=[follow.job()])
+
+    @app.task
+    def snooze():
+        quorate.current_job().release(1)
+
+    @app.task
+    def count(n):
+        return count.add(n - 1).result() + 1 if n else 0
+
+    with app.inline():
+        for add in (fork.add, follow.add, snooze.add, lambda: asyncio.run(poll.add_async())):
+            with pytest.raises(quorate.QuorateError, match="endless"):
+                add()
+        assert count.add(60).result() == 60
+
+
+def test_recorded_jobs_do_not_run(app):
+    send = app.task(type="send")(lambda to: pytest.fail(to))
+    with app.inline(run=False) as jobs, pytest.raises(quorate.QuorateError, match="only recorded"):
+        send.add(send.options(delay=2).add("a")).result()
+    assert [it.state for it in jobs] == ["scheduled", "blocked"]
+    assert (jobs[0].payload, jobs[0].raw["delay_ms"]) == ({"to": "a"}, 2000)
