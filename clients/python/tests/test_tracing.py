@@ -1,0 +1,111 @@
+"""OpenTelemetry, Sentry and trace tags."""
+
+from opentelemetry import baggage, context, propagate
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import BatchSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from test_examples import running
+from test_guest import run_program
+
+import quorate
+import quorate.otel
+
+TRACE = {"traceparent": f"00-{7:032x}-{8:016x}-01", "tracestate": "shop=1", "baggage": "user=ann"}
+
+
+def test_trace_tags_that_do_not_fit_are_dropped(server):
+    app = quorate.App(server.address)
+    app.tags(lambda: TRACE | {"baggage": "ä" * 129, "sentry-trace": None})
+    task = app.task(queue="tagged", type="send", delay=3600)(lambda: None)
+    for count, unique, kept in (
+        (0, False, {"traceparent", "tracestate"}),
+        (15, False, {"traceparent"}),
+        (15, True, {"unique"}),
+    ):
+        own = {str(it): "" for it in range(count)}
+        assert set(app.client.get(task.options(tags=own, unique=unique).add().id).tags) == {*own, *kept}
+
+
+def test_inherited_tags_lack_unique_and_schedule(server):
+    app = quorate.App(server.address)
+    app.tags(lambda: job.job.tags if (job := quorate.current_job()) else {})
+    task = app.task(queue="inherited", type="send")(lambda: task.job()["tags"])
+    with running(app.worker()):
+        assert task.options(unique="k", tags={"schedule": "nightly", "user": "ann"}).add().result(60) == {"user": "ann"}
+
+
+def test_one_trace_has_the_add_and_all_attempts(server):
+    app, exporter, provider = quorate.App(server.address), InMemorySpanExporter(), TracerProvider()
+    provider.add_span_processor(BatchSpanProcessor(exporter, schedule_delay_millis=600_000))
+    for _ in range(2):
+        quorate.otel.instrument(app, tracer_provider=provider)
+
+    @app.task(queue="traced", backoff={"initial": 0})
+    def send():
+        if error := {1: quorate.Retry, 2: KeyError}.get(quorate.current_job().attempt):
+            raise error
+        return baggage.get_baggage("user")
+
+    token = context.attach(propagate.extract(TRACE))
+    job = send.add()
+    context.detach(token)
+    with running(app.worker()):
+        assert job.result(60) == "ann"
+    spans = exporter.get_finished_spans()
+    provider.shutdown()
+    assert [it.name for it in spans] == ["send traced", *["process traced"] * 3]
+    assert [it.attributes.get("error.type") for it in spans] == [None, None, "KeyError", None]
+    assert {(it.context.trace_id, it.context.trace_state["shop"], it.attributes["messaging.message.id"]) for it in spans} == {
+        (7, "1", job.id)
+    }
+
+
+SENTRY = """
+import atexit, threading, time, quorate.sentry, sentry_sdk
+app, events = quorate.App(), []
+quorate.sentry.instrument(app)
+
+class Recorder(sentry_sdk.Transport):
+    def capture_envelope(self, envelope):
+        events.extend(filter(None, [envelope.get_event()]))
+    def flush(self, *_, **__):
+        print("flushed")
+
+sentry_sdk.init("http://key@127.0.0.1:9/1", transport=Recorder, traces_sample_rate=1.0, auto_enabling_integrations=False)
+sentry_sdk.set_tag("region", "eu")
+
+@app.task(queue="sentry", max_attempts=1)
+async def coroutine():
+    sentry_sdk.set_tag("region", sentry_sdk.get_isolation_scope()._tags["region"] + "2")
+    raise KeyError
+
+@app.task(queue="sentry", max_attempts=2, backoff={"initial": 0})
+def plain():
+    raise quorate.Retry("busy")
+
+@app.task(queue="sentry", max_attempts=1, run_max=2, priority=0)
+def hang():
+    worker.stop()
+    time.sleep(600)
+
+@atexit.register
+def report():
+    for it in events:
+        if "exception" in it:
+            kind = it["exception"]["values"][-1]["type"]
+            print("event", it["transaction"], kind, it["tags"]["region"], it["contexts"]["trace"]["trace_id"] == trace)
+
+with getattr(sentry_sdk, "start_transaction", sentry_sdk.start_span)(name="request"):
+    trace = sentry_sdk.get_traceparent()[:32]
+    hang.options(depends_on=[coroutine.add(), plain.add()], on_dependency_failure="run").add()
+worker = app.worker()
+worker._owns_process = True
+worker.run()
+"""
+
+
+def test_sentry_gets_each_failure_once_even_if_a_time_limit_ends_the_process(server):
+    lines = run_program(server, SENTRY).splitlines()
+    assert lines[0] == "flushed"
+    events = sorted(it for it in lines if it != "flushed")
+    assert events == ["event coroutine KeyError eu2 True", "event hang TimeoutError eu True", "event plain Retry eu True"]
