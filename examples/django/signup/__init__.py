@@ -1,0 +1,1 @@
+"""A Django application that welcomes new users in a job."""
