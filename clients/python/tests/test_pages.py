@@ -10,6 +10,7 @@ import threading
 import time
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import pairwise
 from pathlib import Path
 from urllib.error import URLError
 from urllib.parse import urlencode
@@ -280,8 +281,9 @@ def test_opentelemetry(program, quorate_worker):
     with traces.tracer.start_as_current_span("request"):
         job = traces.welcome.add("a")
     assert job.wait(20).tags["traceparent"].startswith("00-")
-    within, request = sorted(exporter.get_finished_spans(), key=lambda span: span.name == "request")
-    assert (within.name, within.parent.span_id) == ("welcome", request.context.span_id)
+    spans = {span.name: span for span in exporter.get_finished_spans()}
+    for parent, child in pairwise(["request", "send default", "process default", "welcome"]):
+        assert spans[child].parent.span_id == spans[parent].context.span_id
 
 
 def test_tests(program):
