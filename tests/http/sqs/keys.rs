@@ -224,7 +224,7 @@ async fn play(side: &mut Tenant, own: &str, handles: &[(String, Value)], seed: u
         3..9 => (
             "SendMessage",
             &*queue,
-            json!({"MessageBody": seed.to_string(), "MessageGroupId": word, "MessageDeduplicationId": place % 9}),
+            json!({"MessageBody": seed.to_string(), "MessageGroupId": word, "MessageDeduplicationId": queue.contains(".fifo").then_some(place % 9)}),
         ),
         9..13 => (
             "ReceiveMessage",
@@ -266,7 +266,11 @@ async fn play(side: &mut Tenant, own: &str, handles: &[(String, Value)], seed: u
             return Value::Null;
         }
     };
-    let mut response = side.program.call(action, queue, fields).await.json();
+    let response = side.program.call(action, queue, fields).await.json().to_string();
+    // An error repeats the request's handle, which has a random id.
+    let response =
+        response.replace(&format!("Value {}", held["ReceiptHandle"].as_str().unwrap()), "");
+    let mut response: Value = serde_json::from_str(&response).unwrap();
     if let Some(message) = response.pointer_mut("/Messages/0") {
         side.received.push((queue.to_owned(), message.clone()));
         *message = json!([message["Body"], message["Attributes"]]);
