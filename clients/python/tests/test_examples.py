@@ -160,6 +160,9 @@ def test_a_great_job_starts_while_small_ones_keep_coming(client, example):
 
 def test_each_example_says_how_it_is_used(example):
     for folder in sorted(path for path in EXAMPLES.iterdir() if path.is_dir()):
+        if folder.name in ("django", "nestjs"):  # Applications of several files, not scripts.
+            assert "curl " in (folder / "README.md").read_text()
+            continue
         if folder.name == "webhook":  # A web server loads it, and it needs its secret for that.
             command, said = "uvicorn receiver:app", ast.get_docstring(ast.parse((folder / "receiver.py").read_text()))
         else:
