@@ -20,6 +20,7 @@ use super::{
     call::judged, downstream::DownstreamStore, long_texts::lengthened, rate_limiter::RateLimiter,
 };
 use crate::{
+    encryption::encryption,
     http::{Connection, HttpResponse, TransportError, failure_of},
     monitor,
     nemesis::command_workers,
@@ -39,9 +40,11 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// node, and its faults would look like those of the whole cluster.
 const FALLBACK_TIME: Duration = Duration::from_secs(2);
 /// How long an idle connection stays usable. A stopping node announces this in its responses for half a second before
-/// it closes idle connections, so an older idle connection may close during the next call. The other half is for
-/// stalls of the harness and the node on a busy machine.
-const IDLE_MAX: Duration = Duration::from_millis(250);
+/// it closes idle connections, so an older idle connection may close during the next call.
+const IDLE_MAX: Duration = Duration::from_millis(400);
+/// The same without TLS, as in upgrades, where no request may fail. It leaves time for stalls on a busy machine. With TLS, so
+/// many more handshakes would take most of the CPU.
+const PLAIN_IDLE_MAX: Duration = Duration::from_millis(200);
 
 /// The queue of the writes through each node.
 const BARRIER: &str = "barrier";
@@ -363,9 +366,10 @@ impl RecordingClient {
 
     /// The kept connection, or a new one. A node that has ended it, or takes none, is left for the next.
     async fn connection(&mut self) -> Result<Connection, TransportError> {
+        let idle_max = if encryption().is_some() { IDLE_MAX } else { PLAIN_IDLE_MAX };
         match self.connection.take() {
             Some((kept, _)) if kept.has_ended() => self.leave(),
-            Some((kept, since)) if since.elapsed() < IDLE_MAX => return Ok(kept),
+            Some((kept, since)) if since.elapsed() < idle_max => return Ok(kept),
             _ => {}
         }
         for _ in 0..self.context.nodes.len() {
@@ -388,11 +392,9 @@ impl RecordingClient {
             Value::Null => (Method::GET, Bytes::new()),
             body => (Method::POST, body.to_string().into()),
         };
-        // The server counts the idle time from its response, which this thread may read much later.
-        let sent_at = Instant::now();
         let result = connection.call(method, &call.path, body, CALL_LIMIT).await;
         if matches!(&result, Ok(response) if response.status < 500) {
-            self.connection = Some((connection, sent_at));
+            self.connection = Some((connection, Instant::now()));
         } else {
             self.leave();
         }
