@@ -171,7 +171,7 @@ async fn read_as_it_comes(
         if bytes > bytes_max {
             return Err(too_large(bytes_max).into());
         }
-        // One connection of HTTP/2 may have many unfinished bodies. A small one that finds no room must arrive quickly.
+        // One connection of HTTP/2 may have many unfinished bodies. If the budget is full, a small one must arrive quickly.
         if bytes > SMALL_BYTES_MAX || body.discard_for.is_some() && !body.is_end_stream() {
             time_max = match budget.receive(part, bytes, declared.unwrap_or(0)).await {
                 Ok(()) => Duration::MAX,
