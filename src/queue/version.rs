@@ -31,7 +31,7 @@ impl Version {
     pub const SIXTH: Self = Self(6);
     /// The replicas keep the terms of their logs, and compare them. A schedule whose job is refused keeps its time. Ages
     /// restart when jobs become due, moved dead letters have a mark, unstarted jobs use no rate, `replace` supersedes older
-    /// jobs, failures take no space in a shortage, and keys may be any text.
+    /// jobs, failures take no space in a shortage, keys may be any text, and repeats ignore trace tags.
     pub const SEVENTH: Self = Self(7);
 
     /// Checks that this build can follow this version.
@@ -102,9 +102,12 @@ impl Command {
     /// earlier version, because replicas may be unable to read it.
     pub fn since(&self) -> u32 {
         match self {
-Self::ReleaseWith(_) | Self::SetShortage(_) | Self::Fail(Fail { retry: Retry::NeverInPlace, .. }) => 7,
-_ if self.has_text_key() => 7,
-Self::Within(within) => within.command.since().max(6),
+            Self::ReleaseWith(_)
+            | Self::SetShortage(_)
+            | Self::Fail(Fail { retry: Retry::NeverInPlace, .. }) => 7,
+            _ if self.has_text_key() => 7,
+            Self::Within(within) => within.command.since().max(6),
+            // Before a switch, the proposer has asked every replica.
             Self::Add(_)
             | Self::Claim(_)
             | Self::Start(_)
@@ -114,7 +117,6 @@ Self::Within(within) => within.command.since().max(6),
             | Self::Release(_)
             | Self::Cancel(_)
             | Self::WorkerDown(_)
-            // The proposer has already asked every replica.
             | Self::Switch(_) => 1,
             Self::Operate(operation) => operation.action.since(),
             Self::TakeOver(_)
@@ -123,8 +125,12 @@ Self::Within(within) => within.command.since().max(6),
             | Self::CompleteWith(_)
             | Self::Fire(_) => 4,
             Self::MakeRoom(_) => 5,
-            Self::AddUnique(_) | Self::CompleteUnique(_) | Self::PauseShare(_)
-| Self::AddTo(_) | Self::SetLease(_) | Self::CancelLate(_) => 6,
+            Self::AddUnique(_)
+            | Self::CompleteUnique(_)
+            | Self::PauseShare(_)
+            | Self::AddTo(_)
+            | Self::SetLease(_)
+            | Self::CancelLate(_) => 6,
         }
     }
 

@@ -487,7 +487,11 @@ impl Run {
             (state.rev(), state.deadlines(), state.list(&Filter::default(), None, 100))
         };
         let before = reads(&self.state);
-        let reply = self.send(call.commands.clone());
+        let mut commands = call.commands.clone();
+        if let ([Command::AddWith(add)], 7..) = (&mut commands[..], self.state.version()) {
+            add.jobs[0].tags.insert("traceparent".into(), "of the repeat".into());
+        }
+        let reply = self.send(commands);
         // Version 6 stored no source queue in a tombstone.
         let is_legacy = self
             .users

@@ -128,6 +128,7 @@ pub(crate) enum Rule {
     FilterByPause,
     FilterByShare,
     FilterByMark,
+    RepeatsIgnoreTraces,
 }
 
 const RULES: [Rule; 39] = [
@@ -201,7 +202,8 @@ const RULES_OF_GIVING_UP: [Rule; 14] = [
 ];
 
 /// The rules of version 7 that runs with collisions notice. `large.rs` has the others.
-const RULES_OF_COLLISIONS: [Rule; 56] = [
+const RULES_OF_COLLISIONS: [Rule; 57] = [
+    Rule::RepeatsIgnoreTraces,
     Rule::BlockedJobsDontAge,
     Rule::LettersAge,
     Rule::AgeAfterReplace,

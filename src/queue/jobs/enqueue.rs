@@ -16,11 +16,9 @@ use crate::{
     jobs::dependency::{self, InitialDependencyStatus},
     model::{
         attributes::SharedAttributes,
-        chain,
         job::{EndState, Job, JobRelations, OptionalFields, Phase, WakeTime, WorkerOutput},
         tags::Tags,
     },
-    state::FoundJobOrTombstone,
 };
 
 /// A list of jobs that has passed all checks.
@@ -93,9 +91,11 @@ impl State {
                 let is_own =
                     !matches!(command, Command::Within(it) if !it.reach.has(&add.job.queue));
                 let conditions = Some(&add.conditions).filter(|it| !it.is_empty());
-                let hash = chain::content_hash(&add.job, conditions);
-                let is_known =
-                    self.content_hash_of(&add.job.id) == Some(hash) && is_in_reach(&add.job.id);
+
+                let is_known = self
+                    .content_hash_of(&add.job.id)
+                    .is_some_and(|known| self.has_content(known, &add.job, conditions))
+                    && is_in_reach(&add.job.id);
                 let by_id = || is_known.then(|| self.added_to(&add.job.id, CallEffect::Duplicate));
                 return self.added_with_key(add).filter(|_| is_own).or_else(by_id);
             }
@@ -103,7 +103,7 @@ impl State {
         };
         let repeated = jobs.iter().enumerate().map(|(index, job)| {
             let conditions = conditions.get(index).filter(|it| !it.is_empty());
-            let is_same = self.content_hash_of(&job.id)? == chain::content_hash(job, conditions);
+            let is_same = self.has_content(self.content_hash_of(&job.id)?, job, conditions);
             (is_same && is_in_reach(&job.id)).then(|| self.duplicate_of(job, reach))
         });
         repeated.collect::<Option<_>>().map(CommandReply::Added)
@@ -161,9 +161,11 @@ impl State {
             let job_conditions = conditions.get(index as usize).filter(|it| !it.is_empty());
             check_fields(index, job, job_conditions)?;
             self.check_reach(index, job)?;
-            let content_hash = chain::content_hash(job, job_conditions);
+            let content_hash = self.content_hash(job, job_conditions);
             let known = self.content_hash_of(&job.id).or_else(|| in_batch.get(&job.id).copied());
-            if known.is_some_and(|known| known != content_hash) {
+            if known.is_some_and(|known| {
+                known != content_hash && !self.has_content(known, job, job_conditions)
+            }) {
                 return Err(Rejection::JobIdConflict { job: job.id.clone(), index });
             }
             if known.is_none() {
@@ -448,17 +450,6 @@ impl State {
             Delay::Until(at) if at <= self.wall => Phase::Pending,
             Delay::Until(at) => Phase::Scheduled(WakeTime::Wall(at)),
         }
-    }
-
-    fn content_hash_of(&self, id: &JobId) -> Option<u64> {
-        if let Some(merged) = self.merged_add(id) {
-            return Some(merged.content_hash);
-        }
-        Some(match self.find_or_moved(id)? {
-            FoundJobOrTombstone::Job(job) if self.has_reusable_id(&job) => return None,
-            FoundJobOrTombstone::Job(job) => job.content_hash,
-            FoundJobOrTombstone::Tombstone(_, tombstone) => tombstone.content_hash,
-        })
     }
 
     pub(crate) fn full(&self) -> Rejection {

@@ -140,8 +140,15 @@ impl Generator {
             mode =
                 Some(self.one_of(&[OnDuplicate::Skip, OnDuplicate::Follow, OnDuplicate::Replace]));
         }
+        self.trace(&mut job);
         self.recent.jobs.push((job.clone(), conditions.clone(), mode));
         (job, conditions, mode)
+    }
+
+    fn trace(&self, job: &mut NewJob) {
+        if self.entries.is_multiple_of(2) {
+            job.tags.insert("traceparent".to_owned(), self.entries.to_string());
+        }
     }
 
     fn claim_some(&mut self, commands: &mut Vec<Command>) {
@@ -230,7 +237,10 @@ impl Generator {
         let added = self.recent.jobs.iter().rfind(|it| it.0.id == job).cloned();
         match self.below(15) {
             0 | 12 => commands.push(Command::Fail(fail)),
-            1 => commands.extend(added.map(|it| add(vec![it]))),
+            1 => commands.extend(added.map(|mut it| {
+                self.trace(&mut it.0);
+                add(vec![it])
+            })),
             2 => {
                 let queue = if self.one_in(2) { queue } else { self.queue_among(&["a"]) };
                 commands.push(Command::CancelLate(CancelByToken { holding: fail.holding, queue }));

@@ -51,6 +51,28 @@ impl Model {
         self.known_or_moved(id).filter(|_| !is_outdated).map(|known| known.0)
     }
 
+    fn is_content(&self, tag: &str) -> bool {
+        self.version < 7
+            || self.ignores(Rule::RepeatsIgnoreTraces)
+            || !["traceparent", "tracestate", "baggage", "sentry-trace"].contains(&tag)
+    }
+
+    /// The part of a job that repeats are compared with.
+    pub(super) fn content(&self, job: &NewJob) -> NewJob {
+        let mut job = job.clone();
+        job.tags.retain(|tag, _| self.is_content(tag));
+        job
+    }
+
+    fn repeats(&self, first: &NewJob, job: &NewJob) -> bool {
+        let mut in_first_trace = self.content(job);
+        let stored = self.position_of(&job.id).map(|at| self.jobs[at].new.tags.clone());
+        in_first_trace
+            .tags
+            .extend(stored.into_iter().flatten().filter(|(tag, _)| !self.is_content(tag)));
+        [job, &self.content(job), &in_first_trace].contains(&first)
+    }
+
     /// What it was held to.
     fn conditions_known(&self, id: &JobId) -> Conditions {
         if let Some(merged) = self.merged_add(id) {
@@ -140,7 +162,8 @@ impl Model {
             }
             self.may_add_within(index, job)?;
             let taken = self.taken(&job.id).map(|taken| (taken, self.conditions_known(&job.id)));
-            let known = taken.or(earlier.map(|earlier| (&jobs[earlier], held_to(earlier))));
+            let in_batch = earlier.map(|earlier| self.content(&jobs[earlier]));
+            let known = taken.or(in_batch.as_ref().zip(earlier.map(held_to)));
             let in_list = |id: &JobId| jobs.iter().any(|job| job.id == *id);
             if known.is_none()
                 && let Some(id) =
@@ -151,7 +174,8 @@ impl Model {
                 return Err(invalid(index, "depends_on", &reason));
             }
             match known {
-                Some(same) if same == (job, held_to(index)) => {}
+                Some((first, conditions))
+                    if conditions == held_to(index) && self.repeats(first, job) => {}
                 Some(_) => {
                     let is_merged = self.merged_add(&job.id).is_some();
                     self.encounter_if(is_merged, "other content under a merged add's id");
@@ -306,7 +330,7 @@ impl Model {
             number: self.added,
             new: new.clone(),
             payload_rev: self.stored_as(new),
-            asked: new.clone(),
+            asked: self.content(new),
             is_local: self.reach.is_some() || self.adds_local_jobs,
             edits: Vec::new(),
             lease_default_ms: new.lease_ms.or(settings.default_lease_ms).unwrap_or(30_000),

@@ -198,7 +198,7 @@ impl Model {
         self.keep_later_deadline(at, &new);
         let answer = reply(&self.jobs[at].new, self.jobs[at].state_seen(), CallEffect::Duplicate);
         self.merged.push(Merged {
-            new: asked.clone(),
+            new: self.content(asked),
             held_to: held_to.clone(),
             answer: answer.clone(),
             until: self.clock + self.limits.memory_ms,
