@@ -269,6 +269,10 @@ pub struct SettleResponse {
     /// After `retrying`: when the next attempt may begin, in ms since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_at_ms: Option<u64>,
+    /// After `retrying`: `true` if the job won't run again in its queue, because it has moved to a dead-letter queue or
+    /// reaches its maximum age first; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub last_attempt: bool,
     /// After `completed`: the jobs of `then`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub then: Vec<AddedItem>,

@@ -56,3 +56,31 @@ async fn how_many_dead_letters_stay_is_a_setting_of_the_cluster() {
     let refused = site.put("/dead-letters", r#"{"max_jobs":-1}"#).await;
     assert_eq!(refused.failed(400, "invalid_argument")["field"], "max_jobs");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failure_says_when_the_queue_gives_up_on_the_job() {
+    let site = site().await;
+    let policies = [
+        ("moves", r#"{"dead_letters_to":"dead","dead_letters_after":2}"#),
+        ("ages", r#"{"max_age_ms":600000}"#),
+    ];
+    for (queue, policy) in policies {
+        assert_eq!(
+            site.send("PUT", &format!("/queues/{queue}"), &[], policy.as_bytes()).await.status,
+            201
+        );
+        site.done("/work/add", &json!({"work_id": queue, "queue": queue}).to_string()).await;
+        for (retry_in_ms, is_last) in [(0, Value::Null), (600_000, json!(true))] {
+            let claimed = site
+                .done("/work/claim", &json!({"node_id": "w", "queues": [queue]}).to_string())
+                .await;
+            let fail = json!({"work_id": queue, "token": claimed["work"]["token"], "retry_in_ms": retry_in_ms});
+            let failed = site.done("/work/fail", &fail.to_string()).await;
+            assert_eq!(
+                (&failed["status"], &failed["last_attempt"]),
+                (&json!("retrying"), &is_last),
+                "{queue}"
+            );
+        }
+    }
+}

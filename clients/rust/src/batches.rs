@@ -30,6 +30,11 @@ pub(super) trait Batchable: Sized + Send + Sync + 'static {
     /// The approximate length of the request's JSON, bytes.
     fn bytes(&self) -> usize;
 
+    /// Whether the request may refer to an earlier one, so that it must not overtake a batch in flight.
+    fn needs_earlier(&self) -> bool {
+        false
+    }
+
     /// Sends these requests as one batch. Returns a response for each request, in the same order.
     fn send(
         client: &Client,
@@ -42,6 +47,10 @@ impl Batchable for AddRequest {
 
     fn bytes(&self) -> usize {
         self.payload.as_ref().map_or(0, |payload| payload.get().len())
+    }
+
+    fn needs_earlier(&self) -> bool {
+        !self.depends_on.is_empty()
     }
 
     async fn send(client: &Client, jobs: &[Self]) -> Result<Vec<Item<AddedItem>>, ClientError> {
@@ -162,16 +171,15 @@ impl<R: Batchable> Batcher<R> {
         has_slot
     }
 
-    /// The next batch; `None` if no request waits, so that the task that sends batches must end.
+    /// The next batch; `None` if the task that sends batches must end: no request waits, or the next is left to the other task.
     fn take(&self) -> Option<(Vec<R>, Vec<ReplySender<R>>)> {
         let mut waiting = self.waiting.lock().expect("no holder of this lock panics");
-        let mut bytes = 0;
-        let fits = |(request, _): &&(R, ReplySender<R>)| {
+        let (mut bytes, is_alone) = (0, waiting.in_flight == 1);
+        let fits = |(position, (request, _)): &(usize, &(R, ReplySender<R>))| {
             bytes += request.bytes();
-            bytes <= BATCH_BYTES
+            (*position == 0 || bytes <= BATCH_BYTES) && (is_alone || !request.needs_earlier())
         };
-        let count = waiting.asked.iter().take(BATCH_ITEMS_MAX).take_while(fits).count();
-        let count = count.max(1).min(waiting.asked.len());
+        let count = waiting.asked.iter().take(BATCH_ITEMS_MAX).enumerate().take_while(fits).count();
         if count == 0 {
             waiting.in_flight -= 1;
             return None;
@@ -221,5 +229,23 @@ fn answer_of<A>(item: Item<A>) -> Result<A, ClientError> {
     match item {
         Item::Done(response) => Ok(response),
         Item::Refused(refusal) => Err(ClientError::Api(Box::new(refusal.alone()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_add_with_dependencies_waits_for_the_batch_in_flight() {
+        let batcher = Batcher::default();
+        let add = |depends_on| {
+            batcher.push(AddRequest { depends_on, ..AddRequest::default() }, oneshot::channel().0)
+        };
+        let take = || batcher.take().map(|batch| batch.0.len());
+        assert_eq!((add(vec![]), take()), (true, Some(1)));
+        assert_eq!((add(vec!["parent".parse().unwrap()]), take()), (true, None));
+        // The first task has its response.
+        assert_eq!((take(), take()), (Some(1), None));
     }
 }

@@ -21,8 +21,8 @@ use crate::{
     leases::{Lease, Leases, Lost},
     queue::SHARE_PAUSE_MS_MAX,
     wire::{
-        AddRequest, ClaimRequest, Code, CompleteRequest, FailRequest, GrantedWork, ReleaseRequest,
-        Work,
+        AddRequest, ClaimRequest, Code, CompleteRequest, Done, FailRequest, GrantedWork,
+        ReleaseRequest, Work,
     },
 };
 
@@ -327,10 +327,18 @@ impl Claimed {
                     min_backoff_ms: None,
                     pause_share_ms: failure.pause_share_ms,
                 };
-                match claim {
-                    Some(claim) => client.client().fail_and_claim(&request, claim).await?.1,
-                    None => client.client().fail(&request).await.map(|_| None)?,
+                let (response, next) = match claim {
+                    Some(claim) => client.client().fail_and_claim(&request, claim).await?,
+                    None => (client.client().fail(&request).await?.value, None),
+                };
+                let (job, work_type, attempt, error) =
+                    (&self.work_id, &self.work_type, self.attempt, &failure.error);
+                if response.status == Done::Failed || response.last_attempt {
+                    tracing::error!(%job, %work_type, attempt, error, "the job has failed for good");
+                } else {
+                    tracing::warn!(%job, %work_type, attempt, error, "the attempt has failed");
                 }
+                next
             }
             JobOutcome::NotBegun => {
                 let request = self.release().unstarted("the worker couldn't start it in time");

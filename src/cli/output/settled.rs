@@ -5,7 +5,7 @@ use crate::{client::Answer, wire::SettleResponse};
 
 /// Reports what became of the job.
 pub(crate) fn report(response: &Answer<SettleResponse>) -> CommandOutput {
-    let SettleResponse { status, work_id, run_at_ms, then, duplicate, rev } = &response.value;
+    let SettleResponse { status, work_id, run_at_ms, then, duplicate, rev, .. } = &response.value;
     let done = serde_name(status);
     let mut pairs: Vec<(&'static str, Cell)> =
         vec![("work_id", work_id.into()), ("status", done.as_str().into())];

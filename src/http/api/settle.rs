@@ -14,8 +14,8 @@ use crate::{
     queue::{Command, Heartbeat, JobId, LeaseRef, Outcome, State},
     wire::{
         AndClaim, AndNext, ApiError, BeatStatus, ClaimKind, ClaimRequest, CompleteBatchRequest,
-        CompleteBatchResponse, CompleteRequest, FailRequest, HeartbeatRequest, HeartbeatResponse,
-        Item, ReleaseRequest, SettleResponse, StartRequest,
+        CompleteBatchResponse, CompleteRequest, Done, FailRequest, HeartbeatRequest,
+        HeartbeatResponse, Item, ReleaseRequest, SettleResponse, StartRequest,
     },
 };
 
@@ -89,15 +89,27 @@ async fn end(
     next: Option<Box<ClaimRequest>>,
     hints: Vec<JobHint>,
 ) -> Result<Reply, Failure> {
-    let last = |mut outcomes: Vec<Outcome>| outcomes.pop().expect("one outcome a command");
-    let Some(next) = next else {
-        let mut body = present::settled(work_id, last(call.submit(commands).await?))?;
-        call.attach_hints(hints.into_iter().zip(&mut body.then).collect(), body.rev).await;
-        return Ok(Reply::ok(&body).at(body.rev));
+    let failed = if let Some(Command::Fail(fail)) = commands.last() {
+        Some(fail.holding.clone())
+    } else {
+        None
     };
-    let (outcomes, mut next) = claims::end_and_claim(call, commands, *next, ClaimKind::One).await?;
-    let mut answer = present::settled(work_id, last(outcomes))?;
+    let (mut outcomes, next) = match next {
+        None => (call.submit(commands).await?, None),
+        Some(next) => {
+            let (outcomes, next) =
+                claims::end_and_claim(call, commands, *next, ClaimKind::One).await?;
+            (outcomes, Some(next))
+        }
+    };
+    let mut answer = present::settled(work_id, outcomes.pop().expect("one outcome a command"))?;
     call.attach_hints(hints.into_iter().zip(&mut answer.then).collect(), answer.rev).await;
+    if let Some(attempt) = failed.filter(|_| answer.status == Done::Retrying) {
+        let gave_up = |state: &State| state.gave_up_after(&attempt);
+        answer.last_attempt =
+            call.read_after_write(&mut Some(answer.rev), gave_up).await == Some(true);
+    }
+    let Some(mut next) = next else { return Ok(Reply::ok(&answer).at(answer.rev)) };
     let rev = answer.rev.max(next.rev);
     let body = AndNext { answer, next: next.work.pop() };
     Ok(next.carried_by(Reply::ok(&body).at(rev)))

@@ -34,21 +34,27 @@ impl Call {
         }
     }
 
-    /// Reads a job for a hint. Waits for the revision `awaited` at most once, and never for a leader: the add has succeeded.
     async fn merged_into(&self, id: &JobId, awaited: &mut Option<Rev>) -> Option<Box<JobView>> {
-        let read = |consistency| {
-            self.server
-                .handle
-                .read(consistency, std::time::Duration::ZERO, |state: &State| state.job(id))
-        };
+        match self.read_after_write(awaited, |state| state.job(id)).await? {
+            JobOrTombstone::Job(job) if self.sees(Some(&job.queue)) => Some(job),
+            _ => None,
+        }
+    }
+
+    /// Reads a detail for the response to a write. If `find` finds nothing, waits for the revision `awaited` at most once, and
+    /// never for a leader: the write has succeeded.
+    pub(crate) async fn read_after_write<T: Send>(
+        &self,
+        awaited: &mut Option<Rev>,
+        find: impl Fn(&State) -> Option<T> + Sync,
+    ) -> Option<T> {
+        let read =
+            |consistency| self.server.handle.read(consistency, std::time::Duration::ZERO, &find);
         let mut found = read(Consistency::Stale).await.ok()?;
         if found.value.is_none() && awaited.take().is_some_and(|rev| found.rev < rev) {
             found = read(Consistency::Linearizable).await.ok()?;
         }
-        match found.value? {
-            JobOrTombstone::Job(job) if self.sees(Some(&job.queue)) => Some(job),
-            _ => None,
-        }
+        found.value
     }
 
     /// A job as this caller gets it: without the names of other tokens' queues, and with keys that its client can parse.

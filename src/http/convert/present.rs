@@ -130,7 +130,15 @@ fn settle_response(work_id: JobId, response: CommandReply, rev: Rev) -> Option<S
         _ => return None,
     };
     let (run_at_ms, then) = (run_at.map(|at| at.0), then.into_iter().map(added_item).collect());
-    Some(SettleResponse { status, work_id, run_at_ms, then, duplicate: is_duplicate(once), rev })
+    Some(SettleResponse {
+        status,
+        work_id,
+        run_at_ms,
+        last_attempt: false,
+        then,
+        duplicate: is_duplicate(once),
+        rev,
+    })
 }
 
 pub(crate) fn heartbeat(response: CommandReply, rev: Rev) -> Option<HeartbeatResponse> {

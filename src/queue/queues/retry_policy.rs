@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ATTEMPTS_UNLIMITED, Job, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, Patch, QueueName, Rejection,
-    SetQueue, State, Version, queues::queue::check_range,
+    ATTEMPTS_UNLIMITED, Job, JobState, LeaseRef, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, Patch,
+    QueueName, Rejection, SetQueue, State, Version, model::job::AttemptFlags,
+    queues::queue::check_range, state::FoundJobOrTombstone,
 };
 
 /// The lowest maximum age of jobs, ms.
@@ -125,6 +126,21 @@ impl State {
             Some(target) if self.check_needs(job, target).is_err() => RetryDecision::Fails,
             Some(target) => RetryDecision::Moves(target.clone()),
         }
+    }
+
+    /// Whether a failed attempt was the last in its queue, although the job hasn't failed: it has moved to a dead-letter queue,
+    /// or expires before its next attempt. `None` if that depends on entries that this replica hasn't applied.
+    pub fn gave_up_after(&self, attempt: &LeaseRef) -> Option<bool> {
+        let FoundJobOrTombstone::Job(job) = self.find(&attempt.job)? else { return Some(false) };
+        let Some(attempt) = job.attempt_under(attempt.token).filter(|it| it.ended.is_some()) else {
+            return (self.queues[&job.attributes.queue].retry_policy == RetryPolicy::default())
+                .then_some(false);
+        };
+        let has_moved = job.dead_letter_of().is_some()
+            && (job.attempts_used == 0 || !attempt.has(AttemptFlags::DEAD_LETTER));
+        let expires =
+            job.deadline().zip(self.due_at(&job)).is_some_and(|(deadline, due)| deadline <= due);
+        Some(has_moved || expires || job.state() == JobState::Expired)
     }
 
     /// The number of attempts that a job has in its present queue: [`ATTEMPTS_UNLIMITED`] while its age is the limit.

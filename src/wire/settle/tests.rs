@@ -118,6 +118,7 @@ fn one_bad_item_of_complete_batch_stands_alone() {
 fn answers_have_the_contracts_shape() {
     let work_id = JobId::parse("j").unwrap();
     let first = SettleResponse {
+        last_attempt: false,
         status: Done::Completed,
         work_id: work_id.clone(),
         run_at_ms: None,

@@ -22,9 +22,14 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
+use tracing::Instrument as _;
 
 use super::{Claimed, Failure, JobOutcome, PAUSE, Worker, completed, is_of_proxy, panicked};
-use crate::{Client, ClientError, Coalescing, leases::Leases, wire::Work};
+use crate::{
+    Client, ClientError, Coalescing,
+    leases::{Leases, Lost},
+    wire::Work,
+};
 
 /// How long a job may wait for a thread of the program's runtime before it is released.
 const BEGIN_WITHIN: Duration = Duration::from_millis(750);
@@ -237,7 +242,8 @@ where
                 .await
                 .map_or_else(JobOutcome::Failed, completed)
         };
-        doing.spawn_on(function, &self.runtime);
+        let span = tracing::info_span!("job", job = %job.work_id, work_type = %job.work_type, attempt = job.attempt);
+        doing.spawn_on(function.instrument(span), &self.runtime);
         let not_begun = async {
             sleep(BEGIN_WITHIN).await;
             if !job.is_first_to_decide() {
@@ -253,7 +259,7 @@ where
             () = abandoned => return job.is_first_to_decide().then_some(JobOutcome::NotBegun),
             () = not_begun => return Some(JobOutcome::NotBegun),
             why = job.lost() => {
-                tracing::warn!(job = %job.work_id, ?why, "stopped the function, because the job is lost");
+                log_loss(job, why);
                 return None;
             }
         };
@@ -264,5 +270,14 @@ where
             // The program's runtime has shut down.
             Err(_) => job.is_first_to_decide().then_some(JobOutcome::NotBegun),
         }
+    }
+}
+
+fn log_loss(claimed: &Claimed, why: Lost) {
+    let (job, work_type, attempt) = (&claimed.work_id, &claimed.work_type, claimed.attempt);
+    if attempt >= claimed.max_attempts && why != Lost::Cancelled {
+        tracing::error!(%job, %work_type, attempt, ?why, "stopped the function, because the job is lost in its last attempt");
+    } else {
+        tracing::warn!(%job, %work_type, attempt, ?why, "stopped the function, because the job is lost");
     }
 }
