@@ -1,6 +1,7 @@
 """`inline()` behaves like a server."""
 
 import asyncio
+from contextlib import suppress
 from datetime import UTC, datetime
 
 import pytest
@@ -110,6 +111,10 @@ def test_endless_chains_end_with_an_error(app):
         quorate.current_job().complete(then=[follow.job()])
 
     @app.task
+    def after():
+        after.options(depends_on=quorate.current_job().id).add()
+
+    @app.task
     def snooze():
         quorate.current_job().release(1)
 
@@ -118,10 +123,10 @@ def test_endless_chains_end_with_an_error(app):
         return count.add(n - 1).result() + 1 if n else 0
 
     with app.inline():
-        for add in (fork.add, follow.add, snooze.add, lambda: asyncio.run(poll.add_async())):
+        for add in (fork.add, follow.add, snooze.add, after.add, lambda: asyncio.run(poll.add_async())):
             with pytest.raises(quorate.QuorateError, match="endless"):
                 add()
-        assert count.add(60).result() == 60
+        assert count.add(120).result() == 120
 
 
 def test_recorded_jobs_do_not_run(app):
@@ -130,3 +135,65 @@ def test_recorded_jobs_do_not_run(app):
         send.add(send.options(delay=2).add("a")).result()
     assert [it.state for it in jobs] == ["scheduled", "blocked"]
     assert (jobs[0].payload, jobs[0].raw["delay_ms"]) == ({"to": "a"}, 2000)
+
+
+def test_progress_survives_a_snooze(app):
+    @app.task
+    def poll():
+        job = quorate.current_job()
+        if (cursor := job.job.progress or 0) < 3:
+            job.progress(cursor + 1)
+            job.release()
+        return cursor
+
+    with app.inline():
+        assert poll.add().result() == 3
+
+
+def test_a_job_waits_for_unfinished_dependencies(app):
+    order = []
+
+    @app.task
+    async def step(name):
+        await asyncio.sleep(0)
+        order.append(name)
+
+    @app.task
+    def parent():
+        job = quorate.current_job()
+        step.options(depends_on=job.id).add("c")
+        job.complete(then=[step.options(depends_on="a").job("b"), step.options(id="a").job("a")])
+
+    async def concurrently():
+        first = asyncio.create_task(step.options(id="d").add_async("d"))
+        await asyncio.sleep(0)
+        await (await step.options(depends_on="d").add_async("e")).wait()
+        await first
+
+    with app.inline():
+        parent.add()
+        asyncio.run(concurrently())
+    assert order == list("abcde")
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {},
+        {"payload": 1},
+        {"priority": 1},
+        {"delay": 9},
+        {"max_attempts": 9},
+        {"tags": {"a": "b"}},
+        {"tags": {"baggage": "a=b"}},
+    ],
+)
+def test_a_repeated_id_conflicts_as_with_a_server(app, client, change):
+    def repeat(client):
+        with suppress(quorate.IdConflict):
+            return client.add(id=client.add(queue="repeated").id, queue="repeated", **change).is_duplicate
+
+    real = repeat(client)
+    client.cancel_all(queue="repeated")
+    with app.inline(run=False):
+        assert repeat(app.client) == real

@@ -6,16 +6,17 @@ import asyncio
 import inspect
 import json
 import sys
+import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from contextvars import copy_context
 from dataclasses import dataclass
 from importlib import import_module
 from math import inf
-from typing import Any, Unpack
+from typing import Any, Unpack, cast
 
-from . import _clock as time
+from ._clock import monotonic
 from ._context import _current, running_job
 from ._failures import failure
 from ._handles import AsyncAdded, AsyncClaimed, check_progress
@@ -26,17 +27,19 @@ from ._json import encoded
 from ._pins import TrustStore
 from ._results import cut, with_note
 from ._servers import Settings
+from ._tags import TRACE_TAGS
 from ._token import AccessToken
 from ._validation import RESULT_MAX, invalid, validated
 from .aio import AsyncClient
 from .client import Claimed
-from .errors import JobEnded, QuorateError, TooLarge
-from .jobs import Job, JobOptions, Seconds, as_sent
+from .errors import IdConflict, JobEnded, QuorateError, TooLarge
+from .jobs import Job, JobOptions, Seconds, as_sent, milliseconds
 
 #: A chain of jobs counts as endless at this depth, and a job after this many snoozes.
 _DEPTH_MAX, _SNOOZES_MAX = 200, 1000
-#: A chain also ends when fewer frames than this are left below Python's recursion limit.
-_STACK_HEADROOM = 100
+#: Each running job raises Python's recursion limit by this many frames.
+_FRAMES_PER_JOB = 50
+_recursion_lock = threading.Lock()
 
 
 @dataclass
@@ -62,30 +65,58 @@ class InlineClient(AsyncClient):
         self._set_up(Settings((), AccessToken(""), TrustStore.of(None), 30.0, 3.0), None)
         self._function_for, self._runs = function_for, run
         self._jobs: dict[str, Job] = {}
+        #: What a repeated add must match, by id.
+        self._contents: dict[str, dict[str, Any]] = {}
+        #: The jobs that wait for their dependencies, each with its depth, and the ids of the running jobs.
+        self._blocked: dict[str, tuple[Job, int]] = {}
+        self._running: set[str] = set()
         #: The jobs as they were added.
         self.added: list[Job] = []
 
     async def add(self, payload: Any = None, **options: Unpack[JobOptions]) -> AsyncAdded:
         """Do a job, without pauses between its attempts. The outermost add raises the error of a last attempt."""
-        defaults = {"work_id": new_id(), "queue": "default", "work_type": "default", "priority": 50, "max_attempts": 3}
-        raw = defaults | validated(as_sent(payload, options))
-        name = str(raw["work_id"])
-        if is_new := name not in self._jobs:
-            job = self._record(raw)
-            if self._runs:
-                await self._run(job)
-        return AsyncAdded(self, name, is_duplicate=not is_new)
+        new = self._record([raw := _as_job(payload, options)])
+        if new and self._runs:
+            await self._start(new[0])
+        return AsyncAdded(self, raw["work_id"], is_duplicate=not new)
 
-    def _record(self, raw: dict[str, Any]) -> Job:
-        for name in raw.get("depends_on", ()):
-            if name not in self._jobs or (self._runs and not self._jobs[name].has_ended):
-                raise invalid("depends_on", f"names the job {name}, which is unknown or still running within `inline()`")
-        state = "blocked" if raw.get("depends_on") else "scheduled" if raw.get("delay_ms") or "run_at_ms" in raw else "pending"
-        job = self._jobs[raw["work_id"]] = Job.of(raw | {"state": state})
-        self.added.append(job)
-        return job
+    def _record(self, jobs: list[dict[str, Any]]) -> list[Job]:
+        """Store all jobs or none, and return the new jobs. They may depend on each other."""
+        contents: dict[str, dict[str, Any]] = {}
+        for raw in jobs:
+            name, content = raw["work_id"], _content(raw)
+            if self._contents.get(name, contents.setdefault(name, content)) != content:
+                raise IdConflict(409, {"error": f"job {name} exists with other content", "code": "id_conflict"})
+            for other in raw.get("depends_on", ()):
+                if other not in self._jobs and not any(it["work_id"] == other != name for it in jobs):
+                    raise invalid("depends_on", f"names the job {other}, which is unknown within `inline()`")
+        new = {it["work_id"]: Job.of(it) for it in jobs if it["work_id"] not in self._jobs}
+        self._contents |= contents
+        self._jobs |= new
+        self.added += new.values()
+        return list(new.values())
 
-    async def _run(self, job: Job) -> None:
+    async def _start(self, job: Job) -> None:
+        """Run a new job, and the jobs that its end unblocks."""
+        parent = running_job()
+        chain, depth = (parent.chain, parent.depth + 1) if isinstance(parent, InlineJob) else (_Chain(), 0)
+        if self._is_ready(job):
+            await self._run(job, chain, depth)
+        else:
+            self._blocked[job.id] = job, depth
+        while ready := next((it for it, _ in list(self._blocked.values()) if self._is_ready(it)), None):
+            if entry := self._blocked.pop(ready.id, None):  # Another thread may have taken it.
+                await self._run(ready, chain, entry[1])
+        if chain.error is not None and not depth:
+            raise chain.error
+
+    def _is_ready(self, job: Job) -> bool:
+        before = [self._jobs[it] for it in job.raw.get("depends_on", ())]
+        return all(it.has_ended for it in before) or sum(it.state == "completed" for it in before) >= job.raw.get(
+            "depends_min", inf
+        )
+
+    async def _run(self, job: Job, chain: _Chain, depth: int) -> None:
         before = [self._jobs[it] for it in job.raw.get("depends_on", ())]
         raw = {**job.raw, "token": 0}
         raw["dependencies"] = [{"work_id": it.id, "state": it.state, "result": it.result} for it in before]
@@ -93,20 +124,25 @@ class InlineClient(AsyncClient):
         if completed < raw.get("depends_min", len(before)) and raw.get("on_dependency_failure") != "run":
             self._jobs[job.id] = Job.of(raw | {"state": "failed", "error": "a job that it depends on didn't complete"})
             return
-        parent = running_job()
-        chain, depth = (parent.chain, parent.depth + 1) if isinstance(parent, InlineJob) else (_Chain(), 0)
-        if chain.is_endless or depth >= _DEPTH_MAX or (depth and _is_stack_full()):
-            raise chain.abort(f"{job.type} seems to be in an endless chain, {depth} jobs deep")
+        endless = f"{job.type} seems to be in an endless chain, {depth} jobs deep"
+        if chain.is_endless or depth >= _DEPTH_MAX:
+            self._blocked.clear()
+            raise chain.abort(endless)
+        self._running.add(job.id)
+        _change_recursion_limit(_FRAMES_PER_JOB)
         try:
             with _time_stopped():
                 self._jobs[job.id] = await self._try(raw, chain, depth)
         except Exception as error:
+            if isinstance(error, RecursionError) and depth > _DEPTH_MAX // 10:
+                chain.abort(endless)  # From Python 3.12, calls through C have a fixed limit.
             self._jobs[job.id] = Job.of(raw | {"state": "failed", "error": failure(error, str)["error"]})
             # The outermost job's own error wins, unless it only results from a child's.
             if chain.error is None or not (depth or chain.is_endless or isinstance(error, JobEnded)):
                 chain.error = error
-        if chain.error is not None and not depth:
-            raise chain.error
+        finally:
+            self._running.discard(job.id)
+            _change_recursion_limit(-_FRAMES_PER_JOB)
 
     async def add_all(
         self,
@@ -122,17 +158,23 @@ class InlineClient(AsyncClient):
         """Return a job that was added."""
         return self._jobs.get(id)
 
-    async def wait(self, id: str, timeout: Seconds | None = None) -> Job:  # noqa: ARG002
-        """Return a job that was done."""
+    async def wait(self, id: str, timeout: Seconds | None = None) -> Job:
+        """Return a job that was done. Another thread or asyncio task may still be running it."""
+        until = inf if timeout is None else monotonic() + milliseconds("timeout", timeout) / 1000
+        while self._running and running_job() is None and not self._jobs[id].has_ended:
+            if monotonic() >= until:
+                raise TimeoutError(f"job {id} hasn't ended yet")
+            await self._io.sleep(0.01)
         if not (job := self._jobs[id]).has_ended:
-            raise QuorateError(f"job {id} can't end: it is the caller, or `inline(run=False)` has only recorded it")
+            raise QuorateError(f"job {id} can't end: it waits for the caller, or `inline(run=False)` has only recorded it")
         return job
 
     async def _try(self, raw: Mapping[str, Any], chain: _Chain, depth: int) -> Job:
         attempt, snoozes, limit = 1, 0, raw.get("run_max_ms", inf) / 1000
         while snoozes < _SNOOZES_MAX:
             job = InlineJob(self, {**json.loads(encoded(raw)), "state": "claimed", "attempt": attempt})
-            job.ends_at, job.chain, job.depth = time.monotonic() + limit, chain, depth
+            job._progress = job._raw.get("progress")
+            job.ends_at, job.chain, job.depth = monotonic() + limit, chain, depth
             try:
                 text = encoded(result := await self._call(job))
                 if job.is_late:
@@ -143,6 +185,7 @@ class InlineClient(AsyncClient):
             except Exception as error:
                 if chain.is_endless or (job._is_final(error) and not job.is_snoozed):
                     raise
+            raw = {**raw, "progress": job._progress}
             snoozes += job.is_snoozed
             attempt += not job.is_snoozed
         raise chain.abort(f"{raw['work_type']} seems to be in an endless loop, after {snoozes} snoozes")
@@ -165,11 +208,21 @@ class InlineClient(AsyncClient):
         return context.run(function, Claimed(job))
 
 
-def _is_stack_full() -> bool:
-    with suppress(ValueError):
-        # Calls through C count towards the limit, but have no frames.
-        return bool(sys._getframe(sys.getrecursionlimit() * 3 // 4 - _STACK_HEADROOM))
-    return False
+def _as_job(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a new job as a server stores it."""
+    defaults = {"work_id": new_id(), "queue": "default", "work_type": "default", "priority": 50, "max_attempts": 3}
+    raw = defaults | validated(as_sent(payload, options))
+    state = "blocked" if raw.get("depends_on") else "scheduled" if raw.get("delay_ms") or "run_at_ms" in raw else "pending"
+    return raw | {"state": state}
+
+
+def _content(raw: dict[str, Any]) -> dict[str, Any]:
+    return raw | {"tags": {name: it for name, it in raw.get("tags", {}).items() if name not in TRACE_TAGS}}
+
+
+def _change_recursion_limit(frames: int) -> None:
+    with _recursion_lock:
+        sys.setrecursionlimit(sys.getrecursionlimit() + frames)
 
 
 @contextmanager
@@ -179,12 +232,12 @@ def _time_stopped() -> Iterator[None]:
     if not isinstance(job, InlineJob):
         yield
         return
-    begun = time.monotonic()
+    begun = monotonic()
     job.stops += 1
     try:
         yield
     finally:
-        job.ends_at += time.monotonic() - begun
+        job.ends_at += monotonic() - begun
         job.stops -= 1
 
 
@@ -236,7 +289,7 @@ class InlineJob(AsyncClaimed):
     @property
     def is_late(self) -> bool:
         """Whether it has reached its time limit before its end."""
-        return not (self.is_settled or self.stops) and time.monotonic() > self.ends_at
+        return not (self.is_settled or self.stops) and monotonic() > self.ends_at
 
     async def complete(self, result: Any = None, *, then: Iterable[Mapping[str, Any]] = ()) -> None:
         """End the job, and do those that follow from it."""
@@ -246,14 +299,14 @@ class InlineJob(AsyncClaimed):
             raise TooLarge(413, {"error": "a result has at most 256 KiB of JSON", "code": "payload_too_large"})
         if self.is_late:
             return
-        for job in (then := list(then)):
-            validated(as_sent(job.get("payload"), {**job, "payload": None}))
+        client = cast(InlineClient, self._client)
+        new = client._record([_as_job(it.get("payload"), {**it, "payload": None}) for it in then])
         self.end, self.is_settled = {"state": "completed", "result": json.loads(text)}, True
-        for job in then:
-            await self._client.add(**job)
+        for job in new:
+            await client._start(job)
 
     def progress(self, progress: Any) -> None:
-        """Look at a progress, which nobody will see."""
+        """Keep a progress for the next attempt."""
         check_progress(progress)
         self._progress = progress
 
