@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import sys
 from contextlib import suppress
 from datetime import timedelta
 from importlib import import_module
@@ -13,6 +14,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import transaction
 from django.http import QueryDict
 from django.utils import timezone
+from servers import until
 from test_examples import running
 
 import quorate
@@ -65,7 +67,6 @@ def test_results_retries_and_signals():
     with running(app.worker()):
         done = finished(asyncio.run(echo.aenqueue((1, 2))))
         failed, refused = finished(fail.enqueue()), finished(large.enqueue())
-        assert "isn't a Django task" in app.client.add({"django_task": "os.getpid"}, max_attempts=1).wait(60).error
         assert native.add(1).wait(60).state == "completed"
     assert (done.return_value, done.attempts, done.errors) == ([1, 2], 1, [])
     assert done.started_at <= done.finished_at
@@ -109,3 +110,74 @@ def test_jobs_are_added_on_commit(add):
             assert not jobs
         add("at once")
     assert ["kept" in str(it.payload) for it in jobs] == [True, False]
+
+
+@pytest.mark.parametrize("path", ["os.getpid", "django_cases.newer", "missing.tasks.send", "this.s", "venv.__main__.main", ""])
+def test_an_unknown_task_is_released_and_imports_nothing(path):
+    job = app.client.add({"django_task": path}, max_attempts=1)
+    with running(app.worker()):
+        until(lambda: [it.end for it in app.client.get(job.id).attempts][:1] == ["released"])
+    with pytest.raises(exceptions.TaskResultDoesNotExist):
+        echo.get_result(job.id)
+    app.client.cancel(job.id)
+    assert not {"this", "venv"} & sys.modules.keys()
+
+
+def test_a_task_outside_the_installed_apps_is_imported(tmp_path, monkeypatch):
+    (tmp_path / "outer/inner").mkdir(parents=True)
+    (tmp_path / "outer/inner/jobs.py").write_text(f"from {PACKAGE} import task\n@task\ndef send(): return 7")
+    monkeypatch.syspath_prepend(tmp_path)
+    with app.inline():
+        assert app.client.add({"django_task": "outer.inner.jobs.send"}, type="outer.inner.jobs.send").result() == 7
+
+
+def test_a_refused_add_does_not_drop_later_callbacks():
+    app.client.set_queue("full", max_jobs=1)
+    app.client.add(queue="full")
+    with pytest.raises(quorate.QueueFull), transaction.atomic():
+        native.options(queue="full").add_on_commit(1)
+        later = echo.enqueue(2)
+        transaction.on_commit(lambda: app.client.cancel(later.id))
+    assert app.client.get(later.id).state == "cancelled"
+
+
+def test_a_manual_transaction_is_refused():
+    transaction.set_autocommit(False)
+    try:
+        with pytest.raises(transaction.TransactionManagementError):
+            echo.enqueue(1)
+    finally:
+        transaction.set_autocommit(True)
+
+
+def test_a_task_finishes_when_it_moves_to_a_dead_letter_queue():
+    seen = []
+    signals.task_finished.connect(lambda task_result, **_: seen.append(task_result.status), weak=False)
+    app.client.set_queue("dead", private=True)
+    app.client.set_queue("moving", dead_letters_to="dead", dead_letters_after=1)
+    job = app.client.add({"django_task": "django_cases.fail"}, type="django_cases.fail", queue="moving")
+    with running(app.worker(queues=["moving"])):
+        until(lambda: app.client.get(job.id).queue == "dead")
+    assert seen == ["FAILED"]
+
+
+@task
+def give_up(hangs):
+    job = quorate.current_job()
+    until(lambda: job.lost) if hangs else job.fail("no card")
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+def test_a_task_finishes_without_raising(hangs):
+    seen, path = [], "django_cases.give_up"
+    signals.task_finished.connect(lambda task_result, **_: seen.append(task_result.status), weak=False)
+    with running(app.worker()):
+        app.client.add({"django_task": path, "args": [hangs]}, type=path, max_attempts=1, run_max=2).wait(60)
+    assert seen == ["FAILED"]
+
+
+def test_colliding_keys_and_a_wrong_type_are_refused():
+    with pytest.raises(ValueError, match="keys"):
+        echo.enqueue([{1: "a", "1": "b"}])
+    with app.inline(), pytest.raises(quorate.Refuse, match="type other"):
+        app.client.add({"django_task": "django_cases.fail"}, type="other")

@@ -2,6 +2,8 @@
 
 import asyncio
 import logging
+import sys
+import threading
 
 import pytest
 from servers import until
@@ -55,3 +57,50 @@ def test_a_stored_error_keeps_the_innermost_frame(causes):
     assert text.endswith('raise KeyError("total")')
     assert "frames omitted" in text
     assert len(text) <= 8000
+
+
+def test_a_log_handler_that_blocks_or_raises_stalls_no_job(server, monkeypatch):
+    app, is_over, errors = quorate.App(server.address), threading.Event(), []
+
+    class Broken(logging.Handler):
+        def handle(self, record):
+            if record.levelno == logging.ERROR:
+                errors.append(is_over.wait(60))
+            raise ConnectionError
+
+    @app.task(queue="handlers", max_attempts=2, backoff={"initial": 0})
+    async def charge(seconds):
+        await asyncio.sleep(seconds)
+        raise KeyError
+
+    monkeypatch.setattr(logging.getLogger("quorate"), "handlers", [Broken()])
+    with running(app.worker()):
+        jobs = [charge.add(0).wait(30), charge.add(0).wait(30), charge.options(run_max=2, max_attempts=1).add(600).wait(30)]
+        is_over.set()
+    assert ([it.state for it in jobs], errors) == (["failed"] * 3, [True] * 3)
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+@pytest.mark.parametrize("settings", [{"dead_letters_to": "dead", "dead_letters_after": 1}, {"max_age": 600}])
+def test_a_failure_is_final_if_the_queue_gives_up(own_server, caplog, settings, concurrency):
+    app = quorate.App(own_server.address)
+    app.client.set_queue("dead", private=True)
+    app.client.set_queue("default", **settings)
+
+    @app.task
+    def charge(raises):
+        if raises:
+            raise quorate.Retry("busy", after=3600)
+        quorate.current_job().fail("busy", retry_in=3600)
+
+    jobs = [charge.add(True).id, charge.add(False).id]
+    with running(app.worker(concurrency=concurrency)):
+        until(lambda: {*jobs} <= {getattr(it, "job_id", None) for it in caplog.records})
+    assert sorted(it.job_id for it in caplog.records if it.levelname == "ERROR" and it.exc_info) == sorted(jobs)
+
+
+def test_an_outage_is_one_error(caplog, monkeypatch):
+    monkeypatch.setattr(sys.modules["quorate.worker"], "_OUTAGE_AFTER", 0)
+    with running(quorate.Worker(print, client=quorate.AsyncClient("127.0.0.1:1", patience=0))):
+        until(lambda: caplog.text.count("no jobs for now: no server answers at https://") >= 2)
+    assert [it.exc_info[0] for it in caplog.records if it.levelname == "ERROR"] == [quorate.Unreachable]

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 import pytest
 from django.utils.datastructures import MultiValueDict
 from test_examples import running
-from werkzeug.datastructures import MultiDict
+from werkzeug.datastructures import CombinedMultiDict, MultiDict
 
 import quorate
 
@@ -53,7 +53,7 @@ class Order:
     form: dict
 
 
-@pytest.mark.parametrize("kind", [MultiValueDict, MultiDict])
+@pytest.mark.parametrize("kind", [MultiValueDict, MultiDict, lambda it: CombinedMultiDict([MultiDict(it)])])
 def test_repeated_values_are_refused(client, kind):
     @quorate.App().task
     def order(it: Order): ...
@@ -63,7 +63,8 @@ def test_repeated_values_are_refused(client, kind):
             add(kind({"item": ["1", "2"]}))
     with shared.inline(run=False) as jobs:
         square.add(kind({"item": ["1"]}))
-    assert jobs[0].payload == {"n": {"item": "1"}}
+        shared.client.add({"n": kind({"item": ["1"]})})
+    assert jobs[0].payload == jobs[1].payload == {"n": {"item": "1"}}
 
 
 FROZEN = """

@@ -250,3 +250,10 @@ def test_jobs_that_end_together_claim_together(serve):
         until(lambda: len(server.calls("/work/claim_batch")) == 2 and len(server.ends) == 2)
     assert not any("next" in end for end in server.ends)
     assert [claim["max"] for claim in server.calls("/work/claim_batch")[:2]] == [2, 2]
+
+
+def test_a_long_poll_warns_while_it_retries(serve, caplog):
+    server = serve([])
+    server.answer = lambda *_: (200, {"items": []}) if "keeps failing" in caplog.text else (None, None)
+    with quorate.Client(server.address, patience=0.5) as client:
+        assert not client.claim("mail", wait=20)

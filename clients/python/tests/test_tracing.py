@@ -1,5 +1,8 @@
 """OpenTelemetry, Sentry and trace tags."""
 
+import asyncio
+from types import SimpleNamespace
+
 from opentelemetry import baggage, context, propagate
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
@@ -9,6 +12,7 @@ from test_guest import run_program
 
 import quorate
 import quorate.otel
+from quorate._tracing import with_trace_tags
 
 TRACE = {"traceparent": f"00-{7:032x}-{8:016x}-01", "tracestate": "shop=1", "baggage": "user=ann"}
 
@@ -42,7 +46,7 @@ def test_one_trace_has_the_add_and_all_attempts(server):
 
     @app.task(queue="traced", backoff={"initial": 0})
     def send():
-        if error := {1: quorate.Retry, 2: KeyError}.get(quorate.current_job().attempt):
+        if error := {1: quorate.Retry, 2: asyncio.CancelledError}.get(quorate.current_job().attempt):
             raise error
         return baggage.get_baggage("user")
 
@@ -54,10 +58,24 @@ def test_one_trace_has_the_add_and_all_attempts(server):
     spans = exporter.get_finished_spans()
     provider.shutdown()
     assert [it.name for it in spans] == ["send traced", *["process traced"] * 3]
-    assert [it.attributes.get("error.type") for it in spans] == [None, None, "KeyError", None]
+    assert [it.attributes.get("error.type") for it in spans] == [None, None, "CancelledError", None]
     assert {(it.context.trace_id, it.context.trace_state["shop"], it.attributes["messaging.message.id"]) for it in spans} == {
         (7, "1", job.id)
     }
+
+
+def test_another_propagator_adds_only_trace_tags(monkeypatch):
+    monkeypatch.setattr(propagate, "inject", lambda carrier: carrier.update(b3="1"))
+    quorate.otel.instrument(app := quorate.App(), tracer_provider=TracerProvider())
+    with app.inline(run=False) as jobs:
+        app.task(type="send")(lambda: None).add()
+    assert set(jobs[0].tags) == {"traceparent"}
+
+
+def test_the_applications_baggage_precedes_sentrys():
+    tracers = [SimpleNamespace(tags={"baggage": it}.copy) for it in (f"sentry-a=1,sentry-b={'x' * 225}", "tenant=acme")]
+    for order in (tracers, tracers[::-1]):
+        assert with_trace_tags({"baggage": "u=1"}, order) == {"baggage": "u=1,tenant=acme,sentry-a=1"}
 
 
 SENTRY = """
@@ -88,6 +106,13 @@ def hang():
     worker.stop()
     time.sleep(600)
 
+@app.task(queue="sentry-moved")
+def moved(retries):
+    raise quorate.Retry("busy") if retries else OSError()
+
+app.client.set_queue("sentry-dead", private=True)
+app.client.set_queue("sentry-moved", dead_letters_to="sentry-dead", dead_letters_after=1)
+
 @atexit.register
 def report():
     for it in events:
@@ -97,6 +122,7 @@ def report():
 
 with getattr(sentry_sdk, "start_transaction", sentry_sdk.start_span)(name="request"):
     trace = sentry_sdk.get_traceparent()[:32]
+    moved.add(True), moved.add(False)
     hang.options(depends_on=[coroutine.add(), plain.add()], on_dependency_failure="run").add()
 worker = app.worker()
 worker._owns_process = True
@@ -108,4 +134,25 @@ def test_sentry_gets_each_failure_once_even_if_a_time_limit_ends_the_process(ser
     lines = run_program(server, SENTRY).splitlines()
     assert lines[0] == "flushed"
     events = sorted(it for it in lines if it != "flushed")
-    assert events == ["event coroutine KeyError eu2 True", "event hang TimeoutError eu True", "event plain Retry eu True"]
+    assert events == [
+        "event coroutine KeyError eu2 True",
+        "event hang TimeoutError eu True",
+        "event moved OSError eu True",
+        "event moved Retry eu True",
+        "event plain Retry eu True",
+    ]
+
+
+FAILED_START = """
+app.on_start(lambda: 1 / 0)
+worker = app.worker()
+worker._is_replaced = True  # As with `--processes`.
+try:
+    worker.run()
+except ZeroDivisionError:
+    print(*[it["exception"]["values"][-1]["type"] for it in events])
+"""
+
+
+def test_sentry_gets_the_error_that_ends_a_worker_process(server):
+    assert run_program(server, SENTRY.partition("@atexit")[0] + FAILED_START).split()[:2] == ["flushed", "ZeroDivisionError"]

@@ -21,6 +21,7 @@ from ._leases import Leases
 from ._logs import log_failure
 from ._results import with_note
 from ._servers import Settings
+from ._threads import SerialThread
 from .errors import JobEnded, QuorateError, Refuse, Retry
 from .jobs import Dependency, Job, Seconds, as_pause, as_sent, has_succeeded, milliseconds
 
@@ -96,9 +97,14 @@ class AsyncClaimed:
     #: The failure that was reported through `fail`, and whether the job has reached its time limit.
     _failure: Exception | None = None
     _has_timed_out = False
-    #: Set by integrations: the context in which a final failure is logged, its listener, and the text to store as the error.
+    #: Whether the response to its failure said that the queue won't run it again.
+    _was_last_attempt = False
+    #: For the job of a worker: the thread that logs a final failure, and the end of that call.
+    _log_thread: SerialThread | None = None
+    _final_log: Future[None] | None = None
+    #: Set by integrations: the context in which a final failure is logged, its listeners, and the text to store as the error.
     _log_context: Context | None = None
-    _on_final_failure: Callable[[BaseException], object] | None = None
+    _on_final_failure: tuple[Callable[[BaseException], object], ...] = ()
     _error_text: str | None = None
 
     def __init__(self, client: ClientProtocol, raw: Mapping[str, Any]) -> None:
@@ -164,7 +170,7 @@ class AsyncClaimed:
 
     def _is_final(self, error: BaseException) -> bool:
         """Return whether no attempt follows this error."""
-        return isinstance(error, Refuse) or 0 < self._max_attempts <= self.attempt
+        return isinstance(error, Refuse) or self._was_last_attempt or 0 < self._max_attempts <= self.attempt
 
     async def release(
         self, delay: Seconds = 0, *, pause_share: Seconds | None = None, reason: str | None = None, unstarted: bool = False
@@ -209,11 +215,11 @@ class AsyncClaimed:
             pause.set_running_or_notify_cancel()  # A task that waits for it must not cancel it.
             self._pauses[pause] = self
         try:
-            await self._client._end(path, {"work_id": self.id, "token": self.token} | body)
+            response = await self._client._end(path, {"work_id": self.id, "token": self.token} | body)
         finally:
             if pause is not None:
                 pause.set_result(None)
-        self._settle()
+        self._settle(response)
 
     def _as_end(self, result: Any, error: BaseException | None) -> tuple[str, dict[str, Any]]:
         """Return the path and the body of the call that ends the job with what its function returned or raised."""
@@ -250,8 +256,8 @@ class AsyncClaimed:
         """Return a text without access tokens: everyone who may read jobs sees their errors."""
         return self._client._servers.token.masked(text)
 
-    def _settle(self) -> None:
-        self.is_settled = True
+    def _settle(self, response: Mapping[str, Any] | None = None) -> None:
+        self.is_settled, self._was_last_attempt = True, bool(response and response.get("last_attempt"))
         self._leases.drop(self.token)
 
     def _lose(self, why: str, at_limit: bool) -> None:

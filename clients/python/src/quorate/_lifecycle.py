@@ -6,8 +6,8 @@ import asyncio
 import inspect
 from collections.abc import Callable, Iterable
 from contextvars import copy_context
+from functools import partial
 
-from ._logs import log
 from ._threads import ThreadPool
 
 WorkerHook = Callable[[], object]
@@ -30,10 +30,13 @@ async def run_hook(hook: WorkerHook, threads: ThreadPool) -> None:
         await result
 
 
-async def run_stop_hooks(hooks: Iterable[WorkerHook], threads: ThreadPool, timeout: float | None) -> None:
+async def run_stop_hooks(
+    hooks: Iterable[WorkerHook], threads: ThreadPool, timeout: float | None, log_error: Callable[[str, BaseException], None]
+) -> None:
     """Run all hooks, each for at most `timeout` seconds, and log their errors."""
     for hook in hooks:
         try:
             await asyncio.wait_for(run_hook(hook, threads), timeout)
-        except Exception:
-            log.exception("%s failed while the worker was stopping", getattr(hook, "__name__", hook))
+        except Exception as error:
+            message = f"{getattr(hook, '__name__', hook)} failed while the worker was stopping"
+            await run_hook(partial(log_error, message, error), threads)

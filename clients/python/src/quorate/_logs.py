@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import logging
 import traceback
+from contextlib import suppress
 from contextvars import copy_context
 from typing import Any
 
 from ._context import running_job
 from ._failures import described
 from .errors import QuorateError
-
-log = logging.getLogger("quorate")
 
 
 class JobIdFilter(logging.Filter):
@@ -27,18 +26,30 @@ class JobIdFilter(logging.Filter):
         return True
 
 
-log.addFilter(JobIdFilter())
+class _GuardedLogger(logging.LoggerAdapter[logging.Logger]):
+    """Prints the errors of handlers instead of raising them, so that they can't interrupt a worker."""
+
+    def log(self, level: int, msg: object, *args: object, **kwargs: Any) -> None:
+        try:
+            super().log(level, msg, *args, stacklevel=2, **kwargs)
+        except Exception:
+            with suppress(OSError, ValueError):
+                traceback.print_exc()
+
+
+log = _GuardedLogger(logging.getLogger("quorate"))
+log.logger.addFilter(JobIdFilter())
 
 
 def log_for(job: Any) -> logging.LoggerAdapter[logging.Logger]:
     """Return a logger whose records have a job's fields."""
     # With the fields themselves as `extra`, logging would raise if the program's record factory sets one of them.
-    return logging.LoggerAdapter(log, {"_quorate_job": job})
+    return _GuardedLogger(log.logger, {"_quorate_job": job})
 
 
 def enable_logger() -> None:
     """Undo the default of `dictConfig` and `fileConfig`, which disable all existing loggers."""
-    log.disabled = False
+    log.logger.disabled = False
 
 
 def without_tokens(job: Any, error: BaseException) -> BaseException:
@@ -54,11 +65,21 @@ def log_failure(job: Any, what: str, error: BaseException) -> None:
     if not job._is_final(error):
         log_for(job).warning("%s %s: %s", job.id, what, text)
         return
-    error = without_tokens(job, error)
+
+    def write() -> None:
+        shown = without_tokens(job, error)
+        for listener in job._on_final_failure:
+            try:
+                listener(shown)
+            except Exception:
+                log_for(job).exception("%s: an integration couldn't report the failure", job.id)
+        log_for(job).error("%s %s, and won't be retried: %s", job.id, what, text.partition("\n")[0], exc_info=shown)
+
     context = copy_context() if job._log_context is None else job._log_context.copy()
-    if job._on_final_failure is not None:
-        context.run(job._on_final_failure, error)
-    context.run(log_for(job).error, "%s %s, and won't be retried: %s", job.id, what, text.partition("\n")[0], exc_info=error)
+    if job._log_thread is None:
+        context.run(write)
+    elif job._final_log is None:
+        job._final_log = job._log_thread.submit(lambda: context.run(write))
 
 
 def log_to_terminal() -> None:

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping
 from math import inf
 from typing import Any
 
 from ._clock import monotonic
-
-log = logging.getLogger("quorate")
+from ._logs import log
 
 #: The shortest time between two warnings of one kind, s.
 _WARNING_INTERVAL = 60.0

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import multiprocessing
 import os
 import pickle
@@ -19,13 +18,11 @@ from typing import Any, Protocol
 
 from ._clock import monotonic
 from ._io import with_real_clock
-from ._logs import log_to_terminal
+from ._logs import log, log_to_terminal
 from ._signals import SignalHandler
 from .errors import NotPermitted
 from .jobs import milliseconds
 from .worker import Worker, _WorkerRun
-
-log = logging.getLogger("quorate")
 
 #: How often the processes are looked at, s.
 _POLL_INTERVAL = 0.5
@@ -150,7 +147,10 @@ class Supervisor:
         self._backoff = min(max(self._backoff * 2, _BACKOFF_MIN), _BACKOFF_MAX) if lived < _STABLE_AFTER else 0.0
         self._next_at = monotonic() + self._backoff
         how = signal.Signals(-code).name if code < 0 else f"exit code {code}"
-        log.warning("process %d ended (%s), another starts in %.1f s", child.process.pid, how, self._backoff)
+        # A process that has loaded the app logs its own errors.
+        (log.warning if child.has_app else log.error)(
+            "process %d ended (%s), another starts in %.1f s", child.process.pid, how, self._backoff
+        )
 
 
 def _lacks_a_guard() -> bool:

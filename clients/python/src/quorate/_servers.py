@@ -21,6 +21,7 @@ from . import _pins, _testing
 from ._clock import monotonic
 from ._http import HandshakeError, Request, Response, WrongServerError
 from ._io import Connection, IOBackend, TlsOptions
+from ._logs import log
 from ._pins import TrustStore
 from ._token import HIDDEN, REFUSALS, AccessToken, Secret, without_tokens
 from ._version import USER_AGENT
@@ -262,6 +263,7 @@ class ServerPool:
         was_sent, was_reached, backoff = False, False, _BACKOFF_MIN
         access = self._settings.token
         wrong: set[str] = set()
+        warns_at = 0.0
         last: Exception | None = None
         while True:
             server, token = self._next(monotonic()), access.current
@@ -317,6 +319,10 @@ class ServerPool:
             pause = 0 if is_unavailable and self._has_another(server) else backoff
             if monotonic() + max(pause, _BACKOFF_MIN) > limit or len(wrong) == len(self._servers):
                 raise self._failure(last, was_sent)
+            # A long poll retries for most of a minute before it raises.
+            if waits and monotonic() > (warns_at := warns_at or monotonic() + self._settings.patience):
+                log.warning("%s %s keeps failing, and is retried: %s", method, path, last)
+                warns_at = deadline
             await self._io.sleep(pause)
             backoff = min(backoff * 2, _BACKOFF_MAX)
 
@@ -326,6 +332,8 @@ class ServerPool:
         if isinstance(last, ApiError):
             return last
         urls = ", ".join(self._settings.urls)
+        if self._settings.trust.pin_for(self._settings.token.current):
+            urls = urls.replace("http://", "https://")
         return Unreachable(f"no server answers at {urls}: {last or 'they are silent'}")
 
     def _next(self, now: float) -> _Server:

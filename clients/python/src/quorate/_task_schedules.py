@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Mapping
 
+from ._logs import log
 from .client import Client
 from .errors import NotPermitted, OutcomeUnknown, QuorateError, Unreachable
 from .schedules import Schedule, ScheduleOptions
-
-log = logging.getLogger("quorate")
 
 
 def is_scheduled(options: ScheduleOptions) -> bool:

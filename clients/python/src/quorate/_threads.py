@@ -6,6 +6,7 @@ import asyncio
 import queue
 import threading
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
 from typing import TypeVar
 
@@ -49,3 +50,25 @@ class ThreadPool:
     def _work(self) -> None:
         while (call := self._calls.get()) is not None:
             call()
+
+
+class SerialThread(ThreadPool):
+    """Runs functions one after the other. Any thread may submit them."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__()
+        self._started = 1
+        threading.Thread(target=self._work, name=name, daemon=True).start()
+
+    def submit(self, function: Callable[[], object]) -> Future[None]:
+        """Queue a function, and return a future for its end. Its errors are ignored."""
+        ended: Future[None] = Future()
+        ended.set_running_or_notify_cancel()
+
+        def call() -> None:
+            with suppress(BaseException):
+                function()
+            ended.set_result(None)
+
+        self._calls.put(call)
+        return ended

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 from ._logs import log
-from ._tags import fits
+from ._tags import TRACE_TAGS, fits
 from .errors import Retry
 
 #: How long a flush may take, s.
@@ -26,23 +26,35 @@ class Tracer(Protocol):
     def process(self, job: Any) -> Iterator[None]:
         """Surround a job with a span, like a hook of `App.around`."""
 
+    def capture(self, error: BaseException) -> None:
+        """Report an error of the worker itself."""
+
     def flush(self) -> None:
         """Send buffered data."""
 
 
-def trace_tags(tracers: Iterable[Tracer], space: int) -> dict[str, str]:
-    """Return at most `space` tags with the current trace context."""
-    tags: dict[str, str] = {}
+def with_trace_tags(tags: dict[str, str], tracers: Iterable[Tracer]) -> dict[str, str]:
+    """Return tags with the current trace context added."""
     for tracer in tracers:
         try:
             found = dict(tracer.tags())
         except Exception:
             log.warning("a job is added without its trace context", exc_info=True)
             continue
-        if "baggage" in tags and "baggage" in found:
-            found["baggage"] = ",".join(dict.fromkeys(f"{tags['baggage']},{found['baggage']}".split(",")))
-        tags |= {name: value for name, value in found.items() if value and fits(value)}
-    return dict(sorted(tags.items(), key=lambda it: (it[0] == "baggage", it[0] == "tracestate"))[: max(space, 0)])
+        if found.get("baggage"):
+            found["baggage"] = _merged_baggage(f"{tags.get('baggage') or ''},{found['baggage']}")
+        tags = tags | {name: found[name] for name in TRACE_TAGS if found.get(name) and fits(found[name])}
+    return tags
+
+
+def _merged_baggage(baggage: str) -> str:
+    """Return the last member for each key, as far as they fit into a tag. The application's members precede Sentry's."""
+    members = {it.partition("=")[0]: it for it in map(str.strip, baggage.split(",")) if it}
+    kept: list[str] = []
+    for member in sorted(members.values(), key=lambda it: it.startswith("sentry-")):
+        if fits(",".join([*kept, member])):
+            kept.append(member)
+    return ",".join(kept)
 
 
 def carrier_of(job: Any) -> dict[str, str]:
@@ -72,4 +84,7 @@ def job_attributes(job: Any) -> dict[str, Any]:
 
 def is_failure(job: Any, error: BaseException) -> bool:
     """Return whether an exception should be reported: a cancellation isn't, and `Retry` only on the last attempt."""
-    return job._is_final(error) if isinstance(error, Retry) else isinstance(error, Exception | SystemExit)
+    if isinstance(error, Retry):
+        return bool(job._is_final(error))
+    # A worker cancels only the jobs that it has lost or released.
+    return isinstance(error, Exception | SystemExit) or (job.lost is None and not job.is_settled)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import builtins
-import logging
 import os
 import threading
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
@@ -22,6 +21,7 @@ from ._ids import new_id
 from ._io import BlockingIO, EventLoopIO, IOBackend
 from ._json import encoded
 from ._leases import Leases
+from ._logs import log
 from ._merges import MergeWarnings
 from ._process_local import ProcessLocal
 from ._progress import ProgressBar
@@ -32,8 +32,6 @@ from .errors import ApiError, InvalidArgument, NotFound, QueueFull, QuorateError
 from .jobs import ENDED, Ability, Job, JobOptions, Seconds, as_sent, milliseconds
 from .queues import Queue, QueueSettings, as_settings, queue_path
 from .schedules import Schedule, ScheduleOptions, as_schedule, path
-
-log = logging.getLogger("quorate")
 
 #: How long one request waits for a job, or for the end of one, s: the servers' longest.
 _WAIT_MAX = 60.0
@@ -376,11 +374,14 @@ class AsyncClient:
             raise
         return list(response["items"])
 
-    async def _end_and_claim(self, path: str, end: Mapping[str, Any], claim: dict[str, Any]) -> list[dict[str, Any]]:
+    async def _end_and_claim(
+        self, job: AsyncClaimed, result: Any, error: BaseException | None, claim: dict[str, Any]
+    ) -> list[dict[str, Any]]:
         """End a job, and claim the next one in the same request. Returns no job if none waits or the server can't do this."""
+        path, end = job._as_end(result, error)
         if self._knows_next:
             try:
-                response = await self._end(path, {**end, "next": claim})
+                job._settle(response := await self._end(path, {**end, "next": claim}))
                 return [response["next"]] if response.get("next") else []
             except InvalidArgument as refusal:
                 if not str(refusal.details.get("field")).startswith("next"):
@@ -389,7 +390,7 @@ class AsyncClient:
             except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
                 await self._io.finish(self._release_claim(claim | {"max": 1}))
                 raise
-        await self._end(path, end)
+        job._settle(await self._end(path, end))
         return []
 
     async def _end(self, path: str, end: Mapping[str, Any]) -> dict[str, Any]:
@@ -474,8 +475,7 @@ class AsyncClient:
         if last is not None and not last.is_settled and last.lost is None:
             try:
                 asked = self._as_claim(queues, **claim)
-                claimed = self._hold(asked, await self._end_and_claim(*last._as_end(None, None), asked))
-                last._settle()
+                claimed = self._hold(asked, await self._end_and_claim(last, None, None, asked))
             except StaleToken:
                 last.lost = "lost"
         while not claimed:
@@ -512,7 +512,7 @@ class AsyncClient:
 
     async def pause_queue(self, name: str) -> None:
         """Pause a queue: it accepts jobs, but workers get none."""
-        await self.call("POST", f"{queue_path(name)}/pause", {"request_id": new_id()})
+        await self.set_queue(name, paused=True)
 
     async def resume_queue(self, name: str) -> None:
         """Resume a paused queue."""

@@ -11,7 +11,6 @@ import threading
 import warnings
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from contextvars import copy_context
 from importlib import import_module
 from inspect import Parameter
 from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
@@ -27,11 +26,11 @@ from ._inline import InlineClient, InlineJob, finish
 from ._io import has_loop, run
 from ._lifecycle import WorkerHook
 from ._logs import log_for, log_to_terminal
+from ._on_commit import in_transaction, on_commit
 from ._results import text_of
 from ._signatures import bound, by_parameter, kind_of, signature_of
-from ._tags import TAGS_MAX, TRACE_TAGS
 from ._task_schedules import is_scheduled, set_schedules
-from ._tracing import Tracer, trace_tags
+from ._tracing import Tracer, with_trace_tags
 from ._validation import problem_of, validated
 from ._values import ValueCodec
 from .aio import AsyncClient
@@ -365,7 +364,7 @@ class App:
             for name in ("unique", "schedule"):
                 if tags.get(name) == parent.job.tags.get(name):
                     tags.pop(name, None)
-        tags |= trace_tags(self._tracers.values(), TAGS_MAX - len({*tags, *own} - {*TRACE_TAGS}) - bool(job.get("unique")))
+        tags = with_trace_tags(tags, self._tracers.values())
         return job | {"tags": tags | own} if tags else job
 
     async def _add(self, client: AsyncClient, job: dict[str, Any]) -> AsyncAdded:
@@ -387,10 +386,10 @@ class App:
             run(self._add(self.client._client, job))
             then()
 
-        if database and (connection := import_module("django.db").connections[database]).in_atomic_block:
-            # The caller may change the arguments, or leave its span, before the commit.
-            job["payload"], context = validated(as_sent(job["payload"], job | {"payload": None}))["payload"], copy_context()
-            connection.on_commit(lambda: context.run(add))
+        if database and in_transaction(database):
+            # The caller may change the arguments before the commit.
+            job["payload"] = validated(as_sent(None, job | {"payload": None}) | {"payload": job["payload"]})["payload"]
+            on_commit(database, add, f"{job['type']} {job.get('id', '')}".strip())
         else:
             add()
 
@@ -584,6 +583,11 @@ class _AppWorker(Worker):
         self._on_start, self._on_stop = app._on_start.all, app._on_stop.all[::-1]
         limits = {name: task._options.get("run_max") for name, task in app._tasks.items()}
         self._limits = {name: milliseconds("run_max", it) / 1000 for name, it in limits.items() if it}
+
+    def _log_error(self, message: str, error: BaseException) -> None:
+        for tracer in self._app._tracers.values():
+            tracer.capture(error)
+        super()._log_error(message, error)
 
     def _flushes(self) -> list[WorkerHook]:
         return [it.flush for it in self._app._tracers.values()]

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict
 
-from ._multidicts import has_multidicts, refuse_repeated_values
+from ._multidicts import checked_multidicts, has_multidicts
 from ._tags import fit_trace_tags
 from ._unique import key_of
 
@@ -131,7 +131,7 @@ def check_name(name: str, options: type, what: str) -> None:
 def as_sent(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
     """Return a job as `POST /work/add` takes it."""
     if has_multidicts():
-        refuse_repeated_values([payload, options.get("tags")])
+        payload, _ = checked_multidicts([payload, options.get("tags")])
     body: dict[str, Any] = {"payload": payload}
     for name, value in options.items():
         if value is None:

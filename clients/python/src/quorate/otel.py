@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from opentelemetry import context, propagate, trace
+from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from ._context import running_job
 from ._failures import described
@@ -14,6 +15,9 @@ from ._tracing import FLUSH_TIMEOUT, attributes, carrier_of, is_failure, job_att
 from .app import App
 
 __all__ = ["instrument"]
+
+#: Jobs carry this format even if the program uses another, such as B3: only the trace tags may differ in a repeated add.
+_W3C = TraceContextTextMapPropagator()
 
 
 def instrument(app: App, *, tracer_provider: trace.TracerProvider | None = None) -> None:
@@ -39,11 +43,13 @@ class _OpenTelemetryTracer:
     def tags(self) -> dict[str, str]:
         carrier: dict[str, str] = {}
         propagate.inject(carrier)
+        if carrier:
+            _W3C.inject(carrier)
         return carrier
 
     def process(self, _: Any) -> Iterator[None]:
         job = running_job()
-        token = context.attach(propagate.extract(carrier_of(job), context.Context()))
+        token = context.attach(propagate.extract(carrier := carrier_of(job), _W3C.extract(carrier)))
         sender = trace.get_current_span().get_span_context()
         links = [trace.Link(sender)] if sender.is_valid else []
         span = self._tracer.start_span(f"process {job.queue}", None, trace.SpanKind.CONSUMER, job_attributes(job), links)
@@ -64,6 +70,9 @@ class _OpenTelemetryTracer:
                 span.record_exception(error, {"exception.message": job._masked(str(error)), "exception.stacktrace": text})
             span.end()
             context.detach(token)
+
+    def capture(self, error: BaseException) -> None:
+        pass  # There is no span outside a job.
 
     def flush(self) -> None:
         if flush := getattr(self._provider or trace.get_tracer_provider(), "force_flush", None):

@@ -72,4 +72,6 @@ def as_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 def queue_path(name: str) -> str:
     """Return the path of a queue in the HTTP API."""
+    if not name:
+        raise ValueError("the name of a queue must not be empty")
     return f"/queues/{quote(name, safe='')}"

@@ -20,6 +20,7 @@ __all__ = ["instrument"]
 #: For the calls that differ between the versions: version 3 has no transactions.
 _sdk: Any = sentry_sdk
 _HAS_TRANSACTIONS = hasattr(sentry_sdk, "start_transaction")
+_LOGGERS = ("quorate", "django.tasks", "django_tasks")
 
 
 def instrument(app: App) -> None:
@@ -49,10 +50,10 @@ class _SentryTracer:
         job, ignored = running_job(), None
 
         def capture(error: BaseException) -> None:
-            job._on_final_failure = None
+            job._on_final_failure = tuple(it for it in job._on_final_failure if it is not capture)
             sentry_sdk.capture_exception(without_tokens(job, error))
-            # The worker's log record of this failure would be a second event.
-            scope.add_event_processor(lambda event, _: None if event.get("logger") == "quorate" else event)
+            # A log record of this failure would be a second event.
+            scope.add_event_processor(lambda event, _: None if event.get("logger") in _LOGGERS else event)
 
         with use_isolation_scope(self._isolation_scope.fork()) as scope, use_scope(self._scope.fork()) as current:
             scope.clear_breadcrumbs()
@@ -68,7 +69,7 @@ class _SentryTracer:
                 current.set_transaction_name(job.type, "task")
                 _describe(span, "queue.process", job_attributes(job) | {"messaging.message.retry.count": job.attempt - 1})
                 # A time limit, or a call of `fail`, raises nothing here.
-                job._log_context, job._on_final_failure = copy_context(), capture
+                job._log_context, job._on_final_failure = copy_context(), (capture,)
                 try:
                     yield
                 except BaseException as error:
@@ -78,6 +79,10 @@ class _SentryTracer:
                     ignored = error
         if ignored is not None:
             raise ignored  # Within the span, it would mark the span as failed.
+
+    def capture(self, error: BaseException) -> None:
+        with use_isolation_scope(self._isolation_scope), use_scope(self._scope):
+            sentry_sdk.capture_exception(error)
 
     def flush(self) -> None:
         sentry_sdk.flush(FLUSH_TIMEOUT)

@@ -28,18 +28,16 @@ from ._heartbeat import BUSY
 from ._io import has_loop, in_a_loop, with_real_clock
 from ._json import encoded
 from ._lifecycle import WorkerHook, run_hook, run_stop_hooks
-from ._logs import enable_logger, log_failure, log_for
+from ._logs import enable_logger, log, log_failure, log_for
 from ._results import cut, text_of
 from ._shared_memory import PendingClaim
 from ._signals import SignalHandler
-from ._threads import ThreadPool
+from ._threads import SerialThread, ThreadPool
 from ._token import Secret
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
 from .errors import ApiError, InvalidArgument, QuorateError, Retry, StaleToken, TooLarge
 from .jobs import Ability, JobOptions, Seconds, milliseconds
-
-log = logging.getLogger("quorate")
 
 #: How long one claim waits for jobs, s.
 _CLAIM_WAIT = 20.0
@@ -57,6 +55,8 @@ _OVERDUE_MAX = 8
 _REPORTS_MAX = 512
 #: The pause after a claim or a report that failed, s.
 _RETRY_DELAY = 1.0
+#: When claims have failed for this long, s, an error is logged once.
+_OUTAGE_AFTER = 30.0
 #: How long a worker whose token is refused waits for another in its file, s. A token's name is free only once it is revoked.
 _TOKEN_ROTATION_TIMEOUT = 3.0
 #: How long each stop hook may take when a worker has to abandon running functions, s.
@@ -135,6 +135,11 @@ class Worker:
         """Return the functions that send buffered traces."""
         return []
 
+    def _log_error(self, message: str, error: BaseException) -> None:
+        """Report an error of the worker itself."""
+        enable_logger()
+        log.error("%s: %s", message, error, exc_info=error)
+
     def _turn(self, turns: int) -> None:
         """Put a later queue first, if the queues take turns. The servers look at the others only when the first is empty."""
         if self._takes_turns:
@@ -192,7 +197,11 @@ class _WorkerRun:
         self._context = copy_context()
         #: Whether a claim is on its way, alone or with the end of a job.
         self._is_claiming = False
+        #: When the first of the failing claims began; infinite once the outage is logged.
+        self._failing_since: float | None = None
         self._threads = ThreadPool()
+        #: Logs errors. Their handlers may send mail or use Django's database, which must not happen on the event loop.
+        self._log_thread: SerialThread
         #: Django's cache connections: those of each thread, and the idle connections of `async` functions.
         self._thread_caches: dict[int, Caches] = {}
         self._idle_caches: list[Caches] = []
@@ -245,7 +254,7 @@ class _WorkerRun:
             self._loop.call_soon_threadsafe(self._on_overdue, token)
         # If the function blocks the event loop, the process is about to be killed.
         for flush in self._worker._flushes():
-            threading.Thread(target=flush, name="quorate-flush", daemon=True).start()
+            self._log_thread.submit(threading.Thread(target=flush, name="quorate-flush", daemon=True).start)
 
     def _on_overdue(self, token: int) -> None:
         """Free the slot of a function that outlasts its time limit. Only the end of the process can end the function."""
@@ -256,10 +265,10 @@ class _WorkerRun:
             self._overdue.add(task)
             self._free(task)
             if self._worker._is_replaced or len(self._overdue) > self._worker._concurrency + _OVERDUE_MAX:
-                log_for(job).error("%s has exceeded its run_max, and its function goes on: this worker ends", job.id)
                 self._is_stopping = self._is_stuck = True
-            else:
-                log_for(job).error("%s has exceeded its run_max, and its function goes on: other jobs get its slot", job.id)
+            message = "%s has exceeded its run_max, and its function goes on: "
+            message += "this worker ends" if self._is_stuck else "other jobs get its slot"
+            self._log_thread.submit(functools.partial(log_for(job).error, message, job.id))
 
     def _on_refusal(self, refusal: ApiError) -> None:
         """End the run unless another token may come: without one it can neither keep a job nor report it."""
@@ -284,6 +293,7 @@ class _WorkerRun:
         """Claim jobs and have them done, until told to stop."""
         self._loop = asyncio.get_running_loop()
         isolate_event_loops()
+        self._log_thread = SerialThread("quorate-log")
         self._worker._runs.add(self)
         try:
             for hook in self._worker._on_start:
@@ -294,13 +304,24 @@ class _WorkerRun:
                     await self._work()
             finally:
                 await self._clean_up()
+        except Exception as error:
+            if self._worker._is_replaced:  # `multiprocessing` only prints the error, and bypasses `sys.excepthook`.
+                report = functools.partial(self._worker._log_error, "this worker process ends", error)
+                await run_stop_hooks(
+                    [report, *self._worker._flushes()], self._threads, _CLEANUP_TIMEOUT, self._worker._log_error
+                )
+            raise
         finally:
             self._worker._runs.discard(self)
             self._threads.end()
+            self._log_thread.end()
 
     async def _clean_up(self, *more: WorkerHook) -> None:
         timeout = _CLEANUP_TIMEOUT if self._overdue or self._has_given_up else None
-        await run_stop_hooks([*self._worker._on_stop, *self._worker._flushes(), *more], self._threads, timeout)
+        await asyncio.wait([asyncio.wrap_future(self._log_thread.submit(lambda: None))], timeout=timeout)
+        await run_stop_hooks(
+            [*self._worker._on_stop, *self._worker._flushes(), *more], self._threads, timeout, self._worker._log_error
+        )
 
     async def _work(self) -> None:
         self._leases.prepare(may_kill=self._worker._owns_process)
@@ -447,6 +468,7 @@ class _WorkerRun:
         begins_by, held = now + self._start_timeout, []
         for job, slot in zip(jobs, self._leases.enter([job.token for job in jobs]), strict=True):
             job._slot, job._begins_by, job._loop, job._pauses = slot, begins_by, self._loop, self._pauses
+            job._log_thread = self._log_thread
             lease, runs_once = job._raw["lease_expires_in_ms"] / 1000, job._max_attempts == 1
             limit, is_strict = limits.get(job.type, 0), self._worker._is_replaced
             held.append(((job.id, job.token, lease, now, slot, begins_by, limit, runs_once, is_strict), job._lose))
@@ -465,18 +487,21 @@ class _WorkerRun:
     async def _claim(self, most: int) -> None:
         """Wait for jobs, through whatever happens to the servers."""
         claim = self._client._as_claim(self._worker._queues, **self._worker._claims) | {"max": most}
+        since = self._failing_since = self._failing_since or monotonic()
         try:
-            return await self._take(claim, lambda: self._client._claim(claim, _CLAIM_WAIT))
-        except ApiError as error:
-            if error.status == 401:
-                self._on_refusal(error)
-            elif error.retryable:
-                log.warning("no jobs for now: %s", error)
-            else:
-                raise
+            await self._take(claim, lambda: self._client._claim(claim, _CLAIM_WAIT))
+            self._failing_since = None
         except QuorateError as error:
-            log.warning("no jobs for now: %s", error)
-        return await asyncio.sleep(_RETRY_DELAY)
+            if isinstance(error, ApiError) and error.status == 401:
+                self._on_refusal(error)
+            elif isinstance(error, ApiError) and not error.retryable:
+                raise
+            else:
+                log.warning("no jobs for now: %s", error)
+                if monotonic() - since >= _OUTAGE_AFTER:
+                    self._failing_since = float("inf")
+                    self._log_thread.submit(functools.partial(self._worker._log_error, "the worker can't claim jobs", error))
+            await asyncio.sleep(_RETRY_DELAY)
 
     async def _do(self, job: AsyncClaimed) -> None:
         """Have the function do a job, free its slot for another, and report what came of it."""
@@ -504,8 +529,15 @@ class _WorkerRun:
             log_failure(job, f"failed after {lasted:.3f} s", failed)
         elif log.isEnabledFor(logging.INFO):
             log_for(job).info("%s ended after %.3f s", job.id, lasted)
-        if job.is_settled or job.lost is not None:
-            return
+        if not job.is_settled and job.lost is None:
+            await self._settle(job, result, error)
+            if job._was_last_attempt and (failed := error or job._failure) is not None:
+                log_failure(job, f"failed after {lasted:.3f} s", failed)
+        if job._final_log is not None:
+            await asyncio.wrap_future(job._final_log)  # Backpressure for slow log handlers.
+
+    async def _settle(self, job: AsyncClaimed, result: Any, error: BaseException | None) -> None:
+        """Free a job's slot, and report its end."""
         if isinstance(error, Retry) and error.pause_share:
             # The slot stays taken until the servers know the pause.
             await self._report(job, result, error)
@@ -530,8 +562,7 @@ class _WorkerRun:
             if self._free_capacity() != 1:
                 return False  # Others ended at the same time. One claim gets the next jobs for all of them.
             claim = self._client._as_claim(self._worker._queues, **self._worker._claims)
-            await self._take(claim | {"max": 1}, lambda: self._client._end_and_claim(*job._as_end(result, error), claim))
-            job._settle()
+            await self._take(claim | {"max": 1}, lambda: self._client._end_and_claim(job, result, error, claim))
         except (QuorateError, TypeError, ValueError, RecursionError):
             return False
         finally:

@@ -17,12 +17,13 @@ from .._handles import AsyncClaimed
 from .._hooks import surround
 from .._inline import InlineClient
 from .._json import encoded
+from .._logs import log_for
 from .._validation import RESULT_MAX
 from ..aio import AsyncClient
-from ..app import App
+from ..app import App, _leave
 from ..client import Claimed
 from ..errors import QuorateError, Refuse
-from ._convert import announce, error_of, error_text, is_django_job, normalized, package_of, result_of, task_of
+from ._convert import announce, error_of, error_text, is_django_job, normalized, package_of, result_of, task_of, type_of
 from ._settings import BackendSettings
 
 _apps: dict[str, App] = {}
@@ -37,6 +38,8 @@ class _DjangoApp(App):
     def __init__(self, alias: str) -> None:
         super().__init__()
         self._alias = alias
+        #: The types of jobs whose missing task was logged.
+        self._missing: set[str] = set()
         self._make = lambda: AsyncClient(**BackendSettings.of(alias).client)
         self.around(_manage_connections)
         setting_changed.connect(self._on_setting_changed)
@@ -60,21 +63,34 @@ class _DjangoApp(App):
         return self._do if is_django_job(job.payload) else super()._function_for(job)
 
     def _do(self, job: Claimed) -> Any:
+        if (task := task_of(known := job.job, self._alias)) is None:
+            if job.type not in self._missing:
+                self._missing.add(job.type)
+                log_for(job).warning("this worker has no Django task %s, and releases its jobs", job.payload["django_task"])
+            return _leave(job)
+        if job.type != type_of(task.module_path):
+            raise Refuse(f"the job has the type {job.type}, but its payload names the task {task.module_path}")
+
+        def announce_failure(error: BaseException) -> None:
+            if not result.is_finished:
+                result.errors.append(error_of(task, error_text(error, job._claimed._masked)))
+                announce("task_finished", result, status=statuses.FAILED, finished_at=timezone.now())
+
         with surround(self._hooks(job._claimed), job):
-            task, known = task_of(job.job, self._alias), job.job
             if task.takes_context:
                 with suppress(QuorateError):  # A claim lacks the job's history, but the task can run without it.
                     known = found if (found := self.client.get(job.id)) and found.attempts else known
             result, now = result_of(task, known), timezone.now()
             announce("task_started", result, started_at=result.started_at or now, last_attempted_at=now)
             statuses = type(result.status)
+            # A time limit, a call of `fail` or the server may end the job, too.
+            job._claimed._on_final_failure += (surround([_manage_connections], job)(announce_failure),)
             try:
                 value = _call(task, result)
             except BaseException as error:
-                job._claimed._error_text = text = error_text(error, job._claimed._masked)
-                if job._claimed._is_final(error):
-                    result.errors.append(error_of(task, text))
-                    announce("task_finished", result, status=statuses.FAILED, finished_at=timezone.now())
+                job._claimed._error_text = error_text(error, job._claimed._masked)
+                if job._claimed._is_final(error) and not job._claimed._has_timed_out:
+                    announce_failure(error)
                 raise
             if not job._claimed.is_settled and job.lost is None:
                 announce("task_finished", result, status=statuses.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)

@@ -49,11 +49,11 @@ class QuorateBackend:
         return result
 
     def get_result(self, result_id: str) -> Any:
-        """Return a `TaskResult`. Raises `TaskResultDoesNotExist` if the servers don't have the job."""
+        """Return a `TaskResult`. Raises `TaskResultDoesNotExist` if the job or its task is unknown."""
         job = None if problem_of("work_id", str(result_id)) else get_app(self.alias).client.get(str(result_id))
-        if job is None or not is_django_job(job.payload):
+        if job is None or not is_django_job(job.payload) or (task := task_of(job, self.alias)) is None:
             raise import_module(f"{self._package}.exceptions").TaskResultDoesNotExist(result_id)
-        return result_of(task_of(job, self.alias), job)
+        return result_of(task, job)
 
 
 @cache

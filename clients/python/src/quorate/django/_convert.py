@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import re
+import sys
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from importlib import import_module
+from importlib.machinery import PathFinder
+from importlib.util import find_spec
 from typing import Any
 
+from django.apps import apps
 from django.conf import settings
 from django.utils import timezone
 
 from .._failures import as_text
-from .._multidicts import refuse_repeated_values
+from .._json import encoded
+from .._multidicts import checked_multidicts
 from .._validation import problem_of
 from ..jobs import Job, has_succeeded
 
@@ -32,18 +38,26 @@ def package_of(task: object) -> str | None:
 
 def normalized(task: Any, value: Any) -> Any:
     """Return a value as JSON, by Django's rules."""
-    refuse_repeated_values(value)
-    return import_module("django.utils.json" if package_of(task) == "django.tasks" else "django_tasks.utils").normalize_json(
-        value
-    )
+    utils = import_module("django.utils.json" if package_of(task) == "django.tasks" else "django_tasks.utils")
+    return json.loads(encoded(utils.normalize_json(checked_multidicts(value))), object_pairs_hook=_with_distinct_keys)
+
+
+def _with_distinct_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    if len(found := dict(pairs)) < len(pairs):
+        raise ValueError("a dict would lose a value, because two of its keys are the same in JSON, like 1 and '1'")
+    return found
+
+
+def type_of(path: str) -> str:
+    """Return the type of a task's jobs."""
+    if problem_of("work_type", path):
+        return f"{re.sub(r'[^A-Za-z0-9._]', '_', path)[-55:]}-{hashlib.sha256(path.encode()).hexdigest()[:8]}"
+    return path
 
 
 def as_job(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
     """Return a call as `Client.add` takes it."""
-    kind = path = task.module_path
-    if problem_of("work_type", path):
-        kind = f"{re.sub(r'[^A-Za-z0-9._]', '_', path)[-55:]}-{hashlib.sha256(path.encode()).hexdigest()[:8]}"
-    run_at = task.run_after
+    path, run_at = task.module_path, task.run_after
     payload = {
         "django_task": path,
         "args": normalized(task, args),
@@ -55,7 +69,7 @@ def as_job(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[st
     # Rounding away from 0 keeps the priorities 1 and -1 apart from the default.
     priority = 50 + int(task.priority + (task.priority > 0)) // 2
     run_at = timezone.make_aware(run_at) if run_at and timezone.is_naive(run_at) else run_at
-    return {"payload": payload, "type": kind, "queue": task.queue_name, "priority": priority, "run_at": run_at}
+    return {"payload": payload, "type": type_of(path), "queue": task.queue_name, "priority": priority, "run_at": run_at}
 
 
 def is_django_job(payload: Any) -> bool:
@@ -64,10 +78,10 @@ def is_django_job(payload: Any) -> bool:
 
 
 def task_of(job: Job, alias: str) -> Any:
-    """Return a job's task. Raises `ImportError` for anything else, so a payload can't name an arbitrary function."""
+    """Return a job's task, or `None` if this program has no such task. A payload can't name an arbitrary function."""
     path, run_after = job.payload["django_task"], job.payload.get("run_after")
     module, _, name = path.rpartition(".")
-    names = vars(import_module(module))
+    names = vars(import_module(module)) if module in sys.modules or _may_define_task(module, name) else {}
     # After `other = task(function)`, the task has another name than its function.
     for task in (names.get(name), *names.values()):
         if task is not None and package_of(task) and task.module_path == path:
@@ -78,7 +92,19 @@ def task_of(job: Job, alias: str) -> Any:
                 priority=job.payload.get("priority"),
                 run_after=run_after and datetime.fromisoformat(run_after),
             )
-    raise ImportError(f"{path} isn't a Django task")
+    return None
+
+
+def _may_define_task(module: str, name: str) -> bool:
+    """Look for a task in a module without running it: a payload must not make the worker import an arbitrary script."""
+    first, *rest = module.split(".")
+    spec: Any = find_spec(first) if first and "__main__" not in (first, *rest) else None
+    for part in rest:
+        spec = spec and PathFinder.find_spec(part, list(spec.submodule_search_locations or ()))
+    if spec and apps.get_containing_app_config(module):
+        return True
+    source = spec and hasattr(spec.loader, "get_source") and spec.loader.get_source(spec.name)
+    return bool(source and re.search(rf"(?ms)\A(?=.*\bdef {re.escape(name)}\b).*^\s*(from|import) [^\n]*task", source))
 
 
 def result_of(task: Any, job: Job) -> Any:
