@@ -9,7 +9,7 @@ from collections.abc import Callable
 from types import FrameType, TracebackType
 from typing import Any
 
-from ._clock import monotonic
+from . import _clock as time  # The tests of release 0.4 replace this name.
 
 #: Signals within that time are one, s: launchers pass on what a terminal sends to all processes.
 _DEBOUNCE_WINDOW = 0.2
@@ -43,10 +43,10 @@ class SignalHandler:
 
     def _handle(self, number: int, _: FrameType | None) -> None:
         if self._stopped_at is None:
-            self._stopped_at = monotonic()
+            self._stopped_at = time.monotonic()
             self._stop()
             return
-        if monotonic() - self._stopped_at < _DEBOUNCE_WINDOW:
+        if time.monotonic() - self._stopped_at < _DEBOUNCE_WINDOW:
             return
         self._give_up()
         if number == signal.SIGINT:
