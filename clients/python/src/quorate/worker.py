@@ -53,6 +53,8 @@ _PREFETCH_COOLDOWN_JOBS = 1000
 _OVERDUE_MAX = 8
 #: How many ends of jobs may be on their way to the queue.
 _REPORTS_MAX = 512
+#: How long a completion waits for those of further short jobs, s. A request costs more than such a job.
+_GATHER_WINDOW = 0.005
 #: The pause after a claim or a report that failed, s.
 _RETRY_DELAY = 1.0
 #: When claims have failed for this long, s, an error is logged once.
@@ -218,6 +220,8 @@ class _WorkerRun:
         self._pauses: dict[Future[None], AsyncClaimed] = {}
         #: Jobs whose end or release is being reported.
         self._reports: dict[asyncio.Task[None], AsyncClaimed] = {}
+        #: While completions wait for each other: the event that sends them.
+        self._gathered: asyncio.Event | None = None
         #: Functions that go on beyond the time limits of their jobs. They have no slots.
         self._overdue: set[asyncio.Task[None]] = set()
 
@@ -230,13 +234,19 @@ class _WorkerRun:
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._wake.set)
             if self._worker._drain is not None:
-                self._loop.call_soon_threadsafe(self._loop.call_later, self._worker._drain, self.give_up)
+                self._loop.call_soon_threadsafe(self._loop.call_later, self._worker._drain, self._end_drain)
 
     def give_up(self) -> None:
         """Requeue all jobs, none of them with a counted attempt."""
+        self._end_drain()
+        self._leave_all()
+
+    def _end_drain(self) -> None:
+        """Requeue the unfinished jobs. Finished jobs are still reported."""
         self._has_given_up = True
         log.warning("requeuing %d running jobs", len(self._under_way))
-        self._leave_all()
+        for job in [*self._ready, *self._under_way.values()]:
+            job._release_later(_STOPPING)
         if self._loop is not None:
             for task in list(self._under_way):
                 self._loop.call_soon_threadsafe(task.cancel)
@@ -331,7 +341,8 @@ class _WorkerRun:
         try:
             while not self._is_stopping and (self.jobs_left or self._under_way):
                 self._begin()
-                if not self._is_claiming and (most := self._free_capacity()) > 0:
+                # A claim waits until half of the prefetched jobs have begun, so that it gets many jobs.
+                if not self._is_claiming and (most := self._free_capacity()) >= (len(self._ready) or 1):
                     self._is_claiming = True
                     claiming = asyncio.create_task(self._claim(most))
                     claiming.add_done_callback(lambda _: self._wake.set())
@@ -340,6 +351,7 @@ class _WorkerRun:
                 if claiming is not None and claiming.done():
                     claiming.result()
                     claiming, self._is_claiming = None, False
+            self._send_gathered()
             if claiming is not None:
                 claiming.cancel()
                 await asyncio.wait([claiming])
@@ -444,8 +456,7 @@ class _WorkerRun:
         kept: list[AsyncClaimed] = []
         unwanted: list[AsyncClaimed] = []
         for job in jobs:
-            # If the whole worker dies, the attempts of all its jobs count: the last one would fail a job that never ran.
-            cannot_wait = job.attempt == job._max_attempts or job._raw["lease_expires_in_ms"] < _SHORT_LEASE * 1000
+            cannot_wait = _cannot_wait(job)
             self._prefetch_cooldown = (
                 _PREFETCH_COOLDOWN_JOBS if cannot_wait else self._prefetch_cooldown and self._prefetch_cooldown - 1
             )
@@ -547,10 +558,31 @@ class _WorkerRun:
         if this is not None and len(self._reports) < _REPORTS_MAX:
             self._reports[this] = job
             self._free(this)
-            can_claim = not (self._is_claiming or self._is_stopping) and self._free_capacity() <= 1
-            if can_claim and self._client._knows_next and await self._end_and_claim(job, result, error):
-                return
+            if error is None and self._may_gather(job):
+                await self._gather()
+            else:
+                self._send_gathered()
+                can_claim = not (self._is_claiming or self._is_stopping) and self._free_capacity() <= 1
+                if can_claim and self._client._knows_next and await self._end_and_claim(job, result, error):
+                    return
         await self._report(job, result, error)
+
+    def _may_gather(self, job: AsyncClaimed) -> bool:
+        """Return whether a completion may wait for those of the next jobs."""
+        # Without prefetched jobs, the next job may depend on this completion, by its group or a concurrency limit.
+        has_more = bool(self._ready) and not self._is_stopping and self._mean_duration < _GATHER_WINDOW / 2
+        return has_more and not _cannot_wait(job)
+
+    async def _gather(self) -> None:
+        """Wait for the end of the window that the first waiting completion has opened."""
+        if self._gathered is None or self._gathered.is_set():
+            self._gathered = asyncio.Event()
+            asyncio.get_running_loop().call_later(_GATHER_WINDOW, self._gathered.set)
+        await self._gathered.wait()
+
+    def _send_gathered(self) -> None:
+        if self._gathered is not None:
+            self._gathered.set()
 
     async def _end_and_claim(self, job: AsyncClaimed, result: Any, error: BaseException | None) -> bool:
         """End a job and claim the next one in the same request. Returns `False` if the end must still be reported."""
@@ -668,6 +700,11 @@ class _WorkerRun:
                 log_for(job).warning("%s: the queue doesn't know yet what became of it: %s", job.id, problem)
             await asyncio.sleep(_RETRY_DELAY)
         return None
+
+
+def _cannot_wait(job: AsyncClaimed) -> bool:
+    """Return whether waiting in the worker could fail a job: by a crash on its last attempt, or by its time limit."""
+    return bool(job.attempt == job._max_attempts or job._raw["lease_expires_in_ms"] < _SHORT_LEASE * 1000)
 
 
 async def _release_after(pause: Future[None], job: AsyncClaimed) -> None:
