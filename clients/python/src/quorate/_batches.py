@@ -6,21 +6,39 @@ import asyncio
 import queue
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from itertools import islice
 from typing import Any, Protocol, TypeVar
 
+from ._json import encoded
 from .errors import InvalidArgument, TooLarge, needs_newer_log
 
 #: The most items of one request. With more, each waits longer for the others than they save.
 _ITEMS_MAX = 128
 #: The most bytes of one request, unless a single item is larger. A server takes 8 MiB.
-BYTES_MAX = 4 << 20
+_BYTES_MAX = 4 << 20
+#: The same for unrelated items. The small jobs of other clients wait behind a large request.
+_UNRELATED_BYTES_MAX = 256 << 10
 #: Requests that may be under way. While they are, the next one fills.
 _IN_FLIGHT_MAX = 3
 
 T = TypeVar("T")
 ItemResult = dict[str, Any] | Exception
 SendBatch = Callable[[Sequence[bytes]], Awaitable[Sequence[ItemResult]]]
+
+
+class _RelatedItem(bytes):
+    """An add whose effect depends on the adds before it. Concurrent requests can overtake each other."""
+
+
+def as_item(job: Mapping[str, Any]) -> bytes:
+    """Encode an add for a batch."""
+    return _RelatedItem(encoded(job)) if "group" in job or "unique" in job or job.get("depends_on") else encoded(job)
+
+
+def bytes_max(items: Iterable[bytes]) -> int:
+    """Return the size limit of a request that is made from these items."""
+    return _BYTES_MAX if _RelatedItem in map(type, items) else _UNRELATED_BYTES_MAX
 
 
 class Batcher(Protocol):
@@ -45,7 +63,7 @@ async def send_bisecting(send: SendBatch, items: Sequence[bytes]) -> Sequence[It
 def _take(waiting: deque[tuple[bytes, T]]) -> list[tuple[bytes, T]]:
     """Remove the items of the next request from those that wait."""
     batch: list[tuple[bytes, T]] = []
-    bytes_left = BYTES_MAX
+    bytes_left = bytes_max([item for item, _ in list(islice(waiting, _ITEMS_MAX))])
     while waiting and len(batch) < _ITEMS_MAX and (not batch or len(waiting[0][0]) <= bytes_left):
         batch.append(waiting.popleft())
         bytes_left -= len(batch[-1][0])

@@ -13,7 +13,7 @@ from typing import Any, Literal, Self, Unpack
 from urllib.parse import quote
 
 from ._add_order import earlier_adds, in_flight, wait_for_adds
-from ._batches import BYTES_MAX, AsyncBatcher, Batcher, BlockingBatcher, ItemResult, send_bisecting
+from ._batches import AsyncBatcher, Batcher, BlockingBatcher, ItemResult, as_item, bytes_max, send_bisecting
 from ._clock import monotonic
 from ._context import running_job
 from ._handles import AsyncAdded, AsyncClaimed
@@ -158,7 +158,7 @@ class AsyncClient:
     async def add(self, payload: Any = None, **options: Unpack[JobOptions]) -> AsyncAdded:
         """Add a job. `payload` is any JSON of up to 1 MiB."""
         body = {"work_id": new_id()} | as_sent(payload, options)
-        item, adds = encoded(body), self._sessions.get().adds
+        item, adds = as_item(body), self._sessions.get().adds
         if "id" not in options and "depends_on" not in body:
             return self._added(await adds.put(item), options)
         # Only earlier adds are waited for, so a cycle can't deadlock.
@@ -199,8 +199,8 @@ class AsyncClient:
         with ProgressBar("added", payloads if progress else None) as bar:
             size = 0
             for payload in payloads:
-                item = encoded({"work_id": new_id()} | as_sent(payload, options))
-                if items and (len(items) >= _ADDS_MAX or size + len(item) > BYTES_MAX):
+                item = as_item({"work_id": new_id()} | as_sent(payload, options))
+                if items and (len(items) >= _ADDS_MAX or size + len(item) > bytes_max([item])):
                     await send()
                     size = 0
                 items.append(item)
