@@ -37,9 +37,10 @@ pub(super) const WAIT_MS: u64 = 20_000;
 pub(super) struct RunState {
     dialer: Dialer,
     pub(super) plan: Plan,
-    pub(super) begun: Instant,
-    /// The time of `begun` since the Unix epoch.
-    begun_wall: Duration,
+    /// The start of the measurement.
+    pub(super) begun: Cell<Instant>,
+    /// An instant, and its time since the Unix epoch.
+    wall_clock: (Instant, Duration),
     pub(super) measurements: RefCell<Measurements>,
     /// The number of jobs that producers have begun to add.
     begun_adds: Cell<u64>,
@@ -74,8 +75,8 @@ impl RunState {
         Self {
             dialer: plan.dialer(),
             plan,
-            begun,
-            begun_wall: wall.unwrap_or_default(),
+            begun: Cell::new(begun),
+            wall_clock: (begun, wall.unwrap_or_default()),
             measurements: RefCell::new(Measurements::new()),
             begun_adds: Cell::new(0),
             added: Cell::new(0),
@@ -132,21 +133,22 @@ impl RunState {
 
     /// Converts a time to µs since the Unix epoch.
     fn wall_us(&self, time: Instant) -> u128 {
-        (self.begun_wall + time.saturating_duration_since(self.begun)).as_micros()
+        let (instant, wall) = self.wall_clock;
+        (wall + time.saturating_duration_since(instant)).as_micros()
     }
 
     /// The throttle for the requests of the `number`th producer.
     pub(super) fn throttle(&self, number: usize) -> Throttle {
         #[expect(clippy::cast_precision_loss, reason = "a batch is small")]
         let requests = self.plan.rate.map(|rate| f64::from(rate) / self.plan.batch as f64);
-        Throttle::new(self.begun, (number, self.plan.producers), requests)
+        Throttle::new(self.begun.get(), (number, self.plan.producers), requests)
     }
 
     /// Waits until the next request is due. Returns that time and its number of jobs; `None` if the producer is done.
     pub(super) async fn next(&self, throttle: &mut Throttle) -> Option<(Instant, u64)> {
         let due = self.stop.run_until_cancelled(throttle.next()).await?;
         let is_over =
-            self.stop.is_cancelled() || due.duration_since(self.begun) >= self.plan.duration;
+            self.stop.is_cancelled() || due.duration_since(self.begun.get()) >= self.plan.duration;
         if is_over { None } else { Some((due, self.take()?)) }
     }
 

@@ -1,8 +1,9 @@
-//! The resources that the servers used, according to their own metrics.
+//! Reads the servers' own metrics: the resources that they used, their open claims, and which server leads.
 
-use hyper::Method;
+use hyper::{Method, Uri};
 
 use super::{Plan, callers::refusal, connection::Connection, run::BenchError};
+use crate::client::Dialer;
 
 /// The resources that all servers together have used so far, or between two readings.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -23,15 +24,8 @@ impl ClusterResourceUsage {
         let mut sum = Self::default();
         let dialer = plan.dialer();
         for server in &plan.servers {
-            let token = plan.access_token.as_ref();
-            let mut connection = Connection::to(server, dialer.clone(), token);
+            let text = metrics(plan, &dialer, server).await?;
             let unreachable = |why| BenchError::Unreachable { server: server.clone(), why };
-            let response = connection.call(Method::GET, "/metrics", String::new()).await;
-            let (status, body) = response.map_err(unreachable)?;
-            if !status.is_success() {
-                return Err(unreachable(refusal(status, &body).0));
-            }
-            let text = String::from_utf8_lossy(&body);
             let value = |name| {
                 value(&text, name).ok_or_else(|| unreachable(format!("GET /metrics has no {name}")))
             };
@@ -51,6 +45,38 @@ impl ClusterResourceUsage {
             entries: self.entries - before.entries,
         }
     }
+}
+
+/// The number of claims that are open at all servers together; `None` if a server doesn't report it.
+pub(super) async fn open_claims(plan: &Plan) -> Option<f64> {
+    let (dialer, mut sum) = (plan.dialer(), 0.0);
+    for server in &plan.servers {
+        sum += value(&metrics(plan, &dialer, server).await.ok()?, "queue_claims_under_way")?;
+    }
+    Some(sum)
+}
+
+/// The index of the leader, if it is among the plan's servers.
+pub(super) async fn leader_index(plan: &Plan) -> Result<Option<usize>, BenchError> {
+    let dialer = plan.dialer();
+    for (index, server) in plan.servers.iter().enumerate() {
+        let text = metrics(plan, &dialer, server).await?;
+        if value(&text, "queue_raft_is_leader").is_some_and(|leads| leads > 0.0) {
+            return Ok(Some(index));
+        }
+    }
+    Ok(None)
+}
+
+async fn metrics(plan: &Plan, dialer: &Dialer, server: &Uri) -> Result<String, BenchError> {
+    let mut connection = Connection::to(server, dialer.clone(), plan.access_token.as_ref());
+    let unreachable = |why| BenchError::Unreachable { server: server.clone(), why };
+    let response = connection.call(Method::GET, "/metrics", String::new()).await;
+    let (status, body) = response.map_err(unreachable)?;
+    if !status.is_success() {
+        return Err(unreachable(refusal(status, &body).0));
+    }
+    Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
 /// The value of a series without labels.

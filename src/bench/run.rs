@@ -13,6 +13,7 @@ use super::{
     ClusterResourceUsage, Latencies, Plan, WorkloadKind,
     callers::{RETRY_PAUSE, RunState, STALL_TIMEOUT, consume, produce, refusal},
     connection::Connection,
+    resource_usage::{leader_index, open_claims},
     tasks,
 };
 use crate::{
@@ -22,6 +23,8 @@ use crate::{
 
 /// How long the removal of a run's queue may take.
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the clock waits for the consumers to connect.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of callers that add the jobs for a [`WorkloadKind::Drain`], and of jobs in each request.
 const FILLERS: usize = 8;
 const FILL_BATCH: usize = 1_000;
@@ -80,14 +83,20 @@ pub struct RunResults {
 /// Measures according to the plan. Calls `on_progress` each second with the progress. For a [`WorkloadKind::Drain`], jobs
 /// are added first, and the results don't include that. After `stop`, it ends once the adds in flight have completed.
 ///
+/// The clock starts once the consumers wait for jobs. The leader becomes the first server, which a single caller or a
+/// shared client uses, so that results don't depend on which server leads.
+///
 /// # Errors
 /// [`BenchError::Unreachable`], if a server's metrics can't be read before or after the measurement.
 pub async fn run(
-    plan: Plan,
+    mut plan: Plan,
     stop: CancellationToken,
     mut on_progress: impl FnMut(Progress),
 ) -> Result<RunResults, BenchError> {
     let all = async {
+        if let Some(leader) = leader_index(&plan).await? {
+            plan.servers.rotate_left(leader);
+        }
         if plan.work == WorkloadKind::Drain {
             let filling = Plan {
                 work: WorkloadKind::Add,
@@ -98,15 +107,31 @@ pub async fn run(
                 rate: None,
                 ..plan.clone()
             };
-            run_callers(&Rc::new(RunState::new(filling, stop.clone())), &mut |_| {}).await;
+            run_producers(&Rc::new(RunState::new(filling, stop.clone())), None, &mut |_| {}).await;
         }
-        let before = ClusterResourceUsage::by(&plan).await?;
+        let client = plan
+            .coalesces
+            .then(|| Coalescing::new(Client::trusting(plan.options(), plan.trust.clone())));
+        let other_claims =
+            if plan.work == WorkloadKind::Cycle { open_claims(&plan).await } else { None };
+        let mut before = ClusterResourceUsage::by(&plan).await?;
         let run_state = Rc::new(RunState::new(plan, stop));
-        run_callers(&run_state, &mut on_progress).await;
+        let consumers = spawn_consumers(&run_state, client.as_ref());
+        if let Some(other_claims) = other_claims {
+            wait_for_consumers(&run_state, other_claims).await;
+            // Jobs that were already in the queue count, and so does their time.
+            if run_state.claims.get() == 0 {
+                before = ClusterResourceUsage::by(&run_state.plan).await?;
+                run_state.begun.set(Instant::now());
+                run_state.last.set(run_state.begun.get());
+            }
+        }
+        run_producers(&run_state, client.as_ref(), &mut on_progress).await;
+        drop(consumers);
         let spent = ClusterResourceUsage::by(&run_state.plan).await?.since(before);
         Ok(run_state.outcome(spent))
     };
-    LocalSet::new().run_until(all).await
+    LocalSet::new().run_until(Box::pin(all)).await
 }
 
 /// Removes the queue of a run and the jobs that were left in it.
@@ -137,28 +162,50 @@ pub async fn clean_up(plan: &Plan) -> Result<(), BenchError> {
     cleared.map_err(|why| BenchError::Left { queue: plan.queue.clone(), why })
 }
 
-/// Lets the callers work until all planned jobs are done, or nothing happens any more.
-async fn run_callers(run_state: &Rc<RunState>, on_progress: &mut impl FnMut(Progress)) {
-    let plan = &run_state.plan;
-    let (mut producers, mut consumers) = (JoinSet::new(), JoinSet::new());
-    let client = plan
-        .coalesces
-        .then(|| Coalescing::new(Client::trusting(plan.options(), plan.trust.clone())));
-    if plan.work != WorkloadKind::Drain {
-        for number in 0..plan.producers {
+/// Starts the consumers, which run until the result is dropped.
+fn spawn_consumers(run_state: &Rc<RunState>, client: Option<&Coalescing>) -> JoinSet<()> {
+    let mut consumers = JoinSet::new();
+    if run_state.plan.work != WorkloadKind::Add {
+        for number in 0..run_state.plan.consumers {
             let run_state = Rc::clone(run_state);
-            match client.clone() {
-                Some(client) => producers.spawn_local(tasks::produce(run_state, client, number)),
-                None => producers.spawn_local(produce(run_state, number)),
+            match client.cloned() {
+                Some(client) => consumers.spawn_local(tasks::consume(run_state, client)),
+                None => consumers.spawn_local(consume(run_state, number)),
             };
         }
     }
-    if plan.work != WorkloadKind::Add {
-        for number in 0..plan.consumers {
+    consumers
+}
+
+/// Waits until the servers have the claims of all consumers, a claim has returned, or [`CONNECT_TIMEOUT`] has passed.
+async fn wait_for_consumers(run_state: &RunState, other_claims: f64) {
+    let plan = &run_state.plan;
+    // A shared client merges the claims of its tasks.
+    let claims = if plan.coalesces { plan.consumers.min(1) } else { plan.consumers };
+    let expected = other_claims + f64::from(u32::try_from(claims).unwrap_or(u32::MAX));
+    let waiting = async {
+        while run_state.claims.get() == 0
+            && open_claims(plan).await.is_some_and(|open| open < expected)
+        {
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    run_state.stop.run_until_cancelled(timeout(CONNECT_TIMEOUT, waiting)).await;
+}
+
+/// Starts the producers, and waits until all planned jobs are done, or nothing happens any more.
+async fn run_producers(
+    run_state: &Rc<RunState>,
+    client: Option<&Coalescing>,
+    on_progress: &mut impl FnMut(Progress),
+) {
+    let mut producers = JoinSet::new();
+    if run_state.plan.work != WorkloadKind::Drain {
+        for number in 0..run_state.plan.producers {
             let run_state = Rc::clone(run_state);
-            match client.clone() {
-                Some(client) => consumers.spawn_local(tasks::consume(run_state, client)),
-                None => consumers.spawn_local(consume(run_state, number)),
+            match client.cloned() {
+                Some(client) => producers.spawn_local(tasks::produce(run_state, client, number)),
+                None => producers.spawn_local(produce(run_state, number)),
             };
         }
     }
@@ -194,7 +241,7 @@ impl RunState {
     }
 
     fn moment(&self, now: Instant) -> Progress {
-        let elapsed = now.duration_since(self.begun);
+        let elapsed = now.duration_since(self.begun.get());
         Progress { elapsed, added: self.added.get(), completed: self.completed.get() }
     }
 
