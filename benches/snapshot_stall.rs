@@ -3,16 +3,16 @@
 //! `cargo bench -p queue --bench snapshot_stall [-- JOBS]` prints a table: by the wall clock, and by this thread's
 //! processor time, which leaves out the moments when the machine ran somebody else. Every other entry adds and claims
 //! a job, the one after completes it; the snapshot's records are encoded and written to a file beside it, as a
-//! voter does. It fails when an apply took longer than [`LIMIT`] by either clock: by the wall clock that
-//! wants a machine that does nothing else.
+//! voter does. It fails if an apply took more than [`LIMIT`] of CPU time. The machine itself pauses threads while a
+//! file is written, so the wall clock is compared with a control: a loop that only computes, beside the same snapshot.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its table")]
 
 use std::{
     fs::File,
+    hint::black_box,
     io::{BufWriter, Write},
     process::ExitCode,
-    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 
@@ -30,6 +30,10 @@ const PAYLOAD_BYTES: usize = 128;
 const CLOCKS: [&str; 2] = ["wall clock", "processor"];
 /// An apply may be delayed by so much.
 const LIMIT: Duration = Duration::from_millis(5);
+/// How many snapshots the control runs beside. Its longest pause varies much between snapshots.
+const CONTROL_ROUNDS: usize = 3;
+/// By the wall clock, an apply may take [`LIMIT`] plus this multiple of the control's longest step.
+const CONTROL_FACTOR: u32 = 2;
 
 fn main() -> ExitCode {
     let jobs = std::env::args().skip(1).find_map(|text| text.parse().ok()).unwrap_or(JOBS_DEFAULT);
@@ -54,27 +58,45 @@ fn main() -> ExitCode {
     let frozen = Instant::now();
     let image = state.freeze();
     println!("freezing took {} us", frozen.elapsed().as_micros());
-    let is_written = AtomicBool::new(false);
-    let stalls = std::thread::scope(|scope| {
-        let writer = scope.spawn(|| {
-            let (bytes, time) = write(image);
-            is_written.store(true, Ordering::Release);
-            (bytes, time)
-        });
-        let stalls = applies_while(&mut state, &mut load, |_| !is_written.load(Ordering::Acquire));
-        let (bytes, time) = writer.join().expect("the writer does not panic");
-        println!("the snapshot: {} MiB in {:.1} s", bytes >> 20, time.as_secs_f64());
-        stalls
-    });
+    let stalls =
+        beside_snapshot(image, |is_writing| applies_while(&mut state, &mut load, |_| is_writing()));
+    let stalls = report("snapshot", &stalls);
+    let control: Vec<Took> =
+        (0..CONTROL_ROUNDS).flat_map(|_| beside_snapshot(state.freeze(), control_while)).collect();
+    let [pause, _] = report("control", &control);
+    let limits = [LIMIT + pause * CONTROL_FACTOR, LIMIT];
     let mut exit = ExitCode::SUCCESS;
-    for (clock, longest) in CLOCKS.iter().zip(report("snapshot", &stalls)) {
-        let verdict = if longest <= LIMIT { "holds" } else { "DOES NOT HOLD" };
-        println!("no apply longer than {} ms by the {clock}: {verdict}", LIMIT.as_millis());
-        if longest > LIMIT {
+    for ((clock, longest), limit) in CLOCKS.iter().zip(stalls).zip(limits) {
+        let verdict = if longest <= limit { "holds" } else { "DOES NOT HOLD" };
+        println!("no apply longer than {} ms by the {clock}: {verdict}", limit.as_millis());
+        if longest > limit {
             exit = ExitCode::FAILURE;
         }
     }
     exit
+}
+
+/// Runs `work` while another thread writes the snapshot. The argument of `work` says whether that thread still writes.
+fn beside_snapshot(
+    image: StateImage,
+    work: impl FnOnce(&dyn Fn() -> bool) -> Vec<Took>,
+) -> Vec<Took> {
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| write(image));
+        let took = work(&|| !writer.is_finished());
+        let (bytes, time) = writer.join().expect("the writer does not panic");
+        println!("the snapshot: {} MiB in {:.1} s", bytes >> 20, time.as_secs_f64());
+        took
+    })
+}
+
+/// Times steps that take about as long as an apply, but share no memory or lock with the snapshot.
+fn control_while(goes_on: &dyn Fn() -> bool) -> Vec<Took> {
+    let mut took = Vec::new();
+    while took.is_empty() || goes_on() {
+        took.push(timed(|| (0..20_000_u64).map(black_box).sum::<u64>()).1);
+    }
+    took
 }
 
 /// Applies cycles as long as `goes_on(cycles so far)`; what each apply took.
