@@ -9,16 +9,18 @@ if [ -z "$queue" ]; then
 fi
 
 home=$(mktemp -d)
-# Voter N listens on this port + N, and for its peers on this port + 100 + N.
-ports=21000
+# Voter N listens on this port + N, and for its peers on this port + 50 + N.
+ports=${BENCH_PORT:-21000}
 trap 'stop; rm -rf "$home"' EXIT
 stop() { for voter in "$home"/*.pid; do [ ! -e "$voter" ] || end "$(basename "$voter" .pid | tr -d n)"; done; }
+peer() { echo "127.0.0.1:$((ports + 50 + $1))"; }
+leader_url() { url "$("$queue" leader -o plain | tr -d n)"; }
 url() { echo "http://127.0.0.1:$((ports + $1))"; }
 
 start() { # start N
   "$queue" serve --node-id "n$1" --data-dir "$home/n$1" --listen "127.0.0.1:$((ports + $1))" \
-    --peer-listen "127.0.0.1:$((ports + 100 + $1))" --bootstrap-expect 3 \
-    --join "127.0.0.1:$((ports + 101)),127.0.0.1:$((ports + 102)),127.0.0.1:$((ports + 103))" \
+    --peer-listen "$(peer "$1")" --bootstrap-expect 3 \
+    --join "$(peer 1),$(peer 2),$(peer 3)" \
     2>>"$home/n$1.log" &
   echo $! >"$home/n$1.pid"
   disown
@@ -45,6 +47,14 @@ start_three() {
   for voter in 1 2 3; do seconds_until is_ready "$voter" >/dev/null; done
   QUEUE_ADDR=$(url 1),$(url 2),$(url 3)
   export QUEUE_ADDR
+}
+
+# Clients use their first address, and a request costs more through a follower.
+leader_first() {
+  local leader voter
+  leader=$(leader_url)
+  QUEUE_ADDR=$leader
+  for voter in 1 2 3; do [ "$(url $voter)" = "$leader" ] || QUEUE_ADDR+=,$(url $voter); done
 }
 
 memory() { # the most that one voter has resident, MB

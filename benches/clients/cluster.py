@@ -107,7 +107,10 @@ class Cluster:
             if self._is_closed:
                 self.authority.write_text(self._operate("ca"))
                 self.token = self._operate("token", "create", "bench", "--scope", "admin").strip()
-            wait_until(self.leader, "no leader")
+            leader = wait_until(self.leader, "no leader")
+            # Clients use their first address, and a request costs more through a follower.
+            addresses = self.address.split(",")
+            self.address = ",".join([addresses.pop(VOTERS.index(leader)), *addresses])
         except BaseException:
             self._end()
             raise
