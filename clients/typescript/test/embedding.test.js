@@ -30,6 +30,7 @@ describe("after SIGTERM", { concurrency: true }, () => {
     ["a framework's repeated signal waits for the job", () => framework, "", KILLED],
     ["a plain worker finishes a long cleanup", () => "", "await sleep(2200);", EXITED],
     ["the program's own handler decides", async () => `${await onPort()} process.on("SIGTERM", () => {});`, "await sleep(2200); web.close();", EXITED],
+    ["a `once` handler decides", async () => `${await onPort()} process.once("SIGTERM", () => {});`, "await sleep(2200); web.close();", EXITED],
   ];
   cases.forEach(([name, setup, cleanup, end], index) => test(name, async (context) => {
     const job = await client.add(1, { queue: `signal${index}` });
@@ -40,6 +41,15 @@ describe("after SIGTERM", { concurrency: true }, () => {
     assert.match(program.output, /cleaned up/);
     assert.equal((await client.get(job.id)).state, "completed");
   }));
+});
+
+test("a doubled Ctrl-C doesn't end the cleanup of a program with a `once` handler", async (context) => {
+  await client.add(1, { queue: "doubled" });
+  const program = startProgram(context, `const sleep = require("timers/promises").setTimeout;
+    process.once("SIGINT", () => {});
+    new (require("quorate").Worker)("doubled", () => { for (const _ of [1, 2]) process.kill(process.pid, "SIGINT"); return sleep(100); })
+      .run().then(() => sleep(2200));`);
+  assert.deepEqual(await program.ended, [0, null], program.output);
 });
 
 test("hooks surround a worker's jobs, and an option leaves signals alone", async () => {

@@ -12,8 +12,8 @@ const DEBOUNCE_WINDOW = 300;
 const RAISE_DELAY = 2000;
 
 const workers = new Set<RunningWorker>();
-/** The first signal, when it came, how many handlers it had, and whether one of them has raised it again. */
-let signalled: { by: NodeJS.Signals; at: number; handlers: number; isRaisedAgain: boolean } | undefined;
+/** The first signal, when it came, how many handlers it had with and without `once`, and whether one of them has raised it again. */
+let signalled: { by: NodeJS.Signals; at: number; handlers: number; lasting: number; isRaisedAgain: boolean } | undefined;
 
 /** Stops a worker at a signal, until the returned function is called. */
 export function stopOnSignals(worker: RunningWorker): () => void {
@@ -28,7 +28,9 @@ export function stopOnSignals(worker: RunningWorker): () => void {
     if (!workers.delete(worker) || workers.size > 0) return;
     detach();
     if (signalled === undefined) return;
-    const { by, isRaisedAgain } = signalled;
+    const { by, handlers, lasting, isRaisedAgain } = signalled;
+    // A `once` handler is no longer listed, but may still be cleaning up.
+    if (handlers > lasting && !isRaisedAgain) return;
     // Without the workers' handler, the signal would have ended this process.
     setTimeout(() => {
       if (process.listenerCount(by) === 0 && (isRaisedAgain || isListening())) process.kill(process.pid, by);
@@ -47,12 +49,18 @@ function stop(worker: RunningWorker, signal: NodeJS.Signals): void {
 function onSignal(signal: NodeJS.Signals): void {
   const [at, handlers] = [performance.now(), process.listenerCount(signal)];
   if (signalled === undefined) {
-    signalled = { by: signal, at, handlers, isRaisedAgain: false };
+    const lasting = process.rawListeners(signal).filter((handler) => !("listener" in handler)).length;
+    signalled = { by: signal, at, handlers, lasting, isRaisedAgain: false };
     for (const worker of workers) stop(worker, signal);
-  } else if (signal === signalled.by && handlers < signalled.handlers) {
+    return;
+  }
+  const isSoon = at - signalled.at <= DEBOUNCE_WINDOW;
+  // A doubled Ctrl-C also finds the `once` handlers gone.
+  const before = isSoon && signal === "SIGINT" ? signalled.lasting : signalled.handlers;
+  if (signal === signalled.by && handlers < before) {
     // Frameworks such as NestJS clean up, remove their handler, and raise the signal again.
     signalled = { ...signalled, handlers, isRaisedAgain: true };
-  } else if (at - signalled.at > DEBOUNCE_WINDOW) void endBy(signal);
+  } else if (!isSoon) void endBy(signal);
 }
 
 /** Requeues all jobs, and ends the process as the signal does where no worker runs. */
