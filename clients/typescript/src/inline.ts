@@ -8,7 +8,9 @@ import { Client } from "./client.js";
 import { ApiError, JobEnded, QuorateError } from "./errors.js";
 import { RunState, setIfOpen, type HeartbeatCommand } from "./heartbeat-messages.js";
 import { asItems, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob, type State } from "./jobs.js";
+import { ordinaryTags } from "./tags.js";
 import { tracedSend } from "./tracer.js";
+import { sortedJson } from "./unique.js";
 import { validate } from "./validation.js";
 
 /** A chain counts as endless beyond so many jobs or snoozes in a row, or so many runs in all. */
@@ -16,6 +18,7 @@ const DEPTH_MAX = 1000;
 const RUNS_MAX = 100_000;
 /** The most jobs that a server takes in one batch. */
 const BATCH_MAX = 1000;
+const DEFAULTS = { queue: "default", work_type: "default", priority: 50, tags: {}, token: 0, max_attempts: 3 };
 
 /** The options of `App.inline`. */
 export interface InlineOptions {
@@ -50,6 +53,8 @@ export class InlineClient extends Client {
   readonly added: Job[] = [];
   readonly #work: ((job: Claimed) => unknown) | undefined;
   readonly #jobs = new Map<string, InlineJob>();
+  /** The jobs that wait for dependencies, each with the depth of its add. */
+  readonly #blocked = new Map<InlineJob, number>();
 
   /** Without `work`, it only records jobs. */
   constructor(work?: (job: Claimed) => unknown) {
@@ -102,7 +107,7 @@ export class InlineClient extends Client {
     const { work_id: id, result, then = [] } = JSON.parse(body) as { work_id: string; result?: unknown; then?: RawJob[] };
     const { fresh } = this.#store(then);
     Object.assign(this.#jobs.get(id) ?? {}, { state: "completed", result });
-    if (fresh.length > 0) await this.#runAll(fresh);
+    if (fresh.length > 0 || this.#blocked.size > 0) await this.#runAll(fresh);
   }
 
   override keep({ progress }: HeartbeatCommand): void {
@@ -120,11 +125,12 @@ export class InlineClient extends Client {
     if (items.length > BATCH_MAX) throw new ApiError({ error: `a batch has at most ${BATCH_MAX} jobs`, code: "invalid_argument" });
     for (const item of items) validate(item, (id) => this.#jobs.has(id) || items.some((other) => other.work_id === id));
     const jobs = new Map<string, InlineJob>();
-    const common = { queue: "default", work_type: "default", priority: 50, tags: {}, token: 0, max_attempts: 3 };
     const added = items.map((item) => {
-      const isDuplicate = this.#jobs.has(item.work_id) || jobs.has(item.work_id);
-      if (!isDuplicate) jobs.set(item.work_id, { ...common, ...item, state: "pending", attempt: 0 });
-      return new Added(this, item.work_id, isDuplicate);
+      const first = this.#jobs.get(item.work_id) ?? jobs.get(item.work_id);
+      const job: InlineJob = { ...DEFAULTS, ...item, state: "pending", attempt: 0 };
+      if (first === undefined) jobs.set(job.work_id, job);
+      else if (contentOf(first) !== contentOf(job)) throw new ApiError({ error: `job ${job.work_id} exists with other content`, code: "id_conflict" });
+      return new Added(this, item.work_id, first !== undefined);
     });
     const fresh = inDependencyOrder(jobs);
     for (const [id, job] of jobs) {
@@ -143,6 +149,7 @@ export class InlineClient extends Client {
       // A long chain would overflow the stack.
       if (depth > 0) await Promise.resolve();
       for (const job of jobs) await this.#run(job, chain, depth);
+      await this.#runUnblocked(chain);
     });
     chain.adds.push(add);
     if (depth > 0) return add;
@@ -152,12 +159,30 @@ export class InlineClient extends Client {
     if (chain.errors.length > 0) throw chain.errors[0];
   }
 
+  /** Runs the blocked jobs whose dependencies have ended. They join the chain that ended those. */
+  async #runUnblocked(chain: Chain): Promise<void> {
+    for (;;) {
+      const next = [...this.#blocked].find(([job]) => this.#stateByDependencies(job) !== "blocked");
+      if (next === undefined) return;
+      const [job, depth] = next;
+      this.#blocked.delete(job);
+      await running.run({ chain, depth: depth + 1 }, () => this.#run(job, chain, depth));
+    }
+  }
+
+  #stateByDependencies(job: InlineJob): State {
+    const states = dependenciesOf(job).map((id) => this.#jobs.get(id)?.state);
+    const needed = Number(job["depends_min"] ?? states.length);
+    if (states.filter((state) => state === "completed").length >= needed) return "pending";
+    if (job["on_dependency_failure"] === "run") return states.every(hasEnded) ? "pending" : "blocked";
+    return states.filter((state) => state !== "failed").length < needed ? "failed" : "blocked";
+  }
+
   async #run(job: InlineJob, chain: Chain, depth: number): Promise<void> {
     const dependencies = dependenciesOf(job).map((id) => this.#jobs.get(id));
-    const usable = dependencies.filter((other) => other?.state !== "failed").length;
-    if (job["on_dependency_failure"] !== "run" && usable < Number(job["depends_min"] ?? dependencies.length)) {
-      Object.assign(job, { state: "failed", error: "a dependency has failed" });
-    }
+    job.state = this.#stateByDependencies(job);
+    if (job.state === "blocked") this.#blocked.set(job, depth);
+    if (job.state === "failed") job["error"] = "a dependency has failed";
     for (let runs = 0; job.state === "pending"; runs += 1) {
       if (chain.endless || Math.max(depth, runs) > DEPTH_MAX || ++chain.runs > RUNS_MAX) {
         const advice = "`inline` ignores delays: pass `{ run: false }` to record jobs instead";
@@ -192,6 +217,12 @@ export class InlineClient extends Client {
       Promise.resolve(this.#work?.(claimed)).then(resolve, reject);
     }).finally(() => { clearTimeout(timer); });
   }
+}
+
+/** What a repeated add must match: the job without its trace context, and without what its runs have changed. */
+function contentOf(job: InlineJob): string {
+  const tags = Object.fromEntries(ordinaryTags((job["tags"] ?? {}) as Record<string, unknown>));
+  return sortedJson({ ...job, tags, depends_on: dependenciesOf(job).toSorted(), state: 0, attempt: 0, progress: 0, result: 0, error: 0 });
 }
 
 function dependenciesOf(job: RawJob): string[] {

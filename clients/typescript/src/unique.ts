@@ -8,8 +8,8 @@ export function keyOf(payload: unknown): string {
   return platform.sha256(sortedJson(JSON.parse(JSON.stringify(payload)))).slice(0, 32);
 }
 
-/** `JSON.stringify` can't do this: an object lists the keys that look like integers first, in the order of their values. */
-function sortedJson(value: unknown): string {
+/** JSON with sorted keys. `JSON.stringify` can't do this: an object lists the keys that look like integers first, in the order of their values. */
+export function sortedJson(value: unknown): string {
   if (Array.isArray(value)) return `[${value.map(sortedJson).join(",")}]`;
   if (typeof value === "object" && value !== null) {
     const entries = Object.entries(value).sort(([one], [other]) => byCodePoint(one, other));

@@ -1,6 +1,7 @@
 // `App.inline` behaves like production.
 
 import assert from "node:assert/strict";
+import { setTimeout as pause } from "node:timers/promises";
 import { test } from "node:test";
 
 import { App } from "quorate";
@@ -32,6 +33,10 @@ test("inline refuses the same options as a server", async (context) => {
     const [real, inline] = [await codeOf(job), await app.inline(() => codeOf(job), { run: false })];
     if (real !== inline) differences.push(`${JSON.stringify(job).slice(0, 80)}: ${real}, but inline ${inline}`);
   }
+  for (const [n, change] of [{}, { payload: 2 }, { priority: 1 }, { priority: 50 }, { delayMs: 5 }, { tags: { a: "b" } }, { tags: {} }].entries()) {
+    const repeat = () => codeOf({ id: `repeat${n}` }).then(() => codeOf({ id: `repeat${n}`, ...change }));
+    assert.equal(await app.inline(repeat, { run: false }), await repeat(), JSON.stringify(change));
+  }
   assert.deepEqual(differences, []);
 });
 
@@ -57,7 +62,7 @@ test("a failing child doesn't retry its parent, and the outermost add throws", a
 test("an endless chain ends with an error that names the task", async () => {
   const ways = [
     () => poll.add(0, { delayMs: 60_000 }), (job) => job.release(60_000), (job) => job.complete(1, [poll.job(2)]),
-    async () => { await poll.add(3); await poll.add(3); },
+    async () => { await poll.add(3); await poll.add(3); }, (job) => poll.add(4, { dependsOn: [job] }),
   ];
   const poll = app.task("poll", async (way, job) => { await ways[way](job); });
   for (const way of ways.keys()) await assert.rejects(app.inline(() => poll.add(way)), /poll is in an endless chain/);
@@ -78,4 +83,29 @@ test("with `run: false`, jobs are only recorded", async () => {
     assert.deepEqual(added.map(({ type, queue, payload, raw }) => [type, queue, payload, raw.delay_ms]), [["send", "mail", { to: "ann" }, 5]]);
     await assert.rejects(job.result(), /only records/);
   }, { run: false });
+});
+
+test("a job waits for dependencies that still run, also for its parent", async () => {
+  const runs = [];
+  const note = app.task("note", (name) => { runs.push(name); });
+  const slow = app.task("slow", async (fails, job) => {
+    await note.add("child", { dependsOn: [job] });
+    await pause(5);
+    runs.push("slow");
+    assert.ok(!fails);
+  }, { maxAttempts: 1 });
+  for (const [fails, expected] of [[false, ["anyway", "child", "other"]], [true, ["anyway"]]]) {
+    await app.inline(() => Promise.allSettled([
+      slow.add(fails, { id: "a" }), note.add("other", { dependsOn: ["a"] }), note.add("anyway", { dependsOn: ["a"], onDependencyFailure: "run" }),
+    ]));
+    assert.deepEqual([runs.shift(), runs.splice(0).sort()], ["slow", expected]);
+  }
+});
+
+test("a repeated id is a duplicate after its job has run, also from another trace", async () => {
+  const once = app.task("once", (n) => n);
+  await app.inline(async () => {
+    await once.add(1, { id: "a" });
+    assert.ok((await once.add(1, { id: "a", tags: { traceparent: "p" } })).isDuplicate);
+  });
 });
