@@ -3,13 +3,14 @@
 import { platform } from "#platform";
 
 import { AddedTask, type Added } from "./added.js";
-import type { Claimed } from "./claimed.js";
+import { currentJob, type Claimed } from "./claimed.js";
 import { Client, inlining, type ClientOptions } from "./client.js";
 import { requeueUnread, readWhole, referencesIn, refuseReferences } from "./dependencies.js";
 import { ApiError, Refuse } from "./errors.js";
 import { InlineClient, type InlineOptions } from "./inline.js";
 import type { Job, JobOptions } from "./jobs.js";
 import { changeOf, isGenerator } from "./json.js";
+import { warnerOf } from "./logs.js";
 import type { CallOrigin } from "./platform/platform.js";
 import { roundingOf } from "./rounded-integers.js";
 import type { ScheduleOptions } from "./schedules.js";
@@ -110,15 +111,16 @@ export class App {
       throw new TypeError(`${type} runs by a schedule: its options need the payload that it gets then`);
     }
     const problem = nameProblemOf(type, common.queue);
-    if (problem !== undefined) (this.#settings.onWarning ?? console.warn)(problem);
+    if (problem !== undefined) warnerOf(this.#settings.onWarning)(problem);
     const isInputRead = readsInput(work);
     const jobWith = <Given>(input: Given, more: JobOptions, traced: object[], tagsMax: number): { payload: Given } & JobOptions => {
       const change = input === undefined ? undefined : changeOf(input);
       if (change !== undefined) throw new TypeError(`${type}: input${change}, and wouldn't arrive as it is. Pass plain JSON`);
       const tags = Object.assign({}, ...traced) as Record<string, string>;
       // The servers set these two, and they describe only the job that has them.
-      delete tags["unique"];
-      delete tags["schedule"];
+      for (const key of ["unique", "schedule"]) {
+        if (key in tags && tags[key] === currentJob()?.job.tags[key]) Reflect.deleteProperty(tags, key);
+      }
       Object.assign(tags, common.tags, more.tags);
       // A job that passes its tags on must not change the input of the next one.
       Reflect.deleteProperty(tags, NO_INPUT);
@@ -198,7 +200,7 @@ export class App {
     let isRunning = true;
     // The worker comes first, so that it handles signals from the start.
     const working = worker.run().finally(() => { isRunning = false; });
-    const schedulingWorker = { client: worker.client, warn: options?.onWarning ?? worker.client.warn, isRunning: () => isRunning };
+    const schedulingWorker = { client: worker.client, warn: warnerOf(options?.onWarning ?? worker.client.warn), isRunning: () => isRunning };
     const setting = setSchedules(this.#tasks, schedulingWorker).catch((error: unknown) => {
       worker.stop();
       throw error;

@@ -8,15 +8,24 @@ import { ApiError, needsNewerLog } from "./errors.js";
 const ITEM_ERROR_CODES = ["invalid_json", "invalid_argument", "payload_too_large"];
 /** The most items of one request. With more, each waits longer for the others than they save. */
 const ITEMS_MAX = 128;
-/** The most characters of one request, unless a single item is larger. A server takes 8 MiB. */
-const LENGTH_MAX = 1 << 20;
+/** The most characters of one request, unless a single item is larger. Other callers' small jobs wait behind large requests. */
+const LENGTH_MAX = 256 << 10;
+/** The same limit for a request with related items. A server takes 8 MiB. */
+const RELATED_LENGTH_MAX = 1 << 20;
 /** Requests that may be under way. While they are, the next one fills. */
 const IN_FLIGHT_MAX = 3;
 
-interface PendingItem<Result> {
+interface ItemOptions {
+  /** Items with the same key arrive in their order. */
+  key?: string | undefined;
+  /** Whether the item must overtake no other. */
+  isOrdered?: boolean;
+  /** Whether its effect depends on other items. Concurrent requests may arrive in any order, so such items stay together. */
+  isRelated?: boolean;
+}
+
+interface PendingItem<Result> extends ItemOptions {
   item: string;
-  key: string | undefined;
-  isOrdered: boolean;
   resolve: (result: Result) => void;
   reject: (error: unknown) => void;
 }
@@ -34,13 +43,10 @@ export class Batcher<Result> {
     this.#send = send;
   }
 
-  /**
-   * Sends an item with the next request, and gives the response to it. Items with the same `key` arrive in their order. With
-   * `isOrdered`, the item overtakes no other.
-   */
-  put(item: string, key?: string, isOrdered = false): Promise<Result> {
+  /** Sends an item with the next request, and returns the response to it. */
+  put(item: string, { key, isOrdered = false, isRelated = false }: ItemOptions = {}): Promise<Result> {
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ item, key, isOrdered, resolve, reject });
+      this.#waiting.push({ item, key, isOrdered, isRelated, resolve, reject });
       if (!this.#isWoken && this.#inFlight < IN_FLIGHT_MAX) {
         this.#isWoken = true;
         // Whoever else is about to ask does so first.
@@ -54,19 +60,26 @@ export class Batcher<Result> {
 
   #begin(): void {
     while (this.#waiting.length > 0 && this.#inFlight < IN_FLIGHT_MAX) {
-      let [count, length] = [0, 0];
-      const keys: string[] = [];
-      for (const { item, key, isOrdered } of this.#waiting) {
-        length += item.length;
-        if (count === ITEMS_MAX || (count > 0 && length > LENGTH_MAX)) break;
-        if ((isOrdered && this.#inFlight > 0) || (key !== undefined && this.#keys.has(key))) break;
-        if (key !== undefined) keys.push(key);
-        count += 1;
-      }
-      if (count === 0) return;
+      const batch = this.#waiting.splice(0, this.#nextCount());
+      if (batch.length === 0) return;
+      const keys = batch.map(({ key }) => key).filter((key) => key !== undefined);
       for (const key of keys) this.#keys.add(key);
-      void this.#flush(this.#waiting.splice(0, count), keys);
+      void this.#flush(batch, keys);
     }
+  }
+
+  /** How many of the waiting items go into the next request. */
+  #nextCount(): number {
+    let [count, smallCount, length, hasRelated] = [0, 0, 0, false];
+    for (const { item, key, isOrdered, isRelated } of this.#waiting) {
+      length += item.length;
+      if (count === ITEMS_MAX || (count > 0 && length > RELATED_LENGTH_MAX)) break;
+      if ((isOrdered && this.#inFlight > 0) || (key !== undefined && this.#keys.has(key))) break;
+      if (isRelated) hasRelated = true;
+      count += 1;
+      if (count === 1 || length <= LENGTH_MAX) smallCount = count;
+    }
+    return hasRelated ? count : smallCount;
   }
 
   async #flush(batch: PendingItem<Result>[], keys: string[] = []): Promise<void> {

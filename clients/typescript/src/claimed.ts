@@ -83,6 +83,8 @@ export class Claimed {
   readonly job: Job;
   /** Whether this client has ended it. */
   isSettled = false;
+  /** The error that `fail` was called with. For `quorate/otel`. */
+  failedWith: string | undefined;
   /** Called when the job is lost. For `Worker`. */
   onLose: (() => void) | undefined;
   /** Called for a call that pauses the job's share. For `Worker`. */
@@ -186,6 +188,7 @@ export class Claimed {
   /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */
   async fail(error: string, how: Omit<Failure, "error"> = {}): Promise<void> {
     const failure = { ...how, error };
+    this.failedWith = error;
     this.#noteFailure(failure, await this.#call("/work/fail", this.#failure(failure)));
   }
 
@@ -281,8 +284,9 @@ export class Claimed {
   }
 
   #noteFailure({ error, thrown, retry }: Failure, response: unknown): void {
-    // A job that moves to a dead-letter queue has the status `retrying`.
-    const isFinal = retry === false || this.isLastAttempt || (response as { status?: string }).status === "failed";
+    const { status, last_attempt: wasLast } = response as { status?: string; last_attempt?: boolean };
+    // A job that moves to a dead-letter queue has the status `retrying`, and older servers don't send `last_attempt`.
+    const isFinal = status === "failed" || wasLast === true || retry === false || this.isLastAttempt;
     if (isFinal) this.onFinalFailure?.(this, thrown ?? new Error(error));
   }
 

@@ -21,14 +21,16 @@ export interface ClaimOptions {
   dependencies?: boolean | undefined;
   /** Whether a job is requeued unless `Claimed.begin` is called soon: false. For `Worker`. */
   mustBegin?: boolean;
+  /** Called if the servers have failed for `patienceMs`, while the claim is still retried. For `Worker`. */
+  onOutage?: (error: Error) => void;
   /** Ends the waiting. What was granted meanwhile is requeued. */
   signal?: AbortSignal | undefined;
 }
 
 /** Which job is claimed with the end of another. */
-export type NextClaimOptions = Omit<ClaimOptions, "most" | "waitMs" | "signal">;
+export type NextClaimOptions = Omit<ClaimOptions, "most" | "waitMs" | "signal" | "onOutage">;
 
-const NAMES: Record<keyof Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin">, string> = {
+const NAMES: Record<keyof Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin" | "onOutage">, string> = {
   queues: "queues",
   types: "work_types",
   most: "max",
@@ -39,6 +41,6 @@ const NAMES: Record<keyof Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin">,
 };
 
 /** The fields of `POST /work/claim_batch` that say which jobs it gets. */
-export function asClaim(options: Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin">): Record<string, unknown> {
+export function asClaim(options: Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin" | "onOutage">): Record<string, unknown> {
   return toApiFields(options, NAMES, "a claim");
 }

@@ -14,7 +14,7 @@ import {
 } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
 import { asItems, asSent, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob } from "./jobs.js";
-import type { ErrorHandler, WarningHandler } from "./logs.js";
+import { warnerOf, type ErrorHandler, type WarningHandler } from "./logs.js";
 import { LongPollLimiter } from "./long-polls.js";
 import { MergeWarnings } from "./merges.js";
 import { checkedNumber, pathSegment, toApiFields } from "./options.js";
@@ -112,7 +112,7 @@ export class Client {
     const { addresses, accessToken, caFile, timeoutMs = 30_000, patienceMs = 3000, nodeId, onWarning } = options;
     this.#servers = new ServerPool(addresses, { accessToken, caFile }, timeoutMs, patienceMs);
     this.nodeId = nodeId ?? `${platform.host()}-${newId().slice(-6)}`;
-    this.warn = onWarning ?? ((message) => { console.warn(message); });
+    this.warn = warnerOf(onWarning);
     this.onError = options.onError;
     this.#adds = new Batcher((items) => this.#send("/work/add_batch", `"atomic":false,`, items));
     this.#completes = new Batcher((items) => this.#send("/work/complete_batch", "", items));
@@ -148,11 +148,12 @@ export class Client {
     body.work_id = options.id ?? newId();
     // With `replace`, an older payload must not overtake a newer one.
     const key = body["on_duplicate"] === "replace" ? (body["unique"] as string | undefined) : undefined;
+    const isRelated = (body["depends_on"] ?? body["group"] ?? body["unique"]) !== undefined;
     const response = await tracedSend(this.tracer, [body], () => {
       const item = JSON.stringify(body);
       // No job can depend on a generated id yet.
-      if (options.id === undefined && options.dependsOn === undefined) return this.#adds.put(item, key);
-      return afterDependencies([body], (isOrdered) => this.#adds.put(item, key, isOrdered), this.#adds);
+      if (options.id === undefined && options.dependsOn === undefined) return this.#adds.put(item, { key, isRelated });
+      return afterDependencies([body], (isOrdered) => this.#adds.put(item, { key, isRelated, isOrdered }), this.#adds);
     });
     return this.#added(body, response);
   }
@@ -352,7 +353,7 @@ export class Client {
   }
 
   /** Claims jobs. Their leases are kept until they are ended, or this program is gone. */
-  async claim({ waitMs = 0, signal, mustBegin = false, ...options }: ClaimOptions = {}): Promise<Claimed[]> {
+  async claim({ waitMs = 0, signal, onOutage, mustBegin = false, ...options }: ClaimOptions = {}): Promise<Claimed[]> {
     this.#checkInline();
     const which = asClaim({ most: 1, ...options });
     const until = now() + checkedNumber("waitMs", waitMs);
@@ -363,7 +364,7 @@ export class Client {
       const longest = Math.min(WAIT_MAX, Math.max(until - now(), 0));
       try {
         const jobs = await this.#claimBy(mustBegin ? body : undefined, options, () =>
-          CLAIM_LIMITER.take(longest, (waitsMs) => this.call("POST", "/work/claim_batch", { ...body, wait_ms: waitsMs }, { waitsMs, signal })),
+          CLAIM_LIMITER.take(longest, (waitsMs) => this.call("POST", "/work/claim_batch", { ...body, wait_ms: waitsMs }, { waitsMs, signal, onOutage })),
         );
         if (jobs.length > 0 || now() >= until) return jobs;
       } catch (error) {
@@ -465,7 +466,7 @@ export class Client {
 
   #checkInline(): void {
     if (inlining.getStore() === undefined || this.#target.isForTests) return;
-    throw new TypeError("`inline` reaches no server: use `app.client` of an app that is inline, or `startServer` of quorate/testing");
+    throw new TypeError("`inline` reaches no server: read `app.client` inside that app's `inline`, not before it, or use `startServer` of quorate/testing");
   }
 
   /** Holds the jobs that a call claims. The heartbeater learns of a worker's claim first: it requeues what the worker doesn't begin. */

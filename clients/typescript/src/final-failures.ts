@@ -3,6 +3,7 @@
 import type { Claimed } from "./claimed.js";
 import type { Client } from "./client.js";
 import { described } from "./failures.js";
+import { jobOf } from "./jobs.js";
 import { textOf } from "./json.js";
 import { fieldsOf, type ErrorHandler } from "./logs.js";
 
@@ -27,10 +28,13 @@ export async function logFailure({ job }: Claimed, error: unknown, client: Clien
 
 /** The error of a job that lost its lease, such as at its time limit; `undefined` unless that is a final failure. */
 export async function errorOfLost(job: Claimed, cause: unknown, client: Client): Promise<Error | undefined> {
-  if (!job.isLastAttempt || job.lost === "released" || job.lost === "cancel_requested") return undefined;
+  if (job.lost === "released" || job.lost === "cancel_requested") return undefined;
   const signal = AbortSignal.timeout(READ_TIMEOUT);
   const stored = await client.call("GET", `/work/get/${encodeURIComponent(job.id)}`, undefined, { signal }).catch(() => undefined);
-  const { state, error } = (stored ?? {}) as { state?: string; error?: string };
+  const { state, error, deadLetterOf, attempts } = jobOf({ work_id: job.id, ...stored });
+  // A queue's settings can end a job before its last attempt. If a later attempt followed, its worker logs the failure.
+  const hasEndedEarly = (state === "expired" || deadLetterOf === job.job.queue) && attempts?.at(-1)?.attempt === job.attempt;
+  if (!job.isLastAttempt && !hasEndedEarly) return undefined;
   if (state === "completed" || state === "cancelled") return undefined;
   return new Error(state === "failed" && error ? error : "the job reached its time limit or lost its lease", cause === undefined ? {} : { cause });
 }

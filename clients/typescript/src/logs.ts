@@ -26,3 +26,13 @@ export type ErrorHandler = (message: string, error: unknown, fields: LogFields) 
 export function fieldsOf({ id, type, attempt, queue }: LoggedJob): LogFields {
   return { jobId: id, jobType: type, jobAttempt: attempt, jobQueue: queue };
 }
+
+/** A handler that never throws: a broken logger must not fail a call or keep a job from being reported. */
+export function warnerOf(handler: ((...record: Parameters<WarningHandler>) => unknown) | undefined): WarningHandler {
+  if (handler === undefined) return (message) => { console.warn(message); };
+  return (...record) => {
+    new Promise((resolve) => { resolve(handler(...record)); }).catch((error: unknown) => {
+      console.warn("%s (`onWarning` has failed: %s)", record[0], error instanceof Error ? error.message : error);
+    });
+  };
+}

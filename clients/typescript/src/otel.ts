@@ -8,11 +8,15 @@ import {
 import type { App } from "./app.js";
 import type { Client } from "./client.js";
 import { masked } from "./secrets.js";
-import { fittedTags, TRACE_TAGS } from "./tags.js";
+import { fittedTags, isTextWithin, TAG_BYTES_MAX, TRACE_TAGS } from "./tags.js";
 import type { Tracer } from "./tracer.js";
 
 /** The key that `suppressTracing` of `@opentelemetry/core` sets. */
 const SUPPRESS = createContextKey("OpenTelemetry SDK Context Key SUPPRESS_TRACING");
+/** The key of the running job's tags. */
+const JOB_TAGS = createContextKey("quorate job tags");
+
+type Tags = Record<string, unknown>;
 
 /** The parts of the SDK's tracer provider, and of the API's proxy for it, that a flush needs. */
 interface Provider {
@@ -34,9 +38,14 @@ const tracer: Tracer = {
     const attributes = only ? attributesOf(only.work_id, only["work_type"] as string | undefined) : { "messaging.batch.message_count": jobs.length };
     const span = startSpan("send", queues.size === 1 ? [...queues][0] : undefined, { kind: SpanKind.PRODUCER, attributes });
     const tags = tagsOf(span);
-    if (Object.keys(tags).length > 0) for (const job of jobs) job["tags"] = fittedTags({ ...(job["tags"] as object), ...tags }, job["unique"]);
+    if (Object.keys(tags).length > 0) for (const job of jobs) job["tags"] = fittedTags(withTrace((job["tags"] ?? {}) as Tags, tags), job["unique"]);
     try {
-      return await send();
+      const response = await send();
+      // A merged add has the id of the other job.
+      const added = response as { work_id?: string; items?: { work_id?: string }[] } | undefined;
+      const id = (added?.items?.[0] ?? added)?.work_id;
+      if (only && id !== undefined) span.setAttribute("messaging.message.id", id);
+      return response;
     } catch (error) {
       recordError(span, error);
       throw error;
@@ -58,7 +67,9 @@ const tracer: Tracer = {
       span.end();
     });
     try {
-      return await context.with(trace.setSpan(parent, span), work);
+      const result = await context.with(trace.setSpan(parent, span).setValue(JOB_TAGS, job.tags), work);
+      if (span.isRecording() && claimed.failedWith !== undefined) recordError(span, claimed.failedWith);
+      return result;
     } catch (error) {
       if (span.isRecording() && isError(error)) recordError(span, error);
       throw error;
@@ -111,6 +122,29 @@ function tagsOf(span: Span): Record<string, string> {
     diag.warn("quorate: trace context can't be injected", error);
   }
   return Object.fromEntries(Object.entries(carrier).filter(([key]) => TRACE_TAGS.includes(key)));
+}
+
+/** A job's tags with this trace context. The caller's own trace tags win, unless they only repeat those of the running job. */
+function withTrace(given: Tags, traced: Tags): Tags {
+  const inherited = context.active().getValue(JOB_TAGS) as Tags | undefined;
+  const own = Object.fromEntries(Object.entries(given).filter(([key, value]) => value != null && value !== inherited?.[key]));
+  const tags: Tags = { ...given, ...traced, ...own };
+  // A `tracestate` belongs to its `traceparent`.
+  if ("traceparent" in own) tags["tracestate"] = given["tracestate"];
+  if ("baggage" in traced) tags["baggage"] = mergedBaggage([own["baggage"], traced["baggage"]]);
+  return tags;
+}
+
+/** The members of these `baggage` values that fit into one tag, each key once. Sentry's many members come last. */
+function mergedBaggage(values: unknown[]): string | undefined {
+  const members = values.flatMap((value) => (typeof value === "string" ? value.split(",") : [])).map((member) => member.trim());
+  members.sort((one, other) => Number(one.startsWith("sentry-")) - Number(other.startsWith("sentry-")));
+  const kept = new Map<string, string>();
+  for (const member of members) {
+    const [key] = member.split("=");
+    if (key && !kept.has(key) && isTextWithin([...kept.values(), member].join(), TAG_BYTES_MAX)) kept.set(key, member);
+  }
+  return [...kept.values()].join() || undefined;
 }
 
 function recordError(span: Span, thrown: unknown): void {

@@ -42,6 +42,8 @@ interface AccessOptions {
 export interface CallOptions {
   /** How long the call itself asks the server to wait, ms. */
   waitsMs?: number;
+  /** Called once if the servers have failed for `patienceMs`, while the call is still retried. */
+  onOutage?: ((error: Error) => void) | undefined;
   /** Ends the call. */
   signal?: AbortSignal | undefined;
 }
@@ -86,7 +88,7 @@ export class ServerPool {
   }
 
   /** A server's response; tries again until the time is up. */
-  async call(method: string, path: string, body = "", { waitsMs = 0, signal }: CallOptions = {}): Promise<Record<string, unknown>> {
+  async call(method: string, path: string, body = "", { waitsMs = 0, signal, onOutage }: CallOptions = {}): Promise<Record<string, unknown>> {
     // With `@` at its beginning it would name another server.
     if (!/^\/[!-~]*$/.test(path)) throw new TypeError(`${JSON.stringify(path)} is no path of the HTTP API, such as /work/count`);
     const stopwatch = new Stopwatch();
@@ -94,6 +96,7 @@ export class ServerPool {
     let [wasSent, wasReached, wait] = [false, false, BACKOFF_MIN];
     const wrongServers = new Set<Server>();
     let last: unknown;
+    let outageAt: number | undefined;
     // Each server's last refusal if it names a cause, such as `disk_full`. That says more than another server's `no_leader`.
     const causes = new Map<Server, ApiError>();
     for (;;) {
@@ -135,6 +138,11 @@ export class ServerPool {
       const movesOn = isUnavailable && this.#hasAnother(server);
       const isLate = stopwatch.elapsedMs + (movesOn ? BACKOFF_MIN : wait) > limit;
       if (isHopeless || isLate) throw this.#failure(wasSent ? last : ([...causes.values()].at(-1) ?? last), wasSent);
+      outageAt ??= stopwatch.elapsedMs + this.#patienceMs;
+      if (stopwatch.elapsedMs >= outageAt) {
+        outageAt = Infinity;
+        onOutage?.(this.#failure(last, false));
+      }
       if (!movesOn) await new Promise<void>((resolve) => stopwatch.after(wait, resolve));
       wait = Math.min(wait * 2, BACKOFF_MAX);
     }

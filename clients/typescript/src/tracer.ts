@@ -8,7 +8,8 @@ export interface Tracer {
   send: <Result>(jobs: RawJob[], send: () => Promise<Result>) => Promise<Result>;
   /** Calls a job's function in a span. `isError` tells an error from a planned retry. */
   process: <Result>(
-    claimed: { job: Job; signal: AbortSignal; isSettled: boolean }, work: () => Result, isError: (thrown: unknown) => boolean,
+    claimed: { job: Job; signal: AbortSignal; isSettled: boolean; failedWith: string | undefined },
+    work: () => Result, isError: (thrown: unknown) => boolean,
   ) => Promise<Awaited<Result>>;
   /** Makes HTTP requests without spans. */
   untraced: <Result>(call: () => Result) => Result;

@@ -10,7 +10,7 @@ import { described, failureOf } from "./failures.js";
 import { errorOfLost, logFailure } from "./final-failures.js";
 import { RunState } from "./heartbeat-messages.js";
 import { isGenerator } from "./json.js";
-import { fieldsOf, type ErrorHandler, type WarningHandler } from "./logs.js";
+import { fieldsOf, warnerOf, type ErrorHandler, type WarningHandler } from "./logs.js";
 import { checkedNumber } from "./options.js";
 import { SharePauseTracker } from "./pauses.js";
 import { BUSY } from "./requeue.js";
@@ -103,7 +103,7 @@ export class Worker {
     this.#options = options;
     this.#concurrency = checkedNumber("concurrency", options.concurrency ?? 1, 1);
     this.#drainMs = checkedNumber("drainMs", options.drainMs ?? Infinity);
-    this.#warn = options.onWarning ?? ((message) => { console.warn(message); });
+    this.#warn = warnerOf(options.onWarning);
     this.client = options.client ?? new Client({ onWarning: this.#warn });
   }
 
@@ -269,16 +269,17 @@ export class Worker {
   /** Waits for jobs, through whatever happens to the servers. */
   async #claim(most: number): Promise<Claimed[]> {
     const { signal } = this.#stopping;
+    const onOutage = (error: Error): void => { this.#warn(`no jobs for now: ${error.message}`); };
     try {
       // After a refusal the claim doesn't wait, so that the worker knows at once that its new token is good.
-      const jobs = await this.client.claim({ ...this.#claimOptions, most, waitMs: this.#refusedSince === undefined ? CLAIM_WAIT : 0, signal });
+      const jobs = await this.client.claim({ ...this.#claimOptions, most, waitMs: this.#refusedSince === undefined ? CLAIM_WAIT : 0, signal, onOutage });
       this.#refusedSince = undefined;
       return jobs;
     } catch (error) {
       if (signal.aborted) return [];
       if (error instanceof ApiError && error.code === "unauthorized") this.#awaitToken(error);
       else if (!(error instanceof QuorateError) || (error instanceof ApiError && !error.retryable)) throw error;
-      else this.#warn(`no jobs for now: ${error.message}`);
+      else onOutage(error);
       await pause(RETRY_DELAY);
       return [];
     }

@@ -1,6 +1,9 @@
 // Atomic batches, the order of concurrent adds, lists of jobs, and queues.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { json } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 
 import { Client } from "quorate";
@@ -35,6 +38,25 @@ test("concurrent adds don't overtake their dependencies", async () => {
   }
   const ends = await Promise.allSettled([client.add(0, { id: "bad", priority: 101 }), client.add(0, { dependsOn: ["bad"] }), client.add(0)]);
   assert.deepEqual(ends.map(({ status }) => status), ["rejected", "rejected", "fulfilled"]);
+});
+
+test("automatic batches have about 256 KiB, unless their jobs are related", async (context) => {
+  const counts = [];
+  const mock = createServer(async (request, response) => {
+    const { items } = await json(request);
+    counts.push(items.length);
+    response.setHeader("content-type", "application/json").end(JSON.stringify({ items: items.map(() => ({})) }));
+  }).listen(0, "127.0.0.1");
+  context.after(() => { mock.close().closeAllConnections(); });
+  await once(mock, "listening");
+  const sender = new Client({ addresses: `http://127.0.0.1:${mock.address().port}`, accessToken: "mock" });
+  const payloads = Array(14).fill("x".repeat(50_000));
+  for (const [last, expected] of [[{}, [5, 5, 5]], [{ group: "g" }, [15]], [{ unique: "u" }, [15]], [{ dependsOn: ["a"] }, [15]]]) {
+    await Promise.all([sender.addAll(payloads), sender.add(payloads[0], last)]);
+    assert.deepEqual(counts.splice(0), expected);
+  }
+  await sender.addBatch([...payloads, ...payloads].map((payload) => ({ payload })));
+  assert.deepEqual(counts, [28]);
 });
 
 test("a list follows its pages", async () => {

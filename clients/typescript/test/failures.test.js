@@ -1,6 +1,8 @@
 // Final failures reach the log, and stored errors keep their origin.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
 import { after, before, test } from "node:test";
 import { inspect } from "node:util";
@@ -39,6 +41,43 @@ for (const [thrown, jobAttempt] of [[new RangeError("no"), 2], [new Retry("busy"
     }
   });
 }
+
+test("a failure that the queue's settings make final is logged once", async () => {
+  for (const settings of [{ deadLettersTo: "dead", deadLettersAfter: 1 }, { maxAgeMs: 60_000 }]) {
+    for (const work of [() => { throw new Retry("busy", 120_000); }, (job) => job.fail("busy", { retryInMs: 120_000 })]) {
+      const { records } = await fail(work, {}, settings);
+      assert.deepEqual(records.map(([, error, { jobAttempt }]) => [error.message, jobAttempt]), [["busy", 1]]);
+    }
+  }
+});
+
+test("a time limit that moves a job to a dead-letter queue is logged", async () => {
+  const { records } = await fail(({ signal }) => pause(60_000, 0, { signal }), { runMaxMs: 2000 }, { deadLettersTo: "dead", deadLettersAfter: 1 });
+  assert.deepEqual(records.map(([, , { jobAttempt }]) => jobAttempt), [1]);
+});
+
+test("if `onWarning` fails, the console gets the warning and the job completes", async (context) => {
+  const { mock } = context.mock.method(console, "warn", () => undefined);
+  for (const onWarning of [() => { throw new Error("no logger"); }, () => Promise.reject(new Error("no logger"))]) {
+    const { id } = await client.add(1, { queue: "warned" });
+    const worker = new Worker("warned", () => { worker.stop(); return NaN; }, { onWarning });
+    await worker.run();
+    assert.equal((await client.get(id)).state, "completed");
+  }
+  assert.equal(mock.callCount(), 2);
+});
+
+test("an idle worker warns of an outage long before its claim times out", async (context) => {
+  let warning;
+  const mock = createServer((request, response) => (warning ? response.end('{"items":[]}') : request.socket.destroy())).listen(0, "127.0.0.1");
+  context.after(() => { mock.close().closeAllConnections(); });
+  await once(mock, "listening");
+  const own = new Client({ addresses: `http://127.0.0.1:${mock.address().port}`, accessToken: "mock", patienceMs: 200 });
+  const worker = new Worker("idle", () => 1, { client: own, onWarning(message) { warning = message; worker.stop(); } });
+  await worker.run();
+  await own.close();
+  assert.match(warning, /^no jobs for now: no server answers/);
+});
 
 test("a function that fails its job itself is logged", async () => {
   assert.deepEqual((await fail((job) => job.fail("by hand"))).records.map(([, error]) => error.message), ["by hand"]);

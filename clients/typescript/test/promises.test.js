@@ -189,7 +189,7 @@ test("inline, no client reaches its server", async () => {
   const first = own.inline(() => new Promise((resolve) => { endFirst = resolve; }));
   await own.inline(async () => {
     for (const call of [() => there.add(), () => kept.cancelAll({}), () => new Client(settings).claim()]) {
-      await assert.rejects(call, /`inline` reaches no server/);
+      await assert.rejects(call, /`inline` reaches no server: read `app.client` inside/);
     }
     endFirst();
     await first;

@@ -5,9 +5,9 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 
 import * as api from "@opentelemetry/api";
-import { BatchSpanProcessor, InMemorySpanExporter, NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+import { BatchSpanProcessor, InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
 import { buildSync } from "esbuild";
-import { App, Client, Retry } from "quorate";
+import { App, Client, currentJob, Retry } from "quorate";
 import { instrument } from "quorate/otel";
 
 import { startProgram } from "./program.js";
@@ -22,9 +22,9 @@ before(async () => {
 
 after(() => server.stop());
 
-test("trace tags that don't fit are dropped, and `unique` and `schedule` aren't passed on", async () => {
+test("trace tags that don't fit are dropped", async () => {
   const app = new App();
-  app.tags(() => ({ baggage: "ü".repeat(129), tracestate: "s", traceparent: "p", "sentry-trace": null, unique: "u", schedule: "n" }));
+  app.tags(() => ({ baggage: "ü".repeat(129), tracestate: "s", traceparent: "p", "sentry-trace": null }));
   const task = app.task("tagged", (input) => input, { queue: "tags" });
   const kept = async (input, length, unique) => {
     const { id } = await task.add(input, { unique, tags: Object.fromEntries(Array.from({ length }, (_, n) => [n, ""])) });
@@ -32,6 +32,13 @@ test("trace tags that don't fit are dropped, and `unique` and `schedule` aren't 
   };
   const tags = await Promise.all([kept(1, 0), kept(1, 15), kept(1, 16), kept(1, 15, "key"), kept(undefined, 15)]);
   assert.deepEqual(tags, ["traceparent,tracestate", "traceparent", "", "unique", "quorate.input"]);
+});
+
+test("`app.tags` drops only the running job's `unique` and `schedule`", async () => {
+  const [app, tags] = [new App(), { schedule: "weekly", unique: "u", user: "ann" }];
+  app.tags(() => currentJob()?.job.tags ?? tags);
+  const task = app.task("passed", (n) => task.job(n).tags);
+  assert.deepEqual([task.job(1).tags, await app.inline(async () => (await task.add(1)).result())], [tags, { user: "ann" }]);
 });
 
 test("jobs continue the trace of their add, with its state and baggage", { timeout: 60_000 }, async () => {
@@ -57,6 +64,47 @@ test("jobs continue the trace of their add, with its state and baggage", { timeo
   const [send, { kind, links, attributes }] = spans;
   assert.deepEqual([kind, links[0].context.spanId, attributes["messaging.message.id"]], [api.SpanKind.CONSUMER, send.spanContext().spanId, id]);
   assert.equal((await client.get("last")).result, "ann");
+});
+
+/** An instrumented app, and the spans that have ended. */
+function traced() {
+  const [app, exporter] = [new App({ patienceMs: 20_000 }), new InMemorySpanExporter()];
+  api.trace.disable();
+  new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+  instrument(app);
+  return { app, spans: exporter.getFinishedSpans() };
+}
+
+test("explicit trace tags are kept, and those that a job passes on are replaced", async () => {
+  const { app } = traced();
+  app.tags(() => currentJob()?.job.tags ?? {});
+  const task = app.task("own", async (n) => { if (n > 0) await task.add(0); });
+  const [traceparent, other] = ["a", "c"].map((digit) => `00-${digit.repeat(32)}-${"b".repeat(16)}-01`);
+  const request = { traceparent: other, tracestate: "v=1", baggage: `sentry-release=${"x".repeat(240)},user=ann,tenant=1` };
+  await api.context.with(api.propagation.extract(api.ROOT_CONTEXT, request), () => app.inline(async (added) => {
+    await task.add(1, { tags: { traceparent, baggage: "tenant=2" } });
+    assert.deepEqual(added[0].tags, { traceparent, baggage: "tenant=2,user=ann" });
+    assert.match(added[1].tags.traceparent, /^00-a{32}-(?!b{16})/);
+  }));
+});
+
+test("the span of a merged add has the id of the job that exists", async () => {
+  const { app, spans } = traced();
+  const { id } = await app.client.add(1, { unique: "merged" });
+  await app.client.add(1, { unique: "merged" });
+  await app.client.addBatch([{ payload: 1, unique: "merged" }]);
+  assert.deepEqual(spans.map(({ attributes }) => attributes["messaging.message.id"]), [id, id, id]);
+});
+
+test("`job.fail` makes the span an error", async () => {
+  const { app, spans } = traced();
+  await app.inline(() => app.task("failing", (_, job) => job.fail("no"), { maxAttempts: 1 }).add());
+  assert.deepEqual(spans[0].status, { code: api.SpanStatusCode.ERROR, message: "no" });
+});
+
+test("an id can be repeated from another trace", async () => {
+  const { app } = traced();
+  for (const isRepeat of [false, true]) assert.equal((await app.client.add(1, { id: "retraced" })).isDuplicate, isRepeat);
 });
 
 test("a program that only adds exports its spans before it exits", async (context) => {
