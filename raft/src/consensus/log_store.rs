@@ -180,9 +180,17 @@ impl LogStore {
             marks.purged < taken && taken <= marks.last
         };
         match taken.filter(|_| is_in_log) {
-            Some(taken) => self.purge(taken).await,
+            Some(taken) => self.write_durably(vec![self.note_purge(taken)]).await,
             None => Ok(()),
         }
+    }
+
+    /// Notes a purge, and returns its record.
+    fn note_purge(&self, upto: LogId) -> Record {
+        let mut marks = self.marks();
+        marks.purged = Some(upto).max(marks.purged);
+        marks.last = marks.last.max(Some(upto));
+        Record::Purge { upto: upto.index, bytes: codec::encode(&layout::LogId::from(upto)).into() }
     }
 
     fn marks(&self) -> MutexGuard<'_, LogMetadata> {
@@ -318,14 +326,18 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.write_durably(vec![Record::TruncateFrom(from)]).await
     }
 
+    /// openraft does nothing else until this returns, so waiting for a slow disk would stop all commits. If a crash loses the
+    /// record, the log only has more entries than it needs. But a purge beyond the log's end moves that end, so it waits.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        {
-            let mut marks = self.marks();
-            marks.purged = Some(upto).max(marks.purged);
-            marks.last = marks.last.max(Some(upto));
+        let is_within_log =
+            self.last_id().is_some_and(|last| upto <= last && upto.index <= last.index);
+        let records = vec![self.note_purge(upto)];
+        if !is_within_log {
+            return self.write_durably(records).await;
         }
-        let bytes = codec::encode(&layout::LogId::from(upto)).into();
-        self.write_durably(vec![Record::Purge { upto: upto.index, bytes }]).await
+        // A failure poisons the log, and the next write reports it.
+        self.log.write(records, drop);
+        Ok(())
     }
 }
 

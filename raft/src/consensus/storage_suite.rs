@@ -163,3 +163,36 @@ async fn a_snapshot_that_cannot_be_read_does_not_become_the_newest() {
     drop((store, snapshots));
     assert_eq!(newest(&open()), good.snapshot.path());
 }
+
+#[tokio::test]
+async fn a_purge_waits_for_its_fsync_only_at_startup_or_beyond_the_end_of_the_log() {
+    use futures_util::FutureExt as _;
+    use openraft::storage::RaftLogStorage as _;
+
+    let (disk, dir) = (Arc::new(crate::disk::HangingDisk::default()), tempfile::tempdir().unwrap());
+    let (path, options) =
+        (dir.path().join("log"), LogOptions { segment_bytes: 4 << 10, cache_bytes: 1 << 10 });
+    let id = |index| LogId::new(Vote::new(1, 1).leader_id.to_committed(), index);
+    let (log, recovered) = Log::open(disk.clone(), &path, options).unwrap();
+    let mut store =
+        LogStore::new(log, &recovered, Arc::default(), BlockingExecutor::on(&*disk)).unwrap();
+    store
+        .append(
+            (0..300).map(|index| Entry::new_blank(id(index))),
+            openraft::storage::IOFlushed::noop(),
+        )
+        .await
+        .unwrap();
+    store.save_vote(&Vote::new(1, 1)).await.unwrap();
+    let segments = disk.list(&path).unwrap();
+    assert!(segments.len() > 2);
+
+    disk.set_hanging(true);
+    assert!(store.purge(id(280)).now_or_never().is_some());
+    assert_eq!(store.try_get_log_entries(..).await.unwrap().len(), 19);
+    assert!(store.purge_through(Some(id(290))).now_or_never().is_none());
+    assert!(store.purge(id(300)).now_or_never().is_none());
+    // After a power loss, missing segments without the record of their purge would look like a lost log.
+    assert_eq!(disk.list(&path).unwrap(), segments);
+    disk.set_hanging(false);
+}
