@@ -87,6 +87,10 @@ pub trait File: fmt::Debug + Send + Sync {
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Returns the file's length, bytes.
     fn len(&self) -> io::Result<u64>;
+    /// Returns whether the file is known to have no name left, not even a hard link in another directory.
+    fn is_unlinked(&self) -> bool {
+        false
+    }
     /// Returns whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)

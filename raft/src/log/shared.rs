@@ -274,7 +274,9 @@ impl Shared {
     }
 
     pub(super) fn remove_segment(&self, sequence: u32) {
-        self.lock().segments.remove(&sequence);
+        let segment = self.lock().segments.remove(&sequence);
+        // Closing a deleted file can be slow, and Raft's threads need the lock meanwhile.
+        drop(segment);
     }
 
     /// Returns the segments that the writer won't delete before the next purge or roll.

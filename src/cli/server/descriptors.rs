@@ -8,7 +8,7 @@ use crate::http::Limits;
 const ABOVE_LIMIT: u64 = Limits::RESERVED_CONNECTIONS as u64 + 1;
 /// File descriptors reserved for files, peers and gossip.
 const RESERVE: u64 = 256;
-/// The part of them that the files of the data directory leave: for peers, gossip, the archive, and a snapshot that arrives.
+/// The part of them that the files of the data directory leave: for peers, gossip, the archive, deleted files, and a snapshot that arrives.
 const BESIDE_FILES: u64 = 128;
 /// `OPEN_MAX` of macOS. Its shells start processes with 256 and no maximum, and it may refuse "no limit".
 const OPEN_MAX: u64 = 10_240;

@@ -1,18 +1,22 @@
 //! A disk that counts the bytes of this node's files. So the free space is known between two measurements, and so is the part of the
 //! used space that the node could free itself.
 
+mod deleted;
+
 use std::{
     collections::BTreeMap,
     io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use raft::{Disk, DiskSpace, File, disk::DirectoryLock};
+
+use self::deleted::{DeletedFile, DeletedFiles};
 
 /// Files in these folders leave the last free bytes to the log. Their writes fail with `StorageFull` before, and are tried again.
 const SPARING_FOLDERS: [&str; 2] = ["payloads", "snapshots"];
@@ -37,17 +41,21 @@ pub(super) struct DiskUsage {
     /// The bytes by which files have ever grown.
     grown_bytes: AtomicU64,
     open_files: AtomicU64,
+    deleted: DeletedFiles,
 }
 
-/// The length of a file. It counts until the file is removed and closed.
+/// The length of a file. It counts until the file is removed, closed and freed.
 #[derive(Debug)]
 struct FileLength {
     bytes: AtomicU64,
     counts: Arc<DiskUsage>,
+    /// Keeps a large file open after its removal, so that closing the other handles frees nothing.
+    deleted: OnceLock<DeletedFile>,
 }
 
 #[derive(Debug)]
 struct UsageTrackingFile {
+    /// Declared first, because it must close before `length` hands the file to the background thread.
     file: Box<dyn File>,
     length: Arc<FileLength>,
     is_sparing: bool,
@@ -75,12 +83,18 @@ impl DiskUsage {
         self.open_files.load(Relaxed)
     }
 
-    /// Measures the free bytes with this function, and counts on from there.
-    pub(super) fn measure(&self, free_bytes: impl FnOnce() -> io::Result<u64>) -> io::Result<()> {
-        let before = self.grown_bytes.load(Relaxed);
-        // A quarter of the range leaves headroom for sums, and no disk has more.
-        let free_bytes = free_bytes()?.min(u64::MAX / 16);
-        let free_bytes = free_bytes.saturating_sub(self.grown_bytes.load(Relaxed) - before);
+    /// Measures the free bytes with this function, and counts on from there. Before it reports that space is scarce, it frees the
+    /// deleted files.
+    pub(super) fn measure(&self, measure: impl Fn() -> io::Result<u64>) -> io::Result<()> {
+        let (before, had_deleted) = (self.grown_bytes.load(Relaxed), self.has_deleted());
+        let mut free_bytes = measure()?;
+        if had_deleted && !self.is_plenty(free_bytes) {
+            self.free_deleted();
+            free_bytes = measure()?;
+        }
+        // A part of the range leaves headroom for sums, and no disk has more.
+        let free_bytes =
+            free_bytes.min(u64::MAX / 16).saturating_sub(self.grown_bytes.load(Relaxed) - before);
         self.free_bytes.store(free_bytes.cast_signed(), Relaxed);
         self.is_measured.store(true, Relaxed);
         Ok(())
@@ -98,7 +112,11 @@ impl DiskUsage {
 
 impl Drop for FileLength {
     fn drop(&mut self) {
-        self.counts.count(*self.bytes.get_mut(), 0);
+        let bytes = *self.bytes.get_mut();
+        match self.deleted.take() {
+            Some(file) => self.counts.free_later(file, bytes),
+            None => self.counts.count(bytes, 0),
+        }
     }
 }
 
@@ -114,12 +132,16 @@ impl UsageTrackingDisk {
 
 impl Disk for UsageTrackingDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        let file = self.disk.open(path)?;
+        let file = self.counts.retry_if_full(|| self.disk.open(path))?;
         let (bytes, counts) = (file.len()?, &self.counts);
         let length = Arc::clone(self.lengths().entry(path.to_owned()).or_insert_with(|| {
             // The file's bytes weren't free before.
             counts.own_bytes.fetch_add(bytes.cast_signed(), Relaxed);
-            Arc::new(FileLength { bytes: bytes.into(), counts: Arc::clone(counts) })
+            Arc::new(FileLength {
+                bytes: bytes.into(),
+                counts: Arc::clone(counts),
+                deleted: OnceLock::new(),
+            })
         }));
         counts.open_files.fetch_add(1, Relaxed);
         let is_in = |folder| path.parent().is_some_and(|parent| parent.ends_with(folder));
@@ -155,8 +177,14 @@ impl Disk for UsageTrackingDisk {
             // An earlier process left this file. Its space is needed before the next measurement.
             drop(self.open(path));
         }
+        let length = self.lengths().get(path).cloned();
+        let bytes = length.as_ref().map_or(0, |length| length.bytes.load(Relaxed));
+        let file = self.counts.keep_open(&self.disk, path, bytes);
         self.disk.remove(path)?;
         self.lengths().remove(path);
+        if let Some((length, file)) = length.zip(file) {
+            _ = length.deleted.set(file);
+        }
         Ok(())
     }
 
@@ -187,14 +215,16 @@ impl File for UsageTrackingFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let (FileLength { bytes: length, counts }, end) =
+        let (FileLength { bytes: length, counts, .. }, end) =
             (&*self.length, offset + bytes.len() as u64);
         let growth = end.saturating_sub(length.load(Relaxed));
-        let lacks_room = |space: DiskSpace| space.free_bytes < growth + space.floor_bytes();
-        if self.is_sparing && growth > 0 && counts.space().is_some_and(lacks_room) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        self.file.write_at(bytes, offset)?;
+        let lacks_space = |space: DiskSpace| space.free_bytes < growth + space.floor_bytes();
+        counts.retry_if_full(|| {
+            if self.is_sparing && growth > 0 && counts.space().is_some_and(lacks_space) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            self.file.write_at(bytes, offset)
+        })?;
         let before = length.fetch_max(end, Relaxed);
         counts.count(before, before.max(end));
         Ok(())
