@@ -285,8 +285,8 @@ impl Shared {
         self.bytes.store(totals.bytes, Ordering::Relaxed);
     }
 
-    pub(super) fn count_written(&self) {
-        self.written.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn count_written(&self, jobs: usize) {
+        self.written.fetch_add(jobs as u64, Ordering::Relaxed);
     }
 
     pub(super) fn count_dropped(&self, jobs: usize) {

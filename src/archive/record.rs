@@ -89,7 +89,7 @@ fn layout() -> impl bincode::Options {
 
 /// Encodes a finished job.
 pub(super) fn encode(mut job: JobView) -> Vec<u8> {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(job.payload.bytes.len() + 512);
     let body = match job.dead_letter_of.take() {
         None => layout().serialize_into(&mut bytes, &(FORMAT, JobRecord::of(job))),
         Some(source) => {

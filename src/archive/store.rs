@@ -11,6 +11,10 @@
 //! A job is written in the order `order`, `ids`, `records`, and evicted in the opposite order. So a crash can leave
 //! an entry in `order` without its record. Such an entry is skipped, and evicted in its turn. Records are split into
 //! parts, because sled writes a leaf of up to 16 values as a whole.
+//!
+//! Since log version 7, jobs that arrive together share one entry and one record: see [`blocks`].
+
+mod blocks;
 
 use std::{
     fmt,
@@ -24,6 +28,7 @@ use std::{
 
 use sled::{Db, IVec, Tree};
 
+use self::blocks::{BLOCK_TAG, BlockIndex, ListedJob};
 use super::{
     error::{ArchiveError, guarded},
     record,
@@ -37,7 +42,7 @@ use crate::{
 const CACHE_BYTES: u64 = 16 << 20;
 /// The size of the parts of a record, bytes.
 const PART_BYTES: usize = 4 << 10;
-/// The most entries of `order` that one history reads.
+/// The most jobs that one history looks at.
 const SCAN_MAX: usize = 100_000;
 const KEY_BYTES: usize = 16;
 /// How long to wait for the lock on the files, and the pause between two tries.
@@ -61,6 +66,7 @@ pub(super) struct Store {
     order: Tree,
     records: Tree,
     ids: Tree,
+    blocks: BlockIndex,
     /// The number of records that could not be read.
     unreadable: Arc<AtomicU64>,
 }
@@ -71,12 +77,40 @@ impl fmt::Debug for Store {
     }
 }
 
-/// A job's entry in the index `order`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct IndexEntry {
+/// A job, ready to be written.
+#[derive(Debug)]
+pub(super) struct EncodedJob {
+    key: Key,
     state: u8,
-    record_bytes: u32,
-    id: Vec<u8>,
+    id: JobId,
+    record: Vec<u8>,
+}
+
+impl EncodedJob {
+    pub(super) fn new(retained_until: ClockMs, job: JobView) -> Self {
+        Self {
+            key: key(retained_until, job.number),
+            state: state_tag(job.state),
+            id: job.id.clone(),
+            record: record::encode(job),
+        }
+    }
+
+    fn entry(&self) -> IndexEntry<'_> {
+        IndexEntry {
+            state: self.state,
+            record_bytes: self.record.len(),
+            id: self.id.as_str().as_bytes(),
+        }
+    }
+}
+
+/// A job's entry in the index `order`.
+#[derive(Debug, Clone, Copy, Default)]
+struct IndexEntry<'a> {
+    state: u8,
+    record_bytes: usize,
+    id: &'a [u8],
 }
 
 /// Opens the database. If it was closed a moment ago, sled's threads may still hold its lock.
@@ -107,61 +141,61 @@ impl Store {
             let config = sled::Config::new().path(directory).cache_capacity(CACHE_BYTES);
             let db = open_when_free(&config.flush_every_ms(None))?;
             let [order, records, ids] = ["order", "records", "ids"].map(|name| db.open_tree(name));
-            let store = Self { db, order: order?, records: records?, ids: ids?, unreadable };
-            let totals = store.count()?;
+            let store = Self {
+                db,
+                order: order?,
+                records: records?,
+                ids: ids?,
+                blocks: BlockIndex::default(),
+                unreadable,
+            };
+            let totals = store.load()?;
             Ok((store, totals))
         })
     }
 
-    fn count(&self) -> sled::Result<StoredJobTotals> {
+    /// Counts the jobs, and indexes the blocks.
+    fn load(&self) -> sled::Result<StoredJobTotals> {
+        self.remove_torn_block()?;
         let mut totals = StoredJobTotals::default();
         for entry in &self.order {
-            totals.add(&entry?.1);
+            let (key, heading) = entry?;
+            totals.add(&heading);
+            if heading.first() == Some(&BLOCK_TAG) {
+                self.blocks.insert(blocks::jobs_in(&key, &heading));
+            }
         }
         Ok(totals)
     }
 
-    /// Writes a job. Changes nothing if the complete job is already stored.
-    pub(super) fn put(
-        &self,
-        retained_until: ClockMs,
-        job: JobView,
-        totals: &mut StoredJobTotals,
-    ) -> Result<(), ArchiveError> {
-        let key = key(retained_until, job.number);
-        let state = state_tag(job.state);
-        let id = job.id.as_str().as_bytes().to_vec();
-        let record = record::encode(job);
-        let record_bytes = u32::try_from(record.len()).unwrap_or(u32::MAX);
-        let heading = IndexEntry { state, record_bytes, id }.encode();
-        guarded(|| {
-            let before = self.order.insert(key, heading.clone())?;
-            if let Some(before) = before {
-                totals.subtract(&before);
-                if before != heading {
-                    self.remove_record(key)?;
-                }
+    /// Writes a job by itself. Changes nothing if the complete job is already stored.
+    fn put_single(&self, job: &EncodedJob, totals: &mut StoredJobTotals) -> sled::Result<()> {
+        let (key, id) = (job.key, job.id.as_str().as_bytes());
+        if self.blocks.contains(key, id) {
+            return Ok(());
+        }
+        let heading = IVec::from(job.entry().encode());
+        if let Some(before) = self.order.insert(key, heading.clone())? {
+            totals.subtract(&before);
+            if before != heading {
+                self.remove_record(key)?;
             }
-            totals.add(&heading);
-            self.name_last(key, &heading)?;
-            self.put_record(key, &record)
-        })
-    }
-
-    /// Points the id to this job, unless it already points to a later job.
-    fn name_last(&self, key: Key, heading: &[u8]) -> sled::Result<()> {
-        let id = IndexEntry::id_in(heading);
-        let is_last = self.ids.get(id)?.is_none_or(|last| *last <= key[..]);
-        if is_last {
+        }
+        totals.add(&heading);
+        // The id may already point to a later job.
+        if self.ids.get(id)?.is_none_or(|last| *last <= key[..]) {
             self.ids.insert(id, &key)?;
         }
-        Ok(())
+        self.put_record(key, &job.record)
+    }
+
+    /// Parts are written in order, so if the last part exists, all parts do.
+    fn has_record(&self, key: Key, bytes: usize) -> sled::Result<bool> {
+        self.records.contains_key(part_key(key, bytes.saturating_sub(1) / PART_BYTES))
     }
 
     fn put_record(&self, key: Key, record: &[u8]) -> sled::Result<()> {
-        let last = record.len().saturating_sub(1) / PART_BYTES;
-        // Parts are written in order, so if the last part exists, all parts do.
-        if self.records.contains_key(part_key(key, last))? {
+        if self.has_record(key, record.len())? {
             return Ok(());
         }
         for (part, bytes) in record.chunks(PART_BYTES).enumerate() {
@@ -177,15 +211,17 @@ impl Store {
         Ok(())
     }
 
-    /// Evicts the job that left the state first. Returns `false` if the store is empty.
+    /// Evicts the job that left the state first, with its block. Returns `false` if the store is empty.
     pub(super) fn remove_first(&self, totals: &mut StoredJobTotals) -> Result<bool, ArchiveError> {
         guarded(|| {
             let Some((key, heading)) = self.order.first()? else {
                 *totals = StoredJobTotals::default();
                 return Ok(false);
             };
-            let id = IndexEntry::id_in(&heading);
-            if self.ids.get(id)?.is_some_and(|last| last == key) {
+            let IndexEntry { state, id, .. } = IndexEntry::decode(&heading);
+            if state == BLOCK_TAG {
+                self.blocks.remove(&key);
+            } else if self.ids.get(id)?.is_some_and(|last| last == key) {
                 self.ids.remove(id)?;
             }
             if let Ok(key) = Key::try_from(&*key) {
@@ -200,43 +236,58 @@ impl Store {
     /// Finds a job by its id. If several jobs had this id, finds the job that left the state last.
     pub(super) fn find(&self, id: &JobId) -> Result<Option<JobView>, ArchiveError> {
         guarded(|| {
-            let Some(key) = self.ids.get(id.as_str())? else { return Ok(None) };
-            let Some(heading) = self.order.get(&key)? else { return Ok(None) };
-            Ok(self.read(&key, &heading)?.filter(|job| job.id == *id))
+            let id_bytes = id.as_str().as_bytes();
+            let single = self.ids.get(id_bytes)?.and_then(|key| Key::try_from(&*key).ok());
+            for key in self.blocks.candidates(id_bytes, single).into_iter().chain(single) {
+                let Some(heading) = self.order.get(key)? else { continue };
+                if let Some(job) =
+                    blocks::jobs_in(&key, &heading).filter(|job| job.entry.id == id_bytes).last()
+                {
+                    return Ok(self
+                        .decode(&self.read(&key, &heading)?, &job)
+                        .filter(|job| job.id == *id));
+                }
+            }
+            Ok(None)
         })
     }
 
     /// The jobs that match the query, starting with the job that left the state last.
     pub(super) fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveError> {
         let states: Vec<u8> = wanted.states.iter().map(|state| state_tag(*state)).collect();
+        let is_wanted = |job: &ListedJob<'_>| {
+            let seen = wanted.except.get(&number_in(job.key));
+            (states.is_empty() || states.contains(&job.entry.state))
+                && seen.is_none_or(|id| id.as_str().as_bytes() != job.entry.id)
+        };
         guarded(|| {
-            let (mut jobs, mut bytes) = (Vec::new(), 0);
-            for entry in self.order.iter().rev().take(SCAN_MAX) {
+            let (mut jobs, mut bytes, mut scanned) = (Vec::new(), 0, 0);
+            for entry in self.order.iter().rev() {
                 let (key, heading) = entry?;
-                let parsed = IndexEntry::decode(&heading);
-                let is_fitting = states.is_empty() || states.contains(&parsed.state);
-                if jobs.len() >= wanted.limit {
+                if jobs.len() >= wanted.limit || scanned >= SCAN_MAX {
                     break;
                 }
-                let seen = wanted.except.get(&number_in(&key));
-                let is_seen = seen.is_some_and(|id| id.as_str().as_bytes() == parsed.id);
-                if !is_fitting || is_seen {
-                    continue;
+                let listed: Vec<_> = blocks::jobs_in(&key, &heading).collect();
+                scanned += listed.len();
+                let mut record = Vec::new();
+                for job in listed.into_iter().rev().filter(is_wanted) {
+                    bytes += job.entry.record_bytes;
+                    if jobs.len() >= wanted.limit || bytes > wanted.bytes_max && !jobs.is_empty() {
+                        return Ok(jobs);
+                    }
+                    if record.is_empty() {
+                        record = self.read(&key, &heading)?;
+                    }
+                    jobs.extend(self.decode(&record, &job));
                 }
-                bytes += parsed.record_bytes as usize;
-                if bytes > wanted.bytes_max && !jobs.is_empty() {
-                    break;
-                }
-                jobs.extend(self.read(&key, &heading)?);
             }
             Ok(jobs)
         })
     }
 
-    /// Reads a job's record. `None` if it can't be decoded, or if it is incomplete, because it is being written or
-    /// evicted, or because of a crash.
-    fn read(&self, key: &[u8], heading: &[u8]) -> sled::Result<Option<JobView>> {
-        let whole = IndexEntry::decode(heading).record_bytes as usize;
+    /// Reads a record. Empty if it is incomplete, because it is being written or evicted, or because of a crash.
+    fn read(&self, key: &[u8], heading: &[u8]) -> sled::Result<Vec<u8>> {
+        let whole = IndexEntry::decode(heading).record_bytes;
         let mut bytes = Vec::new();
         for part in self.records.scan_prefix(key) {
             bytes.extend_from_slice(&part?.1);
@@ -244,23 +295,29 @@ impl Store {
                 break;
             }
         }
-        if bytes.len() != whole {
-            return Ok(None);
+        Ok(if bytes.len() == whole { bytes } else { Vec::new() })
+    }
+
+    /// Decodes a job's part of a record.
+    fn decode(&self, record: &[u8], job: &ListedJob<'_>) -> Option<JobView> {
+        let decoded = record::decode(record.get(job.offset..)?.get(..job.entry.record_bytes)?);
+        if let Err(reason) = &decoded
+            && self.unreadable.fetch_add(1, Ordering::Relaxed) == 0
+        {
+            tracing::warn!(%reason, "a record of the archive is unreadable; further ones aren't logged");
         }
-        match record::decode(&bytes) {
-            Ok(job) => Ok(Some(job)),
-            Err(reason) => {
-                if self.unreadable.fetch_add(1, Ordering::Relaxed) == 0 {
-                    tracing::warn!(%reason, "a record of the archive is unreadable; further ones aren't logged");
-                }
-                Ok(None)
-            }
-        }
+        decoded.ok()
     }
 
     /// Writes all changes to the disk.
     pub(super) fn flush(&self) -> Result<(), ArchiveError> {
         guarded(|| self.db.flush()).map(|_| ())
+    }
+
+    /// The number of ids outside blocks.
+    #[cfg(test)]
+    pub(super) fn single_jobs(&self) -> usize {
+        self.ids.len()
     }
 
     /// The size of the files, bytes.
@@ -270,39 +327,30 @@ impl Store {
     }
 }
 
-impl IndexEntry {
-    /// The bytes for the state and for the length of the record.
-    const BYTES: usize = 1 + 4;
-
-    fn encode(&self) -> IVec {
-        let length = self.record_bytes.to_be_bytes();
-        [&[self.state][..], &length, &self.id].concat().into()
+impl<'a> IndexEntry<'a> {
+    fn encode(&self) -> Vec<u8> {
+        let length = u32::try_from(self.record_bytes).unwrap_or(u32::MAX).to_be_bytes();
+        [&[self.state][..], &length, self.id].concat()
     }
 
     /// A value that is too short becomes an entry without a state and without a record.
-    fn decode(bytes: &[u8]) -> Self {
-        let Some(([state, length @ ..], id)) = bytes.split_first_chunk::<{ Self::BYTES }>() else {
-            return Self { state: 0, record_bytes: 0, id: Vec::new() };
+    fn decode(bytes: &'a [u8]) -> Self {
+        let Some(([state, length @ ..], id)) = bytes.split_first_chunk::<5>() else {
+            return Self::default();
         };
-        let record_bytes = u32::from_be_bytes(*length);
-        Self { state: *state, record_bytes, id: id.to_vec() }
-    }
-
-    fn id_in(bytes: &[u8]) -> &[u8] {
-        bytes.get(Self::BYTES..).unwrap_or_default()
+        Self { state: *state, record_bytes: u32::from_be_bytes(*length) as usize, id }
     }
 }
 
 impl StoredJobTotals {
     fn add(&mut self, heading: &[u8]) {
-        self.jobs += 1;
-        self.bytes += u64::from(IndexEntry::decode(heading).record_bytes);
+        self.jobs += blocks::jobs_in(&[], heading).count() as u64;
+        self.bytes += IndexEntry::decode(heading).record_bytes as u64;
     }
 
     fn subtract(&mut self, heading: &[u8]) {
-        self.jobs = self.jobs.saturating_sub(1);
-        let bytes = u64::from(IndexEntry::decode(heading).record_bytes);
-        self.bytes = self.bytes.saturating_sub(bytes);
+        self.jobs = self.jobs.saturating_sub(blocks::jobs_in(&[], heading).count() as u64);
+        self.bytes = self.bytes.saturating_sub(IndexEntry::decode(heading).record_bytes as u64);
     }
 }
 

@@ -9,13 +9,17 @@ use super::{
     directory,
     disk::{Options, Shared},
     error::ArchiveError,
-    store::{Store, StoredJobTotals},
+    store::{EncodedJob, Store, StoredJobTotals},
     write_queue::NextBatch,
 };
-use crate::node::RemovedJob;
+use crate::{node::RemovedJob, queue::Version};
 
 /// The most jobs to write before the writer does anything else.
 const BATCH_JOBS: usize = 500;
+/// The most bytes of jobs to hold in memory while they are written.
+const ENCODED_BYTES_MAX: usize = 1 << 20;
+/// The pause after a small batch, so that the next has enough jobs for a block.
+const GATHER_FOR: Duration = Duration::from_millis(25);
 /// The most jobs to evict at once: more than are written at once, so that lowered limits are reached.
 const FORGET_JOBS: usize = 4 * BATCH_JOBS;
 /// The most bytes that sled's files take for each byte of records, measured in `store/tests.rs`.
@@ -70,18 +74,22 @@ impl Writer<'_> {
                 return Ok(StopReason::SpaceNeeded);
             }
             let timeout = if self.is_over() { Duration::ZERO } else { FLUSH_EVERY };
-            match self.shared.write_queue.take(BATCH_JOBS, timeout) {
+            let taken = match self.shared.write_queue.take(BATCH_JOBS, timeout) {
                 NextBatch::Closed => return self.store.flush().map(|()| StopReason::Closed),
                 NextBatch::Jobs(jobs) => {
                     is_flushed &= jobs.is_empty();
                     self.keep(&jobs)?;
+                    jobs.len()
                 }
-            }
+            };
             self.forget()?;
             self.shared.publish(self.totals);
             if !is_flushed && self.flushed_at.elapsed() >= FLUSH_EVERY {
                 self.store.flush()?;
                 (is_flushed, self.flushed_at) = (true, Instant::now());
+            }
+            if (1..BATCH_JOBS).contains(&taken) {
+                std::thread::sleep(GATHER_FOR);
             }
         }
     }
@@ -94,16 +102,33 @@ impl Writer<'_> {
             self.shared.count_dropped(jobs.len());
             return Ok(());
         }
+        // A block is evicted as a whole, so it must be a small part of the archive.
+        let block_jobs = if jobs.iter().all(|job| job.log_version >= Version::SEVENTH) {
+            let Options { jobs_max, bytes_max, .. } = self.shared.options;
+            usize::try_from((jobs_max / 100).min(bytes_max >> 20)).unwrap_or(usize::MAX)
+        } else {
+            1
+        };
+        let (mut encoded, mut bytes) = (Vec::with_capacity(jobs.len()), 0);
         for job in jobs {
             let Some(retained_until) = job.job.retained_until() else { continue };
             match self.is_allowed(job).then(|| job.view()).flatten() {
-                Some(view) => {
-                    self.store.put(retained_until, view, &mut self.totals)?;
-                    self.shared.count_written();
-                }
+                Some(view) => encoded.push(EncodedJob::new(retained_until, view)),
                 None => self.shared.count_dropped(1),
             }
+            bytes += job.job.content_bytes();
+            if bytes >= ENCODED_BYTES_MAX {
+                self.put(std::mem::take(&mut encoded), block_jobs)?;
+                bytes = 0;
+            }
         }
+        self.put(encoded, block_jobs)
+    }
+
+    fn put(&mut self, jobs: Vec<EncodedJob>, block_jobs: usize) -> Result<(), ArchiveError> {
+        let count = jobs.len();
+        self.store.put(jobs, block_jobs, &mut self.totals)?;
+        self.shared.count_written(count);
         Ok(())
     }
 

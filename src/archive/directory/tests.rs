@@ -1,4 +1,4 @@
-use super::*;
+use super::{super::store::EncodedJob, *};
 use crate::{archive::samples, node::ArchiveQuery};
 
 /// More jobs than fit into one of sled's segments of 512 KiB.
@@ -11,7 +11,9 @@ fn opened(directory: &Path) -> (Store, StoredJobTotals) {
 fn fill(directory: &Path) {
     let (store, mut totals) = opened(directory);
     for job in samples::departed_with(JOBS, 3_000) {
-        store.put(job.retained_until().unwrap(), job.view(), &mut totals).unwrap();
+        store
+            .put(vec![EncodedJob::new(job.retained_until().unwrap(), job.view())], 1, &mut totals)
+            .unwrap();
     }
     store.flush().unwrap();
 }
@@ -27,7 +29,9 @@ fn works(directory: &Path) -> usize {
     let all = ArchiveQuery { limit: 1000, bytes_max: 8 << 20, ..ArchiveQuery::default() };
     let found = store.history(&all).unwrap().len();
     let job = samples::departed(1).remove(0);
-    store.put(job.retained_until().unwrap(), job.view(), &mut totals).unwrap();
+    store
+        .put(vec![EncodedJob::new(job.retained_until().unwrap(), job.view())], 1, &mut totals)
+        .unwrap();
     assert_eq!(store.find(&samples::id_of("job-0")).unwrap(), Some(job.view()));
     found
 }
@@ -133,9 +137,13 @@ fn damaged_files_are_opened_or_set_aside_and_the_archive_goes_on() {
         let (store, mut totals) = opened(&directory);
         let all = ArchiveQuery { limit: 1000, bytes_max: 8 << 20, ..ArchiveQuery::default() };
         let job = samples::departed(1).remove(0);
-        let used = store
-            .history(&all)
-            .and_then(|_| store.put(job.retained_until().unwrap(), job.view(), &mut totals));
+        let used = store.history(&all).and_then(|_| {
+            store.put(
+                vec![EncodedJob::new(job.retained_until().unwrap(), job.view())],
+                1,
+                &mut totals,
+            )
+        });
         drop(store);
         if let Err(failure) = used {
             mark_failed(&directory, &failure.to_string());

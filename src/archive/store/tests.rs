@@ -22,13 +22,19 @@ impl TestStore {
 
     fn put(&mut self, job: &Job) {
         let until = job.retained_until().unwrap();
-        self.store.put(until, job.view(), &mut self.totals).unwrap();
+        self.store.put(vec![EncodedJob::new(until, job.view())], 1, &mut self.totals).unwrap();
     }
 
     fn put_all(&mut self, jobs: &[Arc<Job>]) {
         for job in jobs {
             self.put(job);
         }
+    }
+
+    fn put_blocks(&mut self, jobs: &[Arc<Job>], block_jobs: usize) {
+        let jobs =
+            jobs.iter().map(|job| EncodedJob::new(job.retained_until().unwrap(), job.view()));
+        self.store.put(jobs.collect(), block_jobs, &mut self.totals).unwrap();
     }
 
     fn reopened(self) -> Self {
@@ -154,23 +160,84 @@ fn the_files_take_a_small_multiple_of_the_records_however_long_jobs_come_and_go(
         let said = String::from_utf8(ran.unwrap().stdout).unwrap();
         return assert!(said.contains("ok. 1 passed"), "{said}");
     }
-    let mut shelf = TestStore::new();
-    let jobs = samples::departed_with(500, 3_000);
-    let mut most = 0;
-    for round in 0..20_u64 {
-        for job in &jobs {
-            let until = job.retained_until().unwrap();
-            let view =
-                JobView { number: JobNumber(job.view().number.0 + round * 1_000), ..job.view() };
-            let until = ClockMs(until.0 + round * 10_000);
-            shelf.store.put(until, view, &mut shelf.totals).unwrap();
-            if shelf.totals.jobs > 3_000 {
-                shelf.store.remove_first(&mut shelf.totals).unwrap();
+    for (payload_bytes, block_jobs, jobs_max) in [(3_000, 1, 3_000), (300, 500, 20_000)] {
+        let mut shelf = TestStore::new();
+        let jobs = samples::departed_with(500, payload_bytes);
+        let mut most = 0;
+        for round in 0..jobs_max / 150 {
+            let encode = |job: &Arc<Job>| {
+                let view = JobView {
+                    number: JobNumber(job.view().number.0 + round * 1_000),
+                    ..job.view()
+                };
+                EncodedJob::new(ClockMs(job.retained_until().unwrap().0 + round * 10_000), view)
+            };
+            for jobs in jobs.chunks(block_jobs) {
+                shelf
+                    .store
+                    .put(jobs.iter().map(encode).collect(), block_jobs, &mut shelf.totals)
+                    .unwrap();
+                while shelf.totals.jobs > jobs_max {
+                    shelf.store.remove_first(&mut shelf.totals).unwrap();
+                }
             }
+            shelf.store.flush().unwrap();
+            most = most.max(shelf.store.size_on_disk());
         }
-        shelf.store.flush().unwrap();
-        most = most.max(shelf.store.size_on_disk());
+        let bytes = shelf.totals.bytes;
+        assert!(most < 4 * bytes, "{most} bytes of files for {bytes} of records");
     }
-    let bytes = shelf.totals.bytes;
-    assert!(most < 4 * bytes, "{most} bytes of files for {bytes} of records");
+}
+
+#[test]
+fn blocks_read_like_single_jobs_also_when_jobs_are_written_again() {
+    let mut queue = QueueFixture::new();
+    let states = [JobState::Completed, JobState::Failed, JobState::Cancelled];
+    let jobs: Vec<_> = (0..100)
+        .map(|n| {
+            queue.depart(
+                &format!("job-{}", n % 37),
+                states[n % 3],
+                if n == 70 { 70_000 } else { n },
+            )
+        })
+        .collect();
+    let (mut single, mut mixed) = (TestStore::new(), TestStore::new());
+    single.put_all(&jobs);
+    mixed.put_all(&jobs[..10]);
+    mixed.put_blocks(&jobs[5..60], 40);
+    let mut mixed = mixed.reopened();
+    mixed.put_blocks(&jobs, 13);
+    assert_eq!((mixed.totals, mixed.entries()[0]), (single.totals, 19));
+    for id in (0..40).map(|n| id_of(&format!("job-{n}"))) {
+        assert_eq!(mixed.store.find(&id), single.store.find(&id));
+    }
+    for query in [
+        all(),
+        ArchiveQuery { limit: 7, states: vec![JobState::Failed], ..all() },
+        ArchiveQuery { bytes_max: 3000, ..all() },
+        ArchiveQuery { except: [(JobNumber(20), id_of("job-20"))].into(), ..all() },
+    ] {
+        assert_eq!(mixed.store.history(&query), single.store.history(&query));
+    }
+    while mixed.totals.jobs > 0 {
+        assert!(mixed.store.remove_first(&mut mixed.totals).unwrap());
+    }
+    assert_eq!((mixed.totals.bytes, mixed.entries()), (0, [0; 3]));
+    assert!(mixed.store.blocks.candidates(b"job-20", None).is_empty());
+}
+
+#[test]
+fn a_late_job_and_the_jobs_of_a_torn_block_are_written() {
+    let jobs = samples::departed(21);
+    let mut archive = TestStore::new();
+    archive.put_blocks(&[&jobs[..4], &jobs[5..]].concat(), 10);
+    archive.store.records.pop_max().unwrap();
+    let mut archive = archive.reopened();
+    assert_eq!(archive.totals.jobs, 10);
+    archive.put_blocks(&jobs, 10);
+    assert_eq!((archive.totals.jobs, archive.ids(&all()).len()), (21, 21));
+    for job in jobs {
+        assert_eq!(archive.store.find(job.id()).unwrap(), Some(job.view()));
+    }
 }

@@ -171,7 +171,7 @@ impl StateMachine for Machine {
         }
         failures.note(ends, &applied.outcomes, &self.state);
         self.observers.publish_access(self.state.access());
-        let departed = (applied.departed, &self.payloads);
+        let departed = (applied.departed, queue::Version(self.state.version()), &self.payloads);
         self.observers.report(applied.changes, self.state.deadlines(), departed);
         applied.outcomes
     }

@@ -16,7 +16,10 @@ use super::{
 };
 use crate::{
     node::basics::Clock,
-    queue::{AccessControl, AuditRecord, Change, Deadlines, RemovedJobs, Rev, Transition, WallMs},
+    queue::{
+        AccessControl, AuditRecord, Change, Deadlines, RemovedJobs, Rev, Transition, Version,
+        WallMs,
+    },
 };
 
 /// Claims that wait for jobs.
@@ -165,13 +168,13 @@ impl Observers {
         self.clock.monotonic_ms().saturating_sub(self.applied_ms.load(Ordering::Relaxed))
     }
 
-    /// Notifies all parts of an entry that was just applied. `departed` are the jobs that left the state, and the store of their
-    /// payloads.
+    /// Notifies all parts of an entry that was just applied. `departed` are the jobs that left the state, the log version, and
+    /// the store of their payloads.
     pub(super) fn report(
         &self,
         changes: Vec<Change>,
         deadlines: Deadlines,
-        departed: (RemovedJobs, &Arc<PayloadStore>),
+        departed: (RemovedJobs, Version, &Arc<PayloadStore>),
     ) {
         for change in &changes {
             match change {
@@ -185,9 +188,9 @@ impl Observers {
         }
         self.publish(deadlines);
         self.applied_ms.store(self.clock.monotonic_ms(), Ordering::Relaxed);
-        let (RemovedJobs(jobs), payloads) = departed;
+        let (RemovedJobs(jobs), log_version, payloads) = departed;
         if !jobs.is_empty() {
-            let departed = jobs.into_iter().map(|job| RemovedJob::new(job, payloads));
+            let departed = jobs.into_iter().map(|job| RemovedJob::new(job, log_version, payloads));
             self.archive.offer(departed.collect());
         }
     }
