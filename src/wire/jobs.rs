@@ -172,6 +172,11 @@ impl Backoff {
 }
 
 impl AddRequest {
+    /// Whether the job has dependencies, a group or a unique key, so that its place among other adds matters.
+    pub fn is_related(&self) -> bool {
+        !self.depends_on.is_empty() || self.group.is_some() || self.unique.is_some()
+    }
+
     /// A job with this payload, and defaults for all other fields.
     ///
     /// # Errors

@@ -21,6 +21,8 @@ pub(super) const IN_FLIGHT: usize = 2;
 /// The most JSON in one batch, bytes, unless a single request has more. Servers accept at least 8 MiB by
 /// default.
 const BATCH_BYTES: usize = 4 << 20;
+/// A batch of unrelated adds ends at this size, because other clients' calls wait behind each request, bytes.
+const PIECE_BYTES: usize = 256 << 10;
 
 /// A request that can be sent in a batch.
 pub(super) trait Batchable: Sized + Send + Sync + 'static {
@@ -29,6 +31,11 @@ pub(super) trait Batchable: Sized + Send + Sync + 'static {
 
     /// The approximate length of the request's JSON, bytes.
     fn bytes(&self) -> usize;
+
+    /// Whether the request is an add whose place among the others doesn't matter.
+    fn is_unrelated_add(&self) -> bool {
+        false
+    }
 
     /// Whether the request may refer to an earlier one, so that it must not overtake a batch in flight.
     fn needs_earlier(&self) -> bool {
@@ -47,6 +54,10 @@ impl Batchable for AddRequest {
 
     fn bytes(&self) -> usize {
         self.payload.as_ref().map_or(0, |payload| payload.get().len())
+    }
+
+    fn is_unrelated_add(&self) -> bool {
+        !self.is_related()
     }
 
     fn needs_earlier(&self) -> bool {
@@ -179,7 +190,14 @@ impl<R: Batchable> Batcher<R> {
             bytes += request.bytes();
             (*position == 0 || bytes <= BATCH_BYTES) && (is_alone || !request.needs_earlier())
         };
-        let count = waiting.asked.iter().take(BATCH_ITEMS_MAX).enumerate().take_while(fits).count();
+        let mut count =
+            waiting.asked.iter().take(BATCH_ITEMS_MAX).enumerate().take_while(fits).count();
+        let requests = waiting.asked.iter().take(count).map(|(request, _)| request);
+        if bytes > PIECE_BYTES && requests.clone().all(R::is_unrelated_add) {
+            let starts = requests
+                .scan(0, |sum, request| Some(std::mem::replace(sum, *sum + request.bytes())));
+            count = starts.take_while(|start| *start < PIECE_BYTES).count();
+        }
         if count == 0 {
             waiting.in_flight -= 1;
             return None;
@@ -235,6 +253,18 @@ fn answer_of<A>(item: Item<A>) -> Result<A, ClientError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_unrelated_adds_go_in_small_batches() {
+        for (group, count) in [(None, 3), ("g".parse().ok(), 9)] {
+            let (batcher, payload) =
+                (Batcher::default(), serde_json::value::to_raw_value(&"x".repeat(100_000)).ok());
+            for job in vec![AddRequest { payload, group, ..AddRequest::default() }; 9] {
+                batcher.push(job, oneshot::channel().0);
+            }
+            assert_eq!(batcher.take().unwrap().0.len(), count);
+        }
+    }
 
     #[test]
     fn an_add_with_dependencies_waits_for_the_batch_in_flight() {

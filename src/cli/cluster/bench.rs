@@ -54,7 +54,7 @@ pub(crate) struct BenchArgs {
     /// Size of each payload in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 128, value_parser = clap::value_parser!(u32).range(18..=1_000_000))]
     payload: u32,
-    /// Jobs per request, 1 to 1000 [default: 1; `fill`: 1000].
+    /// Jobs per request, 1 to 1000 [default: 1; `fill`: up to 256 KiB].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     batch: Option<u16>,
     /// Share one client among all callers, which sends their simultaneous calls in batches.
@@ -157,7 +157,8 @@ impl BenchArgs {
             QueueName::parse(&name).expect("letters, digits and a dash")
         };
         let producers = self.producers.unwrap_or(if is_fill { 8 } else { 64 });
-        let batch = self.batch.unwrap_or(if is_fill { 1000 } else { 1 });
+        let fill_batch = ((256 << 10) / self.payload).clamp(1, 1000) as u16;
+        let batch = self.batch.unwrap_or(if is_fill { fill_batch } else { 1 });
         let has_count = matches!(self.work, Workload::Drain | Workload::Fill);
         Ok(Plan {
             access_token: None,

@@ -59,8 +59,8 @@ use crate::{
     wire::{AddBatchRequest, AddBatchResponse, AddedItem, Item},
 };
 
-/// How many batches to read ahead.
-const BATCHES_READ_AHEAD: usize = 2;
+/// How many requests to prepare ahead.
+const BATCHES_READ_AHEAD: usize = 8;
 
 /// Checks an import's id. With `-` and a line number after it, it has to be a valid job id.
 pub(super) fn import_id(text: &str) -> Result<String, String> {
@@ -407,12 +407,22 @@ fn read_ahead(
         if batches.peek().is_none() {
             note(&no_jobs(&file, header));
         }
-        for (mut batch, error) in batches {
+        let mut is_first = true;
+        while let Some((mut batch, mut error)) = batches.next() {
             for job in batch.jobs.iter_mut().filter(|job| job.queue.is_none()) {
                 job.queue.clone_from(&queue);
             }
             let has_failed = error.is_some();
-            if sender.blocking_send((batch, error)).is_err() || has_failed {
+            // A file of one batch is added atomically. A pipe isn't read ahead to find out, because its writer may pause.
+            let may_be_all =
+                std::mem::take(&mut is_first) && (!file.is_file() || batches.peek().is_none());
+            let pieces = if may_be_all { vec![batch] } else { batch.into_pieces() };
+            for (left, piece) in (0..pieces.len()).rev().zip(pieces) {
+                if sender.blocking_send((piece, error.take_if(|_| left == 0))).is_err() {
+                    return;
+                }
+            }
+            if has_failed {
                 return;
             }
         }

@@ -18,6 +18,9 @@ use crate::{
 /// lane drains.
 pub(crate) const RETRY_AFTER_MS: u64 = 500;
 
+/// Larger adds are bulk adds, bytes.
+const BULK_BYTES: usize = 64 << 10;
+
 /// A waiting claim counts as this many pairs of a queue and a type, unless it names more or is very large. With the default
 /// limits, the units of all claims then match both the pairs in the wait list and [`Limits::lane_bytes`].
 const CLAIM_UNITS_MIN: usize = 50;
@@ -80,6 +83,11 @@ pub(crate) enum PriorityLane {
 impl PriorityLane {
     /// The number of lanes.
     pub(super) const COUNT: usize = 3;
+
+    /// Whether a request of this size is a bulk add, which yields to all other work.
+    pub(super) fn is_bulk(self, bytes: usize) -> bool {
+        self == Self::Add && bytes > BULK_BYTES
+    }
 
     /// The lane's name in metrics.
     const fn as_str(self) -> &'static str {
@@ -204,8 +212,10 @@ impl Admission {
     ) -> Result<Permit, NotAppliedReason> {
         let mut in_flight = self.lock();
         let load = &mut in_flight.lanes[lane as usize];
-        let is_full = load.commands + commands > self.limits.lane_commands
-            || load.bytes + bytes > self.limits.lane_bytes;
+        // Bulk adds leave a part of their lane to small ones.
+        let limit = |whole: usize| if lane.is_bulk(bytes) { whole - whole / 16 } else { whole };
+        let is_full = load.commands + commands > limit(self.limits.lane_commands)
+            || load.bytes + bytes > limit(self.limits.lane_bytes);
         if is_full && *load != Load::default() {
             return Err(NotAppliedReason::Overloaded { retry_after_ms: RETRY_AFTER_MS });
         }

@@ -54,7 +54,8 @@ impl AddCommandBacklog {
         if self.is_wary(now) { ADDS_MAX } else { usize::MAX }
     }
 
-    fn is_wary(&self, now: Instant) -> bool {
+    /// Whether adds have overloaded the cluster lately.
+    pub(super) fn is_wary(&self, now: Instant) -> bool {
         self.wary_until.is_some_and(|until| now < until)
     }
 

@@ -1,5 +1,8 @@
 //! Collects waiting requests into batches of limited size. Without load, a request is sent at once;
-//! while batches are in flight, the next batch fills. There is no timer.
+//! while batches are in flight, the next batch fills. No request waits for others to join it.
+//!
+//! Every request waits for all log entries before its own. So bulk adds have their own queue and batches, and while other
+//! work is arriving, only a few of their bytes are in flight.
 
 use std::{
     collections::VecDeque,
@@ -10,11 +13,12 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     task::Poll,
+    time::Duration,
 };
 
 use tokio::{
     sync::{Notify, oneshot},
-    time::{Instant, timeout_at},
+    time::{Instant, sleep_until, timeout_at},
 };
 
 use super::{
@@ -24,6 +28,18 @@ use super::{
     work::EncodedCommands,
 };
 use crate::{node::peers::AttemptError, queue::Outcome};
+
+/// For this long after other work has arrived, bulk adds yield.
+const YIELD_FOR: Duration = Duration::from_secs(1);
+/// While they yield, only a single request makes a batch larger than this, and none follows while twice as much is in flight, bytes.
+const PIECE_BYTES: usize = 256 << 10;
+/// If no batch has left for this long, one more may, beyond the usual limit. Otherwise a request would wait for a slow fsync once
+/// more in each batcher on its way. The time counts for every [`PIECE_BYTES`] or [`LATE_STEPS`] of the last batch, because more
+/// batches don't help a cluster that is only busy.
+const LATE: Duration = Duration::from_millis(20);
+const LATE_STEPS: usize = 100;
+/// The most batches of one queue in flight, including those.
+const LATE_IN_FLIGHT_MAX: usize = 32;
 
 /// Work that waits for a slot in a batch.
 #[derive(Debug)]
@@ -73,12 +89,16 @@ struct SubmissionQueue {
     /// The adds that wait in the last lane. `None` if this batcher never refuses adds because of
     /// overload.
     backlog: Option<AddCommandBacklog>,
+    last_command_at: Option<Instant>,
     is_closed: bool,
 }
 
 impl SubmissionQueue {
     fn push(&mut self, submission: Submission) {
         let work = &submission.work;
+        if !work.commands.is_empty() {
+            self.last_command_at = Some(submission.arrived);
+        }
         if self.is_closed {
             submission.respond(Err(AttemptError::NotProposed));
         } else if backlog_of(work, &mut self.backlog).is_some_and(|backlog| !backlog.admit(work)) {
@@ -89,8 +109,8 @@ impl SubmissionQueue {
     }
 
     /// The next batch; empty if nothing waits.
-    fn take(&mut self, now: Instant) -> Vec<Submission> {
-        let batch = self.fill(now);
+    fn take(&mut self, now: Instant, yields: bool) -> Vec<Submission> {
+        let batch = self.fill(now, yields);
         if let Some(backlog) = self.backlog.as_mut().filter(|_| !batch.is_empty()) {
             backlog.on_batch(now);
         }
@@ -99,7 +119,7 @@ impl SubmissionQueue {
 
     /// Fills a batch lane by lane, in order, up to its size limit. Drops submissions whose deadline
     /// has passed or whose caller is gone: they are certainly never proposed.
-    fn fill(&mut self, now: Instant) -> Vec<Submission> {
+    fn fill(&mut self, now: Instant, yields: bool) -> Vec<Submission> {
         let mut batch: Vec<Submission> = Vec::new();
         let mut load = EncodedCommands::tick();
         let adds_max = self.backlog.as_ref().map_or(usize::MAX, |backlog| backlog.adds_max(now));
@@ -108,7 +128,9 @@ impl SubmissionQueue {
             while let Some(next) = lane.front() {
                 let is_dead = next.deadline <= now || next.reply.is_closed();
                 let bytes = next.work.bytes + next.work.copied_bytes;
-                let has_capacity = load.has_capacity(next.work.steps, bytes) && adds < adds_max;
+                let has_capacity = load.has_capacity(next.work.steps, bytes)
+                    && adds < adds_max
+                    && !(yields && load.bytes + bytes > PIECE_BYTES);
                 if !is_dead && !batch.is_empty() && !has_capacity {
                     return batch;
                 }
@@ -139,21 +161,79 @@ fn backlog_of<'a>(
     backlog.as_mut().filter(|_| work.lane == PriorityLane::Add)
 }
 
+/// A queue, and the signal for the task that empties it.
+#[derive(Debug, Default)]
+struct Pipeline {
+    waiting: Mutex<SubmissionQueue>,
+    arrived: Notify,
+}
+
+impl Pipeline {
+    fn lock(&self) -> MutexGuard<'_, SubmissionQueue> {
+        self.waiting.lock().expect("nothing panics while the queue is locked")
+    }
+
+    async fn run<F: Future<Output = ()>>(
+        &self,
+        in_flight_max: usize,
+        yields: impl Fn(Instant) -> bool,
+        carry: impl Fn(Vec<Submission>) -> F,
+    ) {
+        let mut in_flight: Vec<InFlight<F>> = Vec::with_capacity(in_flight_max);
+        let mut late_at = None;
+        loop {
+            let (arrived, now) = (self.arrived.notified(), Instant::now());
+            let yields = yields(now);
+            let is_full = in_flight.len() >= in_flight_max
+                || yields && in_flight.iter().map(|it| it.bytes).sum::<usize>() >= 2 * PIECE_BYTES;
+            let extra_at = late_at.filter(|_| in_flight.len() < LATE_IN_FLIGHT_MAX);
+            if is_full && extra_at.is_none_or(|at| now < at) {
+                next_event(&mut in_flight, extra_at.map(sleep_until)).await;
+                continue;
+            }
+            let (batch, is_overloaded) = {
+                let mut waiting = self.lock();
+                (
+                    waiting.take(now, yields),
+                    waiting.backlog.as_ref().is_some_and(|it| it.is_wary(now)),
+                )
+            };
+            if batch.is_empty() {
+                next_event(&mut in_flight, Some(arrived)).await;
+                continue;
+            }
+            let bytes = batch.iter().map(|it| it.work.bytes).sum::<usize>();
+            let steps = batch.iter().map(|it| it.work.steps).sum::<usize>();
+            let size = u16::try_from((bytes / PIECE_BYTES).max(steps / LATE_STEPS).max(1));
+            // In an overload, work must wait here, where lease holders go first.
+            late_at = size.ok().filter(|_| !is_overloaded).map(|size| now + LATE * size.into());
+            in_flight.push(InFlight { bytes, future: Box::pin(carry(batch)) });
+            next_event(&mut in_flight, Some(async {})).await;
+        }
+    }
+}
+
+/// A batch that was sent.
+struct InFlight<F> {
+    bytes: usize,
+    future: Pin<Box<F>>,
+}
+
 /// Collects submissions into batches and sends the batches in order, a few at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Batcher {
-    waiting: Mutex<SubmissionQueue>,
-    arrived: Notify,
+    small: Pipeline,
+    bulk: Pipeline,
 }
 
 impl Batcher {
     /// A batcher that refuses adds during overload.
     pub(super) fn shedding() -> Self {
-        let waiting = SubmissionQueue {
-            backlog: Some(AddCommandBacklog::default()),
-            ..SubmissionQueue::default()
-        };
-        Self { waiting: Mutex::new(waiting), arrived: Notify::new() }
+        let batcher = Self::default();
+        for pipeline in [&batcher.small, &batcher.bulk] {
+            pipeline.lock().backlog = Some(AddCommandBacklog::default());
+        }
+        batcher
     }
 
     /// Waits for one attempt at `work`, at most until `deadline`. If the future is dropped, work that
@@ -162,12 +242,13 @@ impl Batcher {
         self.enqueue(work, deadline).outcome().await
     }
 
-    /// Queues work. Work that is enqueued earlier is sent earlier.
+    /// Queues work. Within a lane, earlier work is sent earlier, except that small adds overtake bulk adds.
     pub(super) fn enqueue(
         &self,
         work: EncodedCommands,
         deadline: Instant,
     ) -> PendingSubmission<'_> {
+        let pipeline = if work.lane.is_bulk(work.bytes) { &self.bulk } else { &self.small };
         let (reply, answer) = oneshot::channel();
         let was_taken = Arc::new(AtomicBool::new(false));
         let submission = Submission {
@@ -177,52 +258,39 @@ impl Batcher {
             was_taken: Arc::clone(&was_taken),
             reply,
         };
-        self.lock().push(submission);
-        self.arrived.notify_one();
-        PendingSubmission { batcher: self, deadline, was_taken, answer }
+        pipeline.lock().push(submission);
+        pipeline.arrived.notify_one();
+        PendingSubmission { pipeline, deadline, was_taken, answer }
     }
 
-    /// Sends batches with `carry` until the future is dropped, at most `in_flight_max` at a time. The
+    /// Sends batches with `carry` until the future is dropped, usually `in_flight_max` of each queue at a time. The
     /// futures are first polled in the order of the batches, so proposals keep their order.
     pub(crate) async fn run<F: Future<Output = ()>>(
         &self,
         in_flight_max: usize,
         carry: impl Fn(Vec<Submission>) -> F,
     ) {
-        let mut in_flight: Vec<Pin<Box<F>>> = Vec::with_capacity(in_flight_max);
-        loop {
-            let arrived = self.arrived.notified();
-            while in_flight.len() < in_flight_max {
-                let batch = self.lock().take(Instant::now());
-                if batch.is_empty() {
-                    break;
-                }
-                in_flight.push(Box::pin(carry(batch)));
-                poll_each(&mut in_flight).await;
-            }
-            let has_capacity = in_flight.len() < in_flight_max;
-            next_event(&mut in_flight, has_capacity.then_some(arrived)).await;
-        }
+        let has_other_work =
+            |now| self.small.lock().last_command_at.is_some_and(|at| now < at + YIELD_FOR);
+        tokio::join!(biased; self.small.run(in_flight_max, |_| false, &carry), self.bulk.run(in_flight_max, has_other_work, &carry));
     }
 
     /// Refuses all waiting and all later submissions.
     pub(crate) fn close(&self) {
-        let mut waiting = self.lock();
-        waiting.is_closed = true;
-        for submission in waiting.lanes.iter_mut().flat_map(|lane| lane.drain(..)) {
-            submission.respond(Err(AttemptError::NotProposed));
+        for pipeline in [&self.small, &self.bulk] {
+            let mut waiting = pipeline.lock();
+            waiting.is_closed = true;
+            for submission in waiting.lanes.iter_mut().flat_map(|lane| lane.drain(..)) {
+                submission.respond(Err(AttemptError::NotProposed));
+            }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SubmissionQueue> {
-        self.waiting.lock().expect("nothing panics while the waiting are locked")
     }
 }
 
 /// Work that is queued or was sent.
 #[derive(Debug)]
 pub(crate) struct PendingSubmission<'a> {
-    batcher: &'a Batcher,
+    pipeline: &'a Pipeline,
     deadline: Instant,
     was_taken: Arc<AtomicBool>,
     answer: oneshot::Receiver<AttemptResult>,
@@ -236,33 +304,25 @@ impl PendingSubmission<'_> {
         }
         // `take` sets the flag while it holds this lock, and never takes work whose deadline has
         // passed. So work that isn't taken by now never will be.
-        let _waiting = self.batcher.lock();
+        let _waiting = self.pipeline.lock();
         let was_taken = self.was_taken.load(Ordering::Relaxed);
         Err(if was_taken { AttemptError::Unknown } else { AttemptError::NotProposed })
     }
 }
 
-/// Polls every future once, oldest first, and drops those that are finished.
-async fn poll_each<F: Future<Output = ()>>(in_flight: &mut Vec<Pin<Box<F>>>) {
-    std::future::poll_fn(|context| {
-        in_flight.retain_mut(|carried| carried.as_mut().poll(context).is_pending());
-        Poll::Ready(())
-    })
-    .await;
-}
-
-/// Waits until a future finishes or, if `arrived` is given, until new work arrives.
+/// Polls the batches, oldest first, until one of them or `event` finishes.
 async fn next_event<F: Future<Output = ()>>(
-    in_flight: &mut Vec<Pin<Box<F>>>,
-    arrived: Option<impl Future<Output = ()>>,
+    in_flight: &mut Vec<InFlight<F>>,
+    event: Option<impl Future<Output = ()>>,
 ) {
-    let mut arrived = pin!(arrived);
+    let mut event = pin!(event);
     std::future::poll_fn(|context| {
         let before = in_flight.len();
-        in_flight.retain_mut(|carried| carried.as_mut().poll(context).is_pending());
-        let has_arrived =
-            arrived.as_mut().as_pin_mut().is_some_and(|arrived| arrived.poll(context).is_ready());
-        if has_arrived || in_flight.len() < before { Poll::Ready(()) } else { Poll::Pending }
+        in_flight.retain_mut(|batch| batch.future.as_mut().poll(context).is_pending());
+        if in_flight.len() < before {
+            return Poll::Ready(());
+        }
+        event.as_mut().as_pin_mut().map_or(Poll::Pending, |event| event.poll(context))
     })
     .await;
 }

@@ -8,6 +8,8 @@ use crate::{
 
 /// The most bytes of job texts in a batch: half the limit of a request, so that the added ids always fit.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// A batch of unrelated jobs is sent in pieces of about this size, because other clients' calls wait behind each request, bytes.
+const PIECE_BYTES: usize = 256 << 10;
 
 /// Consecutive jobs, ready to be sent.
 #[derive(Debug, Clone, Default)]
@@ -16,7 +18,8 @@ pub(super) struct Batch {
     pub(super) jobs: Vec<AddRequest>,
     /// The line in which each job begins, from 1.
     pub(super) lines: Vec<u64>,
-    /// The total length of their texts.
+    /// The length of each job's text, and of all together.
+    sizes: Vec<usize>,
     bytes: usize,
     /// The total number of their dependencies.
     dependencies: usize,
@@ -30,6 +33,22 @@ impl Batch {
         self.dependencies > 0 || self.jobs.iter().any(replaces)
     }
 
+    /// Splits the batch into requests. Jobs that may refer to each other or depend on their order stay together.
+    pub(super) fn into_pieces(self) -> Vec<Self> {
+        if self.bytes <= PIECE_BYTES || self.jobs.iter().any(AddRequest::is_related) {
+            return vec![self];
+        }
+        let (mut pieces, mut piece) = (Vec::new(), Self::default());
+        for ((job, line), bytes) in self.jobs.into_iter().zip(self.lines).zip(self.sizes) {
+            if piece.bytes >= PIECE_BYTES {
+                pieces.push(std::mem::take(&mut piece));
+            }
+            piece.push(ParsedJob { job, line, bytes, in_line: 0 });
+        }
+        pieces.push(piece);
+        pieces
+    }
+
     fn has_space_for(&self, found: &ParsedJob) -> bool {
         self.bytes + found.bytes <= BATCH_BYTES_MAX
             && self.dependencies + found.job.depends_on.len() <= BATCH_DEPENDENCIES_MAX
@@ -39,6 +58,7 @@ impl Batch {
         self.dependencies += found.job.depends_on.len();
         self.jobs.push(found.job);
         self.lines.push(found.line);
+        self.sizes.push(found.bytes);
         self.bytes += found.bytes;
     }
 }
@@ -204,6 +224,19 @@ mod tests {
         assert_eq!(sizes, [4, 4, 2]);
         let lines: Vec<u64> = read.iter().flat_map(|(batch, _)| batch.lines.clone()).collect();
         assert_eq!(lines, (1..=10).collect::<Vec<u64>>());
+    }
+
+    #[test]
+    fn only_unrelated_jobs_are_sent_in_pieces() {
+        let plain = format!("{{\"payload\": \"{}\"}}\n", "x".repeat(100_000)).repeat(4);
+        let pieces = |field: &str| {
+            let (batch, _) = batches(&format!("{plain}{{\"payload\": 1, {field}}}")).remove(0);
+            batch.into_pieces().into_iter().map(|piece| piece.lines).collect::<Vec<_>>()
+        };
+        assert_eq!(pieces(r#""priority": 1"#), [vec![1, 2, 3], vec![4, 5]]);
+        for field in [r#""group": "g""#, r#""unique": "k""#, r#""depends_on": ["imp-1"]"#] {
+            assert_eq!(pieces(field), [[1, 2, 3, 4, 5]]);
+        }
     }
 
     #[test]

@@ -40,7 +40,7 @@ fn batches(works: &[EncodedCommands]) -> Vec<Vec<(usize, usize)>> {
     }
     let mut batches = Vec::new();
     loop {
-        let batch = waiting.take(now);
+        let batch = waiting.take(now, false);
         if batch.is_empty() {
             return batches;
         }
@@ -89,7 +89,7 @@ async fn what_is_past_its_deadline_or_abandoned_is_never_taken() {
     drop(gone);
     waiting.push(late);
     waiting.push(abandoned);
-    assert!(waiting.take(now).is_empty());
+    assert!(waiting.take(now, false).is_empty());
     assert_eq!(response.try_recv(), Ok(Err(AttemptError::NotProposed)));
 }
 
@@ -122,7 +122,7 @@ async fn adds_are_refused_only_when_there_are_too_many() {
     let is_refused = |pending: &mut PendingSubmission<'_>| {
         matches!(pending.answer.try_recv(), Ok(Err(AttemptError::Overloaded { .. })))
     };
-    let take = || drop(batcher.lock().take(Instant::now()));
+    let take = || drop(batcher.small.lock().take(Instant::now(), false));
     let mut waiting: Vec<_> = (0..20).map(|_| add()).collect();
     take();
     tokio::time::sleep(Duration::from_mins(1)).await;
@@ -138,14 +138,14 @@ async fn adds_are_refused_only_when_there_are_too_many() {
     assert!(is_refused(&mut add()));
     let mut beat = batcher.enqueue(work_of(PriorityLane::Holder, 1, 0), much_later);
     assert!(!is_refused(&mut beat));
-    while !batcher.lock().take(Instant::now()).is_empty() {}
+    while !batcher.small.lock().take(Instant::now(), false).is_empty() {}
     let mut next = [add(), add(), add_jobs(1)];
     assert_eq!(next.each_mut().map(is_refused), [false, true, false], "it is wary for a while");
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(!is_refused(&mut add()));
 }
 
-/// A batcher with one batch in flight. The test opens the gate to let a batch finish.
+/// A running batcher. The test opens the gate to let a batch finish.
 struct GatedBatcher {
     batcher: Arc<Batcher>,
     gate: Arc<tokio::sync::Semaphore>,
@@ -153,7 +153,7 @@ struct GatedBatcher {
     runner: tokio::task::JoinHandle<()>,
 }
 
-fn gated() -> GatedBatcher {
+fn gated(in_flight_max: usize) -> GatedBatcher {
     let batcher = Arc::new(Batcher::default());
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let carried = Arc::new(AtomicUsize::new(0));
@@ -170,7 +170,7 @@ fn gated() -> GatedBatcher {
                     hand_back(batch, vec![outcome(0); count]);
                 }
             };
-            batcher.run(1, carry).await;
+            batcher.run(in_flight_max, carry).await;
         }
     });
     GatedBatcher { batcher, gate, carried, runner }
@@ -178,7 +178,7 @@ fn gated() -> GatedBatcher {
 
 #[tokio::test(start_paused = true)]
 async fn under_load_requests_share_a_batch() {
-    let gated = gated();
+    let gated = gated(1);
     let submit = |work: EncodedCommands| {
         let batcher = Arc::clone(&gated.batcher);
         tokio::spawn(async move { batcher.submit(work, Instant::now() + SOON).await })
@@ -199,8 +199,8 @@ async fn under_load_requests_share_a_batch() {
 
 #[tokio::test(start_paused = true)]
 async fn at_its_deadline_a_request_knows_whether_it_was_taken() {
-    let gated = gated();
-    let deadline = Instant::now() + Duration::from_secs(1);
+    let gated = gated(1);
+    let deadline = Instant::now() + LATE / 2;
     let taken = gated.batcher.enqueue(work_of(PriorityLane::Add, 1, 0), deadline);
     tokio::time::sleep(Duration::from_millis(1)).await;
     let waiting = gated.batcher.enqueue(work_of(PriorityLane::Add, 1, 0), deadline);
@@ -236,4 +236,78 @@ async fn abandoned_work_is_counted_until_it_has_left_the_queue() {
 
 fn hand_back(batch: Vec<Submission>, outcomes: Vec<Outcome>) {
     with_outcomes(batch, outcomes).for_each(|(submission, own)| submission.respond(Ok(own)));
+}
+
+impl GatedBatcher {
+    async fn add(&self, bytes: usize) -> PendingSubmission<'_> {
+        let pending = self.batcher.enqueue(
+            work_of(PriorityLane::Add, 1, bytes),
+            Instant::now() + Duration::from_hours(1),
+        );
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        pending
+    }
+}
+
+fn is_sent(pending: &PendingSubmission<'_>) -> bool {
+    pending.was_taken.load(Ordering::Relaxed)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_batch_holds_up_a_bounded_number_of_later_ones_only_briefly() {
+    let gated = gated(1);
+    for earlier in 0..=LATE_IN_FLIGHT_MAX {
+        let pending = gated.add(0).await;
+        tokio::time::sleep(LATE).await;
+        assert_eq!(is_sent(&pending), earlier < LATE_IN_FLIGHT_MAX);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bulk_adds_yield_only_while_other_work_arrives() {
+    for (pause, yields) in [(Duration::ZERO, true), (YIELD_FOR, false)] {
+        let gated = gated(2);
+        gated.add(0).await;
+        tokio::time::sleep(pause).await;
+        let adds = [
+            gated.add(2 << 20).await,
+            gated.add(2 << 20).await,
+            gated.add(2 << 20).await,
+            gated.add(0).await,
+        ];
+        assert_eq!(adds.each_ref().map(is_sent), [true, !yields, false, true]);
+        gated.gate.add_permits(5);
+        for add in adds {
+            add.outcome().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn too_many_bulk_adds_get_no_small_add_refused() {
+    let batcher = Batcher::shedding();
+    let add = |steps, bytes| {
+        batcher.enqueue(
+            work_of(PriorityLane::Add, steps, bytes),
+            Instant::now() + Duration::from_hours(1),
+        )
+    };
+    let _waiting: Vec<_> = (0..20).map(|_| add(1000, 2 << 20)).collect();
+    for _ in 0..2 {
+        batcher.bulk.lock().take(Instant::now(), true);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert!(matches!(
+        add(1000, 2 << 20).answer.try_recv(),
+        Ok(Err(AttemptError::Overloaded { .. }))
+    ));
+    assert_eq!(add(1, 100).answer.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+
+    for (commands, bytes) in [(1, 2 << 20), (1000, 100_000)] {
+        let admission = Admission::new(Limits::default());
+        let _permits: Vec<_> =
+            std::iter::from_fn(|| admission.admit(PriorityLane::Add, commands, bytes).ok())
+                .collect();
+        admission.admit(PriorityLane::Add, 1, 100).unwrap();
+    }
 }
