@@ -45,7 +45,7 @@ for (const [thrown, jobAttempt] of [[new RangeError("no"), 2], [new Retry("busy"
 test("a failure that the queue's settings make final is logged once", async () => {
   for (const settings of [{ deadLettersTo: "dead", deadLettersAfter: 1 }, { maxAgeMs: 60_000 }]) {
     for (const work of [() => { throw new Retry("busy", 120_000); }, (job) => job.fail("busy", { retryInMs: 120_000 })]) {
-      const { records } = await fail(work, {}, settings);
+      const { records } = await fail(work, { maxAttempts: undefined }, settings);
       assert.deepEqual(records.map(([, error, { jobAttempt }]) => [error.message, jobAttempt]), [["busy", 1]]);
     }
   }
