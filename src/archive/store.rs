@@ -156,7 +156,6 @@ impl Store {
 
     /// Counts the jobs, and indexes the blocks.
     fn load(&self) -> sled::Result<StoredJobTotals> {
-        self.remove_torn_block()?;
         let mut totals = StoredJobTotals::default();
         for entry in &self.order {
             let (key, heading) = entry?;
@@ -165,6 +164,7 @@ impl Store {
                 self.blocks.insert(blocks::jobs_in(&key, &heading));
             }
         }
+        self.remove_torn_block(&mut totals)?;
         Ok(totals)
     }
 
@@ -238,11 +238,12 @@ impl Store {
         guarded(|| {
             let id_bytes = id.as_str().as_bytes();
             let single = self.ids.get(id_bytes)?.and_then(|key| Key::try_from(&*key).ok());
+            let is_it = |job: &ListedJob<'_>| {
+                job.entry.id == id_bytes && single.is_none_or(|single| job.key >= &single[..])
+            };
             for key in self.blocks.candidates(id_bytes, single).into_iter().chain(single) {
                 let Some(heading) = self.order.get(key)? else { continue };
-                if let Some(job) =
-                    blocks::jobs_in(&key, &heading).filter(|job| job.entry.id == id_bytes).last()
-                {
+                if let Some(job) = blocks::jobs_in(&key, &heading).filter(is_it).last() {
                     return Ok(self
                         .decode(&self.read(&key, &heading)?, &job)
                         .filter(|job| job.id == *id));

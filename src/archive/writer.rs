@@ -141,7 +141,8 @@ impl Writer<'_> {
 
     /// Evicts the oldest jobs while there are too many.
     fn forget(&mut self) -> Result<(), ArchiveError> {
-        for _ in 0..FORGET_JOBS {
+        let least = self.totals.jobs.saturating_sub(FORGET_JOBS as u64);
+        while self.totals.jobs > least {
             if !self.is_over() || !self.store.remove_first(&mut self.totals)? {
                 break;
             }

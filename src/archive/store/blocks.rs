@@ -9,14 +9,16 @@
 //! a block has it.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher as _, RandomState},
     sync::RwLock,
 };
 
 use super::{
     ArchiveError, EncodedJob, IndexEntry, KEY_BYTES, Key, Store, StoredJobTotals, guarded,
+    state_tag,
 };
+use crate::queue::JobState;
 
 /// Takes the place of a job's state in `order`.
 pub(super) const BLOCK_TAG: u8 = u8::MAX;
@@ -83,6 +85,10 @@ impl BlockIndex {
         self.by_last_key.write().expect(UNPOISONED).remove(key);
     }
 
+    fn last_key(&self) -> Option<Key> {
+        self.by_last_key.read().expect(UNPOISONED).keys().next_back().copied()
+    }
+
     /// Whether a block has this job, or occupies its key.
     pub(super) fn contains(&self, key: Key, id: &[u8]) -> bool {
         let blocks = self.by_last_key.read().expect(UNPOISONED);
@@ -110,9 +116,20 @@ impl Store {
         jobs.sort_by_key(|job| job.key);
         jobs.dedup_by_key(|job| job.key);
         guarded(|| {
-            let last = self.order.last()?.map(|(key, _)| key).unwrap_or_default();
-            let (late, mut new) = jobs.split_at(jobs.partition_point(|job| job.key[..] <= *last));
+            // Failed jobs leave at any time, and one with a key in the future would make all others late.
+            let (end, failed) = (self.blocks.last_key(), state_tag(JobState::Failed));
+            let (mut late, mut new): (Vec<_>, Vec<_>) =
+                jobs.into_iter().partition(|job| job.state == failed || Some(job.key) <= end);
+            if let [first, .., last] = &new[..] {
+                let stored = self
+                    .order
+                    .range(first.key..=last.key)
+                    .keys()
+                    .collect::<Result<BTreeSet<_>, _>>()?;
+                late.extend(new.extract_if(.., |job| stored.contains(&job.key[..])));
+            }
             late.iter().try_for_each(|job| self.put_single(job, totals))?;
+            let mut new = &new[..];
             while !new.is_empty() {
                 let mut bytes = 0;
                 let fits = |job: &&EncodedJob| {
@@ -156,14 +173,15 @@ impl Store {
     }
 
     /// Removes the last block if a crash has cut it short, so that its jobs can be written again.
-    pub(super) fn remove_torn_block(&self) -> sled::Result<()> {
-        if let Some((key, heading)) = self.order.last()?
-            && let IndexEntry { state: BLOCK_TAG, record_bytes, .. } = IndexEntry::decode(&heading)
-            && let Ok(key) = Key::try_from(&*key)
-            && !self.has_record(key, record_bytes)?
+    pub(super) fn remove_torn_block(&self, totals: &mut StoredJobTotals) -> sled::Result<()> {
+        if let Some(key) = self.blocks.last_key()
+            && let Some(heading) = self.order.get(key)?
+            && !self.has_record(key, IndexEntry::decode(&heading).record_bytes)?
         {
+            self.blocks.remove(&key);
             self.remove_record(key)?;
             self.order.remove(key)?;
+            totals.subtract(&heading);
         }
         Ok(())
     }

@@ -192,7 +192,7 @@ fn the_files_take_a_small_multiple_of_the_records_however_long_jobs_come_and_go(
 #[test]
 fn blocks_read_like_single_jobs_also_when_jobs_are_written_again() {
     let mut queue = QueueFixture::new();
-    let states = [JobState::Completed, JobState::Failed, JobState::Cancelled];
+    let states = [JobState::Completed, JobState::Completed, JobState::Cancelled];
     let jobs: Vec<_> = (0..100)
         .map(|n| {
             queue.depart(
@@ -214,7 +214,7 @@ fn blocks_read_like_single_jobs_also_when_jobs_are_written_again() {
     }
     for query in [
         all(),
-        ArchiveQuery { limit: 7, states: vec![JobState::Failed], ..all() },
+        ArchiveQuery { limit: 7, states: vec![JobState::Cancelled], ..all() },
         ArchiveQuery { bytes_max: 3000, ..all() },
         ArchiveQuery { except: [(JobNumber(20), id_of("job-20"))].into(), ..all() },
     ] {
@@ -240,4 +240,15 @@ fn a_late_job_and_the_jobs_of_a_torn_block_are_written() {
     for job in jobs {
         assert_eq!(archive.store.find(job.id()).unwrap(), Some(job.view()));
     }
+}
+
+#[test]
+fn failed_jobs_that_leave_early_keep_no_other_job_out_of_blocks() {
+    let mut queue = QueueFixture::new();
+    let state = |n| if n < 10 { JobState::Completed } else { JobState::Failed };
+    let jobs: Vec<_> = (0..20).map(|n| queue.depart(&n.to_string(), state(n), 2)).collect();
+    let mut archive = TestStore::new();
+    archive.put_blocks(&jobs[10..], 10);
+    archive.put_blocks(&jobs[..10], 10);
+    assert_eq!(archive.store.blocks.candidates(b"0", None).len(), 1);
 }

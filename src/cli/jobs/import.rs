@@ -227,9 +227,10 @@ impl Import {
         }
     }
 
-    /// Whether the batch can be sent now.
+    /// Whether the batch can be sent now. A piece takes only a part of a slot, unless there is just one.
     fn has_slot_for(&self, batch: &Batch, under_way: usize) -> bool {
-        under_way == 0 || (under_way < self.in_flight_max && !batch.must_keep_order())
+        let most = 1 + (self.in_flight_max - 1) * (1 + batch.siblings);
+        under_way == 0 || (under_way < most && !batch.must_keep_order())
     }
 
     fn acknowledge(

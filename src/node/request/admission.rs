@@ -9,6 +9,7 @@ use std::{
 
 use tokio::sync::Notify;
 
+use super::work::{BULK_BYTES, BULK_STEPS};
 use crate::{
     node::basics::{Allowance, CallerId, NotAppliedReason, SharedLimit},
     queue::{Claim, Command},
@@ -17,9 +18,6 @@ use crate::{
 /// How long a client should wait when a lane is full, ms: about the time in which a full
 /// lane drains.
 pub(crate) const RETRY_AFTER_MS: u64 = 500;
-
-/// Larger adds are bulk adds, bytes.
-const BULK_BYTES: usize = 64 << 10;
 
 /// A waiting claim counts as this many pairs of a queue and a type, unless it names more or is very large. With the default
 /// limits, the units of all claims then match both the pairs in the wait list and [`Limits::lane_bytes`].
@@ -68,7 +66,7 @@ impl Default for Limits {
     }
 }
 
-/// The priority of a request. Requests in the same lane are executed in the order of their arrival.
+/// The priority of a request. Requests in the same lane are executed in the order of their arrival, except for bulk adds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PriorityLane {
     /// Start, heartbeat, complete, fail, release, and ticks: they keep leases or free them.
@@ -83,11 +81,6 @@ pub(crate) enum PriorityLane {
 impl PriorityLane {
     /// The number of lanes.
     pub(super) const COUNT: usize = 3;
-
-    /// Whether a request of this size is a bulk add, which yields to all other work.
-    pub(super) fn is_bulk(self, bytes: usize) -> bool {
-        self == Self::Add && bytes > BULK_BYTES
-    }
 
     /// The lane's name in metrics.
     const fn as_str(self) -> &'static str {
@@ -212,8 +205,9 @@ impl Admission {
     ) -> Result<Permit, NotAppliedReason> {
         let mut in_flight = self.lock();
         let load = &mut in_flight.lanes[lane as usize];
-        // Bulk adds leave a part of their lane to small ones.
-        let limit = |whole: usize| if lane.is_bulk(bytes) { whole - whole / 16 } else { whole };
+        // Large adds leave a part of their lane to small ones.
+        let is_large = lane == PriorityLane::Add && (bytes > BULK_BYTES || commands > BULK_STEPS);
+        let limit = |whole: usize| if is_large { whole - whole / 16 } else { whole };
         let is_full = load.commands + commands > limit(self.limits.lane_commands)
             || load.bytes + bytes > limit(self.limits.lane_bytes);
         if is_full && *load != Load::default() {

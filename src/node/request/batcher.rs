@@ -25,7 +25,7 @@ use super::{
     admission::{PriorityLane, RETRY_AFTER_MS},
     backlog::AddCommandBacklog,
     retry::AttemptResult,
-    work::EncodedCommands,
+    work::{BATCH_BYTES, EncodedCommands},
 };
 use crate::{node::peers::AttemptError, queue::Outcome};
 
@@ -90,6 +90,8 @@ struct SubmissionQueue {
     /// overload.
     backlog: Option<AddCommandBacklog>,
     last_command_at: Option<Instant>,
+    /// The union of [`EncodedCommands::ordered_queues`] since the queue was last empty.
+    ordered_queues: u64,
     is_closed: bool,
 }
 
@@ -104,6 +106,7 @@ impl SubmissionQueue {
         } else if backlog_of(work, &mut self.backlog).is_some_and(|backlog| !backlog.admit(work)) {
             submission.respond(Err(AttemptError::Overloaded { retry_after_ms: RETRY_AFTER_MS }));
         } else {
+            self.ordered_queues |= work.ordered_queues;
             self.lanes[work.lane as usize].push_back(submission);
         }
     }
@@ -149,6 +152,7 @@ impl SubmissionQueue {
                 batch.push(next);
             }
         }
+        self.ordered_queues = 0;
         batch
     }
 }
@@ -184,9 +188,11 @@ impl Pipeline {
         loop {
             let (arrived, now) = (self.arrived.notified(), Instant::now());
             let yields = yields(now);
-            let is_full = in_flight.len() >= in_flight_max
-                || yields && in_flight.iter().map(|it| it.bytes).sum::<usize>() >= 2 * PIECE_BYTES;
-            let extra_at = late_at.filter(|_| in_flight.len() < LATE_IN_FLIGHT_MAX);
+            let sent_bytes = in_flight.iter().map(|it| it.bytes).sum::<usize>();
+            let is_full =
+                in_flight.len() >= in_flight_max || yields && sent_bytes >= 2 * PIECE_BYTES;
+            let extra_at = late_at
+                .filter(|_| in_flight.len() < LATE_IN_FLIGHT_MAX && sent_bytes < BATCH_BYTES);
             if is_full && extra_at.is_none_or(|at| now < at) {
                 next_event(&mut in_flight, extra_at.map(sleep_until)).await;
                 continue;
@@ -205,8 +211,9 @@ impl Pipeline {
             let bytes = batch.iter().map(|it| it.work.bytes).sum::<usize>();
             let steps = batch.iter().map(|it| it.work.steps).sum::<usize>();
             let size = u16::try_from((bytes / PIECE_BYTES).max(steps / LATE_STEPS).max(1));
-            // In an overload, work must wait here, where lease holders go first.
-            late_at = size.ok().filter(|_| !is_overloaded).map(|size| now + LATE * size.into());
+            // In an overload, work must wait here, where lease holders go first. But yielding causes a backlog by itself.
+            late_at =
+                size.ok().filter(|_| yields || !is_overloaded).map(|size| now + LATE * size.into());
             in_flight.push(InFlight { bytes, future: Box::pin(carry(batch)) });
             next_event(&mut in_flight, Some(async {})).await;
         }
@@ -242,13 +249,16 @@ impl Batcher {
         self.enqueue(work, deadline).outcome().await
     }
 
-    /// Queues work. Within a lane, earlier work is sent earlier, except that small adds overtake bulk adds.
+    /// Queues work. Within a lane, earlier work is sent earlier, except that small adds overtake bulk adds, unless both have
+    /// groups or unique keys in one queue.
     pub(super) fn enqueue(
         &self,
         work: EncodedCommands,
         deadline: Instant,
     ) -> PendingSubmission<'_> {
-        let pipeline = if work.lane.is_bulk(work.bytes) { &self.bulk } else { &self.small };
+        let must_follow =
+            work.ordered_queues != 0 && work.ordered_queues & self.bulk.lock().ordered_queues != 0;
+        let pipeline = if work.is_bulk() || must_follow { &self.bulk } else { &self.small };
         let (reply, answer) = oneshot::channel();
         let was_taken = Arc::new(AtomicBool::new(false));
         let submission = Submission {

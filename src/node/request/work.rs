@@ -1,6 +1,9 @@
 //! Encoded commands on their way into the log, and their cost there.
 
-use std::sync::Arc;
+use std::{
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 
@@ -24,6 +27,9 @@ use crate::{
 pub(super) const BATCH_BYTES: usize = 4 << 20;
 /// The limit of steps on jobs in a batch. Only a batch of a single request may exceed it (guarantees, rule 9).
 pub(super) const BATCH_STEPS: usize = 2_000;
+/// Adds of several jobs with more bytes or more steps are bulk adds. One or two jobs may have four times the bytes.
+pub(super) const BULK_BYTES: usize = 64 << 10;
+pub(super) const BULK_STEPS: usize = 256;
 /// This many look-ups of a work type in a queue cost a claim about as much as one job.
 const READS_PER_STEP: usize = 50;
 
@@ -38,6 +44,8 @@ pub(crate) struct EncodedCommands {
     pub(crate) steps: usize,
     /// Whether a command is a claim.
     pub(super) has_claims: bool,
+    /// One of 64 bits for each queue to which the commands add a job with a group or a unique key.
+    pub(super) ordered_queues: u64,
     /// The lane of the least urgent command.
     pub(crate) lane: PriorityLane,
     /// The step of a shortage from which one of the commands is refused.
@@ -63,6 +71,7 @@ impl EncodedCommands {
             bytes: 0,
             steps: 0,
             has_claims: false,
+            ordered_queues: 0,
             lane: PriorityLane::Holder,
             refused_from: Pressure::Full,
             has_texts: false,
@@ -148,6 +157,7 @@ impl EncodedCommands {
         self.bytes += encoded.len();
         self.steps += steps(command);
         self.has_claims |= matches!(command, Command::Claim(_) | Command::ClaimWith(_));
+        self.ordered_queues |= ordered_queues(command);
         self.lane = self.lane.max(PriorityLane::of(command));
         self.refused_from = self.refused_from.min(demand::refused_from(command));
         self.has_texts |= demand::has_texts(command);
@@ -156,10 +166,29 @@ impl EncodedCommands {
         self.commands.push(encoded);
     }
 
+    /// Whether these are adds that yield to all other work.
+    pub(super) fn is_bulk(&self) -> bool {
+        let bytes_max = if self.steps > 2 { BULK_BYTES } else { 4 * BULK_BYTES };
+        self.lane == PriorityLane::Add && (self.bytes > bytes_max || self.steps > BULK_STEPS)
+    }
+
     /// Whether a batch with this work has space for this many more steps and bytes.
     pub(super) fn has_capacity(&self, steps: usize, bytes: usize) -> bool {
         self.steps + steps <= BATCH_STEPS && self.bytes + self.copied_bytes + bytes <= BATCH_BYTES
     }
+}
+
+fn ordered_queues(command: &Command) -> u64 {
+    let (jobs, are_unique) = match command.inner() {
+        Command::Add(add) => (&add.jobs[..], false),
+        Command::AddWith(add) => (&add.jobs[..], false),
+        Command::AddUnique(unique) => (&unique.add.jobs[..], true),
+        Command::AddTo(add) => (std::slice::from_ref(&add.job), false),
+        _ => return 0,
+    };
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    let ordered = jobs.iter().filter(|job| are_unique || job.group.is_some());
+    ordered.fold(0, |bits, job| bits | 1 << (hasher.hash_one(&job.queue) % 64))
 }
 
 /// How many jobs a command may change or look up.

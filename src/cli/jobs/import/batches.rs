@@ -9,7 +9,7 @@ use crate::{
 /// The most bytes of job texts in a batch: half the limit of a request, so that the added ids always fit.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// A batch of unrelated jobs is sent in pieces of about this size, because other clients' calls wait behind each request, bytes.
-const PIECE_BYTES: usize = 256 << 10;
+const PIECE_BYTES: usize = 512 << 10;
 
 /// Consecutive jobs, ready to be sent.
 #[derive(Debug, Clone, Default)]
@@ -23,6 +23,8 @@ pub(super) struct Batch {
     bytes: usize,
     /// The total number of their dependencies.
     dependencies: usize,
+    /// The number of other pieces of the same batch.
+    pub(super) siblings: usize,
 }
 
 impl Batch {
@@ -38,14 +40,20 @@ impl Batch {
         if self.bytes <= PIECE_BYTES || self.jobs.iter().any(AddRequest::is_related) {
             return vec![self];
         }
-        let (mut pieces, mut piece) = (Vec::new(), Self::default());
+        // The pieces have equal sizes. A small remainder would look like another client's work, and the import would yield to it.
+        let count = self.bytes / PIECE_BYTES;
+        let (mut pieces, mut offset) =
+            (vec![Self { siblings: count - 1, ..Self::default() }; count], 0);
         for ((job, line), bytes) in self.jobs.into_iter().zip(self.lines).zip(self.sizes) {
-            if piece.bytes >= PIECE_BYTES {
-                pieces.push(std::mem::take(&mut piece));
-            }
-            piece.push(ParsedJob { job, line, bytes, in_line: 0 });
+            pieces[(offset * count / self.bytes).min(count - 1)].push(ParsedJob {
+                job,
+                line,
+                bytes,
+                in_line: 0,
+            });
+            offset += bytes;
         }
-        pieces.push(piece);
+        pieces.retain(|piece| !piece.jobs.is_empty());
         pieces
     }
 
@@ -228,7 +236,7 @@ mod tests {
 
     #[test]
     fn only_unrelated_jobs_are_sent_in_pieces() {
-        let plain = format!("{{\"payload\": \"{}\"}}\n", "x".repeat(100_000)).repeat(4);
+        let plain = format!("{{\"payload\": \"{}\"}}\n", "x".repeat(300_000)).repeat(4);
         let pieces = |field: &str| {
             let (batch, _) = batches(&format!("{plain}{{\"payload\": 1, {field}}}")).remove(0);
             batch.into_pieces().into_iter().map(|piece| piece.lines).collect::<Vec<_>>()

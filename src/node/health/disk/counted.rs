@@ -8,7 +8,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock,
+        Arc, Mutex, MutexGuard, OnceLock, Weak,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -49,6 +49,8 @@ pub(super) struct DiskUsage {
 struct FileLength {
     bytes: AtomicU64,
     counts: Arc<DiskUsage>,
+    /// The handle that was opened last.
+    handle: Mutex<Weak<dyn File>>,
     /// Keeps a large file open after its removal, so that closing the other handles frees nothing.
     deleted: OnceLock<DeletedFile>,
 }
@@ -56,7 +58,7 @@ struct FileLength {
 #[derive(Debug)]
 struct UsageTrackingFile {
     /// Declared first, because it must close before `length` hands the file to the background thread.
-    file: Box<dyn File>,
+    file: Arc<dyn File>,
     length: Arc<FileLength>,
     is_sparing: bool,
 }
@@ -110,6 +112,12 @@ impl DiskUsage {
     }
 }
 
+impl FileLength {
+    fn handle(&self) -> MutexGuard<'_, Weak<dyn File>> {
+        self.handle.lock().expect("nothing panics while the handle is locked")
+    }
+}
+
 impl Drop for FileLength {
     fn drop(&mut self) {
         let bytes = *self.bytes.get_mut();
@@ -132,7 +140,7 @@ impl UsageTrackingDisk {
 
 impl Disk for UsageTrackingDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        let file = self.counts.retry_if_full(|| self.disk.open(path))?;
+        let file: Arc<dyn File> = self.counts.retry_if_full(|| self.disk.open(path))?.into();
         let (bytes, counts) = (file.len()?, &self.counts);
         let length = Arc::clone(self.lengths().entry(path.to_owned()).or_insert_with(|| {
             // The file's bytes weren't free before.
@@ -140,9 +148,11 @@ impl Disk for UsageTrackingDisk {
             Arc::new(FileLength {
                 bytes: bytes.into(),
                 counts: Arc::clone(counts),
+                handle: Mutex::new(Arc::downgrade(&file)),
                 deleted: OnceLock::new(),
             })
         }));
+        *length.handle() = Arc::downgrade(&file);
         counts.open_files.fetch_add(1, Relaxed);
         let is_in = |folder| path.parent().is_some_and(|parent| parent.ends_with(folder));
         Ok(Box::new(UsageTrackingFile {
@@ -178,8 +188,8 @@ impl Disk for UsageTrackingDisk {
             drop(self.open(path));
         }
         let length = self.lengths().get(path).cloned();
-        let bytes = length.as_ref().map_or(0, |length| length.bytes.load(Relaxed));
-        let file = self.counts.keep_open(&self.disk, path, bytes);
+        let file =
+            length.as_ref().and_then(|length| self.counts.keep_open(&self.disk, path, length));
         self.disk.remove(path)?;
         self.lengths().remove(path);
         if let Some((length, file)) = length.zip(file) {

@@ -311,3 +311,33 @@ async fn too_many_bulk_adds_get_no_small_add_refused() {
         admission.admit(PriorityLane::Add, 1, 100).unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn late_bulk_batches_are_bounded_in_bytes() {
+    let gated = gated(2);
+    let adds = [gated.add(2 << 20).await, gated.add(2 << 20).await, gated.add(2 << 20).await];
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    assert_eq!(adds.each_ref().map(is_sent), [true, true, false]);
+}
+
+#[tokio::test]
+async fn a_small_add_with_a_group_overtakes_no_bulk_add_with_groups_in_its_queue() {
+    let batcher = Batcher::default();
+    let add = |count, group: &str| {
+        let job = queue::NewJob { group: group.parse().ok(), ..samples::new_job("j") };
+        let add = queue::Command::Add(queue::Add { jobs: vec![job; count] });
+        batcher.enqueue(EncodedCommands::one(&add), Instant::now() + SOON)
+    };
+    let take = |pipeline: &Pipeline| {
+        pipeline
+            .lock()
+            .take(Instant::now(), false)
+            .iter()
+            .map(|it| it.work.steps)
+            .collect::<Vec<_>>()
+    };
+    let _waiting = [add(300, "g"), add(1, "g"), add(2, "")];
+    assert_eq!((take(&batcher.bulk), take(&batcher.small)), (vec![300, 1], vec![2]));
+    let _later = add(1, "g");
+    assert_eq!(take(&batcher.small), [1]);
+}

@@ -20,7 +20,7 @@ use std::{
 
 use raft::{Disk, File};
 
-use super::DiskUsage;
+use super::{DiskUsage, FileLength};
 
 /// A file is shortened in steps of this size, bytes. Smaller files are freed at once.
 const STEP_BYTES: u64 = 4 << 20;
@@ -35,7 +35,7 @@ const UNPOISONED: &str = "nothing panics while deleted files are locked";
 /// The last handle of a removed file.
 #[derive(Debug)]
 pub(super) struct DeletedFile {
-    file: Box<dyn File>,
+    file: Arc<dyn File>,
     /// The file's former directory, until that has been synced.
     unsynced: Option<(Arc<dyn Disk>, PathBuf)>,
 }
@@ -74,27 +74,26 @@ impl DiskUsage {
     }
 
     fn has_plenty(&self) -> bool {
-        self.space().is_some_and(|space| self.is_plenty(space.free_bytes))
+        // Without a reserve, the disk is never measured.
+        self.space().map_or(self.reserve_bytes == 0, |space| self.is_plenty(space.free_bytes))
     }
 
     pub(super) fn has_deleted(&self) -> bool {
         self.deleted.count.load(SeqCst) > 0
     }
 
-    /// Opens a file before its removal, if it should be freed in the background.
+    /// Keeps a file open beyond its removal, if it should be freed in the background.
     pub(super) fn keep_open(
         &self,
         disk: &Arc<dyn Disk>,
         path: &Path,
-        bytes: u64,
+        length: &FileLength,
     ) -> Option<DeletedFile> {
-        let dir = path
-            .parent()
-            .filter(|_| bytes > STEP_BYTES && disk.is_threaded() && self.has_plenty())?;
-        Some(DeletedFile {
-            file: disk.open(path).ok()?,
-            unsynced: Some((Arc::clone(disk), dir.to_owned())),
-        })
+        let is_large = length.bytes.load(Relaxed) > STEP_BYTES;
+        let dir = path.parent().filter(|_| is_large && disk.is_threaded() && self.has_plenty())?;
+        let open = length.handle().upgrade();
+        let file = open.or_else(|| disk.open(path).ok().map(Arc::from))?;
+        Some(DeletedFile { file, unsynced: Some((Arc::clone(disk), dir.to_owned())) })
     }
 
     /// Hands a file to the background thread, or frees it if it can't wait.

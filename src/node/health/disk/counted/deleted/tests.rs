@@ -70,7 +70,7 @@ fn a_power_loss_brings_no_shortened_file_back() {
         names.sync_dir(dir).unwrap();
         names.remove(path).unwrap();
         // Only a real file knows its links.
-        let file = OsDisk.open(tempfile::NamedTempFile::new().unwrap().path()).unwrap();
+        let file = OsDisk.open(tempfile::NamedTempFile::new().unwrap().path()).unwrap().into();
         let mut deleted =
             DeletedFile { file, unsynced: Some((Arc::clone(&names) as _, dir.into())) };
         assert!(!shortens || deleted.shorten(0));
@@ -83,9 +83,12 @@ fn a_power_loss_brings_no_shortened_file_back() {
 fn waiting_files_are_freed_before_a_disk_counts_as_full() {
     let it = Fixture::new();
     it.disk.remove(&it.create()).unwrap();
-    let write = || if it.used() > 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) };
-    assert!(write().is_err());
-    it.usage.retry_if_full(write).unwrap();
+    let snapshots = it.dir.path().join("snapshots");
+    fs::create_dir(&snapshots).unwrap();
+    it.usage.free_bytes.store(0, Relaxed);
+    it.disk.open(&snapshots.join("new")).unwrap().write_at(b"x", 0).unwrap();
+    assert!(!it.usage.has_deleted());
+    it.usage.measure(|| Ok(FREE)).unwrap();
 
     // Another program takes all free space.
     it.disk.remove(&it.create()).unwrap();
