@@ -127,6 +127,9 @@ fn name(command: &Command) -> &'static str {
         Command::CancelLate(_) => "cancel_late",
         Command::ReleaseWith(_) => "release_with",
         Command::SetShortage(_) => "set_shortage",
+        Command::Save(_) => "save",
+        Command::Wait(_) => "wait",
+        Command::Signal(_) => "signal",
         Command::Operate(operation) => match operation.action {
             Action::RetryJob(_) => "retry_job",
             Action::RetryJobs(_) => "retry_jobs",
@@ -154,6 +157,7 @@ fn name(command: &Command) -> &'static str {
             Action::PauseShare { .. } => "pause_named_share",
             Action::RetryIgnoringDependencies(_) => "retry_ignoring_dependencies",
             Action::MoveBack { .. } => "move_back",
+            Action::RetryFrom { .. } => "retry_from",
         },
     }
 }
@@ -432,7 +436,8 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
     commands.map(|command| (name(&command), command)).collect()
 }
 
-fn commands_since_7() -> [Command; 6] {
+fn commands_since_7() -> [Command; 10] {
+    let name = || "n".parse().unwrap();
     let release = queue::ReleaseWithDetails {
         reason: Some("why".into()),
         ..queue::ReleaseWithDetails::undelivered(holding("j", 4), 10)
@@ -455,6 +460,23 @@ fn commands_since_7() -> [Command; 6] {
         operate(Action::MoveBack { job: id("j"), by: Some("me".into()) }),
         in_bulk(BulkAction::RetryIgnoringDependencies),
         in_bulk(BulkAction::MoveBack),
+        Command::Save(Box::new(queue::Save {
+            holding: holding("j", 4),
+            target: queue::SaveTarget::Checkpoint(2),
+            value: "1".into(),
+        })),
+        Command::Wait(Box::new(queue::Wait {
+            holding: holding("j", 4),
+            name: name(),
+            timeout_ms: 9,
+            is_sleep: true,
+        })),
+        Command::Signal(Box::new(queue::Signal { job: id("j"), name: name(), value: "1".into() })),
+        operate(Action::RetryFrom {
+            job: id("j"),
+            from: Some(name()),
+            dependencies: queue::Dependencies::Ignore,
+        }),
     ]
 }
 

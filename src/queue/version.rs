@@ -31,7 +31,7 @@ impl Version {
     pub const SIXTH: Self = Self(6);
     /// The replicas keep the terms of their logs, and compare them. A schedule whose job is refused keeps its time. Ages
     /// restart when jobs become due, moved dead letters have a mark, unstarted jobs use no rate, `replace` supersedes older
-    /// jobs, failures take no space in a shortage, keys may be any text, and repeats ignore trace tags.
+    /// jobs, failures take no space in a shortage, keys may be any text, repeats ignore trace tags, and jobs can resume.
     pub const SEVENTH: Self = Self(7);
 
     /// Checks that this build can follow this version.
@@ -104,6 +104,9 @@ impl Command {
         match self {
             Self::ReleaseWith(_)
             | Self::SetShortage(_)
+            | Self::Save(_)
+            | Self::Wait(_)
+            | Self::Signal(_)
             | Self::Fail(Fail { retry: Retry::NeverInPlace, .. }) => 7,
             _ if self.has_text_key() => 7,
             Self::Within(within) => within.command.since().max(6),
@@ -167,7 +170,9 @@ impl Command {
 impl Action {
     fn since(&self) -> u32 {
         match self {
-            Self::RetryIgnoringDependencies(_) | Self::MoveBack { .. } => 7,
+            Self::RetryIgnoringDependencies(_) | Self::MoveBack { .. } | Self::RetryFrom { .. } => {
+                7
+            }
             Self::OnJobs(on)
                 if matches!(
                     on.action,

@@ -34,11 +34,14 @@ pub fn bodies(bytes: &[u8]) {
     sent_again(bytes, ReleaseRequest::parse);
     sent_again(bytes, ResumeQueueRequest::parse);
     sent_again(bytes, RetryRequest::parse);
+    sent_again(bytes, SaveRequest::parse);
     sent_again(bytes, SetDeadLettersRequest::parse);
     sent_again(bytes, SetQueueRequest::parse);
     sent_again(bytes, SetScheduleRequest::parse);
+    sent_again(bytes, SignalRequest::parse);
     sent_again(bytes, StartRequest::parse);
     sent_again(bytes, TransferRequest::parse);
+    sent_again(bytes, WaitRequest::parse);
     _ = AddBatchRequest::parse(bytes);
     _ = AndClaim::<CompleteBatchRequest<_>>::parse(bytes);
     let Ok(text) = std::str::from_utf8(bytes) else { return };
@@ -52,6 +55,7 @@ pub fn bodies(bytes: &[u8]) {
     _ = NamesQuery::parse(Some(text), QueueName::parse);
     _ = SchedulesQuery::parse(Some(text));
     _ = GetQuery::parse(Some(text));
+    _ = SavedQuery::parse(Some(text));
     _ = RatesQuery::parse(Some(text));
     _ = UsageQuery::parse(Some(text));
     _ = AuditQuery::parse(Some(text));

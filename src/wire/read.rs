@@ -7,7 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    ApiError, ErrorGroupId, Needs, WAIT_MS_MAX, fields::Fields, query, schema::DurationMs,
+    ApiError, ErrorGroupId, Needs, SavedSummary, WAIT_MS_MAX, fields::Fields, query,
+    schema::DurationMs,
 };
 use crate::queue::{
     AttemptEnd, GroupName, JobId, JobState, QueueName, Rev, ShareName, Token, WorkType, WorkerId,
@@ -309,6 +310,9 @@ pub struct GetResponse {
     /// With `related=true`: the first 100 jobs that still wait for this job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dependents: Option<Vec<RelatedJob>>,
+    /// The job's steps, checkpoint, waits and signals. Absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saved: Option<SavedSummary>,
     /// The revision of this answer.
     pub rev: Rev,
 }
@@ -320,14 +324,15 @@ impl<'de> Deserialize<'de> for GetResponse {
         struct ExtraFields {
             dependencies: Option<Vec<RelatedJob>>,
             dependents: Option<Vec<RelatedJob>>,
+            saved: Option<SavedSummary>,
             rev: Rev,
         }
         let raw = Box::<RawValue>::deserialize(source)?;
         let custom = |error| <D::Error as serde::de::Error>::custom(error);
         let job = serde_json::from_str(raw.get()).map_err(custom)?;
-        let ExtraFields { dependencies, dependents, rev } =
+        let ExtraFields { dependencies, dependents, saved, rev } =
             serde_json::from_str(raw.get()).map_err(custom)?;
-        Ok(Self { job, dependencies, dependents, rev })
+        Ok(Self { job, dependencies, dependents, saved, rev })
     }
 }
 

@@ -7,7 +7,7 @@ use super::{
     ApiError, Done,
     fields::{Fields, missing},
 };
-use crate::queue::{JobId, JobState, QueueName, RETRY_MAX, RequestId, Rev};
+use crate::queue::{JobId, JobState, QueueName, RETRY_MAX, RequestId, Rev, StepName};
 
 /// The default `limit` of a retry.
 const LIMIT_DEFAULT: u32 = 100;
@@ -23,6 +23,12 @@ pub struct RetryRequest {
     /// `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_dependencies: bool,
+    /// With `work_id`: forgets the job's steps, checkpoint, waits and signals. Default: `false`, so the job resumes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub fresh: bool,
+    /// With `work_id`: forgets this step, sleep or signal, and all that the job saved later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<StepName>,
     /// Whether the call only shows what it would do. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -66,9 +72,23 @@ impl RetryRequest {
             ignore_dependencies: fields
                 .value("ignore_dependencies", "true or false")?
                 .unwrap_or(false),
+            fresh: fields.value("fresh", "true or false")?.unwrap_or(false),
+            from: fields.name("from", StepName::parse)?,
             dry_run: fields.value("dry_run", "true or false")?.unwrap_or(false),
             request_id: fields.request_id()?,
         };
+        if request.fresh && request.from.is_some() {
+            return Err(ApiError::invalid(
+                "from",
+                "can't be combined with `fresh`; send one of them",
+            ));
+        }
+        if (request.fresh || request.from.is_some()) && matches!(request.which, Retried::Jobs(_)) {
+            return Err(ApiError::invalid(
+                if request.fresh { "fresh" } else { "from" },
+                "requires `work_id`",
+            ));
+        }
         if request.ignore_dependencies && matches!(request.which, Retried::Jobs(_)) {
             return Err(ApiError::invalid(
                 "ignore_dependencies",

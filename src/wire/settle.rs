@@ -34,7 +34,7 @@ pub(super) fn report<T>(
 
 /// Rejects unknown fields, but accepts the worker's name, as in heartbeats. The name has no effect, because the token
 /// says who holds the job. So a worker that restarted with another name can still finish its jobs.
-fn finish<T: JsonSchema + 'static>(mut fields: Fields<'_>) -> Result<(), ApiError> {
+pub(super) fn finish<T: JsonSchema + 'static>(mut fields: Fields<'_>) -> Result<(), ApiError> {
     _ = (fields.raw("node_id"), fields.raw("worker_id"));
     fields.finish_of::<T>()
 }

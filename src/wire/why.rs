@@ -26,7 +26,7 @@ pub struct Reason {
     /// The reason, for programs.
     pub code: WhyCode,
     /// If `code` is `other`: the reason, for programs. Now `share_max_leased`, `share_rate`, `share_paused`,
-    /// `dead_letter` or `last_attempt`; newer servers may have more. Absent for all other reasons.
+    /// `dead_letter`, `signal`, `sleep` or `last_attempt`; newer servers may have more. Absent for all other reasons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subcode: Option<String>,
     /// The reason in one line, for people.

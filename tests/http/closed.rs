@@ -143,6 +143,22 @@ async fn a_token_for_some_queues_sees_no_job_of_others() {
         ("POST /work/claim", json!({"node_id": "w"}), 403),
         ("POST /work/claim", json!({"node_id": "w", "queues": ["mail", "billing"]}), 403),
         ("POST /work/claim_batch", json!({"node_id": "w", "queues": ["billing"]}), 403),
+        ("GET /work/saved/ours", json!({}), 200),
+        ("GET /work/saved/theirs", json!({}), 404),
+        ("GET /work/saved/theirs?token=1", json!({}), 404),
+        ("POST /work/signal", json!({"work_id": "ours", "name": "n"}), 200),
+        ("POST /work/signal", json!({"work_id": "theirs", "name": "n"}), 404),
+        ("POST /work/wait", json!({"work_id": "theirs", "token": held, "name": "n"}), 404),
+        (
+            "POST /work/save",
+            json!({"work_id": "theirs", "token": held, "number": 1, "value": 1}),
+            404,
+        ),
+        (
+            "POST /work/save",
+            json!({"work_id": "theirs", "token": held, "number": 1, "value": "x".repeat(300_000)}),
+            404,
+        ),
         ("POST /work/start", theirs.clone(), 404),
         ("POST /work/fail", theirs.clone(), 404),
         ("POST /work/release", theirs.clone(), 404),
@@ -294,4 +310,20 @@ async fn gossip_keys_are_never_sent_in_clear() {
     let refused = site.send_in_clear("GET /gossip/keys", "").await;
     refused.failed(403, "forbidden");
     assert!(timeout(TIMEOUT, site.get("/gossip/keys")).await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_for_claims_reads_only_the_values_of_jobs_that_it_holds() {
+    let site = closed().await;
+    as_operator(&site, "POST /work/add", json!({"work_id": "j"})).await;
+    let token = create(&site, json!({"name": "t", "scopes": ["claim"]})).await;
+    let held = send(&site, "POST /work/claim", &token, json!({"node_id": "w"})).await.json()["work"]["token"].take();
+    for (query, status) in
+        [(format!("?token={held}"), 200), ("?token=999".into(), 409), (String::new(), 403)]
+    {
+        assert_eq!(
+            send(&site, &format!("GET /work/saved/j{query}"), &token, json!({})).await.status,
+            status
+        );
+    }
 }

@@ -39,6 +39,7 @@ mod reference;
 mod retry;
 mod rules;
 mod rust_client;
+mod saved;
 mod schedules;
 mod schemas;
 mod share_limits;

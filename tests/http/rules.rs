@@ -43,6 +43,14 @@ async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
     let held = |work: &Value| json!({"work_id": work["work_id"], "token": work["token"]});
     post("/work/start", held(&work)).await;
     post("/work/heartbeat", json!({"node_id": "w", "items": [held(&work)]})).await;
+    post(
+        "/work/save",
+        json!({"work_id": work["work_id"], "token": work["token"], "step": "s", "value": 1}),
+    )
+    .await;
+    post("/work/signal", json!({"work_id": work["work_id"], "name": "go"})).await;
+    post("/work/wait", json!({"work_id": work["work_id"], "token": work["token"], "name": "go"}))
+        .await;
     post("/work/complete", held(&work)).await;
     post("/work/complete", held(&work)).await;
     post("/work/complete_batch", json!({"items": [held(&batch[0])]})).await;
@@ -56,6 +64,7 @@ async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
     send("PUT", "/schedules/s", r#"{"cron": "@yearly"}"#).await;
     for call in [
         "GET /work/get/a",
+        "GET /work/saved/a",
         "GET /work/why/a",
         "GET /work/list",
         "GET /work/history",

@@ -136,11 +136,20 @@ async fn answers_are_what_the_document_says() {
     let rest: Vec<&Value> = rest.iter().chain([first]).collect();
     post("/work/complete_batch", json!({"items": rest})).await;
     let held = post("/work/claim", json!({"node_id": "w"})).await["work"].clone();
+    post(
+        "/work/save",
+        json!({"work_id": held["work_id"], "token": held["token"], "step": "s", "value": 1}),
+    )
+    .await;
+    post("/work/signal", json!({"work_id": held["work_id"], "name": "go"})).await;
+    post("/work/wait", json!({"work_id": held["work_id"], "token": held["token"], "name": "go"}))
+        .await;
     post("/work/release", holding_of(&held)).await;
     post("/work/cancel", json!({"work_id": "next"})).await;
     post("/work/claim", json!({"node_id": "w", "queues": ["empty"]})).await;
     for id in ["a", "next", "nobody"] {
         ask("GET /work/get/{work_id}", &format!("/work/get/{id}"), "").await;
+        ask("GET /work/saved/{work_id}", &format!("/work/saved/{id}"), "").await;
     }
     for path in
         ["/work/status", "/health", "/ready", "/status", "/election/status", "/lease/status"]

@@ -28,17 +28,17 @@ const WHO: &[(&str, &str)] = &[
          GET /events, GET /metrics, GET /openapi.json",
     ),
     ("read add claim manage work admin", "GET /aws-key"),
-    ("read claim work admin", "GET /peers"),
+    ("read claim work admin", "GET /peers, GET /work/saved/{work_id}"),
     ("add work admin", "POST /work/add, POST /work/add_batch"),
     (
         "claim work admin",
         "POST /work/claim, POST /work/claim_batch, POST /work/start, POST /work/heartbeat, POST /work/complete, \
-         POST /work/complete_batch, POST /work/fail, POST /work/release",
+         POST /work/complete_batch, POST /work/fail, POST /work/release, POST /work/save, POST /work/wait",
     ),
     ("claim work admin", "GET /gossip/keys"),
     (
         "manage work admin",
-        "POST /work/cancel, POST /work/retry, POST /work/discard, POST /work/change, DELETE /queues/{name}",
+        "POST /work/signal, POST /work/cancel, POST /work/retry, POST /work/discard, POST /work/change, DELETE /queues/{name}",
     ),
     (
         "manage admin",

@@ -198,7 +198,7 @@ fn blocks_read_like_single_jobs_also_when_jobs_are_written_again() {
             queue.depart(
                 &format!("job-{}", n % 37),
                 states[n % 3],
-                if n == 70 { 70_000 } else { n },
+                if n == 70 { 65_500 } else { n },
             )
         })
         .collect();

@@ -5,7 +5,10 @@ use serde_json::{Value, json};
 use super::response::Failure;
 use crate::{
     node::{DiskShortage, Handle, NotAppliedReason, SHORTAGE_RETRY_AFTER_MS, Unavailable},
-    queue::{CommandReply, Outcome, Rejection, Rev},
+    queue::{
+        CommandReply, JobId, Outcome, Rejection, Rev, SAVED_BYTES_MAX, SAVED_NAMES_MAX,
+        SavedRefusal,
+    },
     wire::{ApiError, Code},
 };
 
@@ -75,6 +78,9 @@ fn rejected(rejection: Rejection, shape: SingleOrBatch) -> ApiError {
             let error = ApiError::new(Code::IdConflict, error).with("field", "work_id");
             with_index(error.with("work_id", job.as_str()), shape, index)
         }
+        Rejection::Saved { job, state, reason } => {
+            refused_by_saved(&job, reason).with("work_id", job.as_str()).with("state", json!(state))
+        }
         Rejection::RequestIdConflict => {
             let error =
                 "This `request_id` was already used with different arguments; use a new one.";
@@ -129,6 +135,47 @@ fn rejected(rejection: Rejection, shape: SingleOrBatch) -> ApiError {
             let error = format!("`depends_on` of job {job} creates a cycle.");
             let error = ApiError::new(Code::DependencyCycle, error).with("field", "depends_on");
             with_index(error.with("work_id", job.as_str()), shape, index)
+        }
+    }
+}
+
+fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
+    let error = |code, text: &str| ApiError::new(code, format!("Job {job} {text}."));
+    match reason {
+        SavedRefusal::CheckpointNumber(last) => {
+            let text = format!(
+                "is at checkpoint {last}, so the next `number` must be {}",
+                last.saturating_add(1)
+            );
+            error(Code::WrongState, &text).with("field", "number").with("number", last)
+        }
+        SavedRefusal::OverLimit => {
+            let text = format!(
+                "can have at most {SAVED_NAMES_MAX} steps, sleeps and signals, and {SAVED_BYTES_MAX} bytes of values. Use a checkpoint \
+                 in loops, and store large data elsewhere"
+            );
+            error(Code::PayloadTooLarge, &text).with("field", "value")
+        }
+        SavedRefusal::ReadOnly => error(
+            Code::WrongState,
+            "is a dead letter, so it can't save or wait. Move it back first",
+        ),
+        SavedRefusal::OtherValue => {
+            let text = "already has this signal with another value. Use another `name`";
+            error(Code::IdConflict, text).with("field", "value")
+        }
+        SavedRefusal::TimedOut => {
+            let text = "no longer waits for this signal, because the wait has timed out";
+            error(Code::WrongState, text).with("field", "name")
+        }
+        SavedRefusal::Shortage => {
+            let text = "has an unread signal, and gets no more while space is short. Try again";
+            error(Code::MemoryFull, text).with("retry_after_ms", SHORTAGE_RETRY_AFTER_MS)
+        }
+        SavedRefusal::IsWaiting => {
+            let text =
+                "sleeps or waits for a signal. To wake it, send the signal that `queue why` names";
+            error(Code::WrongState, text)
         }
     }
 }

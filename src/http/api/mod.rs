@@ -22,6 +22,7 @@ mod queues;
 mod read;
 mod retry;
 mod routes;
+mod saved;
 mod schedules;
 mod settle;
 mod statistics;

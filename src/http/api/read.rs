@@ -13,7 +13,7 @@ use crate::{
         convert::present::views,
     },
     node::{Consistency, ValueAtRevision},
-    queue::{JobId, JobOutline, Rev, State, Totals, WallMs, WorkerId},
+    queue::{JobId, JobOutline, Rev, SavedView, State, Totals, WallMs, WorkerId},
     wire::{ForNodeResponse, Freshness, GetQuery, GetResponse, Job, RelatedJob, WorkStatus},
 };
 
@@ -30,6 +30,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let wait = Duration::from_millis(query.wait_ms.unwrap_or(0));
     let ValueAtRevision { value: seen, rev } =
         when_ended(&call, &job, consistency(query.freshness), wait).await?;
+    let (seen, saved) = seen.unzip();
     let queue = seen.as_ref().and_then(views::queue_of).cloned();
     let found = match seen.map(views::job) {
         Some(whole) if !whole.tombstone => Some(whole),
@@ -45,7 +46,8 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     }
     let relatives = if related { Some(relatives(&call, &found).await?) } else { None };
     let (dependencies, dependents) = relatives.unzip();
-    let body = GetResponse { job: found, dependencies, dependents, rev };
+    let saved = saved.as_ref().and_then(super::saved::summary);
+    let body = GetResponse { job: found, dependencies, dependents, saved, rev };
     Ok(Reply::ok(&body).at(rev).seen(query.freshness))
 }
 
@@ -96,19 +98,22 @@ async fn when_ended(
     job: &JobId,
     consistency: Consistency,
     wait: Duration,
-) -> Result<ValueAtRevision<Option<views::JobAtTime>>, Failure> {
+) -> Result<ValueAtRevision<Option<(views::JobAtTime, SavedView)>>, Failure> {
     let (handle, deadline) = (&call.server.handle, Instant::now() + wait);
     loop {
         // Reads before it waits, because only then the local replica is known to have the job.
-        let mut view =
-            handle.read(consistency, call.hold, |state| views::found(state, job)).await?;
+        let mut view = handle
+            .read(consistency, call.hold, |state| views::found(state, job).zip(state.saved(job)))
+            .await?;
         // The queue of an old tombstone may be known to the archive.
-        view.value
-            .take_if(|seen| views::queue_of(seen).is_some_and(|queue| !call.sees(Some(queue))));
-        let is_over = view.value.as_ref().is_none_or(views::has_ended);
+        view.value.take_if(|(seen, _)| {
+            views::queue_of(seen).is_some_and(|queue| !call.sees(Some(queue)))
+        });
+        let is_over = view.value.as_ref().is_none_or(|(seen, _)| views::has_ended(seen));
         let remaining = deadline.saturating_duration_since(Instant::now());
         if is_over || remaining.is_zero() || !handle.lets_wait() {
-            handle.fill_payloads(view.value.iter_mut().filter_map(views::payload_of)).await?;
+            let payload = view.value.as_mut().and_then(|(seen, _)| views::payload_of(seen));
+            handle.fill_payloads(payload.into_iter()).await?;
             return Ok(view);
         }
         // Frees the job's memory during the wait: a job may have 1 MiB, and tens of thousands of

@@ -21,9 +21,9 @@ pub(super) async fn retry(mut call: Call) -> Result<Reply, Failure> {
     let dependencies =
         if request.ignore_dependencies { Dependencies::Ignore } else { Dependencies::Await };
     let body = if request.dry_run {
-        dry_run_of(&call, &request.which, dependencies).await?
+        dry_run_of(&call, &request, dependencies).await?
     } else {
-        retry_now(&call, request.which, dependencies, request.request_id).await?
+        retry_now(&call, request, dependencies).await?
     };
     let rev = body.rev;
     Ok(Reply::ok(&body).at(rev))
@@ -31,11 +31,14 @@ pub(super) async fn retry(mut call: Call) -> Result<Reply, Failure> {
 
 async fn retry_now(
     call: &Call,
-    which: Retried,
+    request: RetryRequest,
     dependencies: Dependencies,
-    request_id: Option<RequestId>,
 ) -> Result<RetryResponse, Failure> {
+    let RetryRequest { which, fresh, from, request_id, .. } = request;
     let (done, rev) = match which.clone() {
+        Retried::Job { work_id } if fresh || from.is_some() => {
+            call.operate(request_id, Action::RetryFrom { job: work_id, from, dependencies }).await?
+        }
         Retried::Job { work_id } if dependencies == Dependencies::Ignore => {
             call.operate(request_id, Action::RetryIgnoringDependencies(work_id)).await?
         }
@@ -113,10 +116,10 @@ fn how_many(state: &State, jobs: &RetriedJobs) -> usize {
 /// The response to a dry run. Proposes nothing.
 async fn dry_run_of(
     call: &Call,
-    which: &Retried,
+    request: &RetryRequest,
     dependencies: Dependencies,
 ) -> Result<RetryResponse, Failure> {
-    let looked = |state: &State| jobs_to_retry(state, which, dependencies);
+    let looked = |state: &State| jobs_to_retry(state, request, dependencies);
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
     let ValueAtRevision { value, rev } = view;
     let (work_ids, more) = value.map_err(|rejection| refused(rejection, rev))?;
@@ -135,12 +138,13 @@ async fn dry_run_of(
 /// The jobs that a retry would affect, and whether the queue has more jobs in the same state.
 fn jobs_to_retry(
     state: &State,
-    which: &Retried,
+    request: &RetryRequest,
     dependencies: Dependencies,
 ) -> Result<(Vec<JobId>, bool), Rejection> {
-    match which {
+    match &request.which {
         Retried::Job { work_id } => {
             state.can_retry(work_id, dependencies)?;
+            state.can_forget(work_id, request.from.as_ref())?;
             Ok((vec![work_id.clone()], false))
         }
         Retried::Jobs(jobs) => {

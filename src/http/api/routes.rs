@@ -10,8 +10,8 @@ use hyper::{
 
 use super::{
     admin, audit, bulk, ca, claims, closing, cluster, dashboard, dead_letters, events, history,
-    jobs, lease, list, metrics, openapi, peers, queues, read, retry, schedules, settle, statistics,
-    tokens, voters, why, workers,
+    jobs, lease, list, metrics, openapi, peers, queues, read, retry, saved, schedules, settle,
+    statistics, tokens, voters, why, workers,
 };
 use crate::{
     http::{
@@ -35,12 +35,14 @@ use crate::{
         LeaseStatus, ListQuery, ListResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery,
         PauseQueueRequest, PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery,
         RatesResponse, ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest,
-        ResumeQueueRequest, RetryRequest, RetryResponse, RevokeTokenResponse, ScheduleOperated,
-        ScheduleResponse, SchedulesQuery, SchedulesResponse, SetDeadLettersRequest,
-        SetQueueRequest, SetQueueResponse, SetScheduleRequest, SettleResponse, SharesResponse,
-        ShutdownResponse, SnapshotResponse, StartRequest, StatusQuery, TokensResponse,
+        ResumeQueueRequest, RetryRequest, RetryResponse, RevokeTokenResponse, SaveRequest,
+        SaveResponse, SavedQuery, SavedResponse, ScheduleOperated, ScheduleResponse,
+        SchedulesQuery, SchedulesResponse, SetDeadLettersRequest, SetQueueRequest,
+        SetQueueResponse, SetScheduleRequest, SettleResponse, SharesResponse, ShutdownResponse,
+        SignalRequest, SignalResponse, SnapshotResponse, StartRequest, StatusQuery, TokensResponse,
         TransferRequest, TransferResponse, UsageQuery, UsageResponse, VoterRequest, VoterResponse,
-        WhyResponse, WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse,
+        WaitRequest, WaitResponse, WhyResponse, WorkStatus, WorkerOperated, WorkerResponse,
+        WorkersResponse,
     },
 };
 
@@ -148,6 +150,7 @@ pub(super) fn table() -> Vec<(&'static str, Vec<Route>)> {
     vec![
         ("jobs", jobs()),
         ("leases", leases()),
+        ("steps", steps()),
         ("queues", queues()),
         ("schedules", schedules()),
         ("workers", workers()),
@@ -331,6 +334,49 @@ fn leases() -> Vec<Route> {
             .with_summary("Returns a job to its queue. The attempt doesn't count.")
             .takes::<ReleaseRequest>()
             .returns::<SettleResponse>(),
+    ]
+}
+
+fn steps() -> Vec<Route> {
+    const SAVES: &[Code] = &[
+        Code::NotFound,
+        Code::StaleToken,
+        Code::WrongState,
+        Code::PayloadTooLarge,
+        Code::DiskFull,
+        Code::MemoryFull,
+    ];
+    vec![
+        Route::new(Method::GET, "/work/saved/{work_id}", &[Scope::Read, Scope::Claim], saved::get)
+            .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState])
+            .with_summary("Returns a job's saved steps, waits and last checkpoint.")
+            .of::<JobId>()
+            .query::<SavedQuery>(&["token", "name"])
+            .returns::<SavedResponse>(),
+        Route::new(Method::POST, "/work/save", CLAIM, saved::save)
+            .fails(SAVES)
+            .with_summary("Saves the result of a step, or a checkpoint.")
+            .takes::<SaveRequest>()
+            .returns::<SaveResponse>(),
+        Route::new(Method::POST, "/work/wait", CLAIM, saved::wait)
+            .fails(SAVES)
+            .with_summary(
+                "Returns a signal or its timeout, or releases the job until one of them comes.",
+            )
+            .takes::<WaitRequest>()
+            .returns::<WaitResponse>(),
+        Route::new(Method::POST, "/work/signal", CHANGE, saved::signal)
+            .fails(&[
+                Code::NotFound,
+                Code::WrongState,
+                Code::IdConflict,
+                Code::PayloadTooLarge,
+                Code::DiskFull,
+                Code::MemoryFull,
+            ])
+            .with_summary("Stores a signal in a job, and wakes the job if it waits for it.")
+            .takes::<SignalRequest>()
+            .returns::<SignalResponse>(),
     ]
 }
 

@@ -35,6 +35,10 @@ pub(crate) fn is_about_single_jobs(path: &str) -> bool {
             "/work/heartbeat",
             "/work/release",
             "/work/start",
+            "/work/save",
+            "/work/saved/{work_id}",
+            "/work/signal",
+            "/work/wait",
         ]
         .contains(&path)
 }
@@ -66,6 +70,9 @@ impl<'command> AffectedJobs<'command> {
             Command::Complete(it) => complete(it),
             Command::CompleteWith(it) => complete(&it.complete),
             Command::CompleteUnique(it) => complete(&it.with.complete),
+            Command::Save(it) => held(&it.holding),
+            Command::Wait(it) => held(&it.holding),
+            Command::Signal(it) => Self { new: vec![], known: vec![&it.job] },
             Command::Start(holding) => held(holding),
             Command::PauseShare(pause) => held(&pause.holding),
             Command::Fail(fail) => held(&fail.holding),

@@ -195,6 +195,7 @@ fn passes(path: &str) -> Enforcement {
         | "/work/complete_batch"
         | "/work/fail"
         | "/work/release"
+        | "/work/wait"
         | "/sqs/DeleteMessage"
         | "/sqs/DeleteMessageBatch"
         | "/sqs/ChangeMessageVisibility"

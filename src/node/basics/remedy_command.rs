@@ -9,19 +9,25 @@ use raft::Peer;
 #[must_use]
 pub struct RemedyCommand {
     verb: &'static str,
-    argument: Option<String>,
+    arguments: Vec<String>,
     options: Vec<String>,
 }
 
 impl RemedyCommand {
     /// `queue VERB`.
     pub const fn new(verb: &'static str) -> Self {
-        Self { verb, argument: None, options: Vec::new() }
+        Self { verb, arguments: Vec::new(), options: Vec::new() }
     }
 
     /// `queue VERB ARGUMENT`.
     pub fn on(verb: &'static str, argument: &(impl ToString + ?Sized)) -> Self {
-        Self { argument: Some(argument.to_string()), ..Self::new(verb) }
+        Self::new(verb).argument(argument)
+    }
+
+    /// Adds a positional argument.
+    pub fn argument(mut self, argument: &(impl ToString + ?Sized)) -> Self {
+        self.arguments.push(argument.to_string());
+        self
     }
 
     /// `queue VERB NAME --peer-addr ADDRESS`.
@@ -46,12 +52,12 @@ impl RemedyCommand {
 impl fmt::Display for RemedyCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (verb, options) = (self.verb, self.options.concat());
-        match &self.argument {
-            None => write!(f, "`queue {verb}{options}`"),
-            Some(it) if it.starts_with('-') => {
-                write!(f, "`queue {verb}{options} -- {}`", shell_word(it))
-            }
-            Some(it) => write!(f, "`queue {verb} {}{options}`", shell_word(it)),
+        let arguments: String =
+            self.arguments.iter().flat_map(|it| [" ".into(), shell_word(it)]).collect();
+        if self.arguments.iter().any(|it| it.starts_with('-')) {
+            write!(f, "`queue {verb}{options} --{arguments}`")
+        } else {
+            write!(f, "`queue {verb}{arguments}{options}`")
         }
     }
 }

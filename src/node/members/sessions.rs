@@ -103,12 +103,15 @@ fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
         }
         Command::PauseShare(pause) => (Some(&pause.holding), &[][..]),
         Command::SetLease(set) => (Some(&set.holding), &[][..]),
+        Command::Save(save) => (Some(&save.holding), &[][..]),
+        Command::Wait(wait) => (Some(&wait.holding), &[][..]),
         Command::Fail(fail) => (Some(&fail.holding), &[][..]),
         Command::Release(release) => (Some(&release.holding), &[][..]),
         Command::ReleaseWith(it) => (Some(&it.release.holding), &[][..]),
         Command::Add(_)
         | Command::AddWith(_)
         | Command::AddUnique(_)
+        | Command::Signal(_)
         | Command::Claim(_)
         | Command::ClaimWith(_)
         | Command::AddTo(_)

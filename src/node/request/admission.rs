@@ -71,8 +71,8 @@ impl Default for Limits {
 pub(crate) enum PriorityLane {
     /// Start, heartbeat, complete, fail, release, and ticks: they keep leases or free them.
     Holder,
-    /// Claims, cancels and operations: they empty the queue, or are rare. Any client may send any
-    /// number of cancels, so cancels must not take the space of heartbeats.
+    /// Claims, cancels, saves, signals and operations: they help to empty the queue, or are rare. A client may send any
+    /// number of them, so they must not take the space of heartbeats.
     Claim,
     /// Adds: they fill the queue.
     Add,
@@ -95,8 +95,18 @@ impl PriorityLane {
     pub(crate) fn of(command: &Command) -> Self {
         match command {
             Command::Within(within) => Self::of(&within.command),
-            Command::Add(_) | Command::AddWith(_) | Command::AddUnique(_) | Command::AddTo(_) | Command::Fire(_) => Self::Add,
-            Command::Claim(_) | Command::ClaimWith(_) | Command::Cancel(_) | Command::Operate(_) => Self::Claim,
+            Command::Add(_)
+            | Command::AddWith(_)
+            | Command::AddUnique(_)
+            | Command::AddTo(_)
+            | Command::Fire(_) => Self::Add,
+            Command::Claim(_)
+            | Command::ClaimWith(_)
+            | Command::Cancel(_)
+            | Command::Operate(_)
+            | Command::Signal(_)
+            | Command::Save(_) => Self::Claim,
+            // `WorkerDown` is rare, and the jobs of a dead worker can't run elsewhere before it is applied.
             Command::Start(_)
             | Command::Heartbeat(_)
             | Command::Complete(_)
@@ -106,9 +116,10 @@ impl PriorityLane {
             | Command::SetLease(_)
             | Command::CancelLate(_)
             | Command::Fail(_)
-            | Command::Release(_) | Command::ReleaseWith(_) | Command::SetShortage(_)
-            // The command is rare, and the jobs of a dead worker can't run elsewhere before it is
-            // applied.
+            | Command::Release(_)
+            | Command::ReleaseWith(_)
+            | Command::SetShortage(_)
+            | Command::Wait(_)
             | Command::WorkerDown(_)
             | Command::Switch(_)
             | Command::TakeOver(_)

@@ -4,7 +4,8 @@ use super::work::EncodedCommands;
 use crate::{
     node::health::Pressure,
     queue::{
-        Action, BulkAction, Command, Complete, JobChange, QueuePrecondition, ScheduleName, State,
+        Action, BulkAction, Command, Complete, JobChange, QueuePrecondition, SHORT_SIGNAL_BYTES,
+        ScheduleName, State,
     },
 };
 
@@ -24,7 +25,7 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
         Command::Complete(complete) => completion_refused_from(complete),
         Command::CompleteWith(with) => completion_refused_from(&with.complete),
         Command::CompleteUnique(unique) => completion_refused_from(&unique.with.complete),
-        Command::Claim(_) | Command::ClaimWith(_) => Pressure::NoClaims,
+        Command::Claim(_) | Command::ClaimWith(_) | Command::Save(_) => Pressure::NoClaims,
         Command::Operate(operation) => action_refused_from(&operation.action),
         Command::Within(within) => refused_from(&within.command),
         Command::Start(_)
@@ -40,7 +41,21 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_)
+        | Command::Wait(_)
+        | Command::Signal(_)
         | Command::MakeRoom(_) => Pressure::Full,
+    }
+}
+
+/// The step of a shortage from which a command is refused if it adds to what a job has saved. `None` if it never does.
+pub(super) fn saving_refused_from(command: &Command) -> Option<Pressure> {
+    match command.inner() {
+        Command::Save(_) | Command::Wait(_) => Some(Pressure::NoResults),
+        Command::Signal(signal) if signal.value.len() > SHORT_SIGNAL_BYTES => {
+            Some(Pressure::NoAdds)
+        }
+        Command::Signal(_) => Some(Pressure::NoClaims),
+        _ => None,
     }
 }
 
@@ -71,6 +86,7 @@ fn action_refused_from(action: &Action) -> Pressure {
         | Action::RetryJobs(_)
         | Action::RetryIgnoringDependencies(_)
         | Action::MoveBack { .. }
+        | Action::RetryFrom { .. }
         | Action::SetQueue(_)
         | Action::PlaceQueue { .. }
         | Action::ConfigureQueue(_)
@@ -144,6 +160,9 @@ fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_)
+        | Command::Save(_)
+        | Command::Wait(_)
+        | Command::Signal(_)
         | Command::MakeRoom(_) => ExtraCommandCost::None,
     }
 }
@@ -166,6 +185,7 @@ fn action_extra_cost(action: &Action) -> ExtraCommandCost<'_> {
         | Action::RetryJobs(_)
         | Action::RetryIgnoringDependencies(_)
         | Action::MoveBack { .. }
+        | Action::RetryFrom { .. }
         | Action::DiscardJob(_)
         | Action::DiscardJobs(_)
         | Action::SetQueue(_)
@@ -261,7 +281,7 @@ mod tests {
             Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {
                 Pressure::NoResults
             }
-            Command::Claim(_) | Command::ClaimWith(_) => Pressure::NoClaims,
+            Command::Claim(_) | Command::ClaimWith(_) | Command::Save(_) => Pressure::NoClaims,
             Command::Start(_)
             | Command::Heartbeat(_)
             | Command::SetLease(_)
@@ -275,6 +295,8 @@ mod tests {
             | Command::WorkerDown(_)
             | Command::Switch(_)
             | Command::TakeOver(_)
+            | Command::Wait(_)
+            | Command::Signal(_)
             | Command::MakeRoom(_) => Pressure::Full,
             Command::Within(within) => expected_step(&within.command),
             Command::Operate(operation) => expected_step_of_action(&operation.action),
@@ -292,6 +314,7 @@ mod tests {
             | Action::RetryJobs(_)
             | Action::RetryIgnoringDependencies(_)
             | Action::MoveBack { .. }
+            | Action::RetryFrom { .. }
             | Action::SetQueue(_)
             | Action::PlaceQueue { .. }
             | Action::ConfigureQueue(_)

@@ -12,13 +12,16 @@ use std::{
 use raft::Replica;
 use tokio::time::Instant;
 
-use super::work::EncodedCommands;
-use crate::node::{
-    basics::NotAppliedReason,
-    health::{HealthMonitor, Pressure},
-    peers::AttemptError,
-    shared::Shared,
-    state::{Machine, Observers},
+use super::{demand, work::EncodedCommands};
+use crate::{
+    node::{
+        basics::{NotAppliedReason, codec},
+        health::{HealthMonitor, Pressure},
+        peers::AttemptError,
+        shared::Shared,
+        state::{Machine, Observers},
+    },
+    queue::Command,
 };
 
 /// For this long after a disk became short, work waits instead of being refused. The leader removes finished jobs meanwhile.
@@ -26,6 +29,10 @@ const EVICTION_GRACE: Duration = Duration::from_millis(1_500);
 /// Work that makes more than its own size waits while this many bytes are on their way into the state. Nothing else limits it, and
 /// the memory is measured only after it is applied.
 const COPIED_BYTES_MAX: u64 = 16 << 20;
+
+/// How many new waits are accepted while saves are refused. They free workers, but each takes about 700 bytes, and a whole backlog
+/// of them would use up the space for claims.
+const WAITS_IN_SHORTAGE: u64 = 10_000;
 
 /// Visiting this many lanes or queues costs a claim about as much as one job.
 const LANES_PER_STEP: usize = 20;
@@ -42,6 +49,8 @@ pub(super) struct ResourceGuard {
     coming_bytes: Arc<AtomicU64>,
     /// When work was first refused for lack of disk, since new jobs were last let in.
     short_since: Mutex<Option<Instant>>,
+    /// The new waits since saves were last accepted.
+    waits_in_shortage: AtomicU64,
 }
 
 /// Counts work as on its way into the state, until it is dropped.
@@ -63,6 +72,7 @@ impl ResourceGuard {
             health,
             coming_bytes: Arc::default(),
             short_since: Mutex::default(),
+            waits_in_shortage: AtomicU64::default(),
         }
     }
 
@@ -89,6 +99,9 @@ impl ResourceGuard {
         }
         let coming_bytes = self.coming_bytes.load(Ordering::Relaxed);
         let mut pressure = self.health.disk_pressure(coming_bytes + work.made_bytes());
+        if work.has_saves {
+            self.check_saves(&work, pressure)?;
+        }
         if work.has_texts && pressure.max(self.health.memory_pressure()) >= Pressure::NoResults {
             work = work.with_short_texts();
         }
@@ -106,7 +119,7 @@ impl ResourceGuard {
         if work.refused_from == Pressure::NoAdds {
             *self.short_since.lock().expect(UNPOISONED) = None;
         }
-        if work.has_texts || work.refused_from <= Pressure::NoResults {
+        if work.has_texts || work.has_saves || work.refused_from <= Pressure::NoResults {
             let bytes = work.made_bytes();
             self.health.memory().note_added(bytes);
             self.coming_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -122,6 +135,33 @@ impl ResourceGuard {
             });
         }
         Ok(work)
+    }
+
+    /// In a shortage, refuses what would add to a job's saved values. It does so at once, because the worker can run on.
+    fn check_saves(&self, work: &EncodedCommands, disk: Pressure) -> Result<(), AttemptError> {
+        let memory = self.health.memory_pressure();
+        let pressure = disk.max(memory);
+        if pressure < Pressure::NoResults {
+            self.waits_in_shortage.store(0, Ordering::Relaxed);
+        }
+        let commands = work.commands.iter().filter(|_| pressure >= Pressure::NoAdds);
+        for command in commands.filter_map(|encoded| codec::decode_command(encoded).ok()) {
+            let is_spared = || {
+                matches!(command.inner(), Command::Wait(_))
+                    && self.waits_in_shortage.fetch_add(1, Ordering::Relaxed) < WAITS_IN_SHORTAGE
+            };
+            if demand::saving_refused_from(&command).is_some_and(|step| pressure >= step)
+                && self.replica.look(|machine| machine.state().would_save_more(&command))
+                && !is_spared()
+            {
+                return Err(if memory >= disk {
+                    NotAppliedReason::MemoryFull.into()
+                } else {
+                    AttemptError::DiskFull
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Work waits while the leader may still free some space, or hand over to a voter with more space.

@@ -30,6 +30,9 @@ pub(super) const BATCH_STEPS: usize = 2_000;
 /// Adds of several jobs with more bytes or more steps are bulk adds. One or two jobs may have four times the bytes.
 pub(super) const BULK_BYTES: usize = 64 << 10;
 pub(super) const BULK_STEPS: usize = 256;
+/// Searching the names of a job that has saved the most, and freeing its values, cost about as much as this many jobs.
+const STEPS_TO_SAVE: usize = 4;
+const STEPS_TO_FORGET: usize = 50;
 /// This many look-ups of a work type in a queue cost a claim about as much as one job.
 const READS_PER_STEP: usize = 50;
 
@@ -52,6 +55,8 @@ pub(crate) struct EncodedCommands {
     pub(super) refused_from: Pressure,
     /// Whether a command has a long error or progress, which it can do without.
     pub(super) has_texts: bool,
+    /// Whether a command is a save, a wait or a signal.
+    pub(super) has_saves: bool,
     /// The bytes that the commands give to jobs beyond their own size.
     pub(super) copied_bytes: usize,
     /// The schedules whose jobs the commands add, and how often. `copied_bytes` doesn't count them yet.
@@ -75,6 +80,7 @@ impl EncodedCommands {
             lane: PriorityLane::Holder,
             refused_from: Pressure::Full,
             has_texts: false,
+            has_saves: false,
             copied_bytes: 0,
             schedules: Vec::new(),
             charge: None,
@@ -161,6 +167,7 @@ impl EncodedCommands {
         self.lane = self.lane.max(PriorityLane::of(command));
         self.refused_from = self.refused_from.min(demand::refused_from(command));
         self.has_texts |= demand::has_texts(command);
+        self.has_saves |= demand::saving_refused_from(command).is_some();
         self.copied_bytes += demand::copied_bytes(command);
         self.schedules.extend(demand::scheduled(command));
         self.commands.push(encoded);
@@ -210,6 +217,7 @@ fn steps(command: &Command) -> usize {
                 usize::try_from(*limit).unwrap_or(usize::MAX)
             }
             Action::OnJobs(on) => on.jobs.len().max(1),
+            Action::RetryFrom { .. } => STEPS_TO_FORGET,
             _ => 1,
         },
         Command::Start(_)
@@ -224,6 +232,7 @@ fn steps(command: &Command) -> usize {
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_) => 1,
+        Command::Save(_) | Command::Wait(_) | Command::Signal(_) => STEPS_TO_SAVE,
         Command::Within(within) => steps(&within.command),
         Command::Fire(fire) => fire.times.len().max(1),
         Command::MakeRoom(room) => usize::try_from(room.most).unwrap_or(usize::MAX),

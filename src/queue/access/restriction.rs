@@ -10,7 +10,7 @@ use crate::{
     Add, AddToExistingQueue, AddUnique, AddWithConditions, Cancel, CancelByToken, Change, Command,
     CommandReply, Complete, CompleteUnique, CompleteWithConditions, Fail, Heartbeat, JobId,
     LeaseRef, NewJob, PauseShare, QueueName, QueuePattern, Rejection, Release, ReleaseWithDetails,
-    SetLease, State, WorkerId, model::chain, state::FoundJobOrTombstone,
+    Save, SetLease, Signal, State, Wait, WorkerId, model::chain, state::FoundJobOrTombstone,
 };
 
 /// The queues that a token is limited to.
@@ -23,7 +23,7 @@ pub struct QueueRestriction(pub Arc<BTreeSet<QueuePattern>>);
 pub struct RestrictedCommand {
     /// The queues.
     pub reach: QueueRestriction,
-    /// An add, a cancel, or a call of a job's holder. Other commands can't be decoded.
+    /// An add, a cancel, a signal, or a call of a job's holder. Other commands can't be decoded.
     #[serde(deserialize_with = "about_single_jobs")]
     pub command: Command,
 }
@@ -148,6 +148,10 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         SetLease(SetLease),
         CancelLate(CancelByToken),
         ReleaseWith(Box<ReleaseWithDetails>),
+        SetShortage(ForbiddenCommand),
+        Save(Box<Save>),
+        Wait(Box<Wait>),
+        Signal(Box<Signal>),
     }
 
     Ok(match RestrictedCommandDef::deserialize(source)? {
@@ -167,5 +171,8 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         RestrictedCommandDef::SetLease(it) => Command::SetLease(it),
         RestrictedCommandDef::CancelLate(it) => Command::CancelLate(it),
         RestrictedCommandDef::ReleaseWith(it) => Command::ReleaseWith(it),
+        RestrictedCommandDef::Save(it) => Command::Save(it),
+        RestrictedCommandDef::Wait(it) => Command::Wait(it),
+        RestrictedCommandDef::Signal(it) => Command::Signal(it),
     })
 }

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     BulkAction, CallEffect, Change, CommandReply, Delay, JobChange, JobId, JobMarks, JobNumber,
-    JobState, NEEDS_A_QUEUE_MAX, PRIORITY_MAX, QueueName, Rejection, State, TAGS_MAX, Version,
-    WallMs,
+    JobState, NEEDS_A_QUEUE_MAX, PRIORITY_MAX, QueueName, Rejection, SavedRefusal, State, TAGS_MAX,
+    Version, WallMs,
     jobs::dead_letter_moves::{MOVED_BY, can_move_back},
     model::{
         attributes::SharedAttributes,
@@ -123,6 +123,9 @@ impl State {
         let has_no_delay = state.is_terminal() || job.phase == Phase::PutBack;
         if is_held || change.delay.is_some() && has_no_delay {
             return Err(Rejection::WrongState { job: id.clone(), state });
+        }
+        if change.delay.is_some() && job.current_wait().is_some() {
+            return Err(job.refusal(SavedRefusal::IsWaiting));
         }
         let invalid = |field: &str, reason: String| {
             Err(Rejection::Invalid { index: 0, field: field.into(), reason: reason.into() })

@@ -5,6 +5,7 @@ use crate::{
     AttemptEnd, Change, ClockMs, JobNumber, Stamp, State, Tombstone, Version,
     index::{id_index::JobOrTombstoneNumber, timers::TimerKind},
     model::job::{AttemptOutcome, EndState, Phase},
+    queues::retry_policy::RetryDecision,
 };
 
 impl State {
@@ -143,8 +144,8 @@ impl State {
         true
     }
 
-    /// Ends an attempt because the worker lost its lease. The attempt counts. If the job has attempts left, it's
-    /// ready again immediately, in its original position.
+    /// Ends an attempt because the worker lost its lease. The attempt counts, unless it saved something new. If the job
+    /// has attempts left, it's ready again immediately, in its original position.
     pub(crate) fn lose_lease(
         &mut self,
         number: JobNumber,
@@ -152,7 +153,12 @@ impl State {
         changes: &mut Vec<Change>,
     ) {
         let ended = AttemptOutcome::plainly(how, self.wall);
-        let fate = self.retry_decision(self.job_numbered(number), true);
+        let job = self.job_numbered(number);
+        let fate = if self.is_free_attempt(job) {
+            RetryDecision::Resumes
+        } else {
+            self.retry_decision(job, true)
+        };
         self.end_without_success(number, ended, (fate, 0), changes);
     }
 
@@ -161,7 +167,12 @@ impl State {
         if self.ends_as_superseded(self.job_numbered(number)) {
             return self.cancel_job(number, changes);
         }
-        self.transition(number, changes, |job| job.phase = Phase::Pending);
+        self.transition(number, changes, |job| {
+            job.phase = Phase::Pending;
+            if let Some(saved) = job.saved_mut() {
+                saved.waiting = None;
+            }
+        });
     }
 
     fn expire(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
@@ -225,6 +236,7 @@ impl State {
 
     /// Removes a finished job from the state.
     pub(crate) fn remove_finished(&mut self, number: JobNumber) {
+        self.drop_saved(number);
         let Some(job) = self.jobs.remove(number) else { return };
         self.indexes.remove(&job);
         self.forget_lost_of(&job);

@@ -75,6 +75,14 @@ impl State {
         }
     }
 
+    /// The job that this token holds, for a call that doesn't end the attempt.
+    pub(crate) fn leased_job(&self, holding: &LeaseRef) -> Result<JobNumber, Rejection> {
+        match self.judge(holding, LeaseHolderCall::Other)? {
+            NewOrRepeatedCall::Due(number) => Ok(number),
+            NewOrRepeatedCall::Repeated(_) => unreachable!("such calls have no stored reply"),
+        }
+    }
+
     /// The reply to a repeated call about a job that has since moved out of the caller's reach as a dead letter.
     #[cold]
     fn repeat_after_move(

@@ -61,7 +61,14 @@ impl Job {
             let parts = [&report.progress, &report.result];
             parts.into_iter().flatten().map(bytes::Bytes::len).sum()
         });
-        self.payload.len() + tags + relations + reported + errors
+        self.payload.len()
+            + tags
+            + relations
+            + reported
+            + errors
+            + self.saved().map_or(0, |saved| {
+                saved.value_bytes + saved.value_name_bytes + saved.wait_name_bytes
+            })
     }
 }
 

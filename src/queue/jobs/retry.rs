@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     CallEffect, Change, CommandReply, Delay, Job, JobId, JobMarks, JobNumber, JobState,
     OnDependencyFailure, RETRY_MAX, Rejection, RetryJobs, State, Version,
@@ -14,7 +16,7 @@ use crate::{
 };
 
 /// What a retry does about dependencies that haven't completed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Dependencies {
     /// The job waits for them, except those that a user has cancelled or discarded.
     Await,
@@ -49,7 +51,11 @@ impl State {
         Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
     }
 
-    fn check_retry(&self, id: &JobId, dependencies: Dependencies) -> Result<JobNumber, Rejection> {
+    pub(super) fn check_retry(
+        &self,
+        id: &JobId,
+        dependencies: Dependencies,
+    ) -> Result<JobNumber, Rejection> {
         let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
@@ -102,6 +108,9 @@ impl State {
         changes: &mut Vec<Change>,
     ) {
         self.spare(number, changes);
+        if self.job_numbered(number).state() == JobState::Completed {
+            self.drop_saved(number);
+        }
         self.mark(number, |marks| {
             let dead_letter_of = marks.dead_letter_of.take().filter(|_| !marks.is_moved_out);
             *marks = JobMarks { dead_letter_of, ..JobMarks::default() };

@@ -90,10 +90,7 @@ impl State {
         set: &SetLease,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(&set.holding, LeaseHolderCall::Other)? {
-            NewOrRepeatedCall::Due(number) => number,
-            NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
-        };
+        let number = self.leased_job(&set.holding)?;
         if set.lease_ms == 0 {
             self.lose_lease(number, AttemptEnd::Expired, changes);
             return Ok(CommandReply::LeaseSet);
@@ -122,14 +119,18 @@ impl State {
         };
         let checked = self.check(complete.then, conditions, modes)?;
         let ended = AttemptOutcome::plainly(AttemptEnd::Completed, self.wall);
-        let phase = self.ending(EndState::Completed);
+        let (phase, mut has_saved) = (self.ending(EndState::Completed), false);
         self.transition(number, changes, |job| {
+            has_saved = job.saved().is_some();
             job.end_attempt(ended);
             job.phase = phase;
             if complete.result.is_some() {
                 job.report_mut().result = complete.result;
             }
         });
+        if has_saved {
+            self.drop_values(number);
+        }
         // The queue's limits don't apply to `then` (docs/queues.md), because a worker must always be able to complete its job.
         let then = self.enqueue(checked, modes, &BTreeSet::new(), changes);
         if !then.is_empty() {
@@ -200,14 +201,21 @@ impl State {
         let phase = match fate {
             RetryDecision::Fails => self.ending(EndState::Failed),
             RetryDecision::IsSuperseded => self.ending(EndState::Cancelled),
-            RetryDecision::Retries | RetryDecision::Moves(_) => {
+            RetryDecision::Retries | RetryDecision::Resumes | RetryDecision::Moves(_) => {
                 self.phase_after(Delay::For(wait_ms))
             }
         };
         let mut has_paused = false;
         self.transition(number, changes, |job| {
             has_paused = job.last_attempt_has(AttemptFlags::PAUSED_SHARE);
-            job.attempts_lost += u32::from(ended.how != AttemptEnd::Failed);
+            if matches!(fate, RetryDecision::Resumes)
+                && let Some(saved) = job.saved_mut()
+            {
+                saved.free_attempts += 1;
+                job.attempts_used -= 1;
+            } else {
+                job.attempts_lost += u32::from(ended.how != AttemptEnd::Failed);
+            }
             job.end_attempt(ended);
             job.phase = phase;
             if matches!(fate, RetryDecision::Moves(_)) {

@@ -31,7 +31,8 @@ impl State {
         jobs.sort_unstable();
         let not_before =
             jobs.iter().filter_map(|job| self.job_numbered(*job).holds()?.not_before).max();
-        for number in jobs.into_iter().filter(|job| Some(*job) != into) {
+        jobs.retain(|job| Some(*job) != into && self.job_numbered(*job).saved().is_none());
+        for number in jobs {
             self.mark(number, |marks| marks.is_superseded = true);
             let job = self.job_numbered(number);
             if job.lease().is_none() && self.ends_as_superseded(job) {
@@ -60,9 +61,11 @@ impl State {
         changes: &mut Vec<Change>,
     ) {
         let job = self.job_numbered(number);
-        let Some(key) =
-            job.key().filter(|_| delay_ms > 0 && job.last_attempt_has(AttemptFlags::PAUSED_SHARE))
-        else {
+        let Some(key) = job.key().filter(|_| {
+            delay_ms > 0
+                && job.last_attempt_has(AttemptFlags::PAUSED_SHARE)
+                && !job.last_attempt_has(AttemptFlags::WAITED)
+        }) else {
             return;
         };
         let heir = if job.marks().is_superseded {

@@ -16,7 +16,8 @@ pub const UNIQUE_TAG: &str = "unique";
 /// The length of the longest key before log version 7, bytes.
 pub const UNIQUE_BYTES_MAX: usize = 256;
 
-/// What an add does if an unfinished job has its key. A job has *started* once one of its attempts counts.
+/// What an add does if an unfinished job has its key. A job has *started* once one of its attempts counts, or it has a step,
+/// checkpoint, wait or signal.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnDuplicate {
@@ -93,7 +94,7 @@ impl UniqueIndex {
 impl Job {
     #[inline]
     pub(crate) fn stage(&self) -> StartStatus {
-        (!self.state().is_terminal()).then_some(self.attempts_used > 0)
+        (!self.state().is_terminal()).then(|| self.attempts_used > 0 || self.saved().is_some())
     }
 
     /// A job with dependencies has no key, because `replace` would let it run before them.

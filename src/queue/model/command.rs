@@ -10,11 +10,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AuditRecord, Capacity, Conditions, CreateToken, GroupName, JobId, JobNumber, JobState,
-    MissedRunPolicy, NAME_DEFAULT, OnDuplicate, OverlapPolicy, PRIORITY_DEFAULT, Payload,
-    QueueName, Recurrence, RequestId, RestrictedCommand, ScheduleName, SecretHash, SetNotes,
-    SetPlacement, SetRetryPolicy, SetShareLimits, ShareName, Stamp, Token, TokenName, Version,
-    WallMs, WorkType, WorkerId,
+    AuditRecord, Capacity, Conditions, CreateToken, Dependencies, GroupName, JobId, JobNumber,
+    JobState, MissedRunPolicy, NAME_DEFAULT, OnDuplicate, OverlapPolicy, PRIORITY_DEFAULT, Payload,
+    QueueName, Recurrence, RequestId, RestrictedCommand, Save, ScheduleName, SecretHash, SetNotes,
+    SetPlacement, SetRetryPolicy, SetShareLimits, ShareName, Signal, Stamp, StepName, Token,
+    TokenName, Version, Wait, WallMs, WorkType, WorkerId,
 };
 
 /// One entry of the log: the commands that waited when the leader proposed it, and the leader's clocks. An entry
@@ -83,6 +83,12 @@ pub enum Command {
     ReleaseWith(Box<ReleaseWithDetails>),
     /// The leader reports whether a voter is short of disk or memory. In a shortage, failed attempts take no space.
     SetShortage(bool),
+    /// The worker saves a step or a checkpoint.
+    Save(Box<Save>),
+    /// The worker asks for a signal, or has the job sleep.
+    Wait(Box<Wait>),
+    /// Sends a signal to a job.
+    Signal(Box<Signal>),
 }
 
 impl Command {
@@ -595,6 +601,15 @@ pub enum Action {
         job: JobId,
         /// The name of the caller, for the job's history.
         by: Option<Arc<str>>,
+    },
+    /// Retries a finished job, and forgets what it has saved.
+    RetryFrom {
+        /// The job.
+        job: JobId,
+        /// Forgets only this name, and all that was saved later.
+        from: Option<StepName>,
+        /// What to do about dependencies that haven't completed.
+        dependencies: Dependencies,
     },
 }
 

@@ -149,3 +149,7 @@ name!(
     /// The id that makes a request safe to repeat. Claims of different workers may use the same id.
     RequestId, 128, "A-Z a-z 0-9 . _ : -", |byte| is_plain(byte) || byte == b':'
 );
+name!(
+    /// The name of a job's step, sleep or signal.
+    StepName, 256, "any text without ASCII control characters, counted in bytes", |byte| !byte.is_ascii_control()
+);

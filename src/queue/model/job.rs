@@ -11,8 +11,8 @@ use thin_vec::ThinVec;
 
 use crate::{
     ATTEMPTS_KEPT, AddedJob, AttemptEnd, ClockMs, ConditionState, Edit, GroupName, JobId, JobState,
-    OnDependencyFailure, PRIORITY_MAX, Payload, PayloadBytes, RequestId, Token, Version, WallMs,
-    WorkerId,
+    OnDependencyFailure, PRIORITY_MAX, Payload, PayloadBytes, RequestId, SavedState, Token,
+    Version, WallMs, WorkerId,
     model::{attributes::SharedAttributes, lease::Lease, tags::Tags},
 };
 
@@ -191,6 +191,10 @@ impl AttemptFlags {
     pub(crate) const DEAD_LETTER: Self = Self(1 << 3);
     /// The attempt ended in a shortage, and no longer has the names of its claim.
     pub(crate) const SHORTENED: Self = Self(1 << 4);
+    /// The worker saved a new step, or a checkpoint with another value.
+    pub(crate) const ADVANCED: Self = Self(1 << 5);
+    /// The attempt ended with a wait.
+    pub(crate) const WAITED: Self = Self(1 << 6);
 }
 
 impl Attempt {
@@ -227,11 +231,12 @@ pub(crate) struct WorkerOutput {
     pub(crate) holds: Option<Box<JobHolds>>,
 }
 
-/// The reasons why a `replace` must not start a job at once. Since log version 7.
+/// What earlier attempts leave for the next one, and even a shortage keeps. Since log version 7.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobHolds {
     /// The end of a delay that came with `pause_share_ms`, such as a `Retry-After`. Only for unique jobs.
     pub(crate) not_before: Option<ClockMs>,
+    pub(crate) saved: Option<Arc<SavedState>>,
 }
 
 /// A job's position in the order of claims; the smallest comes first. Sorts by priority, highest first, then by add
@@ -311,11 +316,11 @@ impl Job {
     }
 
     pub(crate) fn edit_holds(&mut self, edit: impl FnOnce(&mut JobHolds)) {
-        let mut holds = self.holds().cloned().unwrap_or_default();
+        let report = self.extras.as_mut().and_then(|extras| extras.report.as_mut());
+        let mut holds = report.and_then(|report| report.holds.take()).unwrap_or_default();
         edit(&mut holds);
-        let holds = (holds != JobHolds::default()).then(|| Box::new(holds));
-        if holds.is_some() || self.holds().is_some() {
-            self.report_mut().holds = holds;
+        if *holds != JobHolds::default() {
+            self.report_mut().holds = Some(holds);
         }
     }
 
@@ -388,13 +393,14 @@ impl Job {
         }
     }
 
-    /// The position of the attempt to forget in a full history. Old releases go first, so that snoozes don't push out errors.
+    /// The position of the attempt to forget in a full history. Old releases and waits go first, so that they don't push out errors.
     #[cold]
     fn attempt_to_forget(&self, version: Version) -> usize {
         let is_release =
             |it: &Attempt| it.ended.as_ref().is_some_and(|it| it.how == AttemptEnd::Released);
         let release = self.attempts[..ATTEMPTS_KEPT - RECENT_ATTEMPTS].iter().position(is_release);
-        release.filter(|_| version >= Version::SEVENTH).unwrap_or(0)
+        let wait = || self.attempts.iter().position(|it| it.has(AttemptFlags::WAITED));
+        release.or_else(wait).filter(|_| version >= Version::SEVENTH).unwrap_or(0)
     }
 
     /// Adds an attempt. Returns the attempt that is forgotten to stay within the limit, if any.
@@ -438,14 +444,21 @@ impl Job {
         }
     }
 
-    /// Resets the job for a retry. Earlier replies stay, because their calls may be repeated.
+    /// Resets the job for a retry. Saved values stay. So do earlier replies, because their calls may be repeated.
     pub(crate) fn reset_attempts(&mut self) {
         self.attempts_used = 0;
         self.attempts_lost = 0;
+        if let Some(saved) = self.saved_mut() {
+            (saved.free_attempts, saved.waiting) = (0, None);
+        }
+        let saved = self.saved().cloned();
         let Some(extras) = &mut self.extras else { return };
         extras.expires_at = None;
         let then = extras.report.take().map(|report| report.then).filter(|then| !then.is_empty());
         extras.report = then.map(|then| Box::new(WorkerOutput { then, ..WorkerOutput::default() }));
+        if saved.is_some() {
+            self.edit_holds(|holds| holds.saved = saved);
+        }
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod lease;
 pub(crate) mod limits;
 pub(crate) mod outcome;
 pub(crate) mod payload;
+pub(crate) mod saved;
 #[cfg(feature = "schemas")]
 mod schemas;
 pub(crate) mod tags;

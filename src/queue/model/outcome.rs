@@ -8,8 +8,8 @@ use std::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
-    ClockMs, JobId, JobNumber, Payload, QueueName, Rev, ScheduleName, ShareName, Tags, Token,
-    TokenName, WallMs, WorkType, WorkerId,
+    ClockMs, JobId, JobNumber, Payload, QueueName, Rev, SavedRefusal, ScheduleName, ShareName,
+    Tags, Token, TokenName, WaitStatus, WallMs, WorkType, WorkerId,
 };
 
 /// The state of a job.
@@ -183,6 +183,22 @@ pub enum CommandReply {
     LeaseSet,
     /// The reply to [`crate::Command::SetShortage`].
     ShortageSet,
+    /// The reply to [`crate::Command::Save`]. Replies have no values, because an entry's size wouldn't bound them.
+    Saved {
+        /// Whether this call or an earlier one saved a value.
+        once: CallEffect,
+        /// Whether the saved value is that of this call.
+        is_same: bool,
+    },
+    /// The reply to [`crate::Command::Wait`].
+    Waited {
+        /// Whether this call changed the job.
+        once: CallEffect,
+        /// After [`WaitStatus::Waiting`], the caller no longer holds the job.
+        status: WaitStatus,
+    },
+    /// The reply to [`crate::Command::Signal`].
+    Signalled(CallEffect),
 }
 
 /// Whether this call or an earlier one had the effect.
@@ -422,5 +438,14 @@ pub enum Rejection {
     TokenExists {
         /// The name of the existing token.
         token: TokenName,
+    },
+    /// The job's saved values rule out the command.
+    Saved {
+        /// The job.
+        job: JobId,
+        /// The job's state.
+        state: JobState,
+        /// The reason.
+        reason: SavedRefusal,
     },
 }

@@ -7,8 +7,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::{
     AttemptEnd, GroupName, JobId, JobState, OnDependencyFailure, OnDuplicate, QueueName,
-    QueuePattern, RequestId, Rev, ScheduleName, Scope, ShareName, Token, TokenName, WorkType,
-    WorkerId,
+    QueuePattern, RequestId, Rev, ScheduleName, Scope, ShareName, StepName, Token, TokenName,
+    WaitStatus, WorkType, WorkerId,
 };
 
 macro_rules! schemas {
@@ -40,6 +40,8 @@ schemas! {
     GroupName { "type": "string", "minLength": 1, "maxLength": 4096, "pattern": "^[^\\x00-\\x1f\\x7f]+$" }
     /// Whose job it is: a user, a tenant, a campaign.
     ShareName { "type": "string", "minLength": 1, "maxLength": 4096, "pattern": "^[^\\x00-\\x1f\\x7f]+$" }
+    /// The name of a job's step, sleep or signal.
+    StepName { "type": "string", "minLength": 1, "maxLength": 256, "pattern": "^[^\\x00-\\x1f\\x7f]+$" }
     /// A schedule's name.
     ScheduleName { "type": "string", "pattern": "^[A-Za-z0-9._-]{1,100}$" }
     /// An access token's name.
@@ -63,6 +65,8 @@ schemas! {
         "enum": ["scheduled", "blocked", "pending", "claimed", "running", "completed", "failed",
             "cancelled", "expired"],
     }
+    /// The state of a wait.
+    WaitStatus { "type": "string", "enum": ["waiting", "signalled", "timed_out"] }
     /// How an attempt ended.
     AttemptEnd {
         "type": "string",

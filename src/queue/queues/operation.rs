@@ -138,6 +138,9 @@ impl State {
             Action::RetryIgnoringDependencies(job) => {
                 self.retry_job(job, Dependencies::Ignore, changes)
             }
+            Action::RetryFrom { job, from, dependencies } => {
+                self.retry_from(job, from.as_ref(), *dependencies, changes)
+            }
             Action::MoveBack { job, by } => self.move_back(job, by.as_ref(), changes),
             Action::RetryJobs(retry) => self.retry_jobs(retry, changes),
             Action::SetQueue(set) => self.set_queue(&set.clone().into(), changes),
@@ -177,7 +180,9 @@ impl State {
     /// Checks that the state can remember an operation with this action, however many jobs it puts back.
     fn check_memory(&self, action: &Action) -> Result<(), Rejection> {
         let kept_free = match action {
-            Action::RetryJob(_) | Action::RetryIgnoringDependencies(_) => 1,
+            Action::RetryJob(_)
+            | Action::RetryFrom { .. }
+            | Action::RetryIgnoringDependencies(_) => 1,
             Action::RetryJobs(retry) => u64::from(retry.limit),
             // Tokens that only add jobs may create queues. They must leave capacity for their own revocation.
             Action::ConfigureQueue(_) => self.limits.memory_max / 10,
@@ -238,6 +243,9 @@ impl CommandReply {
             | Self::JobChanged(once)
             | Self::AccessChanged(once)
             | Self::Audited(once)
+            | Self::Saved { once, .. }
+            | Self::Waited { once, .. }
+            | Self::Signalled(once)
             | Self::AddedTo { once, .. }
             | Self::OnSchedule { once, .. } => *once = CallEffect::Duplicate,
             Self::Added(_)

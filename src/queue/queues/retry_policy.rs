@@ -41,6 +41,8 @@ pub struct SetRetryPolicy {
 /// What becomes of a job whose attempt didn't succeed.
 pub(crate) enum RetryDecision {
     Retries,
+    /// It gets another attempt, and this one doesn't count, because it saved something new.
+    Resumes,
     Fails,
     /// It starts again in this queue.
     Moves(QueueName),

@@ -4,5 +4,6 @@ pub(crate) mod errors;
 mod escapes;
 pub(crate) mod filter;
 pub(crate) mod query;
+pub(crate) mod saved;
 pub(crate) mod weight;
 pub(crate) mod why;

@@ -17,8 +17,8 @@ use std::{
 use crate::{
     AddedJob, Claim, CommandReply, ConditionState, Edit, EditedField, GroupName, Job, JobId,
     KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs, Notes, OperationRecord, QueueName,
-    QueueRecord, Recurrence, RetainedResult, RetryPolicy, Schedule, ShareName, State, TokenRecord,
-    Version, WorkerRecord,
+    QueueRecord, Recurrence, RetainedResult, RetryPolicy, SavedState, Schedule, ShareName, State,
+    TokenRecord, Version, WorkerRecord,
     index::{indexes::Indexes, ready::ShareKey},
     jobs::shortage::SHORT_ERROR_BYTES,
     model::{
@@ -52,7 +52,10 @@ const STORED_PAYLOAD: StateFootprint = size(0, 28);
 const ATTEMPT: StateFootprint = size(240, 76);
 /// An attempt that ended in a shortage, with the longest error. It isn't in the index of claims, and shares its names.
 const SHORT_ATTEMPT: StateFootprint = size(144 + SHORT_ERROR_BYTES, 78 + SHORT_ERROR_BYTES);
-const HOLDS: StateFootprint = size(16, 25);
+const HOLDS: StateFootprint = size(24, 26);
+const SAVED: StateFootprint = size(160, 70);
+const SAVED_VALUE: StateFootprint = size(104, 32);
+const WAIT: StateFootprint = size(112, 45);
 const MARKS: StateFootprint = size(48, 21);
 const EXTRAS: StateFootprint = size(80, 20);
 const TAGS: StateFootprint = size(24, 0);
@@ -298,8 +301,21 @@ impl EstimateFootprint for WorkerOutput {
         let reported = [&self.progress, &self.result].into_iter().flatten().map(bytes::Bytes::len);
         let failure = self.failure.as_deref().map_or(0, str::len);
         let then = self.then.values().map(|then| THEN + then.iter().map(AddedJob::weigh).sum());
-        let holds = self.holds.as_ref().map(|_| HOLDS);
+        let holds = self
+            .holds
+            .as_ref()
+            .map(|it| HOLDS + it.saved.as_deref().map(SavedState::weigh).unwrap_or_default());
         REPORT + holds.unwrap_or_default() + text(reported.sum::<usize>() + failure) + then.sum()
+    }
+}
+
+impl EstimateFootprint for SavedState {
+    fn weigh(&self) -> StateFootprint {
+        let values = self.steps.len() + self.signals.len() + usize::from(self.checkpoint.is_some());
+        SAVED
+            + SAVED_VALUE * values
+            + WAIT * self.waits.len()
+            + text(self.value_bytes + self.value_name_bytes + self.wait_name_bytes)
     }
 }
 

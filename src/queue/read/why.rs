@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use crate::{
     AttemptEnd, ClockMs, Job, JobId, JobNumber, JobState, Needs, QueueName, ShareName, State,
-    WallMs, WorkType, WorkerId,
+    StepName, WallMs, WorkType, WorkerId,
     model::job::{ClaimOrderKey, Phase},
+    read::saved::wall_time,
 };
 
 /// How many dependencies an explanation lists.
@@ -65,6 +66,15 @@ pub enum WaitReason {
     Delayed {
         /// When the job becomes ready.
         run_at: WallMs,
+    },
+    /// The job waits for a signal, or sleeps.
+    Signal {
+        /// The name of the wait.
+        name: StepName,
+        /// The time of the timeout, if there is one.
+        until: Option<WallMs>,
+        /// Whether the job expects no signal.
+        is_sleep: bool,
     },
     /// The job waits for its dependencies.
     Dependencies {
@@ -204,7 +214,14 @@ impl State {
         let mut obstacles = Vec::new();
         match &job.phase {
             Phase::Ended(_) => return vec![WaitReason::Ended],
-            Phase::Scheduled(wake) => obstacles.push(WaitReason::Delayed { run_at: wake.run_at() }),
+            Phase::Scheduled(wake) => obstacles.push(match job.current_wait() {
+                None => WaitReason::Delayed { run_at: wake.run_at() },
+                Some(wait) => WaitReason::Signal {
+                    name: wait.name.clone(),
+                    until: wall_time(wait.deadline, (self.promised_clock(), self.wall)),
+                    is_sleep: wait.is_sleep,
+                },
+            }),
             Phase::Blocked(wake) => {
                 obstacles.push(self.dependencies_of(job));
                 let delayed =

@@ -172,6 +172,7 @@ fn after(id: &str, dependencies: &[&str]) -> NewJob {
 mod claims;
 mod relations;
 mod repeats;
+pub(crate) mod resuming;
 mod retention;
 mod revision;
 mod time;

@@ -124,7 +124,9 @@ impl Call {
     pub(super) fn draw(rng: &mut StdRng, side: Tenant, world: &World, step: usize) -> Self {
         let mut draw = CallGenerator { rng, side, world, step };
         let call = |path: &str, body| Self { side, path: path.to_owned(), body, grant: None };
-        match draw.rng.random_range(0..20) {
+        match draw.rng.random_range(0..24) {
+            20 => call(&format!("/work/saved/{}", draw.id()), Value::Null),
+            21 => call("/work/signal", json!({"work_id": draw.id(), "name": draw.name("n", 2)})),
             0..6 => call("/work/add", draw.job()),
             6..10 => call("/work/claim_batch", draw.claim()),
             10 => call("/work/cancel", json!({"work_id": draw.id()})),
@@ -206,9 +208,10 @@ impl CallGenerator<'_> {
 
     /// A call with one of the latest grants: of this side, or of the other one, with its true fencing token.
     fn of_holder(&mut self) -> Call {
-        let verb = *["start", "heartbeat", "complete", "complete", "fail", "release"]
-            .choose(self.rng)
-            .unwrap();
+        let verb =
+            *["start", "heartbeat", "complete", "complete", "fail", "release", "save", "wait"]
+                .choose(self.rng)
+                .unwrap();
         let is_foreign = self.is_limited() && self.rng.random_bool(0.3);
         let grants = &self.world.grants[self.side as usize ^ usize::from(is_foreign)];
         let grant = grants.len().checked_sub(self.rng.random_range(1..4));
@@ -218,6 +221,8 @@ impl CallGenerator<'_> {
             "heartbeat" => body = json!({"node_id": self.name("w", 2), "items": [body]}),
             "complete" if self.rng.random_bool(0.4) => body["then"] = json!([self.job()]),
             "complete" => body["result"] = json!(self.step),
+            "save" => (body["step"], body["value"]) = (json!(self.name("n", 2)), json!(self.step)),
+            "wait" => body["name"] = json!(self.name("n", 2)),
             "fail" => body["retry_in_ms"] = json!(0),
             _ => {}
         }

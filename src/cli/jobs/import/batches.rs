@@ -113,23 +113,19 @@ impl BatchReader {
             .map_err(|error| ImportError::Bad { line: *line, reason: error.to_string() })
     }
 
-    fn next_batch(&mut self) -> Result<Option<Batch>, (Batch, ImportError)> {
-        let mut batch = Batch::default();
+    fn fill(&mut self, batch: &mut Batch) -> Result<(), ImportError> {
         if let Some(found) = self.left_over.take() {
             batch.push(found);
         }
         while batch.jobs.len() < BATCH_ITEMS_MAX {
-            match self.next_job() {
-                Ok(None) => break,
-                Ok(Some(found)) if !batch.has_space_for(&found) => {
-                    self.left_over = Some(found);
-                    break;
-                }
-                Ok(Some(found)) => batch.push(found),
-                Err(error) => return Err((batch, error)),
+            let Some(found) = self.next_job()? else { break };
+            if !batch.has_space_for(&found) {
+                self.left_over = Some(found);
+                break;
             }
+            batch.push(found);
         }
-        Ok(Some(batch).filter(|batch| !batch.jobs.is_empty()))
+        Ok(())
     }
 }
 
@@ -141,17 +137,10 @@ impl Iterator for BatchReader {
         if self.is_over {
             return None;
         }
-        match self.next_batch() {
-            Ok(Some(batch)) => Some((batch, None)),
-            Ok(None) => {
-                self.is_over = true;
-                None
-            }
-            Err((batch, error)) => {
-                self.is_over = true;
-                Some((batch, Some(error)))
-            }
-        }
+        let mut batch = Batch::default();
+        let error = self.fill(&mut batch).err();
+        self.is_over = error.is_some() || batch.jobs.is_empty();
+        (error.is_some() || !batch.jobs.is_empty()).then_some((batch, error))
     }
 }
 

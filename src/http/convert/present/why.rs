@@ -3,7 +3,7 @@
 use crate::{
     node::{PollingWorker, RemedyCommand},
     queue::{
-        AttemptEnd, ClockMs, JobId, JobState, Need, Needs, QueueName, Resource,
+        AttemptEnd, ClockMs, JobId, JobState, Need, Needs, QueueName, Resource, StepName,
         UnsuccessfulAttempt, WaitExplanation, WaitReason, are_asked_for, could_take,
     },
     wire::{Reason, WhyCode, for_people},
@@ -102,6 +102,19 @@ fn other(subcode: &str, text: String) -> Reason {
     Reason { code: WhyCode::Other, subcode: Some(subcode.to_owned()), text }
 }
 
+fn signal(job: &JobId, name: &StepName, left_ms: Option<u64>, is_sleep: bool) -> Reason {
+    let command = RemedyCommand::on("signal", job).argument(name);
+    let left = left_ms.map_or_else(
+        || "without a timeout".to_owned(),
+        |ms| format!("for another {}", for_people(ms)),
+    );
+    if is_sleep {
+        other("sleep", format!("it sleeps at {name}, {left}; wake it with {command}"))
+    } else {
+        other("signal", format!("it waits for the signal {name}, {left}; send it with {command}"))
+    }
+}
+
 fn explain(
     obstacle: &WaitReason,
     waits: &WaitExplanation,
@@ -124,6 +137,9 @@ fn explain(
         WaitReason::Delayed { run_at } => {
             let left = for_people(run_at.0.saturating_sub(now.wall_ms));
             reason(WhyCode::Delayed, format!("it is delayed, and can start in {left}"))
+        }
+        WaitReason::Signal { name, until, is_sleep } => {
+            signal(&waits.job, name, until.map(|at| at.0.saturating_sub(now.wall_ms)), *is_sleep)
         }
         WaitReason::Dependencies { open, count, some } => {
             let mut text = dependencies(open, *count, *some);

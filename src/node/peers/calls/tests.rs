@@ -188,7 +188,10 @@ fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
             | CommandReply::SharePaused
             | CommandReply::AddedTo { .. }
             | CommandReply::LeaseSet
-            | CommandReply::ShortageSet,
+            | CommandReply::ShortageSet
+            | CommandReply::Saved { .. }
+            | CommandReply::Waited { .. }
+            | CommandReply::Signalled(_),
         )
         | Err(
             Rejection::JobNotFound { .. }
@@ -204,6 +207,7 @@ fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
             | Rejection::ScheduleNotFound { .. }
             | Rejection::TokenNotFound { .. }
             | Rejection::TokenExists { .. }
+            | Rejection::Saved { .. }
             | Rejection::StaleSession { .. },
         ) => {}
     }

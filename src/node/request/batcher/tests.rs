@@ -122,7 +122,7 @@ async fn adds_are_refused_only_when_there_are_too_many() {
     let is_refused = |pending: &mut PendingSubmission<'_>| {
         matches!(pending.answer.try_recv(), Ok(Err(AttemptError::Overloaded { .. })))
     };
-    let take = || drop(batcher.small.lock().take(Instant::now(), false));
+    let take = || drop(batcher.bulk.lock().take(Instant::now(), false));
     let mut waiting: Vec<_> = (0..20).map(|_| add()).collect();
     take();
     tokio::time::sleep(Duration::from_mins(1)).await;
@@ -138,7 +138,7 @@ async fn adds_are_refused_only_when_there_are_too_many() {
     assert!(is_refused(&mut add()));
     let mut beat = batcher.enqueue(work_of(PriorityLane::Holder, 1, 0), much_later);
     assert!(!is_refused(&mut beat));
-    while !batcher.small.lock().take(Instant::now(), false).is_empty() {}
+    while !batcher.bulk.lock().take(Instant::now(), false).is_empty() {}
     let mut next = [add(), add(), add_jobs(1)];
     assert_eq!(next.each_mut().map(is_refused), [false, true, false], "it is wary for a while");
     tokio::time::sleep(Duration::from_secs(5)).await;

@@ -473,6 +473,61 @@ const LONG_KEYS: &[Workload] = &[
     }),
 ];
 
+/// Gives this many jobs this many calls each.
+fn resume(fed: &mut Replica, jobs: usize, calls: usize, call: fn(usize, LeaseRef) -> Command) {
+    let held = fed.add_from(0, jobs, |_, _, _| ()).claim(100, |_, _| ());
+    fed.run(held.iter().flat_map(|holding| (0..calls).map(|n| call(n, holding.clone()))));
+}
+
+fn save(holding: LeaseRef, target: SaveTarget, len: usize) -> Command {
+    Command::Save(Box::new(Save { holding, target, value: "7".repeat(len).into() }))
+}
+
+fn short_step(number: usize, holding: LeaseRef) -> Command {
+    save(holding, SaveTarget::Step(named(number, 4)), 1)
+}
+
+fn signal(number: usize, holding: LeaseRef) -> Command {
+    Command::Signal(Box::new(Signal {
+        job: holding.job,
+        name: named(number, 12),
+        value: "true".into(),
+    }))
+}
+
+fn sleep(number: usize, holding: LeaseRef, timeout_ms: u64) -> Command {
+    Command::Wait(Box::new(Wait { holding, name: named(number, 12), timeout_ms, is_sleep: true }))
+}
+
+const SAVED_VALUES: &[Workload] = &[
+    ("a step", |fed| resume(fed, MANY, 1, short_step)),
+    ("20 steps", |fed| resume(fed, 200, 20, short_step)),
+    ("1,000 steps", |fed| resume(fed, 5, 1000, short_step)),
+    ("long steps", |fed| {
+        resume(fed, 100, 10, |n, it| save(it, SaveTarget::Step(named(n, 256)), 1000));
+    }),
+    ("checkpoints", |fed| {
+        resume(fed, MANY, 3, |n, it| save(it, SaveTarget::Checkpoint(n as u64 + 1), 30));
+    }),
+    ("a sleep", |fed| resume(fed, MANY, 1, |n, it| sleep(n, it, DAY_MS))),
+    ("timeouts", |fed| resume(fed, 50, 100, |n, it| sleep(n, it, 0))),
+    ("signals", |fed| resume(fed, 50, 100, signal)),
+    ("signals of completed jobs", |fed| {
+        resume(fed, 20, 100, signal);
+        fed.pass(LEASE_MS_DEFAULT);
+        fed.complete(0, 0).pass(0);
+    }),
+    ("forgotten steps", |fed| {
+        resume(fed, 200, 20, short_step);
+        fed.run((0..200).map(|n| Command::Cancel(Cancel { job: named(n, 26) })));
+        fed.act(200, |n| Action::RetryFrom {
+            job: named(n, 26),
+            from: Some(named(1, 4)),
+            dependencies: Dependencies::Await,
+        });
+    }),
+];
+
 /// The ways in which an attempt ends without success.
 const FAILURES: &[Workload] = &[
     ("errors", |fed| _ = fed.fail(1000, Retry::After(0))),
@@ -624,6 +679,11 @@ fn the_sizes_of_marks_holds_and_shortened_attempts_are_known() {
 #[test]
 fn the_sizes_of_the_longest_keys_are_known() {
     check(LONG_KEYS);
+}
+
+#[test]
+fn the_sizes_of_saved_values_are_known() {
+    check(SAVED_VALUES);
 }
 
 /// The memory and the snapshot size that admission counts.

@@ -1,0 +1,303 @@
+//! Jobs that resume: steps, checkpoints, waits and signals.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::{
+    ApiError,
+    fields::{Fields, missing},
+    jobs::work_id,
+    query,
+    schema::{DurationMs, with_worker},
+    settle::{finish, report},
+};
+use crate::queue::{
+    JobId, Rev, SAVED_VALUE_BYTES_MAX, StepName, Token, WAIT_TIMEOUT_MS_MAX, WaitStatus,
+};
+
+/// The largest integer that is exact in every JSON parser.
+const NUMBER_MAX: u64 = (1 << 53) - 1;
+
+/// `POST /work/save`.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+#[schemars(transform = with_worker)]
+pub struct SaveRequest {
+    /// The job's id.
+    pub work_id: JobId,
+    /// The token from the claim's response.
+    pub token: Token,
+    /// What to save.
+    #[serde(flatten)]
+    pub target: SaveTarget,
+    /// Any JSON, up to 256 KiB. A larger value fails the job.
+    pub value: Box<RawValue>,
+}
+
+/// A step or a checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum SaveTarget {
+    /// The result of a step.
+    Step {
+        /// The step's name. Its first value stays.
+        step: StepName,
+    },
+    /// A checkpoint.
+    Checkpoint {
+        /// The number of the job's last checkpoint plus 1.
+        #[schemars(range(min = 1))]
+        number: u64,
+    },
+}
+
+impl SaveRequest {
+    /// Reads a body.
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        report(body, |mut fields| {
+            let (work_id, token) = (work_id(&mut fields)?, fields.token()?);
+            let target = match (
+                fields.name("step", StepName::parse)?,
+                fields.integer("number", 0..=NUMBER_MAX)?,
+            ) {
+                (Some(step), None) => SaveTarget::Step { step },
+                (None, Some(number)) => SaveTarget::Checkpoint { number },
+                (None, None) => {
+                    return Err(missing(
+                        "step",
+                        "the step's name, or the `number` of a checkpoint",
+                    ));
+                }
+                _ => {
+                    return Err(ApiError::invalid(
+                        "number",
+                        "can't be combined with `step`; send one of them",
+                    ));
+                }
+            };
+            let value = fields.raw("value").map(ToOwned::to_owned);
+            finish::<Self>(fields)?;
+            Ok(Self {
+                work_id,
+                token,
+                target,
+                value: value.ok_or_else(|| missing("value", "any JSON, or null"))?,
+            })
+        })
+    }
+}
+
+/// The response to `save`.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct SaveResponse {
+    /// Always `saved`.
+    pub status: String,
+    /// The job's id.
+    pub work_id: JobId,
+    /// For a step: the value that was saved first. `null` for a checkpoint.
+    pub value: Box<RawValue>,
+    /// For a checkpoint: its number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub number: Option<u64>,
+    /// `true` if an earlier call already saved this; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub duplicate: bool,
+    /// The revision of this response.
+    pub rev: Rev,
+}
+
+/// `POST /work/wait`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(transform = with_worker, extend("required" = ["work_id", "token", "name"]))]
+pub struct WaitRequest {
+    /// The job's id.
+    pub work_id: JobId,
+    /// The token from the claim's response.
+    pub token: Token,
+    /// The name of the signal or the sleep.
+    pub name: StepName,
+    /// How long to wait. The first call with this name fixes the deadline. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<DurationMs>")]
+    pub timeout_ms: Option<u64>,
+    /// Whether to show the job as sleeping. A signal still wakes it. Default: `false`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub sleep: bool,
+}
+
+impl WaitRequest {
+    /// Reads a body.
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        let mut fields = Fields::of_body(body)?;
+        let request = Self {
+            work_id: work_id(&mut fields)?,
+            token: fields.token()?,
+            name: name(&mut fields)?,
+            timeout_ms: fields.duration_ms("timeout_ms", 0..=WAIT_TIMEOUT_MS_MAX)?,
+            sleep: fields.value("sleep", "true or false")?.unwrap_or(false),
+        };
+        finish::<Self>(fields).map(|()| request)
+    }
+}
+
+fn name(fields: &mut Fields<'_>) -> Result<StepName, ApiError> {
+    fields.name("name", StepName::parse)?.ok_or_else(|| missing("name", "the signal's name"))
+}
+
+/// The response to `wait`.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct WaitResponse {
+    /// After `waiting`, the job is released and the worker must stop it. Otherwise the worker still holds it.
+    pub status: WaitStatus,
+    /// The job's id.
+    pub work_id: JobId,
+    /// After `signalled`: the signal's value. Otherwise `null`.
+    pub value: Box<RawValue>,
+    /// `true` if an earlier call got the same response; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub duplicate: bool,
+    /// The revision of this response.
+    pub rev: Rev,
+}
+
+/// `POST /work/signal`.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct SignalRequest {
+    /// The job's id.
+    pub work_id: JobId,
+    /// The signal's name. A job takes one value for each name.
+    pub name: StepName,
+    /// Any JSON, up to 256 KiB. Default: `null`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<Box<RawValue>>,
+}
+
+impl SignalRequest {
+    /// Reads a body.
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        let mut fields = Fields::of_body(body)?;
+        let (work_id, name, value) =
+            (work_id(&mut fields)?, name(&mut fields)?, fields.raw("value"));
+        if let Some(bytes) =
+            value.map(|it| it.get().len()).filter(|bytes| *bytes > SAVED_VALUE_BYTES_MAX)
+        {
+            return Err(ApiError::too_large("value", bytes, SAVED_VALUE_BYTES_MAX));
+        }
+        fields.finish_of::<Self>().map(|()| Self {
+            work_id,
+            name,
+            value: value.map(ToOwned::to_owned),
+        })
+    }
+}
+
+/// The response to `signal`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SignalResponse {
+    /// Always `signalled`.
+    pub status: WaitStatus,
+    /// The job's id.
+    pub work_id: JobId,
+    /// `true` if the job already had this signal; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub duplicate: bool,
+    /// The revision of this response.
+    pub rev: Rev,
+}
+
+/// The query of `GET /work/saved/{work_id}`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema)]
+pub struct SavedQuery {
+    /// The token of the job's present lease. Required without the scope `read`.
+    pub token: Option<Token>,
+    /// Leaves out the steps and waits with other names, and the checkpoint's value.
+    pub name: Option<StepName>,
+}
+
+impl SavedQuery {
+    /// Reads a query.
+    pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
+        let kinds = query::NonStringParameters {
+            numbers: &["token"],
+            ..query::NonStringParameters::default()
+        };
+        let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
+        let mut fields = Fields::of_parameters(&parameters)?;
+        let token = fields.has("token").then(|| fields.token()).transpose()?;
+        let name = fields.name("name", StepName::parse)?;
+        fields.finish_of::<Self>().map(|()| Self { token, name })
+    }
+}
+
+/// The response to `GET /work/saved/{work_id}`. A completed job has no values.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct SavedResponse {
+    /// The job's id.
+    pub work_id: JobId,
+    /// The value of each saved step, by its name.
+    #[schemars(with = "BTreeMap<String, Box<RawValue>>")]
+    pub steps: BTreeMap<StepName, Box<RawValue>>,
+    /// The sleeps, waits and signals, by their names.
+    #[schemars(with = "BTreeMap<String, SavedWait>")]
+    pub waits: BTreeMap<StepName, SavedWait>,
+    /// The value of the last checkpoint, or `null`.
+    pub checkpoint: Box<RawValue>,
+    /// The number of the last checkpoint; 0 if there is none.
+    pub number: u64,
+    /// The revision of this response.
+    pub rev: Rev,
+}
+
+/// A sleep, a wait, or a signal that came before its wait.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct SavedWait {
+    /// Its state.
+    pub status: WaitStatus,
+    /// The signal's value, or `null`.
+    pub value: Box<RawValue>,
+    /// Whether `wait` has returned this result. Later attempts can then skip that call.
+    pub read: bool,
+}
+
+/// What a job has saved, without the values of its steps and signals.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct SavedSummary {
+    /// The steps, oldest first.
+    pub steps: Vec<StepSummary>,
+    /// The sleeps, waits and signals, oldest first.
+    pub waits: Vec<WaitSummary>,
+    /// The name of the sleep or the signal that the job waits for now.
+    pub waiting_for: Option<StepName>,
+    /// The value of the last checkpoint, or `null`.
+    pub checkpoint: Box<RawValue>,
+    /// The number of the last checkpoint; 0 if there is none.
+    pub number: u64,
+    /// When that checkpoint was saved, in ms since the Unix epoch.
+    pub checkpoint_at_ms: Option<u64>,
+}
+
+/// A saved step.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StepSummary {
+    /// Its name.
+    pub name: StepName,
+    /// The size of its value, bytes.
+    pub bytes: usize,
+    /// When it was saved, in ms since the Unix epoch.
+    pub saved_at_ms: u64,
+}
+
+/// A sleep, a wait or a signal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WaitSummary {
+    /// Its name.
+    pub name: StepName,
+    /// Its state. A sleep that is over is `timed_out`.
+    pub status: WaitStatus,
+    /// Whether it is a sleep.
+    pub sleep: bool,
+    /// While it lasts: its deadline, if it has one, in ms since the Unix epoch.
+    pub until_ms: Option<u64>,
+}
