@@ -12,7 +12,7 @@ from typing import Any
 
 import quorate
 
-NODES, ENOUGH, RATE = 10, 9, 0.5
+NODES, ENOUGH, BATCHES, RATE = 10, 9, 4, 0.5
 #: What the data of all nodes say, about.
 TRUTH = [3.0, -1.0, 2.0]
 
@@ -29,12 +29,21 @@ def jobs_of(run: str, left: int, weights: list[float]) -> list[dict[str, Any]]:
     return [*work, joined | {"depends_on": gradients, "depends_min": ENOUGH}]
 
 
+def gradient_of_batch(weights: list[float]) -> list[float]:
+    """Return the gradient for one batch of data. In a real model, this takes most of the time."""
+    return [weight - truth + random.gauss(0, 0.2) for weight, truth in zip(weights, TRUTH, strict=True)]
+
+
 def node(shard: int, *, lies: bool = False) -> quorate.Worker:
-    """Return a node that has one part of the data."""
+    """Return a node that has one part of the data. Its replacement continues after the last finished batch."""
 
     @quorate.worker("gradients", capacity={"shard": str(shard)})
     def gradient(job: quorate.Claimed) -> list[float]:
-        found = [weight - truth + random.gauss(0, 0.1) for weight, truth in zip(job.payload, TRUTH, strict=True)]
+        at = job.last_checkpoint() or {"batch": 0, "sum": [0.0] * len(TRUTH)}
+        for batch in range(at["batch"], BATCHES):
+            pairs = zip(at["sum"], gradient_of_batch(job.payload), strict=True)
+            job.checkpoint(at := {"batch": batch + 1, "sum": [sum(it) for it in pairs]})
+        found = [it / BATCHES for it in at["sum"]]
         return [-20 * it for it in found] if lies else found
 
     return gradient

@@ -9,6 +9,7 @@ from importlib import import_module
 
 import django
 import pytest
+from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import transaction
@@ -174,6 +175,22 @@ def test_a_task_finishes_without_raising(hangs):
     with running(app.worker()):
         app.client.add({"django_task": path, "args": [hangs]}, type=path, max_attempts=1, run_max=2).wait(60)
     assert seen == ["FAILED"]
+
+
+@task
+async def nap():
+    job = quorate.current_job()
+    first = await sync_to_async(job.step)("token", lambda: job.token)
+    await sync_to_async(job.sleep)("nap", 0.2)
+    return job.token > first
+
+
+def test_a_wait_in_the_last_attempt_does_not_finish_the_task():
+    seen, path = [], "django_cases.nap"
+    signals.task_finished.connect(lambda task_result, **_: seen.append(task_result.status), weak=False)
+    with running(app.worker()):
+        assert app.client.add({"django_task": path}, type=path, max_attempts=1).result(60) is True
+    assert seen == ["SUCCESSFUL"]
 
 
 def test_colliding_keys_and_a_wrong_type_are_refused():

@@ -87,6 +87,18 @@ def test_a_round_waits_for_no_dead_node_and_trusts_no_liar(example):
     assert weights == pytest.approx(training.TRUTH, abs=0.2)
 
 
+def test_a_training_node_resumes_after_its_last_batch(client, example, monkeypatch):
+    training = example("training")
+    monkeypatch.setattr(training, "gradient_of_batch", lambda _: [4, 4, 4])
+    added = client.add([0, 0, 0], queue="resumed-gradients")
+    [job] = client.claim("resumed-gradients")
+    job.checkpoint({"batch": training.BATCHES - 1, "sum": [0, 4, 8]})
+    job.release()
+    [job] = client.claim("resumed-gradients")
+    job.complete(training.node(0)(job))
+    assert added.result(20) == [1, 2, 3]
+
+
 def test_four_prompts_go_to_four_devices(client, example):
     devices = example("devices")
 

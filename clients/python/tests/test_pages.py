@@ -1,8 +1,9 @@
-"""The programs of `docs/python-*.md` and `examples/shop`, run as they stand."""
+"""The programs of `docs/python-*.md`, `docs/resume.md` and `examples/shop`, run as they stand."""
 
 import json
 import os
 import re
+import shlex
 import socket
 import subprocess
 import sys
@@ -56,7 +57,7 @@ def program(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))
     yield write
-    for name in ("album", "errors", "federation", "hooks", "nightly", "shop", "traces", "uploads"):
+    for name in ("album", "errors", "federation", "hooks", "nightly", "orders", "shop", "traces", "uploads"):
         sys.modules.pop(name, None)
 
 
@@ -211,6 +212,38 @@ def test_schedules(program, quorate_server):  # noqa: ARG001
     nightly.add_weekly()
     client = quorate.Client()
     assert client.get(client.run_schedule("weekly").id).payload == {"kind": "visits"}
+
+
+def test_the_training_loop_survives_more_deaths_than_it_has_attempts(program, quorate_server):
+    program("resume.md")
+    client, epochs = quorate.Client(quorate_server), 16
+    job = client.add({"epochs": epochs}, type="train", max_attempts=2, lease=60)
+    for is_last in (False, False, True):
+        saved = client.saved(job.id).number
+        with subprocess.Popen([sys.executable, "-m", "quorate", "worker", "trainer:app"], stdout=subprocess.PIPE) as worker:
+            try:
+                until(lambda: client.get(job.id).has_ended or (not is_last and client.saved(job.id).number > saved))  # noqa: B023
+            finally:
+                worker.kill()
+            assert int(worker.stdout.readline().split()[1]) >= saved
+    assert (job.result(0), job.wait(0).attempt) == (3 - 3 / 2**epochs, 1)
+
+
+def test_the_order_waits_for_its_approval(program, own_server, quorate_worker, capsys):
+    program("resume.md")
+    import orders
+
+    with orders.app.inline():
+        assert orders.order.add("harp").result() == "not approved"
+    assert capsys.readouterr().out == "reserving harp\nrestocking one harp\n"
+    quorate_worker(orders.app.worker())
+    job = orders.order.options(id="order-17").add("piano")
+    until(lambda: orders.app.client.get(job.id).state == "scheduled")
+    why, signal = re.findall(r"^queue (\w+ order-17.*)$", (REPOSITORY / "docs/resume.md").read_text(), re.MULTILINE)
+    assert "approval" in own_server.operate(*shlex.split(why))
+    own_server.operate(*shlex.split(signal))
+    assert job.result(20) == "approved by ann"
+    assert capsys.readouterr().out == "reserving piano\nshipping one piano\n"
 
 
 def test_fastapi(program, command, address):

@@ -64,6 +64,17 @@ def test_one_trace_has_the_add_and_all_attempts(server):
     }
 
 
+def test_a_wait_is_no_error_of_its_span(server):
+    app, exporter, provider = quorate.App(server.address), InMemorySpanExporter(), TracerProvider()
+    provider.add_span_processor(BatchSpanProcessor(exporter))
+    quorate.otel.instrument(app, tracer_provider=provider)
+    task = app.task(queue="traced-wait", type="nap", max_attempts=1)(lambda: quorate.current_job().sleep("nap", 0.1))
+    with running(app.worker()):
+        task.add().result(60)
+    assert [it.status.is_ok for it in exporter.get_finished_spans()] == [True] * 3
+    provider.shutdown()
+
+
 def test_another_propagator_adds_only_trace_tags(monkeypatch):
     monkeypatch.setattr(propagate, "inject", lambda carrier: carrier.update(b3="1"))
     quorate.otel.instrument(app := quorate.App(), tracer_provider=TracerProvider())
@@ -94,6 +105,7 @@ sentry_sdk.set_tag("region", "eu")
 
 @app.task(queue="sentry", max_attempts=1)
 async def coroutine():
+    await quorate.current_job().sleep("not an error", 0.1)
     sentry_sdk.set_tag("region", sentry_sdk.get_isolation_scope()._tags["region"] + "2")
     raise KeyError
 

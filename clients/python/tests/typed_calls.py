@@ -37,3 +37,18 @@ async def check() -> None:
     send.options(unique="a", on_duplicate="merge")  # type: ignore[arg-type]
     send.options(dely=1)  # type: ignore[call-arg]
     count.add(send.add("a").output)  # type: ignore[arg-type]
+
+
+async def download(address: str) -> bytes:
+    return address.encode()
+
+
+async def check_steps(job: quorate.Claimed, other: quorate.AsyncClaimed) -> int:
+    assert_type(job.step("a", send, "a", subject="b"), int)
+    assert_type(await other.step("a", download, "a"), bytes)
+    assert_type(await other.step("a", send, "a"), int)
+    assert_type(job.last_checkpoint(type=int), int | None)
+    assert_type(await other.wait_for("a", 1, type=list[str]), list[str])
+    job.step("a", send, 1)  # type: ignore[arg-type]
+    with job:
+        return 1

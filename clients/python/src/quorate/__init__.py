@@ -25,12 +25,15 @@ from .errors import (
     Refuse,
     Retry,
     StaleToken,
+    Suspended,
     TooLarge,
     Unreachable,
+    WaitTimedOut,
     WrongState,
 )
 from .jobs import Ability, Attempt, Backoff, Dependency, Job, JobOptions
 from .queues import Queue, QueueSettings
+from .saved import Saved, SavedSummary, SavedWait
 from .schedules import Schedule, ScheduleOptions
 from .worker import Worker, current_job, worker
 
@@ -67,12 +70,17 @@ __all__ = [
     "QuorateError",
     "Refuse",
     "Retry",
+    "Saved",
+    "SavedSummary",
+    "SavedWait",
     "Schedule",
     "ScheduleOptions",
     "StaleToken",
+    "Suspended",
     "Task",
     "TooLarge",
     "Unreachable",
+    "WaitTimedOut",
     "Worker",
     "WrongState",
     "current_job",

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import builtins
 from asyncio import AbstractEventLoop
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import Context
-from functools import cached_property
+from functools import cached_property, partial
 from types import TracebackType
-from typing import Any, Protocol, Self
+from typing import Any, ParamSpec, Protocol, Self, TypeVar, overload
 
 from ._clock import monotonic
+from ._context import running_job
 from ._failures import as_text, described, failure
 from ._heartbeat import BUSY
 from ._ids import new_id
@@ -20,10 +22,15 @@ from ._json import encoded
 from ._leases import Leases
 from ._logs import log_failure
 from ._results import with_note
+from ._saved_values import loaded
 from ._servers import Settings
+from ._steps import Steps, is_suspension
 from ._threads import SerialThread
-from .errors import JobEnded, QuorateError, Refuse, Retry
+from .errors import JobEnded, QuorateError, Refuse, Retry, WaitTimedOut
 from .jobs import Dependency, Job, Seconds, as_pause, as_sent, has_succeeded, milliseconds
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 #: The most bytes of a progress.
 _PROGRESS_MAX = 256 << 10
@@ -45,6 +52,8 @@ class ClientProtocol(Protocol):
 
     async def wait(self, id: str, timeout: Seconds | None = None) -> Job:
         """Return a job once it has ended."""
+
+    def _send_fenced(self, method: str, path: str, body: bytes) -> Awaitable[dict[str, Any]]: ...
 
     def _complete(self, end: bytes) -> Awaitable[object]: ...
 
@@ -106,6 +115,10 @@ class AsyncClaimed:
     _log_context: Context | None = None
     _on_final_failure: tuple[Callable[[BaseException], object], ...] = ()
     _error_text: str | None = None
+    #: Made by its first step, checkpoint or wait.
+    _steps: Steps | None = None
+    #: Whether its next step or checkpoint releases it, because its worker is stopping.
+    _is_draining = False
 
     def __init__(self, client: ClientProtocol, raw: Mapping[str, Any]) -> None:
         self._client = client
@@ -170,6 +183,8 @@ class AsyncClaimed:
 
     def _is_final(self, error: BaseException) -> bool:
         """Return whether no attempt follows this error."""
+        if self._resumes:
+            return False
         return isinstance(error, Refuse) or self._was_last_attempt or 0 < self._max_attempts <= self.attempt
 
     async def release(
@@ -192,6 +207,70 @@ class AsyncClaimed:
         check_progress(progress)
         self._progress = progress
         self._leases.progress(self.token, progress)
+
+    @overload
+    async def step(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
+    @overload
+    async def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
+    async def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Call a function and save its result. Later attempts get that result without the call.
+
+        The return annotation converts the result, as for a task. If the worker dies before the save, the function runs again.
+        """
+        return await self._use_steps().step(name, partial(function, *args, **kwargs), is_async=True)
+
+    async def checkpoint(self, value: Any) -> None:
+        """Save how far the job is, in place of its last checkpoint: JSON, a dataclass or a model, of up to 256 KiB."""
+        await self._use_steps().checkpoint(value)
+
+    @overload
+    async def last_checkpoint(self) -> Any: ...
+    @overload
+    async def last_checkpoint(self, *, type: builtins.type[T]) -> T | None: ...
+    async def last_checkpoint(self, *, type: Any = None) -> Any:
+        """Return the last checkpoint, as JSON or converted to `type`; `None` if there is none."""
+        return await self._use_steps().last_checkpoint(type)
+
+    async def sleep(self, name: str, duration: Seconds) -> None:
+        """Release the job for this long. Its function then starts again, and passes this call."""
+        await self._use_steps().wait(name, milliseconds("duration", duration), is_sleep=True)
+
+    @overload
+    async def wait_for(self, name: str, timeout: Seconds | None = None) -> Any: ...
+    @overload
+    async def wait_for(self, name: str, timeout: Seconds | None = None, *, type: builtins.type[T]) -> T: ...
+    async def wait_for(self, name: str, timeout: Seconds | None = None, *, type: Any = None) -> Any:
+        """Return a signal's value, as JSON or converted to `type`. Raises `WaitTimedOut`.
+
+        Until the signal comes, the job is released. Its function then starts again.
+        """
+        over = await self._use_steps().wait(name, None if timeout is None else milliseconds("timeout", timeout), is_sleep=False)
+        if over["status"] == "timed_out":
+            raise WaitTimedOut(f"the signal {name!r} didn't come in time")
+        return loaded(over["value"], type)
+
+    def _use_steps(self) -> Steps:
+        # `setdefault` is atomic, and several threads may start their first steps at once.
+        steps: Steps = self._steps or vars(self).setdefault("_steps", Steps(self))
+        return steps
+
+    def _send(self, method: str, path: str, body: bytes) -> Awaitable[dict[str, Any]]:
+        return self._client._send_fenced(method, path, body)
+
+    def _pause(self, seconds: float) -> Awaitable[None]:
+        return self._client._io.sleep(seconds)
+
+    def _announce_save(self) -> None:
+        if self._max_attempts != 1:
+            self._leases.announce_save(self.token)
+
+    @property
+    def _resumes(self) -> bool:
+        """Whether the attempt is over, but doesn't count: it was released for a wait or a drain, or lost after a new save."""
+        if self._steps is None or self._failure is not None or self._has_timed_out:
+            return False
+        is_lost = self.lost in ("lost", "expired") and self._max_attempts != 1
+        return self._steps.calls.end is not None or (is_lost and self._steps.saves.has_advanced)
 
     async def _note(self, note: dict[str, str]) -> None:
         """Say in the job's progress that its result is changed, before the job ends. Nothing here fails the job."""
@@ -261,6 +340,8 @@ class AsyncClaimed:
         self._leases.drop(self.token)
 
     def _lose(self, why: str, at_limit: bool) -> None:
+        if self._steps is not None and why == "lost" and not at_limit and self._steps.calls.defers_loss():
+            return
         self._has_timed_out, self.lost = at_limit, why
         if at_limit:
             log_failure(self, "has reached its run_max", TimeoutError(f"{self.type}: the time limit (`run_max`) was reached"))
@@ -281,10 +362,11 @@ class AsyncClaimed:
             is_waiting = self._leases.shared.run_states[self._slot] == self.token
             self._leases.requeue(self.token, {"reason": reason, "unstarted": is_waiting})
 
-    async def _end_with(self, error: BaseException | None) -> None:
-        """End the job as its function or block ended, unless that has done so itself."""
+    async def _end_with(self, error: BaseException | None) -> bool:
+        """End the job as its block ended, unless that has done so itself. Returns whether the block absorbs the error."""
         if self.is_settled or self.lost is not None:
-            return
+            # A worker's function must unwind to its end.
+            return self._steps is not None and is_suspension(error) and running_job() is not self
         if error is None:
             await self.complete()
         elif isinstance(error, Exception):
@@ -292,13 +374,16 @@ class AsyncClaimed:
         else:
             # Ctrl-C, or the end of the program or the task: no time to wait.
             self._leave(described(error, self._masked))
+        return False
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
-        """End the job: completed, or failed with the error of the block, which goes on."""
-        await self._end_with(error)
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None
+    ) -> bool | None:
+        """End the job: completed, or failed with the error of the block, which goes on. A wait only leaves the block."""
+        return await self._end_with(error)
 
     def __repr__(self) -> str:
         return f"<claimed job {self.id}, token {self.token}>"

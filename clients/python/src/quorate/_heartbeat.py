@@ -7,6 +7,7 @@ sources that `_leases` names, without the rest of the package.
     in:   {"access": {"servers": ["http://…"], …}, "node_id": "w1", "parent": 4711, "shared": 5}    first; see `main`
           {"hold": [["job", 17, 30.0, 5.2, …], …]}    the first fields of `_Lease`
           {"drop": [17, …]}    {"progress": [17, {"any": "JSON"}]}
+          {"saves": 17}                        the job saves steps or checkpoints
           {"echo": 17}                         comes back once no earlier progress can be sent any more
           {"end": ["job", 17, {…}]}            with the `error` of a failed attempt, or the fields of a release
           {"may_kill": true}                   the process only works on jobs, and ends when one blocks it beyond its limit
@@ -49,6 +50,8 @@ _WAIT_FRACTION, _WAIT_MAX = 1 / 4, 20.0
 _UNSUPPORTED_RETRY_DELAY = 60.0
 #: The most leases of one request.
 _ITEMS_MAX = 1000
+#: How long a dead worker's last heartbeat has to reach a server, s. If it doesn't, the leases just expire.
+_LAST_HEARTBEAT_DELAY = 0.2
 
 #: How often the shared memory is read, and how often the claim of a blocked worker is repeated, s.
 _POLL_INTERVAL, _RETRY_INTERVAL = 0.1, 0.3
@@ -101,6 +104,8 @@ class _Lease:
     notified_at: float = _NEVER
     progress: Any = None
     has_progress: bool = False
+    #: Whether its attempt may have saved a step or a checkpoint.
+    saves: bool = False
 
     def postpone_heartbeat(self, sent_at: float) -> None:
         """Note that a call extends it, so that no heartbeat is due for a while, unless progress waits for one."""
@@ -165,6 +170,8 @@ class Heartbeater:
                 self._leases[lease.token] = lease
             for token in command.get("drop", ()):
                 self._leases.pop(token, None)
+            if command.get("saves") in self._leases:
+                self._leases[command["saves"]].saves = True
             if "progress" in command:
                 token, progress = command["progress"]
                 if (held := self._leases.get(token)) is not None:
@@ -193,15 +200,24 @@ class Heartbeater:
             held, self._leases, self._lost = list(self._leases.values()), {}, {}
             self._gives_up_at = monotonic() + _SHUTDOWN_TIMEOUT
         self._take_over_claims(0, _NEVER, _GONE)
+        has_saves = False
         # A job that may have ended the process goes last, or the next worker could get it while others still count as held.
         for lease in sorted(held, key=self._is_running):
             if self._is_waiting(lease):
                 self._end(lease.job, lease.token, {"reason": _GONE, "unstarted": True})
             elif self._has_killed and lease.slot is not None and not lease.runs_once:
                 self._end(lease.job, lease.token, {"reason": _KILLED})
+            elif lease.saves:
+                has_saves = True
             else:
                 self._end(lease.job, lease.token, {"error": _KILLED if self._has_killed else _DIED})
         self._requests.wait()
+        if has_saves:
+            # A reported failure always counts, but a lost attempt that has advanced doesn't. The servers end the remaining
+            # leases when the end of this process cuts a waiting heartbeat.
+            connection, waits = HeartbeatConnection(self._access), {"wait_ms": round(_WAIT_MAX * 1000)}
+            threading.Thread(target=self._extend, args=(connection, [], waits, _WAIT_MAX), daemon=True).start()
+            time.sleep(_LAST_HEARTBEAT_DELAY)
 
     def _end(self, job: str, token: int, end: Message) -> None:
         """Have a job requeued: as a failed attempt if `end` has an `error`, else by a release."""

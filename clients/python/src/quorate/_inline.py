@@ -7,6 +7,7 @@ import inspect
 import json
 import sys
 import threading
+from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -22,18 +23,21 @@ from ._failures import failure
 from ._handles import AsyncAdded, AsyncClaimed, check_progress
 from ._hooks import has_django
 from ._ids import new_id
+from ._inline_saves import InlineSaves
 from ._io import has_loop
 from ._json import encoded
 from ._pins import TrustStore
 from ._results import cut, with_note
 from ._servers import Settings
+from ._steps import is_suspension
 from ._tags import TRACE_TAGS
 from ._token import AccessToken
 from ._validation import RESULT_MAX, invalid, validated
 from .aio import AsyncClient
 from .client import Claimed
-from .errors import IdConflict, JobEnded, QuorateError, TooLarge
+from .errors import IdConflict, JobEnded, NotFound, QuorateError, TooLarge
 from .jobs import Job, JobOptions, Seconds, as_sent, milliseconds
+from .saved import Saved
 
 #: A chain of jobs counts as endless at this depth, and a job after this many snoozes.
 _DEPTH_MAX, _SNOOZES_MAX = 200, 1000
@@ -61,10 +65,13 @@ class _Chain:
 class InlineClient(AsyncClient):
     """A client that records each job as it is added, and with `run` also does it."""
 
-    def __init__(self, function_for: Callable[[AsyncClaimed], Callable[[Any], Any]], *, run: bool) -> None:
+    def __init__(
+        self, function_for: Callable[[AsyncClaimed], Callable[[Any], Any]], *, run: bool, signals: Mapping[str, Any]
+    ) -> None:
         self._set_up(Settings((), AccessToken(""), TrustStore.of(None), 30.0, 3.0), None)
         self._function_for, self._runs = function_for, run
         self._jobs: dict[str, Job] = {}
+        self._saves: dict[str, InlineSaves] = defaultdict(lambda: InlineSaves(signals))
         #: What a repeated add must match, by id.
         self._contents: dict[str, dict[str, Any]] = {}
         #: The jobs that wait for their dependencies, each with its depth, and the ids of the running jobs.
@@ -158,6 +165,19 @@ class InlineClient(AsyncClient):
         """Return a job that was added."""
         return self._jobs.get(id)
 
+    async def signal(self, id: str, name: str, value: Any = None) -> None:
+        """Store a signal for a job's later wait."""
+        self._saves_of(id).signal(name, value)
+
+    async def saved(self, id: str) -> Saved:
+        """Return what a job has saved. A test also gets the values of a completed job."""
+        return Saved.of(self._saves_of(id).read())
+
+    def _saves_of(self, id: str) -> InlineSaves:
+        if id not in self._jobs:
+            raise NotFound(404, {"error": f"job {id} is unknown within `inline()`", "code": "not_found"})
+        return self._saves[id]
+
     async def wait(self, id: str, timeout: Seconds | None = None) -> Job:
         """Return a job that was done. Another thread or asyncio task may still be running it."""
         until = inf if timeout is None else monotonic() + milliseconds("timeout", timeout) / 1000
@@ -176,7 +196,7 @@ class InlineClient(AsyncClient):
             job._progress = job._raw.get("progress")
             job.ends_at, job.chain, job.depth = monotonic() + limit, chain, depth
             try:
-                text = encoded(result := await self._call(job))
+                text = encoded(result := await self._call_until_suspended(job))
                 if job.is_late:
                     raise TimeoutError(f"{job.type}: the time limit of {limit:g} s (`run_max`) was reached")
                 if not job.is_snoozed and (job._failure is None or job._is_final(job._failure)):
@@ -189,6 +209,16 @@ class InlineClient(AsyncClient):
             snoozes += job.is_snoozed
             attempt += not job.is_snoozed
         raise chain.abort(f"{raw['work_type']} seems to be in an endless loop, after {snoozes} snoozes")
+
+    async def _call_until_suspended(self, job: InlineJob) -> Any:
+        try:
+            return await self._call(job)
+        except BaseException as error:
+            if not is_suspension(error):
+                raise
+        if job._failure is not None:
+            raise job._failure
+        return None
 
     async def _call(self, job: InlineJob) -> Any:
         function = self._function_for(job)
@@ -309,6 +339,23 @@ class InlineJob(AsyncClaimed):
         """Keep a progress for the next attempt."""
         check_progress(progress)
         self._progress = progress
+
+    async def _send(self, method: str, path: str, body: bytes) -> dict[str, Any]:
+        if self.is_late:
+            raise TimeoutError(f"{self.type}: the time limit (`run_max`) was reached")
+        saves = cast(InlineClient, self._client)._saves[self.id]
+        if method == "GET":
+            return saves.read()
+        if path == "/work/fail":
+            await self._end(path, json.loads(body))
+            return {}
+        return (saves.save if path == "/work/save" else saves.wait)(json.loads(body))
+
+    def _announce_save(self) -> None:
+        pass  # It has no lease.
+
+    def _settle(self, response: Mapping[str, Any] | None = None) -> None:  # noqa: ARG002
+        self.is_settled = True
 
     async def _note(self, note: dict[str, str]) -> None:
         self._progress = with_note(self._progress, self.attempt, note)

@@ -126,6 +126,11 @@ class Leases:
         with self._lock:
             self._send({"progress": [token, progress]})
 
+    def announce_save(self, token: int) -> None:
+        """Note that a job saves values, so that the death of this process may not count as an attempt."""
+        with self._lock:
+            self._send({"saves": token})
+
     @contextmanager
     def echo(self, token: int) -> Iterator[threading.Event]:
         """Return an event that is set once the heartbeat process sends no other progress of a job than the latest."""

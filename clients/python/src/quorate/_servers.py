@@ -248,11 +248,18 @@ class ServerPool:
             server.close()
 
     async def call(
-        self, method: str, path: str, body: bytes = b"", *, waits: float = 0.0, timeout: float | None = None
+        self,
+        method: str,
+        path: str,
+        body: bytes = b"",
+        *,
+        waits: float = 0.0,
+        timeout: float | None = None,
+        final: Sequence[str] = (),
     ) -> dict[str, Any]:
         """Return a server's response, trying again until `timeout` is up, by default that of the settings.
 
-        `waits` is how many seconds the call itself asks the server to wait.
+        `waits` is how many seconds the call itself asks the server to wait. Errors with a code in `final` aren't retried.
         """
         if not (method.isalpha() and path.isascii() and path.isprintable()) or " " in path or path[:1] != "/":
             raise ValueError(f"{method} {path!r} isn't a call of the API: quote what isn't part of the path itself")
@@ -306,7 +313,7 @@ class ServerPool:
                         parsed["error"] = f"{parsed.get('error')} {access.advice()}"
                     last = refusal = api_error(response.status, parsed)
                     was_sent |= refusal.applied == "unknown"
-                    if not refusal.retryable:
+                    if not refusal.retryable or refusal.code in final:
                         raise refusal
                     is_unavailable = refusal.code in _SERVER_UNAVAILABLE
                     if is_unavailable:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import builtins
+import json
 import os
 import threading
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from types import TracebackType
 from typing import Any, Literal, Self, Unpack
@@ -16,6 +17,7 @@ from ._add_order import earlier_adds, in_flight, wait_for_adds
 from ._batches import AsyncBatcher, Batcher, BlockingBatcher, ItemResult, as_item, bytes_max, send_bisecting
 from ._clock import monotonic
 from ._context import running_job
+from ._fenced_calls import SHORTAGES
 from ._handles import AsyncAdded, AsyncClaimed
 from ._ids import new_id
 from ._io import BlockingIO, EventLoopIO, IOBackend
@@ -25,12 +27,14 @@ from ._logs import log
 from ._merges import MergeWarnings
 from ._process_local import ProcessLocal
 from ._progress import ProgressBar
+from ._saved_values import dumped
 from ._servers import ServerPool, Settings
 from ._token import AccessToken
 from .bulk import ErrorGroup, JobChanges, JobFilter, as_change, as_query, as_where
 from .errors import ApiError, InvalidArgument, NotFound, QueueFull, QuorateError, StaleToken, api_error, needs_newer_log
 from .jobs import ENDED, Ability, Job, JobOptions, Seconds, as_sent, milliseconds
 from .queues import Queue, QueueSettings, as_settings, queue_path
+from .saved import Saved
 from .schedules import Schedule, ScheduleOptions, as_schedule, path
 
 #: How long one request waits for a job, or for the end of one, s: the servers' longest.
@@ -255,10 +259,25 @@ class AsyncClient:
         """End a job that has not ended. Its worker is notified."""
         await self.call("POST", "/work/cancel", {"work_id": id})
 
-    async def retry(self, id: str, *, ignore_dependencies: bool = False) -> None:
-        """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete."""
-        more = {"ignore_dependencies": True} if ignore_dependencies else {}
+    async def retry(self, id: str, *, ignore_dependencies: bool = False, fresh: bool = False, from_: str | None = None) -> None:
+        """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete.
+
+        It resumes from what it has saved. `fresh` forgets all of that; `from_` forgets this name and everything saved later.
+        """
+        given = {"ignore_dependencies": ignore_dependencies, "fresh": fresh, "from": from_}
+        more = {name: it for name, it in given.items() if it not in (None, False)}
         await self.call("POST", "/work/retry", {"work_id": id, "request_id": new_id(), **more})
+
+    async def signal(self, id: str, name: str, value: Any = None) -> None:
+        """Send a value to a job's present or later `wait_for`.
+
+        Raises `IdConflict` if the job has this signal with another value, and `WrongState` if the signal is too late.
+        """
+        await self.call("POST", "/work/signal", {"work_id": id, "name": name, "value": json.loads(dumped(value))})
+
+    async def saved(self, id: str) -> Saved:
+        """Return the values that a job has saved. Raises `NotFound`."""
+        return Saved.of(await self.call("GET", f"/work/saved/{quote(id, safe='')}"))
 
     async def change(self, id: str, **changes: Unpack[JobChanges]) -> None:
         """Change a job that nobody holds."""
@@ -406,6 +425,10 @@ class AsyncClient:
             if self._pause_warning.acquire(blocking=False):
                 log.warning("`pause_share` is ignored until all servers are upgraded: %s", refusal)
         return await self._end(path, {name: value for name, value in end.items() if name != "pause_share_ms"})
+
+    def _send_fenced(self, method: str, path: str, body: bytes) -> Awaitable[dict[str, Any]]:
+        """Make a call for a job that resumes. A shortage raises at once, because it may only end when jobs finish."""
+        return self._sessions.get().servers.call(method, path, body, final=SHORTAGES)
 
     async def _complete(self, end: bytes) -> None:
         for added in (await self._sessions.get().completes.put(end)).get("then", ()):

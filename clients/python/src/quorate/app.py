@@ -467,15 +467,16 @@ class App:
         return hook
 
     @contextmanager
-    def inline(self, *, run: bool = True) -> Iterator[list[Job]]:
+    def inline(self, *, run: bool = True, signals: Mapping[str, Any] | None = None) -> Iterator[list[Job]]:
         """Have `add` run tasks at once and in this process, until the block ends: for tests that need no server.
 
         The block gets the list of added jobs. With `run=False`, jobs are only recorded there.
+        Sleeps pass at once. A wait gets the value that `signals` has for its name, or times out at once.
         A task that fails is tried again without a pause; `add` raises what its last attempt raises. No client of the
         process, or of a Python program that it starts, reaches a server meanwhile, except for that of the fixture
         `quorate_server`: their calls raise `QuorateError`.
         """
-        made = InlineClient(self._function_for, run=run)
+        made = InlineClient(self._function_for, run=run, signals=signals or {})
         before, self._clients = self._clients, (made, Client._of(made))
         try:
             with _testing.instead(""):

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import builtins
 import os
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import cached_property
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property, partial
 from types import TracebackType
-from typing import Any, Literal, Self, Unpack
+from typing import Any, Literal, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
 from ._handles import AsyncAdded, AsyncClaimed
 from ._io import in_a_loop, run
@@ -16,7 +16,11 @@ from .bulk import ErrorGroup, JobChanges, JobFilter
 from .errors import JobEnded
 from .jobs import Ability, Dependency, Job, JobOptions, Seconds, has_succeeded
 from .queues import Queue, QueueSettings
+from .saved import Saved
 from .schedules import Schedule, ScheduleOptions
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 class Added:
@@ -104,12 +108,46 @@ class Claimed:
         """Report how far the job is: any JSON of up to 256 KiB."""
         self._claimed.progress(progress)
 
+    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Call a function and save its result. Later attempts get that result without the call.
+
+        The return annotation converts the result, as for a task. If the worker dies before the save, the function runs again.
+        """
+        return cast(T, run(self._claimed._use_steps().step(name, partial(function, *args, **kwargs), is_async=False)))
+
+    def checkpoint(self, value: Any) -> None:
+        """Save how far the job is, in place of its last checkpoint: JSON, a dataclass or a model, of up to 256 KiB."""
+        run(self._claimed.checkpoint(value))
+
+    @overload
+    def last_checkpoint(self) -> Any: ...
+    @overload
+    def last_checkpoint(self, *, type: builtins.type[T]) -> T | None: ...
+    def last_checkpoint(self, *, type: Any = None) -> Any:
+        """Return the last checkpoint, as JSON or converted to `type`; `None` if there is none."""
+        return run(self._claimed.last_checkpoint(type=type))
+
+    def sleep(self, name: str, duration: Seconds) -> None:
+        """Release the job for this long. Its function then starts again, and passes this call."""
+        run(self._claimed.sleep(name, duration))
+
+    @overload
+    def wait_for(self, name: str, timeout: Seconds | None = None) -> Any: ...
+    @overload
+    def wait_for(self, name: str, timeout: Seconds | None = None, *, type: builtins.type[T]) -> T: ...
+    def wait_for(self, name: str, timeout: Seconds | None = None, *, type: Any = None) -> Any:
+        """Return a signal's value, as JSON or converted to `type`. Raises `WaitTimedOut`.
+
+        Until the signal comes, the job is released. Its function then starts again.
+        """
+        return run(self._claimed.wait_for(name, timeout, type=type))
+
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
-        """End the job: completed, or failed with the error of the block, which goes on."""
-        run(self._claimed._end_with(error))
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> bool | None:
+        """End the job: completed, or failed with the error of the block, which goes on. A wait only leaves the block."""
+        return run(self._claimed._end_with(error))
 
     def __repr__(self) -> str:
         return repr(self._claimed)
@@ -201,9 +239,23 @@ class Client:
         """End a job that has not ended. Its worker is notified."""
         run(self._client.cancel(id))
 
-    def retry(self, id: str, *, ignore_dependencies: bool = False) -> None:
-        """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete."""
-        run(self._client.retry(id, ignore_dependencies=ignore_dependencies))
+    def retry(self, id: str, *, ignore_dependencies: bool = False, fresh: bool = False, from_: str | None = None) -> None:
+        """Put a job back that has ended. With `ignore_dependencies`, it runs even if its dependencies didn't complete.
+
+        It resumes from what it has saved. `fresh` forgets all of that; `from_` forgets this name and everything saved later.
+        """
+        run(self._client.retry(id, ignore_dependencies=ignore_dependencies, fresh=fresh, from_=from_))
+
+    def signal(self, id: str, name: str, value: Any = None) -> None:
+        """Send a value to a job's present or later `wait_for`.
+
+        Raises `IdConflict` if the job has this signal with another value, and `WrongState` if the signal is too late.
+        """
+        run(self._client.signal(id, name, value))
+
+    def saved(self, id: str) -> Saved:
+        """Return the values that a job has saved. Raises `NotFound`."""
+        return run(self._client.saved(id))
 
     def change(self, id: str, **changes: Unpack[JobChanges]) -> None:
         """Change a job that nobody holds."""

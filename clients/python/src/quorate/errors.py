@@ -119,6 +119,17 @@ class JobEnded(QuorateError):
         return JobEnded, (self.job,)
 
 
+class WaitTimedOut(QuorateError, TimeoutError):
+    """The signal of `wait_for` didn't come in time. Later attempts get the same timeout."""
+
+
+class Suspended(BaseException):
+    """Unwinds the function of a job that this worker no longer holds. Don't catch it.
+
+    The job was released for a wait or a drain, has lost its lease, or has exceeded the limits for saved values.
+    """
+
+
 class Refuse(Exception):
     """Raise this in a worker's function to end the job as failed, without another attempt."""
 

@@ -11,6 +11,7 @@ from typing import Any, Literal, TypedDict
 from ._multidicts import checked_multidicts, has_multidicts
 from ._tags import fit_trace_tags
 from ._unique import key_of
+from .saved import SavedSummary
 
 #: A time span: seconds, or a `timedelta`.
 Seconds = float | timedelta
@@ -200,11 +201,18 @@ class Job:
     share: str | None = None
     #: The source queue, if it was moved to a dead-letter queue.
     dead_letter_of: str | None = None
+    #: The sleep or signal that it waits for.
+    waiting_for: str | None = None
 
     @property
     def attempts(self) -> list[Attempt]:
         """Its recorded attempts, oldest first. A claim doesn't return them."""
         return [Attempt(it["attempt"], it.get("end"), it.get("error"), it.get("reason")) for it in self.raw.get("attempts", ())]
+
+    @property
+    def saved(self) -> SavedSummary | None:
+        """Its steps, waits and last checkpoint, if it has any. Only `get` and `wait` return them."""
+        return SavedSummary.of(self.raw["saved"]) if self.raw.get("saved") else None
 
     @property
     def has_ended(self) -> bool:
@@ -227,6 +235,7 @@ class Job:
             "tags",
             "share",
             "dead_letter_of",
+            "waiting_for",
         )
         known = {name: raw[name] for name in same if raw.get(name) is not None}
         return cls(id=raw["work_id"], type=raw.get("work_type", ""), raw=raw, **known)

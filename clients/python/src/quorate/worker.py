@@ -229,6 +229,7 @@ class _WorkerRun:
         """Claim nothing more. Any thread may call it, and a signal's handler."""
         if self._process != os.getpid():
             return  # A child has a copy of this, and its parent goes on.
+        self._start_drain()
         log.info("claiming no more jobs, finishing those under way (Ctrl-C or SIGTERM again: requeue them)")
         self._is_stopping = True
         if self._loop is not None:
@@ -240,6 +241,11 @@ class _WorkerRun:
         """Requeue all jobs, none of them with a counted attempt."""
         self._end_drain()
         self._leave_all()
+
+    def _start_drain(self) -> None:
+        """Have the running jobs release themselves at their next step or checkpoint, unless they must run only once."""
+        for job in list(self._under_way.values()):
+            job._is_draining = job._max_attempts != 1
 
     def _end_drain(self) -> None:
         """Requeue the unfinished jobs. Finished jobs are still reported."""
@@ -351,6 +357,7 @@ class _WorkerRun:
                 if claiming is not None and claiming.done():
                     claiming.result()
                     claiming, self._is_claiming = None, False
+            self._start_drain()
             self._send_gathered()
             if claiming is not None:
                 claiming.cancel()
@@ -533,13 +540,13 @@ class _WorkerRun:
         if job.lost is not None:
             log_for(job).warning("%s isn't this worker's any more: %s", job.id, job.lost)
             if job.attempt == job._max_attempts and not (
-                job._has_timed_out or job.is_settled or job.lost == "cancel_requested"
+                job._has_timed_out or job.is_settled or job._resumes or job.lost == "cancel_requested"
             ):
                 log_failure(job, "has lost its lease", TimeoutError(f"{job.type}: the lease ended before the function"))
         elif (failed := job._failure if job.is_settled else error) is not None:
             log_failure(job, f"failed after {lasted:.3f} s", failed)
         elif log.isEnabledFor(logging.INFO):
-            log_for(job).info("%s ended after %.3f s", job.id, lasted)
+            log_for(job).info("%s %s after %.3f s", job.id, (job._steps and job._steps.calls.end) or "ended", lasted)
         if not job.is_settled and job.lost is None:
             await self._settle(job, result, error)
             if job._was_last_attempt and (failed := error or job._failure) is not None:

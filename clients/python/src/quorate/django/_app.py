@@ -18,6 +18,7 @@ from .._hooks import surround
 from .._inline import InlineClient
 from .._json import encoded
 from .._logs import log_for
+from .._steps import is_suspension
 from .._validation import RESULT_MAX
 from ..aio import AsyncClient
 from ..app import App, _leave
@@ -89,7 +90,7 @@ class _DjangoApp(App):
                 value = _call(task, result)
             except BaseException as error:
                 job._claimed._error_text = error_text(error, job._claimed._masked)
-                if job._claimed._is_final(error) and not job._claimed._has_timed_out:
+                if job._claimed._is_final(error) and not (job._claimed._has_timed_out or is_suspension(error)):
                     announce_failure(error)
                 raise
             if not job._claimed.is_settled and job.lost is None:

@@ -1,0 +1,155 @@
+"""The calls of a job that resumes. Each carries the job's token, is retried while the lease holds, and may end the attempt."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from math import inf
+from typing import Any, NoReturn, Protocol
+from urllib.parse import quote
+
+from ._clock import monotonic
+from ._json import encoded
+from .errors import ApiError, NotFound, OutcomeUnknown, Refuse, StaleToken, Suspended, TooLarge, Unreachable
+
+#: The codes with which a cluster refuses to store more.
+SHORTAGES = ("memory_full", "disk_full")
+#: The pause before a failed call is repeated, s.
+_RETRY_DELAY = 0.2
+#: How long a refused job waits for the heartbeat process, which knows why the lease ended, s.
+_REASON_TIMEOUT = 1.0
+#: The first and the longest interval between two checks of a condition, s.
+_POLL_MIN, _POLL_MAX = 0.001, 0.05
+
+
+class HeldJob(Protocol):
+    """What steps require of an `AsyncClaimed`."""
+
+    id: str
+    token: int
+    lost: str | None
+    is_settled: bool
+    _is_draining: bool
+    _failure: Exception | None
+
+    def _send(self, method: str, path: str, body: bytes) -> Awaitable[dict[str, Any]]: ...
+    def _pause(self, seconds: float) -> Awaitable[None]: ...
+    def _announce_save(self) -> None: ...
+    def _settle(self) -> None: ...
+    def _lose(self, why: str, at_limit: bool) -> None: ...
+
+
+class FencedCalls:
+    """The calls of one attempt. All of them raise `Suspended` once the attempt is over."""
+
+    def __init__(self, job: HeldJob) -> None:
+        self._job = job
+        self._head = encoded({"work_id": job.id, "token": job.token})[:-1] + b","
+        self._lock = threading.Lock()
+        self._in_flight, self._is_loss_deferred = 0, False
+        #: How one of these calls has ended the attempt, in words.
+        self.end: str | None = None
+
+    def check(self) -> None:
+        """Raise `Suspended` unless the job is still held."""
+        if self._job.is_settled or self._job.lost is not None:
+            raise Suspended(f"job {self._job.id} {self.end or 'is no longer held: ' + (self._job.lost or 'it has ended')}")
+
+    async def until(self, condition: Callable[[], object], deadline: float = inf) -> bool:
+        """Wait for a condition while the job is held. Polling works for both threads and asyncio tasks."""
+        interval = _POLL_MIN
+        while True:
+            self.check()
+            if not self._is_loss_deferred and condition():
+                return True
+            if monotonic() >= deadline:
+                return False
+            await self._job._pause(interval)
+            interval = min(interval * 2, _POLL_MAX)
+
+    def defers_loss(self) -> bool:
+        """Take over a lost lease if one of these calls may be its cause: a heartbeat can overtake that call's response."""
+        with self._lock:
+            self._is_loss_deferred = self._in_flight > 0
+            return self._is_loss_deferred or self.end is not None
+
+    async def read(self, name: str | None = None) -> dict[str, Any]:
+        """Return what the job has saved, or only this name."""
+        query = f"token={self._job.token}" + (f"&name={quote(name, safe='')}" if name else "")
+        return await self._call("GET", f"/work/saved/{quote(self._job.id, safe='')}?{query}", b"")
+
+    async def write(self, path: str, fields: bytes, *, keep_lease: bool = False) -> dict[str, Any] | None:
+        """Save or wait. `fields` are members of a JSON object. Returns `None` in a shortage."""
+        body = self._head + fields + (b',"keep_lease":true}' if keep_lease else b"}")
+        try:
+            return await self._call("POST", path, body, keep_lease=keep_lease)
+        except TooLarge as refusal:
+            await self.fail(str(refusal))
+        except ApiError as refusal:
+            if refusal.code not in SHORTAGES:
+                raise
+        return None
+
+    async def fail(self, why: str) -> NoReturn:
+        """Fail the job for good, because each further attempt would stop at the same save."""
+        error = Refuse(f"it can't save its work: {why}")
+        await self._finish("/work/fail", {"error": str(error), "retry": False}, "has failed", error)
+
+    async def release(self) -> NoReturn:
+        """Requeue the job without using an attempt."""
+        await self._finish("/work/release", {"reason": "the worker was stopping"}, "was requeued")
+
+    async def _finish(self, path: str, fields: dict[str, Any], end: str, error: Exception | None = None) -> NoReturn:
+        with self._deferring_loss():
+            await self._call("POST", path, self._head + encoded(fields)[1:])
+            self._suspend(end, error)
+
+    def _suspend(self, end: str, error: Exception | None = None) -> NoReturn:
+        self.end, self._job._failure = end, error
+        self._job._settle()
+        raise Suspended(f"job {self._job.id} {end}") from error
+
+    @contextmanager
+    def _deferring_loss(self) -> Iterator[None]:
+        with self._lock:
+            self._in_flight += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._in_flight -= 1
+            if self._is_loss_deferred:
+                self._job._lose("lost", False)
+
+    async def _call(self, method: str, path: str, body: bytes, *, keep_lease: bool = False) -> dict[str, Any]:
+        try:
+            with self._deferring_loss():
+                response = await self._send_with_retries(method, path, body)
+                if response.get("status") == "waiting" and not keep_lease:
+                    self._suspend("was released to wait")
+        except (StaleToken, NotFound) as refusal:
+            await self.until(lambda: False, monotonic() + _REASON_TIMEOUT)
+            if isinstance(refusal, StaleToken) or self._is_loss_deferred:
+                self._job.lost = "lost"
+            self.check()
+            raise  # The job exists, so the server is too old for this call.
+        return response
+
+    async def _send_with_retries(self, method: str, path: str, body: bytes) -> dict[str, Any]:
+        while True:
+            self.check()
+            is_last_try = self._is_loss_deferred
+            try:
+                return await self._job._send(method, path, body)
+            except TooLarge as refusal:
+                if refusal.details.get("job_failed"):
+                    self._suspend("has failed", Refuse(str(refusal)))
+                raise
+            except (Unreachable, OutcomeUnknown, ApiError) as error:
+                # A refused access token may be replaced in a moment.
+                if isinstance(error, ApiError) and (error.code in SHORTAGES or not (error.retryable or error.status == 401)):
+                    raise
+                if is_last_try:
+                    self._job.lost = "lost"
+                await self._job._pause(_RETRY_DELAY)
