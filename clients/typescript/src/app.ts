@@ -213,8 +213,8 @@ export class App {
    * Has tasks run where they are added, until `doing` ends: for tests that need no server. A task that fails is tried again
    * without a pause, and `add` throws what its last attempt throws. `doing` gets the list of added jobs, which grows with each add.
    */
-  async inline<Result>(doing: (added: readonly Job[]) => Result | Promise<Result>, { run = true }: InlineOptions = {}): Promise<Result> {
-    const client: InlineClient = new InlineClient(run ? (job) => this.#do(job, client) : undefined);
+  async inline<Result>(doing: (added: readonly Job[]) => Result | Promise<Result>, { run = true, signals }: InlineOptions = {}): Promise<Result> {
+    const client: InlineClient = new InlineClient(run ? (job) => this.#do(job, client) : undefined, signals);
     this.#inlines.push(this.#traced(client));
     const endInline = platform.beginInline();
     try {

@@ -3,7 +3,7 @@
 import { platform } from "#platform";
 
 import type { NextClaimOptions } from "./claims.js";
-import { ApiError, needsNewerLog, Retry, type PauseOptions } from "./errors.js";
+import { ApiError, needsNewerLog, QuorateError, Refuse, Retry, Suspended, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
 import {
   newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type LostLease, type RunStateSlot,
@@ -13,6 +13,9 @@ import { changeOf, resultOf } from "./json.js";
 import { fieldsOf, type WarningHandler } from "./logs.js";
 import { checkedNumber, checkedJson, sharePauseOf } from "./options.js";
 import { withNote } from "./results.js";
+import type { Stored } from "./saved.js";
+import type { CallOptions } from "./servers.js";
+import { Steps } from "./steps.js";
 import { tracedSend, type Tracer } from "./tracer.js";
 
 /** How long the end of a job waits for the heartbeater to report its last progress, ms. */
@@ -23,7 +26,7 @@ const warned = new WeakSet<ClaimingClient>();
 
 /** What a job needs of the client that holds it. */
 export interface ClaimingClient {
-  call: (method: string, path: string, body?: Record<string, unknown>) => Promise<unknown>;
+  call: (method: string, path: string, body?: Record<string, unknown>, options?: CallOptions) => Promise<unknown>;
   settle: (body: string, then?: RawJob[]) => Promise<void>;
   endAndClaim: (path: string, body: string, options: NextClaimOptions, onResponse?: (response: unknown) => void) => Promise<Claimed[]>;
   keep: (command: HeartbeatCommand) => void;
@@ -91,6 +94,8 @@ export class Claimed {
   onPause: ((call: Promise<unknown>) => void) | undefined;
   /** Called when a server has accepted a failure after which no attempt follows. For `Worker`. */
   onFinalFailure: ((job: Claimed, error: unknown) => void) | undefined;
+  /** Aborted when its worker stops. For `Worker`. */
+  draining: AbortSignal | undefined;
   readonly #client: ClaimingClient;
   readonly #runState: RunStateSlot | undefined;
   #why: Why | undefined;
@@ -99,6 +104,11 @@ export class Claimed {
   #dependencies: Dependency[] | undefined;
   /** Made when the function asks for it: most don't, and it takes a tenth of the time that a short job costs. */
   #losing: AbortController | undefined;
+  #steps: Steps | undefined;
+  /** What ended the attempt at a step or a wait. All later calls throw it again. */
+  #interruption: Suspended | Refuse | undefined;
+  /** Set during a call that may release the job: a heartbeat can report that release as a loss before the response arrives. */
+  #deferredLosses: Why[] | undefined;
 
   constructor(client: ClaimingClient, raw: RawJob, runState?: RunStateSlot) {
     this.#client = client;
@@ -130,6 +140,10 @@ export class Claimed {
 
   /** Notes that the job is no longer this client's. */
   lose(why: Why): void {
+    if (this.#deferredLosses !== undefined) {
+      this.#deferredLosses.push(why);
+      return;
+    }
     if (this.#why === undefined) this.onLose?.();
     this.#why ??= why;
     this.#losing?.abort(new DOMException(`job ${this.id} is no longer held: ${this.#why}`, "AbortError"));
@@ -150,11 +164,17 @@ export class Claimed {
     return this.attempt >= Number(this.job.raw["max_attempts"]);
   }
 
+  /** Whether the loss of this attempt may not count, because it saved something. For `Worker`. */
+  get mayResume(): boolean {
+    return this.#steps?.store.hasWritten === true && this.job.raw["max_attempts"] !== 1 && !this.isOverdue;
+  }
+
   /** Calls the job's function in its own context, and in a span if the client has a tracer. For `Worker`. */
   enter<Result>(work: () => Result | Promise<Result>): Result | Promise<Result> {
     const { tracer } = this.#client;
     if (tracer === undefined) return platform.runFor(this, work);
-    return platform.runFor(this, () => tracer.process(this, work, (thrown) => this.isLastAttempt || !(thrown instanceof Retry)));
+    const isError = (thrown: unknown): boolean => !(this.#interruption instanceof Suspended) && (this.isLastAttempt || !(thrown instanceof Retry));
+    return platform.runFor(this, () => tracer.process(this, work, isError));
   }
 
   /** Marks the job's function as ended. For `Worker`. */
@@ -174,6 +194,7 @@ export class Claimed {
    * anything else is kept as a text.
    */
   async complete(result?: unknown, then: Iterable<NewJob> = []): Promise<void> {
+    if (this.#interruption) throw this.#interruption;
     const follow = asItems(then);
     await (follow.length === 0 ? this.#complete(result) : tracedSend(this.#client.tracer, follow, () => this.#complete(result, follow)));
   }
@@ -187,6 +208,7 @@ export class Claimed {
 
   /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */
   async fail(error: string, how: Omit<Failure, "error"> = {}): Promise<void> {
+    if (this.#interruption) throw this.#interruption;
     const failure = { ...how, error };
     this.failedWith = error;
     this.#noteFailure(failure, await this.#call("/work/fail", this.#failure(failure)));
@@ -209,6 +231,7 @@ export class Claimed {
 
   /** Requeues the job, to run again after `delayMs`. The attempt does not count. It can pause its share. */
   async release(delayMs = 0, { pauseShareMs, reason, unstarted }: ReleaseOptions = {}): Promise<void> {
+    if (this.#interruption) throw this.#interruption;
     await this.#call("/work/release", {
       delay_ms: checkedNumber("delayMs", delayMs),
       pause_share_ms: sharePauseOf(pauseShareMs),
@@ -224,14 +247,43 @@ export class Claimed {
   }
 
   /**
+   * Runs `work` and saves its result under this name, unless an earlier attempt has. Every run gets the result as it is stored.
+   * If the worker dies before the save, `work` runs again.
+   */
+  step<Result>(name: string, work: () => Result): Promise<Stored<Awaited<Result>>> {
+    return this.#resumable.step(name, work) as Promise<Stored<Awaited<Result>>>;
+  }
+
+  /** Saves how far the job is, in place of its last checkpoint: any JSON of up to 256 KiB. */
+  checkpoint(value: unknown): Promise<void> {
+    return this.#resumable.checkpoint(value);
+  }
+
+  /** The last checkpoint of this or an earlier attempt; `undefined` if there is none. */
+  lastCheckpoint<Value = Json>(): Promise<Stored<Value> | undefined> {
+    return this.#resumable.lastCheckpoint() as Promise<Stored<Value> | undefined>;
+  }
+
+  /** Releases the job for this time, and throws `Suspended`. The function then starts from the top, and passes this sleep. */
+  sleep(name: string, ms: number): Promise<void> {
+    return this.#resumable.sleep(name, ms);
+  }
+
+  /** Returns the value of a signal. Until that comes, the job is released as by `sleep`. Throws `WaitTimedOut` after `timeoutMs`. */
+  waitFor<Value = Json>(name: string, { timeoutMs = Infinity }: { timeoutMs?: number | undefined } = {}): Promise<Stored<Value>> {
+    return this.#resumable.waitFor(name, timeoutMs) as Promise<Stored<Value>>;
+  }
+
+  /**
    * Does the job by a function, in a loop over `Client.jobs`: what it returns is the job's result. What it throws ends the
-   * attempt, as in a worker, and is thrown here as well.
+   * attempt, as in a worker, and is thrown here as well. If the job is released to wait, this returns `undefined`.
    */
   async do<Result>(work: () => Result | Promise<Result>): Promise<Result> {
     let result: Result;
     try {
       result = await this.enter(work);
     } catch (error) {
+      if (this.#interruption instanceof Suspended) return undefined as Result;
       const { error: message, ...how } = failureOf(error);
       if (this.isHeld) await this.fail(message, how);
       throw error;
@@ -243,6 +295,48 @@ export class Claimed {
   /** Whether this client still has to end the job. */
   get isHeld(): boolean {
     return !this.isSettled && this.lost === undefined;
+  }
+
+  get #resumable(): Steps {
+    return (this.#steps ??= new Steps({
+      id: this.id,
+      token: this.token,
+      call: (method, path, body) => this.#client.call(method, path, body, { throwsShortage: true }) as Promise<Record<string, unknown>>,
+      suspendBy: (call, hasReleased) => this.#suspendBy(call, hasReleased),
+      checkHeld: () => {
+        if (this.#interruption) throw this.#interruption;
+        if (this.#why !== undefined) this.signal.throwIfAborted();
+        if (this.isSettled) throw new QuorateError(`this attempt of job ${this.id} has ended`);
+      },
+      isDraining: () => this.draining?.aborted === true && this.job.raw["max_attempts"] !== 1,
+      // The heartbeater keeps the lease until it learns of the loss, because it enforces the time limit then.
+      onLost: (isCancelled) => { if (!this.isSettled) this.lose(isCancelled ? "cancel_requested" : "lost"); },
+      onFailed: (error) => {
+        this.failedWith = error;
+        this.#interruption = new Refuse(error);
+        this.#end();
+        this.lose("lost");
+        this.onFinalFailure?.(this, this.#interruption);
+        throw this.#interruption;
+      },
+      warn: (rest) => { this.#client.warn(`job ${this.id} ${rest}`, fieldsOf(this.job)); },
+    }));
+  }
+
+  async #suspendBy<Response>(call: () => Promise<Response>, hasReleased: (response: Response) => boolean): Promise<Response> {
+    const losses: Why[] = (this.#deferredLosses = []);
+    try {
+      const response = await call();
+      if (hasReleased(response)) {
+        this.#interruption = new Suspended(`job ${this.id} is released, and resumes later: rethrow this`);
+        this.#end();
+        losses.unshift("released");
+      }
+      return response;
+    } finally {
+      this.#deferredLosses = undefined;
+      if (losses[0] !== undefined) this.lose(losses[0]);
+    }
   }
 
   /** The call that completes the job. */

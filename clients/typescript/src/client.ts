@@ -17,10 +17,11 @@ import { asItems, asSent, hasEnded, jobOf, type Job, type JobOptions, type NewJo
 import { warnerOf, type ErrorHandler, type WarningHandler } from "./logs.js";
 import { LongPollLimiter } from "./long-polls.js";
 import { MergeWarnings } from "./merges.js";
-import { checkedNumber, pathSegment, toApiFields } from "./options.js";
+import { checkedJson, checkedNumber, pathSegment, toApiFields } from "./options.js";
 import { afterDependencies } from "./pending-adds.js";
 import type { HeartbeaterHandle } from "./platform/platform.js";
 import { asSettings, queueOf, queuePath, type Queue, type QueueSettings } from "./queues.js";
+import { savedOf, type Saved } from "./saved.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
 import { masked } from "./secrets.js";
 import { ServerPool, type CallOptions } from "./servers.js";
@@ -89,6 +90,10 @@ export interface BulkOptions {
 export interface RetryOptions {
   /** Runs the job even if its dependencies didn't complete: false. */
   ignoreDependencies?: boolean;
+  /** Forgets the job's steps, checkpoint, waits and signals: false, so the job resumes. */
+  fresh?: boolean;
+  /** Forgets this step, sleep or signal, and all that the job saved later. */
+  from?: string;
 }
 
 /** The queue. Calls that run at the same time share requests: one client serves a whole program. */
@@ -231,8 +236,20 @@ export class Client {
   }
 
   /** Puts a job back that has ended. */
-  async retry(id: string, { ignoreDependencies }: RetryOptions = {}): Promise<void> {
-    await this.call("POST", "/work/retry", { work_id: id, request_id: newId(), ...(ignoreDependencies && { ignore_dependencies: true }) });
+  async retry(id: string, { ignoreDependencies, fresh, from }: RetryOptions = {}): Promise<void> {
+    const options = { ...(ignoreDependencies && { ignore_dependencies: true }), ...(fresh && { fresh }), from };
+    await this.call("POST", "/work/retry", { work_id: id, request_id: newId(), ...options });
+  }
+
+  /** Sends a signal to a job, before or during its `waitFor`. `value` is any JSON of up to 256 KiB. A repeat changes nothing. */
+  async signal(id: string, name: string, value?: unknown): Promise<void> {
+    await this.call("POST", "/work/signal", { work_id: id, name, value: checkedJson("value", value ?? null) });
+  }
+
+  /** The values that a job has saved; `undefined` when there is no job of that id. */
+  async saved(id: string): Promise<Saved | undefined> {
+    const raw = await this.#find(jobPath("saved", id));
+    return raw && savedOf(raw);
   }
 
   /** Changes a job that no worker holds. */
@@ -259,7 +276,7 @@ export class Client {
   }
 
   /** Puts back the jobs that the filter finds, and says how many: those that failed, unless it has a `state`. */
-  retryAll(filter: JobFilter, { ignoreDependencies, ...options }: BulkOptions & RetryOptions = {}): Promise<number> {
+  retryAll(filter: JobFilter, { ignoreDependencies, ...options }: BulkOptions & Omit<RetryOptions, "fresh" | "from"> = {}): Promise<number> {
     return this.#doToAll(filter, { do: "retry", ...(ignoreDependencies && { ignore_dependencies: true }) }, options);
   }
 
@@ -543,7 +560,7 @@ export class Client {
   }
 }
 
-function jobPath(call: "get" | "why", id: string): string {
+function jobPath(call: "get" | "why" | "saved", id: string): string {
   return `/work/${call}/${pathSegment("id of a job", id)}`;
 }
 

@@ -51,6 +51,23 @@ export function needsNewerLog({ code, details }: ApiError): boolean {
   return code === "wrong_state" && "log_version" in details;
 }
 
+/** Whether a call was refused because the servers are short of memory or disk. */
+export function isShortage({ code }: ApiError): boolean {
+  return code === "memory_full" || code === "disk_full";
+}
+
+/** The signal of `Claimed.waitFor` didn't come in time. The timeout is saved, so later attempts get it too. */
+export class WaitTimedOut extends QuorateError {
+  constructor(readonly signal: string) {
+    super(`the signal ${signal} didn't come in time`);
+  }
+}
+
+/** Ends the function of a job that was released to wait, or because its worker stops. It is no failure: a `catch` should rethrow it. */
+export class Suspended extends Error {
+  override name = "Suspended";
+}
+
 /** A job whose result is wanted did not complete. */
 export class JobEnded extends QuorateError {
   /** The job as it ended. */
@@ -86,6 +103,6 @@ export class Retry extends Error {
 }
 
 // Minifiers rename classes, and programs compare `error.name`.
-for (const [value, type] of Object.entries({ QuorateError, Unreachable, OutcomeUnknown, ApiError, JobEnded, Refuse, Retry })) {
+for (const [value, type] of Object.entries({ QuorateError, Unreachable, OutcomeUnknown, ApiError, JobEnded, Refuse, Retry, Suspended, WaitTimedOut })) {
   Object.defineProperty(type, "name", { value });
 }

@@ -35,6 +35,9 @@ export async function errorOfLost(job: Claimed, cause: unknown, client: Client):
   // A queue's settings can end a job before its last attempt. If a later attempt followed, its worker logs the failure.
   const hasEndedEarly = (state === "expired" || deadLetterOf === job.job.queue) && attempts?.at(-1)?.attempt === job.attempt;
   if (!job.isLastAttempt && !hasEndedEarly) return undefined;
+  // A lost attempt that saved something may not have counted. Then the next attempt has the same number, but another token.
+  const isLatest = (attempts?.at(-1) as { token?: number } | undefined)?.token === job.token;
+  if (job.mayResume && !(isLatest && (state === "failed" || hasEndedEarly))) return undefined;
   if (state === "completed" || state === "cancelled") return undefined;
   return new Error(state === "failed" && error ? error : "the job reached its time limit or lost its lease", cause === undefined ? {} : { cause });
 }

@@ -7,6 +7,7 @@ import { Claimed } from "./claimed.js";
 import { Client } from "./client.js";
 import { ApiError, JobEnded, QuorateError } from "./errors.js";
 import { RunState, setIfOpen, type HeartbeatCommand } from "./heartbeat-messages.js";
+import { InlineSaved } from "./inline-saved.js";
 import { asItems, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob, type State } from "./jobs.js";
 import { ordinaryTags } from "./tags.js";
 import { tracedSend } from "./tracer.js";
@@ -24,6 +25,8 @@ const DEFAULTS = { queue: "default", work_type: "default", priority: 50, tags: {
 export interface InlineOptions {
   /** With false, jobs are only validated and recorded: true. */
   run?: boolean;
+  /** The signals that every job gets when it waits for them, by name. Other waits time out at once. */
+  signals?: Record<string, unknown>;
 }
 
 /** The jobs that follow from one outermost add. */
@@ -55,16 +58,21 @@ export class InlineClient extends Client {
   readonly #jobs = new Map<string, InlineJob>();
   /** The jobs that wait for dependencies, each with the depth of its add. */
   readonly #blocked = new Map<InlineJob, number>();
+  readonly #saved = new Map<string, InlineSaved>();
+  readonly #signals: Record<string, unknown>;
 
   /** Without `work`, it only records jobs. */
-  constructor(work?: (job: Claimed) => unknown) {
+  constructor(work?: (job: Claimed) => unknown, signals: Record<string, unknown> = {}) {
     super({ addresses: "inline.invalid", accessToken: "none" });
     this.#work = work;
+    this.#signals = signals;
   }
 
   /** The job of a task that is called as a function. */
   static job(type: string, payload: unknown): Claimed {
-    return new Claimed(new InlineClient(() => undefined), { work_id: "called", work_type: type, payload, attempt: 1, token: 0 });
+    const client = new InlineClient(() => undefined);
+    client.#jobs.set("called", { work_id: "called", state: "running", attempt: 1, max_attempts: 1 });
+    return new Claimed(client, { work_id: "called", work_type: type, payload, attempt: 1, token: 0 });
   }
 
   override async add(payload?: unknown, options: JobOptions = {}): Promise<Added> {
@@ -87,10 +95,16 @@ export class InlineClient extends Client {
 
   override call(_: string, path: string, given: Record<string, unknown> = {}): Promise<Record<string, unknown>> {
     const body = path === "/work/heartbeat" ? ((given["items"] as Record<string, unknown>[])[0] ?? {}) : given;
-    const asked = decodeURIComponent(/^\/work\/get\/([^?]*)/.exec(path)?.[1] ?? "");
+    const asked = decodeURIComponent(/^\/work\/(?:get|saved)\/([^?]*)/.exec(path)?.[1] ?? "");
     const job = this.#jobs.get((body["work_id"] as string | undefined) ?? asked);
     if (job === undefined) {
       return Promise.reject(new ApiError({ error: `${path}: there is no such job, and no server`, code: "not_found" }));
+    }
+    const verb = /^\/work\/(saved?|wait|signal)\b/.exec(path)?.[1];
+    if (verb !== undefined) {
+      const saved = this.#saved.get(job.work_id) ?? new InlineSaved(this.#signals);
+      this.#saved.set(job.work_id, saved);
+      return new Promise((resolve) => { resolve(copyOf({ work_id: job.work_id, ...saved.respond(verb, copyOf(body)) })); });
     }
     if (path === "/work/release") job.attempt -= 1;
     if (path === "/work/fail") {
@@ -107,6 +121,7 @@ export class InlineClient extends Client {
     const { work_id: id, result, then = [] } = JSON.parse(body) as { work_id: string; result?: unknown; then?: RawJob[] };
     const { fresh } = this.#store(then);
     Object.assign(this.#jobs.get(id) ?? {}, { state: "completed", result });
+    this.#saved.delete(id);
     if (fresh.length > 0 || this.#blocked.size > 0) await this.#runAll(fresh);
   }
 
@@ -244,6 +259,6 @@ function inDependencyOrder(jobs: Map<string, InlineJob>): InlineJob[] {
 }
 
 /** A job as a server would send it: a function that changes it changes nothing for the next attempt or another job. */
-function copyOf(job: RawJob): RawJob {
-  return JSON.parse(JSON.stringify(job)) as RawJob;
+function copyOf<Fields extends object>(job: Fields): Fields {
+  return JSON.parse(JSON.stringify(job)) as Fields;
 }

@@ -1,12 +1,13 @@
 // Jobs as they are added, and as they stand.
 
 import { newId } from "./ids.js";
+import type { Json } from "./json.js";
 import { checkedJson, optionsOf, toApiFields } from "./options.js";
+import { summaryOf, type SavedSummary } from "./saved.js";
 import { fittedTags } from "./tags.js";
 import { keyOf } from "./unique.js";
 
-/** Any JSON. */
-export type Json = null | boolean | number | string | Json[] | { [key: string]: Json };
+export type { Json };
 
 /** The states of a job; it has ended in the last four. */
 export type State =
@@ -118,6 +119,8 @@ export interface Job {
   deadLetterOf?: string;
   /** Its recorded attempts, oldest first. A claim doesn't return them. */
   attempts?: Attempt[];
+  /** Its steps, waits and last checkpoint, if it has any. Lists and claims don't return them. */
+  saved?: SavedSummary;
   /** Everything that the server said, by the names of the HTTP API. */
   raw: RawJob;
 }
@@ -187,6 +190,7 @@ export function asGiven(body: Record<string, unknown>): { payload?: unknown } & 
 export function jobOf(raw: RawJob): Job {
   const { work_id: id, work_type: type, dead_letter_of: source, ...rest } = raw;
   if (typeof source === "string") rest["deadLetterOf"] = source;
+  if (rest["saved"]) rest["saved"] = summaryOf(rest["saved"]);
   return { state: "claimed", queue: "", priority: 0, attempt: 0, payload: null, tags: {}, ...rest, id, type: type ?? "", raw } as Job;
 }
 

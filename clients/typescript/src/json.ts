@@ -2,8 +2,11 @@
 
 import { platform } from "#platform";
 
-/** The largest result that a server takes, bytes. */
-const RESULT_MAX = 256 * 1024;
+/** Any JSON. */
+export type Json = null | boolean | number | string | Json[] | { [key: string]: Json };
+
+/** The largest result or saved value that a server takes, bytes. */
+export const RESULT_MAX = 256 * 1024;
 /** The most levels of arrays and objects in a result: a server reads 128, some of them around it. */
 const RESULT_LEVELS_MAX = 120;
 const HALF = " has half of a surrogate pair";
@@ -106,16 +109,16 @@ function hasOwnJson(value: unknown): value is { toJSON: (key: string) => unknown
  * A job's result as JSON. The work is done, so that what JSON doesn't have, or a server doesn't take, becomes a text; then `flaw`
  * says why.
  */
-export function resultOf(result: unknown): { json: string | undefined; flaw?: string } {
+export function resultOf(result: unknown, bytesMax = RESULT_MAX): { json: string | undefined; flaw?: string } {
   if (result === undefined) return { json: undefined };
   let [text, flaw]: [string | undefined, string | undefined] = [undefined, undefined];
   try {
     flaw = flawOf(result, RESULT_LEVELS_MAX);
     if (flaw === undefined) {
       const json = JSON.stringify(result);
-      const bytes = json.length * 3 <= RESULT_MAX ? 0 : new TextEncoder().encode(json).length;
-      if (bytes <= RESULT_MAX) return { json };
-      flaw = ` has ${bytes} bytes, more than ${RESULT_MAX}`;
+      const bytes = json.length * 3 <= bytesMax ? 0 : new TextEncoder().encode(json).length;
+      if (bytes <= bytesMax) return { json };
+      flaw = ` has ${bytes} bytes, more than ${bytesMax}`;
       text = typeof result === "string" ? result : json;
     }
   } catch (error) {

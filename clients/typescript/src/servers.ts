@@ -4,7 +4,7 @@
 
 import { platform } from "#platform";
 
-import { ApiError, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
+import { ApiError, isShortage, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
 import { checkedNumber } from "./options.js";
 import { isToken, WrongServerError, NotSentError, type AccessSettings, type HttpResponse } from "./platform/platform.js";
 import { noteRounded } from "./rounded-integers.js";
@@ -44,6 +44,8 @@ export interface CallOptions {
   waitsMs?: number;
   /** Called once if the servers have failed for `patienceMs`, while the call is still retried. */
   onOutage?: ((error: Error) => void) | undefined;
+  /** Throws `memory_full` and `disk_full` at once, instead of retrying. */
+  throwsShortage?: boolean;
   /** Ends the call. */
   signal?: AbortSignal | undefined;
 }
@@ -88,7 +90,8 @@ export class ServerPool {
   }
 
   /** A server's response; tries again until the time is up. */
-  async call(method: string, path: string, body = "", { waitsMs = 0, signal, onOutage }: CallOptions = {}): Promise<Record<string, unknown>> {
+  async call(method: string, path: string, body = "", options: CallOptions = {}): Promise<Record<string, unknown>> {
+    const { waitsMs = 0, signal, onOutage, throwsShortage = false } = options;
     // With `@` at its beginning it would name another server.
     if (!/^\/[!-~]*$/.test(path)) throw new TypeError(`${JSON.stringify(path)} is no path of the HTTP API, such as /work/count`);
     const stopwatch = new Stopwatch();
@@ -118,7 +121,7 @@ export class ServerPool {
         const error = new ApiError(parsed);
         // An earlier attempt may have been applied before the token was revoked.
         if (wasSent && error.code === "unauthorized") throw new ApiError({ ...parsed, applied: "unknown" });
-        if (!error.retryable) throw error;
+        if (!error.retryable || (throwsShortage && isShortage(error))) throw error;
         last = error;
         wasSent ||= error.applied === "unknown";
         isUnavailable = SERVER_UNAVAILABLE.includes(error.code);

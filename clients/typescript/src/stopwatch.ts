@@ -6,6 +6,11 @@ const BLOCKED_MIN = 250;
 /** The monotonic time in ms, also if a test replaces `performance.now` later. */
 export const now = performance.now.bind(performance);
 
+/** Resolves after this time. */
+export function pause(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}
+
 /** Measures the time of one operation, without the blocks that its timers notice. */
 export class Stopwatch {
   #begun = now();

@@ -5,7 +5,7 @@ import { platform } from "#platform";
 import type { Claimed, JobOutcome, ReleaseOptions } from "./claimed.js";
 import type { ClaimOptions, NextClaimOptions } from "./claims.js";
 import { Client } from "./client.js";
-import { ApiError, QuorateError } from "./errors.js";
+import { ApiError, QuorateError, Suspended } from "./errors.js";
 import { described, failureOf } from "./failures.js";
 import { errorOfLost, logFailure } from "./final-failures.js";
 import { RunState } from "./heartbeat-messages.js";
@@ -14,6 +14,7 @@ import { fieldsOf, warnerOf, type ErrorHandler, type WarningHandler } from "./lo
 import { checkedNumber } from "./options.js";
 import { SharePauseTracker } from "./pauses.js";
 import { BUSY } from "./requeue.js";
+import { pause } from "./stopwatch.js";
 
 /** How long one claim waits for jobs, ms. */
 const CLAIM_WAIT = 20_000;
@@ -132,7 +133,9 @@ export class Worker {
         await finishesWithin(HANDLER_TIMEOUT, cleanUp());
       },
       leave: () => { this.client.leave(); },
-      warn: (message, error, { job }) => { this.#warn(`${message}: ${this.client.masked(described(error))}`, fieldsOf(job)); },
+      warn: (message, error, { job }) => {
+        if (!(error instanceof Suspended)) this.#warn(`${message}: ${this.client.masked(described(error))}`, fieldsOf(job));
+      },
     });
     this.#isRunning = true;
     try {
@@ -232,6 +235,7 @@ export class Worker {
           continue;
         }
         job.onFinalFailure = this.#logFailure;
+        job.draining = signal;
         job.onPause = (call) => { pauses.add(job, call); };
         const doing = this.#do(job, end).finally(() => {
           this.#underWay.delete(job);
@@ -396,10 +400,6 @@ function mayWait({ isLastAttempt, job: { raw } }: Claimed): boolean {
 /** Requeues jobs that this worker hasn't begun, or won't end. */
 async function requeue(jobs: Claimed[], options: ReleaseOptions): Promise<void> {
   await Promise.allSettled(jobs.filter((job) => job.isHeld).map((job) => job.release(0, options)));
-}
-
-function pause(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
 /** Whether something is over in time. */

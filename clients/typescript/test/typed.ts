@@ -33,6 +33,18 @@ export async function use(): Promise<number> {
     await job.release(1000, { pauseShareMs: 1000 });
     throw new Retry("429", undefined, { pauseShareMs: 1000 });
   });
+  app.task("resumed", async (_, job) => {
+    const stored: { at: string; mails: Mail[] } = await job.step("a", async () => ({ at: new Date(), mails: [] as Mail[] }));
+    const nothing: null = await job.step("b", () => { console.log(stored); });
+    // @ts-expect-error -- A date comes back as its text.
+    const date: Date = await job.step("c", () => new Date());
+    // @ts-expect-error -- There may be no checkpoint.
+    const last: Sent = await job.lastCheckpoint<Sent>();
+    const mail: Mail = await job.waitFor<Mail>("mail", { timeoutMs: 1000 });
+    return [nothing, date, last, mail, await job.waitFor("any"), await job.lastCheckpoint()];
+  });
+  // @ts-expect-error -- Only a single job can start over.
+  await app.client.retryAll({}, { fresh: true });
   app.around(async ({ id }, next) => { console.log(id, at); await next(); });
   return sent.at + (await told({ to: "a" })).length;
 }

@@ -1,0 +1,324 @@
+// Jobs that resume: steps, checkpoints, sleeps and signals.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { after, before, test } from "node:test";
+import { setTimeout as pause } from "node:timers/promises";
+
+import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
+import { ApiError, App, Claimed, Client, OutcomeUnknown, Refuse, Suspended, Unreachable, WaitTimedOut, Worker } from "quorate";
+import { instrument } from "quorate/otel";
+
+import { startProgram } from "./program.js";
+import { listen, startClosedServer, startHeartbeater, until } from "./server.js";
+
+const FULL = { error: "Memory is short.", code: "memory_full", retryable: true };
+const IN_TIME = { timeoutMs: 30_000 };
+
+let [server, client] = [];
+before(async () => {
+  server = await startClosedServer();
+  client = new Client();
+});
+after(async () => {
+  await client.close();
+  await server.stop();
+});
+
+const never = () => assert.fail("this step must not run");
+const waits = (id, name) => until(`${id} waits for ${name}`, async () => (await client.get(id)).saved?.waitingFor === name);
+const stepsOf = async (id) => (await client.get(id)).saved?.steps.map(({ name }) => name) ?? [];
+const aborted = ({ signal }) => signal.aborted || once(signal, "abort");
+/** Each job has a queue of its own. */
+const add = (id, options) => client.add(null, { id, queue: id, backoff: { initialMs: 1 }, ...options });
+const claim = async (queue, by = client) => (await by.claim({ queues: [queue], waitMs: 30_000 }))[0];
+
+/** A client that records its log and its calls for steps. `intercept(verb, send, body)` makes those calls. */
+function watched(context, intercept = (_, send) => send()) {
+  const [calls, warnings, errors] = [[], [], []];
+  const own = new Client({ onWarning: (message) => warnings.push(message), onError: (_, error) => errors.push(error.message) });
+  const call = own.call.bind(own);
+  own.call = async (method, path, body, options) => {
+    const [verb, send] = [path.split("/")[2], () => call(method, path, body, options)];
+    if (["claim_batch", "get"].includes(verb)) return send();
+    calls.push(verb);
+    return intercept(verb, send, body);
+  };
+  let stop;
+  context.after(async () => {
+    await stop?.();
+    await own.close();
+  });
+  /** Starts a worker, and returns the function that stops it. */
+  const run = (queue, work, options) => {
+    const worker = new Worker(queue, work, { client: own, onWarning: own.warn, drainMs: 20_000, ...options });
+    const working = worker.run();
+    return (stop = () => { worker.stop(); return working; });
+  };
+  return { own, calls, warnings, errors, run };
+}
+
+test("a job without steps makes no call for them", async (context) => {
+  const { run, calls } = watched(context);
+  run("plain", () => 1);
+  assert.deepEqual([await (await add("plain")).result(IN_TIME), calls], [1, []]);
+});
+
+test("steps match by name, and every run gets their stored form", async (context) => {
+  const { own, warnings } = watched(context);
+  const values = [["__proto__", { at: new Date(0) }], ["constructor", undefined], ["a b/ü&", false], ["map", new Map()]];
+  const stored = [{ at: "1970-01-01T00:00:00.000Z" }, null, false, "Map(0) {}"];
+  await add("names");
+  const first = await claim("names", own);
+  assert.deepEqual(await Promise.all(values.map(([name, value]) => first.step(name, () => value))), stored);
+  assert.match(warnings.join(), /saves the step map as a text/);
+  await assert.rejects(first.step("map", never), /two steps named map/);
+  for (const name of ["", "a\n", "ü".repeat(129), "\ud800", 7]) await assert.rejects(first.step(name, never), TypeError);
+  await first.sleep("map", -5);
+  await assert.rejects(first.waitFor("map"), /two waits named map/);
+  await assert.rejects(first.checkpoint({ loss: NaN }), /checkpoint.loss is NaN/);
+  await assert.rejects(first.do(() => first.step("toString", () => { throw new Error("no"); })), /no/);
+  const second = await claim("names");
+  assert.deepEqual([second.attempt, await second.step("toString", () => "new")], [2, "new"]);
+  assert.deepEqual(await Promise.all(values.toReversed().map(([name]) => second.step(name, never))), stored.toReversed());
+  assert.deepEqual((await client.saved("names")).steps.get("__proto__"), stored[0]);
+  await second.complete();
+  assert.deepEqual([(await client.saved("names")).steps.size, await client.saved("unknown")], [0, undefined]);
+});
+
+test("a killed worker's job resumes, and the attempt doesn't count", async (context) => {
+  await add("killed", { leaseMs: 3000 });
+  const program = startProgram(context, `new (require("quorate").Worker)("killed", async (job) => {
+    await job.step("a", () => 1);
+    await Promise.all([job.checkpoint(1), job.checkpoint(2)]);
+    await job.step("b", () => process.kill(process.pid, "SIGKILL"));
+  }).run()`);
+  await program.ended;
+  const job = await claim("killed");
+  assert.deepEqual([job.attempt, await job.step("a", never), await job.lastCheckpoint(), await job.step("b", () => 3)], [1, 1, 2, 3]);
+});
+
+test("a retry resumes with its timeouts, or forgets from a name, or starts over", async (context) => {
+  const ran = [];
+  watched(context).run("retried", async (job) => {
+    for (const name of "ab") await job.step(name, () => ran.push(name));
+    await job.waitFor("late", { timeoutMs: 50 });
+  });
+  const added = await add("retried", { maxAttempts: 1 });
+  for (const options of [undefined, {}, { from: "b" }, { fresh: true }]) {
+    if (options) await client.retry("retried", options);
+    await assert.rejects(added.result(IN_TIME), /WaitTimedOut: the signal late/);
+    ran.push(",");
+  }
+  assert.equal(ran.join(""), "ab,,b,ab,");
+  await assert.rejects(client.signal("retried", "late"), { code: "wrong_state" });
+});
+
+test("a signal may come early, and reaches only its job", async () => {
+  await Promise.all([add("early"), add("other")]);
+  const [job, other] = [await claim("early"), await claim("other")];
+  assert.equal(await job.lastCheckpoint(), undefined);
+  for (const value of [1, 1]) await client.signal("early", "__proto__", value);
+  await assert.rejects(client.signal("early", "__proto__", 2), { code: "id_conflict" });
+  assert.equal(await job.waitFor("__proto__"), 1);
+  assert.equal(await other.do(() => other.waitFor("__proto__")), undefined);
+  const { saved } = await client.get("other");
+  assert.deepEqual(saved.waits, [{ name: "__proto__", status: "waiting", sleep: false, until: undefined }]);
+});
+
+test("a wait lets running steps finish, also from inside a step", async (context) => {
+  const { run, calls, warnings } = watched(context);
+  let runs = 0;
+  run("parallel", (job) => Promise.all([
+    job.waitFor("go"), job.step("slow", () => pause(100, ++runs)), job.step("outer", () => job.waitFor("inner")),
+  ]));
+  const added = await add("parallel");
+  await waits("parallel", "go");
+  assert.deepEqual(calls, ["saved", "save", "wait"]);
+  await client.signal("parallel", "go", "a");
+  await waits("parallel", "inner");
+  await client.signal("parallel", "inner", "b");
+  assert.deepEqual([await added.result(IN_TIME), runs, warnings], [["a", 1, "b"], 1, []]);
+});
+
+test("a swallowed suspension throws again, and never completes the job", async (context) => {
+  const { run, calls, warnings } = watched(context);
+  const thrown = [];
+  const stop = run("swallowed", async (job) => {
+    const later = [() => job.step("a", never), () => job.checkpoint(1), () => job.complete(), () => job.fail("no"), () => job.release()];
+    for (const call of [() => job.sleep("nap", 600_000), ...later]) await call().catch((error) => thrown.push(error instanceof Suspended));
+    return "done";
+  });
+  await add("swallowed");
+  await waits("swallowed", "nap");
+  await stop();
+  assert.deepEqual([thrown, calls, warnings], [Array(6).fill(true), ["saved", "wait"], []]);
+  assert.equal((await client.get("swallowed")).state, "scheduled");
+});
+
+test("a wait is no error, even if a heartbeat and the next attempt overtake its response", async (context) => {
+  const exporter = new InMemorySpanExporter();
+  new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
+  const [jobs, unwound] = [[], []];
+  const { own, run, warnings, errors } = watched(context, async (_, send) => {
+    const response = await send();
+    if (response.status !== "waiting") return response;
+    jobs[0].lose("lost");
+    await client.signal("overtaken", "go", 7);
+    await client.wait("overtaken", IN_TIME);
+    return response;
+  });
+  instrument(own);
+  const stop = run("overtaken", (job) => jobs.push(job) && job.waitFor("go").finally(() => unwound.push(job.lost)), { concurrency: 2 });
+  assert.equal(await (await add("overtaken", { maxAttempts: 1 })).result(IN_TIME), 7);
+  await stop();
+  assert.deepEqual([unwound, warnings, errors], [[undefined, "released"], [], []]);
+  assert.deepEqual(exporter.getFinishedSpans().map(({ status }) => status.code), [0, 0]);
+});
+
+test("after a cancel, nothing is saved and no step starts", async () => {
+  await add("cancelled");
+  const job = await claim("cancelled");
+  await assert.rejects(job.step("a", () => client.cancel(job.id)), { name: "AbortError" });
+  await assert.rejects(job.step("b", never), { name: "AbortError" });
+  assert.deepEqual([job.lost, await stepsOf(job.id)], ["cancel_requested", []]);
+});
+
+for (const [id, maxAttempts, next, expected] of [
+  ["step", 3, (job) => job.step("b", never), ["pending", 0, null]],
+  ["checkpoint", 3, (job) => job.checkpoint(5), ["pending", 0, 5]],
+  ["only-attempt", 1, (job) => job.step("b", () => 1), ["completed", 1, undefined]],
+]) {
+  test(`a drain releases a job that may run again: ${id}`, async (context) => {
+    const { run, warnings } = watched(context);
+    let stopped;
+    const stop = run(id, (job) => Promise.all([
+      job.step("slow", () => pause(100)), job.step("a", () => { stopped = stop(); }).then(() => next(job)),
+    ]));
+    await add(id, { maxAttempts });
+    await until("the worker drains", () => stopped !== undefined);
+    await stopped;
+    const { state, attempt, saved } = await client.get(id);
+    assert.deepEqual([[state, attempt, saved?.checkpoint], warnings], [expected, []]);
+    if (saved) assert.deepEqual((await stepsOf(id)).sort(), ["a", "slow"]);
+  });
+}
+
+test("a prefetched job reads its values only when it starts", async (context) => {
+  const { own, run, calls } = watched(context);
+  const claimSome = own.claim.bind(own);
+  own.claim = (options) => claimSome({ ...options, most: 3 });
+  const added = await client.addAll([1, 2, 3], { queue: "prefetched" });
+  run("prefetched", (job) => job.step("a", () => job.payload));
+  assert.deepEqual(await Promise.all(added.map((job) => job.result(IN_TIME))), [1, 2, 3]);
+  assert.equal(calls.filter((verb) => verb !== "release").join(), "saved,save,saved,save,saved,save");
+});
+
+test("a lost last attempt that saved is a final failure only at its time limit", async (context) => {
+  const { own, run, errors } = watched(context);
+  await startHeartbeater(own);
+  await Promise.all([add("lost", { maxAttempts: 2, leaseMs: 1500 }), add("limited", { maxAttempts: 2, runMaxMs: 1500 })]);
+  const stop = run(["lost", "limited"], async (job) => {
+    if (job.attempt === 1) throw new Error("first");
+    if ((await job.step("a", () => job.token)) !== job.token) return;
+    if (job.id === "lost") {
+      own.drop(job);
+      job.lose("expired");
+    }
+    await aborted(job);
+  }, { concurrency: 2 });
+  assert.deepEqual([(await client.wait("lost", IN_TIME)).state, (await client.wait("limited", IN_TIME)).state], ["completed", "failed"]);
+  await stop();
+  assert.equal(errors.length, 1);
+});
+
+for (const [id, size, last] of [["value", 300_000, "fail"], ["job", 250_000, "save"], ["body", 1, "fail"]]) {
+  test(`a save beyond the limit of a ${id} fails the job permanently`, async (context) => {
+    const refuse = () => Promise.reject(new ApiError({ code: "payload_too_large" }));
+    const { run, calls, warnings, errors } = watched(context, (verb, send) => (id === "body" && verb === "save" ? refuse() : send()));
+    const stop = run(id, async (job) => { for (const name of "abcdef") await job.step(name, () => "x".repeat(size)).catch(() => undefined); });
+    await assert.rejects((await add(id)).result(IN_TIME), /can't save its work/);
+    await stop();
+    assert.deepEqual([(await client.get(id)).attempt, calls.at(-1), errors.length, warnings], [1, last, 1, []]);
+  });
+}
+
+test("transient errors cost no attempt", async (context) => {
+  const faults = new Map([["saved", new Unreachable("")], ["save", new OutcomeUnknown("")], ["wait", new ApiError({ retryable: true })]]);
+  const { own } = watched(context, async (verb, send) => {
+    const [response, fault] = [await send(), faults.get(verb)];
+    if (faults.delete(verb)) throw fault;
+    return response;
+  });
+  await add("transient");
+  const job = await claim("transient", own);
+  await job.checkpoint(1);
+  await job.sleep("nap", 0);
+  assert.deepEqual([faults.size, job.isHeld, (await client.saved(job.id)).number], [0, true, 1]);
+});
+
+test("in a shortage a job runs on, waits in its process, and saves later in order", async (context) => {
+  let isShort = true;
+  const { own, warnings } = watched(context, async (verb, send, body) => {
+    if (!isShort || verb === "saved") return send();
+    // This checkpoint is applied, but the client doesn't learn that.
+    if (body.value === "first") await send();
+    throw new ApiError(FULL);
+  });
+  await add("short");
+  const job = await claim("short", own);
+  await job.checkpoint("first");
+  (await job.step("b", () => [1])).push("changed");
+  await job.checkpoint("second");
+  await assert.rejects(job.waitFor("late", { timeoutMs: 20 }), WaitTimedOut);
+  assert.deepEqual(await Promise.all([job.waitFor("a&b"), client.signal(job.id, "a&b", 7)]), [7, undefined]);
+  await job.step("a", () => 2);
+  assert.deepEqual([await job.lastCheckpoint(), await stepsOf(job.id), warnings.length], ["second", [], 1]);
+  isShort = false;
+  await assert.rejects(job.waitFor("last"), Suspended);
+  const { steps, checkpoint, number, waits } = await client.saved(job.id);
+  assert.deepEqual([await stepsOf(job.id), steps.get("b"), checkpoint, number], [["b", "a"], [1], "second", 2]);
+  assert.deepEqual([waits.get("late").status, waits.get("a&b").read], ["timed_out", true]);
+});
+
+test("a call isn't repeated in a shortage, and no step runs on an older cluster", async (context) => {
+  let saves = 0;
+  const played = createServer(({ url }, response) => {
+    const say = (status, body) => response.writeHead(status).end(JSON.stringify(body));
+    if (url.includes("/old")) return say(409, { code: "wrong_state", details: { log_version: 6 } });
+    return url === "/work/save" && ++saves ? say(507, FULL) : say(200, { steps: {}, waits: {}, number: 0 });
+  });
+  context.after(() => played.close().closeAllConnections());
+  const own = new Client({ addresses: `127.0.0.1:${await listen(played)}`, accessToken: "plain", onWarning: () => undefined });
+  await assert.rejects(new Claimed(own, { work_id: "old", token: 1 }).step("a", never), { code: "wrong_state" });
+  assert.deepEqual([await new Claimed(own, { work_id: "new", token: 2 }).step("a", () => 5), saves], [5, 1]);
+});
+
+test("the README's order runs inline, with and without its signal", async () => {
+  const [, program] = /```js\n(const order =[^]*?)```/.exec(readFileSync(new URL("../README.md", import.meta.url), "utf8"));
+  const app = new App();
+  const order = new Function("app", `${program}; return order;`)(app);
+  const place = async () => (await order.add({ shop: "acme", items: [1] })).result();
+  assert.equal(await app.inline(place, { signals: { approval: { by: "ann" } } }), "ann ordered for 10 at acme");
+  await assert.rejects(app.inline(place), WaitTimedOut);
+});
+
+test("inline keeps values between attempts, and has the server's limits", async () => {
+  const app = new App();
+  const flaky = app.task("flaky", async (_, job) => {
+    const first = await job.step("__proto__", () => job.attempt);
+    await job.checkpoint(((await job.lastCheckpoint()) ?? 0) + 1);
+    if (job.attempt < 3) throw new Error("again");
+    await app.client.signal(job.id, "go", 7);
+    return [first, await job.lastCheckpoint(), await job.waitFor("go")];
+  });
+  const many = app.task("many", async (count, job) => { for (let n = 0; n < count; n++) await job.step(`${n}`, () => n); });
+  await app.inline(async () => {
+    assert.deepEqual(await (await flaky.add()).result(), [1, 3, 7]);
+    await assert.rejects(app.task("stuck", (_, job) => job.waitFor("constructor")).add(), /would wait forever/);
+    await assert.rejects(many.add(1001), Refuse);
+  });
+  await many(1000);
+});
