@@ -3,18 +3,18 @@ import { call, CallError } from "../api/client";
 import { parseExactly, pretty } from "../api/json";
 import type { Job } from "../api/types.gen";
 import { command, flags } from "../text/command";
-import { capitalize } from "../text/format";
+import { capitalize, shortKey } from "../text/format";
 import { parseWholeNumber } from "../text/parse";
 import { OverridableError, type Action, type Form } from "./action";
 import { VERBS, type Verb } from "./bulk";
 
 const CALLS = { retry: "POST /work/retry", cancel: "POST /work/cancel", discard: "POST /work/discard" } as const;
 
-export function parsePayload(text: string): unknown {
+export function parsePayload(text: string, noun = "payload"): unknown {
   try {
     return parseExactly(text);
   } catch (error) {
-    throw new Error(`The payload isn't valid JSON: ${(error as Error).message}`);
+    throw new Error(`The ${noun} isn't valid JSON: ${(error as Error).message}`);
   }
 }
 
@@ -31,21 +31,21 @@ export function jobAction(verb: Verb, work_id: string): Action {
   };
 }
 
-async function retry(work_id: string) {
+async function retry(work_id: string, fresh?: true) {
   try {
-    await call(CALLS.retry, {}, { work_id });
+    await call(CALLS.retry, {}, { work_id, fresh });
   } catch (error) {
     if (!(error instanceof CallError) || error.details?.field !== "ignore_dependencies") throw error;
-    throw new OverridableError(error.message, retryIgnoringDependencies(work_id));
+    throw new OverridableError(error.message, retryIgnoringDependencies(work_id, fresh));
   }
 }
 
-function retryIgnoringDependencies(work_id: string): Action {
+function retryIgnoringDependencies(work_id: string, fresh?: true): Action {
   return {
     label: "Retry anyway…",
     tone: "danger",
     requires: CALLS.retry,
-    command: command("retry", work_id, "--ignore-dependencies"),
+    command: command("retry", work_id, "--ignore-dependencies", ...(fresh ? ["--fresh"] : [])),
     confirm: {
       title: `Retry ${work_id} without its dependencies?`,
       text:
@@ -53,9 +53,51 @@ function retryIgnoringDependencies(work_id: string): Action {
         "This job would run without that work.",
       button: "Ignore dependencies and retry",
     },
-    run: () => call(CALLS.retry, {}, { work_id, ignore_dependencies: true }).then(() => `${work_id} retried`),
+    run: () => call(CALLS.retry, {}, { work_id, fresh, ignore_dependencies: true }).then(() => `${work_id} retried`),
   };
 }
+
+export function startJobOver(work_id: string): Action {
+  return {
+    label: "Start over…",
+    tone: "danger",
+    requires: CALLS.retry,
+    command: command("retry", work_id, "--fresh"),
+    confirm: {
+      title: `Start ${work_id} over?`,
+      text: "The job forgets its steps, checkpoint and signals, so every step runs again. To resume where it stopped, use Retry.",
+      button: "Forget and retry",
+    },
+    run: () => retry(work_id, true).then(() => `${work_id} starts over`),
+  };
+}
+
+function signal(work_id: string, name: string, value?: unknown): Pick<Action, "command" | "run"> {
+  const options = flags({ value: JSON.stringify(value) });
+  return {
+    command: command("signal", ...(name.startsWith("-") ? [...options, "--", work_id, name] : [work_id, name, ...options])),
+    run: () => call("POST /work/signal", {}, { work_id, name, value }).then(() => `Signal sent to ${work_id}`),
+  };
+}
+
+export function sendSignal(work_id: string, name: string): Form<"value"> {
+  return {
+    label: "Send signal…",
+    tone: "primary",
+    requires: "POST /work/signal",
+    title: `Send “${shortKey(name)}” to ${work_id}`,
+    button: "Send the signal",
+    fields: { value: { label: "Value (JSON, optional)", kind: "json" } },
+    toAction: ({ value }) => signal(work_id, name, value ? parsePayload(value, "value") : undefined),
+  };
+}
+
+/** A signal with a sleep's name ends that sleep. */
+export const wakeJob = (work_id: string, name: string): Action => ({
+  label: "Wake now",
+  requires: "POST /work/signal",
+  ...signal(work_id, name),
+});
 
 export function moveJobBack(work_id: string, source: string): Action {
   return {

@@ -1,5 +1,5 @@
 // Job states, and conditions on jobs. A page's URL has the conditions in the form that `GET /work/list` takes.
-import type { Calls, JobFilter, JobState } from "./types.gen";
+import type { Calls, Job, JobFilter, JobState } from "./types.gen";
 
 export const WAITING: JobState[] = ["scheduled", "blocked", "pending"];
 export const HELD: JobState[] = ["claimed", "running"];
@@ -9,6 +9,9 @@ export const CAN_MOVE_BACK: JobState[] = [...WAITING, "failed", "expired"];
 
 /** During a disk or memory shortage, the server records `-` instead of an attempt's worker. */
 export const knownWorker = (nodeId: string | undefined) => (nodeId === "-" ? undefined : nodeId);
+
+/** A job that waits for a signal without a timeout is scheduled 100 years ahead. */
+export const hasNoDeadline = ({ state, run_at_ms = 0 }: Job) => state === "scheduled" && run_at_ms > Date.now() + 50 * 365 * 86_400_000;
 
 export type Counts = Partial<Record<JobState, number>>;
 

@@ -301,6 +301,7 @@ export type GetResponse = {
   rev: Rev;
   run_at_ms?: number;
   run_max_ms?: number;
+  saved?: SavedSummary;
   share?: ShareName;
   state: JobState;
   tags: Record<string, string>;
@@ -651,6 +652,8 @@ export type RetriedJobs = {
 
 export type RetryRequest = {
   dry_run?: boolean;
+  fresh?: boolean;
+  from?: StepName;
   ignore_dependencies?: boolean;
   request_id?: RequestId;
 } & ({
@@ -669,6 +672,15 @@ export type RetryResponse = {
 };
 
 export type Rev = number;
+
+export type SavedSummary = {
+  checkpoint: unknown;
+  checkpoint_at_ms: number | null;
+  number: number;
+  steps: Array<StepSummary>;
+  waiting_for: (StepName | null);
+  waits: Array<WaitSummary>;
+};
 
 export type Schedule = {
   added: number;
@@ -784,6 +796,7 @@ export type SetScheduleRequest = {
 
 export type SettleResponse = {
   duplicate?: boolean;
+  last_attempt?: boolean;
   next?: Record<string, unknown>;
   rev: Rev;
   run_at_ms?: number;
@@ -799,6 +812,27 @@ export type SharesResponse = {
   next: (ShareName | null);
   rev: Rev;
   shares: Array<LimitedShare>;
+};
+
+export type SignalRequest = {
+  name: StepName;
+  value?: unknown;
+  work_id: JobId;
+};
+
+export type SignalResponse = {
+  duplicate?: boolean;
+  rev: Rev;
+  status: WaitStatus;
+  work_id: JobId;
+};
+
+export type StepName = string;
+
+export type StepSummary = {
+  bytes: number;
+  name: StepName;
+  saved_at_ms: number;
 };
 
 export type Swim = {
@@ -861,6 +895,15 @@ export type UsageRow = {
 };
 
 export type UsageStep = ("hour" | "day");
+
+export type WaitStatus = "waiting" | "signalled" | "timed_out";
+
+export type WaitSummary = {
+  name: StepName;
+  sleep: boolean;
+  status: WaitStatus;
+  until_ms: number | null;
+};
 
 export type WhyCode = ("ended" | "leased" | "delayed" | "blocked" | "group" | "paused" | "max_leased" | "rate" | "turn" | "reserved" | "no_fit" | "nobody_asks" | "next" | "empty" | "other");
 
@@ -1259,6 +1302,12 @@ export interface Calls {
     body: RetryRequest;
     answer: RetryResponse;
   };
+  "POST /work/signal": {
+    parameters: {
+    };
+    body: SignalRequest;
+    answer: SignalResponse;
+  };
   "GET /work/why/{work_id}": {
     parameters: {
       work_id: JobId;
@@ -1338,6 +1387,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "GET /work/get/{work_id}": ["read"],
   "GET /work/list": ["read"],
   "POST /work/retry": ["work","manage"],
+  "POST /work/signal": ["work","manage"],
   "GET /work/why/{work_id}": ["read"],
   "GET /workers": ["read"],
   "GET /workers/{node_id}": ["read"],

@@ -1,12 +1,13 @@
 // One job: its timeline, error, output, payload and attempts.
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { groupAction } from "../actions/bulk";
-import { editJob, jobAction, moveJobBack, runJobNow } from "../actions/job";
+import { editJob, jobAction, moveJobBack, runJobNow, sendSignal, startJobOver, wakeJob } from "../actions/job";
 import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, knownWorker, WAITING } from "../api/jobs";
 import { pretty } from "../api/json";
 import { STALE, useLive } from "../api/live";
-import type { Attempt, AttemptEnd, Job } from "../api/types.gen";
+import type { Attempt, AttemptEnd, Job, WaitSummary } from "../api/types.gen";
 import { groupQuery, useErrorGroups } from "../parts/error-groups";
+import { Saved } from "../parts/saved";
 import { Timeline } from "../parts/timeline";
 import { href } from "../router";
 import { command } from "../text/command";
@@ -44,11 +45,12 @@ export function JobPage({ name: id }: { name: string }) {
       </>
     );
   }
-  const { state, attempts, depends_min, dead_letter_of } = job;
+  const { state, attempts, depends_min, dead_letter_of, saved } = job;
+  const wait = saved?.waits.find(({ name }) => name === saved.waiting_for);
   return (
     <>
       <Header
-        subtitle={<Summary job={job} />}
+        subtitle={wait ? <Waiting wait={wait} /> : <Summary job={job} />}
         parent="jobs"
         title={
           <>
@@ -58,7 +60,9 @@ export function JobPage({ name: id }: { name: string }) {
       >
         {dead_letter_of && CAN_MOVE_BACK.includes(state) && !job.tombstone && <ActionButton action={moveJobBack(id, dead_letter_of)} />}
         {ENDED.includes(state) && !job.tombstone && <ActionButton action={jobAction("retry", id)} />}
-        {state === "scheduled" && <ActionButton action={runJobNow(id)} />}
+        {ENDED.includes(state) && saved && <ActionButton action={startJobOver(id)} />}
+        {wait && <ActionButton action={wait.sleep ? wakeJob(id, wait.name) : sendSignal(id, wait.name)} />}
+        {state === "scheduled" && !wait && <ActionButton action={runJobNow(id)} />}
         {(isWaiting || state === "failed") && <ActionButton action={editJob(job)} />}
         {!ENDED.includes(state) && <ActionButton action={jobAction("cancel", id)} />}
         {state === "failed" && <ActionButton action={jobAction("discard", id)} />}
@@ -68,7 +72,7 @@ export function JobPage({ name: id }: { name: string }) {
           <Reasons reasons={why.reasons} />
         </p>
       )}
-      <Timeline job={job} />
+      <Timeline job={job} wait={wait} />
       {job.error && (
         <pre class="error-text" tabIndex={0}>
           {job.error}
@@ -78,6 +82,7 @@ export function JobPage({ name: id }: { name: string }) {
       <div class="with-aside">
         <div>
           <Progress job={job} />
+          {saved && <Saved saved={saved} />}
           <ValuePanel title="Result" value={job.result} />
           <ValuePanel title="Payload" value={job.payload} />
           <RelatedJobs title="Depends on" note={depends_min ? `${depends_min} must complete` : undefined} jobs={job.dependencies} />
@@ -127,6 +132,20 @@ function Summary({ job: { state, attempts, ended_at_ms, added_at_ms, run_at_ms }
   return (
     <>
       {capitalize(state)}, added <Time at={added_at_ms} />.
+    </>
+  );
+}
+
+function Waiting({ wait: { name, sleep, until_ms } }: { wait: WaitSummary }) {
+  return (
+    <>
+      {sleep ? "Sleeping at" : "Waiting for the signal"} “<LongKey text={name} />”
+      {until_ms && (
+        <>
+          . It {sleep ? "wakes" : "times out"} <Time at={until_ms} />
+        </>
+      )}
+      .
     </>
   );
 }

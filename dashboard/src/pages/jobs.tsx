@@ -3,7 +3,19 @@ import { useSignal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { bulkAction, matching, moveJobs, moveJobsBack, selected, type Target } from "../actions/bulk";
 import { addJob } from "../actions/job";
-import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, knownWorker, parametersOf, statesOf, sumOf, WAITING, type Counts } from "../api/jobs";
+import {
+  CAN_MOVE_BACK,
+  ENDED,
+  fractionOf,
+  hasNoDeadline,
+  HELD,
+  knownWorker,
+  parametersOf,
+  statesOf,
+  sumOf,
+  WAITING,
+  type Counts,
+} from "../api/jobs";
 import { STALE, useLive } from "../api/live";
 import { isAllowed, status } from "../api/status";
 import type { Job, JobState } from "../api/types.gen";
@@ -204,7 +216,11 @@ function JobTable({ jobs, selection, onSelect }: { jobs: Job[]; selection: Job[]
               <td class="wide soft">{job.work_type}</td>
               <td class="wide soft">{detail}</td>
               <td class="n soft">
-                <Time at={job.ended_at_ms ?? job.run_at_ms ?? job.attempts.at(-1)?.claimed_at_ms ?? job.added_at_ms} />
+                {hasNoDeadline(job) ? (
+                  "no deadline"
+                ) : (
+                  <Time at={job.ended_at_ms ?? job.run_at_ms ?? job.attempts.at(-1)?.claimed_at_ms ?? job.added_at_ms} />
+                )}
               </td>
             </tr>
           );

@@ -1,7 +1,7 @@
 // A job's life from left to right: waits and attempts.
 import { now } from "../api/clock";
 import { knownWorker } from "../api/jobs";
-import type { Job } from "../api/types.gen";
+import type { Job, WaitSummary } from "../api/types.gen";
 import { capitalize, duration, plural } from "../text/format";
 import { Time } from "../ui/text";
 
@@ -14,7 +14,7 @@ interface Phase {
   ms: number;
 }
 
-function phasesOf({ state, added_at_ms, attempts, run_at_ms, ended_at_ms }: Job): Phase[] {
+function phasesOf({ state, added_at_ms, attempts, run_at_ms, ended_at_ms }: Job, wait?: WaitSummary): Phase[] {
   const phases: Phase[] = [];
   const shown = attempts.slice(-ATTEMPTS_MAX);
   let at = added_at_ms ?? shown[0]?.claimed_at_ms ?? now();
@@ -28,7 +28,9 @@ function phasesOf({ state, added_at_ms, attempts, run_at_ms, ended_at_ms }: Job)
     const tone = !end ? "busy" : end === "completed" ? "good" : end === "released" ? "waiting" : "bad";
     addPhase(ended_at_ms ?? now(), `Attempt ${attempt}`, tone, node_id);
   }
-  if (state === "scheduled" && run_at_ms) addPhase(run_at_ms, "Delay", "future");
+  if (wait?.sleep && wait.until_ms) addPhase(wait.until_ms, "Sleep", "future");
+  else if (wait) addPhase(now(), "Waiting", "waiting");
+  else if (state === "scheduled" && run_at_ms) addPhase(run_at_ms, "Delay", "future");
   else if (state === "pending" || state === "blocked") addPhase(now(), "Waiting", "waiting");
   else if (ended_at_ms && !shown.length) addPhase(ended_at_ms, "Waited", "waiting");
   return phases;
@@ -37,7 +39,7 @@ function phasesOf({ state, added_at_ms, attempts, run_at_ms, ended_at_ms }: Job)
 /** Logarithmic, so that short phases stay visible beside long ones. */
 const widthOf = (ms: number) => 1 + Math.log10(1 + ms / 50);
 
-export function Timeline({ job }: { job: Job }) {
+export function Timeline({ job, wait }: { job: Job; wait?: WaitSummary }) {
   return (
     <ol class="timeline" aria-label="Timeline">
       <li class="point">
@@ -46,7 +48,7 @@ export function Timeline({ job }: { job: Job }) {
           <Time at={job.added_at_ms} as="seconds" />
         </small>
       </li>
-      {phasesOf(job).map(({ title, worker, tone, ms }, index) => (
+      {phasesOf(job, wait).map(({ title, worker, tone, ms }, index) => (
         <li key={index} class={tone} style={{ flexGrow: widthOf(ms) }}>
           <span>{title}</span>
           <small>

@@ -1,0 +1,88 @@
+// Jobs that resume: steps, checkpoints, waits and signals.
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { button, fill, launchChromium, openPage, press, see } from "./support/browser.js";
+import { startCluster } from "./support/cluster.js";
+
+const HOSTILE = "-<img/src=x/onerror=alert(1)>".padEnd(256, "w");
+
+let cluster, browser;
+before(async () => {
+  cluster = await startCluster();
+  browser = await launchChromium(cluster.token);
+});
+after(() => Promise.all([browser?.close(), cluster?.stop()]));
+
+const open = (t, place, options) => openPage(t, browser, `${cluster.page}#/${place}`, options);
+const saved = (id) => cluster.get(`/work/saved/${id}`);
+const assertFits = async (page) => assert.ok(await page.evaluate("document.documentElement.scrollWidth <= innerWidth"));
+
+/** Adds and claims a job. Returns a function that makes a call with its token. */
+async function hold(work_id) {
+  await cluster.post("/work/add", { work_id, queue: work_id, payload: {} });
+  const [{ token }] = (await cluster.post("/work/claim_batch", { node_id: "w1", queues: [work_id], max: 1 })).items;
+  return (verb, body) => cluster.post(`/work/${verb}`, { work_id, token, ...body });
+}
+
+test("a waiting job shows what it has saved, and takes its signal", async (t) => {
+  const call = await hold("order");
+  for (let n = 0; n < 12; n++) await call("save", { step: `part ${n}`, value: n });
+  await call("save", { number: 1, value: { epoch: 41 } });
+  await call("wait", { name: "approval" });
+  const page = await open(t, "jobs?state=scheduled");
+  await see(page, "no deadline");
+  await page.getByRole("link", { name: "order", exact: true }).click();
+  await see(page, "Waiting for the signal “approval”.");
+  await see(page.getByRole("region", { name: "Last checkpoint" }), "epoch");
+  await press(page, "Show all 12");
+  await see(page, "part 0");
+  assert.doesNotMatch(await page.locator("main").innerText(), /\d,\d{3} d|Run now|Start over/);
+  await press(page, "Send signal…");
+  await fill(page, { Value: "yes" });
+  await press(page, "Send the signal");
+  await see(page, "The value isn't valid JSON");
+  await fill(page, { Value: '{"by": "ann"}' });
+  assert.equal(await page.locator("dialog .command code").innerText(), `queue signal order approval --value '{"by":"ann"}'`);
+  await press(page, "Send the signal");
+  await see(page, "signal received");
+  assert.deepEqual((await saved("order")).waits.approval.value, { by: "ann" });
+});
+
+test("any name fits a phone, a signal needs no value, and a sleep can be ended", async (t) => {
+  await (
+    await hold("phone")
+  )("wait", { name: HOSTILE, timeout_ms: 12_600_000 });
+  await (
+    await hold("nap")
+  )("wait", { name: "embargo", timeout_ms: 12_600_000, sleep: true });
+  const page = await open(t, "jobs/phone", { viewport: { width: 390, height: 800 } });
+  await see(page, "It times out in 3 h.");
+  await page.locator(".callout").waitFor();
+  await assertFits(page);
+  await press(page, "Send signal…");
+  await press(page, "Send the signal");
+  await see(page, "signal received");
+  assert.equal((await saved("phone")).waits[HOSTILE].value, null);
+  await page.goto(`${cluster.page}#/jobs/nap`);
+  await press(page, "Wake now");
+  await see(page, "woken early");
+  assert.equal((await cluster.get("/work/get/nap")).state, "pending");
+});
+
+test("Retry keeps the steps, and Start over forgets them", async (t) => {
+  const call = await hold("train");
+  await call("save", { step: "download", value: 1 });
+  await call("wait", { name: "approval" });
+  await cluster.post("/work/cancel", { work_id: "train" });
+  const page = await open(t, "jobs/train");
+  await see(page, "interrupted");
+  assert.equal(await button(page, "Send signal…").count(), 0);
+  await press(page, "Retry");
+  await see(page, "Pending, added");
+  assert.deepEqual((await saved("train")).steps, { download: 1 });
+  await cluster.post("/work/cancel", { work_id: "train" });
+  await press(page, "Start over…");
+  await press(page, "Forget and retry");
+  await see(page, "train starts over");
+  assert.deepEqual((await saved("train")).steps, {});
+});
