@@ -50,7 +50,7 @@ class ProcessLocal(Generic[T]):
             self._process, self._made = os.getpid(), {}
         loop = running_loop() if self._by_loop else None
         if (found := self._made.get(key := (loop, _testing.address))) is None:
-            for ended in [it for it in self._made if it[0] is not None and it[0].is_closed()]:
+            for ended in [it for it in self._made.copy() if it[0] is not None and it[0].is_closed()]:
                 self._made.pop(ended, None)
             # Two threads may come here at once: the first one's counts.
             found = self._made.setdefault(key, (self._make(), None))
@@ -62,7 +62,7 @@ class ProcessLocal(Generic[T]):
         """End the one of this process and loop, if it was made."""
         if self._process == os.getpid():
             loop = running_loop() if self._by_loop else None
-            for key in [it for it in self._made if it[0] is loop]:
+            for key in [it for it in self._made.copy() if it[0] is loop]:
                 if (found := self._made.pop(key, None)) is not None:
                     found[0].close()
 
