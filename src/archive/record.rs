@@ -175,6 +175,7 @@ impl JobRecord {
             conditions: Conditions::default(),
             edits: Vec::new(),
             dead_letter_of: None,
+            waiting_for: None,
         }
     }
 }

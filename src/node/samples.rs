@@ -469,6 +469,7 @@ fn commands_since_7() -> [Command; 10] {
             holding: holding("j", 4),
             name: name(),
             timeout_ms: 9,
+            keeps_lease: false,
             is_sleep: true,
         })),
         Command::Signal(Box::new(queue::Signal { job: id("j"), name: name(), value: "1".into() })),

@@ -107,7 +107,7 @@ impl Command {
             | Self::Save(_)
             | Self::Wait(_)
             | Self::Signal(_)
-            | Self::Fail(Fail { retry: Retry::NeverInPlace, .. }) => 7,
+            | Self::Fail(Fail { retry: Retry::NeverInPlace | Retry::WorkerGone, .. }) => 7,
             _ if self.has_text_key() => 7,
             Self::Within(within) => within.command.since().max(6),
             // Before a switch, the proposer has asked every replica.

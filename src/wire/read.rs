@@ -11,7 +11,8 @@ use super::{
     schema::DurationMs,
 };
 use crate::queue::{
-    AttemptEnd, GroupName, JobId, JobState, QueueName, Rev, ShareName, Token, WorkType, WorkerId,
+    AttemptEnd, GroupName, JobId, JobState, QueueName, Rev, ShareName, StepName, Token, WorkType,
+    WorkerId,
 };
 
 const KINDS: query::NonStringParameters =
@@ -224,6 +225,9 @@ pub struct Job {
     /// `completed` there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_of: Option<QueueName>,
+    /// The sleep or signal that the job waits for. `run_at_ms` is then its timeout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<StepName>,
     /// The last 8 changes of the job's fields, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<JobEdit>,

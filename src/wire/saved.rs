@@ -125,6 +125,9 @@ pub struct WaitRequest {
     /// Whether to show the job as sleeping. A signal still wakes it. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub sleep: bool,
+    /// Whether the worker keeps the job and asks again, because it has unsaved work. Default: `false`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_lease: bool,
 }
 
 impl WaitRequest {
@@ -136,6 +139,7 @@ impl WaitRequest {
             token: fields.token()?,
             name: name(&mut fields)?,
             timeout_ms: fields.duration_ms("timeout_ms", 0..=WAIT_TIMEOUT_MS_MAX)?,
+            keep_lease: fields.value("keep_lease", "true or false")?.unwrap_or(false),
             sleep: fields.value("sleep", "true or false")?.unwrap_or(false),
         };
         finish::<Self>(fields).map(|()| request)
@@ -149,7 +153,7 @@ fn name(fields: &mut Fields<'_>) -> Result<StepName, ApiError> {
 /// The response to `wait`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct WaitResponse {
-    /// After `waiting`, the job is released and the worker must stop it. Otherwise the worker still holds it.
+    /// After `waiting` without `keep_lease`, the job is released and the worker must stop it. Otherwise the worker still holds it.
     pub status: WaitStatus,
     /// The job's id.
     pub work_id: JobId,
@@ -246,6 +250,9 @@ pub struct SavedResponse {
     pub checkpoint: Box<RawValue>,
     /// The number of the last checkpoint; 0 if there is none.
     pub number: u64,
+    /// `true` in a dead-letter queue, where the job can't save or wait; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
     /// The revision of this response.
     pub rev: Rev,
 }

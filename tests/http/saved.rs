@@ -73,6 +73,7 @@ async fn a_wait_releases_the_job_until_its_signal_or_its_timeout() {
         json!([job["state"], job["attempt"], job["saved"]["waiting_for"]]),
         json!(["scheduled", 0, "my approval"])
     );
+    assert_eq!(site.get("/work/list").await.json()["items"][0]["waiting_for"], "my approval");
     let why = site.get("/work/why/j").await.json()["reasons"][0]["text"].to_string();
     assert!(
         why.contains("without a timeout; send it with `queue signal j 'my approval'`"),
@@ -177,6 +178,10 @@ async fn a_shortage_refuses_only_what_grows_and_says_so() {
     }
     site.settle("save", &work, json!({"number": 2, "value": 2})).await;
     site.settle("save", &work, json!({"step": "a", "value": 2})).await;
+    let in_process = json!({"name": "kept", "keep_lease": true});
+    assert_eq!(site.settle("wait", &work, in_process.clone()).await["status"], "waiting");
+    assert_eq!(signal(&site, "kept", "7").await.status, 200);
+    assert_eq!(site.settle("wait", &work, in_process).await["value"], 7);
     assert_eq!(site.settle("wait", &work, json!({"name": "go"})).await["status"], "waiting");
     try_call(&site, "save", &work, new).await.failed(409, "stale_token");
     signal(&site, "go", &"1".repeat(257)).await.failed(503, "disk_full");

@@ -34,6 +34,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let steps = saved.steps().iter().filter(|step| is_wanted(&step.name));
     let waits = saved.waits().filter(|wait| is_wanted(wait.name));
     let body = SavedResponse {
+        read_only: saved.is_read_only,
         work_id,
         steps: steps.map(|step| (step.name.clone(), json(Some(&step.value)))).collect(),
         waits: waits
@@ -118,7 +119,7 @@ pub(super) async fn save(mut call: Call) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
-    let WaitRequest { work_id, token, name, timeout_ms, sleep } =
+    let WaitRequest { work_id, token, name, timeout_ms, sleep, keep_lease } =
         WaitRequest::parse(&call.body_alone()?)?;
     let holding = LeaseRef { job: work_id.clone(), token };
     let wait = Wait {
@@ -126,6 +127,7 @@ pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
         name: name.clone(),
         timeout_ms: timeout_ms.unwrap_or(WAIT_TIMEOUT_MS_MAX),
         is_sleep: sleep,
+        keeps_lease: keep_lease,
     };
     let (CommandReply::Waited { once, status }, rev) =
         submit(&call, &holding, Command::Wait(Box::new(wait))).await?

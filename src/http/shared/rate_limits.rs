@@ -195,7 +195,6 @@ fn passes(path: &str) -> Enforcement {
         | "/work/complete_batch"
         | "/work/fail"
         | "/work/release"
-        | "/work/wait"
         | "/sqs/DeleteMessage"
         | "/sqs/DeleteMessageBatch"
         | "/sqs/ChangeMessageVisibility"

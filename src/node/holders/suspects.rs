@@ -359,7 +359,12 @@ fn ends_of(state: &State, held: &[JobView], until: Rev) -> Vec<Command> {
             sessions.insert(session);
         } else {
             let error = Some(WORKER_GONE.into());
-            commands.push(Command::Fail(Fail { holding, error, retry: Retry::After(0) }));
+            let retry = if state.version() >= queue::Version::SEVENTH.0 {
+                Retry::WorkerGone
+            } else {
+                Retry::After(0)
+            };
+            commands.push(Command::Fail(Fail { holding, error, retry }));
         }
     }
     let down = |(worker, session)| Command::WorkerDown(WorkerDown { worker, session });

@@ -25,7 +25,7 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
         Command::Complete(complete) => completion_refused_from(complete),
         Command::CompleteWith(with) => completion_refused_from(&with.complete),
         Command::CompleteUnique(unique) => completion_refused_from(&unique.with.complete),
-        Command::Claim(_) | Command::ClaimWith(_) | Command::Save(_) => Pressure::NoClaims,
+        Command::Claim(_) | Command::ClaimWith(_) => Pressure::NoClaims,
         Command::Operate(operation) => action_refused_from(&operation.action),
         Command::Within(within) => refused_from(&within.command),
         Command::Start(_)
@@ -41,6 +41,7 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_)
+        | Command::Save(_)
         | Command::Wait(_)
         | Command::Signal(_)
         | Command::MakeRoom(_) => Pressure::Full,
@@ -50,6 +51,8 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
 /// The step of a shortage from which a command is refused if it adds to what a job has saved. `None` if it never does.
 pub(super) fn saving_refused_from(command: &Command) -> Option<Pressure> {
     match command.inner() {
+        // The slots of the workers limit these.
+        Command::Wait(wait) if wait.keeps_lease => Some(Pressure::NoClaims),
         Command::Save(_) | Command::Wait(_) => Some(Pressure::NoResults),
         Command::Signal(signal) if signal.value.len() > SHORT_SIGNAL_BYTES => {
             Some(Pressure::NoAdds)
@@ -281,7 +284,7 @@ mod tests {
             Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {
                 Pressure::NoResults
             }
-            Command::Claim(_) | Command::ClaimWith(_) | Command::Save(_) => Pressure::NoClaims,
+            Command::Claim(_) | Command::ClaimWith(_) => Pressure::NoClaims,
             Command::Start(_)
             | Command::Heartbeat(_)
             | Command::SetLease(_)
@@ -295,6 +298,7 @@ mod tests {
             | Command::WorkerDown(_)
             | Command::Switch(_)
             | Command::TakeOver(_)
+            | Command::Save(_)
             | Command::Wait(_)
             | Command::Signal(_)
             | Command::MakeRoom(_) => Pressure::Full,

@@ -21,7 +21,7 @@ use crate::{
         shared::Shared,
         state::{Machine, Observers},
     },
-    queue::Command,
+    queue::{Command, State},
 };
 
 /// For this long after a disk became short, work waits instead of being refused. The leader removes finished jobs meanwhile.
@@ -150,8 +150,15 @@ impl ResourceGuard {
                 matches!(command.inner(), Command::Wait(_))
                     && self.waits_in_shortage.fetch_add(1, Ordering::Relaxed) < WAITS_IN_SHORTAGE
             };
+            // Near the end, the log has no space even for values that replace others. Only a former holder's save goes on, to be rejected.
+            let takes_space = |state: &State| match command.inner() {
+                Command::Save(save) if pressure >= Pressure::NoClaims => {
+                    state.check_lease(&save.holding).is_ok()
+                }
+                _ => state.would_save_more(&command),
+            };
             if demand::saving_refused_from(&command).is_some_and(|step| pressure >= step)
-                && self.replica.look(|machine| machine.state().would_save_more(&command))
+                && self.replica.look(|machine| takes_space(machine.state()))
                 && !is_spared()
             {
                 return Err(if memory >= disk {

@@ -150,12 +150,17 @@ impl State {
             NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
         };
         let job = self.job_numbered(number);
+        if fail.retry == Retry::WorkerGone && self.is_free_attempt(job) {
+            self.lose_lease(number, AttemptEnd::WorkerDown, changes);
+            return Ok(CommandReply::Retrying { once: CallEffect::First, run_at: self.wall });
+        }
         let fate = match fail.retry {
             Retry::NeverInPlace => RetryDecision::Fails,
             retry => self.retry_decision(job, retry != Retry::Never),
         };
         let wait_ms = match (&fate, fail.retry) {
-            (RetryDecision::Moves(_), _) | (_, Retry::Never | Retry::NeverInPlace) => 0,
+            (RetryDecision::Moves(_), _)
+            | (_, Retry::Never | Retry::NeverInPlace | Retry::WorkerGone) => 0,
             (RetryDecision::Fails, _) if !job.marks().is_superseded => 0,
             (_, Retry::After(ms)) => ms,
             (_, Retry::Backoff) => {

@@ -26,10 +26,11 @@ impl State {
         wait: Wait,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let Wait { holding, name, timeout_ms, is_sleep } = wait;
+        let Wait { holding, name, timeout_ms, is_sleep, keeps_lease } = wait;
         let known = self.known_wait(&holding.job, &name);
         // The caller no longer holds the job, so it must not learn that it may go on.
-        if known.as_ref().is_some_and(|known| known.released == Some(holding.token)) {
+        if !keeps_lease && known.as_ref().is_some_and(|known| known.released == Some(holding.token))
+        {
             return Ok(CommandReply::Waited {
                 once: CallEffect::Duplicate,
                 status: WaitStatus::Waiting,
@@ -62,11 +63,11 @@ impl State {
             }
             status = wait.status(now);
             wait.is_read = status != WaitStatus::Waiting;
-            if !wait.is_read {
+            if !wait.is_read && !keeps_lease {
                 (wait.released, saved.waiting) = (Some(holding.token), Some(position));
             }
         });
-        if status == WaitStatus::Waiting {
+        if status == WaitStatus::Waiting && !keeps_lease {
             self.job_mut(number).flag_last_attempt(AttemptFlags::WAITED);
             let release = Release { holding, delay_ms: deadline.0 - now.0 };
             self.release(
@@ -109,13 +110,13 @@ impl State {
             return Err(job.refusal(SavedRefusal::TimedOut));
         }
         job.check_saved_limits(known.is_none(), &value, 0)?;
-        // The awaited signal is always accepted, or an unread one would keep the job waiting until the shortage ends.
         let wakes = job.current_wait().is_some_and(|wait| wait.name == name);
+        // The awaited signal is always accepted, or an unread one would keep the job waiting until the shortage ends.
         let has_unread = || {
             job.saved()
                 .is_some_and(|it| it.waits.iter().any(|it| it.signal.is_some() && !it.is_read))
         };
-        if self.is_short && !wakes && has_unread() {
+        if self.is_short && known.is_none() && has_unread() {
             return Err(job.refusal(SavedRefusal::Shortage));
         }
         let (number, not_before) = (job.number, job.holds().and_then(|holds| holds.not_before));

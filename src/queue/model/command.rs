@@ -396,6 +396,8 @@ pub enum Retry {
     Never,
     /// Like `Never`, and the job doesn't move to a dead-letter queue, because nobody could receive it there.
     NeverInPlace,
+    /// At once, because a server has found the worker gone. The attempt doesn't count if it saved something new.
+    WorkerGone,
 }
 
 /// A job that a worker returns without having finished it.

@@ -194,7 +194,7 @@ pub enum CommandReply {
     Waited {
         /// Whether this call changed the job.
         once: CallEffect,
-        /// After [`WaitStatus::Waiting`], the caller no longer holds the job.
+        /// After [`WaitStatus::Waiting`], the caller no longer holds the job, unless it asked to.
         status: WaitStatus,
     },
     /// The reply to [`crate::Command::Signal`].

@@ -50,6 +50,8 @@ pub struct Wait {
     pub timeout_ms: u64,
     /// Whether the job expects no signal. Only reads depend on it.
     pub is_sleep: bool,
+    /// Whether the job stays leased, because its worker has unsaved work. The worker then asks again.
+    pub keeps_lease: bool,
 }
 
 /// A value for a job's present or later wait.

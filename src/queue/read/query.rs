@@ -83,6 +83,8 @@ pub struct JobView {
     pub edits: Vec<Edit>,
     /// The source queue, if the job is a moved dead letter.
     pub dead_letter_of: Option<QueueName>,
+    /// The sleep or signal for which the job is released now. `run_at` is then its timeout.
+    pub waiting_for: Option<crate::StepName>,
 }
 
 /// A lease, as seen at the state's cluster clock.
@@ -606,6 +608,7 @@ impl State {
             conditions: job.conditional().map(ConditionState::conditions).unwrap_or_default(),
             edits: job.edits().to_vec(),
             dead_letter_of: job.dead_letter_of().cloned(),
+            waiting_for: job.current_wait().map(|wait| wait.name.clone()),
         }
     }
 }

@@ -14,6 +14,8 @@ pub struct SavedView {
     pub queue: Option<QueueName>,
     /// The name of the wait for which the job is released now.
     pub waiting_for: Option<StepName>,
+    /// Whether the job is a moved dead letter, which can't save.
+    pub is_read_only: bool,
     saved: Option<Arc<SavedState>>,
     now: (ClockMs, WallMs),
 }
@@ -92,6 +94,7 @@ impl State {
         let job = if let FoundJobOrTombstone::Job(job) = &found { Some(job) } else { None };
         Some(SavedView {
             queue: found.queue().cloned(),
+            is_read_only: found.dead_letter_of().is_some(),
             waiting_for: job.and_then(|job| Some(job.current_wait()?.name.clone())),
             saved: job
                 .filter(|job| job.state() != JobState::Completed)

@@ -397,6 +397,7 @@ pub(crate) fn whole(view: JobView, now: WallMs) -> Job {
         state: view.state,
         queue: Some(view.queue),
         work_type: Some(view.work_type),
+        waiting_for: view.waiting_for,
         dead_letter_of: view.dead_letter_of,
         // A damaged payload without a good copy is left out.
         payload: view.payload.bytes.here().map(json),
@@ -437,6 +438,7 @@ fn left_over(view: TombstoneView) -> Job {
         state: view.state,
         token: view.token,
         tombstone: true,
+        waiting_for: None,
         dead_letter_of: view.dead_letter_of,
         archived: false,
         queue: None,

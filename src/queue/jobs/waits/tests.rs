@@ -143,6 +143,7 @@ fn why_names_the_signal_or_the_sleep() {
             holding: held(&grant),
             name: name.clone(),
             timeout_ms,
+            keeps_lease: false,
             is_sleep,
         }))]);
         let until = is_sleep.then_some(bench.stamp.wall.after(500));

@@ -496,7 +496,13 @@ fn signal(number: usize, holding: LeaseRef) -> Command {
 }
 
 fn sleep(number: usize, holding: LeaseRef, timeout_ms: u64) -> Command {
-    Command::Wait(Box::new(Wait { holding, name: named(number, 12), timeout_ms, is_sleep: true }))
+    Command::Wait(Box::new(Wait {
+        holding,
+        name: named(number, 12),
+        timeout_ms,
+        keeps_lease: false,
+        is_sleep: true,
+    }))
 }
 
 const SAVED_VALUES: &[Workload] = &[

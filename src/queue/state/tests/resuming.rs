@@ -93,6 +93,7 @@ pub(crate) fn wait(grant: &Grant, name: &str, timeout_ms: u64) -> Command {
         holding: held(grant),
         name: name.parse().unwrap(),
         timeout_ms,
+        keeps_lease: false,
         is_sleep: false,
     }))
 }
