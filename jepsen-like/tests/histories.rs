@@ -17,7 +17,7 @@ use jepsen_like::{
 };
 use serde_json::json;
 
-const PROMISES: [(Promise, &str); 26] = [
+const PROMISES: [(Promise, &str); 27] = [
     (Promise::S1, "s1"),
     (Promise::S2, "s2"),
     (Promise::S3, "s3"),
@@ -41,6 +41,7 @@ const PROMISES: [(Promise, &str); 26] = [
     (Promise::S27, "s27"),
     (Promise::S28, "s28"),
     (Promise::S31, "s31"),
+    (Promise::S32, "s32"),
     (Promise::U1, "u1"),
     (Promise::U2, "u2"),
     (Promise::U3, "u3"),

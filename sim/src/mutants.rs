@@ -14,7 +14,7 @@ use crate::{HARNESS_ERROR, VALID, VIOLATED, say, seeds::has_panicked};
 const IS_PLANTED: bool = false;
 
 /// What is planted.
-const MUTANTS: [(&str, &str); 25] = [
+const MUTANTS: [(&str, &str); 28] = [
     ("M2", "the log is not synced"),
     ("M3", "a vote is not written"),
     ("M4", "a read asks nobody whether it is the present"),
@@ -40,6 +40,9 @@ const MUTANTS: [(&str, &str); 25] = [
     ("M40", "state hashes aren't compared"),
     ("M41", "a stall isn't detected"),
     ("M42", "a stalled leader keeps the leadership"),
+    ("M43", "a delayed checkpoint undoes a later one"),
+    ("M44", "a save takes any token"),
+    ("M45", "a signal before its wait is dropped"),
 ];
 
 /// The bugs that only a scripted fault exposes, and their scenarios.

@@ -41,6 +41,7 @@ mod dead_letters;
 mod gossip_workers;
 mod heavy;
 mod operate;
+mod resuming;
 mod tenants;
 
 pub use commands::COMMANDS;
@@ -71,9 +72,13 @@ const CONDITIONS_SINCE: u32 = 3;
 
 /// Whether the history knows of a job of this queue. A retry in bulk puts back jobs that nobody names, and their
 /// completions begin anew: S4 and S6 would have to know which, also when the response is lost. So it has a queue of its
-/// own. (S4 and S6 leave out a job that was retried by its name.) So have the heavy clients and the dead letters.
+/// own. (S4 and S6 leave out a job that was retried by its name.) So have the heavy clients, the dead letters and the
+/// jobs that resume.
 pub fn is_checked(queue: &QueueName) -> bool {
-    queue.as_str() != AGAIN && !heavy::has_queue(queue) && !dead_letters::has_queue(queue)
+    queue.as_str() != AGAIN
+        && !heavy::has_queue(queue)
+        && !dead_letters::has_queue(queue)
+        && !resuming::has_queue(queue)
 }
 
 /// The reason why a command has no response.
@@ -149,6 +154,7 @@ impl HostClientContext {
         let workers = (1..=WORKERS).map(|number| self.client(number).worker()).collect();
         tasks.push(tokio::task::spawn_local(self.client(WORKERS + 1).operate(workers)));
         tasks.push(tokio::task::spawn_local(self.client(WORKERS + 2).press()));
+        tasks.push(tokio::task::spawn_local(self.client(WORKERS + 4).resume_jobs()));
         tasks.extend(
             gossip
                 .map(|gossip| tokio::task::spawn_local(gossip_workers::run(self.clone(), gossip))),
@@ -488,6 +494,9 @@ fn answered(rev: u64, response: CommandReply) -> CallOutcome {
         | CommandReply::AccessChanged(first)
         | CommandReply::Audited(first)
         | CommandReply::AddedTo { once: first, .. }
+        | CommandReply::Saved { once: first, .. }
+        | CommandReply::Waited { once: first, .. }
+        | CommandReply::Signalled(first)
         | CommandReply::WorkerDown(first) => once(first),
         CommandReply::RoomMade(steps) => ok(json!({"steps": steps})),
         CommandReply::SharePaused | CommandReply::LeaseSet | CommandReply::ShortageSet => {
@@ -504,7 +513,7 @@ fn code(rejection: &Rejection) -> &'static str {
         | Rejection::TokenNotFound { .. } => "not_found",
         Rejection::StaleToken { .. } => "stale_token",
         Rejection::StaleSession { .. } => "stale_session",
-        Rejection::WrongState { .. } => "wrong_state",
+        Rejection::WrongState { .. } | Rejection::Saved { .. } => "wrong_state",
         Rejection::JobIdConflict { .. }
         | Rejection::RequestIdConflict
         | Rejection::TokenExists { .. } => "id_conflict",

@@ -87,7 +87,7 @@ impl FinalReader {
     fn on_page(&self, label: &str, page: &Value) -> Result<u64, RunError> {
         let mut count = 0;
         let items = page["items"].as_array().into_iter().flatten();
-        // S21, S22, S27, S28 and S31 judge the others.
+        // S21, S22, S27, S28, S31 and S32 judge the others.
         let is_clients =
             |item: &&Value| !monitor::QUEUES.iter().any(|queue| item["queue"] == *queue);
         for item in items.filter(is_clients) {

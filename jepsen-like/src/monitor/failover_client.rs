@@ -5,10 +5,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use bytes::Bytes;
 use hyper::Method;
 use serde_json::Value;
 
-use crate::cluster::ControlClient;
+use crate::{cluster::ControlClient, http::RequestHead};
 
 /// How long one node may take.
 pub(super) const LIMIT: Duration = Duration::from_secs(3);
@@ -39,14 +40,26 @@ impl FailoverClient {
         headers: &[(&str, &str)],
         body: &Value,
     ) -> Option<(bool, Value)> {
+        self.send(&(Method::POST, path, headers), &body.to_string().into())
+    }
+
+    /// Like [`FailoverClient::ask`], for a `GET`.
+    pub(super) fn get(&mut self, path: &str) -> Option<(bool, Value)> {
+        self.send(&(Method::GET, path, &[]), &Bytes::new())
+    }
+
+    /// Begins the next call with the next node.
+    pub(super) fn move_on(&mut self) {
+        self.at = (self.at + 1) % self.nodes.len();
+    }
+
+    fn send(&mut self, head: &RequestHead<'_>, body: &Bytes) -> Option<(bool, Value)> {
         for _ in 0..2 * self.nodes.len() {
-            let head = (Method::POST, path, headers);
-            match self.control.call_with(self.nodes[self.at], head, body.to_string().into(), LIMIT)
-            {
+            match self.control.call_with(self.nodes[self.at], head.clone(), body.clone(), LIMIT) {
                 Ok(response) if response.status < 500 => {
                     return Some((response.is_ok(), response.json()));
                 }
-                _ => self.at = (self.at + 1) % self.nodes.len(),
+                _ => self.move_on(),
             }
         }
         None

@@ -9,6 +9,7 @@
 //!   the audit of the harness's own calls ─▶ the history (S24)
 //!   pressure on unique keys and on the limits of shares ─▶ the history (S27, S28)
 //!   clients of the SQS API ─▶ the history (S31)
+//!   jobs that resume ─▶ the history (S32)
 //!   processes and logs ─▶ the history (S18, A1)      metrics, memory: single measurements of a node
 //! ```
 
@@ -21,6 +22,7 @@ mod members;
 pub(crate) mod metrics;
 mod pressure;
 mod processes;
+mod resuming;
 pub(crate) mod revocation;
 mod sampler;
 mod schedule;
@@ -29,13 +31,14 @@ mod time_limits;
 
 pub(crate) use pressure::{KeyAndShareTraffic, TrafficConfig};
 pub(crate) use processes::ExitAndLogMonitor;
+pub(crate) use resuming::ResumingTraffic;
 pub(crate) use sampler::{Observations, StatusSampler, alarms_of, record_last_samples};
 pub(crate) use schedule::JobScheduleMonitor;
 pub(crate) use sqs::SqsTraffic;
 pub(crate) use time_limits::TimeLimitMonitor;
 
 /// Queues that no client of a run uses. The history doesn't have their jobs.
-pub(crate) const QUEUES: [&str; 8] = [
+pub(crate) const QUEUES: [&str; 9] = [
     crate::nemesis::scripted::QUEUE,
     time_limits::QUEUE,
     schedule::QUEUE,
@@ -44,4 +47,5 @@ pub(crate) const QUEUES: [&str; 8] = [
     sqs::STANDARD,
     sqs::FIFO,
     sqs::DEAD,
+    resuming::QUEUE,
 ];

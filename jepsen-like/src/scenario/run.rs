@@ -23,8 +23,8 @@ use crate::{
     cluster::{Cluster, FaultTarget, Process},
     exit::{self, RunError},
     monitor::{
-        ExitAndLogMonitor, JobScheduleMonitor, KeyAndShareTraffic, SqsTraffic, StatusSampler,
-        TimeLimitMonitor, TrafficConfig, audit, record_last_samples, revocation,
+        ExitAndLogMonitor, JobScheduleMonitor, KeyAndShareTraffic, ResumingTraffic, SqsTraffic,
+        StatusSampler, TimeLimitMonitor, TrafficConfig, audit, record_last_samples, revocation,
     },
     nemesis::{
         self, EnabledFaultClasses, FaultClass, FaultSelector, Nemesis, ROLLBACKS, damage_payloads,
@@ -184,6 +184,10 @@ impl Run<'_> {
         if sqs.is_none() {
             print_progress("left out: S31: this `queue` refuses the calls of SQS");
         }
+        let resuming = ResumingTraffic::start(cluster)?;
+        if resuming.is_none() {
+            print_progress("left out: S32: the jobs of this `queue` can't resume");
+        }
         let has_tokens = revocation::begin(cluster)?;
         let audit = has_tokens.then(|| audit::begin(cluster, revocation::NAMES[0])).transpose()?;
         let first_term = cluster.greatest_term();
@@ -208,6 +212,7 @@ impl Run<'_> {
             pressure.stop();
         }
         sqs.iter_mut().for_each(SqsTraffic::stop);
+        let resuming = resuming.map(ResumingTraffic::stop);
         drain(cluster, recorder, asked, None)?;
         self.results.terms_begun = cluster.greatest_term().saturating_sub(first_term);
         print_progress(
@@ -221,6 +226,7 @@ impl Run<'_> {
             pressure.finish(cluster, recorder)?;
         }
         sqs.into_iter().for_each(SqsTraffic::finish);
+        resuming.map_or(Ok(()), |client| client.finish(cluster, recorder))?;
         if has_tokens {
             revocation::finish(cluster, recorder)?;
         }

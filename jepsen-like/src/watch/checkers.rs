@@ -8,8 +8,9 @@ use super::{
     s22_time_limits::TimeLimitChecker, s23_revocation::RevokedTokenChecker,
     s24_audit_log::AuditLogChecker, s25_stays_up::StaysUpChecker,
     s27_unique_keys::UniqueKeyChecker, s28_within_share_limits::ShareLimitChecker,
-    s31_messages_arrive::SqsDeliveryChecker, u1_data_preserved::DataPreservedChecker,
-    u2_carry_over::CarryOverChecker, u3_no_failed_requests::FailedRequestChecker,
+    s31_messages_arrive::SqsDeliveryChecker, s32_saves_stay::SavedValueChecker,
+    u1_data_preserved::DataPreservedChecker, u2_carry_over::CarryOverChecker,
+    u3_no_failed_requests::FailedRequestChecker,
 };
 use crate::{
     checker::CheckerResult,
@@ -36,6 +37,7 @@ pub(crate) struct RecordCheckers {
     keys: UniqueKeyChecker,
     shares: ShareLimitChecker,
     messages: SqsDeliveryChecker,
+    saves: SavedValueChecker,
     alarms: FalseAlarmChecker,
 }
 
@@ -72,6 +74,7 @@ impl RecordCheckers {
             Record::Key(key) => self.keys.on_key(&key),
             Record::Share(share) => self.shares.on_share(&share),
             Record::Messages(sent) => self.messages.on_messages(&sent),
+            Record::Resumed(job) => self.saves.on_job(&job),
         }
     }
 
@@ -119,6 +122,7 @@ impl RecordCheckers {
             .chain(self.keys.finish())
             .chain(self.shares.finish())
             .chain(self.messages.finish())
+            .chain(self.saves.finish())
             .chain(liveness)
             .chain(upgrade.into_iter().flatten())
             .chain([self.alarms.finish(&self.liveness)])

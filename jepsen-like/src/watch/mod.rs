@@ -15,6 +15,7 @@
 //!   callers that add the same keys ─▶ keys ──▶ S27 an add merges when it must
 //!   workers that press against limits ─▶ shares ──▶ S28 no grant exceeds them
 //!   clients of the SQS API ────▶ messages ──▶ S31 each arrives until it is deleted, groups in order
+//!   jobs that resume ──────────▶ resumed ──▶ S32 saves and signals stay
 //!   data from before an upgrade ─▶ fixture, carry-over ──▶ U1 it is preserved, U2 it can be used
 //! ```
 //! All these records are lines of the history, so that `check` can check them again. A history without such lines is
@@ -37,6 +38,7 @@ mod s25_stays_up;
 mod s27_unique_keys;
 mod s28_within_share_limits;
 mod s31_messages_arrive;
+mod s32_saves_stay;
 mod u1_data_preserved;
 mod u2_carry_over;
 mod u3_no_failed_requests;
@@ -52,3 +54,4 @@ pub use record::{
 pub use s27_unique_keys::{DuplicateMode, KeyAdd, KeyJob, UniqueKeyRecord};
 pub use s28_within_share_limits::{ShareGrant, ShareRecord};
 pub use s31_messages_arrive::{Message, ReceiveOrDeleteCall, SqsSenderRecord};
+pub use s32_saves_stay::{ResumeCall, ResumingJobRecord, SavedValueChecker};

@@ -9,7 +9,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{AlarmRecord, ShareRecord, SqsSenderRecord, UniqueKeyRecord};
+use super::{AlarmRecord, ResumingJobRecord, ShareRecord, SqsSenderRecord, UniqueKeyRecord};
 
 /// A record of the history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +45,8 @@ pub enum Record {
     Share(ShareRecord),
     /// The messages of one sender to the SQS API.
     Messages(SqsSenderRecord),
+    /// The calls about one job that resumes.
+    Resumed(ResumingJobRecord),
     /// An alarm in a node's status or log.
     Alarm(AlarmRecord),
 }
@@ -68,6 +70,7 @@ impl Record {
             "key",
             "share",
             "messages",
+            "resumed",
             "alarm",
         ];
         watched.contains(&name)

@@ -17,6 +17,7 @@ mod plain;
 mod priorities;
 mod producer;
 mod profile;
+mod resuming;
 mod shared_jobs;
 mod weighted;
 mod worker;

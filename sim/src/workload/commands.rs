@@ -19,7 +19,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 48] = [
+pub const COMMANDS: [&str; 52] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -68,6 +68,10 @@ pub const COMMANDS: [&str; 48] = [
     "`retry` without dependencies in bulk",
     "`move --back`",
     "`move --back` in bulk",
+    "`save`",
+    "`wait`",
+    "`signal`",
+    "`retry --from`",
 ];
 
 /// The response to one attempt.
@@ -128,6 +132,9 @@ fn may_be_limited(command: &Command) -> bool {
         | Command::PauseShare(_)
         | Command::SetLease(_)
         | Command::CancelLate(_)
+        | Command::Save(_)
+        | Command::Wait(_)
+        | Command::Signal(_)
         | Command::Cancel(_) => true,
         _ => false,
     }
@@ -179,6 +186,9 @@ fn kind(command: &Command) -> &'static str {
         Command::Release(_) => "`release`",
         Command::ReleaseWith(_) => "`release` with details",
         Command::Cancel(_) => "`cancel`",
+        Command::Save(_) => "`save`",
+        Command::Wait(_) => "`wait`",
+        Command::Signal(_) => "`signal`",
         Command::Operate(operation) => kind_of_action(&operation.action),
         Command::Within(_) => "a command for some queues",
         Command::Claim(_) | Command::ClaimWith(_) => unreachable!("claims go another way"),
@@ -194,6 +204,7 @@ fn kind(command: &Command) -> &'static str {
 fn kind_of_action(action: &Action) -> &'static str {
     match action {
         Action::RetryJob(_) => "`retry`",
+        Action::RetryFrom { .. } => "`retry --from`",
         Action::RetryIgnoringDependencies(_) => "`retry` without dependencies",
         Action::MoveBack { .. } => "`move --back`",
         Action::RetryJobs(_) => "`retry` of a queue",
