@@ -2,7 +2,7 @@
 //! request id, which must have no effect.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
@@ -28,10 +28,11 @@ impl RecordingClient {
     /// Until the run is over; then no queue is paused.
     pub(super) async fn operate(mut self) {
         let mut purges: Vec<(Instant, Call)> = Vec::new();
+        let mut existing = BTreeSet::new();
         while self.rest().await {
-            self.count().await;
+            self.count(&mut existing).await;
             match self.random.below(20) {
-                0..=2 => self.pause().await,
+                0..=2 => self.pause(&existing).await,
                 3 => {
                     let purge = self.on_some_queue(OperationKind::Purge);
                     if matches!(self.ask(&purge).await, CallOutcome::Ok(_)) {
@@ -51,21 +52,24 @@ impl RecordingClient {
         }
     }
 
-    async fn count(&mut self) {
+    /// Reads the counts, and notes the queues that have jobs.
+    async fn count(&mut self, existing: &mut BTreeSet<String>) {
         let call = Call::status(&self.context.prefix);
         let CallOutcome::Ok(status) = self.ask(&call).await else { return };
         let queues = status["queues"].as_object().into_iter().flatten();
         let open = queues.map(|(queue, counts)| (queue.clone(), open(counts)));
+        existing.extend(open.clone().filter(|(_, jobs)| *jobs > 0).map(|(queue, _)| queue));
         self.context.shared_jobs.on_counts(open.collect::<BTreeMap<_, _>>());
     }
 
-    async fn pause(&mut self) {
+    async fn pause(&mut self, existing: &BTreeSet<String>) {
         let pause = self.on_some_queue(OperationKind::Pause);
+        // A pause would create a missing queue as private, but S11 expects claims without `queues` to get its jobs.
+        let Some(queue) = pause.queue.as_ref().filter(|it| existing.contains(*it)) else { return };
         self.ask(&pause).await;
         sleep(Duration::from_millis(self.random.below(PAUSED_MS))).await;
-        let queue = pause.queue.expect("it is of a queue");
         for _ in 0..RESUME_ATTEMPTS {
-            let resume = Call::on_queue(OperationKind::Resume, &queue, self.fresh());
+            let resume = Call::on_queue(OperationKind::Resume, queue, self.fresh());
             if matches!(self.ask(&resume).await, CallOutcome::Ok(_)) {
                 return;
             }
