@@ -117,6 +117,8 @@ export interface Job {
   share?: string;
   /** The source queue, if it was moved to a dead-letter queue. */
   deadLetterOf?: string;
+  /** The name of the sleep or signal that it waits for. */
+  waitingFor?: string;
   /** Its recorded attempts, oldest first. A claim doesn't return them. */
   attempts?: Attempt[];
   /** Its steps, waits and last checkpoint, if it has any. Lists and claims don't return them. */
@@ -188,8 +190,9 @@ export function asGiven(body: Record<string, unknown>): { payload?: unknown } & 
 
 /** Reads a job of the HTTP API. */
 export function jobOf(raw: RawJob): Job {
-  const { work_id: id, work_type: type, dead_letter_of: source, ...rest } = raw;
+  const { work_id: id, work_type: type, dead_letter_of: source, waiting_for: waitingFor, ...rest } = raw;
   if (typeof source === "string") rest["deadLetterOf"] = source;
+  if (typeof waitingFor === "string") rest["waitingFor"] = waitingFor;
   if (rest["saved"]) rest["saved"] = summaryOf(rest["saved"]);
   return { state: "claimed", queue: "", priority: 0, attempt: 0, payload: null, tags: {}, ...rest, id, type: type ?? "", raw } as Job;
 }

@@ -38,6 +38,8 @@ export interface Saved {
   checkpoint: Json;
   /** The number of the last checkpoint; 0 if there is none. */
   number: number;
+  /** Whether the job is in a dead-letter queue, where it can't save or wait. */
+  readOnly: boolean;
 }
 
 /** What a job has saved, without the values of its steps and signals. The lists start with the oldest entry. */
@@ -57,9 +59,9 @@ interface RawSummary extends Pick<Saved, "checkpoint" | "number"> {
 }
 
 /** Reads the response to `GET /work/saved`. */
-export function savedOf({ steps, waits, checkpoint, number }: Record<string, unknown>): Saved {
+export function savedOf({ steps, waits, checkpoint, number, read_only: readOnly = false }: Record<string, unknown>): Saved {
   const mapOf = (named: unknown): Map<string, unknown> => new Map(Object.entries(named as Record<string, unknown>));
-  return { steps: mapOf(steps), waits: mapOf(waits), checkpoint, number } as Saved;
+  return { steps: mapOf(steps), waits: mapOf(waits), checkpoint, number, readOnly } as Saved;
 }
 
 /** Reads the field `saved` of a job. */

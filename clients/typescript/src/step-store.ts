@@ -7,7 +7,7 @@ import { now, pause } from "./stopwatch.js";
 import { isTextWithin } from "./tags.js";
 
 /** The pause after a call that failed or was refused in a shortage, ms. */
-export const RETRY_DELAY = 500;
+const RETRY_DELAY = 500;
 
 type Fields = Record<string, unknown>;
 
@@ -28,8 +28,8 @@ export interface StepHost {
   warn: (rest: string) => void;
 }
 
-/** A step, a checkpoint, or a wait that has ended in this process. Values are JSON texts, which the function can't change. */
-type Entry = { kind: "step"; name: string; json: string } | { kind: "checkpoint"; json: string } | { kind: "wait"; name: string; sleep: boolean };
+/** A step or a checkpoint. Values are JSON texts, which the function can't change. */
+type Entry = { kind: "step"; name: string; json: string } | { kind: "checkpoint"; json: string };
 
 /** Saves values in their order. In a shortage it keeps them, and tries again at later saves. */
 export class StepStore {
@@ -47,12 +47,7 @@ export class StepStore {
 
   /** What earlier attempts have saved. Only the first call reads it. */
   load(): Promise<Saved> {
-    return (this.#loaded ??= this.#read(""));
-  }
-
-  /** The present state of a wait, if the servers know it. */
-  async poll(name: string): Promise<SavedWait | undefined> {
-    return (await this.#read(`&name=${encodeURIComponent(name)}`)).waits.get(name);
+    return (this.#loaded ??= this.#read());
   }
 
   /** Saves what is unsaved, and then this entry. Returns false if a shortage has left something unsaved. */
@@ -62,10 +57,12 @@ export class StepStore {
     return saving;
   }
 
-  /** Returns how a wait has ended, or `undefined` in a shortage. Throws if the job is released to wait. */
-  async wait(name: string, sleep: boolean, timeoutMs: number): Promise<Omit<SavedWait, "read"> | undefined> {
+  /** Returns a wait's state, or `undefined` if a shortage refuses it. Throws if the job is released to wait. */
+  async wait(name: string, sleep: boolean, timeoutMs: number, keepsLease: boolean): Promise<Omit<SavedWait, "read"> | undefined> {
     const body = { name, ...(sleep && { sleep }), ...(timeoutMs < Infinity && { timeout_ms: Math.max(Math.ceil(timeoutMs), 0) }) };
-    const response = await this.#write(() => this.#host.suspendBy(() => this.#post("wait", body), ({ status }) => status === "waiting"));
+    const response = await this.#write(() => keepsLease
+      ? this.#post("wait", { ...body, keep_lease: true })
+      : this.#host.suspendBy(() => this.#post("wait", body), ({ status }) => status === "waiting"));
     this.#host.checkHeld();
     return response as SavedWait | undefined;
   }
@@ -76,14 +73,14 @@ export class StepStore {
     this.#host.checkHeld();
   }
 
-  async #read(query: string): Promise<Saved> {
+  async #read(): Promise<Saved> {
     const { id, token, call } = this.#host;
-    return savedOf(await this.#retry(() => call("GET", `/work/saved/${encodeURIComponent(id)}?token=${token}${query}`)));
+    return savedOf(await this.#retry(() => call("GET", `/work/saved/${encodeURIComponent(id)}?token=${token}`)));
   }
 
   async #flush(entry: Entry | undefined): Promise<boolean> {
     this.#host.checkHeld();
-    if (entry && "json" in entry && !isTextWithin(entry.json, RESULT_MAX)) {
+    if (entry && !isTextWithin(entry.json, RESULT_MAX)) {
       await this.#fail(`${entry.kind === "step" ? `the step ${entry.name}` : "a checkpoint"} has more than ${RESULT_MAX} bytes`);
     }
     if (entry?.kind === "checkpoint") this.#unsaved = this.#unsaved.filter(({ kind }) => kind !== "checkpoint");
@@ -97,7 +94,6 @@ export class StepStore {
 
   /** Returns `undefined` in a shortage. */
   async #send(entry: Entry): Promise<object | undefined> {
-    if (entry.kind === "wait") return this.wait(entry.name, entry.sleep, 0);
     const value = JSON.parse(entry.json) as Json;
     if (entry.kind === "step") return this.#write(() => this.#post("save", { step: entry.name, value }));
     const saved = await this.load();

@@ -2,18 +2,21 @@
 
 import { platform } from "#platform";
 
-import { Refuse, WaitTimedOut } from "./errors.js";
+import { ApiError, Refuse, WaitTimedOut } from "./errors.js";
 import { resultOf, type Json } from "./json.js";
 import { checkedJson, checkedNumber } from "./options.js";
 import { roundingOf } from "./rounded-integers.js";
 import type { SavedWait } from "./saved.js";
-import { RETRY_DELAY, StepStore, type StepHost } from "./step-store.js";
+import { StepStore, type StepHost } from "./step-store.js";
 import { now, pause } from "./stopwatch.js";
 import { isTextWithin } from "./tags.js";
 
 const NAME_BYTES_MAX = 256;
 /** How long a drain holds a step back while others run, ms: they may need its result. */
 const DRAIN_TIMEOUT = 10_000;
+/** The pause between the calls of a wait that keeps its lease, ms. It is shortest around the deadline. */
+const POLL_INTERVAL_MIN = 20;
+const POLL_INTERVAL_MAX = 1000;
 
 /** The steps that the running code is inside of. */
 const enclosing = platform.newContext<readonly symbol[]>();
@@ -39,8 +42,9 @@ export class Steps {
   async step(name: string, work: () => unknown): Promise<unknown> {
     if (typeof work !== "function") throw new TypeError(`the step ${name} needs a function, such as \`() => download(url)\``);
     this.#use("step", name);
-    const { steps } = await this.store.load();
+    const { steps, readOnly } = await this.store.load();
     if (steps.has(name)) return steps.get(name);
+    if (readOnly) throw new ApiError({ error: `a job in a dead-letter queue can't save the step ${name}: retry the job first`, code: "wrong_state" });
     // A release here would repeat the part of an outer step that has run.
     if (this.#host.isDraining() && this.#outerSteps().length === 0) await this.#drain();
     while (this.#isReleasing) await this.#changed();
@@ -98,44 +102,72 @@ export class Steps {
     const deadline = now() + timeoutMs;
     const earlier = (await this.store.load()).waits.get(name);
     if (earlier?.read === true) return earlier;
-    for (;;) {
-      const end = await this.#whenAllSaved(() => this.store.wait(name, sleep, deadline - now()));
-      if (end !== undefined) return end;
-      // A shortage: the job waits in this process. If the servers know the wait, their deadline holds.
-      const known = await this.store.poll(name);
-      if (known ? known.status !== "waiting" : now() >= deadline) {
-        await this.store.save({ kind: "wait", name, sleep });
-        return known ?? { status: "timed_out", value: null };
+    const ask = (keepsLease: boolean) => this.store.wait(name, sleep, deadline - now(), keepsLease);
+    return this.#asWaiting(async () => {
+      for (;;) {
+        const wasIdle = this.#isIdle();
+        const state = await this.#inTurn(async (mayRelease) => {
+          // A running step may need this wait's result, so the wait goes on without a release.
+          if (!mayRelease) return ask(true);
+          const end = await ask(false);
+          if (end !== undefined) return end;
+          const kept = await ask(true);
+          if (this.#host.isDraining() && (kept === undefined || kept.status === "waiting")) await this.store.release();
+          return kept;
+        });
+        if (state !== undefined && state.status !== "waiting") return state;
+        const interval = Math.min(Math.max(Math.abs(deadline - now()), POLL_INTERVAL_MIN), POLL_INTERVAL_MAX);
+        await (wasIdle ? pause(interval) : this.#untilIdle(interval));
       }
-      if (this.#host.isDraining()) await this.#drain();
-      await pause(known ? RETRY_DELAY : Math.min(RETRY_DELAY, Math.max(deadline - now(), 0)));
-    }
+    });
   }
 
-  async #drain(): Promise<void> {
-    let isLate = false;
-    const timer = setTimeout(() => {
-      isLate = true;
-      this.#notify();
-    }, DRAIN_TIMEOUT);
-    await this.#whenAllSaved(() => this.store.release(), () => isLate).finally(() => { clearTimeout(timer); });
+  #drain(): Promise<void> {
+    return this.#asWaiting(async () => {
+      await this.#untilIdle(DRAIN_TIMEOUT);
+      await this.#inTurn(async (mayRelease) => { if (mayRelease) await this.store.release(); });
+    });
   }
 
-  /** Makes a call that may release the job, after the other running steps. Skips it if a shortage has left something unsaved. */
-  async #whenAllSaved<Result>(call: () => Promise<Result>, isLate = () => false): Promise<Result | undefined> {
+  /** While `wait` runs, the steps around it don't prevent a release. */
+  async #asWaiting<Result>(wait: () => Promise<Result>): Promise<Result> {
     const outer = this.#outerSteps();
     for (const step of outer) step.waits += 1;
     // The other steps of the same `Promise.all` start first.
     await Promise.resolve();
-    while (this.#isReleasing || (!isLate() && [...this.#running.values()].some(({ waits }) => waits === 0))) await this.#changed();
-    this.#isReleasing = true;
     try {
-      return !isLate() && (await this.store.save()) ? await call() : undefined;
+      return await wait();
     } finally {
       for (const step of outer) step.waits -= 1;
+    }
+  }
+
+  /** Runs one `call` at a time. It may release the job if no step is working and everything is saved. */
+  async #inTurn<Result>(call: (mayRelease: boolean) => Promise<Result>): Promise<Result> {
+    while (this.#isReleasing) await this.#changed();
+    this.#isReleasing = true;
+    try {
+      const wasIdle = this.#isIdle();
+      return await call((await this.store.save()) && wasIdle && this.#isIdle());
+    } finally {
       this.#isReleasing = false;
       this.#notify();
     }
+  }
+
+  /** Whether every running step is in a wait of its own. */
+  #isIdle(): boolean {
+    return [...this.#running.values()].every(({ waits }) => waits > 0);
+  }
+
+  async #untilIdle(timeoutMs: number): Promise<void> {
+    const timeout = { isOver: false };
+    const timer = setTimeout(() => {
+      timeout.isOver = true;
+      this.#notify();
+    }, timeoutMs);
+    while (!timeout.isOver && !this.#isIdle()) await this.#changed();
+    clearTimeout(timer);
   }
 
   #outerSteps(): { waits: number }[] {

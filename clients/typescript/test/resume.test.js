@@ -28,7 +28,7 @@ after(async () => {
 });
 
 const never = () => assert.fail("this step must not run");
-const waits = (id, name) => until(`${id} waits for ${name}`, async () => (await client.get(id)).saved?.waitingFor === name);
+const waits = (id, name) => until(`${id} waits for ${name}`, async () => (await client.get(id)).waitingFor === name);
 const stepsOf = async (id) => (await client.get(id)).saved?.steps.map(({ name }) => name) ?? [];
 const aborted = ({ signal }) => signal.aborted || once(signal, "abort");
 /** Each job has a queue of its own. */
@@ -43,7 +43,7 @@ function watched(context, intercept = (_, send) => send()) {
   own.call = async (method, path, body, options) => {
     const [verb, send] = [path.split("/")[2], () => call(method, path, body, options)];
     if (["claim_batch", "get"].includes(verb)) return send();
-    calls.push(verb);
+    calls.push(body?.keep_lease ? "poll" : verb);
     return intercept(verb, send, body);
   };
   let stop;
@@ -100,6 +100,51 @@ test("a killed worker's job resumes, and the attempt doesn't count", async (cont
   assert.deepEqual([job.attempt, await job.step("a", never), await job.lastCheckpoint(), await job.step("b", () => 3)], [1, 1, 2, 3]);
 });
 
+test("a job survives more kills than it has attempts, if each follows a new save", async (context) => {
+  const added = await add("kills", { maxAttempts: 2 });
+  for (const name of "abc") {
+    startProgram(context, `new (require("quorate").Worker)("kills", async (job) => {
+      await job.step("${name}", () => 1);
+      job.progress({ ${name}: process.pid });
+      await new Promise((resolve) => setTimeout(resolve, 60_000));
+    }).run()`);
+    // Progress shows that the heartbeater is connected, so the server notices the kill before the lease ends.
+    process.kill(await until(`${name} is saved`, async () => (await client.get(added.id)).progress?.[name]), "SIGKILL");
+  }
+  assert.deepEqual([(await claim("kills")).attempt, await stepsOf("kills")], [1, ["a", "b", "c"]]);
+});
+
+test("a step may await a wait that started outside it", async (context) => {
+  const { run, calls } = watched(context);
+  run("outside", (job) => {
+    const both = Promise.all([job.waitFor("go"), job.sleep("nap", 50)]);
+    return job.step("a", async () => (await both)[0]);
+  });
+  const added = await add("outside");
+  await until("the job waits", () => calls.filter((verb) => verb === "poll").length > 1);
+  await client.signal("outside", "go", 7);
+  assert.deepEqual([await added.result(IN_TIME), calls.includes("wait")], [7, false]);
+});
+
+test("a refused wait doesn't time out in the process", async (context) => {
+  let refusals = 0;
+  const { own } = watched(context, async (verb, send) => {
+    if (verb !== "wait" || refusals === 4) return send();
+    if (++refusals === 4) await client.signal("refused", "go", 7);
+    throw new ApiError(FULL);
+  });
+  await add("refused");
+  assert.equal(await (await claim("refused", own)).waitFor("go", { timeoutMs: 0 }), 7);
+});
+
+test("a read-only job returns its saved steps, and starts no other", async (context) => {
+  const { own } = watched(context, async (_, send) => ({ ...(await send()), steps: { a: 1 }, read_only: true }));
+  await add("letter");
+  const job = await claim("letter", own);
+  assert.equal(await job.step("a", never), 1);
+  await assert.rejects(job.step("b", never), { code: "wrong_state" });
+});
+
 test("a retry resumes with its timeouts, or forgets from a name, or starts over", async (context) => {
   const ran = [];
   watched(context).run("retried", async (job) => {
@@ -131,12 +176,13 @@ test("a signal may come early, and reaches only its job", async () => {
 test("a wait lets running steps finish, also from inside a step", async (context) => {
   const { run, calls, warnings } = watched(context);
   let runs = 0;
+  const slow = () => until("both waits have asked", () => calls.filter((verb) => verb === "poll").length > 1 && ++runs);
   run("parallel", (job) => Promise.all([
-    job.waitFor("go"), job.step("slow", () => pause(100, ++runs)), job.step("outer", () => job.waitFor("inner")),
+    job.waitFor("go"), job.step("slow", slow), job.step("outer", () => job.waitFor("inner")),
   ]));
   const added = await add("parallel");
   await waits("parallel", "go");
-  assert.deepEqual(calls, ["saved", "save", "wait"]);
+  assert.deepEqual(calls.filter((verb) => verb !== "poll"), ["saved", "save", "wait"]);
   await client.signal("parallel", "go", "a");
   await waits("parallel", "inner");
   await client.signal("parallel", "inner", "b");
@@ -262,7 +308,7 @@ test("transient errors cost no attempt", async (context) => {
 test("in a shortage a job runs on, waits in its process, and saves later in order", async (context) => {
   let isShort = true;
   const { own, warnings } = watched(context, async (verb, send, body) => {
-    if (!isShort || verb === "saved") return send();
+    if (!isShort || verb === "saved" || body.keep_lease) return send();
     // This checkpoint is applied, but the client doesn't learn that.
     if (body.value === "first") await send();
     throw new ApiError(FULL);
@@ -273,6 +319,7 @@ test("in a shortage a job runs on, waits in its process, and saves later in orde
   (await job.step("b", () => [1])).push("changed");
   await job.checkpoint("second");
   await assert.rejects(job.waitFor("late", { timeoutMs: 20 }), WaitTimedOut);
+  await assert.rejects(client.signal(job.id, "late"), { code: "wrong_state" });
   assert.deepEqual(await Promise.all([job.waitFor("a&b"), client.signal(job.id, "a&b", 7)]), [7, undefined]);
   await job.step("a", () => 2);
   assert.deepEqual([await job.lastCheckpoint(), await stepsOf(job.id), warnings.length], ["second", [], 1]);

@@ -307,6 +307,7 @@ export type GetResponse = {
   tags: Record<string, string>;
   token?: Token;
   tombstone?: boolean;
+  waiting_for?: StepName;
   work_id: JobId;
   work_type?: WorkType;
 };
@@ -347,6 +348,7 @@ export type Job = {
   tags: Record<string, string>;
   token?: Token;
   tombstone?: boolean;
+  waiting_for?: StepName;
   work_id: JobId;
   work_type?: WorkType;
 };
