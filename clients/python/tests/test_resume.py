@@ -2,6 +2,9 @@
 
 import asyncio
 import os
+import signal
+import subprocess
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -135,6 +138,22 @@ def test_a_wait_lets_parallel_steps_finish(task, working, caplog):
     assert caplog.messages == []
 
 
+@pytest.mark.parametrize("is_loaded", [False, True])
+def test_a_wait_lets_the_saves_start_that_were_launched_with_it(app, task, client, is_loaded):
+    @task
+    async def work():
+        job = current_job()
+        if is_loaded:
+            await job.last_checkpoint()
+        await asyncio.gather(job.wait_for("go"), job.step("ask", int), job.checkpoint(1))
+
+    added = work.add()
+    with running(app.worker()):
+        until(lambda: client.get(added.id).waiting_for)
+    assert (client.saved(added.id).steps, client.saved(added.id).checkpoint) == ({"ask": 0}, 1)
+    client.cancel(added.id)
+
+
 def test_steps_of_threads_match_by_name_and_a_wait_leaves_the_block(client, job):
     with job, ThreadPoolExecutor(4) as threads:
         assert list(threads.map(lambda it: job.step(it, str.upper, it), "abcd")) == list("ABCD")
@@ -230,6 +249,43 @@ def test_a_drain_requeues_the_job_after_its_save(app, task, client, attempts, ki
     if state == "pending":
         assert (found.attempt, found.saved.steps, found.saved.number) == (0, ["stop"], kind == "checkpoint")
         client.cancel(added.id)
+
+
+def test_a_drain_lets_nested_and_parallel_steps_finish(app, task, client):
+    async def outer():
+        worker.stop()
+        await asyncio.sleep(0.1)
+        await current_job().step("inner", int)
+
+    @task
+    async def work():
+        job = current_job()
+        await job.last_checkpoint()
+        await asyncio.gather(job.step("outer", outer), job.checkpoint(1))
+        await job.step("next", int)
+
+    added, worker = work.add(), app.worker()
+    asyncio.run(asyncio.wait_for(worker.work(), 20))
+    assert (client.get(added.id).state, client.get(added.id).saved.steps) == ("pending", ["inner", "outer"])
+    client.cancel(added.id)
+
+
+def test_workers_that_are_killed_after_a_save_use_no_attempt(server, client, queue):
+    program = f"""
+import asyncio, os, signal, quorate
+
+def work(job):
+    job.checkpoint(job.token)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+asyncio.run(quorate.Worker(work, {queue!r}, client=quorate.AsyncClient({server.address!r})).work())
+"""
+    # The servers leave the job of a third worker that disappears within 5 s to its lease.
+    added = client.add(queue=queue, max_attempts=2, lease=2)
+    for _ in range(3):
+        assert subprocess.run([sys.executable, "-c", program], timeout=20, check=False).returncode == -signal.SIGKILL
+    with client.claim(queue, wait=20)[0] as job:
+        assert (job.attempt, client.saved(added.id).number) == (1, 3)
 
 
 def test_the_time_limit_applies_to_each_resumption(app, task):

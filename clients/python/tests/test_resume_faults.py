@@ -96,7 +96,7 @@ def test_a_job_runs_on_in_a_shortage_and_saves_later_in_order(client, job, wire)
     with ThreadPoolExecutor() as thread:
         wire.verbs.clear()
         waiting = thread.submit(job.wait_for, "go", 60)
-        until(lambda: wire.verbs.count("saved") > 1)
+        until(lambda: wire.verbs.count("wait") > 1)
         assert (client.get(job.id).waiting_for, client.saved(job.id).waits["go"].status) == (None, "waiting")
         wire.refusals.clear()
         assert isinstance(waiting.exception(20), quorate.Suspended)
@@ -105,16 +105,26 @@ def test_a_job_runs_on_in_a_shortage_and_saves_later_in_order(client, job, wire)
     assert (client.saved(job.id).steps["b"], client.get(job.id).waiting_for) == ([1], "go")
 
 
-def test_a_refused_wait_keeps_its_deadline_and_blocks_no_drain(app, task, client, wire):
+def test_only_the_servers_decide_that_a_wait_has_timed_out(client, job, wire):
+    wire.refusals["wait"] = SHORTAGE
+    with ThreadPoolExecutor() as thread:
+        waiting = thread.submit(job.wait_for, "go", 0)
+        until(lambda: waiting.done() or wire.verbs.count("wait") > 4)
+        client.signal(job.id, "go", 7)
+        wire.refusals.clear()
+        assert waiting.result(20) == 7
+
+
+@pytest.mark.parametrize(("refused", "state"), [("wait", "pending"), ("save", "completed")])
+def test_a_drain_ends_a_wait_in_the_process_unless_a_value_is_unsaved(app, task, client, wire, refused, state):
     @task
     async def work():
-        with pytest.raises(quorate.WaitTimedOut):
-            await quorate.current_job().wait_for("soon", 0.05)
-        worker.stop()
-        await quorate.current_job().wait_for("never")
+        await quorate.current_job().step("stop", worker.stop)
+        await quorate.current_job().sleep("nap", 0.2)
 
-    wire.refusals["wait"] = SHORTAGE
+    wire.refusals[refused] = SHORTAGE
     added, worker = work.add(), app.worker()
     asyncio.run(asyncio.wait_for(worker.work(), 20))
-    assert [it.end for it in client.get(added.id).attempts] == ["released"]
-    client.cancel(added.id)
+    found = client.get(added.id)
+    assert found.state == state
+    client.cancel_all(queue=found.queue)

@@ -74,10 +74,9 @@ class FencedCalls:
             self._is_loss_deferred = self._in_flight > 0
             return self._is_loss_deferred or self.end is not None
 
-    async def read(self, name: str | None = None) -> dict[str, Any]:
-        """Return what the job has saved, or only this name."""
-        query = f"token={self._job.token}" + (f"&name={quote(name, safe='')}" if name else "")
-        return await self._call("GET", f"/work/saved/{quote(self._job.id, safe='')}?{query}", b"")
+    async def read(self) -> dict[str, Any]:
+        """Return what the job has saved."""
+        return await self._call("GET", f"/work/saved/{quote(self._job.id, safe='')}?token={self._job.token}", b"")
 
     async def write(self, path: str, fields: bytes, *, keep_lease: bool = False) -> dict[str, Any] | None:
         """Save or wait. `fields` are members of a JSON object. Returns `None` in a shortage."""

@@ -18,7 +18,7 @@ from .errors import ApiError, WrongState
 #: The pause between two tries during a shortage, s.
 SHORTAGE_DELAY = 0.5
 
-Kind = Literal["step", "checkpoint", "wait"]
+Kind = Literal["step", "checkpoint"]
 
 
 class Saves:
@@ -29,7 +29,7 @@ class Saves:
         self._lock = threading.Lock()
         self._saved: dict[str, Any] = {}
         self._retry_at, self._is_announced = 0.0, False
-        #: By kind and name, oldest first: a value as JSON, or the fields of a wait.
+        #: The values as JSON, by kind and name, oldest first.
         self.unsaved: dict[tuple[Kind, str], bytes] = {}
         #: The last checkpoint as JSON, saved or not, and the one that the servers have.
         self.checkpoint = self._saved_checkpoint = b""
@@ -88,7 +88,7 @@ class Saves:
             response = await self._calls.write("/work/save", b'"step":%b,"value":%b' % (encoded(name), text))
             self.has_advanced |= response is not None
         else:
-            response = await (self._calls.write("/work/wait", text) if kind == "wait" else self._write_checkpoint(text))
+            response = await self._write_checkpoint(text)
         if response is None:
             if not self._retry_at:
                 log_for(self._job).warning("%s continues unsaved while the cluster is short of memory or disk", self._job.id)

@@ -6,8 +6,8 @@ import inspect
 import json
 import re
 import threading
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from math import ceil, inf
 from typing import Any
@@ -26,6 +26,8 @@ from .errors import Suspended, WrongState
 _NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f]+")
 #: How long a drain holds new steps back while others run, s. A running step may depend on a new step.
 _DRAIN_TIMEOUT = 10.0
+#: How long a release lets the steps start that were launched with it, as by `asyncio.gather`, s.
+_START_DELAY = 0.001
 #: The steps within which the current code runs.
 _enclosing: ContextVar[tuple[object, ...]] = ContextVar("quorate_steps", default=())
 
@@ -52,50 +54,49 @@ class Steps:
 
     async def step(self, name: str, function: Callable[[], Any], *, is_async: bool) -> Any:
         """Return a step's stored value, and run its function first if there is none."""
-        saved, codec = await self.saves.load(), result_codec(function)
-        self._use("step", name)
-        if saved.get("read_only") and name not in saved["steps"]:
-            why = f"job {self._job.id} is a dead letter, so it can't save step {name!r}: move it back first"
-            raise WrongState(409, {"error": why, "code": "wrong_state"})
-        value = saved["steps"][name] if name in saved["steps"] else await self._run(name, function, codec, is_async)
+        codec, is_nested = result_codec(function), not self._running.isdisjoint(_enclosing.get())
+        with self._as_running():
+            saved = await self.saves.load()
+            self._use("step", name)
+            if name in saved["steps"]:
+                value = saved["steps"][name]
+            elif saved.get("read_only"):
+                why = f"job {self._job.id} is a dead letter, so it can't save step {name!r}: move it back first"
+                raise WrongState(409, {"error": why, "code": "wrong_state"})
+            else:
+                if not is_nested:  # A release would repeat the part of the outer step that has run.
+                    await self._release_if_draining()
+                await self.calls.until(self._may_run)
+                value = await self._run(name, function, codec, is_async)
         try:
             return codec.load(value)
         except ValueError as error:
             raise TypeError(f"step {name!r} has saved another type than its function declares; rename it: {error}") from None
 
     async def _run(self, name: str, function: Callable[[], Any], codec: ValueCodec, is_async: bool) -> Any:
-        await self._release_if_draining()
-        this = await self._start()
-        outer = _enclosing.set((*_enclosing.get(), this))
         try:
-            try:
-                if inspect.isawaitable(value := function()):
-                    if not is_async:
-                        getattr(value, "close", lambda: None)()
-                        raise TypeError(f"step {name!r} is `async`, so the job's function must be `async`, too")
-                    value = await value
-            except BaseException:
-                self._names.discard(("step", name))  # Nothing is saved, so the caller may try again.
-                raise
-            try:
-                text = dumped(value, codec)
-            except Exception as error:  # The work is done, and a model's own code may raise anything.
-                log_for(self._job).warning("%s: step %r is saved as text, because it isn't JSON: %s", self._job.id, name, error)
-                text = encoded(text_of(value))
-            return await self.saves.save("step", name, text)
-        finally:
-            self._running.discard(this)
-            _enclosing.reset(outer)
+            if inspect.isawaitable(value := function()):
+                if not is_async:
+                    getattr(value, "close", lambda: None)()
+                    raise TypeError(f"step {name!r} is `async`, so the job's function must be `async`, too")
+                value = await value
+        except BaseException:
+            self._names.discard(("step", name))  # Nothing is saved, so the caller may try again.
+            raise
+        try:
+            text = dumped(value, codec)
+        except Exception as error:  # The work is done, and a model's own code may raise anything.
+            log_for(self._job).warning("%s: step %r is saved as text, because it isn't JSON: %s", self._job.id, name, error)
+            text = encoded(text_of(value))
+        return await self.saves.save("step", name, text)
 
     async def checkpoint(self, value: Any) -> None:
         """Save a checkpoint."""
         text = dumped(value)
-        await self.saves.load()
-        this = await self._start()
-        try:
+        with self._as_running():
+            await self.saves.load()
+            await self.calls.until(self._may_run)
             await self.saves.save("checkpoint", "", text)
-        finally:
-            self._running.discard(this)
         await self._release_if_draining()
 
     async def last_checkpoint(self, kind: Any) -> Any:
@@ -116,15 +117,13 @@ class Steps:
                 if await self.saves.flush() and (over := await self.calls.write("/work/wait", _wait(name, deadline, is_sleep))):
                     return over
                 # The cluster is short of space. A release would lose the unsaved values, so the job waits in this process.
-                known = (await self.calls.read(name))["waits"].get(name)
-                # If the servers can still store the deadline, they decide between a signal and the timeout.
-                known = known or await self.calls.write("/work/wait", _wait(name, deadline, is_sleep), keep_lease=True)
-                if known["status"] != "waiting" if known else monotonic() >= deadline:
-                    await self.saves.save("wait", name, _wait(name, 0, is_sleep))
-                    return known or {"status": "timed_out"}
-                if self._job._is_draining:
-                    await self.calls.release()
-            await self._job._pause(SHORTAGE_DELAY)
+                # Only the servers decide between a signal and the timeout.
+                polled = await self.calls.write("/work/wait", _wait(name, deadline, is_sleep), keep_lease=True)
+                if polled and polled["status"] != "waiting":
+                    return polled
+            await self._release_if_draining()
+            left = deadline - monotonic()
+            await self._job._pause(left if 0 < left < SHORTAGE_DELAY else SHORTAGE_DELAY)
 
     def _use(self, kind: str, name: str) -> None:
         if not (fits(name) and _NAME.fullmatch(name)):
@@ -134,18 +133,21 @@ class Steps:
                 raise ValueError(f"the job already has a {kind} {name!r}: in a loop, add the item's key to the name")
             self._names.add((kind, name))
 
-    async def _start(self) -> object:
-        """Add an entry to the running steps, and return it."""
+    def _may_run(self) -> bool:
+        with self._lock:
+            return not self._is_releasing
 
-        def enter() -> bool:
-            with self._lock:
-                if may_start := not self._is_releasing:
-                    self._running.add(this)
-                return may_start
-
-        this = object()
-        await self.calls.until(enter)
-        return this
+    @contextmanager
+    def _as_running(self) -> Iterator[None]:
+        """Count the block as a running step. A release may be under way already, so the block must wait for `_may_run`."""
+        with self._lock:
+            self._running.add(this := object())
+        outer = _enclosing.set((*_enclosing.get(), this))
+        try:
+            yield
+        finally:
+            self._running.discard(this)
+            _enclosing.reset(outer)
 
     @asynccontextmanager
     async def _alone(self, deadline: float = inf) -> AsyncIterator[bool]:
@@ -157,6 +159,7 @@ class Steps:
                     self._is_releasing = True
                 return is_idle
 
+        await self._job._pause(_START_DELAY)
         self._blocked.append(enclosing := _enclosing.get())
         is_alone = False
         try:
