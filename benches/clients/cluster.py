@@ -16,6 +16,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, NamedTuple, Self
@@ -54,6 +55,16 @@ def built_typescript(client: Path) -> Path:
         subprocess.run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--silent"], cwd=client, check=True)
     subprocess.run(["npm", "run", "--silent", "build"], cwd=client, check=True)
     return module
+
+
+def below(process: int) -> list[int]:
+    """Return the ids of all processes below one."""
+    children: list[int] = []
+    with suppress(OSError):
+        for thread in Path(f"/proc/{process}/task").iterdir():
+            with suppress(OSError):
+                children += map(int, (thread / "children").read_text().split())
+    return [it for child in children for it in (child, *below(child))]
 
 
 def command(client: str) -> list[str]:

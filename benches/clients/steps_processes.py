@@ -4,15 +4,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-
-def below(process: int) -> list[int]:
-    """Return the ids of all processes below one."""
-    children: list[int] = []
-    with suppress(OSError):
-        for thread in Path(f"/proc/{process}/task").iterdir():
-            with suppress(OSError):
-                children += map(int, (thread / "children").read_text().split())
-    return [it for child in children for it in (child, *below(child))]
+from cluster import below
 
 
 def cpu_seconds(process: int) -> float:
