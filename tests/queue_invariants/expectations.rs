@@ -1,6 +1,9 @@
 //! What users expect, given the calls that were acknowledged and the jobs that they can read. It predicts no outcome.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use queue::{
     Delay, Grant, JobId, JobState, MAX_ATTEMPTS_DEFAULT, OnDependencyFailure, OnDuplicate, Token,
@@ -24,6 +27,8 @@ pub(crate) enum Invariant {
     GroupsNeverOverlap,
     RepeatsAreHarmless,
     AcknowledgedIsFinal,
+    /// S32: only a completion or a retry that forgets undoes a save or a signal, only the holder saves, and a signalled job runs.
+    SavedWorkStays = 32,
 }
 
 /// The earliest time at which the work of an add may expire.
@@ -52,6 +57,16 @@ pub(crate) enum Fact {
     Ageless,
     /// Its worker ruled out another attempt.
     Refused,
+    /// Its last attempt has saved something new.
+    Advanced,
+}
+
+/// An acknowledged step, checkpoint, wait or signal.
+#[derive(Debug)]
+pub(crate) struct Saved {
+    pub(crate) name: &'static str,
+    pub(crate) value: Option<Arc<str>>,
+    pub(crate) timeout_at: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -73,6 +88,9 @@ pub(crate) struct Job {
     pub(crate) due_at: u64,
     /// The end of a `Retry-After`.
     pub(crate) not_before: u64,
+    /// In the order of the job's code.
+    pub(crate) saved: Vec<Saved>,
+    pub(crate) waiting_for: Option<&'static str>,
     /// The last call that may have extended its deadline.
     extended_at: u64,
     serial: usize,
@@ -105,6 +123,11 @@ impl Job {
         if self.limit.is_none() {
             self.unstarted.fill(Deadline::ByAge);
         }
+    }
+
+    /// Notes a lease that was lost before its `run_max`.
+    pub(crate) fn lose_lease(&mut self) {
+        self.attempts -= u32::from(self.is(Fact::Advanced) && self.limit != Some(1));
     }
 
     /// Notes a retry, or a move out of the dead-letter queue.
@@ -184,7 +207,7 @@ impl Expectations {
         }
     }
 
-    fn require_of(&mut self, job: usize, invariant: Invariant, holds: bool, what: &str) {
+    pub(crate) fn require_of(&mut self, job: usize, invariant: Invariant, holds: bool, what: &str) {
         let (id, is_legacy) = (self.jobs[job].add.job.id.clone(), self.jobs[job].is(Fact::Legacy));
         self.require(invariant, holds || is_legacy, || format!("{id} {what}"));
     }
@@ -237,6 +260,8 @@ impl Expectations {
                 attempts: 0,
                 due_at,
                 not_before: 0,
+                saved: vec![],
+                waiting_for: None,
                 extended_at: now,
                 serial,
                 is_replacement: false,
@@ -254,12 +279,21 @@ impl Expectations {
                     && !job.is(Fact::Replaced)
                 {
                     not_before = not_before.max(job.not_before);
-                    job.facts.extend((job.add.job.id != *id).then_some(Fact::Replaced));
+                    job.facts.extend(
+                        (job.add.job.id != *id && job.saved.is_empty()).then_some(Fact::Replaced),
+                    );
                 }
             }
             let job = &mut self.jobs[position];
             (job.serial, job.is_replacement, job.due_at, job.not_before) =
                 (serial, true, due_at, not_before);
+            let holds = job.saved.is_empty();
+            self.require_of(
+                position,
+                Invariant::SavedWorkStays,
+                holds,
+                "was replaced after a save",
+            );
         }
         let job = &mut self.jobs[position];
         job.extended_at = now;
@@ -301,6 +335,7 @@ impl Expectations {
         let job = &mut self.jobs[position];
         let queue = &mut self.queues[job.queue as usize];
         (job.state, job.attempts) = (JobState::Claimed, job.attempts + 1);
+        job.facts.remove(&Fact::Advanced);
         let mut is_allowed = now >= job.not_before;
         for throttle in
             [Some(&mut queue.whole), job.add.conditions.share.as_ref().map(|_| &mut queue.share)]
@@ -365,7 +400,8 @@ impl Expectations {
         let job = &self.jobs[position];
         let newest = &mut self.queues[job.queue as usize].newest_claimed;
         let is_exempt = !job.add.has_key() || job.is(Fact::Requeued);
-        let holds = serial == job.serial && (serial >= *newest || is_exempt || has_dependents);
+        let holds = serial == job.serial
+            && (serial >= *newest || is_exempt || has_dependents || !job.saved.is_empty());
         if job.is_replacement && !is_exempt {
             *newest = serial.max(*newest);
         }

@@ -40,7 +40,9 @@ features!(
     Sqs,
     Needs,
     LongPayloads,
-    Shortage
+    Shortage,
+    Saves,
+    Waits
 );
 
 pub(crate) type Pair = (Feature, Feature);
@@ -74,6 +76,8 @@ pub(crate) fn of_command(command: &Command) -> Vec<Feature> {
         Command::Cancel(_) => vec![Feature::Purge],
         Command::PauseShare(_) => vec![Feature::Pauses],
         Command::SetLease(_) | Command::CancelLate(_) => vec![Feature::Sqs],
+        Command::Save(_) => vec![Feature::Saves],
+        Command::Wait(_) | Command::Signal(_) => vec![Feature::Waits],
         Command::Fire(_) => vec![Feature::Schedules],
         Command::MakeRoom(_) | Command::SetShortage(_) => vec![Feature::Shortage],
         Command::Within(within) => and(Feature::Tokens, of_command(&within.command)),
@@ -90,9 +94,10 @@ fn of_action(action: &Action) -> Vec<Feature> {
         Action::ConfigureQueue(settings) => return of_settings(settings),
         Action::SetSchedule(set) => return of_job(&set.job, &set.conditions),
         Action::OnJobs(on) => of_job_action(&on.action),
-        Action::RetryJob(_) | Action::RetryJobs(_) | Action::RetryIgnoringDependencies(_) => {
-            Feature::Retry
-        }
+        Action::RetryJob(_)
+        | Action::RetryFrom { .. }
+        | Action::RetryJobs(_)
+        | Action::RetryIgnoringDependencies(_) => Feature::Retry,
         Action::MoveBack { .. } => Feature::DeadLetters,
         Action::ChangeJob(_) => Feature::Change,
         Action::PauseQueue { .. } | Action::PauseShare { .. } | Action::DrainWorker { .. } => {

@@ -26,6 +26,15 @@ pub(crate) enum Step {
     End(usize, End),
     /// Deletes an SQS message with the handle of any earlier receive.
     Delete(usize),
+    /// Saves a step or the checkpoint under one of the current leases.
+    Save(usize, &'static str),
+    /// The same under a lease that has ended.
+    SaveLate(usize, &'static str),
+    /// Waits for a signal under one of the current leases, with this timeout.
+    WaitFor(usize, &'static str, u64),
+    Signal(usize, &'static str),
+    /// Sends each waiting job its signal.
+    SignalAll,
     OnJob(usize, JobAction),
     Purge(Queue),
     PauseShare(Queue, u64),
@@ -94,11 +103,17 @@ pub(crate) enum JobAction {
     Discard,
     Retry,
     RetryIgnoringDependencies,
+    RetryFrom(Option<&'static str>),
     Move(Queue),
     MoveBack,
     Delay(u64),
     Priority(u8),
 }
+
+/// The name that stands for a job's checkpoint.
+pub(crate) const CHECKPOINT: &str = "checkpoint";
+const STEP_NAMES: [&str; 3] = ["download", "publish", CHECKPOINT];
+const SIGNAL_NAMES: [&str; 2] = ["approval", "payment"];
 
 const STEPS: usize = 60;
 const JOBS_MAX: usize = 7;
@@ -215,8 +230,31 @@ impl Generator {
             | Feature::Retry
             | Feature::Change
             | Feature::Purge
+            | Feature::Saves
+            | Feature::Waits
             | Feature::Shortage => return vec![],
         }]
+    }
+
+    fn saves(&mut self, position: usize) -> Vec<Step> {
+        let name = self.pick(&STEP_NAMES);
+        let retry = JobAction::RetryFrom(self.pick(&[None, Some(name), Some(name)]));
+        let others = [Step::SaveLate(position, name), Step::OnJob(position, retry)];
+        STEP_NAMES
+            .into_iter()
+            .map(|name| Step::Save(position, name))
+            .chain([self.pick(&others)])
+            .collect()
+    }
+
+    fn waits(&mut self, position: usize, ms: u64) -> Vec<Step> {
+        let name = self.pick(&SIGNAL_NAMES);
+        vec![
+            Step::WaitFor(position, name, ms),
+            Step::WaitFor(position, name, self.pick(&[0, ms, 3_600_000])),
+            Step::Signal(position, name),
+            self.pick(&[Step::SignalAll, Step::OnJob(position, JobAction::RetryFrom(Some(name)))]),
+        ]
     }
 
     fn step(&mut self, feature: Feature) -> Option<Step> {
@@ -275,6 +313,8 @@ impl Generator {
             Feature::Schedules => vec![set(Setting::MaxJobs(self.pick(&[None, None, Some(2)])))],
             Feature::Tokens => vec![Step::Repeat(0), Step::Repeat(position)],
             Feature::Sqs => vec![Step::Delete(position), end(End::Reveal)],
+            Feature::Saves => self.saves(position),
+            Feature::Waits => self.waits(position, ms),
             Feature::Needs => vec![Step::RunWithoutGpu(queue)],
             Feature::Shortage => vec![Step::Shortage(self.0.random_ratio(3, 4))],
             Feature::Delay

@@ -1,5 +1,7 @@
 //! Plays a history against the state machine, and reports each response and read to the expectations.
 
+mod resuming;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use queue::*;
@@ -35,6 +37,7 @@ pub(crate) fn run(version: u32, steps: &[Step]) -> Report {
     for step in resume.iter().chain(steps).chain(&resume) {
         run.step(step);
     }
+    run.signal_all();
     run.drain();
     let mut pairs = run.users.pairs();
     pairs.retain(|(one, other)| run.sent.contains(one) && run.sent.contains(other));
@@ -94,6 +97,11 @@ impl Run {
             Step::RunWithoutGpu(queue) => self.claim(queue, false, true),
             Step::Prefetch(queue) => self.claim(queue, true, false),
             Step::End(position, end) => self.end(position, end),
+            Step::Save(position, name) => self.save(position, name, true),
+            Step::SaveLate(position, name) => self.save(position, name, false),
+            Step::WaitFor(position, name, ms) => self.wait_for(position, name, ms),
+            Step::Signal(position, name) => self.signal(position, name),
+            Step::SignalAll => self.signal_all(),
             Step::Delete(position) => self.delete(position),
             Step::OnJob(position, action) => self.on_job(position, action),
             Step::Purge(queue) => {
@@ -219,10 +227,17 @@ impl Run {
                 delivery.is_forgotten |= age > 0 && (has_ended && self.is_short || why.is_none());
                 if has_ended && std::mem::take(&mut delivery.is_held) && !job.is(Fact::Final) {
                     job.effects.insert(Feature::LostLeases);
-                    job.effects.extend(job.add.conditions.run_max_ms.map(|_| Feature::RunMax));
+                    if job.add.conditions.run_max_ms.is_some() {
+                        job.effects.insert(Feature::RunMax);
+                    } else {
+                        job.lose_lease();
+                    }
                 }
             }
             self.users.on_read(position, Queue::named(&outline.queue.unwrap()), outline.state);
+            if why.is_some() {
+                self.read_saved(position);
+            }
         }
     }
 
@@ -376,6 +391,7 @@ impl Run {
                 vec![calls::release_unstarted(&self.state, holding)]
             }
             End::Reveal => {
+                job.lose_lease();
                 job.effects.insert(Feature::Sqs);
                 return assert!(
                     self.send(vec![Command::SetLease(SetLease { holding, lease_ms: 0 })]).is_some()
@@ -428,6 +444,11 @@ impl Run {
             JobAction::RetryIgnoringDependencies => {
                 self.operate(Action::RetryIgnoringDependencies(id))
             }
+            JobAction::RetryFrom(name) => self.operate(Action::RetryFrom {
+                job: id,
+                from: name.map(|it| it.parse().unwrap()),
+                dependencies: Dependencies::Await,
+            }),
             JobAction::MoveBack => self.operate(Action::MoveBack { job: id, by: None }),
             JobAction::Move(queue) => {
                 self.operate(change(JobChange { queue: Some(queue.name()), ..none }))
@@ -447,6 +468,11 @@ impl Run {
             JobAction::Retry | JobAction::RetryIgnoringDependencies => {
                 job.effects.insert(Feature::Retry);
                 self.users.on_retry(position, action != JobAction::Retry);
+            }
+            JobAction::RetryFrom(name) => {
+                job.saved
+                    .truncate(job.saved.iter().position(|it| Some(it.name) == name).unwrap_or(0));
+                self.users.on_retry(position, false);
             }
             JobAction::MoveBack => {
                 job.queue = source.expect("only a dead letter can move back");
@@ -480,7 +506,10 @@ impl Run {
                 || self.users.jobs[*job].effects.contains(&Feature::Shortage);
             *is_forgotten || is_claim && !is_held && lacks_claim
         };
-        if call.at + REPEAT_MS <= self.users.now || call.deliveries.iter().any(is_outside_window) {
+        if call.at + REPEAT_MS <= self.users.now
+            || call.deliveries.iter().any(is_outside_window)
+            || self.may_have_forgotten(&call.commands[0])
+        {
             return;
         }
         let reads = |state: &State| {

@@ -1,4 +1,4 @@
-//! Checks invariants 1 to 9 of `docs/guarantees.md` for every pair of features.
+//! Checks invariants 1 to 9 and S32 of `docs/guarantees.md` for every pair of features.
 //!
 //! The test sees only commands, their outcomes and public reads. Unlike `tests/queue_model`, it doesn't restate the rules: it
 //! knows what users expect. `QUEUE_INVARIANTS_ROUNDS` sets the number of histories per pair.
@@ -83,7 +83,7 @@ fn every_pair_of_features_keeps_the_invariants() {
     assert!(counted.is_empty(), "too rare, or wrongly listed as impossible: {counted:?}");
 }
 
-/// Shows that each check can fail. With `--nocapture`, prints the shortest of three histories for each invariant.
+/// Shows that checks 1 to 9 can fail. With `--nocapture`, prints the shortest of three histories for each invariant.
 #[test]
 fn log_version_6_breaks_every_invariant() {
     let mut found: BTreeMap<Invariant, Vec<(usize, String)>> = BTreeMap::new();

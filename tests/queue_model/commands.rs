@@ -7,6 +7,7 @@ mod conditions;
 mod giving_up;
 mod many;
 mod operations;
+mod saves;
 mod schedules;
 mod share_limits;
 mod teams;
@@ -54,6 +55,8 @@ pub(crate) struct Profile {
     pub(crate) marks_from: u32,
     /// Whether most commands come from `collisions`, in runs of version 7 or later.
     pub(crate) collides: bool,
+    /// Whether jobs save and wait, once the log has version 7.
+    pub(crate) resumes: bool,
 }
 
 impl Profile {
@@ -94,6 +97,7 @@ impl Profile {
             gives_up: (4..9).contains(&(seed % 13)),
             marks_from: if seed % 17 < 7 { 80 } else { 0 },
             collides: seed % 13 >= 8,
+            resumes: seed % 19 < 7,
         }
     }
 }
@@ -125,6 +129,7 @@ pub(crate) struct Generator {
     /// The jobs that were made with the tag `unique`.
     keyed: Vec<unique::Keyed>,
     recent: collisions::Recent,
+    waits: Vec<queue::Wait>,
 }
 
 impl Generator {
@@ -147,6 +152,7 @@ impl Generator {
             on_tokens: Vec::new(),
             keyed: Vec::new(),
             recent: collisions::Recent::default(),
+            waits: Vec::new(),
         }
     }
 
@@ -190,6 +196,9 @@ impl Generator {
         }
         if self.has_teams() && self.profile.version >= 7 {
             self.add_collisions(&mut commands);
+        }
+        if self.has_marks() && self.profile.resumes {
+            self.add_saves(&mut commands);
         }
         if self.has_teams() {
             self.add_teams(&mut commands);

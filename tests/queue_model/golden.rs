@@ -415,9 +415,21 @@ fn bytes_of_merged_adds_and_share_limits_are_those_of_version_6() {
 /// The first record of each new kind in random histories.
 #[test]
 fn bytes_of_marks_holds_and_periods_are_those_of_version_7() {
-    let mut firsts: [Option<Vec<u8>>; 8] = Default::default();
+    let has_every_part = |holds: &dyn std::fmt::Debug| {
+        let text = format!("{holds:?}");
+        ["steps: [N", "signals: [N", "checkpoint: Some", "released: Some"]
+            .iter()
+            .all(|part| text.contains(part))
+    };
+    let mut firsts: [Option<Vec<u8>>; 9] = Default::default();
     for seed in 1..8 {
-        let profile = Profile { version: 7, collides: true, marks_from: 0, ..Profile::of(seed) };
+        let profile = Profile {
+            version: 7,
+            collides: true,
+            marks_from: 0,
+            resumes: true,
+            ..Profile::of(seed)
+        };
         let (mut generator, mut state) =
             (Generator::new(seed, profile), State::with_limits(profile.limits));
         for _ in 0..200 {
@@ -426,6 +438,7 @@ fn bytes_of_marks_holds_and_periods_are_those_of_version_7() {
             for record in state.freeze().records() {
                 let kind = match record {
                     Record::MarkedAttributes { .. } => 0,
+                    Record::Holds(_, ref holds) if has_every_part(holds) => 8,
                     Record::Holds(..) => 1,
                     Record::DeadLetterTombstone { .. } => 2,
                     Record::SharePeriod(..) => 3,
@@ -440,7 +453,7 @@ fn bytes_of_marks_holds_and_periods_are_those_of_version_7() {
         }
     }
     let all = firsts.map(|first| first.expect("the histories have each kind")).concat();
-    assert_eq!((all.len(), xxh3_64(&all)), (322, 8_367_813_890_958_682_768), "{FORMAT}");
+    assert_eq!((all.len(), xxh3_64(&all)), (669, 930_285_876_300_680_266), "{FORMAT}");
 }
 
 /// What the rules make of a long history that follows one version of them.
@@ -498,7 +511,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(7, true),
-        (122_681, 8_161_650_660_926_331_907),
+        (132_359, 3_489_496_879_461_647_986),
         "version 7: {CHANGED}"
     );
     assert_eq!(

@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 
 use queue::{
     Deadlines, Filter, JobOrTombstone, JobState, JobView, LeaseRef, Order, QueueName, RetryJobs,
-    ShareName, State, Token, Totals, WaitReason, WallMs, WorkType, WorkerId,
+    SaveTarget, ShareName, State, Token, Totals, WaitReason, WallMs, WorkType, WorkerId,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
-use crate::{Stored, model::Model, same};
+use crate::{
+    Stored,
+    model::{Job, Model},
+    same,
+};
 
 /// In the order of a job's life.
 const STATES: [JobState; 9] = [
@@ -40,6 +44,9 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
     for job in &model.jobs {
         let expected = JobOrTombstone::Job(Box::new(model.view(job)));
         same("a job", &state.job(&job.new.id), &Some(expected))?;
+        if model.version >= 7 {
+            compare_saved(state, model, job)?;
+        }
         if !job.new.depends_on.is_empty() {
             let expected = Some(model.dependencies(job));
             same("the dependencies", &state.dependencies(&job.new.id), &expected)?;
@@ -78,6 +85,21 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
         same("what a worker holds", &state.for_worker(worker, 2), &model.for_worker(worker, 2))?;
     }
     Ok(())
+}
+
+fn compare_saved(state: &State, model: &Model, job: &Job) -> Result<(), String> {
+    let (id, saved) = (&job.new.id, state.saved(&job.new.id).unwrap());
+    let steps =
+        saved.steps().iter().map(|it| (SaveTarget::Step(it.name.clone()), it.value.clone(), it.at));
+    let checkpoint =
+        saved.checkpoint().map(|it| (SaveTarget::Checkpoint(it.number), it.value.clone(), it.at));
+    let mut waits: Vec<_> = saved.waits().collect();
+    waits.sort_by_key(|wait| wait.name);
+    same(
+        "what a job has saved",
+        &(id, steps.chain(checkpoint).collect(), waits, saved.waiting_for.as_ref()),
+        &(id, job.saved_values(), model.wait_views(job), job.waiting_for()),
+    )
 }
 
 /// The looks that take arguments, with some drawn from a seed.

@@ -24,6 +24,7 @@ mod queues;
 mod rates;
 mod reservations;
 mod retry;
+mod saved;
 mod schedules;
 mod sessions;
 mod share_limits;
@@ -33,6 +34,7 @@ mod time;
 mod tokens;
 mod unique;
 mod views;
+mod waits;
 mod why;
 mod within;
 mod workers;
@@ -165,6 +167,9 @@ pub(crate) struct Job {
     not_before: Option<u64>,
     /// The dependencies that were lost when their ids were forgotten.
     lost_dependencies: Vec<JobId>,
+    saved: Vec<saved::Item>,
+    /// The wait that released it, until it wakes.
+    waiting: Option<queue::StepName>,
 }
 
 /// What version 7 records about a job.
@@ -204,6 +209,9 @@ pub(crate) struct Attempt {
     pub(crate) started: bool,
     has_paused_share: bool,
     is_of_dead_letter: bool,
+    /// How many new steps and changed checkpoints it has saved.
+    new_values: u32,
+    ended_by_wait: Option<queue::StepName>,
     pub(crate) end: Option<End>,
 }
 
@@ -254,7 +262,7 @@ impl End {
 impl Job {
     fn begin_anew(&mut self) {
         (self.used, self.lost, self.expires_at, self.not_before) = (0, 0, None, None);
-        (self.progress, self.result, self.doomed) = (None, None, None);
+        (self.progress, self.result, self.doomed, self.waiting) = (None, None, None, None);
     }
 
     /// What everybody is told that it is.
@@ -392,6 +400,9 @@ impl Model {
             Command::TakeOver(taken) => Ok(self.take_over(taken.term, taken.lost_ms)),
             Command::Fire(fire) => self.fire(fire),
             Command::MakeRoom(room) => Ok(self.evict_finished(*room)),
+            Command::Save(save) => self.save(save),
+            Command::Wait(wait) => self.wait(wait),
+            Command::Signal(signal) => self.signal(signal),
             Command::Within(within) => self.within(within),
         }
     }
@@ -488,7 +499,7 @@ impl Model {
     fn make_ready(&mut self, at: usize) {
         self.transition(at, |job| {
             job.phase = JobState::Pending;
-            job.wake = None;
+            (job.wake, job.waiting) = (None, None);
         });
     }
 

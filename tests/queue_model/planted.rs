@@ -129,6 +129,31 @@ pub(crate) enum Rule {
     FilterByShare,
     FilterByMark,
     RepeatsIgnoreTraces,
+    WaitingJobsRefuseDelays,
+    RetriesResume,
+    SavedJobsHaveStarted,
+    LettersAreReadOnly,
+    ValuesAreLimited,
+    SavingEndsSuperseding,
+    FirstValueStays,
+    CheckpointsAreOrdered,
+    SavesStart,
+    ProgressIsFree,
+    OnlyAttemptCounts,
+    RunMaxCounts,
+    CompletionDropsValues,
+    RetryKeepsEarlierValues,
+    SavedJobsOutliveReplace,
+    WaitsRepeat,
+    FirstWaitFixesDeadline,
+    WaitingJobsDontAge,
+    FirstSignalStays,
+    FailedJobsTakeSignals,
+    TimeoutsStay,
+    SignalsWake,
+    ShortageLimitsSignals,
+    AgeAfterSignal,
+    WhyNamesSignals,
 }
 
 const RULES: [Rule; 39] = [
@@ -262,13 +287,48 @@ const RULES_OF_COLLISIONS: [Rule; 57] = [
     Rule::FilterByMark,
 ];
 
+/// The rules that only runs with saves and waits can notice.
+const RULES_OF_RESUMING: [Rule; 25] = [
+    Rule::WaitingJobsRefuseDelays,
+    Rule::RetriesResume,
+    Rule::SavedJobsHaveStarted,
+    Rule::LettersAreReadOnly,
+    Rule::ValuesAreLimited,
+    Rule::SavingEndsSuperseding,
+    Rule::FirstValueStays,
+    Rule::CheckpointsAreOrdered,
+    Rule::SavesStart,
+    Rule::ProgressIsFree,
+    Rule::OnlyAttemptCounts,
+    Rule::RunMaxCounts,
+    Rule::CompletionDropsValues,
+    Rule::RetryKeepsEarlierValues,
+    Rule::SavedJobsOutliveReplace,
+    Rule::WaitsRepeat,
+    Rule::FirstWaitFixesDeadline,
+    Rule::WaitingJobsDontAge,
+    Rule::FirstSignalStays,
+    Rule::FailedJobsTakeSignals,
+    Rule::TimeoutsStay,
+    Rule::SignalsWake,
+    Rule::ShortageLimitsSignals,
+    Rule::AgeAfterSignal,
+    Rule::WhyNamesSignals,
+];
+
 /// Within so many seeds each has to be noticed.
 const SEEDS: u64 = 100;
 
 #[test]
 fn a_rule_that_is_ignored_is_noticed() {
-    let mut missed =
-        [&RULES[..], &RULES_WITH_KEYS, &RULES_OF_GIVING_UP, &RULES_OF_COLLISIONS].concat();
+    let mut missed = [
+        &RULES[..],
+        &RULES_WITH_KEYS,
+        &RULES_OF_GIVING_UP,
+        &RULES_OF_COLLISIONS,
+        &RULES_OF_RESUMING,
+    ]
+    .concat();
     missed.retain(|rule| !(5_001..5_001 + SEEDS).any(|seed| is_noticed(seed, *rule)));
     assert!(missed.is_empty(), "nothing shows that {missed:?} are ignored");
 }
@@ -276,12 +336,14 @@ fn a_rule_that_is_ignored_is_noticed() {
 fn is_noticed(seed: u64, rule: Rule) -> bool {
     let has_keys = RULES_WITH_KEYS.contains(&rule);
     let gives_up = RULES_OF_GIVING_UP.contains(&rule);
+    let resumes = RULES_OF_RESUMING.contains(&rule);
     let profile = Profile {
         version: queue::VERSION,
         has_tokens: true,
         has_keys,
         gives_up,
-        collides: RULES_OF_COLLISIONS.contains(&rule),
+        resumes,
+        collides: RULES_OF_COLLISIONS.contains(&rule) || resumes && !seed.is_multiple_of(3),
         marks_from: if gives_up { 80 } else { 0 },
         ..Profile::of(seed)
     };

@@ -453,6 +453,51 @@ const SINCE_7: &[&str] = &[
     "operation: invalid ignore_dependencies",
 ];
 
+/// The cases of jobs that resume, which came with the seventh version, too.
+const RESUMING: &[&str] = &[
+    "saved First",
+    "saved Duplicate",
+    "signalled First",
+    "signalled Duplicate",
+    "wait Waiting First",
+    "wait Waiting Duplicate",
+    "wait Signalled First",
+    "wait Signalled Duplicate",
+    "wait TimedOut First",
+    "wait TimedOut Duplicate",
+    "step keeps its first value",
+    "refused: CheckpointNumber(0)",
+    "refused: CheckpointNumber(2)",
+    "refused: OverLimit",
+    "refused: ReadOnly",
+    "refused: OtherValue",
+    "refused: TimedOut",
+    "refused: Shortage",
+    "operation: refused: IsWaiting",
+    "operation: invalid from",
+    "why: signal",
+    "retry resumes",
+    "job with saved values outlives a replace",
+    "foreign job met by save",
+    "foreign job met by wait",
+    "foreign job met by signal",
+    "superseded job saves, and stays",
+    "checkpoint with the same value",
+    "free attempt",
+    "only attempt counts despite a save",
+    "run_max counts despite a save",
+    "completion drops values",
+    "retry forgets later values",
+    "retry forgets all values",
+    "wait finds an early signal",
+    "age from a timeout",
+    "signal repeated after the completion",
+    "signal wakes its job",
+    "signal for a failed job past its retention",
+    "signal for a moved dead letter",
+    "age from a signal",
+];
+
 /// What only happens while a number bounds the tombstones.
 const BEFORE_5: &[&str] = &["full"];
 
@@ -461,8 +506,8 @@ const BEFORE_5: &[&str] = &["full"];
 /// than 20 times. The runs from version 6 on are fewer, and leave the earlier cases to those of version 5.
 pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
     if version >= 6 {
-        let since_7 = if version >= 7 { SINCE_7 } else { &[] };
-        let names = [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP, since_7].concat();
+        let since_7 = if version >= 7 { [SINCE_7, RESUMING].concat() } else { Vec::new() };
+        let names = [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP, &since_7].concat();
         let seen = names.into_iter().map(|name| (name, tally.get(name).copied().unwrap_or(0)));
         let rare: Vec<_> = seen.filter(|(_, seen)| *seen < 20).collect();
         assert!(rare.is_empty(), "these cases were seen too seldom: {rare:?}");
@@ -531,6 +576,10 @@ fn names_of(reply: &CommandReply) -> Vec<String> {
         CommandReply::SharePaused => vec!["pause of a share accepted".into()],
         CommandReply::AddedTo { once, .. } => named("added to a queue", once),
         CommandReply::ShortageSet => vec!["shortage set".into()],
+        CommandReply::Saved { is_same: false, .. } => vec!["step keeps its first value".into()],
+        CommandReply::Saved { once, .. } => named("saved", once),
+        CommandReply::Waited { once, status } => named(&format!("wait {status:?}"), once),
+        CommandReply::Signalled(once) => named("signalled", once),
         CommandReply::LeaseSet => vec!["lease set".into()],
         CommandReply::RoomMade(0) => vec!["no room to make".into()],
         CommandReply::RoomMade(_) => vec!["room made".into()],
@@ -572,6 +621,7 @@ fn name_of(rejection: &Rejection) -> String {
         Rejection::QueueNotFound { .. } => "queue not found".into(),
         Rejection::ScheduleNotFound { .. } => "schedule not found".into(),
         Rejection::TokenNotFound { .. } => "token not found".into(),
+        Rejection::Saved { reason, .. } => format!("refused: {reason:?}"),
         Rejection::TokenExists { .. } => "token exists".into(),
         Rejection::QueueNotEmpty { .. } => "queue not empty".into(),
         Rejection::StaleSession { is_down: true, .. } => "stale session that is down".into(),

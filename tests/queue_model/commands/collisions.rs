@@ -93,7 +93,7 @@ impl Generator {
         self.operate(commands, action);
     }
 
-    fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
+    pub(super) fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.below(u32::try_from(all.len()).unwrap()) as usize]
     }
 
@@ -121,6 +121,7 @@ impl Generator {
         };
         let share = ShareName::parse(self.one_of(&["s", "s", text, ""])).ok();
         let (mut conditions, mut mode) = (Conditions { share, ..Conditions::default() }, None);
+        conditions.run_max_ms = (self.profile.resumes && self.one_in(3)).then_some(100);
         if self.one_in(2) {
             let parents = (0..=self.below(2)).filter_map(|_| self.one_of_last(4, |it| &it.jobs));
             job.depends_on = parents.map(|it| it.0.id).collect();

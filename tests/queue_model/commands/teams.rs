@@ -93,6 +93,9 @@ impl Generator {
             | Command::Fail(_)
             | Command::Release(_)
             | Command::ReleaseWith(_)
+            | Command::Save(_)
+            | Command::Wait(_)
+            | Command::Signal(_)
             | Command::Cancel(_) => &mut [],
             _ => return command,
         };

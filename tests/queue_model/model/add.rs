@@ -368,6 +368,8 @@ impl Model {
             ends_by: None,
             marks: Marks::default(),
             not_before: None,
+            saved: Vec::new(),
+            waiting: None,
             lost_dependencies: Vec::new(),
         });
         self.added += 1;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use queue::{
     CallEffect, CommandReply, Delay, Edit, EditedField, JobChange, JobId, JobState, NewJob,
-    Rejection, WallMs,
+    Rejection, SavedRefusal, WallMs,
 };
 
 use super::{Job, Model, Rule, Wake, invalid, leased};
@@ -24,6 +24,12 @@ impl Model {
         let waits_for_failed = state == JobState::Blocked && job.is_patient;
         if leased(state) || change.delay.is_some() && (state.is_terminal() || waits_for_failed) {
             return Err(Rejection::WrongState { job: id.clone(), state });
+        }
+        if change.delay.is_some()
+            && job.waiting_for().is_some()
+            && self.follows(Rule::WaitingJobsRefuseDelays)
+        {
+            return self.refuse(at, SavedRefusal::IsWaiting);
         }
         if change.priority.is_some_and(|priority| priority > 100) {
             return Err(invalid(0, "priority", "must be 0 to 100"));

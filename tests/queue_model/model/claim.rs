@@ -219,6 +219,8 @@ impl Model {
                 claimed_at,
                 started: false,
                 has_paused_share: false,
+                new_values: 0,
+                ended_by_wait: None,
                 is_of_dead_letter,
                 end: None,
             };

@@ -66,6 +66,9 @@ impl Model {
                 let mut asked = self.jobs.iter().filter(asked);
                 (asked.any(|job| job.purge.is_some()), "purged met by a repeated claim")
             }
+            Command::Save(it) => (is_purged(&it.holding.job), "purged met by save"),
+            Command::Wait(it) => (is_purged(&it.holding.job), "purged met by wait"),
+            Command::Signal(it) => (is_purged(&it.job), "purged met by signal"),
             Command::Start(holding) => (is_purged(&holding.job), "purged met by start"),
             Command::Heartbeat(heartbeat) => {
                 let mut items = heartbeat.items.iter();
@@ -95,7 +98,9 @@ impl Model {
             self.jobs.iter().any(|job| job.new.queue == *queue && job.purge.is_some())
         };
         match &operation.action {
-            Action::RetryJob(id) | Action::RetryIgnoringDependencies(id) => {
+            Action::RetryJob(id)
+            | Action::RetryFrom { job: id, .. }
+            | Action::RetryIgnoringDependencies(id) => {
                 let at = self.position_of(id);
                 let is_purged = at.is_some_and(|at| self.jobs[at].purge.is_some());
                 (is_purged, "purged met by retry of one")

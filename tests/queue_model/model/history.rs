@@ -5,7 +5,7 @@ use queue::{AttemptEnd, RequestId, WorkerId};
 use super::{Model, Rule};
 
 impl Model {
-    /// Keeps 32 attempts. From version 7 on, a release among the first 16 goes before the oldest attempt.
+    /// Keeps 32 attempts. From version 7 on, a release among the first 16, or else any wait, goes before the oldest attempt.
     pub(super) fn trim_history(&mut self, at: usize) {
         let attempts = &self.jobs[at].attempts;
         if attempts.len() <= 32 {
@@ -14,7 +14,9 @@ impl Model {
         let release = attempts[..16]
             .iter()
             .position(|it| it.end.as_ref().unwrap().how == AttemptEnd::Released);
-        let place = release.filter(|_| self.follows(Rule::ReleasesAreForgottenFirst)).unwrap_or(0);
+        let wait = attempts.iter().position(|it| it.ended_by_wait.is_some());
+        let place =
+            release.or(wait).filter(|_| self.follows(Rule::ReleasesAreForgottenFirst)).unwrap_or(0);
 
         self.jobs[at].attempts.remove(place);
     }

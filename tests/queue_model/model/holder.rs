@@ -161,6 +161,7 @@ impl Model {
         self.may_add(&complete.then, conditions, modes)?;
         self.end_attempt(at, AttemptEnd::Completed, None);
         self.finish(at, JobState::Completed);
+        self.drop_values(at);
         self.jobs[at].result.clone_from(&complete.result);
         let then = self.add_all(&complete.then, conditions, modes, &BTreeSet::new());
         // A dead letter that made way for one of them may have stood before it.
@@ -177,12 +178,20 @@ impl Model {
             Ok(at) => at,
             Err(otherwise) => return otherwise,
         };
+        if fail.retry == Retry::WorkerGone && self.is_free_attempt(at) {
+            self.lose(at, AttemptEnd::WorkerDown);
+            return Ok(CommandReply::Retrying {
+                once: CallEffect::First,
+                run_at: WallMs(self.wall),
+            });
+        }
         self.end_attempt(at, AttemptEnd::Failed, fail.error.clone());
 
         let job = &self.jobs[at];
         let wait = match fail.retry {
             Retry::Never | Retry::NeverInPlace => None,
             Retry::After(ms) => Some(ms),
+            Retry::WorkerGone => Some(0),
             Retry::Backoff => Some(backoff(&job.new.backoff, &job.new.id, job.used)),
         };
         let may_move = fail.retry != Retry::NeverInPlace || self.ignores(Rule::FailsInPlace);

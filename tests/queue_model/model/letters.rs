@@ -5,7 +5,7 @@ use queue::{
     Rejection, SetDeadLetterLimits,
 };
 
-use super::{Grave, Job, Model, Rule, invalid};
+use super::{Grave, Job, Model, Rule, invalid, saved::Item};
 
 impl Model {
     fn is_past_retention(&self) -> impl Iterator<Item = (usize, &Job)> {
@@ -161,5 +161,6 @@ fn written(job: &Job) -> u64 {
     let reported = job.result.iter().chain(&job.progress).map(bytes::Bytes::len).sum::<usize>();
     let errors = job.attempts.iter().filter_map(|attempt| attempt.end.as_ref()?.error.as_ref());
     let errors: usize = errors.map(|error| error.len()).sum();
-    (job.new.payload.bytes.len() + tags + names + reported + errors) as u64
+    let saved: usize = job.saved.iter().map(Item::bytes).sum();
+    (job.new.payload.bytes.len() + tags + saved + names + reported + errors) as u64
 }

@@ -19,7 +19,9 @@ impl Model {
         }
         let needed = match action {
             Action::RetryJobs(retry) => 1 + u64::from(retry.limit),
-            Action::RetryJob(_) | Action::RetryIgnoringDependencies(_) => 2,
+            Action::RetryJob(_)
+            | Action::RetryFrom { .. }
+            | Action::RetryIgnoringDependencies(_) => 2,
             Action::ConfigureQueue(_) => 1 + self.limits.memory_max / 10,
             _ => 1,
         };
@@ -35,6 +37,9 @@ impl Model {
         let reply = match action {
             Action::RetryJob(job) => self.retry_job(job, Dependencies::Await),
             Action::RetryIgnoringDependencies(job) => self.retry_job(job, Dependencies::Ignore),
+            Action::RetryFrom { job, from, dependencies } => {
+                self.retry_from(job, from.as_ref(), *dependencies)
+            }
             Action::MoveBack { job, by } => self.move_back(job, by.as_ref()),
             Action::RetryJobs(retry) => self.retry_jobs(retry),
             Action::SetQueue(set) => self.set_queue(&set.clone().into()),

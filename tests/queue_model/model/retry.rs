@@ -10,6 +10,16 @@ impl Model {
         id: &JobId,
         dependencies: Dependencies,
     ) -> Result<CommandReply, Rejection> {
+        let at = self.check_retry(id, dependencies)?;
+        self.put_back(at, dependencies);
+        Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
+    }
+
+    pub(super) fn check_retry(
+        &mut self,
+        id: &JobId,
+        dependencies: Dependencies,
+    ) -> Result<usize, Rejection> {
         let Some(at) = self.position_of(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
@@ -35,8 +45,7 @@ impl Model {
             }
             self.room(&job.new.queue, 1, job.new.payload.bytes.len() as u64)?;
         }
-        self.put_back(at, dependencies);
-        Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
+        Ok(at)
     }
 
     pub(super) fn retry_jobs(&mut self, retry: &RetryJobs) -> Result<CommandReply, Rejection> {
@@ -87,6 +96,10 @@ impl Model {
             self.encounter("purged put back");
         }
         self.clear(at);
+        if self.jobs[at].phase == JobState::Completed || self.ignores(Rule::RetriesResume) {
+            self.jobs[at].saved.clear();
+        }
+        self.encounter_if(!self.jobs[at].saved.is_empty(), "retry resumes");
         let Marks { source, is_moved_out, .. } = std::mem::take(&mut self.jobs[at].marks);
         self.jobs[at].marks.source = source.filter(|_| !is_moved_out);
         let is_running = |it: &Job| self.are_in_line(&self.jobs[at], it) && leased(it.phase);

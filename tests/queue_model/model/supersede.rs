@@ -12,12 +12,16 @@ impl Model {
         }
         let most = if self.follows(Rule::SupersedingIsBounded) { 8 } else { usize::MAX };
         let (started, unstarted): (Vec<_>, Vec<_>) =
-            self.holders_of_key(new).into_iter().rev().partition(|at| self.jobs[*at].used > 0);
+            self.holders_of_key(new).into_iter().rev().partition(|at| self.has_started(*at));
         let mut older: Vec<usize> =
             [started, unstarted].into_iter().flat_map(|it| it.into_iter().take(most)).collect();
         older.sort_unstable();
         let not_before = older.iter().filter_map(|at| self.jobs[*at].not_before).max();
         for at in older.into_iter().filter(|at| Some(*at) != except) {
+            if !self.jobs[at].saved.is_empty() && self.follows(Rule::SavedJobsOutliveReplace) {
+                self.encounter("job with saved values outlives a replace");
+                continue;
+            }
             self.jobs[at].marks.is_superseded = true;
             if self.jobs[at].is_leased() {
                 continue;
@@ -42,11 +46,12 @@ impl Model {
     pub(super) fn protect_delay(&mut self, at: usize, ms: u64) {
         let (job, end) = (&self.jobs[at], self.promised() + ms);
         let has_key = job.new.tags.contains_key("unique") && job.new.depends_on.is_empty();
-        if ms == 0 || !has_key || !job.attempts.last().unwrap().has_paused_share {
+        let attempt = job.attempts.last().unwrap();
+        if ms == 0 || !has_key || !attempt.has_paused_share || attempt.ended_by_wait.is_some() {
             return;
         }
         let heir = if job.marks.is_superseded && self.follows(Rule::DelaysAreInherited) {
-            self.holders_of_key(&job.new).into_iter().max_by_key(|at| self.jobs[*at].used == 0)
+            self.holders_of_key(&job.new).into_iter().max_by_key(|at| !self.has_started(*at))
         } else {
             Some(at)
         };

@@ -109,9 +109,9 @@ impl Model {
         };
         let holders = self.holders_of_key(new);
         if mode == OnDuplicate::Replace && self.follows(Rule::ReplaceOnlyNewest) {
-            return holders.last().copied().filter(|at| self.jobs[*at].used == 0);
+            return holders.last().copied().filter(|at| !self.has_started(*at));
         }
-        let unstarted = holders.iter().rfind(|at| self.jobs[**at].used == 0);
+        let unstarted = holders.iter().rfind(|at| !self.has_started(**at));
         unstarted.or(holders.last().filter(|_| takes_started)).copied()
     }
 

@@ -114,6 +114,7 @@ impl Model {
             conditions: job.held_to.clone(),
             edits: job.edits.clone(),
             dead_letter_of: job.dead_letter_of().cloned(),
+            waiting_for: job.waiting_for().cloned(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Why a job waits, as far as its queue, its share and its turn are the reason.
+//! Why a job waits, as far as a signal, its queue, its share and its turn are the reason.
 
 use queue::{ClockMs, WaitReason, WallMs};
 
@@ -16,7 +16,8 @@ impl Model {
             let (worker, since) = (attempt.claim.worker.clone(), WallMs(attempt.claimed_at));
             return vec![WaitReason::Leased { worker, since }];
         }
-        let mut obstacles = self.obstacles_of_queue(at);
+        let mut obstacles: Vec<_> = self.obstacle_of_wait(job).into_iter().collect();
+        obstacles.extend(self.obstacles_of_queue(at));
         obstacles.extend(self.obstacles_of_share(at));
         if obstacles.is_empty() && self.is_ready(at) {
             obstacles.extend(self.turn_before(at));
@@ -26,6 +27,7 @@ impl Model {
                 WaitReason::ShareLeases { .. } => self.encounter("why: share_max_leased"),
                 WaitReason::ShareRate { .. } => self.encounter("why: share_rate"),
                 WaitReason::SharePaused { .. } => self.encounter("why: share_paused"),
+                WaitReason::Signal { .. } => self.encounter("why: signal"),
                 _ => {}
             }
         }

@@ -105,6 +105,9 @@ impl Model {
             Command::ReleaseWith(it) => {
                 ("foreign job met by release", vec![&it.release.holding.job])
             }
+            Command::Save(it) => ("foreign job met by save", vec![&it.holding.job]),
+            Command::Wait(it) => ("foreign job met by wait", vec![&it.holding.job]),
+            Command::Signal(it) => ("foreign job met by signal", vec![&it.job]),
             Command::Cancel(it) => ("foreign job met by cancel", vec![&it.job]),
             other => panic!("{other:?} isn't about single jobs"),
         };

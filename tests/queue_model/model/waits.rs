@@ -1,0 +1,201 @@
+//! Waits, sleeps and signals (docs/resume.md).
+
+use std::sync::Arc;
+
+use queue::{
+    CallEffect, CommandReply, JobState, Rejection, Release, SavedRefusal, Signal, StepName, Token,
+    Wait, WaitReason, WaitStatus, WaitView, WallMs,
+};
+
+use super::{Job, Model, Rule, saved::Item};
+
+const YEAR_MS: u64 = 365 * 86_400_000;
+
+/// A wait, or a signal that came before its wait.
+#[derive(Clone)]
+pub(super) struct WaitItem {
+    pub(super) name: StepName,
+    pub(super) signal: Option<Arc<str>>,
+    deadline: Option<u64>,
+    released: Option<Token>,
+    is_read: bool,
+    is_sleep: bool,
+}
+
+impl Job {
+    fn waits(&self) -> impl Iterator<Item = &WaitItem> {
+        self.saved.iter().filter_map(|item| if let Item::Wait(it) = item { Some(it) } else { None })
+    }
+
+    /// A copy of the wait with this name, or a new wait.
+    fn wait_named(&self, name: &StepName) -> WaitItem {
+        self.waits().find(|it| it.name == *name).cloned().unwrap_or_else(|| WaitItem {
+            name: name.clone(),
+            signal: None,
+            deadline: None,
+            released: None,
+            is_read: false,
+            is_sleep: false,
+        })
+    }
+
+    /// The wait for which the job is released now.
+    pub(crate) fn waiting_for(&self) -> Option<&StepName> {
+        self.waiting.as_ref().filter(|_| self.state_seen() == JobState::Scheduled)
+    }
+}
+
+impl Model {
+    fn status_of(&self, wait: &WaitItem) -> WaitStatus {
+        match (&wait.signal, wait.deadline) {
+            (Some(_), _) => WaitStatus::Signalled,
+            (None, Some(deadline)) if deadline <= self.promised() => WaitStatus::TimedOut,
+            _ => WaitStatus::Waiting,
+        }
+    }
+
+    /// Stores a wait in its place, or after everything else.
+    fn store_wait(&mut self, at: usize, wait: WaitItem, goes_last: bool) {
+        let is_it = |item: &Item| matches!(item, Item::Wait(it) if it.name == wait.name);
+        self.jobs[at].saved.retain(|item| !(goes_last && is_it(item)));
+        match self.jobs[at].saved.iter().position(is_it) {
+            Some(place) => self.jobs[at].saved[place] = Item::Wait(wait),
+            None => self.keep(at, Item::Wait(wait)),
+        }
+    }
+
+    pub(super) fn wait(&mut self, call: &Wait) -> Result<CommandReply, Rejection> {
+        let Wait { holding, name, timeout_ms, is_sleep, keeps_lease } = call;
+        let repeated = |status| Ok(CommandReply::Waited { once: CallEffect::Duplicate, status });
+        if let Some(at) = self.known_or_moved(&holding.job).and(self.position_of(&holding.job))
+            && self.jobs[at].wait_named(name).released == Some(holding.token)
+            && !keeps_lease
+            && self.follows(Rule::WaitsRepeat)
+        {
+            return repeated(WaitStatus::Waiting);
+        }
+        let at = self.held_now(holding)?;
+        let (mut wait, now) = (self.jobs[at].wait_named(name), self.promised());
+        if wait.is_read || self.is_read_only(at) {
+            return match self.status_of(&wait) {
+                WaitStatus::Waiting => self.refuse(at, SavedRefusal::ReadOnly),
+                status => repeated(status),
+            };
+        }
+        let is_first = wait.deadline.is_none() || self.ignores(Rule::FirstWaitFixesDeadline);
+        if is_first {
+            (wait.deadline, wait.is_sleep) =
+                (Some(now + timeout_ms.min(&(100 * YEAR_MS))), *is_sleep);
+        }
+        let (status, deadline) = (self.status_of(&wait), wait.deadline.unwrap());
+        let releases = status == WaitStatus::Waiting && !keeps_lease;
+        wait.is_read = status != WaitStatus::Waiting;
+        wait.released = releases.then_some(holding.token).or(wait.released);
+        self.encounter_if(is_first && wait.signal.is_some(), "wait finds an early signal");
+        self.store_wait(at, wait, is_first);
+        if releases {
+            self.jobs[at].attempts.last_mut().unwrap().ended_by_wait = Some(name.clone());
+            self.release(
+                &Release { holding: holding.clone(), delay_ms: deadline - now },
+                None,
+                false,
+            )?;
+            self.jobs[at].waiting = Some(name.clone());
+            if self.follows(Rule::WaitingJobsDontAge) {
+                self.restart_age(at, "age from a timeout");
+            }
+        } else {
+            self.rev += 1;
+        }
+        Ok(CommandReply::Waited { once: CallEffect::First, status })
+    }
+
+    pub(super) fn signal(&mut self, signal: &Signal) -> Result<CommandReply, Rejection> {
+        let Signal { job: id, name, value } = signal;
+        if let Some(at) = self.known_or_moved(id).and(self.position_of(id))
+            && self.jobs[at].wait_named(name).signal.as_ref() == Some(value)
+        {
+            self.encounter_if(
+                self.jobs[at].phase == JobState::Completed,
+                "signal repeated after the completion",
+            );
+            return Ok(CommandReply::Signalled(CallEffect::Duplicate));
+        }
+        let (_, state) =
+            self.known(id).ok_or_else(|| Rejection::JobNotFound { job: id.clone() })?;
+        let too_late = Err(Rejection::WrongState { job: id.clone(), state });
+        let Some(at) = self.position_of(id) else { return too_late };
+        let job = &self.jobs[at];
+        let wait = job.wait_named(name);
+        if wait.signal.is_some() && self.follows(Rule::FirstSignalStays) {
+            return self.refuse(at, SavedRefusal::OtherValue);
+        }
+        if state.is_terminal()
+            && (state != JobState::Failed || self.ignores(Rule::FailedJobsTakeSignals))
+        {
+            return too_late;
+        }
+        if self.status_of(&wait) == WaitStatus::TimedOut && self.follows(Rule::TimeoutsStay) {
+            return self.refuse(at, SavedRefusal::TimedOut);
+        }
+        self.check_value(at, value)?;
+        let wakes = job.waiting_for() == Some(name) && self.follows(Rule::SignalsWake);
+        let has_unread = job.waits().any(|it| it.signal.is_some() && !it.is_read);
+        if self.is_short
+            && has_unread
+            && wait.deadline.is_none()
+            && self.follows(Rule::ShortageLimitsSignals)
+        {
+            return self.refuse(at, SavedRefusal::Shortage);
+        }
+        self.encounter_all(&[
+            (wakes, "signal wakes its job"),
+            (job.stays, "signal for a failed job past its retention"),
+            (job.marks.source.is_some(), "signal for a moved dead letter"),
+        ]);
+        self.store_wait(at, WaitItem { signal: Some(value.clone()), ..wait }, false);
+        if wakes {
+            self.jobs[at].waiting = None;
+            self.schedule(
+                at,
+                self.jobs[at].not_before.unwrap_or(0).saturating_sub(self.promised()),
+            );
+            if self.follows(Rule::AgeAfterSignal) {
+                self.restart_age(at, "age from a signal");
+            }
+        } else {
+            self.rev += 1;
+        }
+        Ok(CommandReply::Signalled(CallEffect::First))
+    }
+
+    fn timeout_of(&self, wait: &WaitItem) -> Option<WallMs> {
+        let left_ms = wait.deadline?.saturating_sub(self.promised());
+        (left_ms < 50 * YEAR_MS).then_some(WallMs(self.wall + left_ms))
+    }
+
+    /// The waits that a read shows, by name.
+    pub(crate) fn wait_views<'job>(&self, job: &'job Job) -> Vec<WaitView<'job>> {
+        let views = job.waits().filter(|_| job.phase != JobState::Completed).map(|wait| WaitView {
+            name: &wait.name,
+            status: self.status_of(wait),
+            value: wait.signal.as_deref(),
+            until: self.timeout_of(wait).filter(|_| self.status_of(wait) == WaitStatus::Waiting),
+            is_sleep: wait.is_sleep,
+            is_read: wait.is_read,
+        });
+        let mut views: Vec<_> = views.collect();
+        views.sort_by_key(|view| view.name);
+        views
+    }
+
+    pub(super) fn obstacle_of_wait(&self, job: &Job) -> Option<WaitReason> {
+        let wait =
+            job.wait_named(job.waiting_for().filter(|_| self.follows(Rule::WhyNamesSignals))?);
+        Some(WaitReason::Signal {
+            until: self.timeout_of(&wait),
+            is_sleep: wait.is_sleep,
+            name: wait.name,
+        })
+    }
+}
