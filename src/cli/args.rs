@@ -13,10 +13,15 @@ use crate::cli::{
     },
     input::setting_args::ClientArgs,
     jobs::{
-        add, cancel, change, count, discard, errors, get, history, list, logs, retry, schedule, why,
+        add, cancel, change, count, discard, errors, get, history, list, logs, retry, schedule,
+        signal, why,
     },
     queues::{dead_letters, operate, queues, set_queue, shares, usage},
-    work::{claim, complete, fail, gossip, heartbeat, release, run, worker, workers},
+    work::{
+        claim, complete, fail, gossip, heartbeat, release,
+        resume::{checkpoint, step, wait},
+        run, worker, workers,
+    },
 };
 
 const EXAMPLES: &str = "\
@@ -24,7 +29,8 @@ Examples:
   queue add --payload '{\"n\": 1}'                add a job and print its id
   queue run -- make test                        run a command as a job and exit with its status
 Exit codes: 0 ok, 1 failed, 2 usage error, 3 not found, 4 conflict or lost lease, 5 unavailable or
-timed out, 6 denied, 7 the awaited job didn't complete, 8 nothing to claim, 130 interrupted.";
+timed out, 6 denied, 7 the awaited job didn't complete, 8 nothing to claim, 9 the job was released,
+10 wait-for timed out, 130 interrupted.";
 
 /// Returns the text of `queue --version`. Nodes of different builds can form a cluster if their log versions
 /// match.
@@ -81,6 +87,16 @@ pub(super) enum Command {
     Release(release::ReleaseArgs),
     /// Extend the lease of a claimed job.
     Heartbeat(heartbeat::HeartbeatArgs),
+    /// Run a command and save its stdout; later attempts print that instead.
+    Step(step::StepArgs),
+    /// Print the job's last checkpoint, or save a new one.
+    Checkpoint(checkpoint::CheckpointArgs),
+    /// Release the job for a time, without using an attempt.
+    Sleep(wait::SleepArgs),
+    /// Release the job until a signal comes, and print the signal's value.
+    WaitFor(wait::WaitForArgs),
+    /// Send a signal to a job that waits for it, now or later.
+    Signal(signal::SignalArgs),
     /// Cancel jobs.
     Cancel(cancel::CancelArgs),
     /// Change the priority, delay, queue, tags or payload of jobs.

@@ -14,9 +14,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Jobs",
         &[
             "add", "schedule", "get", "logs", "why", "list", "count", "errors", "history",
-            "cancel", "retry", "discard", "change", "move",
+            "cancel", "retry", "discard", "change", "move", "signal",
         ],
     ),
+    ("In a job's script", &["step", "checkpoint", "sleep", "wait-for"]),
     ("For your own workers", &["claim", "heartbeat", "complete", "fail", "release"]),
     (
         "Queues and workers",

@@ -17,6 +17,7 @@ use tokio::{
 };
 
 use super::{
+    attempt_dir::AttemptDir,
     breaker::{Admitted, CircuitBreaker, HeldBack, PROBE_INTERVAL},
     child::{Child, StdioMode},
     command_worker::{JobHandler, Observer, WorkerEvent, WorkerOptions},
@@ -33,7 +34,8 @@ use super::{
 };
 use crate::{
     client::{Client, ClientError, Lease, Lost},
-    wire::{ClaimRequest, GrantedWork, Work},
+    queue::AttemptEnd,
+    wire::{ClaimRequest, GrantedWork, SavedQuery, Work},
 };
 
 /// How long a command may take to end after its lease is lost. It is short, because another worker may already run the
@@ -53,6 +55,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_hours(1);
 const RELEASE_DELAY: Duration = Duration::from_secs(5);
 /// When a job that was posted is reported as running. Most requests end sooner, and save the servers a write.
 const RUNNING_AFTER: Duration = Duration::from_millis(500);
+/// How long the servers may take to say how the attempt of a lost job has ended.
+const ENDED_AS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The circuit breaker of a worker and its attempts. That of a worker with a command never opens.
 #[derive(Clone)]
@@ -80,6 +84,7 @@ pub(super) struct AttemptContext {
     pub(super) breaker: SharedBreaker,
     /// The session for claiming the next job when this job ends; `None` while the worker must not, or claims by itself.
     pub(super) next_session: watch::Receiver<Option<u64>>,
+    pub(super) is_draining: watch::Receiver<bool>,
     /// The time at which the worker stops the command; `None` while the worker works.
     pub(super) stop_by: watch::Receiver<Option<Instant>>,
     /// The time at which the worker gives up results that no server has accepted; `None` while the worker works.
@@ -171,7 +176,8 @@ impl AttemptContext {
     }
 
     async fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> HostHealthVerdict {
-        let mut child = match self.start(program, arguments) {
+        let dir = AttemptDir::new(self.work.token);
+        let mut child = match self.start(program, arguments, &dir) {
             Ok(child) => child,
             Err(error) => return self.release(LocalFailure::of_start(&error), true).await,
         };
@@ -191,6 +197,8 @@ impl AttemptContext {
             why = self.lease.lost() => Err(Some(why)),
             () = last_moment(self.stop_by.clone()) => Err(None),
             status = child.ended() => Ok(status),
+            () = dir.ended() => Err(Some(Lost::Taken)),
+            () = self.announce_drain(&dir) => unreachable!("it never returns"),
             () = say_so => unreachable!("it never returns"),
         };
         match ended {
@@ -202,13 +210,56 @@ impl AttemptContext {
             }
             Err(why) => {
                 child.end(if why.is_some() { LOST_GRACE } else { SHUTDOWN_GRACE }).await;
+                if dir.is_released() {
+                    self.observe(&self.released());
+                    return HostHealthVerdict::Worked { next: None };
+                }
                 self.on_stopped(why, false).await
             }
         }
     }
 
+    /// Tells the command's steps whether the worker drains, unless the job must not start twice. Never returns.
+    async fn announce_drain(&self, dir: &AttemptDir) {
+        let (mut is_draining, mut announced) = (self.is_draining.clone(), false);
+        while self.work.max_attempts != 1
+            && is_draining.wait_for(|it| *it != announced).await.is_ok()
+        {
+            announced = !announced;
+            dir.set_draining(announced);
+        }
+        pending::<()>().await;
+    }
+
+    /// The event for a refusal which shows that the command or the receiver has ended the attempt itself, as a wait does.
+    fn own_end(&self, refusal: &ClientError) -> Option<WorkerEvent> {
+        let ClientError::Api(error) = refusal else { return None };
+        match serde_json::from_value(error.details.get("ended_as")?.clone()).ok()? {
+            AttemptEnd::Released => Some(self.released()),
+            AttemptEnd::Failed => Some(self.settled("failed", "`queue get` shows its error")),
+            _ => None,
+        }
+    }
+
+    fn released(&self) -> WorkerEvent {
+        self.settled("released", "it resumes later")
+    }
+
+    fn settled(&self, how: &'static str, detail: &str) -> WorkerEvent {
+        WorkerEvent::Settled { work: Arc::clone(&self.work), how, detail: Some(detail.to_owned()) }
+    }
+
     /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the worker ends.
     async fn on_stopped(&self, why: Option<Lost>, is_unstarted: bool) -> HostHealthVerdict {
+        let query = SavedQuery { token: Some(self.work.token), name: None };
+        if why == Some(Lost::Taken)
+            && let Ok(Err(refusal)) =
+                timeout(ENDED_AS_TIMEOUT, self.client.saved(&self.work.work_id, &query)).await
+            && let Some(event) = self.own_end(&refusal)
+        {
+            self.observe(&event);
+            return HostHealthVerdict::Worked { next: None };
+        }
         if let Some(why) = why {
             self.observe(&WorkerEvent::LeaseLost { work: Arc::clone(&self.work), why });
         } else {
@@ -219,7 +270,12 @@ impl AttemptContext {
         HostHealthVerdict::Nothing
     }
 
-    fn start(&self, program: &OsStr, arguments: &[OsString]) -> Result<Child, StartError> {
+    fn start(
+        &self,
+        program: &OsStr,
+        arguments: &[OsString],
+        dir: &AttemptDir,
+    ) -> Result<Child, StartError> {
         let work = &self.work;
         let mut variables = self.options.servers.clone();
         variables.extend([
@@ -231,6 +287,7 @@ impl AttemptContext {
             ("QUEUE_SHARE", work.share.as_ref().map(ToString::to_string).unwrap_or_default()),
             ("QUEUE_WORKER", self.options.worker.to_string()),
         ]);
+        variables.extend(dir.variables(false));
         Child::start(program, arguments, &variables, StdioMode::Pipes)
     }
 
@@ -303,7 +360,9 @@ impl AttemptContext {
             Some(Ok(next)) => {
                 (next, WorkerEvent::Settled { work, how, detail: settlement.detail() })
             }
-            Some(Err(error)) => (None, WorkerEvent::NotSettled { work, how, error }),
+            Some(Err(error)) => {
+                (None, self.own_end(&error).unwrap_or(WorkerEvent::NotSettled { work, how, error }))
+            }
             None => (None, WorkerEvent::GivenUp { work, how }),
         };
         self.observe(&event);

@@ -254,6 +254,8 @@ pub struct CommandWorker {
     refusals: AccessRefusalPeriod,
     /// Whether a server has drained the worker.
     is_drained: bool,
+    /// Whether the worker drains, after a signal or because a server says so.
+    is_draining: watch::Sender<bool>,
     /// The session for claiming the next job when a job ends; `None` while the worker claims by itself, or claims
     /// nothing.
     next_session: watch::Sender<Option<u64>>,
@@ -302,6 +304,7 @@ impl CommandWorker {
             accepted_at: now + FAIL_FAST_WINDOW,
             refusals: AccessRefusalPeriod::default(),
             is_drained: false,
+            is_draining: watch::Sender::default(),
             next_session: watch::Sender::default(),
         }
     }
@@ -322,6 +325,9 @@ impl CommandWorker {
         let mut ended_by = None;
         while !self.is_ending() || !self.attempts.is_empty() || !self.releasing.is_empty() {
             self.claim_if_due();
+            let is_draining = self.is_ending() || self.is_drained;
+            self.is_draining
+                .send_if_modified(|it| std::mem::replace(it, is_draining) != is_draining);
             let wake_at = [self.may_claim().then(|| self.claim_due_at()), self.backoff.proven_at()];
             tokio::select! {
                 biased;
@@ -513,6 +519,7 @@ impl CommandWorker {
             outputs: self.outputs.clone(),
             record: Arc::clone(&self.record),
             next_session: self.next_session.subscribe(),
+            is_draining: self.is_draining.subscribe(),
             stop_by: self.stop_by.subscribe(),
             settle_by: self.settle_by.subscribe(),
         };

@@ -21,6 +21,7 @@
 
 mod access;
 mod attempt;
+mod attempt_dir;
 mod backoff;
 mod breaker;
 mod child;
@@ -40,6 +41,7 @@ mod signature;
 mod terminal;
 
 pub use access::is_transient;
+pub use attempt_dir::AttemptDir;
 pub use child::{Child, StdioMode};
 pub use command_worker::{
     CommandWorker, JobHandler, Observer, ShutdownMode, WorkerError, WorkerEvent, WorkerOptions,

@@ -35,6 +35,7 @@ mod secrets;
 mod serve;
 mod setup;
 mod slow_server;
+mod steps;
 mod terminal;
 mod top;
 mod trust;

@@ -130,6 +130,7 @@ fn is_in_form(format: &str, words: &[&str], said: &str) {
 /// api 4.output.formats
 #[test]
 #[ignore = "slow"]
+#[expect(clippy::too_many_lines, reason = "one row for each command")]
 fn every_format_is_taken_by_every_verb() {
     let (user, server) = user_and_server();
     let mut asked = BTreeSet::new();
@@ -152,6 +153,7 @@ fn every_format_is_taken_by_every_verb() {
         for words in [
             &["get", format][..],
             &["why", format],
+            &["signal", format, "go"],
             &["list"],
             &["queues"],
             &["pause", format, "--share", "s", "--for", "1h"],
@@ -231,6 +233,8 @@ fn every_format_is_taken_by_every_verb() {
     let of_clusters = ["add-voter", "replace-voter", "close"];
     // They run until they are told to end: `tests/cli/dev.rs`, `tests/cli/dashboard.rs`.
     let endless = ["dev", "dashboard"];
+    // They print a job's own values: `tests/cli/steps.rs`.
+    asked.extend(["step", "checkpoint", "sleep", "wait-for"].map(str::to_owned));
     asked.extend([&others[..], &of_clusters, &endless].concat().into_iter().map(str::to_owned));
     assert_eq!(asked, verbs(&user));
     user.queue(&["status", "-o", "xml"]).complaint(2);

@@ -140,6 +140,27 @@ fn a_success_completes_the_job_with_a_json_body_as_its_result() {
     worker.terminate().with_code(0);
 }
 
+#[test]
+fn a_receiver_that_waits_ends_its_attempt_normally_and_gets_the_job_again() {
+    static HAS_WAITED: AtomicBool = AtomicBool::new(false);
+    let reply = |_: &Request| {
+        assert!(until(TIMEOUT, || HAS_WAITED.load(Ordering::Relaxed)));
+        Reply::of(200, "", "")
+    };
+    let (user, _server, _receiver, _worker) = site(reply, &[]);
+    add(&user, "j", &[]);
+    let token = settled(&user, "j", "started")["token"].to_string();
+    let mut wait = user.command(&["wait-for", "go"]);
+    let _wait = WorkerProcess {
+        child: Some(wait.env("QUEUE_WORK_ID", "j").env("QUEUE_TOKEN", token).spawn().unwrap()),
+    };
+    assert!(until(TIMEOUT, || get(&user, "j")["state"] == "scheduled"));
+    HAS_WAITED.store(true, Ordering::Relaxed);
+    assert_eq!(standing(&settled(&user, "j", "released")), ("scheduled", 0));
+    user.queue(&["signal", "j", "go"]).with_code(0);
+    assert_eq!(standing(&settled(&user, "j", "completed")), ("completed", 1));
+}
+
 /// api 4.worker.post.fail
 #[test]
 fn other_replies_fail_the_attempt_or_the_job() {

@@ -402,7 +402,7 @@ impl Client {
         }
     }
 
-    async fn once<T: DeserializeOwned>(
+    pub(super) async fn once<T: DeserializeOwned>(
         &self,
         method: Method,
         wait: Duration,

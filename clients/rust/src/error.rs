@@ -39,6 +39,11 @@ impl ClientError {
         matches!(self, Self::Api(error) if error.code == Code::Unauthorized)
     }
 
+    /// Whether the cluster refused the call because it is short of memory or disk space.
+    pub fn is_shortage(&self) -> bool {
+        matches!(self, Self::Api(error) if matches!(error.code, Code::MemoryFull | Code::DiskFull))
+    }
+
     /// Whether the same call may succeed later.
     pub fn may_be_answered_yet(&self) -> bool {
         match self {

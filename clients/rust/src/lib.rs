@@ -29,6 +29,7 @@ mod next;
 mod operations;
 mod options;
 mod request_body;
+mod saved;
 #[cfg(test)]
 mod scripted;
 mod servers;

@@ -2,12 +2,7 @@
 
 use std::sync::Once;
 
-use crate::queue::JobId;
-
-tokio::task_local! {
-    /// The job whose handler this task runs.
-    pub(crate) static CURRENT_JOB: JobId;
-}
+use crate::{queue::JobId, worker::resume::CURRENT_JOB};
 
 /// Logs a warning if an add was merged into the job that made it. Logs only the first hint, because a loop repeats its mistake.
 pub(crate) fn warn(job: &JobId, is_duplicate: bool, hint: Option<&str>) {
@@ -18,7 +13,7 @@ pub(crate) fn warn(job: &JobId, is_duplicate: bool, hint: Option<&str>) {
     if let Some(hint) = hint {
         HINTED.call_once(|| tracing::warn!(%job, "{hint}"));
     }
-    if CURRENT_JOB.try_with(|current| current == job).unwrap_or(false) {
+    if CURRENT_JOB.try_with(|current| current.work_id == *job).unwrap_or(false) {
         tracing::warn!(%job, "an add was merged into the job that made it, and added nothing. To run again, use `on_duplicate: follow`");
     }
 }

@@ -73,6 +73,8 @@ pub(super) struct Call<'a> {
 pub(super) enum RetryPolicy {
     /// Pause, and try all addresses again. While no server listens, do so only for [`Options::patience`].
     UntilDeadline,
+    /// The same, but return `memory_full` and `disk_full` at once.
+    UnlessShort,
     /// Pause, and try all addresses again, even while no server listens: a server has responded to an earlier request
     /// of the call.
     WhoeverListens,
@@ -185,8 +187,9 @@ impl Transport {
             let is_timed_out = match call.persistence {
                 RetryPolicy::OneRound => true,
                 RetryPolicy::WhoeverListens => false,
-                RetryPolicy::UntilDeadline if history.has_responded() => false,
-                RetryPolicy::UntilDeadline => start.elapsed() >= self.options.patience,
+                RetryPolicy::UntilDeadline | RetryPolicy::UnlessShort => {
+                    !history.has_responded() && start.elapsed() >= self.options.patience
+                }
             };
             let rest = jittered(pause).max(history.retry_after);
             if is_timed_out || Instant::now() + rest >= deadline {
@@ -230,6 +233,15 @@ impl Transport {
                 AttemptOutcome::Answered(body) => {
                     self.servers.prefer(ended.server_index);
                     return Some(Ok(RawResponse { address, body }));
+                }
+                AttemptOutcome::Refused(mut error)
+                    if call.persistence == RetryPolicy::UnlessShort
+                        && matches!(error.code, Code::MemoryFull | Code::DiskFull) =>
+                {
+                    if history.may_be_applied || race.is_under_way() {
+                        error.applied = Applied::Unknown;
+                    }
+                    return Some(Err(ClientError::Api(error)));
                 }
                 AttemptOutcome::Refused(error) if error.retryable => {
                     history.on_refusal(ended.server_index, error);

@@ -26,6 +26,7 @@ use crate::{
     },
 };
 
+pub(crate) mod resume;
 mod slots;
 
 use slots::SlotContext;
@@ -217,6 +218,10 @@ struct ClaimedJobInner {
     /// Whether the function has been called, or never will be.
     is_decided: AtomicBool,
     is_settled: AtomicBool,
+    /// Whether the function has called `wait`, and has no response yet.
+    is_in_wait: AtomicBool,
+    /// Whether the function has saved a step or a checkpoint.
+    has_saved: AtomicBool,
 }
 
 impl Deref for Claimed {
@@ -236,8 +241,18 @@ impl fmt::Debug for Claimed {
 impl Claimed {
     fn new(client: Coalescing, leases: &Leases, work: GrantedWork) -> Self {
         let lease = leases.hold(&work);
-        let (is_decided, is_settled) = Default::default();
-        Self { claimed: Arc::new(ClaimedJobInner { work, lease, client, is_decided, is_settled }) }
+        let (is_decided, is_settled, is_in_wait, has_saved) = Default::default();
+        Self {
+            claimed: Arc::new(ClaimedJobInner {
+                work,
+                lease,
+                client,
+                is_decided,
+                is_settled,
+                is_in_wait,
+                has_saved,
+            }),
+        }
     }
 
     /// Returns `true` once: either to the task that calls the function, or to the task that releases the job. So a

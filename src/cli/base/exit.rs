@@ -31,6 +31,10 @@ impl Exit {
     pub const JOB_FAILED: Self = Self(7);
     /// There was nothing to claim.
     pub const NOTHING_TO_CLAIM: Self = Self(8);
+    /// The job was released, and its script must exit.
+    pub const RELEASED: Self = Self(9);
+    /// The signal didn't come in time.
+    pub const WAIT_TIMED_OUT: Self = Self(10);
     /// Ctrl-C.
     pub const INTERRUPTED: Self = Self(130);
 
@@ -141,6 +145,8 @@ mod tests {
             Exit::DENIED,
             Exit::JOB_FAILED,
             Exit::NOTHING_TO_CLAIM,
+            Exit::RELEASED,
+            Exit::WAIT_TIMED_OUT,
             Exit::INTERRUPTED,
         ] {
             assert!(document.contains(&format!("\n| {} |", exit.0)), "{exit:?}");

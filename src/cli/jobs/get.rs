@@ -19,14 +19,16 @@ use crate::{
     },
     client::Answer,
     config,
-    queue::{JobId, JobState},
-    wire::{Attempt, GetResponse, Job, JobEdit},
+    queue::{JobId, JobState, WaitStatus},
+    wire::{Attempt, GetResponse, Job, JobEdit, SavedSummary, WaitSummary},
 };
 
 /// The most characters shown of a payload or result, of an error, and of a value that has to fit a line or two.
 const JSON_MAX: usize = 2000;
 const ERROR_MAX: usize = 4000;
 const LINE_MAX: usize = 200;
+/// The most steps shown, and the most waits.
+const NAMES_MAX: usize = 20;
 
 /// A year, which stands for no time limit.
 pub(super) const FOREVER: &str = "8760h";
@@ -70,12 +72,12 @@ fn report(response: &Answer<GetResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: vec![format!("{} {}", job.work_id, state_name(job.state))],
-        table: Table::of_pairs(pairs(job)),
+        table: Table::of_pairs(pairs(job, response.value.saved.as_ref())),
     }
 }
 
 /// Lists everything known about a job, from its queue to its result.
-fn pairs(job: &Job) -> Vec<(&'static str, Cell)> {
+fn pairs(job: &Job, saved: Option<&SavedSummary>) -> Vec<(&'static str, Cell)> {
     let now_ms = now_ms();
     let at = |at: Option<u64>| at.map(|at| dated(at, now_ms));
     let text = |raw: &RawValue| cut(raw.get(), JSON_MAX);
@@ -94,7 +96,8 @@ fn pairs(job: &Job) -> Vec<(&'static str, Cell)> {
         ("needs", (!job.needs.is_empty()).then(|| json(&job.needs))),
         ("after", (!job.depends_on.is_empty()).then(|| cut(&names(&job.depends_on), LINE_MAX))),
         ("added", at(job.added_at_ms)),
-        ("ready", at(job.run_at_ms)),
+        // The line of a wait shows its deadline, if it has one.
+        ("ready", at(job.run_at_ms.filter(|_| saved.is_none_or(|it| it.waiting_for.is_none())))),
         ("started", at(last.filter(|_| !waits).map(|attempt| attempt.claimed_at_ms))),
         ("ended", at(job.ended_at_ms)),
         ("attempts", attempts(job)),
@@ -112,7 +115,45 @@ fn pairs(job: &Job) -> Vec<(&'static str, Cell)> {
     let changes =
         job.changes.iter().map(|change| ("changed", change_in_a_line(change, now_ms).into()));
     let is = [("work_id", (&job.work_id).into()), ("state", Cell::state(job.state))];
-    is.into_iter().chain(pairs).chain(attempts).chain(changes).collect()
+    let saved = saved.into_iter().flat_map(|saved| saved_pairs(saved, now_ms));
+    is.into_iter().chain(pairs).chain(saved).chain(attempts).chain(changes).collect()
+}
+
+/// Lists a job's latest steps and waits, and its last checkpoint.
+fn saved_pairs(saved: &SavedSummary, now_ms: u64) -> Vec<(&'static str, Cell)> {
+    let latest = |label: &'static str, lines: Vec<String>| {
+        let hidden = lines.len().saturating_sub(NAMES_MAX);
+        let note = (hidden > 0).then(|| format!("… {hidden} earlier; -o json lists all"));
+        note.into_iter()
+            .chain(lines.into_iter().skip(hidden))
+            .map(move |line| (label, Cell::from(line)))
+    };
+    let steps = saved
+        .steps
+        .iter()
+        .map(|it| format!("{}: {} bytes, {}", it.name, it.bytes, dated(it.saved_at_ms, now_ms)));
+    let waits = saved.waits.iter().map(|wait| wait_in_a_line(wait, now_ms));
+    let checkpoint = saved.checkpoint_at_ms.map(|at| {
+        let value = cut(saved.checkpoint.get(), JSON_MAX);
+        ("checkpoint", format!("{}: {value}, {}", saved.number, dated(at, now_ms)).into())
+    });
+    latest("step", steps.collect())
+        .chain(latest("wait", waits.collect()))
+        .chain(checkpoint)
+        .collect()
+}
+
+/// `embargo: sleeping until 2026-12-21 03:00:05 (in 1 min 3 s)`.
+fn wait_in_a_line(wait: &WaitSummary, now_ms: u64) -> String {
+    let status = match (wait.status, wait.sleep) {
+        (WaitStatus::Waiting, true) => "sleeping",
+        (WaitStatus::Waiting, false) => "waiting for the signal",
+        (WaitStatus::Signalled, _) => "signalled",
+        (WaitStatus::TimedOut, true) => "slept",
+        (WaitStatus::TimedOut, false) => "timed out",
+    };
+    let until = wait.until_ms.map(|at| format!(" until {}", dated(at, now_ms)));
+    format!("{}: {status}{}", wait.name, until.unwrap_or_default())
 }
 
 fn some(parts: impl Iterator<Item = String>) -> Option<String> {

@@ -14,4 +14,5 @@ pub(crate) mod list;
 pub(crate) mod logs;
 pub(crate) mod retry;
 pub(crate) mod schedule;
+pub(crate) mod signal;
 pub(crate) mod why;

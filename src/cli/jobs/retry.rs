@@ -18,13 +18,14 @@ use crate::{
         session::Session,
     },
     client::{Answer, ClientError},
-    queue::{JobId, JobState, QueueName},
+    queue::{JobId, JobState, QueueName, StepName},
     wire::{BulkDeed, JobFilter, PAGE_MAX, Retried, RetriedJobs, RetryRequest, RetryResponse},
 };
 
 const EXAMPLES: &str = "\
 Examples:
   queue retry 01J8ZQ4N3V6W1T0R5B7C9D2E4F
+  queue retry order-17 --from charge           repeat this step and all later ones
   queue retry --queue mail --dry-run           show which dead letters would be retried
   queue retry --queue mail --all
   queue retry --error 'connection refused' --ended-since 03:00 --all
@@ -56,6 +57,13 @@ pub(crate) struct RetryArgs {
     /// Run the jobs without waiting for their dependencies.
     #[arg(long)]
     ignore_dependencies: bool,
+    /// Forget the job's steps, checkpoint, waits and signals, so that it starts over.
+    #[arg(long, requires = "work_id", conflicts_with_all = ["more", "filter", "from"])]
+    fresh: bool,
+    /// Forget this step, sleep or signal, and all that the job saved later.
+    #[arg(long, value_name = "NAME", value_parser = StepName::parse, requires = "work_id",
+          conflicts_with_all = ["more", "filter"])]
+    from: Option<StepName>,
     #[command(flatten)]
     which: FilterArgs,
     /// Select jobs in this state.
@@ -72,7 +80,14 @@ impl RetryArgs {
         let once = |which| {
             retry_once(
                 session,
-                RetryRequest { which, ignore_dependencies, dry_run, request_id: None },
+                RetryRequest {
+                    which,
+                    fresh: self.fresh,
+                    from: self.from,
+                    ignore_dependencies,
+                    dry_run,
+                    request_id: None,
+                },
             )
         };
         if !self.more.is_empty() {
@@ -129,8 +144,14 @@ async fn retry_many(
     loop {
         let limit = page_size(left);
         let which = Retried::Jobs(RetriedJobs { queue: queue.clone(), state, limit });
-        let request =
-            RetryRequest { which, ignore_dependencies: false, dry_run: false, request_id: None };
+        let request = RetryRequest {
+            which,
+            fresh: false,
+            from: None,
+            ignore_dependencies: false,
+            dry_run: false,
+            request_id: None,
+        };
         let response = session.client.retry(request).await;
         let response = response.map_err(|error| after(Failure::from(error), count))?;
         let round = &response.value;
@@ -265,6 +286,8 @@ mod tests {
         for (bad, hint) in [
             (&[][..], "--queue"),
             (&["a", "--queue", "q"], "cannot be used"),
+            (&["a", "b", "--fresh"], "cannot be used"),
+            (&["--queue", "q", "--from", "s"], "cannot be used"),
             (&["a", "--limit", "3"], "--limit"),
             (&["--queue", "q", "--all", "--limit", "3"], "cannot be used"),
             (&["--queue", "q", "--state", "pending"], "expired"),

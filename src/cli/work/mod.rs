@@ -11,6 +11,7 @@ pub(crate) mod heartbeat;
 mod lease;
 mod post;
 pub(crate) mod release;
+pub(crate) mod resume;
 pub(crate) mod run;
 mod settle;
 pub(crate) mod worker;

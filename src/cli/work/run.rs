@@ -33,7 +33,7 @@ use crate::{
         AddRequest, ClaimRequest, CompleteRequest, ERROR_BYTES_MAX, FailRequest, GrantedWork,
         SettleResponse, Work,
     },
-    worker::{OrphanReaper, find},
+    worker::{AttemptDir, OrphanReaper, find},
 };
 
 /// How quickly a server has to respond to be used: at the default address, and at one that the user named.
@@ -138,9 +138,15 @@ impl RunArgs {
             Options::DEFAULT_PATIENCE,
             &Credentials::default(),
         )?;
+        let mut servers = vec![("QUEUE_ADDR", address)];
+        if access.access_token.is_some() {
+            // With the token of another cluster, the command's steps wouldn't trust this server.
+            let names = ["QUEUE_ACCESS_TOKEN", "QUEUE_ACCESS_TOKEN_FILE", "QUEUE_CLUSTER_KEY_FILE"];
+            servers.extend(names.map(|name| (name, String::new())));
+        }
         let ended = tokio::select! {
             biased;
-            ended = self.run_as_job(&client, vec![("QUEUE_ADDR", address)], &mut signals) => ended,
+            ended = self.run_as_job(&client, servers, &mut signals) => ended,
             reason = embedded.failed() => {
                 Err(Failure::new(Exit::FAILED, "replica_failed", format!("the temporary server failed: {reason}")))
             }
@@ -187,7 +193,9 @@ impl RunArgs {
             }
         };
         let started = Instant::now();
+        let dir = AttemptDir::new(work.token);
         let mut variables = servers;
+        variables.extend(dir.variables(true));
         variables.extend([
             ("QUEUE_WORK_ID", work.work_id.to_string()),
             ("QUEUE_TOKEN", work.token.0.to_string()),

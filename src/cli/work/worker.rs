@@ -57,6 +57,7 @@ The job's result is the command's stdout if that is JSON, or else its last line 
 exit status other than 0 fails the attempt, with the end of stderr as the error. If the job is
 cancelled or its lease lost, the command and its child processes are stopped. If this machine
 can't run a job, another worker gets it, and the attempt isn't counted.
+A script can resume: see `queue step`, `queue checkpoint`, `queue sleep` and `queue wait-for`.
 
 With --post, the URL gets each job as JSON. A status of 2xx completes the job, with a JSON body as
 its result. 429 or 503 with Retry-After delays the job for that long and pauses its share. 410 and

@@ -294,7 +294,8 @@ impl SuspectWorkers {
         (answered > status.voters.len() / 2).then_some(all)
     }
 
-    /// Ends the leases that a worker was granted up to this revision. Each counts as a failed attempt.
+    /// Ends the leases that a worker was granted up to this revision. Each counts as a failed attempt, unless it saved
+    /// something new.
     async fn hand_on(&self, worker: &WorkerId, until: Rev, requests: &RequestExecutor) {
         'batches: loop {
             let is_current = requests.reads().reach_barrier(Instant::now() + COMMIT_TIMEOUT).await;

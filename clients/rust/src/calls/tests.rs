@@ -517,3 +517,15 @@ async fn a_release_is_repeated_without_the_fields_that_an_older_server_refuses()
     }
     assert_eq!(json!(plain), json!({"work_id": "a", "token": 7, "delay_ms": 5}));
 }
+
+#[tokio::test]
+async fn a_save_is_retried_without_a_leader_but_not_in_a_shortage() {
+    for code in [Code::MemoryFull, Code::DiskFull] {
+        let server = Server::start(vec![refuse(Code::NoLeader), refuse(code)]).await;
+        let save =
+            wire::SaveRequest::parse(br#"{"work_id":"a","token":7,"step":"s","value":1}"#).unwrap();
+        let error = client_of(&[&server.address], 20_000).save(&save).await.unwrap_err();
+        assert!(error.is_shortage(), "{error}");
+        assert_eq!(server.calls().len(), 2);
+    }
+}

@@ -237,8 +237,8 @@ where
             if !claimed.is_first_to_decide() {
                 return JobOutcome::NotBegun;
             }
-            crate::merges::CURRENT_JOB
-                .scope(claimed.work_id.clone(), (pool.function)(claimed))
+            super::resume::CURRENT_JOB
+                .scope(claimed.clone(), (pool.function)(claimed))
                 .await
                 .map_or_else(JobOutcome::Failed, completed)
         };
@@ -275,7 +275,14 @@ where
 
 fn log_loss(claimed: &Claimed, why: Lost) {
     let (job, work_type, attempt) = (&claimed.work_id, &claimed.work_type, claimed.attempt);
-    if attempt >= claimed.max_attempts && why != Lost::Cancelled {
+    let is_set = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
+    let state = &claimed.claimed;
+    if is_set(&state.is_settled) || (why == Lost::Taken && is_set(&state.is_in_wait)) {
+        return;
+    }
+    // A lost attempt that saved something doesn't count.
+    let is_free = is_set(&state.has_saved) && claimed.max_attempts > 1;
+    if attempt >= claimed.max_attempts && why != Lost::Cancelled && !is_free {
         tracing::error!(%job, %work_type, attempt, ?why, "stopped the function, because the job is lost in its last attempt");
     } else {
         tracing::warn!(%job, %work_type, attempt, ?why, "stopped the function, because the job is lost");
