@@ -63,6 +63,7 @@ pub fn main_over(platform: SystemInterfaces) -> ExitCode {
     exit.into()
 }
 
+#[expect(clippy::too_many_lines, reason = "one line for each command")]
 fn run(
     cli: Cli,
     environment: &ProcessEnvironment,
@@ -122,7 +123,9 @@ fn run(
             Command::Step(args) => args.run(&session, environment).await,
             Command::Checkpoint(args) => args.run(&session, environment).await,
             Command::Sleep(args) => args.run(&session, environment).await,
-            Command::WaitFor(args) => args.run(&session, environment).await,
+            Command::WaitFor(args) => {
+                args.run(&session, environment, &cli.global.settings.flags).await
+            }
             Command::Signal(args) => interruptible(args.run(&session)).await,
             Command::Cancel(args) => interruptible(args.run(&session)).await,
             Command::Get(args) => interruptible(args.run(&session)).await,

@@ -309,6 +309,7 @@ fn a_wait_exits_with_9_if_nothing_stops_the_script() {
 fn a_script_gets_past_no_wait_that_fails_and_no_step_that_fails_the_job() {
     for (script, error) in [
         ("queue sleep a 0s; queue wait-for a", "already has a wait"),
+        ("queue wait-for a --timeout 9s", "--max"),
         ("queue step a -- head -c 300000 /dev/zero", "can't save"),
     ] {
         let (user, _server) = user_and_server();

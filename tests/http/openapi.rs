@@ -274,7 +274,11 @@ fn least_of(schema: &Value, document: &Value) -> Value {
     let is_whole =
         |first: &&Value| schema["properties"].is_null() || !first["properties"].is_null();
     if let Some(first) = first_choice.filter(is_whole) {
-        return least_of(first, document);
+        let mut least = least_of(first, document);
+        for name in schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            least[name] = least_of(&schema["properties"][name], document);
+        }
+        return least;
     }
     let kind = schema.pointer("/type/0").unwrap_or(&schema["type"]);
     match kind.as_str() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::{
-    disks::{CROWDED, FakeDiskSpace, RESERVE, ROOMY},
+    disks::{CROWDED, FakeDiskSpace, FakeMemory, RESERVE, ROOMY},
     support::{Reply, Setup, TestNode, cluster, eventually},
 };
 
@@ -189,4 +189,29 @@ async fn a_shortage_refuses_only_what_grows_and_says_so() {
     assert_eq!(site.claim().await["work_id"], "j");
     let saved = saved(&site).await;
     assert_eq!(json!([saved["steps"], saved["checkpoint"]]), json!([{"a": 1}, 2]));
+}
+
+// Clients run on after `memory_full`, but would retry any other refusal for as long as they hold the job.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_server_names_a_shortage_of_memory_when_it_refuses_a_save() {
+    let (mut setups, memory) = (Setup::three(), Arc::new(FakeMemory::with(4000)));
+    for setup in &mut setups {
+        setup.memory = memory.clone();
+    }
+    let sites = cluster(setups).await;
+    let work = held(&sites[0]).await;
+    memory.set(10);
+    for site in &sites {
+        eventually("long results are refused", async || {
+            (site.post("/work/retry", r#"{"work_id": "j"}"#).await.json()["code"] == "memory_full")
+                .then_some(())
+        })
+        .await;
+    }
+    for site in &sites {
+        try_call(site, "save", &work, json!({"step": "a", "value": 1}))
+            .await
+            .failed(503, "memory_full");
+        signal(site, "go", &"1".repeat(257)).await.failed(503, "memory_full");
+    }
 }

@@ -35,6 +35,8 @@ pub(crate) enum AttemptError {
     Unknown,
     /// Certainly not proposed: a voter's disk is (nearly) full.
     DiskFull,
+    /// Certainly not proposed: a voter is short of memory. Only for commands of log version 7, because older builds can't read it.
+    MemoryFull,
 }
 
 impl From<NotAppliedReason> for AttemptError {

@@ -162,7 +162,7 @@ impl ResourceGuard {
                 && !is_spared()
             {
                 return Err(if memory >= disk {
-                    NotAppliedReason::MemoryFull.into()
+                    AttemptError::MemoryFull
                 } else {
                     AttemptError::DiskFull
                 });

@@ -46,13 +46,17 @@ impl RetryState {
                     retry_after_ms,
                 }));
             }
+            AttemptError::MemoryFull if !self.may_be_proposed => {
+                return Err(Unavailable::NotApplied(NotAppliedReason::MemoryFull));
+            }
             AttemptError::DiskFull if !self.may_be_proposed => {
                 return Err(Unavailable::NotApplied(NotAppliedReason::DiskFull));
             }
             AttemptError::NotProposed
             | AttemptError::Overloaded { .. }
             | AttemptError::TooManyWaiters { .. }
-            | AttemptError::DiskFull => {}
+            | AttemptError::DiskFull
+            | AttemptError::MemoryFull => {}
         }
         Ok(())
     }

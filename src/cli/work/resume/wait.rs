@@ -68,7 +68,16 @@ impl WaitForArgs {
         self,
         session: &Session,
         environment: &ProcessEnvironment,
+        flags: &[(&str, String)],
     ) -> Result<Exit, Failure> {
+        if self.max.is_none() && flags.iter().any(|(name, _)| *name == "timeout") {
+            let error = "`--timeout` only limits each request; limit the wait with `--max`";
+            let job = CurrentJob::of(session, environment)?;
+            if job.local.dir.is_some() {
+                job.abort(format!("queue wait-for: {error}"), None).await;
+            }
+            return Err(Failure::usage(error));
+        }
         let wait = Wait { name: self.name, timeout: self.max, is_sleep: false };
         match wait.run(session, environment).await? {
             WaitEnd::Signal(value) => print(&format!("{value}\n"))
