@@ -115,6 +115,31 @@ def test_a_swallowed_suspension_starts_no_step_and_completes_nothing(client, app
     client.cancel(added.id)
 
 
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize("mistake", ["race", "return", "step", "task"])
+def test_a_misused_wait_fails_the_attempt(task, working, mistake):
+    shipped, tasks = [], []
+
+    @task
+    async def work():
+        job = current_job()
+        if mistake == "race":
+            first = asyncio.create_task(job.wait_for("go"))
+            with suppress(RuntimeError):
+                await job.sleep("nap", 60)
+            await first
+        elif mistake == "task":
+            tasks.append(asyncio.gather(job.wait_for("go"), return_exceptions=True))
+        else:
+            job.wait_for("go")
+        if mistake == "step":
+            await job.step("ship", shipped.append, 1)
+
+    with working(), pytest.raises((RuntimeError, quorate.JobEnded), match="at once" if mistake == "race" else "past its wait"):
+        work.options(max_attempts=1).add().result(20)
+    assert shipped == []
+
+
 def test_a_wait_lets_parallel_steps_finish(task, working, caplog):
     calls = []
 

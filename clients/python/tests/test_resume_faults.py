@@ -55,6 +55,23 @@ def test_an_old_log_version_fails_before_any_step(job, wire):
         job.step("a", pytest.fail)
 
 
+def test_the_error_for_an_old_server_names_the_required_release(job, wire):
+    wire.refusals["saved"] = 404, {"code": "not_found", "details": {"path": "/work/saved/a"}}
+    with pytest.raises(quorate.NotFound, match=r"0\.5 or later, with log version 7"):
+        job.step("a", pytest.fail)
+
+
+def test_a_save_that_is_retried_for_long_warns_once(job, wire, caplog, monkeypatch):
+    monkeypatch.setattr("quorate._fenced_calls._WARNING_DELAY", 0)
+    wire.refusals["save"] = 503, {"code": "no_leader", "retryable": True}
+    with ThreadPoolExecutor() as thread:
+        saving = thread.submit(job.step, "a", int)
+        until(lambda: wire.verbs.count("save") > 3)
+        wire.refusals.clear()
+        assert saving.result(20) == 0
+    assert caplog.text.count("keeps trying") == 1
+
+
 def test_unknown_outcomes_are_retried(client, job, wire):
     async def lose():
         raise quorate.OutcomeUnknown

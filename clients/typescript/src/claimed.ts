@@ -177,6 +177,11 @@ export class Claimed {
     return platform.runFor(this, () => tracer.process(this, work, isError));
   }
 
+  /** Throws if an unfinished or misused wait prevents the job's completion. For `Worker`. */
+  checkWaits(): void {
+    if (this.#steps !== undefined && this.isHeld) this.#steps.checkWaits();
+  }
+
   /** Marks the job's function as ended. For `Worker`. */
   finish(): void {
     this.onLose = undefined;
@@ -195,6 +200,7 @@ export class Claimed {
    */
   async complete(result?: unknown, then: Iterable<NewJob> = []): Promise<void> {
     if (this.#interruption) throw this.#interruption;
+    this.checkWaits();
     const follow = asItems(then);
     await (follow.length === 0 ? this.#complete(result) : tracedSend(this.#client.tracer, follow, () => this.#complete(result, follow)));
   }
@@ -270,8 +276,8 @@ export class Claimed {
   }
 
   /** Returns the value of a signal. Until that comes, the job is released as by `sleep`. Throws `WaitTimedOut` after `timeoutMs`. */
-  waitFor<Value = Json>(name: string, { timeoutMs = Infinity }: { timeoutMs?: number | undefined } = {}): Promise<Stored<Value>> {
-    return this.#resumable.waitFor(name, timeoutMs) as Promise<Stored<Value>>;
+  waitFor<Value = Json>(name: string, options: { timeoutMs?: number | undefined } = {}): Promise<Stored<Value>> {
+    return this.#resumable.waitFor(name, options) as Promise<Stored<Value>>;
   }
 
   /**
@@ -282,6 +288,7 @@ export class Claimed {
     let result: Result;
     try {
       result = await this.enter(work);
+      this.checkWaits();
     } catch (error) {
       if (this.#interruption instanceof Suspended) return undefined as Result;
       const { error: message, ...how } = failureOf(error);

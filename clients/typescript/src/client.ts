@@ -572,6 +572,8 @@ async function completeOrLose(job: Claimed): Promise<void> {
   try {
     await job.complete();
   } catch (error) {
+    // A misused wait must not leave the job held.
+    if (error instanceof TypeError) await job.fail(String(error));
     if (!(error instanceof ApiError && error.code === "stale_token")) throw error;
     job.lose("lost");
   }

@@ -8,6 +8,8 @@ import { isTextWithin } from "./tags.js";
 
 /** The pause after a call that failed or was refused in a shortage, ms. */
 const RETRY_DELAY = 500;
+/** A call that takes this long causes a warning, ms. */
+const WARNING_DELAY = 3000;
 
 type Fields = Record<string, unknown>;
 
@@ -40,6 +42,7 @@ export class StepStore {
   #unsaved: Entry[] = [];
   #lastSave: Promise<unknown> = Promise.resolve();
   #retryAt = 0;
+  #hasWarned = false;
 
   constructor(host: StepHost) {
     this.#host = host;
@@ -138,6 +141,14 @@ export class StepStore {
 
   /** Repeats a call after transient errors, for as long as the lease holds. */
   async #retry(call: () => Promise<Fields>, isFinal?: (error: ApiError) => boolean): Promise<Fields> {
+    const timer = setTimeout(() => {
+      if (!this.#hasWarned) this.#host.warn("can't read or save its steps for now, and keeps trying");
+      this.#hasWarned = true;
+    }, WARNING_DELAY);
+    return this.#repeat(call, isFinal).finally(() => { clearTimeout(timer); });
+  }
+
+  async #repeat(call: () => Promise<Fields>, isFinal?: (error: ApiError) => boolean): Promise<Fields> {
     for (;;) {
       this.#host.checkHeld();
       try {
@@ -145,6 +156,9 @@ export class StepStore {
       } catch (error) {
         if (error instanceof ApiError) {
           const { code, details, retryable } = error;
+          if (code === "not_found" && "path" in details) {
+            throw new ApiError({ code, details, error: "steps, checkpoints and waits need servers of 0.5 or later, with log version 7" });
+          }
           if (code === "stale_token") this.#host.onLost(details["state"] === "cancelled");
           // After `unauthorized`, the token's file may get another token.
           else if (isFinal?.(error) === true || !(retryable || code === "unauthorized")) throw error;

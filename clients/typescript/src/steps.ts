@@ -33,6 +33,10 @@ export class Steps {
   readonly #onChange: (() => void)[] = [];
   /** This attempt's last checkpoint, as JSON. */
   #checkpoint: string | undefined;
+  /** The name of the wait that hasn't finished. */
+  #openWait: string | undefined;
+  /** After a misused wait, the attempt can't wait, start a step or complete. */
+  #mistake: TypeError | undefined;
 
   constructor(host: StepHost) {
     this.#host = host;
@@ -49,6 +53,7 @@ export class Steps {
     if (this.#host.isDraining() && this.#outerSteps().length === 0) await this.#drain();
     while (this.#isReleasing) await this.#changed();
     this.#host.checkHeld();
+    this.#checkMistake();
     const key = Symbol(name);
     try {
       const result = await enclosing.run([...(enclosing.getStore() ?? []), key], () => {
@@ -88,7 +93,11 @@ export class Steps {
     await this.#wait(name, true, checkedNumber("ms", ms, -Infinity));
   }
 
-  async waitFor(name: string, timeoutMs: number): Promise<Json> {
+  async waitFor(name: string, options: unknown): Promise<Json> {
+    if (typeof options !== "object" || options === null || Object.keys(options).some((key) => key !== "timeoutMs")) {
+      throw new TypeError("the only option of waitFor is timeoutMs, as in `waitFor(name, { timeoutMs: 1000 })`");
+    }
+    const { timeoutMs = Infinity } = options as { timeoutMs?: number };
     const end = await this.#wait(name, false, checkedNumber("timeoutMs", timeoutMs, -Infinity));
     if (end.status === "timed_out") throw new WaitTimedOut(name);
     const rounding = roundingOf(end, "value");
@@ -96,10 +105,31 @@ export class Steps {
     return end.value;
   }
 
+  checkWaits(): void {
+    if (this.#openWait !== undefined) this.#mistake ??= new TypeError(`the job went past its wait for ${this.#openWait}: \`await\` it`);
+    this.#checkMistake();
+  }
+
+  #checkMistake(): void {
+    if (this.#mistake) throw this.#mistake;
+  }
+
   /** A negative timeout counts as 0: `due - Date.now()` is negative when the job resumes. */
   async #wait(name: string, sleep: boolean, timeoutMs: number): Promise<Omit<SavedWait, "read">> {
     this.#use("wait", name);
-    const deadline = now() + timeoutMs;
+    if (this.#openWait !== undefined) {
+      this.#mistake ??= new TypeError(`a job can't wait for ${this.#openWait} and ${name} at once: use the timeoutMs of waitFor, or one signal with a value`);
+    }
+    this.#checkMistake();
+    this.#openWait = name;
+    try {
+      return await this.#waitUntil(name, sleep, now() + timeoutMs);
+    } finally {
+      this.#openWait = undefined;
+    }
+  }
+
+  async #waitUntil(name: string, sleep: boolean, deadline: number): Promise<Omit<SavedWait, "read">> {
     const earlier = (await this.store.load()).waits.get(name);
     if (earlier?.read === true) return earlier;
     const ask = (keepsLease: boolean) => this.store.wait(name, sleep, deadline - now(), keepsLease);
@@ -107,6 +137,8 @@ export class Steps {
       for (;;) {
         const wasIdle = this.#isIdle();
         const state = await this.#inTurn(async (mayRelease) => {
+          // A release would hide the error.
+          this.#checkMistake();
           // A running step may need this wait's result, so the wait goes on without a release.
           if (!mayRelease) return ask(true);
           const end = await ask(false);

@@ -336,7 +336,9 @@ export class Worker {
     };
     job.onLose = () => { late = setTimeout(check, ABORT_TIMEOUT, true); };
     try {
-      onEnd({ result: await job.enter(() => this.#work(job)) });
+      const result = await job.enter(() => this.#work(job));
+      job.checkWaits();
+      onEnd({ result });
     } catch (thrown) {
       onEnd(failureOf(thrown));
     } finally {

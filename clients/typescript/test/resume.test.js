@@ -117,13 +117,40 @@ test("a job survives more kills than it has attempts, if each follows a new save
 test("a step may await a wait that started outside it", async (context) => {
   const { run, calls } = watched(context);
   run("outside", (job) => {
-    const both = Promise.all([job.waitFor("go"), job.sleep("nap", 50)]);
-    return job.step("a", async () => (await both)[0]);
+    const approval = job.waitFor("go");
+    return job.step("a", () => approval);
   });
   const added = await add("outside");
   await until("the job waits", () => calls.filter((verb) => verb === "poll").length > 1);
   await client.signal("outside", "go", 7);
   assert.deepEqual([await added.result(IN_TIME), calls.includes("wait")], [7, false]);
+});
+
+for (const [id, work, error] of [
+  ["race", (job) => Promise.race([job.waitFor("go"), job.sleep("nap", 60_000)]), /go and nap at once/],
+  ["caught", (job) => Promise.allSettled([job.waitFor("go"), job.waitFor("no")]), /go and no at once/],
+  ["typo", (job) => job.waitFor("go", { timeout: 1000 }), /TypeError.*timeoutMs/],
+  ["number", (job) => job.waitFor("go", 1000), /TypeError.*timeoutMs/],
+  ["no-await", (job) => { job.waitFor("go").catch(() => undefined); }, /past its wait for go/],
+]) {
+  test(`a misused wait fails the attempt: ${id}`, async (context) => {
+    const { run, calls } = watched(context);
+    run(id, work);
+    await assert.rejects((await add(id, { maxAttempts: 1 })).result(IN_TIME), error);
+    assert.ok(!calls.includes("wait"));
+  });
+}
+
+test("a save that is retried for long warns once", async (context) => {
+  const { own, warnings } = watched(context, (verb, send) => (verb === "save" && warnings.length === 0 ? Promise.reject(new Unreachable("")) : send()));
+  await add("outage");
+  await Promise.all([(await claim("outage", own)).checkpoint(1), until("it warns", () => warnings.length > 0)]);
+  assert.deepEqual(warnings, ["job outage can't read or save its steps for now, and keeps trying"]);
+});
+
+test("the error for an old server names the required release", async (context) => {
+  const { own } = watched(context, () => Promise.reject(new ApiError({ code: "not_found", details: { path: "/work/saved/a" } })));
+  await assert.rejects(new Claimed(own, { work_id: "a", token: 1 }).step("a", never), /0\.5 or later, with log version 7/);
 });
 
 test("a refused wait doesn't time out in the process", async (context) => {
@@ -176,9 +203,9 @@ test("a signal may come early, and reaches only its job", async () => {
 test("a wait lets running steps finish, also from inside a step", async (context) => {
   const { run, calls, warnings } = watched(context);
   let runs = 0;
-  const slow = () => until("both waits have asked", () => calls.filter((verb) => verb === "poll").length > 1 && ++runs);
+  const slow = () => until("the wait has asked", () => calls.includes("poll") && ++runs);
   run("parallel", (job) => Promise.all([
-    job.waitFor("go"), job.step("slow", slow), job.step("outer", () => job.waitFor("inner")),
+    job.step("slow", slow), job.step("outer", async () => [await job.waitFor("go"), await job.waitFor("inner")]),
   ]));
   const added = await add("parallel");
   await waits("parallel", "go");
@@ -186,7 +213,7 @@ test("a wait lets running steps finish, also from inside a step", async (context
   await client.signal("parallel", "go", "a");
   await waits("parallel", "inner");
   await client.signal("parallel", "inner", "b");
-  assert.deepEqual([await added.result(IN_TIME), runs, warnings], [["a", 1, "b"], 1, []]);
+  assert.deepEqual([await added.result(IN_TIME), runs, warnings], [[1, ["a", "b"]], 1, []]);
 });
 
 test("a swallowed suspension throws again, and never completes the job", async (context) => {

@@ -11,12 +11,15 @@ from urllib.parse import quote
 
 from ._clock import monotonic
 from ._json import encoded
+from ._logs import log_for
 from .errors import ApiError, NotFound, OutcomeUnknown, Refuse, StaleToken, Suspended, TooLarge, Unreachable
 
 #: The codes with which a cluster refuses to store more.
 SHORTAGES = ("memory_full", "disk_full")
 #: The pause before a failed call is repeated, s.
 _RETRY_DELAY = 0.2
+#: A call that still fails after this long causes a warning, s.
+_WARNING_DELAY = 3.0
 #: How long a refused job waits for the heartbeat process, which knows why the lease ended, s.
 _REASON_TIMEOUT = 1.0
 #: The first and the longest interval between two checks of a condition, s.
@@ -33,7 +36,9 @@ class HeldJob(Protocol):
     _is_draining: bool
     _failure: Exception | None
 
-    def _send(self, method: str, path: str, body: bytes) -> Awaitable[dict[str, Any]]: ...
+    def _send(
+        self, method: str, path: str, body: bytes, on_retry: Callable[[object], None], /
+    ) -> Awaitable[dict[str, Any]]: ...
     def _pause(self, seconds: float) -> Awaitable[None]: ...
     def _announce_save(self) -> None: ...
     def _settle(self) -> None: ...
@@ -48,6 +53,7 @@ class FencedCalls:
         self._head = encoded({"work_id": job.id, "token": job.token})[:-1] + b","
         self._lock = threading.Lock()
         self._in_flight, self._is_loss_deferred = 0, False
+        self._has_warned = False
         #: How one of these calls has ended the attempt, in words.
         self.end: str | None = None
 
@@ -128,19 +134,29 @@ class FencedCalls:
                 if response.get("status") == "waiting" and not keep_lease:
                     self._suspend("was released to wait")
         except (StaleToken, NotFound) as refusal:
+            if "path" in refusal.details:
+                why = "steps, checkpoints and waits need servers of 0.5 or later, with log version 7"
+                raise NotFound(refusal.status, refusal._body | {"error": why}) from None
             await self.until(lambda: False, monotonic() + _REASON_TIMEOUT)
             if isinstance(refusal, StaleToken) or self._is_loss_deferred:
                 self._job.lost = "lost"
             self.check()
-            raise  # The job exists, so the server is too old for this call.
+            raise
         return response
 
     async def _send_with_retries(self, method: str, path: str, body: bytes) -> dict[str, Any]:
+        warns_at = monotonic() + _WARNING_DELAY
+
+        def on_retry(why: object) -> None:
+            if not self._has_warned and monotonic() >= warns_at:
+                self._has_warned = True
+                log_for(self._job).warning("%s can't read or save its steps for now, and keeps trying: %s", self._job.id, why)
+
         while True:
             self.check()
             is_last_try = self._is_loss_deferred
             try:
-                return await self._job._send(method, path, body)
+                return await self._job._send(method, path, body, on_retry)
             except TooLarge as refusal:
                 if refusal.details.get("job_failed"):
                     self._suspend("has failed", Refuse(str(refusal)))
@@ -151,4 +167,5 @@ class FencedCalls:
                     raise
                 if is_last_try:
                     self._job.lost = "lost"
+                on_retry(error)
                 await self._job._pause(_RETRY_DELAY)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import builtins
 from asyncio import AbstractEventLoop
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import Context
@@ -53,7 +53,9 @@ class ClientProtocol(Protocol):
     async def wait(self, id: str, timeout: Seconds | None = None) -> Job:
         """Return a job once it has ended."""
 
-    def _send_fenced(self, method: str, path: str, body: bytes) -> Awaitable[dict[str, Any]]: ...
+    def _send_fenced(
+        self, method: str, path: str, body: bytes, on_retry: Callable[[object], None]
+    ) -> Awaitable[dict[str, Any]]: ...
 
     def _complete(self, end: bytes) -> Awaitable[object]: ...
 
@@ -161,6 +163,8 @@ class AsyncClaimed:
 
         Each of `then` has a `payload` and the options of `add`. Raises `StaleToken` when the job was lost.
         """
+        if error := self._wait_error():
+            raise error
         if self._check is not None:
             await self._check(self, result)
         body: dict[str, Any] = {"work_id": self.id, "token": self.token}
@@ -231,31 +235,41 @@ class AsyncClaimed:
         """Return the last checkpoint, as JSON or converted to `type`; `None` if there is none."""
         return await self._use_steps().last_checkpoint(type)
 
-    async def sleep(self, name: str, duration: Seconds) -> None:
+    def sleep(self, name: str, duration: Seconds) -> Coroutine[Any, Any, None]:
         """Release the job for this long. Its function then starts again, and passes this call."""
+        return self._use_steps().waits.track(name, partial(self._sleep, name, duration))
+
+    async def _sleep(self, name: str, duration: Seconds) -> None:
         await self._use_steps().wait(name, milliseconds("duration", duration), is_sleep=True)
 
     @overload
-    async def wait_for(self, name: str, timeout: Seconds | None = None) -> Any: ...
+    def wait_for(self, name: str, timeout: Seconds | None = None) -> Coroutine[Any, Any, Any]: ...
     @overload
-    async def wait_for(self, name: str, timeout: Seconds | None = None, *, type: builtins.type[T]) -> T: ...
-    async def wait_for(self, name: str, timeout: Seconds | None = None, *, type: Any = None) -> Any:
+    def wait_for(self, name: str, timeout: Seconds | None = None, *, type: builtins.type[T]) -> Coroutine[Any, Any, T]: ...
+    def wait_for(self, name: str, timeout: Seconds | None = None, *, type: Any = None) -> Coroutine[Any, Any, Any]:
         """Return a signal's value, as JSON or converted to `type`. Raises `WaitTimedOut`.
 
         Until the signal comes, the job is released. Its function then starts again.
         """
+        return self._use_steps().waits.track(name, partial(self._wait_for, name, timeout, type))
+
+    async def _wait_for(self, name: str, timeout: Seconds | None, type: Any) -> Any:
         over = await self._use_steps().wait(name, None if timeout is None else milliseconds("timeout", timeout), is_sleep=False)
         if over["status"] == "timed_out":
             raise WaitTimedOut(f"the signal {name!r} didn't come in time")
         return loaded(over["value"], type)
+
+    def _wait_error(self) -> RuntimeError | None:
+        """Return the error of a wait that prevents the job's completion."""
+        return None if self._steps is None or self.is_settled else self._steps.waits.error(is_ending=True)
 
     def _use_steps(self) -> Steps:
         # `setdefault` is atomic, and several threads may start their first steps at once.
         steps: Steps = self._steps or vars(self).setdefault("_steps", Steps(self))
         return steps
 
-    def _send(self, method: str, path: str, body: bytes) -> Awaitable[dict[str, Any]]:
-        return self._client._send_fenced(method, path, body)
+    def _send(self, method: str, path: str, body: bytes, on_retry: Callable[[object], None], /) -> Awaitable[dict[str, Any]]:
+        return self._client._send_fenced(method, path, body, on_retry)
 
     def _pause(self, seconds: float) -> Awaitable[None]:
         return self._client._io.sleep(seconds)
@@ -368,6 +382,9 @@ class AsyncClaimed:
             # A worker's function must unwind to its end.
             return self._steps is not None and is_suspension(error) and running_job() is not self
         if error is None:
+            if mistake := self._wait_error():
+                await self.fail(**failure(mistake, self._masked))
+                raise mistake
             await self.complete()
         elif isinstance(error, Exception):
             await self.fail(**failure(error, self._masked))

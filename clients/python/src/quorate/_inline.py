@@ -197,6 +197,8 @@ class InlineClient(AsyncClient):
             job.ends_at, job.chain, job.depth = monotonic() + limit, chain, depth
             try:
                 text = encoded(result := await self._call_until_suspended(job))
+                if mistake := job._wait_error():
+                    raise mistake
                 if job.is_late:
                     raise TimeoutError(f"{job.type}: the time limit of {limit:g} s (`run_max`) was reached")
                 if not job.is_snoozed and (job._failure is None or job._is_final(job._failure)):
@@ -227,10 +229,17 @@ class InlineClient(AsyncClient):
         context = copy_context()
         context.run(_current.set, job if is_async else Claimed(job))
         if is_async:
+
+            async def checked(job: InlineJob) -> Any:
+                result = await function(job)
+                if mistake := job._wait_error():  # Before the loop finishes or cancels a forgotten wait.
+                    raise mistake
+                return result
+
             job._client = self._for_event_loop()
             if self._io.by_loop:
-                return await asyncio.create_task(_within_limit(function, job), context=context)
-            return context.run(finish, lambda: _within_limit(function, job))
+                return await asyncio.create_task(_within_limit(checked, job), context=context)
+            return context.run(finish, lambda: _within_limit(checked, job))
         job._client = self._blocking()
         if self._io.by_loop and has_django():
             # Django refuses queries in the thread of an event loop.
@@ -323,6 +332,8 @@ class InlineJob(AsyncClaimed):
 
     async def complete(self, result: Any = None, *, then: Iterable[Mapping[str, Any]] = ()) -> None:
         """End the job, and do those that follow from it."""
+        if error := self._wait_error():
+            raise error
         if self._check is not None:
             await self._check(self, result)
         if len(text := encoded(result)) > RESULT_MAX:
@@ -340,7 +351,7 @@ class InlineJob(AsyncClaimed):
         check_progress(progress)
         self._progress = progress
 
-    async def _send(self, method: str, path: str, body: bytes) -> dict[str, Any]:
+    async def _send(self, method: str, path: str, body: bytes, _on_retry: object, /) -> dict[str, Any]:
         if self.is_late:
             raise TimeoutError(f"{self.type}: the time limit (`run_max`) was reached")
         saves = cast(InlineClient, self._client)._saves[self.id]

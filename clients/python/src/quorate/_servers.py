@@ -256,6 +256,7 @@ class ServerPool:
         waits: float = 0.0,
         timeout: float | None = None,
         final: Sequence[str] = (),
+        on_retry: Callable[[object], None] = lambda _: None,
     ) -> dict[str, Any]:
         """Return a server's response, trying again until `timeout` is up, by default that of the settings.
 
@@ -330,6 +331,7 @@ class ServerPool:
             if waits and monotonic() > (warns_at := warns_at or monotonic() + self._settings.patience):
                 log.warning("%s %s keeps failing, and is retried: %s", method, path, last)
                 warns_at = deadline
+            on_retry(last)
             await self._io.sleep(pause)
             backoff = min(backoff * 2, _BACKOFF_MAX)
 

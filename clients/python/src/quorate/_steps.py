@@ -21,6 +21,7 @@ from ._saved_values import dumped, loaded, result_codec
 from ._saves import SHORTAGE_DELAY, Saves
 from ._tags import fits
 from ._values import ValueCodec
+from ._wait_guard import WaitGuard
 from .errors import Suspended, WrongState
 
 _NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f]+")
@@ -42,7 +43,7 @@ class Steps:
 
     def __init__(self, job: HeldJob) -> None:
         self._job, self.calls = job, FencedCalls(job)
-        self.saves = Saves(job, self.calls)
+        self.saves, self.waits = Saves(job, self.calls), WaitGuard()
         self._lock = threading.Lock()
         self._names: set[tuple[str, str]] = set()
         #: The running steps and checkpoints, and the steps that enclose a wait, and so can't finish before it.
@@ -67,6 +68,7 @@ class Steps:
                 if not is_nested:  # A release would repeat the part of the outer step that has run.
                     await self._release_if_draining()
                 await self.calls.until(self._may_run)
+                self.waits.check()
                 value = await self._run(name, function, codec, is_async)
         try:
             return codec.load(value)
@@ -96,6 +98,7 @@ class Steps:
         with self._as_running():
             await self.saves.load()
             await self.calls.until(self._may_run)
+            self.waits.check()
             await self.saves.save("checkpoint", "", text)
         await self._release_if_draining()
 
@@ -114,7 +117,9 @@ class Steps:
         deadline = inf if timeout_ms is None else monotonic() + timeout_ms / 1000
         while True:
             async with self._alone():
-                if await self.saves.flush() and (over := await self.calls.write("/work/wait", _wait(name, deadline, is_sleep))):
+                is_saved = await self.saves.flush()
+                self.waits.check()  # A release would hide the error.
+                if is_saved and (over := await self.calls.write("/work/wait", _wait(name, deadline, is_sleep))):
                     return over
                 # The cluster is short of space. A release would lose the unsaved values, so the job waits in this process.
                 # Only the servers decide between a signal and the timeout.

@@ -7,7 +7,7 @@ import builtins
 import json
 import os
 import threading
-from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from types import TracebackType
 from typing import Any, Literal, Self, Unpack
@@ -426,9 +426,11 @@ class AsyncClient:
                 log.warning("`pause_share` is ignored until all servers are upgraded: %s", refusal)
         return await self._end(path, {name: value for name, value in end.items() if name != "pause_share_ms"})
 
-    def _send_fenced(self, method: str, path: str, body: bytes) -> Awaitable[dict[str, Any]]:
+    def _send_fenced(
+        self, method: str, path: str, body: bytes, on_retry: Callable[[object], None]
+    ) -> Awaitable[dict[str, Any]]:
         """Make a call for a job that resumes. A shortage raises at once, because it may only end when jobs finish."""
-        return self._sessions.get().servers.call(method, path, body, final=SHORTAGES)
+        return self._sessions.get().servers.call(method, path, body, final=SHORTAGES, on_retry=on_retry)
 
     async def _complete(self, end: bytes) -> None:
         for added in (await self._sessions.get().completes.put(end)).get("then", ()):

@@ -530,6 +530,8 @@ class _WorkerRun:
             self.jobs_left += 1
             return
         result, error = outcome
+        if error is None:
+            error = job._wait_error()
         lasted = monotonic() - begun
         # One slow job among many short ones says little.
         self._mean_duration = (
