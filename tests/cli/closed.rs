@@ -242,3 +242,17 @@ fn the_key_of_the_service_is_used_for_its_own_cluster_only() {
     let (code, said) = on_server(&["status", "--addr", &https, "--ca-file", &ca]).unwrap();
     assert!(code == 6 && said.contains("requires an access token"), "it got none: {said}");
 }
+
+#[test]
+#[ignore = "slow"]
+fn the_requests_of_an_import_share_a_rate_limit_without_timing_out() {
+    let (mut user, closed) = ClosedServer::start();
+    let token = closed
+        .operator
+        .queue(&["token", "create", "slow", "--scope", "add", "--requests-per-second", "1"])
+        .with_code(0);
+    user.set("QUEUE_ACCESS_TOKEN", &token);
+    let file = user
+        .write("jobs.ndjson", &format!("{{\"payload\": \"{}\"}}\n", "x".repeat(4000)).repeat(2100));
+    assert_eq!(user.queue(&["add", "--file", &file]).with_code(0).lines().count(), 2100);
+}

@@ -5,7 +5,7 @@
 //!   └────────── a thread that reads ahead ──┘
 //! ```
 //! Ids are printed in the order of the lines, after the server acknowledged the jobs. A batch in which a job
-//! depends on another (`depends_on`) or replaces another is sent only after all earlier batches are acknowledged.
+//! depends on another (`depends_on`), has a group or replaces another is sent only after all earlier batches are acknowledged.
 
 mod amounts;
 mod batches;
@@ -56,7 +56,7 @@ use crate::{
     client::{Answer, ClientError},
     config::Format,
     queue::{JobId, QueueName},
-    wire::{AddBatchRequest, AddBatchResponse, AddedItem, Item},
+    wire::{AddBatchRequest, AddBatchResponse, AddedItem, Code, Item},
 };
 
 /// How many requests to prepare ahead.
@@ -80,6 +80,8 @@ pub(super) struct Import {
     /// The queue of jobs that name none.
     queue: Option<QueueName>,
     in_flight_max: usize,
+    /// The number of batches that the server has accepted, in any order.
+    successes: Arc<AtomicU64>,
     started: Instant,
     acknowledged: u64,
     duplicates: u64,
@@ -122,6 +124,7 @@ impl Import {
             id,
             queue,
             in_flight_max,
+            successes: Arc::default(),
             started: Instant::now(),
             acknowledged: 0,
             duplicates: 0,
@@ -164,7 +167,7 @@ impl Import {
                 && let Some(batch) = next.take_if(|next| self.has_slot_for(next, under_way.len()))
             {
                 self.print_hints(&batch, progress);
-                under_way.push_back(send(session, batch));
+                under_way.push_back(send(session, batch, Arc::clone(&self.successes)));
             }
             tokio::select! {
                 biased;
@@ -197,7 +200,7 @@ impl Import {
         }
         if let Some(batch) = last {
             self.print_hints(&batch, progress);
-            under_way.push_back(send(session, batch));
+            under_way.push_back(send(session, batch, Arc::clone(&self.successes)));
         }
         Ok(())
     }
@@ -334,11 +337,24 @@ fn of_line(error: ClientError, lines: &[u64]) -> Failure {
     }
 }
 
-fn send(session: &Session, batch: Batch) -> SentBatch {
+fn send(session: &Session, batch: Batch, successes: Arc<AtomicU64>) -> SentBatch {
     let client = session.client.clone();
     let ids = batch.jobs.iter().map(|job| job.work_id.clone()).collect();
     let request = AddBatchRequest { items: batch.jobs, atomic: true, request_id: None };
-    let answer = tokio::spawn(async move { client.add_batch(request).await });
+    let answer = tokio::spawn(async move {
+        loop {
+            let before = successes.load(Ordering::Relaxed);
+            match client.add_batch(request.clone()).await {
+                // The import's other batches have used up the limit.
+                Err(ClientError::Api(error))
+                    if error.code == Code::RateLimited
+                        && successes.load(Ordering::Relaxed) > before => {}
+                response => {
+                    return response.inspect(|_| _ = successes.fetch_add(1, Ordering::Relaxed));
+                }
+            }
+        }
+    });
     SentBatch { lines: batch.lines, ids, answer }
 }
 

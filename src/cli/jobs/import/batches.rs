@@ -1,5 +1,7 @@
 //! Gathers the jobs of a file into batches, and gives each job an id.
 
+use std::collections::BTreeSet;
+
 use super::{error::ImportError, format::JobReader, parsed_job::ParsedJob};
 use crate::{
     queue::{JobId, OnDuplicate},
@@ -28,16 +30,21 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Whether it has to arrive after all earlier batches: a job depends on another, or its payload has to replace
+    /// Whether it has to arrive after all earlier batches: a job depends on another or has a group, or its payload has to replace
     /// those of earlier lines.
     pub(super) fn must_keep_order(&self) -> bool {
-        let replaces = |job: &AddRequest| job.on_duplicate == Some(OnDuplicate::Replace);
-        self.dependencies > 0 || self.jobs.iter().any(replaces)
+        let is_ordered = |job: &AddRequest| {
+            job.group.is_some() || job.on_duplicate == Some(OnDuplicate::Replace)
+        };
+        self.dependencies > 0 || self.jobs.iter().any(is_ordered)
     }
 
     /// Splits the batch into requests. Jobs that may refer to each other or depend on their order stay together.
     pub(super) fn into_pieces(self) -> Vec<Self> {
-        if self.bytes <= PIECE_BYTES || self.jobs.iter().any(AddRequest::is_related) {
+        let mut ids = BTreeSet::new();
+        if self.bytes <= PIECE_BYTES
+            || self.jobs.iter().any(|job| job.is_related() || !ids.insert(&job.work_id))
+        {
             return vec![self];
         }
         // The pieces have equal sizes. A small remainder would look like another client's work, and the import would yield to it.
@@ -202,6 +209,7 @@ mod tests {
         let must_keep_order = |text| batches(text)[0].0.must_keep_order();
         assert!(!must_keep_order(r#"{} {"payload": 1, "unique": "k"}"#));
         assert!(must_keep_order("{}\n{\"depends_on\": [\"imp-1\"]}\n"));
+        assert!(must_keep_order(r#"{"payload": 1, "group": "g"}"#));
         assert!(must_keep_order(r#"{"payload": 1, "unique": "k", "on_duplicate": "replace"}"#));
     }
 
@@ -231,7 +239,12 @@ mod tests {
             batch.into_pieces().into_iter().map(|piece| piece.lines).collect::<Vec<_>>()
         };
         assert_eq!(pieces(r#""priority": 1"#), [vec![1, 2, 3], vec![4, 5]]);
-        for field in [r#""group": "g""#, r#""unique": "k""#, r#""depends_on": ["imp-1"]"#] {
+        for field in [
+            r#""work_id": "imp-1""#,
+            r#""group": "g""#,
+            r#""unique": "k""#,
+            r#""depends_on": ["imp-1"]"#,
+        ] {
             assert_eq!(pieces(field), [[1, 2, 3, 4, 5]]);
         }
     }
