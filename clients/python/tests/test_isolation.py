@@ -71,8 +71,8 @@ def test_inline_reaches_no_server(server, client):
 
 
 def test_inline_keeps_time_limits(monkeypatch):
-    app, clock = quorate.App(), types.SimpleNamespace(now=0, monotonic=lambda: clock.now)
-    monkeypatch.setattr(quorate._inline, "time", clock)
+    app, clock = quorate.App(), types.SimpleNamespace(now=0)
+    monkeypatch.setattr(quorate._inline, "monotonic", lambda: clock.now)
 
     @app.task(run_max=2)
     def slow() -> None:

@@ -36,7 +36,7 @@ from ._threads import SerialThread, ThreadPool
 from ._token import Secret
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
-from .errors import ApiError, InvalidArgument, QuorateError, Retry, StaleToken, TooLarge
+from .errors import ApiError, InvalidArgument, NotPermitted, QuorateError, Retry, StaleToken, TooLarge
 from .jobs import Ability, JobOptions, Seconds, milliseconds
 
 #: How long one claim waits for jobs, s.
@@ -140,7 +140,8 @@ class Worker:
     def _log_error(self, message: str, error: BaseException) -> None:
         """Report an error of the worker itself."""
         enable_logger()
-        log.error("%s: %s", message, error, exc_info=error)
+        # A refused token is no bug, so a traceback would only hide the advice.
+        log.error("%s: %s", message, error, exc_info=None if isinstance(error, NotPermitted) else error)
 
     def _turn(self, turns: int) -> None:
         """Put a later queue first, if the queues take turns. The servers look at the others only when the first is empty."""
