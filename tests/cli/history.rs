@@ -121,6 +121,8 @@ fn a_node_without_an_archive_says_so_and_writes_none() {
     let said = user.queue(&["history", "--addr", &server.address]);
     assert_eq!((said.code, said.stdout.as_str()), (Some(0), ""));
     assert!(said.stderr.contains("keeps no archive"), "{}", said.stderr);
+    let lines = user.queue(&["history", "--addr", &server.address, "-o", "jsonl"]);
+    assert_eq!(lines.stderr, said.stderr, "JSON lines have no field for the note");
     assert_eq!(server.terminate(), Some(0));
     assert!(!data_dir.join("archive").exists());
 }

@@ -14,6 +14,7 @@ use crate::{
         session::Session,
     },
     client::Answer,
+    config::Format,
     queue::JobState,
     wire::{HistoryResponse, Job},
 };
@@ -37,7 +38,7 @@ impl HistoryArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let response = session.client.history(&self.states, self.limit).await?;
         if let Some(reason) = &response.value.archive_unavailable
-            && !session.style.is_json()
+            && session.style.format != Format::Json
         {
             print_stderr(&format!("note: archived jobs are missing from this list: {reason}\n"));
         }
