@@ -26,6 +26,8 @@ async function run({ count, work = () => pause(LONG), answers = () => undefined,
   const server = createServer(async (request, response) => {
     let text = "";
     for await (const part of request) text += part;
+    // Health checks, and the lookup of a lost job.
+    if (request.method === "GET") return response.end("{}");
     const [path, body] = [request.url.replace("/work/", ""), JSON.parse(text)];
     // The heartbeater's long poll.
     if (path === "heartbeat") return;

@@ -101,14 +101,14 @@ test("a killed worker's job resumes, and the attempt doesn't count", async (cont
 });
 
 test("a job survives more kills than it has attempts, if each follows a new save", async (context) => {
-  const added = await add("kills", { maxAttempts: 2 });
+  // A kill before the heartbeater's long poll has reached the server is noticed only when the lease ends.
+  const added = await add("kills", { maxAttempts: 2, leaseMs: 10_000 });
   for (const name of "abc") {
     startProgram(context, `new (require("quorate").Worker)("kills", async (job) => {
       await job.step("${name}", () => 1);
       job.progress({ ${name}: process.pid });
       await new Promise((resolve) => setTimeout(resolve, 60_000));
     }).run()`);
-    // Progress shows that the heartbeater is connected, so the server notices the kill before the lease ends.
     process.kill(await until(`${name} is saved`, async () => (await client.get(added.id)).progress?.[name]), "SIGKILL");
   }
   assert.deepEqual([(await claim("kills")).attempt, await stepsOf("kills")], [1, ["a", "b", "c"]]);
