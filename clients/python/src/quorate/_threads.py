@@ -5,35 +5,36 @@ from __future__ import annotations
 import asyncio
 import queue
 import threading
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import TypeVar
+from typing import Any, TypeVar
 
 T = TypeVar("T")
 
 
 class ThreadPool:
-    """Has as many threads as there are calls at a time."""
+    """Has as many threads as there are calls at a time. All calls come from one event loop."""
 
     def __init__(self) -> None:
         self._calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._started = self._busy = 0
+        self._results: deque[tuple[asyncio.Future[Any], Any]] = deque()
+        self._is_delivery_due = False
 
     async def call(self, function: Callable[[], T]) -> T:
         """Return what a function returns. It must not raise."""
         loop = asyncio.get_running_loop()
         ended: asyncio.Future[T] = loop.create_future()
 
-        def settle(outcome: T) -> None:
-            self._busy -= 1
-            if not ended.done():
-                ended.set_result(outcome)
-
         def call() -> None:
-            outcome = function()
-            with suppress(RuntimeError):  # The loop has ended.
-                loop.call_soon_threadsafe(settle, outcome)
+            self._results.append((ended, function()))
+            # Waking the loop costs a system call and the GIL, so calls that end together share it.
+            if not self._is_delivery_due:
+                self._is_delivery_due = True
+                with suppress(RuntimeError):  # The loop has ended.
+                    loop.call_soon_threadsafe(self._deliver)
 
         self._busy += 1
         if self._busy > self._started:
@@ -41,6 +42,14 @@ class ThreadPool:
             threading.Thread(target=self._work, name=f"quorate-job-{self._started}", daemon=True).start()
         self._calls.put(call)
         return await ended
+
+    def _deliver(self) -> None:
+        self._is_delivery_due = False
+        while self._results:
+            ended, result = self._results.popleft()
+            self._busy -= 1
+            if not ended.done():
+                ended.set_result(result)
 
     def end(self) -> None:
         """Let the threads end once they have nothing to do."""
