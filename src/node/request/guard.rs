@@ -12,7 +12,7 @@ use std::{
 use raft::Replica;
 use tokio::time::Instant;
 
-use super::{demand, work::EncodedCommands};
+use super::{demand, spared_waits::SparedWaits, work::EncodedCommands};
 use crate::{
     node::{
         basics::{NotAppliedReason, codec},
@@ -30,10 +30,6 @@ const EVICTION_GRACE: Duration = Duration::from_millis(1_500);
 /// the memory is measured only after it is applied.
 const COPIED_BYTES_MAX: u64 = 16 << 20;
 
-/// How many new waits are accepted while saves are refused. They free workers, but each takes about 700 bytes, and a whole backlog
-/// of them would use up the space for claims.
-const WAITS_IN_SHORTAGE: u64 = 10_000;
-
 /// Visiting this many lanes or queues costs a claim about as much as one job.
 const LANES_PER_STEP: usize = 20;
 /// Up to this many lanes, claims are let in without a look at the state, which may have to wait for an entry.
@@ -49,8 +45,7 @@ pub(super) struct ResourceGuard {
     coming_bytes: Arc<AtomicU64>,
     /// When work was first refused for lack of disk, since new jobs were last let in.
     short_since: Mutex<Option<Instant>>,
-    /// The new waits since saves were last accepted.
-    waits_in_shortage: AtomicU64,
+    spared_waits: SparedWaits,
 }
 
 /// Counts work as on its way into the state, until it is dropped.
@@ -72,7 +67,7 @@ impl ResourceGuard {
             health,
             coming_bytes: Arc::default(),
             short_since: Mutex::default(),
-            waits_in_shortage: AtomicU64::default(),
+            spared_waits: SparedWaits::new(),
         }
     }
 
@@ -142,13 +137,14 @@ impl ResourceGuard {
         let memory = self.health.memory_pressure();
         let pressure = disk.max(memory);
         if pressure < Pressure::NoResults {
-            self.waits_in_shortage.store(0, Ordering::Relaxed);
+            self.spared_waits.reset();
         }
         let commands = work.commands.iter().filter(|_| pressure >= Pressure::NoAdds);
         for command in commands.filter_map(|encoded| codec::decode_command(encoded).ok()) {
             let is_spared = || {
-                matches!(command.inner(), Command::Wait(_))
-                    && self.waits_in_shortage.fetch_add(1, Ordering::Relaxed) < WAITS_IN_SHORTAGE
+                let Command::Wait(wait) = command.inner() else { return false };
+                let saved = self.replica.look(|machine| machine.state().saved(&wait.holding.job));
+                saved.and_then(|it| it.queue).is_some_and(|queue| self.spared_waits.accept(&queue))
             };
             // Near the end, the log has no space even for values that replace others. Only a former holder's save goes on, to be rejected.
             let takes_space = |state: &State| match command.inner() {

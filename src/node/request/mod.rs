@@ -19,6 +19,7 @@ mod reads;
 mod requests;
 mod responder;
 mod retry;
+mod spared_waits;
 mod work;
 
 pub use admission::{LaneLoad, Limits};
