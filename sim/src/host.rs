@@ -381,6 +381,7 @@ impl HostContext {
             limits: Limits::default(),
             disk_reserve_bytes: RESERVE_BYTES,
             memory_max_bytes: Some(memory.max_bytes()),
+            logs_max_bytes: 0,
             hold_upgrade: Arc::clone(&self.is_upgrade_held),
             has_cluster_key: self.key.is_some(),
             is_closed: Arc::default(),

@@ -275,6 +275,9 @@ server_settings! {
     /// Maximum size of the archive, in bytes; 0 turns it off. The archive is in `archive` in the data directory. You can
     /// delete it without losing unfinished jobs.
     archive_max_bytes: u64 = Is("4294967296"), Number(0, 1 << 40);
+    /// Maximum size of the output of jobs on this server, in bytes; 0 turns it off, and deletes it. The output is in `logs` in
+    /// the data directory.
+    logs_max_bytes: u64 = Is("4294967296"), Number(0, 1 << 40);
     /// What to log to stderr: trace, debug, info, warn, error or off, or `target=level` pairs.
     log: String = Is("info"), Text("FILTER", log_filter);
     /// Format of the log: `text` or `json`.

@@ -25,7 +25,9 @@ pub mod fuzzing;
 mod handle;
 mod health;
 mod holders;
+mod job_logs;
 mod leader;
+mod log_store;
 mod members;
 mod open;
 mod options;
@@ -54,6 +56,8 @@ pub use health::{
     SystemDiskMeter, SystemMemoryMeter,
 };
 pub use holders::{DisconnectReason, LeaseUpdate, LeaseWatch};
+pub(crate) use job_logs::{DropReason, LogCopies, PageStart};
+pub(crate) use log_store::{LogHeader, LogWrite, StoredLog};
 pub use members::{
     Gossip, GossipMetrics, GossipOptions, Member, MemberEnvironment, MemberMetadata, MemberOptions,
     MemberRole, MemberState, WorkerMember, WorkerSessionEvent,

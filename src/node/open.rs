@@ -18,10 +18,12 @@ use super::{
         MemoryMonitor, PayloadRepair, UpgradeTracker,
     },
     holders::SuspectWorkers,
+    job_logs::JobLogs,
     leader::{
         DeadWorkerReaper, FinishedJobEvictor, LeaderDuties, LeaderTransfer, StepDown, TermStart,
         TickProposer, VoterChanger,
     },
+    log_store::LogStore,
     members::{
         Gossip, GossipOptions, MemberEnvironment, MemberOptions, ReplicaDelegate, WorkerSessions,
     },
@@ -65,11 +67,12 @@ impl Node {
         }
         let (directory, reserve_bytes) = (&options.raft.data_dir, options.disk_reserve_bytes);
         let files = (stands_on.disk, space);
+        let logs = Arc::new(LogStore::new(directory.join("logs"), options.logs_max_bytes));
         let disk;
         (disk, stands_on.disk) = DiskMonitor::new(
             files,
             directory,
-            Arc::clone(&archive),
+            (Arc::clone(&archive), Arc::clone(&logs)),
             reserve_bytes,
             options.limits.open_files,
         );
@@ -120,6 +123,7 @@ impl Node {
         let node = Arc::new(Self {
             gossip_watch: gossip.clone().map(gossip_watch),
             archive: ArchiveReads::of(archive),
+            logs: JobLogs::start(&shared, &health, logs),
             backups: BackupPermits::default(),
             payloads: Arc::new(PayloadRepair::new(&shared)),
             queues: Arc::new(QueueMonitor::new(clock(), replica(), Arc::clone(&shared.observers))),

@@ -24,6 +24,8 @@ pub struct NodeOptions {
     /// The cluster refuses adds while this node uses more memory than this, bytes. `None`: a part of the process's memory
     /// limit. 0 turns the check off.
     pub memory_max_bytes: Option<u64>,
+    /// The most space for the output of jobs, bytes. 0 stores none.
+    pub logs_max_bytes: u64,
     /// The options of gossip; `None` turns gossip off.
     pub gossip: Option<GossipOptions>,
     /// Whether this node keeps the cluster from switching to a later version of the log. May change while

@@ -16,6 +16,7 @@ use super::{
         UpgradeTracker,
     },
     holders::SuspectWorkers,
+    job_logs::JobLogs,
     leader::{LeaderTransfer, VoterChanger},
     members::{Gossip, WorkerSessions},
     request::RequestExecutor,
@@ -30,6 +31,8 @@ pub struct Node {
     pub(super) shared: Shared,
     /// The archive of finished jobs.
     pub(super) archive: ArchiveReads,
+    /// The output of jobs.
+    pub(super) logs: Arc<JobLogs>,
     /// The backup that is being written.
     pub(super) backups: BackupPermits,
     /// Reads and repairs long payloads.

@@ -85,6 +85,9 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
             known_for_ms: node.open_callers.known_for_ms(),
         },
         Request::Condition { index } => Response::Condition(node.health.replicas().own(index)),
+        Request::JobLogs(request) => {
+            node.logs.on_request(request).await.map_or(Response::Declined, Response::JobLogs)
+        }
         Request::Contact => Response::Contact(QuorumContact::of(node)),
         Request::WallClock => Response::WallClock { wall_ms: node.shared.clock.wall_ms() },
     }

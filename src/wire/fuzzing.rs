@@ -42,6 +42,7 @@ pub fn bodies(bytes: &[u8]) {
     sent_again(bytes, StartRequest::parse);
     sent_again(bytes, TransferRequest::parse);
     sent_again(bytes, WaitRequest::parse);
+    sent_again(bytes, WriteLogsRequest::parse);
     _ = AddBatchRequest::parse(bytes);
     _ = AndClaim::<CompleteBatchRequest<_>>::parse(bytes);
     let Ok(text) = std::str::from_utf8(bytes) else { return };
@@ -56,6 +57,7 @@ pub fn bodies(bytes: &[u8]) {
     _ = SchedulesQuery::parse(Some(text));
     _ = GetQuery::parse(Some(text));
     _ = SavedQuery::parse(Some(text));
+    _ = LogsQuery::parse(Some(text));
     _ = RatesQuery::parse(Some(text));
     _ = UsageQuery::parse(Some(text));
     _ = AuditQuery::parse(Some(text));

@@ -16,24 +16,24 @@ use crate::{
     support::{Reply, Setup, TIMEOUT, TestNode, encrypted, pause},
 };
 
-async fn closed() -> TestNode {
+pub(crate) async fn closed() -> TestNode {
     let site = Setup { key: Some(1), ..Setup::default() }.start().await;
     site.until_ready().await;
     site
 }
 
-async fn send(site: &TestNode, call: &str, token: &str, body: Value) -> Reply {
+pub(crate) async fn send(site: &TestNode, call: &str, token: &str, body: Value) -> Reply {
     let (method, path) = call.split_once(' ').unwrap();
     let body = if method == "GET" { String::new() } else { body.to_string() };
     site.send(method, path, &[("Authorization", token)], body.as_bytes()).await
 }
 
-async fn as_operator(site: &TestNode, call: &str, body: Value) -> Reply {
+pub(crate) async fn as_operator(site: &TestNode, call: &str, body: Value) -> Reply {
     send(site, call, &site.operator().1, body).await
 }
 
 /// Creates a token. Returns the value of the header that has it.
-async fn create(site: &TestNode, body: Value) -> String {
+pub(crate) async fn create(site: &TestNode, body: Value) -> String {
     let created = as_operator(site, "POST /tokens", body).await;
     assert_eq!(created.status, 201, "{created:?}");
     format!("Bearer {}", created.json()["secret"].as_str().unwrap())

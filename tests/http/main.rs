@@ -25,6 +25,7 @@ mod holder;
 mod hostile;
 mod lease;
 mod list;
+mod logs;
 mod longpoll;
 mod metrics;
 mod next;

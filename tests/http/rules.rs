@@ -48,6 +48,9 @@ async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
         json!({"work_id": work["work_id"], "token": work["token"], "step": "s", "value": 1}),
     )
     .await;
+    let piece =
+        json!({"work_id": work["work_id"], "token": work["token"], "offset": 0, "text": "x"});
+    post("/work/logs", json!({"items": [piece]})).await;
     post("/work/signal", json!({"work_id": work["work_id"], "name": "go"})).await;
     post("/work/wait", json!({"work_id": work["work_id"], "token": work["token"], "name": "go"}))
         .await;
@@ -65,6 +68,8 @@ async fn answers(site: &TestNode) -> Vec<(String, crate::support::Reply)> {
     for call in [
         "GET /work/get/a",
         "GET /work/saved/a",
+        "GET /work/logs/a",
+        "DELETE /work/logs/a",
         "GET /work/why/a",
         "GET /work/list",
         "GET /work/history",

@@ -141,6 +141,13 @@ async fn answers_are_what_the_document_says() {
         json!({"work_id": held["work_id"], "token": held["token"], "step": "s", "value": 1}),
     )
     .await;
+    let piece =
+        json!({"work_id": held["work_id"], "token": held["token"], "offset": 1, "text": "x"});
+    post(
+        "/work/logs",
+        json!({"items": [piece, {"work_id": "nobody", "token": 1, "offset": 0, "text": ""}]}),
+    )
+    .await;
     post("/work/signal", json!({"work_id": held["work_id"], "name": "go"})).await;
     post("/work/wait", json!({"work_id": held["work_id"], "token": held["token"], "name": "go"}))
         .await;
@@ -150,6 +157,8 @@ async fn answers_are_what_the_document_says() {
     for id in ["a", "next", "nobody"] {
         ask("GET /work/get/{work_id}", &format!("/work/get/{id}"), "").await;
         ask("GET /work/saved/{work_id}", &format!("/work/saved/{id}"), "").await;
+        ask("GET /work/logs/{work_id}", &format!("/work/logs/{id}"), "").await;
+        ask("DELETE /work/logs/{work_id}", &format!("/work/logs/{id}"), "").await;
     }
     for path in
         ["/work/status", "/health", "/ready", "/status", "/election/status", "/lease/status"]

@@ -99,6 +99,7 @@ pub(crate) struct Setup {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) space: Arc<dyn DiskMeter>,
     pub(crate) disk_reserve_bytes: u64,
+    pub(crate) logs_max_bytes: u64,
     pub(crate) memory: Arc<dyn MemoryMeter>,
     pub(crate) archive: Arc<dyn Archive>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -126,6 +127,7 @@ impl Default for Setup {
             disk: Arc::new(OsDisk),
             space: Arc::new(SystemDiskMeter),
             disk_reserve_bytes: 0,
+            logs_max_bytes: 1 << 30,
             memory: Arc::new(SystemMemoryMeter),
             archive: Arc::new(NoArchive),
             clock: Arc::new(MachineClock::start()),
@@ -170,7 +172,7 @@ impl Setup {
         let server = serve(options, handle.clone(), async { _ = stopped.await }).await.unwrap();
         let address = server.local_addr();
         let (stop, server) = (Some(stop), Some(server));
-        TestNode { address, handle, key, stop, server, _directory: directory }
+        TestNode { address, handle, key, stop, server, directory }
     }
 
     async fn open(self, directory: &TempDir) -> Handle {
@@ -214,6 +216,7 @@ impl Setup {
             limits: self.node,
             disk_reserve_bytes,
             memory_max_bytes: None,
+            logs_max_bytes: self.logs_max_bytes,
             gossip,
             hold_upgrade: Arc::new(self.hold_upgrade.into()),
             has_cluster_key: self.key.is_some(),
@@ -231,7 +234,7 @@ pub(crate) struct TestNode {
     pub(crate) key: Option<u8>,
     stop: Option<oneshot::Sender<()>>,
     server: Option<Server>,
-    _directory: TempDir,
+    pub(crate) directory: TempDir,
 }
 
 impl TestNode {

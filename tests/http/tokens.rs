@@ -25,7 +25,7 @@ const WHO: &[(&str, &str)] = &[
          GET /work/count, GET /work/errors, GET /work/why/{work_id}, GET /schedules, GET /schedules/{name}, \
          GET /dead-letters, GET /queues, GET /queues/{name}, GET /queues/{name}/why, GET /queues/{name}/shares, GET /workers, \
          GET /workers/{node_id}, GET /status, GET /election/status, GET /lease/status, GET /gossip/peers, \
-         GET /events, GET /metrics, GET /openapi.json",
+         GET /work/logs/{work_id}, GET /events, GET /metrics, GET /openapi.json",
     ),
     ("read add claim manage work admin", "GET /aws-key"),
     ("read claim work admin", "GET /peers, GET /work/saved/{work_id}"),
@@ -33,7 +33,7 @@ const WHO: &[(&str, &str)] = &[
     (
         "claim work admin",
         "POST /work/claim, POST /work/claim_batch, POST /work/start, POST /work/heartbeat, POST /work/complete, \
-         POST /work/complete_batch, POST /work/fail, POST /work/release, POST /work/save, POST /work/wait",
+         POST /work/complete_batch, POST /work/fail, POST /work/release, POST /work/save, POST /work/wait, POST /work/logs",
     ),
     ("claim work admin", "GET /gossip/keys"),
     (
@@ -42,7 +42,7 @@ const WHO: &[(&str, &str)] = &[
     ),
     (
         "manage admin",
-        "POST /work/bulk, PUT /schedules/{name}, DELETE /schedules/{name}, POST /schedules/{name}/pause, \
+        "DELETE /work/logs/{work_id}, POST /work/bulk, PUT /schedules/{name}, DELETE /schedules/{name}, POST /schedules/{name}/pause, \
          POST /schedules/{name}/resume, POST /schedules/{name}/run, PUT /dead-letters, PUT /queues/{name}, \
          POST /queues/{name}/pause, POST /queues/{name}/resume, POST /queues/{name}/purge, \
          POST /workers/{node_id}/drain, POST /workers/{node_id}/resume",

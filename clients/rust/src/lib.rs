@@ -24,6 +24,7 @@ mod hedge;
 mod leases;
 mod link;
 mod list;
+mod logs;
 mod merges;
 mod next;
 mod operations;

@@ -272,6 +272,7 @@ fn node_options(
         limits: node::Limits::default(),
         disk_reserve_bytes: config.disk_reserve_bytes,
         memory_max_bytes: config.memory_max_bytes,
+        logs_max_bytes: config.logs_max_bytes,
         gossip,
         hold_upgrade: control.map_or_else(hold_upgrade, |control| control.hold_upgrade()),
         has_cluster_key: false,

@@ -105,6 +105,16 @@ fn truth(is_true: bool) -> Gauge {
     number(i64::from(is_true))
 }
 
+fn register_job_logs(registry: &mut Registry, metrics: &Metrics) {
+    let ((stored_bytes, dropped_bytes), dropped) =
+        (metrics.job_logs_bytes, Counter::<u64>::default());
+    dropped.inc_by(dropped_bytes);
+    let help = "Space that the output of jobs takes on this node";
+    registry.register_with_unit("job_logs", help, Unit::Bytes, number(stored_bytes));
+    let help = "Output of jobs that this node has dropped";
+    registry.register_with_unit("job_logs_dropped", help, Unit::Bytes, dropped);
+}
+
 fn register_node(registry: &mut Registry, handle: &Handle) {
     let (status, metrics) = (&handle.status(), &handle.metrics());
     let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
@@ -127,6 +137,7 @@ fn register_node(registry: &mut Registry, handle: &Handle) {
         let help = "Memory that this node may use before new jobs are refused";
         registry.register_with_unit("memory_max", help, Unit::Bytes, max);
     }
+    register_job_logs(registry, metrics);
     register_costs(registry, metrics);
     register_changes(registry, &metrics.jobs);
     register_wall_clock(registry, metrics);

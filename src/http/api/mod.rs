@@ -14,6 +14,7 @@ mod history;
 mod jobs;
 mod lease;
 mod list;
+mod logs;
 mod metrics;
 mod openapi;
 mod peers;

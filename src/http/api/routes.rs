@@ -10,8 +10,8 @@ use hyper::{
 
 use super::{
     admin, audit, bulk, ca, claims, closing, cluster, dashboard, dead_letters, events, history,
-    jobs, lease, list, metrics, openapi, peers, queues, read, retry, saved, schedules, settle,
-    statistics, tokens, voters, why, workers,
+    jobs, lease, list, logs, metrics, openapi, peers, queues, read, retry, saved, schedules,
+    settle, statistics, tokens, voters, why, workers,
 };
 use crate::{
     http::{
@@ -29,20 +29,21 @@ use crate::{
         ClaimBatchResponse, ClaimRequest, ClaimResponse, CloseRequest, Code, CompleteBatchRequest,
         CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse, CountQuery,
         CountResponse, CreateTokenRequest, CreateTokenResponse, DeadLettersResponse,
-        DiscardRequest, DiscardResponse, ElectionStatus, ErrorsResponse, Event, EventsQuery,
-        FailRequest, ForNodeResponse, GetQuery, GetResponse, GetScheduleQuery, GossipKeysResponse,
-        Health, HeartbeatRequest, HeartbeatResponse, HistoryQuery, HistoryResponse, LeaseQuery,
-        LeaseStatus, ListQuery, ListResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery,
-        PauseQueueRequest, PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery,
-        RatesResponse, ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest,
-        ResumeQueueRequest, RetryRequest, RetryResponse, RevokeTokenResponse, SaveRequest,
-        SaveResponse, SavedQuery, SavedResponse, ScheduleOperated, ScheduleResponse,
-        SchedulesQuery, SchedulesResponse, SetDeadLettersRequest, SetQueueRequest,
-        SetQueueResponse, SetScheduleRequest, SettleResponse, SharesResponse, ShutdownResponse,
-        SignalRequest, SignalResponse, SnapshotResponse, StartRequest, StatusQuery, TokensResponse,
-        TransferRequest, TransferResponse, UsageQuery, UsageResponse, VoterRequest, VoterResponse,
-        WaitRequest, WaitResponse, WhyResponse, WorkStatus, WorkerOperated, WorkerResponse,
-        WorkersResponse,
+        DeleteLogsResponse, DiscardRequest, DiscardResponse, ElectionStatus, ErrorsResponse, Event,
+        EventsQuery, FailRequest, ForNodeResponse, GetQuery, GetResponse, GetScheduleQuery,
+        GossipKeysResponse, Health, HeartbeatRequest, HeartbeatResponse, HistoryQuery,
+        HistoryResponse, LeaseQuery, LeaseStatus, ListQuery, ListResponse, LogsQuery, LogsResponse,
+        NamesQuery, NodeStatus, OperationRequest, PageQuery, PauseQueueRequest, PeersResponse,
+        QueueOperated, QueueResponse, QueuesResponse, RatesQuery, RatesResponse, ReadQuery, Ready,
+        ReleaseRequest, ReloadResponse, RemoveVoterRequest, ResumeQueueRequest, RetryRequest,
+        RetryResponse, RevokeTokenResponse, SaveRequest, SaveResponse, SavedQuery, SavedResponse,
+        ScheduleOperated, ScheduleResponse, SchedulesQuery, SchedulesResponse,
+        SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
+        SettleResponse, SharesResponse, ShutdownResponse, SignalRequest, SignalResponse,
+        SnapshotResponse, StartRequest, StatusQuery, TokensResponse, TransferRequest,
+        TransferResponse, UsageQuery, UsageResponse, VoterRequest, VoterResponse, WaitRequest,
+        WaitResponse, WhyResponse, WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse,
+        WriteLogsRequest, WriteLogsResponse,
     },
 };
 
@@ -151,6 +152,7 @@ pub(super) fn table() -> Vec<(&'static str, Vec<Route>)> {
         ("jobs", jobs()),
         ("leases", leases()),
         ("steps", steps()),
+        ("logs", output()),
         ("queues", queues()),
         ("schedules", schedules()),
         ("workers", workers()),
@@ -334,6 +336,28 @@ fn leases() -> Vec<Route> {
             .with_summary("Returns a job to its queue. The attempt doesn't count.")
             .takes::<ReleaseRequest>()
             .returns::<SettleResponse>(),
+    ]
+}
+
+fn output() -> Vec<Route> {
+    vec![
+        Route::new(Method::POST, "/work/logs", CLAIM, logs::write)
+            .fails(&[Code::WrongState, Code::PayloadTooLarge])
+            .with_summary("Stores pieces of the output of attempts on two servers, outside Raft.")
+            .takes::<WriteLogsRequest>()
+            .returns::<WriteLogsResponse>(),
+        Route::new(Method::GET, "/work/logs/{work_id}", READ, logs::get)
+            .fails(&[Code::NotFound, Code::WrongState])
+            .with_summary("Returns up to 1 MiB of a job's output, merged from all servers.")
+            .of::<JobId>()
+            .query::<LogsQuery>(&["token", "offset", "tail_bytes"])
+            .returns::<LogsResponse>(),
+        Route::new(Method::DELETE, "/work/logs/{work_id}", MANAGE, logs::delete)
+            .audits(&[])
+            .fails(&[Code::NotFound, Code::WrongState])
+            .with_summary("Deletes a job's output on all servers that respond.")
+            .of::<JobId>()
+            .returns::<DeleteLogsResponse>(),
     ]
 }
 

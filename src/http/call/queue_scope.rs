@@ -33,6 +33,8 @@ pub(crate) fn is_about_single_jobs(path: &str) -> bool {
             "/work/fail",
             "/work/get/{work_id}",
             "/work/heartbeat",
+            "/work/logs",
+            "/work/logs/{work_id}",
             "/work/release",
             "/work/start",
             "/work/save",

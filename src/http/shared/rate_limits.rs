@@ -4,6 +4,8 @@
 //! than [`BURST`] ahead of the clock has to wait. So an idle token can send one second's allowance at once.
 //!
 //! Heartbeats and the ends of jobs pass even then, but bring no new work: `next` gets no job, and `then` waits for its turn.
+//!
+//! The output of jobs has separate allowances, so that a noisy job doesn't hold up its worker's claims.
 
 use std::{
     collections::BTreeMap,
@@ -19,6 +21,10 @@ use crate::{
     wire::{AddRequest, ApiError, Code},
 };
 
+/// The route for the output of jobs. Its bytes count only in [`TokenRateLimiter::take_logs`].
+const LOGS_PATH: &str = "/work/logs";
+/// Smaller pieces of output have their own allowance, so that a noisy job doesn't use up that of quiet jobs, bytes.
+const SMALL_PIECE_BYTES: u64 = 24 << 10;
 const BURST: Duration = Duration::from_secs(1);
 /// The longest wait that small calls which always pass can cause, however many there are.
 const SMALL_DEBT_MAX: Duration = Duration::from_secs(2);
@@ -37,6 +43,10 @@ struct TokenUsage {
     /// The part of `all` that completions with `then` have used. Only this decides on their turn, so that a worker's other calls
     /// can't keep it from ending a job.
     then: UsedUntil,
+    /// The requests with the output of jobs, and the bytes of their large pieces.
+    logs: UsedUntil,
+    /// The time until which the allowance for small pieces of output is used up.
+    small_logs: Instant,
 }
 
 /// The time until which each limit is used up.
@@ -66,7 +76,15 @@ impl TokenRateLimiter {
     /// ends of jobs are only counted.
     pub(crate) fn take(&self, caller: &Caller, path: &str, bytes: u64) -> Result<(), ApiError> {
         let Some(rates) = rates(caller) else { return Ok(()) };
-        self.with(rates, |TokenUsage { all, .. }, now| {
+        self.with(rates, |TokenUsage { all, logs, .. }, now| {
+            if path == LOGS_PATH {
+                let requests = UsedUntil { bytes: now, ..*logs };
+                if !requests.wait(now).is_zero() {
+                    return Err(requests.refusal(rates, now));
+                }
+                logs.add(rates.cost(1, 0), Enforcement::WithinLimit, now);
+                return Ok(());
+            }
             let passes = passes(path);
             if passes == Enforcement::WithinLimit && !all.wait(now).is_zero() {
                 return Err(all.refusal(rates, now));
@@ -78,8 +96,23 @@ impl TokenRateLimiter {
 
     /// Counts further bytes of a request, or those of its response.
     pub(crate) fn add_bytes(&self, caller: &Caller, path: &str, bytes: u64) {
-        let Some(rates) = rates(caller) else { return };
+        let Some(rates) = rates(caller).filter(|_| path != LOGS_PATH) else { return };
         self.with(rates, |usage, now| usage.all.add(rates.cost(0, bytes), passes(path), now));
+    }
+
+    /// Counts a piece of a job's output, unless the token's allowance for output is used up.
+    pub(crate) fn take_logs(&self, caller: &Caller, bytes: u64) -> bool {
+        let Some(rates @ TokenRateLimits { bytes: Some(rate), .. }) = rates(caller) else {
+            return true;
+        };
+        self.with(rates, |TokenUsage { logs, small_logs, .. }, now| {
+            let used = if bytes < SMALL_PIECE_BYTES { small_logs } else { &mut logs.bytes };
+            let is_allowed = *used <= now + BURST;
+            if is_allowed {
+                *used = now.max(*used) + Duration::from_micros(bytes * 1_000_000 / rate.max(1));
+            }
+            is_allowed
+        })
     }
 
     /// Whether the caller must wait before it gets more jobs.
@@ -118,10 +151,17 @@ impl TokenRateLimiter {
     ) -> T {
         let mut usages = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        usages.retain(|_, usage| usage.all.until().max(usage.then.until()) > now);
+        usages.retain(|_, TokenUsage { all, then, logs, small_logs }| {
+            *small_logs > now || [all, then, logs].iter().any(|used| used.until() > now)
+        });
         let unused = UsedUntil { requests: now, bytes: now };
         change(
-            usages.entry(rates.name.clone()).or_insert(TokenUsage { all: unused, then: unused }),
+            usages.entry(rates.name.clone()).or_insert(TokenUsage {
+                all: unused,
+                then: unused,
+                logs: unused,
+                small_logs: now,
+            }),
             now,
         )
     }
@@ -227,6 +267,14 @@ mod tests {
         assert_eq!(take("/work/complete"), Ok(()));
         tokio::time::advance(Duration::from_secs(10)).await;
         assert_eq!((0..100).filter(|_| take("/work/add").is_ok()).count(), 11);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_with_output_are_limited_separately() {
+        let (limits, caller) = (TokenRateLimiter::default(), caller(Some(10), None));
+        for path in [LOGS_PATH, "/work/claim"] {
+            assert_eq!((0..100).filter(|_| limits.take(&caller, path, 0).is_ok()).count(), 11);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! Data of jobs that isn't in the state: long payloads, the archive of finished jobs, statistics, and backups of the whole queue.
+//! Data of jobs that isn't in the state: long payloads, the archive of finished jobs, output, statistics, and backups of the whole queue.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -6,6 +6,7 @@ use super::{Consistency, Handle, ValueAtRevision};
 use crate::{
     node::{
         basics::{NotAppliedReason, Unavailable},
+        job_logs::JobLogs,
         state::{
             ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, DamagedPayloads, Machine,
             Statistics,
@@ -91,6 +92,11 @@ impl Handle {
     /// The state of the archive.
     pub fn archive_status(&self) -> ArchiveStatus {
         self.node().archive.status()
+    }
+
+    /// The output of jobs.
+    pub(crate) fn logs(&self) -> &Arc<JobLogs> {
+        &self.node().logs
     }
 
     /// The counts of jobs over time.

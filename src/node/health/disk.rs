@@ -21,6 +21,7 @@ use super::{
     budget::{Pressure, RESERVE_BYTES_USED},
 };
 use crate::node::{
+    log_store::LogStore,
     peers::{InodesOrDescriptors, VoterDiskSpace},
     state::{Archive, DiskFootprint, Machine},
 };
@@ -74,6 +75,7 @@ pub(crate) struct DiskMonitor {
     is_threaded: bool,
     counts: Arc<DiskUsage>,
     archive: Arc<dyn Archive>,
+    logs: Arc<LogStore>,
     /// The result of the last measurement.
     measured: Mutex<Option<DiskMeasurement>>,
     is_stalled: AtomicBool,
@@ -86,6 +88,10 @@ pub(crate) struct DiskMonitor {
 struct DiskMeasurement {
     room: raft::DiskSpace,
     archive_bytes: u64,
+    /// The space that the output of jobs takes.
+    logs_bytes: u64,
+    /// The free inodes, with those that the output of jobs takes; `None` without a limit.
+    inodes: Option<u64>,
     lacks_files: Option<InodesOrDescriptors>,
 }
 
@@ -94,7 +100,7 @@ impl DiskMonitor {
     pub(crate) fn new(
         (disk, space): (Arc<dyn raft::Disk>, Arc<dyn DiskMeter>),
         directory: &Path,
-        archive: Arc<dyn Archive>,
+        (archive, logs): (Arc<dyn Archive>, Arc<LogStore>),
         reserve_bytes: u64,
         open_files_max: u64,
     ) -> (Arc<Self>, Arc<dyn raft::Disk>) {
@@ -108,6 +114,7 @@ impl DiskMonitor {
             is_threaded: disk.is_threaded(),
             counts: Arc::clone(&counts),
             archive,
+            logs,
             measured,
             is_stalled,
             is_refusing,
@@ -121,12 +128,13 @@ impl DiskMonitor {
     }
 
     /// The disk space at the last measurement; `None` before the first. The archive counts as the node's own, because it can be
-    /// deleted.
+    /// deleted. The output of jobs counts as free space, because it is deleted as soon as the space is needed.
     pub(crate) fn room(&self) -> Option<VoterDiskSpace> {
-        let DiskMeasurement { room, archive_bytes, lacks_files } = (*self.measured())?;
+        let DiskMeasurement { room, archive_bytes, logs_bytes, lacks_files, .. } =
+            (*self.measured())?;
         Some(VoterDiskSpace {
-            free_bytes: room.free_bytes,
-            total_bytes: room.total_bytes + archive_bytes,
+            free_bytes: room.free_bytes + logs_bytes,
+            total_bytes: room.total_bytes + archive_bytes + logs_bytes,
             reserve_bytes: self.reserve_bytes,
             lacks_files,
             is_stalled: self.is_stalled.load(Ordering::Relaxed),
@@ -157,22 +165,30 @@ impl DiskMonitor {
     }
 
     fn measure(&self) -> io::Result<()> {
-        let archive_bytes = self.archive.disk_bytes();
+        let (archive_bytes, logs_bytes) = (self.archive.disk_bytes(), self.logs.disk_bytes());
+        let logs_files = self.logs.files();
         self.counts.measure(|| self.space.free_bytes(&self.directory))?;
         let room = self.counts.space();
-        let lacks_inodes =
-            self.space.free_inodes(&self.directory).is_some_and(|it| it < INODES_MIN);
+        let inodes =
+            self.space.free_inodes(&self.directory).map(|it| it.saturating_add(logs_files));
+        let lacks_inodes = inodes.is_some_and(|it| it < INODES_MIN);
         let lacks_files = match (lacks_inodes, self.counts.open_files() >= self.open_files_max) {
             (true, _) => Some(InodesOrDescriptors::Inodes),
             (false, true) => Some(InodesOrDescriptors::Descriptors),
             (false, false) => None,
         };
-        *self.measured() = room.map(|room| DiskMeasurement { room, archive_bytes, lacks_files });
+        *self.measured() = room.map(|room| DiskMeasurement {
+            room,
+            archive_bytes,
+            logs_bytes,
+            inodes,
+            lacks_files,
+        });
         Ok(())
     }
 
-    /// Measures the disk while a replica opens, which may wait for free space. Deletes the archive if that is the only
-    /// way to get some.
+    /// Measures the disk while a replica opens, which may wait for free space. Deletes the output of jobs, and then
+    /// the archive, if that is the only way to get some.
     pub(crate) async fn watch_while<T>(self: &Arc<Self>, opening: impl Future<Output = T>) -> T {
         // The directory may not exist yet.
         drop(self.look().await);
@@ -189,18 +205,24 @@ impl DiskMonitor {
             sleep(FAST_CHECK_INTERVAL).await;
             drop(self.look().await);
             // With open files, the replica has the directory to itself.
-            let is_in_the_way = |it: DiskMeasurement| {
-                it.room.beyond(0) == 0 && it.archive_bytes > SMALL_ARCHIVE_BYTES
-            };
-            if self.counts.open_files() > 0 && self.measured().is_some_and(is_in_the_way) {
-                self.archive.clear();
+            let measured = self.measured().filter(|_| self.counts.open_files() > 0);
+            if let Some(full) = measured.filter(|it| it.room.beyond(0) == 0) {
+                self.logs.allow(0, 0);
+                self.logs.start();
+                if full.logs_bytes == 0
+                    && self.logs.is_empty()
+                    && full.archive_bytes > SMALL_ARCHIVE_BYTES
+                {
+                    self.archive.clear();
+                }
             }
         }
     }
 
-    /// Lets the archive grow only into the space that the queue doesn't need. Deletes it when the queue needs its space.
+    /// Lets the archive and the output of jobs grow only into the space that the queue doesn't need. When the queue needs their
+    /// space, the output shrinks first, and the archive is deleted last.
     fn keep_archive_out(&self, state: DiskFootprint) {
-        let (Some(with), Some(DiskMeasurement { archive_bytes, .. })) =
+        let (Some(with), Some(DiskMeasurement { archive_bytes, inodes, .. })) =
             (self.room(), *self.measured())
         else {
             return;
@@ -209,6 +231,9 @@ impl DiskMonitor {
         let spare_bytes = without.total_bytes.saturating_sub(with.needed_bytes(state));
         let free_bytes = with.free_bytes.saturating_sub(self.reserve_bytes + state.snapshot_bytes);
         self.archive.allow(spare_bytes.min(free_bytes) / 2);
+        // Each file may have its own folder.
+        let files = inodes.map_or(u64::MAX, |inodes| inodes.saturating_sub(4 * INODES_MIN) / 3);
+        self.logs.allow(spare_bytes.min(free_bytes) / 2, files);
         // Between two measurements, the queue may have grown a little beyond the budget.
         let ends_shortage = spare_bytes == 0
             && with.needed_bytes(state) <= with.total_bytes + self.reserve_bytes / 2;
@@ -324,7 +349,7 @@ mod tests {
         DiskMonitor::new(
             (Arc::new(OsDisk), Arc::clone(space) as _),
             Path::new("/d"),
-            archive,
+            (archive, Arc::new(LogStore::new("/d/logs".into(), 0))),
             100 * MB,
             9,
         )

@@ -17,9 +17,12 @@ use super::{
     WorkerLivenessReport,
 };
 use crate::{
-    node::basics::{
-        CallerId,
-        codec::{self, CodecError, GROUP},
+    node::{
+        basics::{
+            CallerId,
+            codec::{self, CodecError, GROUP},
+        },
+        log_store::{LogRequest, LogResponse},
     },
     queue::{Outcome, StoredPayload, WorkerId},
 };
@@ -118,6 +121,8 @@ pub(crate) enum Request {
     },
     /// Like [`Request::ClaimWith`], with the caller for whom the claim counts. Since version 7 of the log.
     ClaimOf(CallerId, ForwardedClaimWithCapacity),
+    /// A request to the receiver's store of jobs' output. Since version 7 of the log.
+    JobLogs(LogRequest),
 }
 
 /// The commands of one caller.
@@ -192,6 +197,8 @@ pub(crate) enum Response {
     },
     /// The response to [`Request::Condition`].
     Condition(ReplicaCondition),
+    /// The response to [`Request::JobLogs`].
+    JobLogs(LogResponse),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -35,6 +35,8 @@ pub struct Metrics {
     pub wall_clock: ClockSkew,
     /// The free space on this node's disk, bytes; `None` if the node doesn't check it.
     pub disk_free_bytes: Option<u64>,
+    /// The space that the output of jobs takes on this node, and the output that it has dropped, bytes.
+    pub job_logs_bytes: (u64, u64),
     /// The memory that this node uses; `None` if the node doesn't check it.
     pub memory: Option<MemoryUse>,
     /// The fsyncs and the bytes written by this node's log.
@@ -64,6 +66,7 @@ impl Metrics {
             lifelines: replica.lifelines().map(|heard| heard.len()),
             wall_clock: node.health.wall_clock(),
             disk_free_bytes: node.health.disk().free_bytes(),
+            job_logs_bytes: node.logs.stored_and_dropped_bytes(),
             memory: node.health.memory().use_now(),
             log: replica.log_metrics(),
             adds: node.requests.adds(),

@@ -15,7 +15,7 @@ use crate::{
     index::counts::StateCounts,
     jobs::dispatch::TAG_BYTES_MAX,
     model::{
-        job::{Attempt, Phase},
+        job::{Attempt, AttemptFlags, Phase},
         tombstone::TombstoneNumber,
     },
     state::FoundJobOrTombstone,
@@ -115,6 +115,21 @@ pub struct AttemptView {
     pub end: Option<AttemptEnd>,
     /// The error that the worker reported, or its reason for a release.
     pub error: Option<Arc<str>>,
+}
+
+/// The job and the queue to which an attempt belongs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AttemptOrigin {
+    /// The job's number.
+    pub number: JobNumber,
+    /// When the job was added.
+    pub added_at: WallMs,
+    /// The job's state.
+    pub state: JobState,
+    /// The job's queue. For an attempt from before the job moved as a dead letter: its source queue.
+    pub queue: QueueName,
+    /// The attempt. `None` if the job's history has no attempt with that token.
+    pub attempt: Option<AttemptView>,
 }
 
 /// The data that stays of a job after it has left the state.
@@ -309,6 +324,21 @@ impl State {
                     dead_letter_of: tombstone.dead_letter_of,
                 })
             }
+        })
+    }
+
+    /// The origin of a job's attempt with this token. `None` if the job is unknown, or has left the state.
+    pub fn attempt_origin(&self, id: &JobId, token: Token) -> Option<AttemptOrigin> {
+        let FoundJobOrTombstone::Job(job) = self.find(id)? else { return None };
+        let attempt = job.attempts.iter().find(|attempt| attempt.token == token);
+        let is_from_source = attempt.is_some_and(|it| !it.has(AttemptFlags::DEAD_LETTER));
+        let source = job.dead_letter_of().filter(|_| is_from_source);
+        Some(AttemptOrigin {
+            number: job.number,
+            added_at: job.added_at,
+            state: job.state(),
+            queue: source.unwrap_or(&job.attributes.queue).clone(),
+            attempt: attempt.map(AttemptView::of),
         })
     }
 

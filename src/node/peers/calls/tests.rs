@@ -5,6 +5,7 @@ use super::{
 use crate::{
     node::{
         basics::codec::tests::assert_golden,
+        log_store::{LogFragment, LogHeader, LogWrite, StoredLog},
         peers::{InsecureCaller, MemorySeverity, PeerProgress, WorkerLiveness},
         samples::{self, id, queue, work_type},
     },
@@ -318,11 +319,56 @@ fn requests_keep_the_bytes_of_their_format() {
         ("condition", Request::Condition { index: 7 }),
         ("claim_of", Request::ClaimOf(CallerId(9), with)),
     ];
-    let encoded = requests.each_ref().map(|(name, it)| ((*name).to_owned(), it.encode()));
+    let requests: Vec<_> = requests
+        .into_iter()
+        .chain(log_requests().map(|it| ("job_logs", Request::JobLogs(it))))
+        .collect();
+    let encoded: Vec<_> =
+        requests.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();
     assert_golden("peers/calls/golden_requests.txt", &encoded);
     for ((_, request), (_, bytes)) in requests.into_iter().zip(&encoded) {
         assert_eq!(Request::decode(bytes), Ok(request));
     }
+}
+
+fn log_header() -> LogHeader {
+    LogHeader {
+        job: id("j"),
+        number: JobNumber(1),
+        added_at: WallMs(2),
+        queue: queue("q"),
+        token: Token(3),
+        attempt: 4,
+        worker: WorkerId::parse("w").unwrap(),
+        claimed_at: WallMs(5),
+    }
+}
+
+fn log_requests() -> [LogRequest; 4] {
+    [
+        LogRequest::Write(vec![LogWrite {
+            header: log_header(),
+            offset: 6,
+            text: "x".into(),
+            is_last: true,
+        }]),
+        LogRequest::List(id("j")),
+        LogRequest::Read(id("j"), vec![(Token(3), 6..7)]),
+        LogRequest::Delete(id("j")),
+    ]
+}
+
+fn log_responses() -> [LogResponse; 4] {
+    [
+        LogResponse::Written(vec![true, false]),
+        LogResponse::Listed(vec![StoredLog {
+            header: log_header(),
+            ranges: vec![0..1, 6..7],
+            end: Some(7),
+        }]),
+        LogResponse::Read(vec![LogFragment { token: Token(3), offset: 6, bytes: "x".into() }]),
+        LogResponse::Deleted,
+    ]
 }
 
 /// The responses that log version 2 and later ones added.
@@ -444,7 +490,8 @@ fn responses_keep_the_bytes_of_their_format() {
     ];
 
     let responses = responses.into_iter().chain(causes).chain(ended).chain(responses_since_2());
-    let responses: Vec<_> = responses.collect();
+    let logs = log_responses().map(|it| ("job_logs", Response::JobLogs(it)));
+    let responses: Vec<_> = responses.chain(logs).collect();
     let encoded: Vec<_> =
         responses.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();
     assert_golden("peers/calls/golden_responses.txt", &encoded);

@@ -1,0 +1,209 @@
+//! This node's copies of the output of jobs, in plain files outside Raft. No guarantee about jobs depends on them.
+//!
+//! One thread does all IO. Callers reach it through a bounded queue, so a slow or failing disk delays nothing else.
+
+mod eviction;
+mod files;
+mod messages;
+mod stream;
+
+use std::{
+    fmt,
+    path::PathBuf,
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+use self::{eviction::Usage, files::LogFiles};
+pub(crate) use messages::{
+    LogFragment, LogHeader, LogRequest, LogResponse, LogWrite, StoredLog, union,
+};
+
+/// The most files of one node.
+const FILES_MAX: u64 = 100_000;
+/// The most requests that wait for the thread, and the most bytes of text in them.
+const REQUESTS_MAX: usize = 1024;
+const QUEUED_BYTES_MAX: usize = 16 << 20;
+/// The most reads and deletions among those requests.
+const READS_MAX: usize = 8;
+/// How often an idle thread checks the limits.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long eviction trusts that a job is failed or unfinished.
+const RECHECK_AFTER: Duration = Duration::from_secs(10);
+
+/// Says whether a job is failed or unfinished. The output of such jobs is evicted last.
+type IsNeeded = Box<dyn Fn(&LogHeader) -> bool + Send + Sync>;
+
+/// The output of jobs on this node's disk.
+#[derive(Debug)]
+pub(crate) struct LogStore {
+    directory: PathBuf,
+    /// `None` only wakes the thread.
+    requests: SyncSender<Option<QueuedRequest>>,
+    /// The other end of `requests`, until the thread starts.
+    unstarted: Mutex<Option<Receiver<Option<QueuedRequest>>>>,
+    queued_bytes: Arc<Semaphore>,
+    reads: Arc<Semaphore>,
+    budget: Arc<Budget>,
+}
+
+#[derive(Debug)]
+struct QueuedRequest {
+    request: LogRequest,
+    reply: oneshot::Sender<LogResponse>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// The limits of the files, and what they take now.
+#[derive(Default)]
+struct Budget {
+    bytes_max: u64,
+    allowed_bytes: AtomicU64,
+    allowed_files: AtomicU64,
+    bytes: AtomicU64,
+    files: AtomicU64,
+    /// Whether the thread has yet to count the files.
+    is_counting: AtomicBool,
+    is_needed: OnceLock<IsNeeded>,
+}
+
+impl LogStore {
+    /// A store of up to `bytes_max` in `directory`. It touches no file before [`LogStore::start`].
+    pub(crate) fn new(directory: PathBuf, bytes_max: u64) -> Self {
+        let (requests, receiver) = sync_channel(REQUESTS_MAX);
+        Self {
+            directory,
+            requests,
+            unstarted: Mutex::new(Some(receiver)),
+            queued_bytes: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
+            reads: Arc::new(Semaphore::new(READS_MAX)),
+            budget: Arc::new(Budget {
+                bytes_max,
+                allowed_bytes: bytes_max.into(),
+                allowed_files: FILES_MAX.into(),
+                ..Budget::default()
+            }),
+        }
+    }
+
+    /// Starts the thread, unless it runs. The data directory must be known to be this node's.
+    pub(crate) fn start(&self) {
+        let requests = self.unstarted.lock().unwrap_or_else(PoisonError::into_inner).take();
+        // A store that was turned off still has to delete its files.
+        let Some(requests) = requests.filter(|_| !self.is_off() || self.directory.exists()) else {
+            return;
+        };
+        let (directory, budget) = (self.directory.clone(), Arc::clone(&self.budget));
+        budget.is_counting.store(true, Relaxed);
+        let thread = thread::Builder::new().name("job-logs".to_owned());
+        if let Err(error) = thread.spawn(move || run(LogFiles::open(directory), &requests, &budget))
+        {
+            tracing::warn!(%error, "this server can't store the output of jobs");
+            self.budget.is_counting.store(false, Relaxed);
+        }
+    }
+
+    /// Whether this node stores no output.
+    pub(crate) fn is_off(&self) -> bool {
+        self.budget.bytes_max == 0
+    }
+
+    /// Sets the function that says whether a job is failed or unfinished.
+    pub(crate) fn evict_last(
+        &self,
+        is_needed: impl Fn(&LogHeader) -> bool + Send + Sync + 'static,
+    ) {
+        _ = self.budget.is_needed.set(Box::new(is_needed));
+    }
+
+    /// The space that the files take, bytes. Does no IO.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.budget.bytes.load(Relaxed)
+    }
+
+    /// Whether the store is known to have no files. Does no IO.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.budget.is_counting.load(Relaxed) && self.files() == 0
+    }
+
+    /// The number of files. Does no IO.
+    pub(crate) fn files(&self) -> u64 {
+        self.budget.files.load(Relaxed)
+    }
+
+    /// Limits the files to this many bytes and this number in all. The excess is deleted soon. Does no IO.
+    pub(crate) fn allow(&self, bytes: u64, files: u64) {
+        self.budget.allowed_bytes.store(bytes.min(self.budget.bytes_max), Relaxed);
+        self.budget.allowed_files.store(files.min(FILES_MAX), Relaxed);
+        if self.disk_bytes() > bytes || self.files() > files {
+            drop(self.requests.try_send(None));
+        }
+    }
+
+    /// Handles a request. `None` if the store is too busy, or has failed. The caller must set a deadline.
+    pub(crate) async fn call(&self, request: LogRequest) -> Option<LogResponse> {
+        let permit = match &request {
+            LogRequest::List(_) if self.is_off() => return Some(LogResponse::Listed(Vec::new())),
+            LogRequest::Delete(_) if self.is_off() => return Some(LogResponse::Deleted),
+            LogRequest::Write(writes) => {
+                let bytes = writes.iter().map(LogWrite::cost_bytes).sum::<u64>().try_into().ok()?;
+                Arc::clone(&self.queued_bytes).try_acquire_many_owned(bytes).ok()?
+            }
+            _ => Arc::clone(&self.reads).acquire_owned().await.ok()?,
+        };
+        let (reply, response) = oneshot::channel();
+        self.requests.try_send(Some(QueuedRequest { request, reply, _permit: permit })).ok()?;
+        response.await.ok()
+    }
+}
+
+impl Budget {
+    fn limit(&self) -> Usage {
+        Usage { bytes: self.allowed_bytes.load(Relaxed), files: self.allowed_files.load(Relaxed) }
+    }
+}
+
+impl fmt::Debug for Budget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Budget").field("limit", &self.limit()).finish_non_exhaustive()
+    }
+}
+
+/// Handles requests and evicts, until the store is dropped.
+fn run(mut files: LogFiles, requests: &Receiver<Option<QueuedRequest>>, budget: &Budget) {
+    let is_needed = |header: &LogHeader| budget.is_needed.get().is_some_and(|it| it(header));
+    let mut checked_at = Instant::now();
+    loop {
+        let limit = budget.limit();
+        if files.usage().exceeds(limit) && checked_at.elapsed() >= RECHECK_AFTER {
+            files.recheck_needs();
+            checked_at = Instant::now();
+        }
+        let has_more = files.evict(limit, &is_needed);
+        budget.bytes.store(files.usage().bytes, Relaxed);
+        budget.files.store(files.usage().files, Relaxed);
+        budget.is_counting.store(false, Relaxed);
+        match requests.recv_timeout(if has_more { Duration::ZERO } else { CHECK_INTERVAL }) {
+            Ok(Some(QueuedRequest { request, reply, _permit })) => {
+                let is_read = matches!(request, LogRequest::List(_) | LogRequest::Read(..));
+                if !(is_read && reply.is_closed())
+                    && let Some(response) = files.respond(request, budget.limit())
+                {
+                    drop(reply.send(response));
+                }
+            }
+            Ok(None) | Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
