@@ -113,7 +113,7 @@ pub(super) enum Command {
     Count(count::CountArgs),
     /// Show the errors of failed jobs, the most frequent first.
     Errors(errors::ErrorsArgs),
-    /// Show the latest output of a job's command.
+    /// Show or follow a job's output.
     Logs(logs::LogsArgs),
     /// Manage cron and interval schedules: set, list, next, pause, run, …
     Schedule(schedule::ScheduleArgs),

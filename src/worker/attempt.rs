@@ -23,13 +23,14 @@ use super::{
     command_worker::{JobHandler, Observer, WorkerEvent, WorkerOptions},
     live_output,
     local_failure::{LocalFailure, ReleasedJobHistory},
+    logs::{JobLogs, LogSource},
     output::{self, Inspector, SharedStdoutStderr, SharedWriter, StdoutCapture, Tee},
     post::Endpoint,
     program::StartError,
     reply::PostOutcome,
     result::ScanResult,
     secrets::{Secrets, StreamMasker},
-    settlement::{Settlement, last_moment},
+    settlement::{Diagnostics, Settlement, last_moment},
     terminal::OutputTail,
 };
 use crate::{
@@ -80,6 +81,8 @@ pub(super) struct AttemptContext {
     pub(super) work: Arc<GrantedWork>,
     pub(super) lease: Lease,
     pub(super) outputs: SharedStdoutStderr,
+    /// `None` if the worker sends no output.
+    pub(super) logs: Option<JobLogs>,
     pub(super) record: Arc<ReleasedJobHistory>,
     pub(super) breaker: SharedBreaker,
     /// The session for claiming the next job when this job ends; `None` while the worker must not, or claims by itself.
@@ -186,11 +189,13 @@ impl AttemptContext {
             self.work.payload.clone(),
             &self.outputs,
             &self.options.secrets,
+            self.logs.as_ref().map(|logs| logs.begin(&self.work, &self.options.secrets)),
         );
         let say_so = async {
             // A heartbeat says the same, so a lost `start` does no harm.
             drop(self.client.start(self.work.work_id.clone(), self.work.token).await);
-            live_output::report(&self.client, &self.work, &self.lease, || streams.output()).await;
+            let output = || self.options.secrets.masked(&streams.output());
+            live_output::report(&self.client, &self.work, &self.lease, output).await;
         };
         let ended = tokio::select! {
             biased;
@@ -300,6 +305,8 @@ impl AttemptContext {
         let both = Arc::clone(&streams.both);
         let (found, output, complaint) = streams.end().await;
         let log = both.lock().expect("nothing panics while it is locked").end();
+        let [output, complaint, log] =
+            [output, complaint, log].map(|text| self.options.secrets.masked(&text));
         let payload = self.work.payload.get();
         let local_failure = LocalFailure::of_end(status, &complaint, arguments, payload);
         if let Some(local_failure) = local_failure
@@ -308,6 +315,11 @@ impl AttemptContext {
             return self.release(local_failure, false).await;
         }
         self.record.note_work();
+        // The error has only stderr, or else stdout.
+        if !(status.success() || output.is_empty() || complaint.is_empty()) {
+            let remark = Diagnostics::of_log(&log);
+            drop(timeout(OUTPUT_TIMEOUT, remark.leave(&self.client, &self.work)).await);
+        }
         self.settle_and_claim(Settlement::of(status, found, [&output, &complaint, &log])).await
     }
 
@@ -391,7 +403,9 @@ impl StdioTasks {
         payload: Box<RawValue>,
         outputs: &SharedStdoutStderr,
         secrets: &Secrets,
+        logs: Option<[LogSource; 2]>,
     ) -> Self {
+        let [stdout_log, stderr_log] = logs.map_or([None, None], |logs| logs.map(Some));
         let (mut stdin, stdout, stderr) = child.pipes().expect("they were asked for");
         let both = Arc::new(Mutex::new(output::tail()));
         let (printed, tail) = (StdoutCapture::new(), output::tail());
@@ -403,13 +417,13 @@ impl StdioTasks {
             stdout: OutputStream::pass(
                 stdout,
                 &outputs.stdout,
-                Tee { inspector: printed, both: both.clone() },
+                Tee { inspector: printed, both: both.clone(), log: stdout_log },
                 secrets.mask(),
             ),
             stderr: OutputStream::pass(
                 stderr,
                 &outputs.stderr,
-                Tee { inspector: tail, both: both.clone() },
+                Tee { inspector: tail, both: both.clone(), log: stderr_log },
                 secrets.mask(),
             ),
             both,

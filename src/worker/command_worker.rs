@@ -20,6 +20,7 @@ use super::{
     backoff::LocalFailureBackoff,
     breaker::{ClaimLimits, PROBE_INTERVAL},
     local_failure::{LocalFailure, ReleasedJobHistory},
+    logs::{JobLogs, LogSender},
     output::SharedStdoutStderr,
     post::Endpoint,
     secrets::Secrets,
@@ -77,6 +78,8 @@ pub struct WorkerOptions {
     pub servers: Vec<(&'static str, String)>,
     /// The secrets to mask in the output of commands.
     pub secrets: Secrets,
+    /// Whether to send the output of commands to the servers.
+    pub sends_logs: bool,
     /// The command or the endpoint that does the jobs.
     pub handler: JobHandler,
 }
@@ -228,6 +231,7 @@ pub struct CommandWorker {
     options: Arc<WorkerOptions>,
     observer: Arc<dyn Observer>,
     outputs: SharedStdoutStderr,
+    logs: Option<JobLogs>,
     record: Arc<ReleasedJobHistory>,
     backoff: LocalFailureBackoff,
     breaker: SharedBreaker,
@@ -289,6 +293,7 @@ impl CommandWorker {
             options: Arc::new(options),
             observer,
             outputs: SharedStdoutStderr::of_process(),
+            logs: None,
             record: Arc::default(),
             backoff: LocalFailureBackoff::new(warm_up),
             is_watched,
@@ -323,6 +328,8 @@ impl CommandWorker {
         mut orders: mpsc::Receiver<ShutdownMode>,
     ) -> Result<(), WorkerError> {
         let mut ended_by = None;
+        let log_sender = self.options.sends_logs.then(|| LogSender::start(self.client.clone()));
+        self.logs = log_sender.as_ref().map(LogSender::logs);
         while !self.is_ending() || !self.attempts.is_empty() || !self.releasing.is_empty() {
             self.claim_if_due();
             let is_draining = self.is_ending() || self.is_drained;
@@ -364,6 +371,9 @@ impl CommandWorker {
                 }
                 () = until(wake_at.into_iter().flatten().min()) => {}
             }
+        }
+        if let Some(log_sender) = log_sender {
+            log_sender.close().await;
         }
         ended_by.map_or(Ok(()), Err)
     }
@@ -517,6 +527,7 @@ impl CommandWorker {
             lease: self.leases.hold(&work),
             work,
             outputs: self.outputs.clone(),
+            logs: self.logs.clone(),
             record: Arc::clone(&self.record),
             next_session: self.next_session.subscribe(),
             is_draining: self.is_draining.subscribe(),
@@ -655,6 +666,7 @@ mod tests {
             drain: Duration::ZERO,
             servers: vec![],
             secrets: Secrets::default(),
+            sends_logs: false,
             handler,
         };
         CommandWorker::new(client, options, Arc::new(NoopObserver), watch::channel(false).1)

@@ -1,4 +1,4 @@
-//! Stores the end of a running command's output in its job, where `queue logs` finds it.
+//! Stores the end of a running command's output in its job, for readers that find no stored logs.
 
 use std::{future::pending, time::Duration};
 

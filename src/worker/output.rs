@@ -8,6 +8,7 @@ use tokio::{
 };
 
 use super::{
+    logs::LogSource,
     result::{ResultScanner, ScanResult},
     secrets::StreamMasker,
     terminal::{LineFilter, OutputTail},
@@ -90,17 +91,20 @@ impl Inspector for OutputTail {
 }
 
 /// Inspects a stream, and adds it to `both`, which has the output of stdout and stderr in the order in which it
-/// arrived.
-#[derive(Debug)]
+/// arrived, and to the job's log.
 pub(super) struct Tee<L> {
     pub(super) inspector: L,
     pub(super) both: Arc<Mutex<OutputTail>>,
+    pub(super) log: Option<LogSource>,
 }
 
 impl<L: Inspector> Inspector for Tee<L> {
     fn inspect(&mut self, printed: &[u8], shown: &[u8]) {
         self.inspector.inspect(printed, shown);
         self.both.lock().expect("nothing panics while it is locked").take(shown);
+        if let Some(log) = &self.log {
+            log.take(shown);
+        }
     }
 }
 

@@ -239,9 +239,18 @@ fn lacks_scope(error: &ClientError) -> bool {
 }
 
 impl Diagnostics {
+    /// Only the end of stdout and stderr together.
+    pub(super) fn of_log(log: &str) -> Self {
+        Self { log: end_of(log, LOG_BYTES_MAX).to_owned(), ..Self::default() }
+    }
+
     /// Stores the remark as the job's last progress, unless the command has reported its own progress. If the token
     /// doesn't allow to find that out, only a remark with a note is stored: it reports a lost result.
-    async fn leave(&self, client: &Client, work: &GrantedWork) -> Result<(), ClientError> {
+    pub(super) async fn leave(
+        &self,
+        client: &Client,
+        work: &GrantedWork,
+    ) -> Result<(), ClientError> {
         let Some(progress) = self.as_progress() else { return Ok(()) };
         let is_stored = match is_free(client, work).await {
             Err(error) if lacks_scope(&error) => self.note.is_some(),

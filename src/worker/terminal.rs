@@ -215,9 +215,85 @@ impl LineFilter {
     }
 }
 
+/// Turns output into plain text that only grows, so that it can be sent while a line is unfinished. A line that is redrawn, such
+/// as a progress bar, appears once for each [`PlainText::flush`].
+#[derive(Debug, Default)]
+pub struct PlainText {
+    escape_position: EscapeParseState,
+    line: Line,
+    /// The state of the unfinished line that was passed on last.
+    passed: Vec<u8>,
+}
+
+impl PlainText {
+    /// A longer line can no longer be redrawn as a whole, bytes.
+    const LINE_BYTES_MAX: usize = 64 << 10;
+
+    /// Takes a piece of output, and returns the lines that it finishes.
+    pub fn take(&mut self, piece: &[u8]) -> String {
+        let (mut text, mut escape_position) = (String::new(), self.escape_position);
+        escape_position.read(piece, |step| {
+            self.line.take(&step);
+            if matches!(step, Action::NewLine) {
+                self.pass(self.line.bytes.len(), &mut text);
+                text.push('\n');
+                self.line.bytes.clear();
+                self.passed.clear();
+            } else if self.line.bytes.len() > Self::LINE_BYTES_MAX {
+                text.push_str(&self.flush());
+                self.line.bytes.drain(..self.passed.len());
+                self.passed.clear();
+            }
+        });
+        self.escape_position = escape_position;
+        text
+    }
+
+    /// Returns what is new in the unfinished line, up to its last complete character.
+    pub fn flush(&mut self) -> String {
+        let incomplete = self.line.bytes.utf8_chunks().last().map_or(0, |it| it.invalid().len());
+        let (length, mut text) = (self.line.bytes.len() - incomplete, String::new());
+        self.pass(length, &mut text);
+        self.passed = self.line.bytes[..length].to_vec();
+        text
+    }
+
+    /// Returns the rest at the end of the output.
+    pub fn end(self) -> String {
+        let mut text = String::new();
+        self.pass(self.line.bytes.len(), &mut text);
+        text
+    }
+
+    /// Appends what the first `length` bytes of the line add to its last state. If they replace it, they get a new line.
+    fn pass(&self, length: usize, text: &mut String) {
+        let line = &self.line.bytes[..length];
+        let new = line.strip_prefix(&self.passed[..]).unwrap_or_else(|| {
+            text.push('\n');
+            line
+        });
+        text.push_str(&String::from_utf8_lossy(new));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plain_text_has_a_progress_bar_once_per_flush_and_whole_characters() {
+        let long = "é".repeat(100_000);
+        for (pieces, expected) in [
+            (vec![&b"1%\r2%"[..], b"", b"\r3%\r4%", b"\r\n"], "2%\n4%\n"),
+            (vec![b"wait.", b".", b" \x1b[3", b"2mok\x1b[0m\n"], "wait.. ok\n"),
+            (vec![b"Jos\xc3", b"\xa9 \xff", b"!\xf0"], "Jos\u{e9} \u{fffd}!\u{fffd}"),
+            (long.as_bytes().chunks(70_001).collect(), &long),
+        ] {
+            let mut filter = PlainText::default();
+            let text: String = pieces.iter().map(|it| filter.take(it) + &filter.flush()).collect();
+            assert_eq!(text + &filter.end(), expected);
+        }
+    }
 
     #[test]
     fn output_is_as_a_terminal_shows_it() {

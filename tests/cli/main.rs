@@ -22,6 +22,7 @@ mod history;
 mod import;
 mod isolation;
 mod logging;
+mod logs;
 mod many;
 mod members;
 mod operate;

@@ -1,29 +1,45 @@
-//! `queue logs`: shows the latest output of a job's command.
+//! `queue logs`: shows or deletes a job's output.
+
+mod printer;
+mod progress;
+mod reader;
 
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout};
 
+use self::{printer::LogPrinter, progress::ProgressOutput, reader::LogReader};
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{CommandOutput, Table, cannot_print, print, print_stderr, readable},
+        output::report::{CommandOutput, Table, print_stderr, readable},
         session::Session,
     },
-    client::is_terminal,
-    queue::JobId,
-    wire::Job,
+    client::{ClientError, is_terminal},
+    queue::{JobId, JobState},
+    wire::{Code, GetResponse},
 };
 
-/// How long each call waits for the job's end before the output is updated.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between two reads while a job runs, and while the output of an ended attempt is arriving.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
+const ARRIVAL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long `--follow` goes on trying after a call has failed.
+const OUTAGE_TIMEOUT: Duration = Duration::from_mins(2);
+/// How long output that needs no leader waits for the job's error, which needs one.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 const NOTES: &str = "\
-While a command runs, `queue worker` saves its last lines in the job at least every 10 s, unless
-the command reports its own progress. The complete output is in the worker's log.";
+Examples:
+  queue logs train-7 -f
+  queue logs train-7 --last --tail 200
 
-/// Show the latest output of a job's command.
+`queue worker` sends its commands' output every second, and tasks send theirs with `job.log`.
+An attempt keeps its first 1 MiB and its last 15 MiB. The output goes to stdout. The header of
+each attempt, the marks of missing parts and a failed job's error go to stderr.";
+
+/// Show a job's output, of all its attempts.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub(crate) struct LogsArgs {
@@ -33,86 +49,196 @@ pub(crate) struct LogsArgs {
     /// Follow the output until the job has ended; exit code 7 if it didn't complete.
     #[arg(short, long)]
     follow: bool,
+    /// Begin with the latest attempt.
+    #[arg(long)]
+    last: bool,
+    /// Begin with the last N lines.
+    #[arg(long, value_name = "N")]
+    tail: Option<usize>,
+    /// Delete the output on all servers; exit code 5 if one of them didn't respond.
+    #[arg(long, conflicts_with_all = ["follow", "last", "tail"])]
+    delete: bool,
 }
 
 impl LogsArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let is_json = session.style.is_json();
-        let mut shown = String::new();
-        let mut wait = Duration::ZERO;
+        if self.delete {
+            return self.delete(session).await;
+        }
+        let (client, id) = (&session.client, &self.work_id);
+        let mut printer = LogPrinter::new(session.style.is_json());
+        let mut progress = ProgressOutput::new(self.tail);
+        let mut reader = match LogReader::open(client, &self).await {
+            Ok(reader) => Some(reader),
+            Err(error) if has_no_logs(&error) => None,
+            Err(error) => return Err(error.into()),
+        };
+        // The job is read before the output, so that no output from before its end is missed.
+        let mut job = None;
         loop {
-            let response = session.client.get(&self.work_id, wait).await?;
-            let job = response.value.job;
-            let output = readable(&output(&job).unwrap_or_default());
-            let has_ended = is_terminal(job.state);
-            if !is_json {
-                print(&new_lines(&shown, &output)).map_err(|error| cannot_print(&error))?;
+            let is_arriving = match &mut reader {
+                Some(reader) => reader.read(&mut printer).await?,
+                None => false,
+            };
+            if printer.is_closed() {
+                return Ok(Exit::OK);
             }
-            if self.follow && !has_ended {
-                (shown, wait) = (output, POLL_INTERVAL);
+            let has_ended = job.as_ref().is_some_and(|it: &Option<GetResponse>| {
+                it.as_ref().is_none_or(|it| is_terminal(it.job.state))
+            });
+            if is_arriving {
+                sleep(ARRIVAL_INTERVAL).await;
                 continue;
             }
-            if output.is_empty() && !is_json {
-                print_stderr("the job has no saved output\n");
+            if has_ended {
+                break;
             }
-            let exit = if self.follow { Exit::of_job(&job) } else { Exit::OK };
-            let body = json!({"work_id": job.work_id, "state": job.state, "output": output, "rev": response.value.rev});
+            let has_output = reader.as_ref().is_some_and(LogReader::has_output);
+            let runs = reader.as_ref().is_some_and(LogReader::is_unfinished);
+            // With stored output, an unfinished job needs no leader.
+            if has_output && runs {
+                if !self.follow {
+                    break;
+                }
+                sleep(FOLLOW_INTERVAL).await;
+                continue;
+            }
+            let wait = if self.follow && job.is_some() { FOLLOW_INTERVAL } else { Duration::ZERO };
+            let get = outlasting_outages(self.follow, || client.get(id, wait));
+            let is_optional = reader.is_some() && !self.follow;
+            let response =
+                if is_optional { timeout(LEADER_TIMEOUT, get).await.ok() } else { Some(get.await) };
+            let current = match response {
+                Some(Ok(response)) => Some(response.value),
+                Some(Err(ClientError::Api(it))) if is_optional && it.code == Code::NotFound => None,
+                Some(Err(error)) if !(is_optional && error.may_be_answered_yet()) => {
+                    printer.end_line()?;
+                    return Err(error.into());
+                }
+                _ => {
+                    printer.end_line()?;
+                    printer.note(
+                        "warning: no leader responds; the job's error and progress are missing",
+                    );
+                    None
+                }
+            };
+            if let Some(current) = current
+                .as_ref()
+                .filter(|it| self.follow && !has_output && !is_terminal(it.job.state))
+            {
+                printer.fallback(&progress.while_running(&current.job, reader.is_some()))?;
+            }
+            job = Some(current);
+            if !self.follow {
+                break;
+            }
+        }
+        self.end(session, printer, &mut progress, reader.as_ref(), job.flatten().as_ref())
+    }
+
+    fn end(
+        &self,
+        session: &Session,
+        mut printer: LogPrinter,
+        progress: &mut ProgressOutput,
+        reader: Option<&LogReader<'_>>,
+        response: Option<&GetResponse>,
+    ) -> Result<Exit, Failure> {
+        let (job, has_output) =
+            (response.map(|it| &it.job), reader.is_some_and(LogReader::has_output));
+        let error = job.filter(|job| is_terminal(job.state)).and_then(|job| job.error.as_deref());
+        printer.end_line()?;
+        match (job, error) {
+            (Some(job), _) if !has_output => printer.fallback(&progress.rest(job))?,
+            (Some(job), Some(error)) if job.state != JobState::Completed => {
+                printer.note(&format!("error: {}", progress::summary(error, printer.recent())));
+            }
+            _ => {}
+        }
+        let listing = reader.map(LogReader::listing);
+        let unreachable = listing.map_or(&[][..], |it| &it.unreachable);
+        if !unreachable.is_empty() {
+            let servers = readable(&unreachable.join(", "));
+            printer.note(&format!(
+                "warning: no response from {servers}; output that no other server has is missing"
+            ));
+        }
+        if printer.is_empty() && !has_output {
+            printer.note("the job has no saved output");
+        }
+        let exit = job.filter(|_| self.follow).map_or(Exit::OK, Exit::of_job);
+        let Some((output, gaps)) = printer.into_collected() else { return Ok(exit) };
+        let body = json!({
+            "work_id": self.work_id,
+            "state": job.map(|job| job.state).or(listing.and_then(|it| it.state)),
+            "output": output.trim_end_matches('\n'),
+            "error": error,
+            "attempts": listing.map_or(&[][..], |it| &it.attempts),
+            "gaps": gaps,
+            "unreachable": unreachable,
+            "rev": response.map(|it| it.rev).max(listing.map(|it| it.rev)),
+        });
+        let report = CommandOutput {
+            json: body.to_string().into(),
+            items: None,
+            plain: vec![],
+            table: Table::default(),
+        };
+        session.end(&report, exit)
+    }
+
+    async fn delete(self, session: &Session) -> Result<Exit, Failure> {
+        let response = session.client.delete_logs(&self.work_id).await?;
+        let unreachable = response.value.unreachable;
+        let exit = if unreachable.is_empty() { Exit::OK } else { Exit::UNAVAILABLE };
+        if session.style.is_json() {
             let report = CommandOutput {
-                json: body.to_string().into(),
+                json: response.body,
                 items: None,
                 plain: vec![],
                 table: Table::default(),
             };
-            return if is_json { session.end(&report, exit) } else { Ok(exit) };
+            return session.end(&report, exit);
         }
+        let id = &self.work_id;
+        print_stderr(&match &unreachable[..] {
+            [] => format!(
+                "deleted the output of job {id}; its progress and errors may still have the last lines\n"
+            ),
+            servers => format!(
+                "deleted the output of job {id}, except on {}; repeat this when all servers respond\n",
+                readable(&servers.join(", "))
+            ),
+        });
+        Ok(exit)
     }
 }
 
-/// Returns the latest output of the job's command: from its progress while it runs, and from its error after it
-/// failed.
-fn output(job: &Job) -> Option<String> {
-    let progress = job.progress.as_deref();
-    let said = progress.and_then(|said| serde_json::from_str::<Value>(said.get()).ok());
-    let text = |name: &str| Some(said.as_ref()?.get(name)?.as_str()?.to_owned());
-    let said = text("log").or_else(|| text("output"));
-    let error = job.error.clone().filter(|_| is_terminal(job.state));
-    error.or(said)
+/// Whether no output is stored: the log version is too old, or a server knows neither the route nor a job outside the history.
+fn has_no_logs(error: &ClientError) -> bool {
+    matches!(error, ClientError::Api(error) if [Code::WrongState, Code::NotFound].contains(&error.code))
 }
 
-/// Returns the new part of `output`. Its beginning may already be cut off, so `shown` is matched by its end.
-fn new_lines(shown: &str, output: &str) -> String {
-    let starts = shown.char_indices().map(|(at, _)| at);
-    let known = starts.map(|at| &shown[at..]).find(|rest| output.starts_with(rest));
-    let new = &output[known.map_or(0, str::len)..];
-    let new = if known.is_some() { new.trim_start_matches('\n') } else { new };
-    if new.is_empty() { String::new() } else { format!("{}\n", new.trim_end_matches('\n')) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_what_is_new_is_printed() {
-        for (shown, output, expected) in [
-            ("", "a\nb", "a\nb\n"),
-            ("a\nb", "a\nb", ""),
-            ("a\nb", "a\nb\nc", "c\n"),
-            ("a\nb\nc", "b\nc\nd", "d\n"),
-            ("a\nb", "y\nz", "y\nz\n"),
-            ("", "", ""),
-        ] {
-            assert_eq!(new_lines(shown, output), expected, "{shown:?} {output:?}");
+/// Makes a call. For a reader that `follows`, repeats it while the cluster is unavailable, up to [`OUTAGE_TIMEOUT`].
+async fn outlasting_outages<T, F: Future<Output = Result<T, ClientError>>>(
+    follows: bool,
+    call: impl Fn() -> F,
+) -> Result<T, ClientError> {
+    let mut deadline = None;
+    loop {
+        match call().await {
+            Err(error) if follows && error.may_be_answered_yet() => {
+                let deadline = *deadline.get_or_insert_with(|| {
+                    print_stderr("warning: the cluster doesn't respond; trying for two minutes\n");
+                    Instant::now() + OUTAGE_TIMEOUT
+                });
+                if Instant::now() >= deadline {
+                    return Err(error);
+                }
+                sleep(FOLLOW_INTERVAL).await;
+            }
+            result => return result,
         }
-    }
-
-    #[test]
-    fn the_output_is_what_the_worker_said_and_of_a_failed_job_its_error() {
-        let job = |text: &str| serde_json::from_str::<Job>(text).unwrap();
-        let runs = r#"{"work_id":"a","state":"running","progress":{"log":"x","output":"y"},"error":"of the first attempt"}"#;
-        assert_eq!(output(&job(runs)).as_deref(), Some("x"));
-        let failed = r#"{"work_id":"a","state":"failed","progress":{"output":"x"},"error":"boom"}"#;
-        assert_eq!(output(&job(failed)).as_deref(), Some("boom"));
-        assert_eq!(output(&job(r#"{"work_id":"a","state":"running","progress":7}"#)), None);
     }
 }

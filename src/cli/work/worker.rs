@@ -57,6 +57,7 @@ The job's result is the command's stdout if that is JSON, or else its last line 
 exit status other than 0 fails the attempt, with the end of stderr as the error. If the job is
 cancelled or its lease lost, the command and its child processes are stopped. If this machine
 can't run a job, another worker gets it, and the attempt isn't counted.
+The servers keep the command's stdout and stderr: see `queue logs`.
 A script can resume: see `queue step`, `queue checkpoint`, `queue sleep` and `queue wait-for`.
 
 With --post, the URL gets each job as JSON. A status of 2xx completes the job, with a JSON body as
@@ -108,6 +109,9 @@ pub(crate) struct WorkerArgs {
     /// Set the rank, from 0 to 100; when several workers wait, the highest rank gets a job first [default: 0].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=100))]
     rank: Option<u8>,
+    /// Don't send the commands' stdout and stderr to the servers. `queue logs` then shows only their last 2 KiB.
+    #[arg(long)]
+    no_logs: bool,
     #[command(flatten)]
     post: PostArgs,
     #[command(flatten)]
@@ -241,6 +245,7 @@ impl WorkerArgs {
             drain: self.drain,
             servers: session::for_commands(config, &session.credentials),
             secrets,
+            sends_logs: !self.no_logs && matches!(handler, JobHandler::Command { .. }),
             handler,
         })
     }

@@ -1,0 +1,226 @@
+//! The output of commands: `queue worker` sends it, and `queue logs` shows it.
+
+use std::{fmt::Write as _, fs, process::Stdio};
+
+use quorate::{
+    client::{Client, Options},
+    wire::{LogItem, WriteLogsRequest},
+};
+use serde_json::Value;
+
+use crate::{
+    clients::user_and_server,
+    closed::ClosedServer,
+    harness::{CommandOutput, Server, TIMEOUT, User, finish, two_ports, until},
+    worker::WorkerProcess,
+};
+
+fn worker(user: &User, flags: &[&str], script: &str) -> WorkerProcess {
+    let words =
+        [&["worker", "--no-gossip", "--worker", "w"], flags, &["--", "sh", "-c", script]].concat();
+    let child = user.command(&words).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    WorkerProcess { child: Some(child.unwrap()) }
+}
+
+fn queue(user: &User, line: &str) -> CommandOutput {
+    user.queue(&line.split(' ').collect::<Vec<_>>())
+}
+
+#[track_caller]
+fn until_logged(user: &User, text: &str) {
+    assert!(until(TIMEOUT, || queue(user, "logs j").stdout.contains(text)), "no {text}");
+}
+
+fn numbers(last: u32) -> String {
+    (1..=last).fold(String::new(), |mut text, number| {
+        writeln!(text, "{number}").unwrap();
+        text
+    })
+}
+
+#[test]
+fn all_attempts_are_followed_whole_and_only_the_output_goes_to_stdout() {
+    let (user, _server) = user_and_server();
+    queue(&user, "add --id j --max-attempts 2").with_code(0);
+    let follower = user.command(&["logs", "j", "-f"]).spawn().unwrap();
+    let _worker = worker(&user, &[], "{ seq 5000; printf 'cause %s' $QUEUE_ATTEMPT; } >&2; exit 3");
+    let attempts = [1, 2].map(|attempt| format!("{}cause {attempt}\n", numbers(5000)));
+    let followed = finish(follower);
+    assert_eq!(
+        (followed.code, &followed.stdout),
+        (Some(7), &attempts.concat()),
+        "{}",
+        followed.stderr
+    );
+
+    let all = queue(&user, "logs j");
+    assert_eq!((all.code, &all.stdout), (Some(0), &followed.stdout));
+    let notes: Vec<&str> = all.stderr.lines().collect();
+    assert!(
+        notes[1].starts_with("--- attempt 2 on w (token ") && notes[1].ends_with("): failed"),
+        "{notes:?}"
+    );
+    assert_eq!(notes[2..], ["error: cause 2 (the command ended with exit status: 3)"]);
+    assert_eq!(queue(&user, "logs j --last").stdout, attempts[1]);
+    assert_eq!(queue(&user, "logs j --tail 2").stdout, "5000\ncause 2\n");
+    assert_eq!(queue(&user, "logs j --tail 5002").stdout, format!("cause 1\n{}", attempts[1]));
+    assert_eq!(queue(&user, "logs j --last --tail 9999").stdout, attempts[1]);
+    assert_eq!(queue(&user, "logs j --tail 0").stdout, "");
+    let json: Value = serde_json::from_str(&queue(&user, "logs j -o json").with_code(0)).unwrap();
+    assert_eq!(
+        (json["output"].as_str(), &json["attempts"][1]["end"]),
+        (Some(all.stdout.trim_end()), &"failed".into())
+    );
+
+    queue(&user, "logs j --delete").with_code(0);
+    assert!(!queue(&user, "logs j").stdout.starts_with("1\n"));
+    queue(&user, "logs none").complaint(3);
+}
+
+#[test]
+fn a_flood_keeps_its_last_line_and_its_gap_is_marked_even_if_the_worker_exits() {
+    let (user, _server) = user_and_server();
+    queue(&user, "add --id j --max-attempts 1").with_code(0);
+    let script = "echo first; until [ -e go ]; do sleep 0.05; done; seq -f %099g 60000; echo the cause; kill $PPID; exit 1";
+    let mut worker = worker(&user, &[], script);
+    until_logged(&user, "first");
+    user.write("go", "");
+    finish(worker.child.take().unwrap()).with_code(0);
+    let logs = queue(&user, "logs j");
+    assert!(logs.stdout.starts_with("first\n") && logs.stdout.ends_with("060000\nthe cause\n"));
+    assert!(logs.stderr.contains("B missing …\n"), "{}", logs.stderr);
+    assert_eq!(queue(&user, "logs j --tail 1").stdout, "the cause\n");
+}
+
+#[test]
+fn a_killed_worker_leaves_its_output_and_a_progress_bar_its_last_state() {
+    let (user, _server) = user_and_server();
+    queue(&user, "add --id j --lease 1s").with_code(0);
+    let worker = worker(
+        &user,
+        &[],
+        "printf 'one\\n1%%\\r2%%\\r3%%'; while kill -0 $PPID; do sleep 0.05; done",
+    );
+    until_logged(&user, "3%");
+    drop(worker);
+    let _next = self::worker(&user, &[], "echo two");
+    assert_eq!(queue(&user, "logs j -f").with_code(0), "one\n3%\ntwo");
+}
+
+#[test]
+fn output_waits_in_the_worker_while_no_server_responds() {
+    let (mut user, port) = (User::new(), two_ports());
+    let server = Server::start_at(&user, &user.path("data"), port);
+    user.set("QUEUE_ADDR", &server.address);
+    queue(&user, "add --id j --lease 5m").with_code(0);
+    let _worker = worker(
+        &user,
+        &[],
+        "echo before; until [ -e go ]; do sleep 0.05; done; seq 100000; touch done",
+    );
+    until_logged(&user, "before");
+    drop(server);
+    user.write("go", "");
+    assert!(until(TIMEOUT, || user.path("done").exists()), "the command isn't blocked");
+    let _server = Server::start_at(&user, &user.path("data"), port);
+    until_logged(&user, &format!("before\n{}", numbers(100_000)));
+}
+
+#[test]
+fn without_logs_the_last_lines_and_the_error_are_shown() {
+    for (is_upgrade_held, flags) in [("false", &["--no-logs"][..]), ("true", &[])] {
+        let mut user = User::new();
+        user.set("QUEUE_HOLD_UPGRADE", is_upgrade_held);
+        let server = Server::start(&user, &user.path("data"));
+        user.set("QUEUE_ADDR", &server.address);
+        queue(&user, "add --id j --max-attempts 1").with_code(0);
+        let _worker = worker(
+            &user,
+            flags,
+            "echo early; until [ -e go ]; do sleep 0.05; done; echo late; echo boom >&2; exit 1",
+        );
+        until_logged(&user, "early");
+        user.write("go", "");
+        let printed = queue(&user, "logs j -f").with_code(7);
+        assert!(
+            ["late", "boom", "exit status: 1"].iter().all(|it| printed.contains(it)),
+            "{printed}"
+        );
+        assert!(!user.path("data/logs").exists());
+    }
+}
+
+#[test]
+fn stored_output_cannot_control_the_terminal() {
+    let (user, server) = user_and_server();
+    queue(&user, "add --id ..").with_code(0);
+    let work: Value =
+        serde_json::from_str(&queue(&user, "claim --worker w -o json").with_code(0)).unwrap();
+    let text = "\x1b]0;title\x07\x1b[2Ja\u{9b}2J\x1b[1000B\x00b\n\x1b";
+    let token = serde_json::from_value(work["work"]["token"].clone()).unwrap();
+    let item = LogItem {
+        work_id: "..".parse().unwrap(),
+        token,
+        offset: 0,
+        text: text.into(),
+        last: false,
+    };
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let addresses = vec![server.address.parse().unwrap()];
+        let client = Client::new(Options {
+            addresses,
+            timeout: TIMEOUT,
+            patience: TIMEOUT,
+            access_token: None,
+        });
+        client.write_logs(&WriteLogsRequest { items: vec![item] }).await.unwrap();
+    });
+    until_shown(&user, "a\u{fffd}2Jb\n");
+    assert_eq!(fs::read_dir(user.path("data/logs")).unwrap().count(), 1);
+}
+
+#[track_caller]
+fn until_shown(user: &User, text: &str) {
+    assert!(
+        until(TIMEOUT, || queue(user, "logs ..").stdout == text),
+        "{:?}",
+        queue(user, "logs ..")
+    );
+}
+
+#[test]
+fn an_access_token_is_masked_across_two_pieces() {
+    let (user, server) = ClosedServer::start();
+    queue(&user, "add --id j").with_code(0);
+    let (start, end) = server.token.split_at(server.token.len() / 3);
+    let script =
+        format!("printf 'seen %s' {start}; until [ -e go ]; do sleep 0.05; done; echo {end}");
+    let _worker = worker(&user, &[], &script);
+    until_logged(&user, "seen");
+    user.write("go", "");
+    assert_eq!(queue(&user, "logs j -f").with_code(0), "seen q1_***");
+}
+
+#[test]
+fn a_secret_that_colours_split_is_masked_in_the_error_too() {
+    let (user, server) = ClosedServer::start();
+    queue(&user, "add --id j --max-attempts 1").with_code(0);
+    let (start, end) = server.token.split_at(server.token.len() - 8);
+    let line = format!("printf 'seen {start}\\033[31m{end}\\n'");
+    let _worker = worker(&user, &[], &format!("{line}; {line} >&2; exit 1"));
+    queue(&user, "logs j -f").with_code(7);
+    for command in ["get j -o json", "logs j"] {
+        let printed = queue(&user, command).stdout;
+        assert!(printed.contains("seen") && !printed.contains(end), "{printed}");
+    }
+}
+
+#[test]
+fn a_job_that_succeeds_after_a_retry_shows_no_error() {
+    let (user, _server) = user_and_server();
+    queue(&user, "add --id j").with_code(0);
+    let _worker = worker(&user, &[], "echo run >&2; [ $QUEUE_ATTEMPT = 2 ]");
+    let followed = queue(&user, "logs j -f");
+    assert_eq!((followed.code, &followed.stdout[..]), (Some(0), "run\nrun\n"));
+    assert!(!followed.stderr.contains("error"), "{}", followed.stderr);
+}
