@@ -1,4 +1,4 @@
-"""The programs of `docs/python-*.md`, `docs/resume.md` and `examples/shop`, run as they stand."""
+"""The programs of `docs/python-*.md`, `docs/resume.md`, `docs/logs.md` and `examples/shop`, run as they stand."""
 
 import json
 import os
@@ -227,6 +227,18 @@ def test_the_training_loop_survives_more_deaths_than_it_has_attempts(program, qu
                 worker.kill()
             assert int(worker.stdout.readline().split()[1]) >= saved
     assert (job.result(0), job.wait(0).attempt) == (3 - 3 / 2**epochs, 1)
+
+
+def test_the_logged_task(program, quorate_server):
+    program("logs.md")
+    client = quorate.Client(quorate_server)
+    job = client.add({"epochs": 2}, type="train")
+    with subprocess.Popen([sys.executable, "-m", "quorate", "worker", "logged:app"], stdout=subprocess.DEVNULL) as worker:
+        try:
+            job.result(30)
+        finally:
+            worker.terminate()
+    assert client.logs(job.id) == "epoch 0\nepoch 1\ndone\n"
 
 
 def test_the_order_waits_for_its_approval(program, own_server, quorate_worker, capsys):

@@ -51,6 +51,12 @@ export interface RunOptions extends Omit<WorkerOptions, "types" | "client"> {
   queues?: string[];
 }
 
+/** The options of an app, and of its client. */
+export interface AppOptions extends ClientOptions {
+  /** Whether a job's `console` and its error go into its output, which everyone who may read the job sees: false. */
+  logs?: boolean;
+}
+
 /** Runs around each job, for traces, error reporters and database connections. The job's function runs in `next`. */
 export type Hook = (job: Claimed, next: () => Promise<void>) => unknown;
 
@@ -62,7 +68,7 @@ interface RegisteredFunction<Work> {
 
 /** The tasks of a program, and the workers that do them. */
 export class App {
-  readonly #settings: ClientOptions;
+  readonly #settings: AppOptions;
   readonly #tasks = new Map<string, TaskSchedule & RegisteredFunction<(input: never, job: Claimed) => unknown>>();
   #hooks: RegisteredFunction<Hook>[] = [];
   #tags: RegisteredFunction<() => Record<string, string | undefined>>[] = [];
@@ -74,7 +80,7 @@ export class App {
   #client: Client | undefined;
 
   /** The settings are those of its client, which is made at the first use: by then `QUEUE_ADDR` must be set. */
-  constructor(settings: ClientOptions = {}) {
+  constructor(settings: AppOptions = {}) {
     this.#settings = settings;
   }
 
@@ -182,12 +188,14 @@ export class App {
     const work = (job: Claimed): Promise<unknown> => {
       // The servers look at the first queue first, and at the others when it is empty.
       if (queues === undefined) named.push(...named.splice(0, 1));
+      job.captures = this.#settings.logs === true;
       return this.#do(job, client);
     };
     const types = this.#tasks.size > TYPES_MAX ? undefined : Array.from(this.#tasks.keys());
     const onStart = async (): Promise<void> => {
       for (const hook of this.#startHooks) await hook.work();
       await options.onStart?.();
+      if (this.#settings.logs === true) platform.captureOutput();
     };
     const onStop = (): Promise<unknown> =>
       this.#stopHooks.reduceRight((before, hook) => before.finally(hook.work), Promise.resolve().then(options.onStop));

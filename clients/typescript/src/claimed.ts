@@ -12,6 +12,7 @@ import { asItems, jobOf, type Job, type Json, type NewJob, type RawJob, type Sta
 import { changeOf, resultOf } from "./json.js";
 import { fieldsOf, type WarningHandler } from "./logs.js";
 import { checkedNumber, checkedJson, sharePauseOf } from "./options.js";
+import { bytesOf } from "./output-buffer.js";
 import { withNote } from "./results.js";
 import type { Stored } from "./saved.js";
 import type { CallOptions } from "./servers.js";
@@ -96,10 +97,13 @@ export class Claimed {
   onFinalFailure: ((job: Claimed, error: unknown) => void) | undefined;
   /** Aborted when its worker stops. For `Worker`. */
   draining: AbortSignal | undefined;
+  /** Whether its `console` and its error go into its output. For `App`. */
+  captures = false;
   readonly #client: ClaimingClient;
   readonly #runState: RunStateSlot | undefined;
   #why: Why | undefined;
   #progress: unknown;
+  #outputBytes = 0;
   #isTask = false;
   #dependencies: Dependency[] | undefined;
   /** Made when the function asks for it: most don't, and it takes a tenth of the time that a short job costs. */
@@ -252,6 +256,22 @@ export class Claimed {
     this.#progress = progress ?? null;
   }
 
+  /** Adds a line to the job's output, which `queue logs` shows. It is sent in the background. */
+  log(text: unknown): void {
+    const line = typeof text === "string" ? text : platform.inspect(text);
+    this.#write(line.endsWith("\n") ? line : `${line}\n`);
+  }
+
+  /** Adds printed text to the output, if the job captures it. For `App`. */
+  capture(text: string): void {
+    if (this.captures && !this.isSettled) this.#write(text);
+  }
+
+  #write(text: string): void {
+    this.#client.keep({ output: [this.id, this.token, text, this.#outputBytes] });
+    this.#outputBytes += bytesOf(text);
+  }
+
   /**
    * Runs `work` and saves its result under this name, unless an earlier attempt has. Every run gets the result as it is stored.
    * If the worker dies before the save, `work` runs again.
@@ -381,6 +401,8 @@ export class Claimed {
   #failure({ error, retry = true, retryInMs, pauseShareMs }: Failure): Record<string, unknown> {
     const delay = retry && retryInMs !== undefined ? checkedNumber("retryInMs", retryInMs) : undefined;
     const message = typeof error === "string" ? this.#client.masked(error) : error;
+    if (this.captures) this.log(message);
+    this.captures = false;
     return { error: message, retry, retry_in_ms: delay, pause_share_ms: sharePauseOf(pauseShareMs) };
   }
 

@@ -10,7 +10,7 @@ import { asClaim, type ClaimOptions, type NextClaimOptions } from "./claims.js";
 import { ApiError, type ErrorBody } from "./errors.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
 import {
-  newRunStates, RunState, setIfOpen, type HeartbeatCommand, type HeldLease, type LostLease, type SharedRunStates,
+  newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type HeldLease, type LostLease, type SharedRunStates,
 } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
 import { asItems, asSent, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob } from "./jobs.js";
@@ -18,6 +18,8 @@ import { warnerOf, type ErrorHandler, type WarningHandler } from "./logs.js";
 import { LongPollLimiter } from "./long-polls.js";
 import { MergeWarnings } from "./merges.js";
 import { checkedJson, checkedNumber, pathSegment, toApiFields } from "./options.js";
+import { readOutput, type LogsOptions } from "./output-reader.js";
+import { OUTPUT_FLUSH_TIMEOUT } from "./output-sender.js";
 import { afterDependencies } from "./pending-adds.js";
 import type { HeartbeaterHandle } from "./platform/platform.js";
 import { asSettings, queueOf, queuePath, type Queue, type QueueSettings } from "./queues.js";
@@ -25,7 +27,7 @@ import { savedOf, type Saved } from "./saved.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
 import { masked } from "./secrets.js";
 import { ServerPool, type CallOptions } from "./servers.js";
-import { now } from "./stopwatch.js";
+import { now, pause } from "./stopwatch.js";
 import { tracedSend, type Tracer } from "./tracer.js";
 
 /** How long one request waits for a job, or for the end of one, ms: the servers' longest. */
@@ -112,6 +114,8 @@ export class Client {
   /** What has ended, and the heartbeater doesn't know of yet. */
   readonly #gone: number[] = [];
   #heartbeater: HeartbeaterHandle | undefined;
+  /** Whether the heartbeater may have unsent output. */
+  #hasOutput = false;
 
   constructor(options: ClientOptions = {}) {
     const { addresses, accessToken, caFile, timeoutMs = 30_000, patienceMs = 3000, nodeId, onWarning } = options;
@@ -134,9 +138,10 @@ export class Client {
 
   /** Ends what it keeps running. Jobs that it still holds go to others when their leases end. */
   async close(): Promise<void> {
+    const [heartbeater, flushing] = [this.#heartbeater, this.flushOutput()];
     this.#held.clear();
-    const heartbeater = this.#heartbeater;
     this.#heartbeater = undefined;
+    await flushing;
     await heartbeater?.close();
   }
 
@@ -250,6 +255,16 @@ export class Client {
   async saved(id: string): Promise<Saved | undefined> {
     const raw = await this.#find(jobPath("saved", id));
     return raw && savedOf(raw);
+  }
+
+  /** A job's output, of all its attempts. Throws an `ApiError` with the code `not_found` when there is no job of that id. */
+  async logs(id: string, options: LogsOptions = {}): Promise<string> {
+    return readOutput((query) => this.call("GET", `${jobPath("logs", id)}?${query}`), options);
+  }
+
+  /** Deletes a job's output. Returns the servers that didn't respond, and may still have it. */
+  async deleteLogs(id: string): Promise<string[]> {
+    return (await this.call("DELETE", jobPath("logs", id)))["unreachable"] as string[];
   }
 
   /** Changes a job that no worker holds. */
@@ -455,7 +470,16 @@ export class Client {
     };
     const settings = { servers: urls, access, nodeId: this.nodeId };
     this.#heartbeater ??= platform.startHeartbeater(settings, onLost, () => Array.from(this.#held.values(), (job) => leaseOf(job)));
+    this.#hasOutput ||= command.output !== undefined;
     this.#heartbeater.send(command);
+  }
+
+  /** Waits until the output of the jobs that have ended is stored, for a few seconds at most. For `Worker`. */
+  async flushOutput(): Promise<void> {
+    if (!this.#hasOutput || this.#heartbeater === undefined) return;
+    const [flush, deadline] = [{ runStates: newRunStates(0), index: 0 }, now() + OUTPUT_FLUSH_TIMEOUT];
+    this.#heartbeater.send({ drop: this.#gone.slice(), flush });
+    while (runStateAt(flush) === RunState.Open && now() < deadline) await pause(10);
   }
 
   /** Requeues the jobs that its workers haven't begun, and blocks meanwhile. For `Worker`. */
@@ -560,7 +584,7 @@ export class Client {
   }
 }
 
-function jobPath(call: "get" | "why" | "saved", id: string): string {
+function jobPath(call: "get" | "why" | "saved" | "logs", id: string): string {
   return `/work/${call}/${pathSegment("id of a job", id)}`;
 }
 

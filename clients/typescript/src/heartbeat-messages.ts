@@ -62,6 +62,10 @@ export interface HeartbeatCommand {
   drop?: number[];
   /** Report this with a heartbeat at once, and set the run state when a server has responded. */
   progress?: [token: number, progress: unknown, acknowledged?: RunStateSlot];
+  /** Send what a job has printed, after that many bytes. */
+  output?: [id: string, token: number, text: string, bytesBefore: number];
+  /** Send the output of the jobs that have ended, and then set the run state. */
+  flush?: RunStateSlot;
 }
 
 /** A job that is no longer held, and why. */

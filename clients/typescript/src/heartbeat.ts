@@ -4,8 +4,10 @@
 // open tells the servers that this worker lives.
 
 import { RunState, runStateAt, replace, setIfOpen, type LostLease, type HeartbeatCommand, type RunStateSlot } from "./heartbeat-messages.js";
+import { OutputSender } from "./output-sender.js";
 import type { HttpResponse, HeartbeatSettings, Platform } from "./platform/platform.js";
 import { Requeuer } from "./requeue.js";
+import { masked } from "./secrets.js";
 
 /** A lease is extended when so much of it has passed. */
 const RENEW_FRACTION = 1 / 3;
@@ -88,6 +90,7 @@ export class Heartbeater {
   readonly #sendRequest: Platform["sendRequest"];
   readonly #callbacks: HeartbeatCallbacks;
   readonly #requeuer: Requeuer;
+  readonly #output: OutputSender;
   readonly #closing = new AbortController();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #isBeating = false;
@@ -104,6 +107,11 @@ export class Heartbeater {
       blockedMs: callbacks.blockedMs ?? (() => 0),
       onRequeued: (token) => { this.#lose({ token, status: "released" }); },
     });
+    this.#output = new OutputSender({
+      post: (body) => this.#call("POST", "/work/logs", body, [200, 400, 403, 404, 409, 413]),
+      isHeld: (token) => this.#leases.has(token),
+      mask: (text) => masked(text, settings.access.accessToken),
+    });
   }
 
   /** Whether a function runs for a job that it keeps. */
@@ -111,13 +119,17 @@ export class Heartbeater {
     return Array.from(this.#leases.values()).some(({ runState }) => runState === undefined || isRunning(runState));
   }
 
-  /** Requeues the jobs that haven't begun. */
-  leave(): Promise<void> {
-    return this.#requeuer.leave();
+  /** Requeues the jobs that haven't begun, and sends all output. */
+  async leave(): Promise<void> {
+    await Promise.all([this.#requeuer.leave(), this.#output.flush({ endsAll: true })]);
   }
 
   /** Executes a command. */
-  send({ claim, runStates, ...command }: HeartbeatCommand): void {
+  send({ claim, runStates, output, flush, ...command }: HeartbeatCommand): void {
+    if (output !== undefined) {
+      this.#output.write(...output);
+      return;
+    }
     if (claim !== undefined && runStates !== undefined) {
       this.#requeuer.expect(claim, runStates);
       return;
@@ -131,7 +143,9 @@ export class Heartbeater {
     for (const token of command.drop ?? []) {
       this.#leases.delete(token);
       this.#requeuer.forget(token);
+      this.#output.end(token);
     }
+    if (flush !== undefined) void this.#output.flush({ endsAll: false }).then(() => setIfOpen(flush, RunState.Over));
     const [token, value, acknowledged] = command.progress ?? [];
     const lease = token === undefined ? undefined : this.#leases.get(token);
     if (lease !== undefined) Object.assign(lease, { progress: { value, acknowledged }, notBefore: 0 });
@@ -143,6 +157,7 @@ export class Heartbeater {
   close(): void {
     this.#leases.clear();
     this.#requeuer.close();
+    this.#output.close();
     this.#closing.abort();
     clearTimeout(this.#timer);
   }

@@ -3,7 +3,7 @@
 export { Added } from "./added.js";
 export type { WaitOptions } from "./added.js";
 export { App } from "./app.js";
-export type { Hook, RunOptions, Task, TaskOptions } from "./app.js";
+export type { AppOptions, Hook, RunOptions, Task, TaskOptions } from "./app.js";
 export type { JobChanges } from "./changes.js";
 export { Claimed, currentJob } from "./claimed.js";
 export type { Dependency, ReleaseOptions, Why } from "./claimed.js";
@@ -16,6 +16,7 @@ export type { ErrorGroup, JobFilter } from "./filters.js";
 export type { InlineOptions } from "./inline.js";
 export type { Attempt, Backoff, Job, JobOptions, Json, NewJob, State } from "./jobs.js";
 export type { ErrorHandler, LogFields, WarningHandler } from "./logs.js";
+export type { LogsOptions } from "./output-reader.js";
 export type { Queue, QueueSettings } from "./queues.js";
 export type { Saved, SavedSummary, SavedWait, Stored, WaitStatus } from "./saved.js";
 export type { Schedule, ScheduledJob, ScheduleOptions } from "./schedules.js";

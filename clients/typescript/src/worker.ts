@@ -160,6 +160,7 @@ export class Worker {
     try {
       if (hasStarted) await this.#options.onStop?.();
     } finally {
+      await this.client.flushOutput();
       if (flushing) await finishesWithin(FLUSH_TIMEOUT, Promise.all([flushing, this.client.tracer?.flush()]));
     }
   }

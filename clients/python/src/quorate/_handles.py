@@ -121,6 +121,8 @@ class AsyncClaimed:
     _steps: Steps | None = None
     #: Whether its next step or checkpoint releases it, because its worker is stopping.
     _is_draining = False
+    #: Whether its `print` and its log records go into its output, and how many bytes that has.
+    _captures, _output_bytes = False, 0
 
     def __init__(self, client: ClientProtocol, raw: Mapping[str, Any]) -> None:
         self._client = client
@@ -211,6 +213,17 @@ class AsyncClaimed:
         check_progress(progress)
         self._progress = progress
         self._leases.progress(self.token, progress)
+
+    def log(self, text: object) -> None:
+        """Add a line to the job's output, which `queue logs` shows. It is sent in the background."""
+        self._write(f"{text}".removesuffix("\n") + "\n")
+
+    def _write(self, text: str) -> None:
+        self._leases.output(self.id, self.token, text, self._count_output)
+
+    def _count_output(self, size: int) -> int:
+        self._output_bytes += size
+        return self._output_bytes - size
 
     @overload
     async def step(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
@@ -340,6 +353,9 @@ class AsyncClaimed:
     ) -> dict[str, Any]:
         """Return the end of an attempt as `POST /work/fail` takes it."""
         error = self._error_text or error
+        if self._captures:
+            self._captures = False
+            self.log(error)
         body: dict[str, Any] = {"error": self._masked(error) if isinstance(error, str) else error, "retry": retry}
         if retry and retry_in is not None:
             body["retry_in_ms"] = milliseconds("retry_in", retry_in)

@@ -10,6 +10,8 @@ sources that `_leases` names, without the rest of the package.
           {"saves": 17}                        the job saves steps or checkpoints
           {"echo": 17}                         comes back once no earlier progress can be sent any more
           {"end": ["job", 17, {…}]}            with the `error` of a failed attempt, or the fields of a release
+          {"output": ["job", 17, "text", 0]}   what the job has printed, after that many bytes
+          {"flush": true}                      comes back as the echo 0 once the output of ended jobs is sent
           {"may_kill": true}                   the process only works on jobs, and ends when one blocks it beyond its limit
     out:  {"lost": 17, "why": "lost", "at_limit": false}    why: lost, cancel_requested or expired
           {"overdue": 17}                      the function still runs after the job's time limit
@@ -36,6 +38,7 @@ from urllib.parse import quote
 
 from ._clock import monotonic
 from ._heartbeat_connection import ConnectionSettings, HeartbeatConnection
+from ._output_sender import OutputSender
 from ._pins import TrustStore
 from ._shared_memory import MARGIN, SharedRunStates
 from ._token import AccessToken
@@ -133,6 +136,7 @@ class Heartbeater:
         self._lost: dict[int, _Lease] = {}
         self._commands: deque[Message | None] = deque()
         self._is_beating = False
+        self._output = OutputSender(access, lambda token: token in self._leases or token in self._lost)
         #: Guards all of these, and signals changes.
         self._changed = threading.Condition()
         for loop in (self._long_poll_loop, self._monitor_loop):
@@ -140,9 +144,22 @@ class Heartbeater:
 
     def submit(self, command: Message | None) -> None:
         """Queue a command for `run`; `None` ends it. Any thread may call this."""
+        # Output must not pile up behind a slow heartbeat.
+        if command and "output" in command:
+            self._output.write(*command.pop("output"))
+            if not command:
+                return
+        if command:
+            self._output.end([*command.get("drop", ()), *command.get("end", ())[1:2]])
+            if "flush" in command:
+                self._requests.add(self._flush_output)
         with self._changed:
             self._commands.append(command)
             self._changed.notify_all()
+
+    def _flush_output(self, _: HeartbeatConnection) -> None:
+        self._output.flush()
+        self._emit({"echo": 0})
 
     def run(self) -> None:
         """Execute commands, and extend leases in time, until the commands end. Then requeue what was held."""
@@ -199,6 +216,7 @@ class Heartbeater:
         with self._changed:
             held, self._leases, self._lost = list(self._leases.values()), {}, {}
             self._gives_up_at = monotonic() + _SHUTDOWN_TIMEOUT
+        self._requests.add(lambda _: self._output.flush(ends_all=True))
         self._take_over_claims(0, _NEVER, _GONE)
         has_saves = False
         # A job that may have ended the process goes last, or the next worker could get it while others still count as held.

@@ -351,6 +351,9 @@ class InlineJob(AsyncClaimed):
         check_progress(progress)
         self._progress = progress
 
+    def _write(self, text: str) -> None:
+        """Drop the output, because no server could show it."""
+
     async def _send(self, method: str, path: str, body: bytes, _on_retry: object, /) -> dict[str, Any]:
         if self.is_late:
             raise TimeoutError(f"{self.type}: the time limit (`run_max`) was reached")

@@ -19,6 +19,7 @@ from . import _heartbeat
 from ._clock import monotonic
 from ._ids import new_id
 from ._io import has_loop
+from ._output_sender import FLUSH_TIMEOUT
 from ._servers import Settings
 from ._shared_memory import PendingClaim, SharedRunStates
 from .errors import ApiError, api_error
@@ -35,7 +36,17 @@ _DROP_BATCH_DELAY = 0.05
 _START_TIMEOUT = 2.0
 #: The modules of the heartbeat process by their names there, with their files, in the order of their imports.
 _MODULES = {
-    f"heartbeat.{it}": f"{it}.py" for it in ("_clock", "_token", "_pins", "_version", "_heartbeat_connection", "_shared_memory")
+    f"heartbeat.{it}": f"{it}.py"
+    for it in (
+        "_clock",
+        "_token",
+        "_pins",
+        "_version",
+        "_heartbeat_connection",
+        "_shared_memory",
+        "_output_buffer",
+        "_output_sender",
+    )
 } | {"__main__": "_heartbeat.py"}
 #: Reads their sources from the first line of its input, so that it starts from a zip file, too.
 _START = """import sys,json
@@ -69,6 +80,9 @@ class Leases:
         self._free_claims = self.shared.claims[::-1]
         self._may_kill = False
         self._echoes: dict[int, threading.Event] = {}
+        self._process, self._is_writing = os.getpid(), False
+        #: Whether any job has had output.
+        self.has_output = False
 
     def prepare(self, *, may_kill: bool = False) -> None:
         """Start the heartbeat process, which takes a moment, before there is a job to hold.
@@ -126,6 +140,25 @@ class Leases:
         with self._lock:
             self._send({"progress": [token, progress]})
 
+    def output(self, job: str, token: int, text: str, count: Callable[[int], int]) -> None:
+        """Send what a job has printed. `count` adds its bytes, and returns those before it."""
+        # A forked child or a signal's handler would write into the middle of another command.
+        if self._process != os.getpid() or sys.is_finalizing():
+            return
+        with self._lock:
+            if not self._is_writing and (self._commands is not None or token in self._held):
+                self.has_output = True
+                self._send({"output": [job, token, text, count(len(text.encode(errors="surrogatepass")))]})
+
+    def flush_output(self) -> None:
+        """Wait until the output of the jobs that have ended is stored, for a few seconds at most."""
+        with self._lock:
+            if self._commands is None:
+                return
+            flushed = self._echoes[0] = threading.Event()
+            self._send({"flush": True})
+        flushed.wait(FLUSH_TIMEOUT)
+
     def announce_save(self, token: int) -> None:
         """Note that a job saves values, so that the death of this process may not count as an attempt."""
         with self._lock:
@@ -172,8 +205,12 @@ class Leases:
         # If the heartbeat process was killed, `_read_events` notices and starts another one.
         with suppress(OSError):
             rest = memoryview(json.dumps(line).encode() + b"\n")
-            while rest:
-                rest = rest[self._commands.write(rest) :]
+            self._is_writing = True
+            try:
+                while rest:
+                    rest = rest[self._commands.write(rest) :]
+            finally:
+                self._is_writing = False
 
     def _start(self) -> None:
         _refuse_at_exit()

@@ -25,6 +25,7 @@ from ._json import encoded
 from ._leases import Leases
 from ._logs import log
 from ._merges import MergeWarnings
+from ._output_reader import read_output
 from ._process_local import ProcessLocal
 from ._progress import ProgressBar
 from ._saved_values import dumped
@@ -278,6 +279,15 @@ class AsyncClient:
     async def saved(self, id: str) -> Saved:
         """Return the values that a job has saved. Raises `NotFound`."""
         return Saved.of(await self.call("GET", f"/work/saved/{quote(id, safe='')}"))
+
+    async def logs(self, id: str, *, tail: int | None = None, last: bool = False) -> str:
+        """Return a job's output: of all attempts or the `last`, whole or its last `tail` lines. Raises `NotFound`."""
+        path = f"/work/logs/{quote(id, safe='')}"
+        return await read_output(lambda query: self.call("GET", f"{path}?{query}"), self._io.sleep, tail, last=last)
+
+    async def delete_logs(self, id: str) -> list[str]:
+        """Delete a job's output. Returns the servers that didn't respond, and may still have it."""
+        return list((await self.call("DELETE", f"/work/logs/{quote(id, safe='')}"))["unreachable"])
 
     async def change(self, id: str, **changes: Unpack[JobChanges]) -> None:
         """Change a job that nobody holds."""

@@ -27,6 +27,7 @@ from ._io import has_loop, run
 from ._lifecycle import WorkerHook
 from ._logs import log_for, log_to_terminal
 from ._on_commit import in_transaction, on_commit
+from ._output_capture import capture_output
 from ._results import text_of
 from ._signatures import bound, by_parameter, kind_of, signature_of
 from ._task_schedules import is_scheduled, set_schedules
@@ -300,7 +301,8 @@ class App:
     """The tasks of a program: functions whose calls can be jobs, and the workers that do them.
 
     `addresses`, `access_token`, `access_token_file` and `ca_file` are those of a `Client`, which is made at the first use: by
-    then `QUEUE_ADDR` must be set. `modules` are imported when a worker starts, for the tasks in them.
+    then `QUEUE_ADDR` must be set. `modules` are imported when a worker starts, for the tasks in them. With `logs`,
+    a job's `print`, its `logging` records and its traceback go into its output, which everyone who may read the job sees.
     """
 
     def __init__(
@@ -311,7 +313,10 @@ class App:
         access_token_file: str | os.PathLike[str] | None = None,
         ca_file: str | os.PathLike[str] | None = None,
         modules: Sequence[str] = (),
+        logs: bool = False,
     ) -> None:
+        #: Whether its workers capture the output of jobs.
+        self.logs = logs
         self._make: Callable[[], AsyncClient] = lambda: AsyncClient(
             addresses, access_token=access_token, access_token_file=access_token_file, ca_file=ca_file
         )
@@ -582,6 +587,8 @@ class _AppWorker(Worker):
         super().__init__(_leave, *(queues or named), **options)
         self._app, self._takes_turns = app, bool(named) and not queues
         self._on_start, self._on_stop = app._on_start.all, app._on_stop.all[::-1]
+        if app.logs:
+            self._on_start = [*self._on_start, capture_output]
         limits = {name: task._options.get("run_max") for name, task in app._tasks.items()}
         self._limits = {name: milliseconds("run_max", it) / 1000 for name, it in limits.items() if it}
 
@@ -595,6 +602,8 @@ class _AppWorker(Worker):
 
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:
         self._turn(1)
+        if self._app.logs:
+            job._captures = True
         return self._app._function_for(job)
 
 

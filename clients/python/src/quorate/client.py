@@ -108,6 +108,10 @@ class Claimed:
         """Report how far the job is: any JSON of up to 256 KiB."""
         self._claimed.progress(progress)
 
+    def log(self, text: object) -> None:
+        """Add a line to the job's output, which `queue logs` shows. It is sent in the background."""
+        self._claimed.log(text)
+
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Call a function and save its result. Later attempts get that result without the call.
 
@@ -256,6 +260,14 @@ class Client:
     def saved(self, id: str) -> Saved:
         """Return the values that a job has saved. Raises `NotFound`."""
         return run(self._client.saved(id))
+
+    def logs(self, id: str, *, tail: int | None = None, last: bool = False) -> str:
+        """Return a job's output: of all attempts or the `last`, whole or its last `tail` lines. Raises `NotFound`."""
+        return run(self._client.logs(id, tail=tail, last=last))
+
+    def delete_logs(self, id: str) -> list[str]:
+        """Delete a job's output. Returns the servers that didn't respond, and may still have it."""
+        return run(self._client.delete_logs(id))
 
     def change(self, id: str, **changes: Unpack[JobChanges]) -> None:
         """Change a job that nobody holds."""

@@ -336,8 +336,9 @@ class _WorkerRun:
     async def _clean_up(self, *more: WorkerHook) -> None:
         timeout = _CLEANUP_TIMEOUT if self._overdue or self._has_given_up else None
         await asyncio.wait([asyncio.wrap_future(self._log_thread.submit(lambda: None))], timeout=timeout)
+        output = [self._leases.flush_output] if self._leases.has_output else []
         await run_stop_hooks(
-            [*self._worker._on_stop, *self._worker._flushes(), *more], self._threads, timeout, self._worker._log_error
+            [*self._worker._on_stop, *self._worker._flushes(), *output, *more], self._threads, timeout, self._worker._log_error
         )
 
     async def _work(self) -> None:

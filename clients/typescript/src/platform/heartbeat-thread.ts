@@ -43,14 +43,15 @@ function onOverdue(lease: Lease): void {
   overdue.add(lease);
 }
 
+function wake(waiting: Int32Array): void {
+  Atomics.store(waiting, 0, 1);
+  Atomics.notify(waiting, 0);
+}
+
 const heartbeater = new Heartbeater(settings, sendRequest, { onLost, onOverdue, onWatch: beginGossip, blockedMs });
 const overdue = new OverdueWatchdog(blockedMs, () => heartbeater.hasRunningJobs);
-parentPort?.on("message", ({ left, ...command }: HeartbeatCommand & { left?: Int32Array }) => {
+parentPort?.on("message", ({ left, read, ...command }: HeartbeatCommand & { left?: Int32Array; read?: Int32Array }) => {
   if (left === undefined) heartbeater.send(command);
-  else {
-    void heartbeater.leave().finally(() => {
-      Atomics.store(left, 0, 1);
-      Atomics.notify(left, 0);
-    });
-  }
+  else void heartbeater.leave().finally(() => { wake(left); });
+  if (read !== undefined) wake(read);
 });

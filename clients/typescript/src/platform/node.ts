@@ -9,6 +9,7 @@ import { Worker } from "node:worker_threads";
 import { Heartbeater } from "../heartbeat.js";
 import type { LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
 import { authoritiesIn } from "./authorities.js";
+import { captureOutput } from "./capture.js";
 import { sendRequest } from "./http.js";
 import { originOf } from "./origin.js";
 import type { Platform } from "./platform.js";
@@ -20,6 +21,11 @@ declare const HEARTBEAT_THREAD: string;
 
 /** How long a process that ends waits until its jobs have been requeued, ms. */
 const EXIT_TIMEOUT = 5000;
+/** The most output that the thread may have left unread, and what a message counts beside its text, in UTF-16 units. */
+const UNREAD_MAX = 1 << 20;
+const MESSAGE_OVERHEAD = 1 << 10;
+/** How long a job waits for the thread to read its output, ms. */
+const READ_TIMEOUT = 1000;
 /** The server for tests that the children of `App.inline` inherit: none. The Python client has the same text. */
 const NO_SERVER = "no server";
 
@@ -62,7 +68,16 @@ export const platform: Platform = {
   waits: { ends: 1000, jobs: 1000, longestMs: 60_000 },
 
   startHeartbeater(settings, onLost, held) {
-    let send = (command: HeartbeatCommand): void => { thread?.postMessage(command); };
+    let unread = 0;
+    let send = (command: HeartbeatCommand): void => {
+      // Messages have no bound, so a function that prints in a loop must not outrun the thread.
+      unread += command.output === undefined ? 0 : command.output[2].length + MESSAGE_OVERHEAD;
+      const read = unread > UNREAD_MAX ? new Int32Array(new SharedArrayBuffer(4)) : undefined;
+      thread?.postMessage(read === undefined ? command : { ...command, read });
+      if (read === undefined) return;
+      unread = 0;
+      Atomics.wait(read, 0, 0, READ_TIMEOUT);
+    };
     const leave = (): void => {
       if (thread === undefined) return;
       const left = new Int32Array(new SharedArrayBuffer(4));
@@ -102,6 +117,7 @@ export const platform: Platform = {
   inspect: (value) => inspect(value, { depth: 4, breakLength: 120, maxArrayLength: 1000 }),
   sha256: (text) => createHash("sha256").update(text).digest("hex"),
   runFor,
+  captureOutput,
   newContext: () => new AsyncLocalStorage(),
   originOf,
   currentJob: () => currentJob.getStore(),

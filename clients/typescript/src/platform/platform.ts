@@ -69,6 +69,8 @@ export interface CurrentJob {
   id: string;
   token: number;
   job: LoggedJob;
+  /** Takes what its code writes to stdout and stderr. */
+  capture: (text: string) => void;
 }
 
 /** A value that follows the calls, promises and timers of some code, where the platform can do that. */
@@ -131,6 +133,8 @@ export interface Platform {
   runFor: <T>(job: CurrentJob, work: () => T) => T;
   /** The job that the running code works on, where the platform can tell. */
   currentJob: () => CurrentJob | undefined;
+  /** Passes what jobs write to stdout and stderr to their `capture`, where the platform can tell the job. */
+  captureOutput: () => void;
   /** Makes a context. */
   newContext: <Value>() => AsyncContext<Value>;
   /** Where the running call of this function comes from; empty where the platform can't tell. */

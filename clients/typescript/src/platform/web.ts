@@ -48,6 +48,7 @@ export const platform: Platform = {
   },
   runFor: (_, work) => work(),
   currentJob: () => undefined,
+  captureOutput: () => undefined,
   newContext: () => ({ run: (_, work) => work(), getStore: () => undefined }),
   originOf: () => [],
   registerWorker: () => () => undefined,

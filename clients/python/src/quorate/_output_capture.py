@@ -1,0 +1,77 @@
+"""Copies a job's `logging` records and what it prints into its output. It follows the job's context."""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any, TextIO
+from weakref import WeakSet
+
+from ._context import running_job
+
+#: Whether a handler is writing a record, which must not be captured a second time.
+_is_handling: ContextVar[bool] = ContextVar("quorate_is_handling", default=False)
+#: A record may have several handlers.
+_captured: WeakSet[logging.LogRecord] = WeakSet()
+_lock = threading.Lock()
+_is_logging_patched = False
+
+
+def _capturing_job() -> Any:
+    job = running_job()
+    return job if job is not None and job._captures and not job.is_settled and not _is_handling.get() else None
+
+
+class _Tee:
+    """Stands in for `sys.stdout` or `sys.stderr`."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream = stream
+
+    def write(self, text: str) -> int:
+        written = self._stream.write(text)
+        if (job := _capturing_job()) is not None and isinstance(text, str):
+            job._write(text)
+        return written
+
+    def writelines(self, lines: Iterable[str]) -> None:
+        for line in lines:
+            self.write(line)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
+
+
+def _capturing(handle: Callable[[logging.Handler, logging.LogRecord], Any]) -> Callable[..., Any]:
+    def handle_and_capture(handler: logging.Handler, record: logging.LogRecord) -> Any:
+        if (job := _capturing_job()) is None:
+            return handle(handler, record)
+        handling = _is_handling.set(True)
+        try:
+            # Only what the handler has written, because its filters and its formatter may remove secrets.
+            if (passed := handle(handler, record)) and record.name != "quorate" and record not in _captured:
+                _captured.add(record)
+                with suppress(Exception):  # The handler reports a record that can't be formatted.
+                    job.log(handler.format(passed if isinstance(passed, logging.LogRecord) else record))
+            return passed
+        finally:
+            _is_handling.reset(handling)
+
+    return handle_and_capture
+
+
+def capture_output() -> None:
+    """Begin to capture, for the rest of the process. Code outside capturing jobs isn't affected."""
+    global _is_logging_patched
+    with _lock:
+        for name in ("stdout", "stderr"):
+            if (stream := getattr(sys, name)) is not None and not isinstance(stream, _Tee):
+                setattr(sys, name, _Tee(stream))
+        if not _is_logging_patched:
+            # A handler on the root logger would miss loggers that don't propagate, and would turn `basicConfig` off.
+            logging.Handler.handle = _capturing(logging.Handler.handle)  # type: ignore[method-assign]
+            _is_logging_patched = True

@@ -1,0 +1,113 @@
+"""The output of jobs."""
+
+import logging
+import os
+import subprocess
+import sys
+import threading
+
+import pytest
+from servers import until
+from test_examples import running
+
+import quorate
+from quorate._output_buffer import OutputBuffer
+from quorate._token import without_tokens
+
+TOKEN = "q0_" + "a1" * 20
+
+
+def test_log_needs_no_option_and_print_does(own_server):
+    app = quorate.App()
+
+    @app.task(max_attempts=2)
+    def work():
+        job = quorate.current_job()
+        print("not captured")
+        job.log(f"attempt {job.attempt}")
+        job.log(f"\x1b[31m{own_server.token}\x1b[0m \ud83d\n")
+        if job.attempt == 1:
+            raise ValueError
+
+    with running(app.worker()):
+        (job := work.add()).result(20)
+    second = "attempt 2\n[hidden] \ufffd\n"
+    assert app.client.logs(job.id) == "attempt 1\n[hidden] \ufffd\n" + second
+    assert app.client.logs(job.id, last=True) == app.client.logs(job.id, tail=2) == second
+    assert app.client.delete_logs(job.id) == []
+    assert app.client.logs(job.id) == ""
+    with pytest.raises(quorate.NotFound):
+        app.client.logs("none")
+    with app.inline():
+        work.add()
+
+
+def test_each_job_captures_its_own_print_records_and_traceback(own_server, monkeypatch):  # noqa: ARG001
+    monkeypatch.setattr(sys, "stdout", sys.stdout)
+    monkeypatch.setattr(sys, "stderr", sys.stderr)
+    app, both, logger = quorate.App(logs=True), threading.Barrier(2), logging.getLogger("test.captured")
+    logger.propagate = False
+    handlers = [logging.StreamHandler(), logging.StreamHandler()]
+    for handler in handlers:
+        handler.setFormatter(logging.Formatter("%(levelname)s %(name)s: %(message)s"))
+        handler.addFilter(lambda record: "password" not in record.msg)
+    monkeypatch.setattr(logger, "handlers", handlers)
+
+    @app.task
+    def plain(name):
+        both.wait(20)
+        print("printed by", name)
+        logger.warning("logged by %s", name)
+        logger.warning("the password is filtered")
+
+    @app.task(max_attempts=1)
+    async def failing():
+        print("50%\r100%", file=sys.stderr)
+        raise ValueError("the cause")
+
+    with running(app.worker(concurrency=2)):
+        jobs = {name: plain.add(name) for name in "ab"}
+        (failed := failing.add()).wait(20)
+        for job in jobs.values():
+            job.result(20)
+    for name, job in jobs.items():
+        printed, logged = app.client.logs(job.id).splitlines()
+        assert (printed, logged) == (f"printed by {name}", f"WARNING test.captured: logged by {name}")
+    lines = app.client.logs(failed.id).splitlines()
+    assert lines[0] == "100%"
+    assert "ValueError: the cause" in lines
+
+
+def test_the_last_line_outlasts_a_flood_and_the_death_of_its_process(own_server):  # noqa: ARG001
+    client = quorate.Client()
+    job = client.add(max_attempts=1)
+    script = """if True:
+        import os, quorate
+        job = quorate.Client().claim(wait=20)[0]
+        for _ in range(60):
+            job.log("é" * 99_999)
+        job.log("the cause")
+        os.kill(os.getpid(), 9)"""
+    subprocess.run([sys.executable, "-c", script], env=os.environ, timeout=60, check=False)
+    until(lambda: client.logs(job.id, tail=1) == "the cause\n")
+    assert "bytes missing …\n" in client.logs(job.id)
+
+
+@pytest.mark.parametrize(
+    ("pieces", "expected"),
+    [
+        (["a " + TOKEN[:9], TOKEN[9:], "\n"], "a [hidden]\n"),
+        (["x" * 70_000 + TOKEN + "." * 240 + "x", "\n"], "x" * 70_000 + "[hidden]" + "." * 240 + "x\n"),
+        (["\r1%", "\r2%\r3%", "done"], "1%\n3%\ndone"),
+        (["wait.", ".", " \x1b[3", "2mok", "\r\n"], "wait.. ok\n"),
+        (["1%\r", "2%\r"], "1%\n2%\n"),
+    ],
+    ids=["token", "long line", "progress bar", "dots", "return at the end"],
+)
+def test_unfinished_lines_are_sent_without_splitting_tokens(pieces, expected):
+    buffer = OutputBuffer("j", 0, without_tokens)
+    for piece in pieces:
+        buffer.write(piece)
+        buffer.tick()
+    buffer.end()
+    assert "".join(it.text for it in buffer.take(1 << 20)) == expected

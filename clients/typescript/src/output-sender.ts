@@ -1,0 +1,144 @@
+// Sends the output of jobs from the heartbeater's thread, so that it arrives while a function blocks the event loop.
+
+import { OutputBuffer, type Chunk } from "./output-buffer.js";
+import type { HttpResponse } from "./platform/platform.js";
+import { pause } from "./stopwatch.js";
+
+/** The limits of one request. */
+const REQUEST_BYTES_MAX = 256 << 10;
+const ITEMS_MAX = 1000;
+/** How often the output of running jobs is sent, and how often that of ended jobs, ms. */
+const INTERVAL = 1000;
+const POLL_INTERVAL = 100;
+/** The first and the longest pause after a piece wasn't stored, ms. */
+const BACKOFF_MIN = 250;
+const BACKOFF_MAX = 8000;
+/** The output of an ended job is given up when the servers have dropped it this often in a row. */
+const DROPS_MAX = 8;
+/** How long a client that ends waits for its output, ms. */
+export const OUTPUT_FLUSH_TIMEOUT = 3000;
+/** How long the output of jobs that are no longer held is kept, ms, and how much of it, bytes. */
+const KEPT_FOR = 600_000;
+const KEPT_BYTES_MAX = 64 << 20;
+/** About what a buffer takes beside its text, and the most output that goes before that of noisier jobs, bytes. */
+const OVERHEAD_BYTES = 1 << 10;
+const SMALL_BYTES = 16 << 10;
+
+/** What a sender needs of its heartbeater. */
+export interface OutputSettings {
+  /** Sends `POST /work/logs`; `undefined` when no server responds. */
+  post: (body: string) => Promise<HttpResponse | undefined>;
+  isHeld: (token: number) => boolean;
+  mask: (text: string) => string;
+}
+
+interface Piece {
+  token: number;
+  buffer: OutputBuffer;
+  chunks: Chunk[];
+}
+
+/** The buffers of all jobs. No job waits for it. */
+export class OutputSender {
+  readonly #settings: OutputSettings;
+  readonly #buffers = new Map<number, OutputBuffer>();
+  #isRunning = false;
+  /** When the pause after a refused request ends. */
+  #pausedUntil = 0;
+
+  constructor(settings: OutputSettings) {
+    this.#settings = settings;
+  }
+
+  /** Takes what a job has printed. If its earlier output is forgotten here, this continues after `bytesBefore`. */
+  write(id: string, token: number, text: string, bytesBefore: number): void {
+    const buffer = this.#buffers.get(token) ?? new OutputBuffer(id, bytesBefore, this.#settings.mask);
+    this.#buffers.set(token, buffer);
+    buffer.write(text);
+    buffer.printedAt = performance.now();
+    if (!this.#isRunning) void this.#run();
+  }
+
+  /** Notes that an attempt has ended. */
+  end(token: number): void {
+    this.#buffers.get(token)?.end();
+  }
+
+  /** Waits until the output of the attempts that have ended is stored or refused, for a few seconds at most. */
+  async flush({ endsAll }: { endsAll: boolean }): Promise<void> {
+    if (endsAll) for (const buffer of this.#buffers.values()) buffer.end();
+    const deadline = performance.now() + OUTPUT_FLUSH_TIMEOUT;
+    const waits = (): boolean => Array.from(this.#buffers.values()).some(({ hasEnded, drops }) => hasEnded && drops <= 2);
+    while (waits() && performance.now() < deadline && performance.now() >= this.#pausedUntil) await pause(10);
+  }
+
+  /** Forgets all output. */
+  close(): void {
+    this.#buffers.clear();
+  }
+
+  async #run(): Promise<void> {
+    this.#isRunning = true;
+    let tickAt = performance.now() + INTERVAL;
+    while (this.#buffers.size > 0) {
+      if (performance.now() >= tickAt) {
+        this.#tick();
+        tickAt = performance.now() + INTERVAL;
+      }
+      const pieces = performance.now() < this.#pausedUntil ? [] : this.#pieces();
+      if (pieces.length === 0 || !(await this.#send(pieces))) await pause(POLL_INTERVAL);
+    }
+    this.#isRunning = false;
+  }
+
+  #tick(): void {
+    const now = performance.now();
+    let keptBytes = 0;
+    for (const [token, buffer] of Array.from(this.#buffers).reverse()) {
+      buffer.tick();
+      if (!buffer.hasEnded && this.#settings.isHeld(token)) continue;
+      keptBytes += buffer.size + OVERHEAD_BYTES;
+      if (keptBytes > KEPT_BYTES_MAX || now - buffer.printedAt > KEPT_FOR || now < this.#pausedUntil) this.#buffers.delete(token);
+    }
+  }
+
+  /** Takes the pieces of the next request: short output and last lines first, and then in turns. */
+  #pieces(): Piece[] {
+    const [now, pieces]: [number, Piece[]] = [performance.now(), []];
+    const isBulk = ({ size, hasEnded, isEndStored }: OutputBuffer): number => Number(size > SMALL_BYTES && (isEndStored || !hasEnded));
+    const due = Array.from(this.#buffers).filter(([, { retryAt }]) => retryAt <= now);
+    let free = REQUEST_BYTES_MAX;
+    for (const [token, buffer] of due.sort(([, one], [, other]) => isBulk(one) - isBulk(other) || one.sentAt - other.sentAt)) {
+      const chunks = pieces.length < ITEMS_MAX ? buffer.take(free) : [];
+      if (chunks.length === 0) continue;
+      pieces.push({ token, buffer, chunks });
+      buffer.sentAt = now;
+      for (const { start, end } of chunks) free -= end - start;
+    }
+    return pieces;
+  }
+
+  /** Returns whether all pieces are stored. */
+  async #send(pieces: Piece[]): Promise<boolean> {
+    const items = pieces.map(({ token, buffer, chunks }) => ({
+      work_id: buffer.id, token, offset: chunks[0]?.start, text: chunks.map(({ text }) => text).join(""), last: buffer.isLast(chunks),
+    }));
+    const response = await this.#settings.post(JSON.stringify({ items }));
+    // Servers of release 0.4 refuse the call.
+    if (response !== undefined && response.status !== 200) this.#pausedUntil = performance.now() + BACKOFF_MAX;
+    const { items: receipts } = JSON.parse(response?.body ?? "{}") as { items?: { status?: string; code?: string }[] };
+    pieces.forEach(({ token, buffer, chunks }, index) => {
+      const receipt = receipts?.[index];
+      if (receipt?.status === "stored") {
+        buffer.drops = 0;
+        buffer.isEndStored ||= items[index]?.last === true && buffer.isLast(chunks);
+      } else {
+        buffer.putBack(chunks);
+        buffer.retryAt = performance.now() + Math.min(BACKOFF_MIN * 2 ** buffer.drops++, BACKOFF_MAX);
+      }
+      const isGivenUp = receipt !== undefined && (receipt.code !== undefined || (buffer.hasEnded && buffer.drops >= DROPS_MAX));
+      if (isGivenUp || (buffer.isEndStored && buffer.isEmpty)) this.#buffers.delete(token);
+    });
+    return pieces.every(({ buffer }) => buffer.drops === 0);
+  }
+}
