@@ -429,10 +429,48 @@ export type ListResponse = {
   rev: Rev;
 };
 
+export type LogAttempt = {
+  attempt: number;
+  bytes: number;
+  claimed_at_ms: number;
+  end?: AttemptEnd;
+  live: boolean;
+  node_id: WorkerId;
+  token: Token;
+};
+
+export type LogGap = {
+  bytes: number;
+  offset: number;
+  token: Token;
+};
+
+export type LogPiece = {
+  offset: number;
+  text: string;
+  token: Token;
+};
+
+export type LogPosition = {
+  offset: number;
+  token: Token;
+};
+
 export type LogVersion = {
   in_force: number;
   known: number;
   waits_for?: string;
+};
+
+export type LogsResponse = {
+  attempts: Array<LogAttempt>;
+  gaps: Array<LogGap>;
+  next?: LogPosition;
+  pieces: Array<LogPiece>;
+  rev: Rev;
+  state?: JobState;
+  unreachable: Array<string>;
+  work_id: JobId;
 };
 
 export type MemberKind = ("voter" | "learner" | "worker" | "fresh");
@@ -1298,6 +1336,16 @@ export interface Calls {
     body: undefined;
     answer: ListResponse;
   };
+  "GET /work/logs/{work_id}": {
+    parameters: {
+      work_id: JobId;
+      token?: Token;
+      offset?: number;
+      tail_bytes?: number;
+    };
+    body: undefined;
+    answer: LogsResponse;
+  };
   "POST /work/retry": {
     parameters: {
     };
@@ -1388,6 +1436,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "GET /work/errors": ["read"],
   "GET /work/get/{work_id}": ["read"],
   "GET /work/list": ["read"],
+  "GET /work/logs/{work_id}": ["read"],
   "POST /work/retry": ["work","manage"],
   "POST /work/signal": ["work","manage"],
   "GET /work/why/{work_id}": ["read"],

@@ -1,5 +1,4 @@
 // One job: its timeline, error, output, payload and attempts.
-import { useLayoutEffect, useRef } from "preact/hooks";
 import { groupAction } from "../actions/bulk";
 import { editJob, jobAction, moveJobBack, runJobNow, sendSignal, startJobOver, wakeJob } from "../actions/job";
 import { CAN_MOVE_BACK, ENDED, fractionOf, HELD, knownWorker, WAITING } from "../api/jobs";
@@ -7,6 +6,7 @@ import { pretty } from "../api/json";
 import { STALE, useLive } from "../api/live";
 import type { Attempt, AttemptEnd, Job, WaitSummary } from "../api/types.gen";
 import { groupQuery, useErrorGroups } from "../parts/error-groups";
+import { Output } from "../parts/output";
 import { Saved } from "../parts/saved";
 import { Timeline } from "../parts/timeline";
 import { href } from "../router";
@@ -177,7 +177,7 @@ function ValuePanel({ title, value }: { title: string; value: unknown }) {
   );
 }
 
-function Progress({ job: { progress, state } }: { job: Job }) {
+function Progress({ job: { work_id: id, progress, state, attempts } }: { job: Job }) {
   const fraction = HELD.includes(state) ? fractionOf(progress) : undefined;
   const log = (progress as { log?: unknown } | null | undefined)?.log;
   return (
@@ -187,27 +187,9 @@ function Progress({ job: { progress, state } }: { job: Job }) {
           <Bar fraction={fraction} />
         </Panel>
       )}
-      {typeof log === "string" ? <Output text={log} /> : fraction === undefined && <ValuePanel title="Progress" value={progress} />}
+      <Output key={id} id={id} version={`${state} ${attempts.at(-1)?.token}`} fallback={typeof log === "string" ? log : undefined} />
+      {typeof log !== "string" && fraction === undefined && <ValuePanel title="Progress" value={progress} />}
     </>
-  );
-}
-
-/** Follows the end of the output, unless the user has scrolled up. */
-function Output({ text }: { text: string }) {
-  const element = useRef<HTMLPreElement>(null);
-  const isAtEnd = useRef(true);
-  useLayoutEffect(() => {
-    if (isAtEnd.current) element.current?.scrollTo(0, element.current.scrollHeight);
-  }, [text]);
-  const onScroll = ({ currentTarget: { scrollTop, scrollHeight, clientHeight } }: { currentTarget: HTMLElement }) => {
-    isAtEnd.current = scrollHeight - scrollTop - clientHeight < 20;
-  };
-  return (
-    <Panel title="Output" side={<CopyButton text={text} label="Copy the output" />}>
-      <pre ref={element} class="log" tabIndex={0} onScroll={onScroll}>
-        {text}
-      </pre>
-    </Panel>
   );
 }
 
