@@ -160,6 +160,10 @@ class Cluster:
         killed.kill()
         killed.wait()
 
+    def signal(self, voter: int, number: int) -> None:
+        """Send a signal to a voter."""
+        self._voters[voter].send_signal(number)
+
     def kill_leaders(self, kills: int) -> None:
         """Kill the leader and start it again, this many times."""
         for kill in range(kills):
