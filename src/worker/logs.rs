@@ -121,7 +121,9 @@ async fn send(client: Client, logs: JobLogs, mut closing: watch::Receiver<bool>)
         let (now, is_closing) = (Instant::now(), *closing.borrow_and_update());
         buffers.extend(mem::take(&mut *lock(&logs.0.new)));
         if now >= tick_at {
-            buffers.iter().for_each(|buffer| lock(buffer).tick());
+            for buffer in &buffers {
+                lock(buffer).tick();
+            }
             tick_at = now + INTERVAL;
         }
         let drops_max = match (is_refused, is_closing) {
@@ -164,7 +166,7 @@ async fn send(client: Client, logs: JobLogs, mut closing: watch::Receiver<bool>)
                 {
                     match receipt {
                         Item::Done(it) if it.status == LogStatus::Stored => {
-                            lock(buffer).on_stored(item)
+                            lock(buffer).on_stored(item);
                         }
                         Item::Done(_) => {
                             lock(buffer).on_dropped();

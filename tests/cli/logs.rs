@@ -42,10 +42,10 @@ fn numbers(last: u32) -> String {
 fn all_attempts_are_followed_whole_and_only_the_output_goes_to_stdout() {
     let (user, _server) = user_and_server();
     queue(&user, "add --id j --max-attempts 2").with_code(0);
-    let follower = user.command(&["logs", "j", "-f"]).spawn().unwrap();
+    let reader = user.command(&["logs", "j", "-f"]).spawn().unwrap();
     let _worker = worker(&user, &[], "{ seq 5000; printf 'cause %s' $QUEUE_ATTEMPT; } >&2; exit 3");
     let attempts = [1, 2].map(|attempt| format!("{}cause {attempt}\n", numbers(5000)));
-    let followed = finish(follower);
+    let followed = finish(reader);
     assert_eq!(
         (followed.code, &followed.stdout),
         (Some(7), &attempts.concat()),

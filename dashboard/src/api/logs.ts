@@ -14,7 +14,6 @@ export interface LogPart {
 }
 
 /** Escape sequences, and control characters other than tabs and line breaks. */
-// eslint-disable-next-line no-control-regex -- These are the characters to remove.
 const CONTROLS = /\x1b\[[0-?]*[ -/]*[@-~]|[\0-\x08\v-\x1f\x7f-\x9f]/g;
 
 export function partsOf({ pieces, gaps }: LogPage): LogPart[] {
