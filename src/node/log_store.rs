@@ -6,6 +6,7 @@ mod eviction;
 mod files;
 mod messages;
 mod stream;
+mod writeback;
 
 use std::{
     fmt,

@@ -11,7 +11,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Read as _, Write as _},
+    io::{self, Read as _},
     ops::Range,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
@@ -20,6 +20,7 @@ use std::{
 use super::{
     eviction::{BLOCK_BYTES, Usage},
     messages::{LogFragment, LogHeader, StoredLog, union},
+    writeback,
 };
 use crate::node::basics::codec;
 
@@ -127,7 +128,7 @@ impl Stream {
                 Some(before) => {
                     let file =
                         File::options().write(true).open(self.path(folder, before.offset))?;
-                    file.write_all_at(part, before.header_len + before.len)?;
+                    writeback::append(&file, before.header_len + before.len, part)?;
                     self.segments[index - 1].len += stop - at;
                 }
                 None => self.segments.insert(index, self.create(folder, at, part)?),
@@ -141,7 +142,7 @@ impl Stream {
         let header = codec::encode(HEADER_FORMAT, &self.header);
         let length = u16::try_from(header.len()).map_err(io::Error::other)?.to_le_bytes();
         let bytes = [&length[..], &crc32fast::hash(&header).to_le_bytes(), &header, text].concat();
-        File::create(self.path(folder, offset))?.write_all(&bytes)?;
+        writeback::append(&File::create(self.path(folder, offset))?, 0, &bytes)?;
         Ok(Segment {
             offset,
             len: text.len() as u64,
