@@ -13,7 +13,10 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{
+            AtomicBool, AtomicU64,
+            Ordering::{Acquire, Relaxed, Release},
+        },
         mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel},
     },
     thread,
@@ -62,16 +65,24 @@ struct QueuedRequest {
     _permit: OwnedSemaphorePermit,
 }
 
+/// What the disk can spare for the files.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct LogAllowance {
+    pub(crate) bytes: u64,
+    pub(crate) files: u64,
+    /// Whether this comes on top of the files from before the start, because the disk was measured before they were counted.
+    pub(crate) is_additional: bool,
+}
+
 /// The limits of the files, and what they take now.
 #[derive(Default)]
 struct Budget {
     bytes_max: u64,
-    allowed_bytes: AtomicU64,
-    allowed_files: AtomicU64,
+    allowed: Mutex<LogAllowance>,
     bytes: AtomicU64,
     files: AtomicU64,
-    /// Whether the thread has yet to count the files.
-    is_counting: AtomicBool,
+    /// Whether `bytes` and `files` include the files from before the start.
+    is_counted: AtomicBool,
     is_needed: OnceLock<IsNeeded>,
 }
 
@@ -87,8 +98,11 @@ impl LogStore {
             reads: Arc::new(Semaphore::new(READS_MAX)),
             budget: Arc::new(Budget {
                 bytes_max,
-                allowed_bytes: bytes_max.into(),
-                allowed_files: FILES_MAX.into(),
+                allowed: Mutex::new(LogAllowance {
+                    bytes: bytes_max,
+                    files: FILES_MAX,
+                    is_additional: false,
+                }),
                 ..Budget::default()
             }),
         }
@@ -97,17 +111,17 @@ impl LogStore {
     /// Starts the thread, unless it runs. The data directory must be known to be this node's.
     pub(crate) fn start(&self) {
         let requests = self.unstarted.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let Some(requests) = requests else { return };
         // A store that was turned off still has to delete its files.
-        let Some(requests) = requests.filter(|_| !self.is_off() || self.directory.exists()) else {
-            return;
-        };
+        if self.is_off() && !self.directory.exists() {
+            return self.budget.is_counted.store(true, Release);
+        }
         let (directory, budget) = (self.directory.clone(), Arc::clone(&self.budget));
-        budget.is_counting.store(true, Relaxed);
         let thread = thread::Builder::new().name("job-logs".to_owned());
         if let Err(error) = thread.spawn(move || run(LogFiles::open(directory), &requests, &budget))
         {
             tracing::warn!(%error, "this server can't store the output of jobs");
-            self.budget.is_counting.store(false, Relaxed);
+            self.budget.is_counted.store(true, Release);
         }
     }
 
@@ -129,9 +143,14 @@ impl LogStore {
         self.budget.bytes.load(Relaxed)
     }
 
+    /// Whether the files from before the start have been counted. Does no IO.
+    pub(crate) fn is_counted(&self) -> bool {
+        self.budget.is_counted.load(Acquire)
+    }
+
     /// Whether the store is known to have no files. Does no IO.
     pub(crate) fn is_empty(&self) -> bool {
-        !self.budget.is_counting.load(Relaxed) && self.files() == 0
+        self.is_counted() && self.files() == 0
     }
 
     /// The number of files. Does no IO.
@@ -139,11 +158,10 @@ impl LogStore {
         self.budget.files.load(Relaxed)
     }
 
-    /// Limits the files to this many bytes and this number in all. The excess is deleted soon. Does no IO.
-    pub(crate) fn allow(&self, bytes: u64, files: u64) {
-        self.budget.allowed_bytes.store(bytes.min(self.budget.bytes_max), Relaxed);
-        self.budget.allowed_files.store(files.min(FILES_MAX), Relaxed);
-        if self.disk_bytes() > bytes || self.files() > files {
+    /// Limits the files. The excess is deleted soon. Does no IO.
+    pub(crate) fn allow(&self, allowed: LogAllowance) {
+        *self.budget.allowed.lock().unwrap_or_else(PoisonError::into_inner) = allowed;
+        if self.disk_bytes() > allowed.bytes || self.files() > allowed.files {
             drop(self.requests.try_send(None));
         }
     }
@@ -166,23 +184,28 @@ impl LogStore {
 }
 
 impl Budget {
-    fn limit(&self) -> Usage {
-        Usage { bytes: self.allowed_bytes.load(Relaxed), files: self.allowed_files.load(Relaxed) }
+    fn limit(&self, at_start: Usage) -> Usage {
+        let allowed = *self.allowed.lock().unwrap_or_else(PoisonError::into_inner);
+        let base = if allowed.is_additional { at_start } else { Usage::default() };
+        Usage {
+            bytes: allowed.bytes.saturating_add(base.bytes).min(self.bytes_max),
+            files: allowed.files.saturating_add(base.files).min(FILES_MAX),
+        }
     }
 }
 
 impl fmt::Debug for Budget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Budget").field("limit", &self.limit()).finish_non_exhaustive()
+        f.debug_struct("Budget").field("allowed", &self.allowed).finish_non_exhaustive()
     }
 }
 
 /// Handles requests and evicts, until the store is dropped.
 fn run(mut files: LogFiles, requests: &Receiver<Option<QueuedRequest>>, budget: &Budget) {
     let is_needed = |header: &LogHeader| budget.is_needed.get().is_some_and(|it| it(header));
-    let mut checked_at = Instant::now();
+    let (at_start, mut checked_at) = (files.usage(), Instant::now());
     loop {
-        let limit = budget.limit();
+        let limit = budget.limit(at_start);
         if files.usage().exceeds(limit) && checked_at.elapsed() >= RECHECK_AFTER {
             files.recheck_needs();
             checked_at = Instant::now();
@@ -190,12 +213,12 @@ fn run(mut files: LogFiles, requests: &Receiver<Option<QueuedRequest>>, budget: 
         let has_more = files.evict(limit, &is_needed);
         budget.bytes.store(files.usage().bytes, Relaxed);
         budget.files.store(files.usage().files, Relaxed);
-        budget.is_counting.store(false, Relaxed);
+        budget.is_counted.store(true, Release);
         match requests.recv_timeout(if has_more { Duration::ZERO } else { CHECK_INTERVAL }) {
             Ok(Some(QueuedRequest { request, reply, _permit })) => {
                 let is_read = matches!(request, LogRequest::List(_) | LogRequest::Read(..));
                 if !(is_read && reply.is_closed())
-                    && let Some(response) = files.respond(request, budget.limit())
+                    && let Some(response) = files.respond(request, budget.limit(at_start))
                 {
                     drop(reply.send(response));
                 }

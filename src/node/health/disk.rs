@@ -21,7 +21,7 @@ use super::{
     budget::{Pressure, RESERVE_BYTES_USED},
 };
 use crate::node::{
-    log_store::LogStore,
+    log_store::{LogAllowance, LogStore},
     peers::{InodesOrDescriptors, VoterDiskSpace},
     state::{Archive, DiskFootprint, Machine},
 };
@@ -90,6 +90,7 @@ struct DiskMeasurement {
     archive_bytes: u64,
     /// The space that the output of jobs takes.
     logs_bytes: u64,
+    are_logs_counted: bool,
     /// The free inodes, with those that the output of jobs takes; `None` without a limit.
     inodes: Option<u64>,
     lacks_files: Option<InodesOrDescriptors>,
@@ -165,6 +166,7 @@ impl DiskMonitor {
     }
 
     fn measure(&self) -> io::Result<()> {
+        let are_logs_counted = self.logs.is_counted();
         let (archive_bytes, logs_bytes) = (self.archive.disk_bytes(), self.logs.disk_bytes());
         let logs_files = self.logs.files();
         self.counts.measure(|| self.space.free_bytes(&self.directory))?;
@@ -181,6 +183,7 @@ impl DiskMonitor {
             room,
             archive_bytes,
             logs_bytes,
+            are_logs_counted,
             inodes,
             lacks_files,
         });
@@ -207,7 +210,7 @@ impl DiskMonitor {
             // With open files, the replica has the directory to itself.
             let measured = self.measured().filter(|_| self.counts.open_files() > 0);
             if let Some(full) = measured.filter(|it| it.room.beyond(0) == 0) {
-                self.logs.allow(0, 0);
+                self.logs.allow(LogAllowance::default());
                 self.logs.start();
                 if full.logs_bytes == 0
                     && self.logs.is_empty()
@@ -222,7 +225,7 @@ impl DiskMonitor {
     /// Lets the archive and the output of jobs grow only into the space that the queue doesn't need. When the queue needs their
     /// space, the output shrinks first, and the archive is deleted last.
     fn keep_archive_out(&self, state: DiskFootprint) {
-        let (Some(with), Some(DiskMeasurement { archive_bytes, inodes, .. })) =
+        let (Some(with), Some(DiskMeasurement { archive_bytes, inodes, are_logs_counted, .. })) =
             (self.room(), *self.measured())
         else {
             return;
@@ -230,10 +233,11 @@ impl DiskMonitor {
         let without = VoterDiskSpace { total_bytes: with.total_bytes - archive_bytes, ..with };
         let spare_bytes = without.total_bytes.saturating_sub(with.needed_bytes(state));
         let free_bytes = with.free_bytes.saturating_sub(self.reserve_bytes + state.snapshot_bytes);
-        self.archive.allow(spare_bytes.min(free_bytes) / 2);
+        let bytes = spare_bytes.min(free_bytes) / 2;
+        self.archive.allow(bytes);
         // Each file may have its own folder.
         let files = inodes.map_or(u64::MAX, |inodes| inodes.saturating_sub(4 * INODES_MIN) / 3);
-        self.logs.allow(spare_bytes.min(free_bytes) / 2, files);
+        self.logs.allow(LogAllowance { bytes, files, is_additional: !are_logs_counted });
         // Between two measurements, the queue may have grown a little beyond the budget.
         let ends_shortage = spare_bytes == 0
             && with.needed_bytes(state) <= with.total_bytes + self.reserve_bytes / 2;

@@ -61,7 +61,9 @@ impl JobFiles {
     }
 
     fn account(&self) -> Option<Account> {
-        let LogHeader { job, queue, .. } = self.header()?;
+        // A job that has moved counts in the queue where it printed most.
+        let largest = self.streams.iter().max_by_key(|stream| stream.usage().bytes)?;
+        let LogHeader { job, queue, .. } = &largest.header;
         let key = (self.written_at, job.clone());
         Some(Account { queue: queue.clone(), key, usage: self.usage() })
     }

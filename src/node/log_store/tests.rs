@@ -187,3 +187,30 @@ fn a_store_that_is_turned_off_deletes_its_files() {
     let is_empty = || fs::read_dir(home.path()).unwrap().count() == 0;
     assert!(test_support::poll(Duration::from_secs(30), is_empty).is_some());
 }
+
+#[test]
+fn a_restart_keeps_the_files_that_the_first_measurement_of_the_disk_left_out() {
+    let home = tempfile::tempdir().unwrap();
+    write(&mut LogFiles::open(home.path().into()), piece("j", "q", 0, &"x".repeat(100_000)));
+    let store = LogStore::new(home.path().into(), 1 << 30);
+    let allowed = LogAllowance { bytes: 60_000, files: 9, is_additional: !store.is_counted() };
+    store.allow(allowed);
+    store.start();
+    assert!(test_support::poll(Duration::from_secs(30), || store.is_counted()).is_some());
+    assert_eq!(store.files(), 1);
+    store.allow(LogAllowance { is_additional: false, ..allowed });
+    assert!(test_support::poll(Duration::from_secs(30), || store.is_empty()).is_some());
+}
+
+#[test]
+fn a_noisy_job_that_has_moved_pushes_out_nothing_in_its_old_queue() {
+    let home = tempfile::tempdir().unwrap();
+    let mut files = LogFiles::open(home.path().into());
+    let mut later = piece("moved", "b", 0, &"x".repeat(100_000));
+    later.header.token = Token(9);
+    for piece in [piece("quiet", "a", 0, "x"), piece("moved", "a", 0, "x"), later] {
+        write(&mut files, piece);
+    }
+    files.evict(Usage { bytes: 100_000, ..UNLIMITED }, &|_| false);
+    assert_eq!(["quiet", "moved"].map(|job| ranges(&mut files, job).len()), [1, 0]);
+}

@@ -19,7 +19,7 @@ pub(super) fn append(file: &File, len: u64, bytes: &[u8]) -> io::Result<()> {
 
 /// The part of a file that goes to the disk after this write.
 fn due(written: Range<u64>) -> Range<u64> {
-    // A short job's first write is also its last.
+    // A short job's first write is also its last. For a single block, an early write doesn't help: its metadata is larger.
     if written.start == 0 && written.end > BLOCK_BYTES {
         return written;
     }
