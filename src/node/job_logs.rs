@@ -86,6 +86,11 @@ impl LogCopies {
         merge::merged(self.holders.iter().flat_map(|(_, logs)| logs))
     }
 
+    /// Whether the nodes that didn't respond could have all copies.
+    pub(crate) fn may_lack_all(&self) -> bool {
+        self.holders.is_empty() || self.unreachable.len() >= 2
+    }
+
     /// Leaves out the output of other attempts.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(&LogHeader) -> bool) {
         for (_, logs) in &mut self.holders {

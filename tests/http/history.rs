@@ -14,6 +14,18 @@ use crate::support::{self, Setup, SkippingClock, TIMEOUT, TestNode, eventually};
 /// The time after which a finished job is in the archive, ms: the queue's retention and a little more.
 const RETENTION_MS: u64 = 3_600_000 + 1_000;
 
+pub(crate) fn archive_in(directory: &TempDir) -> Arc<DiskArchive> {
+    let archive = Arc::new(DiskArchive::new(Options {
+        directory: directory.path().join("archive"),
+        jobs_max: 1_000,
+        bytes_max: 256 << 20,
+        reserve_bytes: 0,
+        space: Arc::new(SystemDiskMeter),
+    }));
+    archive.start();
+    archive
+}
+
 /// A node with an archive, whose time the test can skip.
 struct ArchiveFixture {
     site: TestNode,
@@ -25,14 +37,7 @@ struct ArchiveFixture {
 impl ArchiveFixture {
     async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let archive = Arc::new(DiskArchive::new(Options {
-            directory: directory.path().join("archive"),
-            jobs_max: 1_000,
-            bytes_max: 256 << 20,
-            reserve_bytes: 0,
-            space: Arc::new(SystemDiskMeter),
-        }));
-        archive.start();
+        let archive = archive_in(&directory);
         let clock = SkippingClock::start();
         // With the first version of the log, failed jobs move to the archive with the others.
         let setup = Setup {

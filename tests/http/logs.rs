@@ -2,11 +2,13 @@
 
 use std::{fs, path::PathBuf, process::Command, sync::Arc};
 
+use quorate::node::Archive as _;
 use serde_json::{Value, json};
 
 use crate::{
     closed::{as_operator, closed, create, send},
     disks::{FakeDiskSpace, FakeMemory, RESERVE, ROOMY, SmallDisk},
+    history::archive_in,
     support::{Setup, SkippingClock, TestNode, cluster, eventually},
 };
 
@@ -53,6 +55,13 @@ fn texts(page: &Value) -> Vec<&str> {
 fn files(site: &TestNode) -> Vec<PathBuf> {
     let inside = |folder| fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path());
     inside(site.directory.path().join("node/logs")).flat_map(inside).collect()
+}
+
+/// Replaces a file with a pipe. Opening a pipe without a reader blocks the store's thread for good.
+async fn hang_next_append(site: &TestNode) {
+    let file = eventually("the file exists", async || files(site).pop()).await;
+    fs::remove_file(&file).unwrap();
+    assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
 }
 
 async fn single(setup: Setup) -> TestNode {
@@ -216,10 +225,7 @@ async fn a_hung_store_holds_up_no_job_and_its_server_uses_another() {
     let sites = cluster(Setup::three()).await;
     let (site, work) = (&sites[0], held(&sites[0], "j").await);
     store(site, &work, 0, "a").await;
-    // Opening a pipe without a reader blocks the store's thread for good.
-    let file = eventually("the file exists", async || files(site).pop()).await;
-    fs::remove_file(&file).unwrap();
-    assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
+    hang_next_append(site).await;
     store(site, &work, 1, "b").await;
     site.settle("complete", &work, json!({})).await;
     site.end("other", "completed").await;
@@ -354,10 +360,9 @@ async fn a_token_for_some_queues_has_only_their_output_and_a_separate_allowance(
         [write(&ours, &second, "x").await, write(&theirs, &first, "x").await],
         ["not_found"; 2]
     );
-    assert_eq!(
-        [write(&ours, &first, "cause").await, write(&theirs, &second, "later").await],
-        ["stored"; 2]
-    );
+    assert_eq!(write(&ours, &first, "cause").await, "stored");
+    send(&site, "DELETE /work/logs/j", &ours, json!({})).await.failed(403, "forbidden");
+    assert_eq!(write(&theirs, &second, "later").await, "stored");
     assert_eq!(texts(&send(&site, "GET /work/logs/j", &ours, json!({})).await.json()), ["cause"]);
     assert_eq!(
         texts(&send(&site, "GET /work/logs/j", &theirs, json!({})).await.json()),
@@ -374,5 +379,67 @@ async fn a_token_for_some_queues_has_only_their_output_and_a_separate_allowance(
         ],
         ["stored", "dropped", "stored"]
     );
+    let padded = json!({"items": [item(&first, 0, "")]}).to_string() + &" ".repeat(900_000);
+    let is_refused = async || {
+        site.send("POST", "/work/logs", &[("Authorization", &ours)], padded.as_bytes()).await.status
+            == 429
+    };
+    eventually("large bodies use up their allowance", is_refused).await;
     assert_eq!(send(&site, "POST /work/add", &ours, json!({"queue": "a"})).await.status, 201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archived_job_has_its_own_output_and_not_that_of_an_earlier_job_with_its_id() {
+    let (clock, directory) = (SkippingClock::start(), tempfile::tempdir().unwrap());
+    let archive = archive_in(&directory);
+    let site =
+        single(Setup { clock: clock.clone(), archive: archive.clone(), ..Setup::default() }).await;
+    let forget = async |work: Value, written| {
+        site.settle("complete", &work, json!({})).await;
+        // Once for the job, and once for its tombstone.
+        for _ in 0..2 {
+            clock.skip(86_400_000);
+            site.add(json!({"queue": "tick", "delay_ms": "300d"})).await;
+        }
+        eventually("the job is archived", async || archive.status().written == written).await;
+    };
+    let old = held(&site, "j").await;
+    store(&site, &old, 0, "old").await;
+    forget(old, 1).await;
+    assert_eq!(texts(&read(&site, "j").await), ["old"]);
+    forget(held(&site, "j").await, 2).await;
+    site.get("/work/logs/j").await.failed(404, "not_found");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reusing_an_id_does_not_let_a_token_delete_the_output_of_another_queue() {
+    let clock = SkippingClock::start();
+    let site = Setup { key: Some(1), clock: clock.clone(), ..Setup::default() }.start().await;
+    site.until_ready().await;
+    site.until_upgraded().await;
+    as_operator(&site, "POST /work/add", json!({"work_id": "j", "queue": "a"})).await;
+    let claim = json!({"node_id": "w", "queues": ["a"]});
+    let work = as_operator(&site, "POST /work/claim", claim).await.json()["work"].take();
+    as_operator(&site, "POST /work/logs", json!({"items": [item(&work, 0, "x")]})).await;
+    eventually("the piece is stored", async || files(&site).len() == 1).await;
+    as_operator(&site, "POST /work/cancel", json!({"work_id": "j"})).await;
+    let is_reused = async || {
+        clock.skip(86_400_000);
+        as_operator(&site, "POST /work/add", json!({"work_id": "j", "queue": "b"})).await.status
+            == 201
+    };
+    eventually("the id is free", is_reused).await;
+    let token = create(&site, json!({"name": "b", "scopes": ["manage"], "queues": ["b"]})).await;
+    assert_eq!(send(&site, "DELETE /work/logs/j", &token, json!({})).await.status, 200);
+    assert_eq!(files(&site).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hung_store_is_not_reported_as_an_unknown_job() {
+    let site = TestNode::start().await;
+    let work = held(&site, "j").await;
+    store(&site, &work, 0, "a").await;
+    hang_next_append(&site).await;
+    assert_eq!(write(&site, &work, 1, "b").await, "dropped");
+    site.get("/work/logs/forgotten").await.failed(503, "not_ready");
 }

@@ -96,6 +96,13 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let VisibleJob { state, history, mut copies, rev, freshness, .. } =
         find(&call, &work_id).await?;
     if state.is_none() && copies.merged().is_empty() {
+        if copies.may_lack_all() {
+            let servers = copies.unreachable.join(", ");
+            let error = format!(
+                "There is no job {work_id}. Its output may be on servers that don't respond: {servers}."
+            );
+            return Err(ApiError::new(Code::NotReady, error).into());
+        }
         return Err(Failure { rev: Some(rev), ..no_job(&work_id).into() });
     }
     let attempts = attempts(history, copies.merged(), call.server.handle.agreed_wall_ms());
@@ -146,7 +153,7 @@ struct VisibleJob {
     state: Option<JobState>,
     history: Vec<AttemptView>,
     copies: LogCopies,
-    /// Whether the caller may see all of the output.
+    /// Whether the caller may see the job, if it still exists, and all of its output.
     is_whole: bool,
     rev: Rev,
     freshness: Freshness,
@@ -199,7 +206,7 @@ async fn with_copies(
     VisibleJob {
         state: state.filter(|_| sees_job),
         history: if sees_job { history } else { Vec::new() },
-        is_whole: copies.merged().len() == stored,
+        is_whole: copies.merged().len() == stored && (sees_job || state.is_none()),
         copies,
         rev: job.rev,
         freshness,

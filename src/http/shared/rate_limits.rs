@@ -21,8 +21,12 @@ use crate::{
     wire::{AddRequest, ApiError, Code},
 };
 
-/// The route for the output of jobs. Its bytes count only in [`TokenRateLimiter::take_logs`].
+/// The route for the output of jobs. Its pieces count in [`TokenRateLimiter::take_logs`].
 const LOGS_PATH: &str = "/work/logs";
+/// The bodies of that route also have dropped pieces and JSON. They may take this multiple of a token's bytes per second, and
+/// at least this many.
+const LOGS_TRAFFIC_FACTOR: u64 = 4;
+const LOGS_TRAFFIC_MIN: u64 = 1 << 20;
 /// Smaller pieces of output have their own allowance, so that a noisy job doesn't use up that of quiet jobs, bytes.
 const SMALL_PIECE_BYTES: u64 = 24 << 10;
 const BURST: Duration = Duration::from_secs(1);
@@ -43,10 +47,10 @@ struct TokenUsage {
     /// The part of `all` that completions with `then` have used. Only this decides on their turn, so that a worker's other calls
     /// can't keep it from ending a job.
     then: UsedUntil,
-    /// The requests with the output of jobs, and the bytes of their large pieces.
+    /// The requests with the output of jobs, and the bytes of their bodies.
     logs: UsedUntil,
-    /// The time until which the allowance for small pieces of output is used up.
-    small_logs: Instant,
+    /// The times until which the allowances for small and for large pieces of output are used up.
+    pieces: [Instant; 2],
 }
 
 /// The time until which each limit is used up.
@@ -75,29 +79,23 @@ impl TokenRateLimiter {
     /// Counts a request with the bytes that it declares, or refuses it because the token's limit is used up. Heartbeats and the
     /// ends of jobs are only counted.
     pub(crate) fn take(&self, caller: &Caller, path: &str, bytes: u64) -> Result<(), ApiError> {
-        let Some(rates) = rates(caller) else { return Ok(()) };
-        self.with(rates, |TokenUsage { all, logs, .. }, now| {
-            if path == LOGS_PATH {
-                let requests = UsedUntil { bytes: now, ..*logs };
-                if !requests.wait(now).is_zero() {
-                    return Err(requests.refusal(rates, now));
-                }
-                logs.add(rates.cost(1, 0), Enforcement::WithinLimit, now);
-                return Ok(());
+        let Some(rates) = rates(caller).map(|it| it.of_route(path)) else { return Ok(()) };
+        self.with(rates, |usage, now| {
+            let (used, passes) = (usage.of_route(path), passes(path));
+            if passes == Enforcement::WithinLimit && !used.wait(now).is_zero() {
+                return Err(used.refusal(rates, now));
             }
-            let passes = passes(path);
-            if passes == Enforcement::WithinLimit && !all.wait(now).is_zero() {
-                return Err(all.refusal(rates, now));
-            }
-            all.add(rates.cost(1, bytes), passes, now);
+            used.add(rates.cost(1, bytes), passes, now);
             Ok(())
         })
     }
 
     /// Counts further bytes of a request, or those of its response.
     pub(crate) fn add_bytes(&self, caller: &Caller, path: &str, bytes: u64) {
-        let Some(rates) = rates(caller).filter(|_| path != LOGS_PATH) else { return };
-        self.with(rates, |usage, now| usage.all.add(rates.cost(0, bytes), passes(path), now));
+        let Some(rates) = rates(caller).map(|it| it.of_route(path)) else { return };
+        self.with(rates, |usage, now| {
+            usage.of_route(path).add(rates.cost(0, bytes), passes(path), now)
+        });
     }
 
     /// Counts a piece of a job's output, unless the token's allowance for output is used up.
@@ -105,8 +103,8 @@ impl TokenRateLimiter {
         let Some(rates @ TokenRateLimits { bytes: Some(rate), .. }) = rates(caller) else {
             return true;
         };
-        self.with(rates, |TokenUsage { logs, small_logs, .. }, now| {
-            let used = if bytes < SMALL_PIECE_BYTES { small_logs } else { &mut logs.bytes };
+        self.with(rates, |TokenUsage { pieces: [small, large], .. }, now| {
+            let used = if bytes < SMALL_PIECE_BYTES { small } else { large };
             let is_allowed = *used <= now + BURST;
             if is_allowed {
                 *used = now.max(*used) + Duration::from_micros(bytes * 1_000_000 / rate.max(1));
@@ -151,8 +149,9 @@ impl TokenRateLimiter {
     ) -> T {
         let mut usages = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        usages.retain(|_, TokenUsage { all, then, logs, small_logs }| {
-            *small_logs > now || [all, then, logs].iter().any(|used| used.until() > now)
+        usages.retain(|_, TokenUsage { all, then, logs, pieces }| {
+            pieces.iter().any(|until| *until > now)
+                || [all, then, logs].iter().any(|used| used.until() > now)
         });
         let unused = UsedUntil { requests: now, bytes: now };
         change(
@@ -160,10 +159,16 @@ impl TokenRateLimiter {
                 all: unused,
                 then: unused,
                 logs: unused,
-                small_logs: now,
+                pieces: [now; 2],
             }),
             now,
         )
+    }
+}
+
+impl TokenUsage {
+    fn of_route(&mut self, path: &str) -> &mut UsedUntil {
+        if path == LOGS_PATH { &mut self.logs } else { &mut self.all }
     }
 }
 
@@ -205,6 +210,11 @@ impl UsedUntil {
 }
 
 impl TokenRateLimits<'_> {
+    fn of_route(self, path: &str) -> Self {
+        let traffic = |rate: u64| rate.saturating_mul(LOGS_TRAFFIC_FACTOR).max(LOGS_TRAFFIC_MIN);
+        if path == LOGS_PATH { Self { bytes: self.bytes.map(traffic), ..self } } else { self }
+    }
+
     /// The time that this many requests and bytes use up of each limit.
     fn cost(self, requests: u64, bytes: u64) -> [Duration; 2] {
         [(requests, self.requests.map(u64::from)), (bytes, self.bytes)].map(|(count, rate)| {

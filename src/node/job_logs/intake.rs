@@ -11,6 +11,8 @@ use crate::queue::QueueName;
 
 const BYTES_PER_SECOND: u64 = 8 << 20;
 const BUCKET_BYTES: u64 = 4 << 20;
+/// The least that a piece counts, because even one byte can need a new file.
+const PIECE_BYTES_MIN: u64 = 4 << 10;
 /// The bucket drains in steps of at least this length.
 const STEP: Duration = Duration::from_millis(10);
 
@@ -29,6 +31,7 @@ impl Intake {
     /// Counts bytes of a queue, unless they exceed the limit.
     pub(super) fn take(&mut self, queue: &QueueName, bytes: u64) -> bool {
         self.drain();
+        let bytes = bytes.max(PIECE_BYTES_MIN);
         let level = self.levels.get(queue).copied().unwrap_or(0);
         let free = BUCKET_BYTES.checked_sub(self.total + bytes);
         let fits = free.is_some_and(|free| level <= free);
@@ -62,6 +65,13 @@ impl Intake {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn tiny_pieces_cannot_flood_the_store() {
+        let (mut intake, queue) = (Intake::new(), QueueName::parse("a").unwrap());
+        assert_eq!((0..10_000).filter(|_| intake.take(&queue, 1)).count(), 512);
+        assert!(intake.take(&QueueName::parse("b").unwrap(), 1));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn noisy_queues_share_the_rate_that_a_quiet_queue_leaves() {
