@@ -92,7 +92,7 @@ impl LogSender {
 impl JobLogs {
     /// Begins an attempt's output. Returns the sources for its stdout and its stderr.
     pub(super) fn begin(&self, work: &GrantedWork, secrets: &Secrets) -> [LogSource; 2] {
-        let buffer = LogBuffer::new(work.work_id.clone(), work.token, secrets.mask_for_storing());
+        let buffer = LogBuffer::new(work.work_id.clone(), work.token, secrets);
         let buffer = Arc::new(Mutex::new(buffer));
         lock(&self.0.new).push(Arc::clone(&buffer));
         [0, 1].map(|index| LogSource { logs: self.clone(), buffer: Arc::clone(&buffer), index })

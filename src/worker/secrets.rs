@@ -100,6 +100,9 @@ pub(super) struct StreamMasker {
 impl StreamMasker {
     /// Takes the next piece. Returns the output that can be shown now.
     pub(super) fn take(&mut self, piece: &[u8]) -> Vec<u8> {
+        if piece.is_empty() {
+            return Vec::new();
+        }
         let mut text = mem::take(&mut self.held);
         text.extend_from_slice(piece);
         let known = self.secrets.current();

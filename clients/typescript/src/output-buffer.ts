@@ -8,6 +8,7 @@ const CHUNK_MAX = 16 << 10;
 const LINE_MAX = 64 << 10;
 
 const ESCAPES = /\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)?|[ -/]*[0-~])|[\0-\x08\v\f\x0e-\x1f\x7f-\x9f]/g;
+const TOKEN_START = /\bq(?:[01](?:_[\w-]*)?)?$/;
 const encoder = new TextEncoder();
 
 /** The length of a text in UTF-8. */
@@ -111,7 +112,8 @@ export class OutputBuffer {
   }
 
   #flushLine(): void {
-    if (this.#line !== "" && (this.hasEnded || this.#line.includes("\r"))) this.#line += "\n";
+    const isProgressBar = this.#line.includes("\r") && !TOKEN_START.test(this.#line.slice(-256));
+    if (this.#line !== "" && (this.hasEnded || isProgressBar)) this.#line += "\n";
     const line = this.#line;
     // The last word may be the beginning of an access token, or of an escape sequence.
     let cut = /^[\w[;\ud800-\udbff-]$/.test(line.slice(-1)) ? line.lastIndexOf(" ") + 1 : line.length;

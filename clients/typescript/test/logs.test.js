@@ -83,3 +83,15 @@ test("output arrives while the function blocks the event loop, and a flood keeps
   const whole = await client.logs(job.id);
   assert.ok(whole.includes("bytes missing …\n") && !whole.includes("\ufffd"));
 });
+
+test("a function that logs in a loop doesn't fill the memory", async (t) => {
+  await client.add(null, { queue: "loop" });
+  const program = start(t, `
+    new Client().claim({ queues: ["loop"], waitMs: 20_000 }).then(([job]) => {
+      const [line, before] = ["x".repeat(100_000), process.resourceUsage().maxRSS];
+      for (let n = 0; n < 8000; n++) job.log(line);
+      console.log("grew by", process.resourceUsage().maxRSS - before, "KB");
+    });`);
+  await program.prints(" KB");
+  assert.ok(Number(/grew by (\d+)/.exec(program.output)[1]) < 300_000, `800 MB were logged: ${program.output}`);
+});

@@ -7,7 +7,10 @@ use tokio::time::Instant;
 use crate::{
     queue::{JobId, Token},
     wire::LogItem,
-    worker::{secrets::StreamMasker, terminal::PlainText},
+    worker::{
+        secrets::{Secrets, StreamMasker},
+        terminal::PlainText,
+    },
 };
 
 /// The most unsent output, bytes. Older output is lost, and readers see a gap.
@@ -24,10 +27,8 @@ const BACKOFF: Duration = Duration::from_millis(250);
 pub(super) struct LogBuffer {
     job: JobId,
     token: Token,
-    /// The command's stdout and stderr, until they end.
-    sources: [Option<PlainText>; 2],
-    /// Masks secrets again, because removing colours can join their parts.
-    mask: StreamMasker,
+    /// The command's stdout and stderr, until they end. Secrets are masked again, because removing colours can join their parts.
+    sources: [Option<(PlainText, StreamMasker)>; 2],
     /// UTF-8, which begins at `offset` of the whole output.
     unsent: VecDeque<u8>,
     offset: u64,
@@ -44,12 +45,11 @@ pub(super) struct LogBuffer {
 }
 
 impl LogBuffer {
-    pub(super) fn new(job: JobId, token: Token, mask: StreamMasker) -> Self {
+    pub(super) fn new(job: JobId, token: Token, secrets: &Secrets) -> Self {
         Self {
             job,
             token,
-            sources: [Some(PlainText::default()), Some(PlainText::default())],
-            mask,
+            sources: [(); 2].map(|()| Some((PlainText::default(), secrets.mask_for_storing()))),
             unsent: VecDeque::new(),
             offset: 0,
             ended_at: None,
@@ -63,33 +63,37 @@ impl LogBuffer {
 
     /// Takes what the command has printed to one of its sources.
     pub(super) fn take(&mut self, source: usize, printed: &[u8]) {
-        let text = self.sources[source].as_mut().map(|it| it.take(printed));
+        let text = self.sources[source]
+            .as_mut()
+            .map(|(plain, mask)| mask.take(plain.take(printed).as_bytes()));
         self.push(&text.unwrap_or_default());
     }
 
     /// Takes the unfinished lines, and renews the allowance.
     pub(super) fn tick(&mut self) {
-        let text: String = self.sources.iter_mut().flatten().map(PlainText::flush).collect();
+        let sources = self.sources.iter_mut().flatten();
+        let text: Vec<u8> =
+            sources.flat_map(|(plain, mask)| mask.take(plain.flush().as_bytes())).collect();
         self.push(&text);
         self.allowance = BYTES_PER_TICK;
     }
 
     /// Ends a source. Returns whether that ended the output.
     pub(super) fn end(&mut self, source: usize) -> bool {
-        let text = self.sources[source].take().map(PlainText::end);
+        let text = self.sources[source]
+            .take()
+            .map(|(plain, mut mask)| [mask.take(plain.end().as_bytes()), mask.rest()].concat());
         self.push(&text.unwrap_or_default());
         if self.sources.iter().all(Option::is_none) {
-            self.unsent.extend(self.mask.rest());
             self.ended_at = Some(Instant::now());
         }
         self.ended_at.is_some()
     }
 
-    fn push(&mut self, text: &str) {
-        if text.is_empty() || self.is_abandoned {
+    fn push(&mut self, masked: &[u8]) {
+        if masked.is_empty() || self.is_abandoned {
             return;
         }
-        let masked = self.mask.take(text.as_bytes());
         self.forget_until(
             self.boundary_from((self.unsent.len() + masked.len()).saturating_sub(BYTES_MAX)),
         );
@@ -199,11 +203,10 @@ impl LogBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::worker::Secrets;
 
     fn buffer() -> LogBuffer {
         let secrets = Secrets::new(vec!["secret".to_owned()], None);
-        LogBuffer::new(JobId::parse("j").unwrap(), Token(1), secrets.mask())
+        LogBuffer::new(JobId::parse("j").unwrap(), Token(1), &secrets)
     }
 
     /// Sends all that may be sent now.
@@ -244,6 +247,16 @@ mod tests {
         _ = (buffer.end(0), buffer.end(1));
         text.extend(sent(&mut buffer).into_iter().map(|item| item.text));
         assert_eq!(text, "a *** and a ***, sec");
+    }
+
+    #[test]
+    fn a_secret_is_masked_although_the_other_source_interrupts_it() {
+        let mut buffer = buffer();
+        for (source, printed) in [(0, "sec"), (1, "warning\n"), (0, "ret\n")] {
+            buffer.take(source, printed.as_bytes());
+            buffer.tick();
+        }
+        assert_eq!(sent(&mut buffer)[0].text, "warning\n***\n");
     }
 
     #[tokio::test(start_paused = true)]

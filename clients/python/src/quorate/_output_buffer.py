@@ -14,6 +14,7 @@ _CHUNK_MAX, _LINE_MAX = 16 << 10, 64 << 10
 _ESCAPES = re.compile(
     r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)?|[ -/]*[0-~])|[\0-\x08\v\f\x0e-\x1f\x7f-\x9f]"
 )
+_TOKEN_START = re.compile(r"\bq(?:[01](?:_[\w-]*)?)?$")
 _SURROGATES = re.compile("[\ud800-\udfff]")
 
 
@@ -66,7 +67,7 @@ class OutputBuffer:
 
     def _flush_line(self) -> None:
         line = self._line
-        if self.has_ended or "\r" in line:
+        if self.has_ended or ("\r" in line and not _TOKEN_START.search(line[-256:])):
             cut, line = len(line) + 1, line + "\n" * bool(line)
         else:
             # The last word may be the beginning of an access token, or of an escape sequence.

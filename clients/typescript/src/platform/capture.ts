@@ -13,7 +13,8 @@ export function captureOutput(): void {
     const decoder = new TextDecoder();
     stream.write = (chunk: string | Uint8Array, ...rest: unknown[]): boolean => {
       const hasSpace = write(chunk, ...rest);
-      currentJob.getStore()?.capture(typeof chunk === "string" ? chunk : decoder.decode(chunk, { stream: true }));
+      const written = typeof chunk === "string" && (rest[0] === "hex" || rest[0] === "base64") ? Buffer.from(chunk, rest[0]) : chunk;
+      currentJob.getStore()?.capture(typeof written === "string" ? written : decoder.decode(written, { stream: true }));
       return hasSpace;
     };
   }
