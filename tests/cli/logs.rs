@@ -1,6 +1,6 @@
 //! The output of commands: `queue worker` sends it, and `queue logs` shows it.
 
-use std::{fmt::Write as _, fs, process::Stdio};
+use std::{fmt::Write as _, fs, process::Stdio, thread};
 
 use quorate::{
     client::{Client, Options},
@@ -29,6 +29,27 @@ fn queue(user: &User, line: &str) -> CommandOutput {
 #[track_caller]
 fn until_logged(user: &User, text: &str) {
     assert!(until(TIMEOUT, || queue(user, "logs j").stdout.contains(text)), "no {text}");
+}
+
+/// Claims a job. Returns a function that appends to its output.
+fn writer(user: &User, server: &Server) -> impl FnMut(&str) + use<> {
+    let claimed = queue(user, "claim --worker w --lease 10m -o json").with_code(0);
+    let work = serde_json::from_str::<Value>(&claimed).unwrap()["work"].take();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let addresses = vec![server.address.parse().unwrap()];
+    let options = Options { addresses, timeout: TIMEOUT, patience: TIMEOUT, access_token: None };
+    let (client, mut offset) = (runtime.block_on(async { Client::new(options) }), 0);
+    move |text| {
+        let item = LogItem {
+            work_id: work["work_id"].as_str().unwrap().parse().unwrap(),
+            token: serde_json::from_value(work["token"].clone()).unwrap(),
+            offset,
+            text: text.into(),
+            last: false,
+        };
+        runtime.block_on(client.write_logs(&WriteLogsRequest { items: vec![item] })).unwrap();
+        offset += text.len() as u64;
+    }
 }
 
 fn numbers(last: u32) -> String {
@@ -154,27 +175,7 @@ fn without_logs_the_last_lines_and_the_error_are_shown() {
 fn stored_output_cannot_control_the_terminal() {
     let (user, server) = user_and_server();
     queue(&user, "add --id ..").with_code(0);
-    let work: Value =
-        serde_json::from_str(&queue(&user, "claim --worker w -o json").with_code(0)).unwrap();
-    let text = "\x1b]0;title\x07\x1b[2Ja\u{9b}2J\x1b[1000B\x00b\n\x1b";
-    let token = serde_json::from_value(work["work"]["token"].clone()).unwrap();
-    let item = LogItem {
-        work_id: "..".parse().unwrap(),
-        token,
-        offset: 0,
-        text: text.into(),
-        last: false,
-    };
-    tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let addresses = vec![server.address.parse().unwrap()];
-        let client = Client::new(Options {
-            addresses,
-            timeout: TIMEOUT,
-            patience: TIMEOUT,
-            access_token: None,
-        });
-        client.write_logs(&WriteLogsRequest { items: vec![item] }).await.unwrap();
-    });
+    writer(&user, &server)("\x1b]0;title\x07\x1b[2Ja\u{9b}2J\x1b[1000B\x00b\n\x1b");
     until_shown(&user, "a\u{fffd}2Jb\n");
     assert_eq!(fs::read_dir(user.path("data/logs")).unwrap().count(), 1);
 }
@@ -223,4 +224,87 @@ fn a_job_that_succeeds_after_a_retry_shows_no_error() {
     let followed = queue(&user, "logs j -f");
     assert_eq!((followed.code, &followed.stdout[..]), (Some(0), "run\nrun\n"));
     assert!(!followed.stderr.contains("error"), "{}", followed.stderr);
+}
+
+#[test]
+fn the_tail_of_a_growing_log_has_no_more_lines_than_requested() {
+    let (user, server) = user_and_server();
+    queue(&user, "add --id j").with_code(0);
+    let mut write = writer(&user, &server);
+    write("line\nline\nline\n");
+    until_logged(&user, "line");
+    thread::scope(|scope| {
+        let reads = scope.spawn(|| [(); 10].map(|()| queue(&user, "logs j --tail 2").stdout));
+        while !reads.is_finished() {
+            write("line\n");
+        }
+        assert_eq!(reads.join().unwrap(), ["line\nline\n"; 10]);
+    });
+}
+
+#[test]
+fn following_continues_after_an_outage_without_repeating_a_line() {
+    let (user, server) = user_and_server_with_output();
+    let [stdout, stderr] = ["out", "err"].map(|name| fs::File::create(user.path(name)).unwrap());
+    let mut command = user.command(&["logs", "j", "-f", "--timeout", "3s"]);
+    let mut reader =
+        WorkerProcess { child: Some(command.stdout(stdout).stderr(stderr).spawn().unwrap()) };
+    let printed = |name| fs::read_to_string(user.path(name)).unwrap();
+    assert!(until(TIMEOUT, || printed("out") == "first\n"), "{}", printed("err"));
+    let port = server.port;
+    drop(server);
+    assert!(until(TIMEOUT, || printed("err").contains("doesn't respond")), "{}", printed("err"));
+    let _server = Server::start_at(&user, &user.path("data"), port);
+    queue(&user, "cancel j").with_code(0);
+    let child = reader.child.as_mut().unwrap();
+    assert!(until(TIMEOUT, || child.try_wait().unwrap().is_some()));
+    assert_eq!((child.wait().unwrap().code(), &printed("out")[..]), (Some(7), "first\n"));
+    assert!(printed("err").ends_with("--- the job is cancelled\n"), "{}", printed("err"));
+}
+
+/// A server with the running job `j`, which has printed a line.
+fn user_and_server_with_output() -> (User, Server) {
+    let (user, server) = user_and_server();
+    queue(&user, "add --id j").with_code(0);
+    writer(&user, &server)("first\n");
+    until_logged(&user, "first");
+    (user, server)
+}
+
+#[test]
+fn following_a_forgotten_job_prints_its_output_and_reports_no_success() {
+    let (user, server) = user_and_server_with_output();
+    let port = server.port;
+    drop(server);
+    // A server that has the output, but not the job.
+    drop(Server::start_at(&user, &user.path("other"), port));
+    fs::rename(user.path("data/logs"), user.path("other/logs")).unwrap();
+    let _server = Server::start_at(&user, &user.path("other"), port);
+    until_logged(&user, "first");
+    assert_eq!(queue(&user, "logs j").with_code(0), "first");
+    assert_eq!(queue(&user, "logs j -f").with_code(3), "first");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_output_of_an_ended_job_is_shown_without_a_leader() {
+    let (mut user, ports) = (User::new(), [(); 3].map(|()| two_ports()));
+    let peers = ports.map(|port| format!("127.0.0.1:{}", port + 1)).join(",");
+    let [server, others @ ..] = ports.map(|port| {
+        let line = format!(
+            "serve --listen {port} --node-id n{port} --data-dir d{port} --bootstrap-expect 3 --join {peers}"
+        );
+        Server::spawn(&user, port, &line.split(' ').collect::<Vec<_>>())
+    });
+    server.await_leader(&user);
+    user.set("QUEUE_ADDR", &server.address);
+    queue(&user, "add --id j").with_code(0);
+    assert!(until(TIMEOUT, || queue(&user, "logs j --delete").code == Some(0)), "log version 7");
+    writer(&user, &server)("first\n");
+    queue(&user, "cancel j").with_code(0);
+    assert_eq!(queue(&user, "logs j -f").with_code(7), "first");
+    drop(others);
+    let logs = queue(&user, "logs j");
+    assert!(logs.stderr.contains("no leader responds"), "{}", logs.stderr);
+    assert_eq!(logs.with_code(0), "first");
 }

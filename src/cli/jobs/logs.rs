@@ -154,6 +154,9 @@ impl LogsArgs {
             (Some(job), Some(error)) if job.state != JobState::Completed => {
                 printer.note(&format!("error: {}", progress::summary(error, printer.recent())));
             }
+            (Some(job), None) if self.follow && job.state != JobState::Completed => {
+                printer.note(&format!("--- the job is {}", job.state.as_str()));
+            }
             _ => {}
         }
         let listing = reader.map(LogReader::listing);
