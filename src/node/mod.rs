@@ -1,4 +1,4 @@
-//! The only module that knows the queue, Raft and SWIM, and the only one that reads the machine's clock and randomness.
+//! The only module that knows the queue, Raft and SWIM, and gives them the machine's clock and randomness.
 //! `DESIGN.md` lists the modules and what each may use, and follows an add and a claim through them.
 //!
 //! ```text

@@ -8,12 +8,12 @@ use serde_json::Value;
 
 use super::{ApiError, fields::Fields, schema::DurationMs};
 
-/// The answer to `POST /admin/shutdown`. The node sends it before it stops.
+/// The answer to `POST /admin/shutdown`. The server sends it before it stops.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ShutdownResponse {
     /// `shutting_down`.
     pub status: String,
-    /// This node's name.
+    /// This server's name.
     pub node_id: String,
 }
 
@@ -22,7 +22,7 @@ pub struct ShutdownResponse {
 pub struct SnapshotResponse {
     /// `written`.
     pub status: String,
-    /// This node's name.
+    /// This server's name.
     pub node_id: String,
     /// The last log index in the snapshot.
     pub log_index: u64,
@@ -58,17 +58,17 @@ pub struct Setting {
     pub changeable: bool,
 }
 
-/// `POST /admin/config`: the settings to change, all or none. The changes last until the node restarts.
+/// `POST /admin/config`: the settings to change, all or none. The changes last until the server restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ConfigChange {
     /// How long requests wait while there is no leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("maximum" = 60_000))]
     pub hold_ms: Option<u64>,
-    /// Whether this node prevents the cluster from switching to a later version of the log.
+    /// Whether this server prevents the cluster from switching to a later version of the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold_upgrade: Option<bool>,
-    /// What the node logs: a level, or `target=level` pairs.
+    /// What the server logs: a level, or `target=level` pairs.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"debug")]
     pub log: Option<String>,

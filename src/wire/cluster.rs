@@ -15,17 +15,17 @@ use crate::queue::{Rev, Scope};
 pub struct Health {
     /// `ok`.
     pub status: String,
-    /// This node's name.
+    /// This server's name.
     pub node_id: String,
-    /// The version of the node's binary.
+    /// The version of the server's binary.
     pub version: String,
-    /// `true` when other machines can reach the node without encryption.
+    /// `true` when other machines can reach the server without encryption.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub insecure: bool,
 }
 
-/// The answer to `GET /ready`. A node that isn't ready answers the error `not_ready` with the same checks in `details`.
-/// The checks `disk` and `wall_clock` can fail while the node stays ready.
+/// The answer to `GET /ready`. A server that isn't ready answers the error `not_ready` with the same checks in `details`.
+/// The checks `disk` and `wall_clock` can fail while the server stays ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Ready {
     /// `ready`.
@@ -34,7 +34,7 @@ pub struct Ready {
     pub checks: Vec<Check>,
 }
 
-/// A check of a node's readiness.
+/// A check of a server's readiness.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Check {
     /// The check's name.
@@ -70,37 +70,37 @@ impl StatusQuery {
 /// The answer to `GET /status`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
-    /// This node's name.
+    /// This server's name.
     pub node_id: String,
     /// `fresh`, `learner`, `follower`, `candidate` or `leader`.
     pub role: String,
-    /// The node that leads; `null` while there is none.
+    /// The server that leads; `null` while there is none.
     pub leader_id: Option<String>,
     /// The Raft term.
     pub term: u64,
-    /// How many voters and learners are alive, including this node. Without gossip: all of them while the node knows a
+    /// How many voters and learners are alive, including this server. Without gossip: all of them while the server knows a
     /// leader, otherwise 1.
     pub alive_peers: usize,
     /// The names of the voters.
     pub voters: Vec<String>,
     /// The names of the learners.
     pub learners: Vec<String>,
-    /// The last committed log index that this node knows.
+    /// The last committed log index that this server knows.
     pub commit_index: u64,
-    /// The last log index that this node has applied.
+    /// The last log index that this server has applied.
     pub applied_index: u64,
-    /// The revision of the queue's state on this node.
+    /// The revision of the queue's state on this server.
     pub rev: Rev,
-    /// A hash of all log entries up to `applied_index`. Nodes with the same index must have the same hash.
+    /// A hash of all log entries up to `applied_index`. Servers with the same index must have the same hash.
     pub state_hash: String,
-    /// How long ago the node started, in ms.
+    /// How long ago the server started, in ms.
     pub uptime_ms: u64,
-    /// The version of the node's binary.
+    /// The version of the server's binary.
     pub version: String,
     /// How many members gossip knows; absent if gossip is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub swim: Option<Swim>,
-    /// The node's archive of finished jobs.
+    /// The server's archive of finished jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveStatus>,
     /// The `headline` of the first trouble; without one, usually `All is well`. Older versions don't have this field.
@@ -109,19 +109,19 @@ pub struct NodeStatus {
     /// The voters and the leader in one line, for people. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<String>,
-    /// The scopes that the caller has at this node, from where it calls. A call requires one of its `x-scopes`. Older
+    /// The scopes that the caller has at this server, from where it calls. A call requires one of its `x-scopes`. Older
     /// versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Vec<Scope>>")]
     pub scopes: Option<Vec<String>>,
-    /// Everything that this node knows to be wrong, the worst first. Within a severity, troubles that began or grew in the
+    /// Everything that this server knows to be wrong, the worst first. Within a severity, troubles that began or grew in the
     /// last ten minutes come first. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub troubles: Option<Vec<Trouble>>,
     /// The version of the log that the cluster uses. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_version: Option<LogVersion>,
-    /// Who may use this node without an access token, for people: everyone who reaches an address. Absent if only its own
+    /// Who may use this server without an access token, for people: everyone who reaches an address. Absent if only its own
     /// machine can, or nobody.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_to: Option<String>,
@@ -134,7 +134,7 @@ pub struct NodeStatus {
 pub struct LogVersion {
     /// The current version.
     pub in_force: u32,
-    /// The newest version that this node supports.
+    /// The newest version that this server supports.
     pub known: u32,
     /// Why the cluster hasn't switched to a newer version yet, for people. Absent if there is no reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -152,12 +152,12 @@ pub struct Trouble {
     pub code: String,
     /// `critical` when some requests of clients fail, otherwise `warning`.
     pub severity: String,
-    /// The affected node or queue; empty if there are several.
+    /// The affected server or queue; empty if there are several.
     pub subject: String,
     /// What is wrong, in at most 80 characters and without a full stop. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub headline: Option<String>,
-    /// When the trouble began, in ms since the Unix epoch. For troubles of nodes: when this node first saw it. Older
+    /// When the trouble began, in ms since the Unix epoch. For troubles of servers: when this server first saw it. Older
     /// versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_at_ms: Option<u64>,
@@ -167,7 +167,7 @@ pub struct Trouble {
     pub mend: String,
 }
 
-/// A node's archive. All counts except `jobs` and `bytes` start at 0 when the node starts.
+/// A server's archive. All counts except `jobs` and `bytes` start at 0 when the server starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ArchiveStatus {
     /// Whether the archive works.
@@ -200,33 +200,33 @@ pub struct Swim {
 /// The answer to `GET /election/status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ElectionStatus {
-    /// This node's name.
+    /// This server's name.
     pub node_id: String,
-    /// This node's role, as in `GET /status`.
+    /// This server's role, as in `GET /status`.
     pub role: String,
-    /// The node that leads; `null` while there is none.
+    /// The server that leads; `null` while there is none.
     pub leader_id: Option<String>,
-    /// Whether this node leads.
+    /// Whether this server leads.
     pub is_leader: bool,
     /// The Raft term.
     pub term: u64,
-    /// The last change of leader that this node saw; `null` before the first.
+    /// The last change of leader that this server saw; `null` before the first.
     pub last_change: Option<LeaderChange>,
-    /// The last 32 changes of leader that this node saw since it started, the newest first.
+    /// The last 32 changes of leader that this server saw since it started, the newest first.
     #[serde(default)]
     pub changes: Vec<LeaderChange>,
 }
 
-/// A change of leader, as a node saw it.
+/// A change of leader, as a server saw it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LeaderChange {
     /// The new term.
     pub term: u64,
     /// The new leader.
     pub leader_id: String,
-    /// When the node saw the change, in ms since the Unix epoch.
+    /// When the server saw the change, in ms since the Unix epoch.
     pub at_ms: u64,
-    /// How long the node heard from no leader, in ms.
+    /// How long the server heard from no leader, in ms.
     pub gap_ms: u64,
     /// Why the leader changed: `start` (the first leader), `transfer` (the old leader handed over), `crash` (its
     /// process ended), `hang` (its process didn't answer, but its machine did), `partition` (its machine didn't answer
@@ -234,7 +234,7 @@ pub struct LeaderChange {
     pub cause: String,
 }
 
-/// The node whose knowledge `GET /lease/status` shows.
+/// The server whose knowledge `GET /lease/status` shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -247,7 +247,7 @@ pub enum LeaseOf {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema)]
 #[non_exhaustive]
 pub struct LeaseQuery {
-    /// With `leader`, any node gives the leader's answer. If no leader answers, the node gives its own, in which `is_leader`
+    /// With `leader`, any server gives the leader's answer. If no leader answers, the server gives its own, in which `is_leader`
     /// is `false`.
     pub of: Option<LeaseOf>,
 }
@@ -266,35 +266,35 @@ impl LeaseQuery {
 /// The answer to `GET /lease/status`: the leader's contact with the other voters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LeaseStatus {
-    /// This node's name.
+    /// This server's name.
     pub node_id: String,
-    /// The node that leads; `null` while there is none.
+    /// The server that leads; `null` while there is none.
     pub leader_id: Option<String>,
-    /// Whether this node leads.
+    /// Whether this server leads.
     pub is_leader: bool,
     /// The Raft term.
     pub term: u64,
     /// The age of the newest request of the leader that a quorum has acknowledged, in ms. 0 with a single voter. `null`
-    /// before the first acknowledgement, and on nodes that don't lead.
+    /// before the first acknowledgement, and on servers that don't lead.
     pub quorum_acknowledged_ms_ago: Option<u64>,
-    /// The last committed log index that this node knows.
+    /// The last committed log index that this server knows.
     pub commit_index: u64,
-    /// The voters and learners, including the leader; empty on nodes that don't lead.
+    /// The voters and learners, including the leader; empty on servers that don't lead.
     pub followers: Vec<Follower>,
     /// How the cluster makes reads linearizable. It never relies on clocks.
     pub reads: Reads,
 }
 
-/// The progress of a node, as the leader knows it.
+/// The progress of a server, as the leader knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Follower {
-    /// The node's name.
+    /// The server's name.
     pub node_id: String,
-    /// Whether the node has a vote.
+    /// Whether the server has a vote.
     pub is_voter: bool,
-    /// The last log index that the node has copied; 0 if the leader doesn't know it yet.
+    /// The last log index that the server has copied; 0 if the leader doesn't know it yet.
     pub match_index: u64,
-    /// The age of the newest request that the node has acknowledged, in ms. 0 for the leader itself; `null` if the node
+    /// The age of the newest request that the server has acknowledged, in ms. 0 for the leader itself; `null` if the server
     /// has acknowledged none in this term.
     pub acknowledged_ms_ago: Option<u64>,
 }

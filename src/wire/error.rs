@@ -69,9 +69,9 @@ codes! {
     InvalidArgument "invalid_argument" 400 Never No
         "A field is missing, unknown, sent twice, out of range, or has the wrong type. `details.field` names it. With status 415, the server doesn't support the body's `Content-Encoding`.";
     Unauthorized "unauthorized" 401 Never No
-        "The node requires an [access token](security.md#access-tokens), and the request has none. Or the request's token is unknown, expired or revoked.";
+        "The server requires an [access token](security.md#access-tokens), and the request has none. Or the request's token is unknown, expired or revoked.";
     Forbidden "forbidden" 403 Never No
-        "The access token doesn't allow this call (`details.scope` names the required scope). Or the call is only accepted from the node's own machine, or with a token for `admin` from `queue token create`: `/admin/*`, `/cluster/*`, `/tokens` and `POST /election/*`. Or the cluster is closed, and the request came without HTTPS, as from `queue` without a token. Or a web page of another site sent the request.";
+        "The access token doesn't allow this call (`details.scope` names the required scope). Or the call is only accepted from the server's own machine, or with a token for `admin` from `queue token create`: `/admin/*`, `/cluster/*`, `/tokens` and `POST /election/*`. Or the cluster is closed, and the request came without HTTPS, as from `queue` without a token. Or a web page of another site sent the request.";
     NotFound "not_found" 404 Never No
         "The job, queue, schedule, worker, voter, access token or path doesn't exist.";
     MethodNotAllowed "method_not_allowed" 405 Never No
@@ -91,17 +91,17 @@ codes! {
     QueueFull "queue_full" 429 Later No
         "A queue has reached its limit, or the cluster can't remember more finished jobs, operations or workers. `Retry-After` says when to retry.";
     RateLimited "rate_limited" 429 Later No
-        "The node or the cluster has too many requests at the moment, large requests and answers need too much memory, or the node is already writing a backup. `Retry-After` says when to retry.";
+        "The server or the cluster has too many requests at the moment, large requests and answers need too much memory, or the server is already writing a backup. `Retry-After` says when to retry.";
     TooManyWaiters "too_many_waiters" 429 Later No
         "Too many calls are already waiting, or too many clients listen to events. `Retry-After` says when to retry.";
     NoLeader "no_leader" 503 Later No
         "The cluster had no leader for as long as the request could wait (`X-Queue-Hold-Ms`, else `hold_ms`).";
     NotReady "not_ready" 503 Later No
-        "This node isn't in a cluster, or has reached `max_connections`. From `GET /ready`: a check fails, and `details.checks` lists all checks.";
+        "This server isn't in a cluster, or has reached `max_connections`. From `GET /ready`: a check fails, and `details.checks` lists all checks.";
     ShuttingDown "shutting_down" 503 Later No
-        "This node is stopping. Send the request to another node.";
+        "This server is stopping. Send the request to another server.";
     DiskFull "disk_full" 503 Later No
-        "A voter's disk is nearly full, so the cluster accepts no new jobs, and perhaps no long results. Workers can still finish their jobs. `queue status` shows the node.";
+        "A voter's disk is nearly full, so the cluster accepts no new jobs, and perhaps no long results. Workers can still finish their jobs. `queue status` shows the server.";
     MemoryFull "memory_full" 503 Later No
         "A voter is short of memory, so the cluster accepts no new jobs. Workers can still finish their jobs; `then` and results above 256 bytes are refused if it gets worse. `details.node_id` names the voter.";
     OutcomeUnknown "outcome_unknown" 504 Later Unknown

@@ -44,11 +44,11 @@ macro_rules! types {
 types! {
     /// The cluster has a new leader.
     LeaderElected "leader_elected";
-    /// A node or worker joined, came back, or answers again.
+    /// A server or worker joined, came back, or answers again.
     HostOnline "host_online";
-    /// A node or worker doesn't answer. It counts as offline if that lasts.
+    /// A server or worker doesn't answer. It counts as offline if that lasts.
     HostSuspect "host_suspect";
-    /// A node or worker failed or left.
+    /// A server or worker failed or left.
     HostOffline "host_offline";
     /// The job was added.
     JobAdded "job_added";
@@ -149,13 +149,13 @@ fn types(patterns: &[String]) -> Result<BTreeSet<EventType>, ApiError> {
 /// An event: the `data` of a server-sent event. Fields without a value are absent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
-    /// The event's id. To continue after this event, send the id as `after` or `Last-Event-ID` to the same node.
+    /// The event's id. To continue after this event, send the id as `after` or `Last-Event-ID` to the same server.
     pub id: String,
     /// What happened.
     #[serde(rename = "type")]
     pub event_type: EventType,
     /// When it happened, in ms since the Unix epoch. Events of jobs have the time of the leader's clock, others that of
-    /// the node that answers.
+    /// the server that answers.
     pub at_ms: u64,
     /// `job_*`: the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -169,7 +169,7 @@ pub struct Event {
     /// `job_*`: the job's new state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<JobState>,
-    /// `job_*`: the revision of the change. `gap`: the revision that the node had applied.
+    /// `job_*`: the revision of the change. `gap`: the revision that the server had applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rev: Option<Rev>,
     /// `job_*` about an attempt: its number, from 1.
@@ -181,7 +181,7 @@ pub struct Event {
     /// `job_*` about an attempt that has ended: how it ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<AttemptEnd>,
-    /// `host_*`: the node or worker. `job_*` about an attempt: the worker.
+    /// `host_*`: the server or worker. `job_*` about an attempt: the worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<String>,
     /// `host_*`: the kind of member, as in `GET /peers`.
@@ -196,7 +196,7 @@ pub struct Event {
     /// `leader_elected`: the Raft term.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// `leader_elected`: how long the node heard from no leader, in ms.
+    /// `leader_elected`: how long the server heard from no leader, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap_ms: Option<u64>,
     /// `leader_elected`: why the leader changed, as in `GET /election/status`.
@@ -205,7 +205,7 @@ pub struct Event {
     /// `gap`: why events are missing: `too_slow`, `too_old`, `other_run`, `snapshot` or `overrun`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// `gap`: the id of the last event before the gap. Absent when the node itself missed the events.
+    /// `gap`: the id of the last event before the gap. Absent when the server itself missed the events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
     /// `gap`: how many events are missing, of all types; absent if unknown.

@@ -61,7 +61,7 @@ fn states(fields: &mut Fields<'_>) -> Result<Vec<JobState>, ApiError> {
 /// The answer to `GET /work/history`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryResponse {
-    /// The finished jobs, the latest first: those of the last hour, then those in the archive of the node that answers.
+    /// The finished jobs, the latest first: those of the last hour, then those in the archive of the server that answers.
     pub history: Vec<Job>,
     /// How many jobs the answer has.
     pub count: usize,

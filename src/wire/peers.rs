@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, fmt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The answer to `GET /peers` and `GET /gossip/peers`: all members, as the node that answers sees them.
+/// The answer to `GET /peers` and `GET /gossip/peers`: all members, as the server that answers sees them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeersResponse {
-    /// The node that answers.
+    /// The server that answers.
     pub node_id: String,
-    /// Whether gossip is on. Otherwise the node knows no members.
+    /// Whether gossip is on. Otherwise the server knows no members.
     pub gossip: bool,
     /// The cluster's name; absent if gossip is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -20,7 +20,7 @@ pub struct PeersResponse {
     pub profile: Option<String>,
     /// How many members the answer has.
     pub count: usize,
-    /// The members by name, including this node.
+    /// The members by name, including this server.
     pub peers: Vec<PeerMember>,
 }
 
@@ -38,7 +38,7 @@ impl fmt::Debug for GossipKeysResponse {
     }
 }
 
-/// A node or worker that takes part in the gossip.
+/// A server or worker that takes part in the gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeerMember {
     /// The member's name. A worker claims jobs under the same name.
@@ -51,10 +51,10 @@ pub struct PeerMember {
     pub incarnation: u64,
     /// The member's address for gossip (UDP), as `host:port`.
     pub gossip_addr: String,
-    /// A node's address for the other nodes (TCP), as `host:port`.
+    /// A server's address for the other servers (TCP), as `host:port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_addr: Option<String>,
-    /// A node's address for clients, as `host:port`.
+    /// A server's address for clients, as `host:port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_addr: Option<String>,
     /// A worker's session.
@@ -71,11 +71,11 @@ pub struct PeerMember {
     /// The free space on the disk of a voter's data directory, in bytes. Absent while the voter doesn't answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub free_bytes: Option<u64>,
-    /// When this node first saw the member in this state, in ms since the Unix epoch.
+    /// When this server first saw the member in this state, in ms since the Unix epoch.
     pub since_at_ms: u64,
     /// How long ago that was, in ms.
     pub since_ms_ago: u64,
-    /// `true` for the node that answers.
+    /// `true` for the server that answers.
     #[serde(rename = "self", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_self: bool,
 }
@@ -100,12 +100,12 @@ pub enum MemberState {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum MemberKind {
-    /// A node with a vote.
+    /// A server with a vote.
     Voter,
-    /// A node that copies the log but has no vote.
+    /// A server that copies the log but has no vote.
     Learner,
     /// A `queue worker`.
     Worker,
-    /// A node that isn't in a cluster yet.
+    /// A server that isn't in a cluster yet.
     Fresh,
 }

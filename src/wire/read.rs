@@ -37,7 +37,7 @@ pub enum Freshness {
     /// The answer includes all changes that were acknowledged before the request.
     #[default]
     Linearizable,
-    /// The answer shows the node's own state, which may be older. Works without a leader.
+    /// The answer shows the server's own state, which may be older. Works without a leader.
     Stale,
 }
 
@@ -133,7 +133,7 @@ pub(super) fn freshness(fields: &mut Fields<'_>) -> Result<Freshness, ApiError> 
 }
 
 /// A job. An hour after its end, the cluster keeps only a tombstone with `work_id`, `state` and the last `token`. The
-/// archive of the node that answers may still have the other fields.
+/// archive of the server that answers may still have the other fields.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Job {
     /// The job's id.
@@ -234,7 +234,7 @@ pub struct Job {
     /// `true` if only the tombstone is left.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tombstone: bool,
-    /// `true` if the answer comes from the node's archive.
+    /// `true` if the answer comes from the server's archive.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub archived: bool,
 }
@@ -357,9 +357,9 @@ pub struct WorkStatus {
     /// Only in `GET /status`: the number of all queues, including those that `queues=N` leaves out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue_count: Option<usize>,
-    /// Whether the node that answers leads.
+    /// Whether the server that answers leads.
     pub is_leader: bool,
-    /// The node that leads; `null` while there is none.
+    /// The server that leads; `null` while there is none.
     pub leader_id: Option<String>,
     /// The revision of this answer.
     pub rev: Rev,

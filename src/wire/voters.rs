@@ -20,7 +20,7 @@ const WAIT_MS: u64 = 30_000;
 pub struct AddVoterRequest {
     /// The new voter's name.
     pub node_id: String,
-    /// The new voter's address for the other nodes, as `host:port`.
+    /// The new voter's address for the other servers, as `host:port`.
     #[schemars(extend("examples" = ["127.0.0.1:1"]))]
     pub peer_addr: String,
     /// How long the call waits until the change is made. Default: 30 s.
@@ -44,9 +44,9 @@ pub struct RemoveVoterRequest {
 /// `POST /cluster/replace`. The server also reads the other changes of voters as this type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct VoterRequest {
-    /// The voter to replace. The new node gets its name.
+    /// The voter to replace. The new server gets its name.
     pub node_id: String,
-    /// The new node's address for the other nodes, as `host:port`. Default: the old node's address.
+    /// The new server's address for the other servers, as `host:port`. Default: the old server's address.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("examples" = ["127.0.0.1:1"]))]
     pub peer_addr: Option<String>,
@@ -158,11 +158,11 @@ pub struct VoterResponse {
 pub struct TransferResponse {
     /// `transferred`.
     pub status: String,
-    /// The node that leads.
+    /// The server that leads.
     pub leader_id: String,
-    /// The Raft term, as the node that answers knows it.
+    /// The Raft term, as the server that answers knows it.
     pub term: u64,
-    /// `true` if that node already led; absent otherwise.
+    /// `true` if that server already led; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }

@@ -557,18 +557,18 @@ fn node() -> Vec<Route> {
             .returns::<Health>(),
         Route::new(Method::GET, "/ready", EVERYONE, cluster::ready)
             .fails(&[Code::NotReady, Code::ShuttingDown])
-            .with_summary("Answers 200 if the node knows a leader and has caught up.")
+            .with_summary("Answers 200 if the server knows a leader and has caught up.")
             .returns::<Ready>(),
         Route::new(Method::GET, "/ca", EVERYONE, ca::ca)
             .fails(&[Code::NotFound])
             .with_summary("Answers the certificates of the cluster's authorities as PEM, for clients without a pinned token.")
             .returns_media(ca::PEM),
         Route::new(Method::GET, "/status", READ, cluster::status)
-            .with_summary("Shows the node, its cluster, the number of jobs, and everything that is wrong.")
+            .with_summary("Shows the server, its cluster, the number of jobs, and everything that is wrong.")
             .query::<StatusQuery>(&["queues"])
             .returns::<NodeStatus>(),
         Route::new(Method::GET, "/election/status", READ, cluster::election)
-            .with_summary("Shows the leader, and the changes of leader that this node has seen.")
+            .with_summary("Shows the leader, and the changes of leader that this server has seen.")
             .returns::<ElectionStatus>(),
         Route::new(Method::GET, "/lease/status", READ, lease::status)
             .with_summary("Shows when a quorum of the voters last acknowledged the leader.")
@@ -576,7 +576,7 @@ fn node() -> Vec<Route> {
             .returns::<LeaseStatus>(),
         // Workers find the gossip with it.
         Route::new(Method::GET, "/peers", &[Scope::Read, Scope::Claim], peers::peers)
-            .with_summary("Lists the nodes and workers that gossip knows, as this node sees them.")
+            .with_summary("Lists the servers and workers that gossip knows, as this server sees them.")
             .returns::<PeersResponse>(),
         Route::new(Method::GET, "/gossip/peers", READ, peers::peers)
             .with_summary("The same as `/peers`.")
@@ -591,11 +591,11 @@ fn node() -> Vec<Route> {
             .returns::<AwsKeyResponse>(),
         Route::new(Method::GET, "/events", READ, events::events)
             .fails(&[Code::TooManyWaiters])
-            .with_summary("Streams events of jobs, nodes and workers as server-sent events.")
+            .with_summary("Streams events of jobs, servers and workers as server-sent events.")
             .query::<EventsQuery>(EVENTS_QUERY)
             .streams::<Event>(),
         Route::new(Method::GET, "/metrics", READ, metrics::metrics)
-            .with_summary("Answers the node's metrics as OpenMetrics text, which Prometheus reads.")
+            .with_summary("Answers the server's metrics as OpenMetrics text, which Prometheus reads.")
             .returns_media(metrics::OPEN_METRICS),
         Route::new(Method::GET, "/openapi.json", READ, openapi::openapi)
             .with_summary("Answers this API as an OpenAPI document.")
@@ -623,7 +623,7 @@ fn changes() -> Vec<Route> {
                 .audits(&["node_id", "peer_addr"])
                 .fails(&[Code::WrongState, Code::OutcomeUnknown])
                 .takes::<AddVoterRequest>(),
-            "Adds a voter. The status is 200, or 202 while the node is still copying the data.",
+            "Adds a voter. The status is 200, or 202 while the server is still copying the data.",
         ),
         change(
             Route::new(Method::POST, "/cluster/remove", ADMIN, voters::remove)
@@ -637,7 +637,7 @@ fn changes() -> Vec<Route> {
                 .audits(&["node_id", "peer_addr"])
                 .fails(&[Code::NotFound, Code::WrongState, Code::OutcomeUnknown])
                 .takes::<VoterRequest>(),
-            "Replaces a voter that doesn't answer with a new node.",
+            "Replaces a voter that doesn't answer with a new server.",
         ),
         Route::new(Method::POST, "/cluster/close", ADMIN, closing::close)
             .fails(&[Code::WrongState, Code::IdConflict])
@@ -662,7 +662,7 @@ fn changes() -> Vec<Route> {
         Route::new(Method::POST, "/election/start", ADMIN, voters::start)
             .audits(&[])
             .fails(&[Code::NotFound, Code::WrongState])
-            .with_summary("Makes this node the leader. Without a leader, it starts an election.")
+            .with_summary("Makes this server the leader. Without a leader, it starts an election.")
             .returns::<TransferResponse>(),
     ]
 }
@@ -705,15 +705,15 @@ fn admin() -> Vec<Route> {
             .returns::<AuditResponse>(),
         Route::new(Method::POST, "/admin/shutdown", ADMIN, admin::shutdown)
             .audits(&[])
-            .with_summary("Stops this node after the answer, as SIGTERM does.")
+            .with_summary("Stops this server after the answer, as SIGTERM does.")
             .returns::<ShutdownResponse>()
             .with_statuses(&[202]),
         Route::new(Method::GET, "/admin/config", ADMIN, admin::config)
-            .with_summary("Lists the node's settings, and where each value comes from.")
+            .with_summary("Lists the server's settings, and where each value comes from.")
             .returns::<ConfigResponse>(),
         Route::new(Method::POST, "/admin/config", ADMIN, admin::change_config)
             .audits(&["hold_ms", "hold_upgrade", "log"])
-            .with_summary("Changes settings of the running node, all or none.")
+            .with_summary("Changes settings of the running server, all or none.")
             .takes::<ConfigChange>()
             .returns::<ConfigResponse>(),
         Route::new(Method::POST, "/admin/reload", ADMIN, admin::reload)
@@ -725,7 +725,7 @@ fn admin() -> Vec<Route> {
         Route::new(Method::POST, "/admin/snapshot", ADMIN, admin::snapshot)
             .audits(&[])
             .fails(&[Code::OutcomeUnknown])
-            .with_summary("Writes a snapshot of this node's replica now.")
+            .with_summary("Writes a snapshot of this server's replica now.")
             .returns::<SnapshotResponse>(),
         Route::new(Method::GET, "/admin/backup", ADMIN, admin::backup)
             .audits(&[])
