@@ -65,6 +65,7 @@ export function Output({ id, version, fallback }: OutputProps) {
           {attempts.toReversed().map((it) => (
             <button key={it.token} type="button" aria-current={it === attempt} onClick={() => choose(it)}>
               Attempt {it.attempt} <b>{it.end?.replaceAll("_", " ") ?? (it.live && "running")}</b>
+              {attempts.some((other) => other !== it && other.attempt === it.attempt) && ` (token ${it.token})`}
             </button>
           ))}
         </div>
