@@ -94,7 +94,7 @@ impl TokenRateLimiter {
     pub(crate) fn add_bytes(&self, caller: &Caller, path: &str, bytes: u64) {
         let Some(rates) = rates(caller).map(|it| it.of_route(path)) else { return };
         self.with(rates, |usage, now| {
-            usage.of_route(path).add(rates.cost(0, bytes), passes(path), now)
+            usage.of_route(path).add(rates.cost(0, bytes), passes(path), now);
         });
     }
 
