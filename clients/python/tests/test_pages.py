@@ -1,4 +1,4 @@
-"""The programs of `docs/python-*.md`, `docs/resume.md`, `docs/logs.md` and `examples/shop`, run as they stand."""
+"""The programs of `docs/python-*.md`, `docs/resume.md`, `docs/scaling.md`, `docs/logs.md` and `examples/shop`, run as they stand."""
 
 import json
 import os
@@ -57,7 +57,7 @@ def program(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))
     yield write
-    for name in ("album", "errors", "federation", "hooks", "nightly", "orders", "shop", "traces", "uploads"):
+    for name in ("album", "errors", "federation", "hooks", "nightly", "orders", "packed", "shop", "traces", "uploads"):
         sys.modules.pop(name, None)
 
 
@@ -227,6 +227,30 @@ def test_the_training_loop_survives_more_deaths_than_it_has_attempts(program, qu
                 worker.kill()
             assert int(worker.stdout.readline().split()[1]) >= saved
     assert (job.result(0), job.wait(0).attempt) == (3 - 3 / 2**epochs, 1)
+
+
+def test_packed_items_are_all_processed(program, command):
+    program("scaling.md")
+    command("quorate", "worker", "packed:app")
+    ended = subprocess.run([sys.executable, "packed.py"], capture_output=True, text=True, check=True, timeout=90)
+    assert ended.stdout == "2500\n"
+
+
+def test_a_packed_job_resumes_at_its_checkpoint(program, quorate_worker, monkeypatch):
+    program("scaling.md")
+    import packed
+
+    urls, indexed = [str(number) for number in range(250)], []
+
+    def fail_once(_, url, **__):
+        indexed.append(url)
+        if len(indexed) == 150:
+            raise ConnectionError
+
+    monkeypatch.setattr(packed, "print", fail_once, raising=False)
+    quorate_worker(packed.app.worker())
+    assert packed.index.add(urls).result(20) == 250
+    assert indexed == urls[:150] + urls[100:]
 
 
 def test_the_logged_task(program, quorate_server):
