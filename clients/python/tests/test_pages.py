@@ -1,4 +1,4 @@
-"""The programs of `docs/python-*.md`, `docs/resume.md`, `docs/scaling.md`, `docs/logs.md` and `examples/shop`, run as they stand."""
+"""The Python programs of the manual and of `examples/shop`, run as they stand."""
 
 import json
 import os
