@@ -7,7 +7,11 @@ _default:
 check:
     .ci/run
 
-# What a tool can mend, mended.
+# Builds the documentation site into target/site/html.
+site:
+    docs/site/build
+
+# Applies the fixes of rustfmt and clippy.
 fix:
     cargo fmt --all
     cargo fmt --manifest-path sim/Cargo.toml
