@@ -35,7 +35,7 @@ pub fn main_over(platform: SystemInterfaces) -> ExitCode {
     let mut is_json = asks_for_json(&arguments);
     let ended = match Cli::try_parse_from(&arguments) {
         Ok(cli) => run(cli, &environment, platform, &mut is_json),
-        Err(error) if error.use_stderr() && is_json => Err(Failure::usage(first_line(&error))),
+        Err(error) if error.use_stderr() && is_json => Err(Failure::usage(first_paragraph(&error))),
         Err(error) => {
             let text = error.to_string();
             let masked = secrets::masked(&text, &environment, SecretMasking::Masked);
@@ -207,14 +207,25 @@ fn asks_for_json(arguments: &[OsString]) -> bool {
     pairs || joined
 }
 
-fn first_line(error: &clap::Error) -> String {
+fn first_paragraph(error: &clap::Error) -> String {
     let text = error.to_string();
-    text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
+    let lines = text.trim_start_matches("error: ").lines().map(str::trim);
+    lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_usage_error_in_json_names_the_missing_argument() {
+        let command = clap::Command::new("queue").arg(clap::Arg::new("ID").required(true));
+        let error = command.try_get_matches_from(["queue"]).unwrap_err();
+        assert_eq!(
+            first_paragraph(&error),
+            "the following required arguments were not provided: <ID>"
+        );
+    }
 
     #[test]
     fn json_is_recognized_before_the_arguments_are_parsed() {
