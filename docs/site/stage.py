@@ -18,7 +18,7 @@ ASSETS = (".png", ".svg", ".json")
 #: The search covers the manual, without design notes and sources.
 SEARCHED = re.compile(r"(docs/[\w-]+|(packaging/|clients/(python|typescript|rust)/|examples/(\w+/)?)README)\.md")
 CODE_OR_LINK = re.compile(r"`[^`]*`|(?<=\]\()(?!\w+:)(?P<path>[^)#\s]+)")
-LIST_ITEM = re.compile(r" *([-*]|\d+\.) +")
+LIST_ITEM = re.compile(r" *([-*]|\d{1,2}\.) +")
 
 
 def staged(source: Path) -> Path:
@@ -84,7 +84,8 @@ def convert_page(source: Path, linked: list[Path]) -> str:
 
 def main(site: Path) -> None:
     """Stage the pages of the navigation, and everything that they link to."""
-    navigation = tomllib.loads((HERE / "zensical.toml").read_text(encoding="utf-8"))["project"]["nav"]
+    settings = (HERE / "zensical.toml").read_text(encoding="utf-8")
+    navigation = tomllib.loads(settings)["project"]["nav"]
     pages = [ROOT / it for it in re.findall(r'"([^"]+\.md)"', json.dumps(navigation))]
     if missing := sorted(it.name for it in ROOT.glob("docs/*.md") if it not in pages):
         sys.exit(f"add {', '.join(missing)} to the navigation in docs/site/zensical.toml")
@@ -95,7 +96,10 @@ def main(site: Path) -> None:
         if not copy.exists():
             copy.parent.mkdir(parents=True, exist_ok=True)
             copy.write_bytes(source.read_bytes() if source.suffix in ASSETS else convert_page(source, pending).encode())
-    shutil.copy(HERE / "zensical.toml", site)
+    shutil.copy(HERE / "style.css", site / "pages")
+    if url := os.environ.get("SITE_URL"):
+        settings = settings.replace("[project]", f"[project]\nsite_url = {json.dumps(url)}")
+    (site / "zensical.toml").write_text(settings, encoding="utf-8")
 
 
 if __name__ == "__main__":
