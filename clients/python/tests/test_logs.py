@@ -101,7 +101,7 @@ def test_the_last_line_outlasts_a_flood_and_the_death_of_its_process(own_server)
         (["\r1%", "\r2%\r3%", "done"], "1%\n3%\ndone"),
         (["wait.", ".", " \x1b[3", "2mok", "\r\n"], "wait.. ok\n"),
         (["1%\r", "2%\r"], "1%\n2%\n"),
-        (["\ra " + TOKEN[:9], TOKEN[9:], "\n"], "a [hidden]\n"),
+        (["\ra \x1b[32m" + TOKEN[:9], TOKEN[9:], "\n"], "a [hidden]\n"),
     ],
     ids=["token", "long line", "progress bar", "dots", "return at the end", "token in a progress bar"],
 )

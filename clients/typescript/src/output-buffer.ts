@@ -112,7 +112,7 @@ export class OutputBuffer {
   }
 
   #flushLine(): void {
-    const isProgressBar = this.#line.includes("\r") && !TOKEN_START.test(this.#line.slice(-256));
+    const isProgressBar = this.#line.includes("\r") && !TOKEN_START.test(plain(this.#line.slice(-256)));
     if (this.#line !== "" && (this.hasEnded || isProgressBar)) this.#line += "\n";
     const line = this.#line;
     // The last word may be the beginning of an access token, or of an escape sequence.

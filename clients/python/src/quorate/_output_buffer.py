@@ -67,7 +67,7 @@ class OutputBuffer:
 
     def _flush_line(self) -> None:
         line = self._line
-        if self.has_ended or ("\r" in line and not _TOKEN_START.search(line[-256:])):
+        if self.has_ended or ("\r" in line and not _TOKEN_START.search(plain(line[-256:]))):
             cut, line = len(line) + 1, line + "\n" * bool(line)
         else:
             # The last word may be the beginning of an access token, or of an escape sequence.
