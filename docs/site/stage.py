@@ -73,6 +73,8 @@ def convert_page(source: Path, linked: list[Path]) -> str:
         elif opening := re.match("```+", text):
             fence, has_blocks = opening[0], True
             lines += ["", line.partition(",")[0]]  # Without rustdoc's attributes, as in `rust,no_run`.
+        elif re.fullmatch("#+ Details", text):
+            lines.append("**Details**")  # So that search results show the title of the section.
         else:
             if item := LIST_ITEM.match(original):
                 lines += [""] * has_blocks
