@@ -119,7 +119,7 @@ pub(super) enum Command {
     Schedule(schedule::ScheduleArgs),
     /// Run failed or other finished jobs again.
     Retry(retry::RetryArgs),
-    /// Delete dead letters: jobs that failed permanently.
+    /// Delete failed jobs.
     Discard(discard::DiscardArgs),
     /// Show finished jobs, the latest first.
     History(history::HistoryArgs),
@@ -187,7 +187,7 @@ pub(super) enum Command {
     Resume(operate::ResumeArgs),
     /// Cancel all unfinished jobs of a queue.
     Purge(operate::PurgeArgs),
-    /// Show or change how many dead letters are kept.
+    /// Show or change how many failed jobs are kept beyond an hour.
     DeadLetters(dead_letters::DeadLettersArgs),
     /// Show all workers, or one.
     Workers(workers::WorkersArgs),

@@ -154,7 +154,7 @@ pub enum BulkDone {
     Retried,
     /// Unfinished jobs were cancelled.
     Cancelled,
-    /// Dead letters were deleted.
+    /// Failed jobs were deleted.
     Discarded,
     /// Jobs were changed.
     Changed,
@@ -182,7 +182,7 @@ pub enum BulkDeed {
     Retry,
     /// Cancels unfinished jobs.
     Cancel,
-    /// Deletes dead letters.
+    /// Deletes failed jobs.
     Discard,
     /// Changes jobs that no worker holds.
     Change,
@@ -199,7 +199,7 @@ impl BulkDeed {
             Self::Cancel => [&waiting[..], &held[..]].concat(),
             // A delay has no effect on a finished job.
             Self::Change if is_timed => waiting.into(),
-            // Of the finished jobs, only dead letters are likely to run again.
+            // Of the finished jobs, only failed jobs are likely to run again.
             Self::Change => [&waiting[..], &[JobState::Failed]].concat(),
         }
     }

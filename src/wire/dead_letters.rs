@@ -1,4 +1,4 @@
-//! Dead letters: deleting them, and limiting their number.
+//! Failed jobs: deleting them, and limiting their number.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ const LIMIT_DEFAULT: u32 = 100;
 /// `POST /work/discard`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct DiscardRequest {
-    /// The dead letters to discard.
+    /// The failed jobs to discard.
     #[serde(flatten)]
     pub which: Discarded,
     /// Makes the call safe to retry.
@@ -23,26 +23,26 @@ pub struct DiscardRequest {
     pub request_id: Option<RequestId>,
 }
 
-/// The dead letters that a discard removes.
+/// The failed jobs that a discard removes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Discarded {
-    /// One dead letter.
+    /// One failed job.
     Job {
-        /// The dead letter to discard.
+        /// The failed job to discard.
         work_id: JobId,
     },
-    /// Dead letters of a queue.
+    /// Failed jobs of a queue.
     Jobs(DiscardedJobs),
 }
 
-/// Dead letters of a queue.
+/// Failed jobs of a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(extend("required" = ["queue"]))]
 pub struct DiscardedJobs {
-    /// The queue whose dead letters to discard, the oldest first.
+    /// The queue whose failed jobs to discard, the oldest first.
     pub queue: QueueName,
-    /// The most dead letters to discard. Default: 100.
+    /// The most failed jobs to discard. Default: 100.
     #[schemars(range(min = 1, max = RETRY_MAX))]
     pub limit: u32,
 }
@@ -67,7 +67,7 @@ impl Discarded {
             return Ok(Self::Job { work_id });
         }
         let queue = fields.name("queue", QueueName::parse)?;
-        let hint = "the job's id, or `queue` to discard dead letters of a queue";
+        let hint = "the job's id, or `queue` to discard failed jobs of a queue";
         let queue = queue.ok_or_else(|| missing("work_id", hint))?;
         let limit = fields.integer("limit", 1..=u64::from(RETRY_MAX))?;
         let limit = limit.map(|limit| limit.try_into().expect("the range was checked"));
@@ -78,11 +78,11 @@ impl Discarded {
 /// The answer to `discard`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DiscardResponse {
-    /// `discarded`, even if there was no dead letter.
+    /// `discarded`, even if there was no failed job.
     pub status: String,
-    /// How many dead letters were discarded.
+    /// How many failed jobs were discarded.
     pub count: u64,
-    /// `true` if the queue has more dead letters.
+    /// `true` if the queue has more failed jobs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
     /// `true` if an earlier call already did this; absent otherwise.
@@ -95,11 +95,11 @@ pub struct DiscardResponse {
 /// `PUT /dead-letters`. Absent fields keep their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct SetDeadLettersRequest {
-    /// The most dead letters to keep for longer than an hour.
+    /// The most failed jobs to keep for longer than an hour.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = LIMIT_MAX))]
     pub max_jobs: Option<u64>,
-    /// The most bytes of these dead letters: payloads, results and errors.
+    /// The most bytes of these failed jobs: payloads, results and errors.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = LIMIT_MAX))]
     pub max_bytes: Option<u64>,
@@ -124,15 +124,15 @@ impl SetDeadLettersRequest {
 /// The answer to `GET` and `PUT /dead-letters`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeadLettersResponse {
-    /// The most dead letters that are kept for longer than an hour.
+    /// The most failed jobs that are kept for longer than an hour.
     pub max_jobs: u64,
-    /// The most bytes of these dead letters.
+    /// The most bytes of these failed jobs.
     pub max_bytes: u64,
-    /// How many dead letters are older than an hour.
+    /// How many failed jobs are older than an hour.
     pub jobs: u64,
     /// Their size in bytes, mostly payloads, results and errors.
     pub bytes: u64,
-    /// How many dead letters were ever dropped because of these limits.
+    /// How many failed jobs were ever dropped because of these limits.
     pub dropped: u64,
     /// The revision of this answer.
     pub rev: Rev,

@@ -70,7 +70,7 @@ types! {
     JobLeaseExpired "job_lease_expired";
     /// The worker failed or restarted. Another attempt follows.
     JobWorkerDown "job_worker_down";
-    /// The job failed for good, and is a dead letter.
+    /// The job failed permanently.
     JobFailed "job_failed";
     /// The job was cancelled, or its queue was purged.
     JobCancelled "job_cancelled";

@@ -73,7 +73,7 @@ impl Release {
 const SHOWN_MAX: usize = 12;
 
 const PROMISE: &str = "\
-docs/guarantees.md (\"What a release keeps\") promises that users can upgrade without changing their programs or losing
+docs/guarantees.md (\"Backward compatibility\") promises that users can upgrade without changing their programs or losing
 data. Leave what there is as it was, and add the new beside it:
 - a new field, route, verb, flag or metric, while the old one goes on working;
 - for stored data a new variant at the end, never a new field (src/queue/DESIGN.md).";

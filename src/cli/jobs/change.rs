@@ -38,7 +38,7 @@ Examples:
 struct ChangedJobsArgs {
     #[command(flatten)]
     selection: SelectionArgs,
-    /// Select jobs in this state; comma-separated or repeated [default: waiting jobs and dead letters].
+    /// Select jobs in this state; comma-separated or repeated [default: waiting jobs and failed jobs].
     #[arg(long, value_name = "STATE", requires = "filter", conflicts_with = "work_id", value_parser = states::any(),
           value_delimiter = ',')]
     state: Vec<JobState>,

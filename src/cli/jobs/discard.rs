@@ -1,4 +1,4 @@
-//! `queue discard`: deletes dead letters.
+//! `queue discard`: deletes failed jobs.
 
 use clap::Args;
 
@@ -22,10 +22,10 @@ Examples:
   queue discard --queue mail --all
   queue discard --type thumbnail --ended-before 2d --dry-run
 
-`queue get` finds a deleted dead letter for another hour; after that only `queue history` shows
+`queue get` finds a deleted failed job for another hour; after that only `queue history` shows
 it.";
 
-/// Delete dead letters (jobs that failed permanently); prints how many.
+/// Delete failed jobs; prints how many.
 #[derive(Debug, Args)]
 #[command(
     override_usage = "queue discard <ID>...\n       queue discard --queue <QUEUE>|--error <TEXT>|… [--all]"

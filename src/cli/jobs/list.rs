@@ -21,7 +21,7 @@ use crate::{
 
 const EXAMPLES: &str = "\
 Examples:
-  queue list mail --state failed               the 100 oldest dead letters of a queue
+  queue list mail --state failed               the 100 oldest failed jobs of a queue
   queue list --newest --limit 10               the 10 jobs that were added last
   queue list --state claimed,running --all     all jobs that workers hold
   queue list --error timeout --ended-since 1h  timeouts of the last hour

@@ -26,7 +26,7 @@ const EXAMPLES: &str = "\
 Examples:
   queue retry 01J8ZQ4N3V6W1T0R5B7C9D2E4F
   queue retry order-17 --from charge           repeat this step and all later ones
-  queue retry --queue mail --dry-run           show which dead letters would be retried
+  queue retry --queue mail --dry-run           show which failed jobs would be retried
   queue retry --queue mail --all
   queue retry --error 'connection refused' --ended-since 03:00 --all
   queue retry --queue mail --state expired --limit 10

@@ -83,7 +83,7 @@ struct NextArgs {
     limit: u32,
 }
 
-/// Choose what happens to runs that were missed while no server was up.
+/// Choose what happens to runs that were missed while the cluster had no quorum.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum MissedRunPolicy {
     /// Skip them.
@@ -120,7 +120,7 @@ struct SetArgs {
     /// Run at this interval; `1h` runs at each full hour.
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     every: Option<Duration>,
-    /// Choose what happens to runs that were missed while no server was up.
+    /// Choose what happens to runs that were missed while the cluster had no quorum.
     #[arg(long, value_enum, default_value_t = MissedRunPolicy::Last)]
     missed: MissedRunPolicy,
     /// With `--missed all`: catch up on at most this many runs, 1 to 1000.

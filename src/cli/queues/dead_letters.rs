@@ -1,4 +1,4 @@
-//! `queue dead-letters`: shows or changes how many dead letters are kept.
+//! `queue dead-letters`: shows or changes how many failed jobs are kept.
 
 use clap::Args;
 
@@ -17,10 +17,11 @@ Examples:
   queue dead-letters
   queue dead-letters --max-jobs 5000000 --max-bytes 2147483648
 
-A dead letter is a job that failed permanently. Each is kept for at least an hour, then until
-you retry or delete it. Beyond these limits the oldest are dropped; `dropped` counts them.";
+Every failed job is kept for an hour. After that it counts here, and stays until you retry or
+discard it. Beyond these limits the oldest are dropped; `dropped` counts them.
+`queue count --state failed` counts all failed jobs. For dead-letter queues, see `queue set-queue`.";
 
-/// Show how many dead letters are kept, or change the limits.
+/// Show how many failed jobs are kept beyond an hour, or change the limits.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DeadLettersArgs {
@@ -58,6 +59,8 @@ fn report(response: &Answer<DeadLettersResponse>) -> CommandOutput {
         json: response.body.clone(),
         items: None,
         plain: pairs.iter().map(|(name, value)| format!("{name} {value}")).collect(),
-        table: Table::of_pairs(pairs.map(|(name, value)| (name, value.into()))),
+        table: Table::of_pairs(pairs.map(|(name, value)| {
+            (if name == "jobs" { "jobs older than 1h" } else { name }, value.into())
+        })),
     }
 }

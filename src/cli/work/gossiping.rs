@@ -45,7 +45,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The gossip options of a worker.
 #[derive(Debug, Clone, Args)]
 pub(super) struct GossipArgs {
-    /// Don't gossip. If this worker's machine dies, its jobs are retried only when their leases end.
+    /// Don't gossip. If this worker's machine dies, its jobs are retried only when its connection or their leases time out.
     #[arg(long)]
     no_gossip: bool,
     /// File with the gossip keys of the cluster; see `queue keygen`.

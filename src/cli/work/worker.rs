@@ -188,7 +188,7 @@ impl WorkerArgs {
                     let (said, what) = if is_draining {
                         (ShutdownMode::Stop, "giving back the running jobs\n")
                     } else {
-                        (ShutdownMode::Drain, "taking no new jobs; a second signal gives back the running ones\n")
+                        (ShutdownMode::Drain, "taking no new jobs; a second signal requeues the running ones\n")
                     };
                     is_draining = true;
                     // A third signal has no further effect.

@@ -35,7 +35,7 @@ pub(super) async fn discard(mut call: Call) -> Result<Reply, Failure> {
     Ok(Reply::ok(&DiscardResponse { status, count, more, duplicate, rev }).at(rev))
 }
 
-/// Whether dead letters are left. `false` if that is unknown: the deletion is already done, so the
+/// Whether failed jobs are left. `false` if that is unknown: the deletion is already done, so the
 /// call must not fail.
 async fn has_more(call: &Call, queue: QueueName) -> bool {
     let failed = |state: &State| {

@@ -408,7 +408,7 @@ fn register_changes(registry: &mut Registry, metrics: &JobMetrics) {
 fn register_dead_letters(registry: &mut Registry, letters: &DeadLettersView) {
     let help = "Jobs that failed more than an hour ago, kept until you retry or discard them";
     registry.register("dead_letters", help, number(letters.jobs));
-    let help = "Dead letters that were dropped because there were too many";
+    let help = "Failed jobs that were dropped because there were too many";
     registry.register("dead_letters_dropped", help, number(letters.dropped));
 }
 

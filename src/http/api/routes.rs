@@ -194,18 +194,18 @@ fn jobs() -> Vec<Route> {
         Route::new(Method::POST, "/work/discard", CHANGE, dead_letters::discard)
             .audits_those_of_queues(&["queue", "limit"])
             .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
-            .with_summary("Deletes one dead letter, or those of a queue, oldest first.")
+            .with_summary("Deletes one failed job, or those of a queue, oldest first.")
             .takes::<DiscardRequest>()
             .takes_idempotency_key()
             .returns::<DiscardResponse>(),
         Route::new(Method::GET, "/dead-letters", READ, dead_letters::get)
-            .with_summary("Shows how many dead letters the cluster keeps, and the limits.")
+            .with_summary("Shows how many failed jobs the cluster keeps beyond an hour, and the limits.")
             .query::<ReadQuery>(&["consistency"])
             .returns::<DeadLettersResponse>(),
         Route::new(Method::PUT, "/dead-letters", MANAGE, dead_letters::set)
             .audits(&["max_jobs", "max_bytes"])
             .fails(&[Code::IdConflict])
-            .with_summary("Limits how many dead letters the cluster keeps.")
+            .with_summary("Limits how many failed jobs the cluster keeps beyond an hour.")
             .takes::<SetDeadLettersRequest>()
             .takes_idempotency_key()
             .returns::<DeadLettersResponse>(),
@@ -328,7 +328,7 @@ fn leases() -> Vec<Route> {
             .returns::<CompleteBatchResponse>(),
         Route::new(Method::POST, "/work/fail", CLAIM, settle::fail)
             .fails(&[Code::NotFound, Code::StaleToken])
-            .with_summary("Reports a failed attempt. The job is retried, or becomes a dead letter.")
+            .with_summary("Reports a failed attempt. The job is retried, or fails permanently.")
             .takes::<FailRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/release", CLAIM, settle::release)

@@ -1,4 +1,4 @@
-//! Queues that give up on jobs (docs/queues.md, "Give up by age" and "Move dead letters to another queue").
+//! Queues that give up on jobs (docs/queues.md, "Maximum job age" and "Dead-letter queues").
 
 use queue::{
     JobChange, JobState, Patch, QueueName, Rejection, RetryPolicy, SetQueue, SetRetryPolicy,

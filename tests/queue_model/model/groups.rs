@@ -1,4 +1,4 @@
-//! Which jobs of a group wait for each other (docs/jobs.md, "One after the other").
+//! Which jobs of a group wait for each other (docs/jobs.md, "FIFO groups").
 
 use queue::NewJob;
 

@@ -1,4 +1,4 @@
-//! Commands of a token for some queues, as version 6 of the log has them (docs/api.md, "Tokens for some queues").
+//! Commands of a token for some queues, as version 6 of the log has them (docs/api.md, "Access tokens restricted to queues").
 
 use queue::{Command, CommandReply, JobId, NewJob, QueueName, Rejection, RestrictedCommand};
 

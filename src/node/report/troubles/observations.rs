@@ -56,7 +56,7 @@ pub(super) struct Observations {
     pub(super) changes: Vec<LeaderChange>,
     /// The queues, by name.
     pub(super) queues: Vec<(QueueName, QueueActivity)>,
-    /// The dead letters that are kept beyond the retention of finished jobs, and their limits.
+    /// The failed jobs that are kept beyond the retention of finished jobs, and their limits.
     pub(super) dead_letters: Option<DeadLettersView>,
     /// The queues whose attempts keep failing.
     pub(super) failing: Vec<(QueueName, QueueAttemptFailureStreak)>,

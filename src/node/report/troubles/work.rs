@@ -1,4 +1,4 @@
-//! Finds problems of the jobs: dead letters, queues whose jobs fail, queues without a worker, and late
+//! Finds problems of the jobs: failed jobs, queues whose jobs fail, queues without a worker, and late
 //! schedules.
 
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
@@ -34,7 +34,7 @@ pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
         .concat()
 }
 
-/// The oldest dead letters are being deleted, or soon will be, because there are too many.
+/// The oldest failed jobs are being deleted, or soon will be, because there are too many.
 fn letters_dropped(seen: &Observations) -> Vec<Problem> {
     let Some(DeadLettersView { bounds, jobs, bytes: used, dropped }) = seen.dead_letters else {
         return vec![];
@@ -48,9 +48,9 @@ fn letters_dropped(seen: &Observations) -> Vec<Problem> {
         ProblemCode::DeadLetters,
         Severity::Warning,
         "",
-        "The dead letters are at their limit, or close to it",
+        "The failed jobs are at their limit, or close to it",
         format!(
-            "Dead letters: {jobs} of {} kept ({used} of {room}). Beyond that the oldest are deleted; {dropped} so far.",
+            "Failed jobs older than an hour: {jobs} of {} kept ({used} of {room}). Beyond that the oldest are deleted; {dropped} so far.",
             bounds.jobs_max
         ),
         "`queue discard --queue QUEUE --all` deletes those of a queue. `queue dead-letters` shows the limits, and its options change them."
@@ -270,7 +270,7 @@ mod tests {
             let letters = DeadLettersView { bounds, jobs, bytes: 1 << 20, dropped: 3 };
             texts(&Observations { dead_letters: Some(letters), ..seen_by("n1", ["n1"]) })
         };
-        let expected = "Dead letters: 90 of 100 kept (1.0 MB of 2.0 MB). Beyond that the oldest are deleted; 3 so far.";
+        let expected = "Failed jobs older than an hour: 90 of 100 kept (1.0 MB of 2.0 MB). Beyond that the oldest are deleted; 3 so far.";
         assert_eq!([with(90, 100), with(89, 100)], [vec![expected.to_owned()], vec![]]);
     }
 
