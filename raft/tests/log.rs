@@ -670,3 +670,20 @@ fn batches_a_second() {
         log.close().unwrap();
     }
 }
+
+#[test]
+fn a_lost_tail_with_a_purge_is_reported_as_lost_data() {
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 0));
+    let (log, _) = open_as(&disk, LARGE).unwrap();
+    for index in 0..25 {
+        write_now(&log, vec![append(index, &"x".repeat(500))]).unwrap();
+    }
+    let segments = disk.list(dir()).unwrap();
+    let newest = disk.open(&dir().join(segments.iter().max().unwrap())).unwrap();
+    write_now(&log, vec![purge(23)]).unwrap();
+    drop(log);
+    assert!(disk.list(dir()).unwrap().len() < segments.len());
+    newest.set_len(1000).unwrap();
+    let error = open_as(&disk, LARGE).err();
+    assert!(matches!(error, Some(OpenError::DataLost { .. })), "{error:?}");
+}

@@ -80,6 +80,10 @@ pub(crate) fn check(
     let replayed = replay(&files)?;
     let end = files.last().zip(replayed.as_ref()).map(|(last, it)| last.position(it.end));
     check_end(dir, end, EndFile::read(disk, dir), must_exist)?;
+    // This comes second, because a lost tail may have held the purge that explains the missing entries.
+    if let Some((replayed, oldest)) = replayed.as_ref().zip(files.first()) {
+        replayed.check_complete(oldest)?;
+    }
     Ok(CheckedLog { files, torn, replayed })
 }
 
@@ -298,7 +302,6 @@ fn replay(files: &[SegmentFile]) -> Result<Option<ReplayState>, OpenError> {
         current.read_records(&held, start)?;
         if files.last().is_some_and(|last| last.sequence == file.sequence) {
             held.check_never_durable(current.end, "record")?;
-            current.check_complete(&files[0])?;
             current.unproven = held.bytes[current.durable..current.end].to_vec();
         }
         replayed = Some(current);
