@@ -18,7 +18,7 @@ pub const COMPACTIONS: &str = "compactions";
 /// Payloads in which a bit was flipped.
 pub const PAYLOADS_DAMAGED: &str = "payloads damaged";
 /// Payloads that a server fetched from another voter.
-pub const PAYLOADS_REPAIRED: &str = "payloads mended";
+pub const PAYLOADS_REPAIRED: &str = "payloads repaired";
 /// Accepted commands with a payload of the greatest length.
 pub const LONGEST_PAYLOADS: &str = "longest payloads";
 /// Accepted results of the greatest length.

@@ -26,7 +26,7 @@ const COUNTED: [(&str, &str); 5] = [
     ("wrote a snapshot", SNAPSHOTS_WRITTEN),
     ("installed a snapshot", SNAPSHOTS_INSTALLED),
     ("compacted files of payloads", COMPACTIONS),
-    ("mended a payload", PAYLOADS_REPAIRED),
+    ("repaired a payload", PAYLOADS_REPAIRED),
 ];
 
 /// Gets the log lines of all hosts.

@@ -47,8 +47,8 @@ async fn half_an_emoji_is_answered_readably_and_compared_as_it_came() {
     let job = r#"{"work_id":"j","payload":{"a":"\ud83d"}}"#;
     assert_eq!(site.done("/work/add", job).await["duplicate"], false);
     assert_eq!(site.done("/work/add", job).await["duplicate"], true);
-    let mended = r#"{"work_id":"j","payload":{"a":"\ufffd"}}"#;
-    site.post("/work/add", mended).await.failed(409, "id_conflict");
+    let replaced = r#"{"work_id":"j","payload":{"a":"\ufffd"}}"#;
+    site.post("/work/add", replaced).await.failed(409, "id_conflict");
     // serde_json rejects half a surrogate pair, as other parsers do.
     let work = site.claim().await;
     assert_eq!(work["payload"]["a"], "\u{fffd}");

@@ -274,7 +274,7 @@ async fn a_worker_that_waits_for_work_is_seen_now() {
 
 // Claim: there is no trouble until jobs fail. Then a trouble names the queue and the command that retries the jobs.
 #[tokio::test(flavor = "multi_thread")]
-async fn dead_letters_and_failures_in_a_row_are_told_until_they_are_mended() {
+async fn failed_jobs_and_consecutive_failures_are_reported_until_resolved() {
     let site = TestNode::start().await;
     site.add(json!({"work_id": "fine", "queue": "mail"})).await;
     assert_eq!(site.get("/status").await.json()["troubles"], json!([]));

@@ -46,7 +46,7 @@ const CONDITIONS: [(CoverageCondition, &str, &[Stressor]); 19] = {
         (C::Compaction, "compactions of payloads", &[H::DiskLimit]),
         (C::DamageWhileRunning, "payloads damaged while running", &[H::Damage]),
         (C::DamageAtRest, "payloads damaged at rest", &[H::Damage]),
-        (C::Repaired, "payloads mended", &[H::Damage]),
+        (C::Repaired, "payloads repaired", &[H::Damage]),
         (C::DiskFull, "refusals with disk_full", &[H::DiskLimit]),
         (C::MemoryFull, "refusals with memory_full", &[H::MemoryLimit]),
         (C::ResultWhileFull, "results while full", &[H::DiskLimit]),
@@ -95,7 +95,7 @@ const LOGGED: [(CoverageCondition, &str); 4] = [
     (CoverageCondition::SnapshotWritten, "wrote a snapshot"),
     (CoverageCondition::SnapshotReceived, "installed a snapshot"),
     (CoverageCondition::Compaction, "compacted files of payloads"),
-    (CoverageCondition::Repaired, "mended a payload"),
+    (CoverageCondition::Repaired, "repaired a payload"),
 ];
 
 /// How often the run has met each condition.

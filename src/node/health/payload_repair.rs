@@ -133,7 +133,7 @@ impl PayloadRepair {
         let right = bytes.clone();
         // Without space for it, the payload stays damaged and is tried again.
         if store.on_thread(move |store| store.repair(&payload, &right)).await.is_ok() {
-            tracing::info!(rev = payload.rev.0, "mended a payload");
+            tracing::info!(rev = payload.rev.0, "repaired a payload");
         }
         Ok(bytes)
     }
