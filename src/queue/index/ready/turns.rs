@@ -74,8 +74,12 @@ impl ShareRoundRobin {
 
     /// Removes the turns of a queue at once. Each step of the returned iterator frees one of them.
     pub(super) fn take(&mut self, queue: &QueueName) -> impl Iterator<Item = ()> + use<> {
-        let taken = self.given.remove(queue);
-        self.size -= taken.as_ref().map(|given| given.size).unwrap_or_default();
-        taken.into_iter().flat_map(|given| given.turns).map(drop)
+        let mut taken = self.given.remove(queue).unwrap_or_default();
+        self.size -= taken.size;
+        // `OrdMap::into_iter` walks the whole tree before it returns the first item.
+        std::iter::from_fn(move || {
+            let last = taken.turns.get_max()?.0.clone();
+            taken.turns.remove(&last).map(drop)
+        })
     }
 }
