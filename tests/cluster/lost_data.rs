@@ -276,6 +276,13 @@ fn a_late_switch_and_a_rollback_under_a_live_leader_raise_no_alarm() {
     add(&cluster, leader, "switched", 2);
     cluster.start(away);
     await_jobs(&cluster, away, 8);
+    // A follower may apply committed entries before its acknowledgement reaches the leader.
+    cluster.eventually("all have acknowledged them", || {
+        let (_, lease) = caller(&cluster, leader).insist("GET", "/lease/status", None);
+        assert_eq!(lease["is_leader"], true, "{lease}");
+        let mut followers = lease["followers"].as_array().unwrap().iter();
+        followers.all(|follower| follower["match_index"] == lease["commit_index"]).then_some(())
+    });
 
     cluster.kill(away);
     put_back(&cluster.data_dir(away), &copy);

@@ -86,7 +86,7 @@ pub(crate) struct Client {
     /// The append connection. It is only used through `&mut`; the lock exists because openraft
     /// requires the type to be `Sync`.
     lane: Mutex<AppendClient>,
-    /// The last log id that the peer has acknowledged.
+    /// The last log id that the peer has acknowledged on this connection.
     acknowledged: Option<LogId>,
     /// The snapshot that is being sent. Another attempt continues with it.
     exported: Option<Arc<SnapshotExport>>,
@@ -146,24 +146,25 @@ impl Client {
     }
 }
 
-/// Logs a warning if a peer no longer has entries that it acknowledged to this leader.
-fn note_loss(peer: &Peer, acknowledged: &mut Option<LogId>, reply: &AppendResult) {
+/// Records a response. If the peer no longer has an entry that it acknowledged to this leader, returns the indexes of that
+/// entry and of the last one that it is known to have had.
+fn detect_loss(
+    channel: ConnectionPurpose,
+    acknowledged: &mut Option<LogId>,
+    reply: &AppendResult,
+) -> Option<(u64, u64)> {
     match reply {
         Ok(last) => *acknowledged = (*acknowledged).max(*last),
-        Err(StreamAppendError::Conflict(missing)) if Some(*missing) <= *acknowledged => {
-            let Peer { label, address, .. } = peer;
-            let (missing, had) = (missing.index, acknowledged.take().map_or(0, |last| last.index));
-            tracing::warn!(
-                label,
-                address,
-                missing,
-                had,
-                "a voter has lost log entries that it had acknowledged, because its disk was restored from a copy or \
-                 damaged; sending them again"
-            );
+        // A heartbeat names the last entry that the peer has acknowledged on any connection.
+        Err(StreamAppendError::Conflict(missing))
+            if channel == ConnectionPurpose::Heartbeat || Some(*missing) <= *acknowledged =>
+        {
+            let had = acknowledged.take().map_or(0, |last| last.index);
+            return Some((missing.index, had.max(missing.index)));
         }
         Err(_) => {}
     }
+    None
 }
 
 impl NetVote<TypeConfig> for Client {
@@ -237,13 +238,14 @@ impl NetStreamAppend<TypeConfig> for Client {
                     timeout: stall,
                 }),
             };
-            let (peer, acknowledged) = (&self.target, &mut self.acknowledged);
+            let (peer, channel, acknowledged) =
+                (&self.target, self.channel, &mut self.acknowledged);
             let lane = self.lane.get_mut().expect("never held");
             // openraft waits for its backoff inside `input`. Polling it before dialling limits the
             // dials of an unreachable peer to the backoff's pace.
             let mut input = CommitCoalescingStream::new(input);
             let PeerClientFactory { log_hints, dialer, .. } = &self.network;
-            let is_append = self.channel == ConnectionPurpose::Append;
+            let is_append = channel == ConnectionPurpose::Append;
             // A response that comes from the vote confirms the leader only for the time of the vote.
             let since =
                 log_hints.known_since(target, dialer.distance.stretch()).filter(|_| is_append);
@@ -260,8 +262,17 @@ impl NetStreamAppend<TypeConfig> for Client {
             lane.connect().await.map_err(to_rpc_error)?;
             let replies = lane.stream(stream::iter(first).chain(input));
             let replies = replies.map(move |reply| {
-                if let Ok(reply) = &reply {
-                    note_loss(peer, acknowledged, reply);
+                if let Ok(reply) = &reply
+                    && let Some((missing, had)) = detect_loss(channel, acknowledged, reply)
+                {
+                    tracing::warn!(
+                        label = peer.label,
+                        address = peer.address,
+                        missing,
+                        had,
+                        "a voter has lost log entries that it had acknowledged, because its disk was restored from a copy \
+                         or damaged; sending them again"
+                    );
                 }
                 reply.map_err(to_rpc_error)
             });
@@ -336,5 +347,26 @@ impl NetSnapshot<TypeConfig> for Client {
             | SendError::Refused(_)
             | SendError::Disk(_) => NetworkError::new(&error).into(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::vote::RaftLeaderId as _;
+
+    use super::*;
+
+    #[test]
+    fn a_heartbeat_detects_the_loss_of_an_entry_acknowledged_on_another_connection() {
+        let id = |index| LogId::new(Vote::new(1, 1).leader_id.to_committed(), index);
+        let conflict_at = |channel, index| {
+            let mut acknowledged = None;
+            assert_eq!(detect_loss(channel, &mut acknowledged, &Ok(Some(id(7)))), None);
+            detect_loss(channel, &mut acknowledged, &Err(StreamAppendError::Conflict(id(index))))
+        };
+        assert_eq!(conflict_at(ConnectionPurpose::Heartbeat, 9), Some((9, 9)));
+        // An append also probes for entries that the peer never had.
+        assert_eq!(conflict_at(ConnectionPurpose::Append, 9), None);
+        assert_eq!(conflict_at(ConnectionPurpose::Append, 5), Some((5, 7)));
     }
 }
