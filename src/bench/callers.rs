@@ -22,6 +22,7 @@ use super::{
     connection::Connection,
     measurements::{Measurements, note},
     plan::Plan,
+    run::BenchError,
     throttle::Throttle,
 };
 use crate::{client::Dialer, wire::ApiError};
@@ -56,6 +57,8 @@ pub(super) struct RunState {
     pub(super) progress: Notify,
     /// Ends the run early.
     pub(super) stop: CancellationToken,
+    /// The denied request that has ended the run.
+    denied: Cell<Option<BenchError>>,
 }
 
 /// A job that a consumer was granted.
@@ -86,7 +89,21 @@ impl RunState {
             last: Cell::new(begun),
             progress: Notify::new(),
             stop,
+            denied: Cell::new(None),
         }
+    }
+
+    /// Ends the run if the error is about the access token, because later requests would fail, too.
+    pub(super) fn stop_if_denied(&self, error: ApiError) {
+        if let Some(denied) = BenchError::if_denied(error) {
+            self.denied.set(Some(denied));
+            self.stop.cancel();
+        }
+    }
+
+    /// Fails if a denied request has ended the run.
+    pub(super) fn check_allowed(&self) -> Result<(), BenchError> {
+        self.denied.take().map_or(Ok(()), Err)
     }
 
     fn connection(&self, number: usize) -> Connection {
@@ -109,7 +126,12 @@ impl RunState {
                 self.completions_claim.set(false);
                 return None;
             }
-            Ok((status, body)) => refusal(status, &body),
+            Ok((status, body)) => {
+                if let Ok(error) = serde_json::from_slice(&body) {
+                    self.stop_if_denied(error);
+                }
+                refusal(status, &body)
+            }
             Err(why) => (why, RETRY_PAUSE),
         };
         self.note_failure(why, rest).await;

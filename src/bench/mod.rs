@@ -23,4 +23,4 @@ mod throttle;
 pub use measurements::Latencies;
 pub use plan::{Plan, WorkloadKind};
 pub use resource_usage::ClusterResourceUsage;
-pub use run::{BenchError, Progress, RunResults, clean_up, run};
+pub use run::{BenchError, Progress, RunResults, check_clean_up, clean_up, run};

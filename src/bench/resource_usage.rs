@@ -5,7 +5,7 @@ use hyper::{Method, Uri};
 use super::{Plan, callers::refusal, connection::Connection, run::BenchError};
 use crate::client::Dialer;
 
-/// The resources that all servers together have used so far, or between two readings.
+/// The resources that the plan's servers together have used so far, or between two readings.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct ClusterResourceUsage {
     /// CPU time, s.
@@ -16,6 +16,8 @@ pub struct ClusterResourceUsage {
     pub log_bytes: f64,
     /// Entries in the Raft log of one server, because all servers have the same entries.
     pub entries: f64,
+    /// The number of voters in the cluster, including those that the plan doesn't list.
+    pub voters: f64,
 }
 
 impl ClusterResourceUsage {
@@ -33,6 +35,7 @@ impl ClusterResourceUsage {
             sum.log_fsyncs += value("queue_log_syncs_total")?;
             sum.log_bytes += value("queue_log_written_bytes_total")?;
             sum.entries = sum.entries.max(value("queue_raft_last_log_index")?);
+            sum.voters = sum.voters.max(value("queue_raft_voters").unwrap_or(0.0));
         }
         Ok(sum)
     }
@@ -43,6 +46,7 @@ impl ClusterResourceUsage {
             log_fsyncs: self.log_fsyncs - before.log_fsyncs,
             log_bytes: self.log_bytes - before.log_bytes,
             entries: self.entries - before.entries,
+            voters: self.voters,
         }
     }
 }
@@ -74,7 +78,8 @@ async fn metrics(plan: &Plan, dialer: &Dialer, server: &Uri) -> Result<String, B
     let response = connection.call(Method::GET, "/metrics", String::new()).await;
     let (status, body) = response.map_err(unreachable)?;
     if !status.is_success() {
-        return Err(unreachable(refusal(status, &body).0));
+        let denied = BenchError::denied_by(&body);
+        return Err(denied.unwrap_or_else(|| unreachable(refusal(status, &body).0)));
     }
     Ok(String::from_utf8_lossy(&body).into_owned())
 }

@@ -8,6 +8,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
+use ulid::Ulid;
 
 use super::{
     ClusterResourceUsage, Latencies, Plan, WorkloadKind,
@@ -19,6 +20,7 @@ use super::{
 use crate::{
     client::{Client, Coalescing},
     queue::QueueName,
+    wire::{ApiError, Code},
 };
 
 /// How long the removal of a run's queue may take.
@@ -40,6 +42,9 @@ pub enum BenchError {
         /// The cause, as a text for people.
         why: String,
     },
+    /// The access token is missing or invalid, or lacks a permission.
+    #[error(transparent)]
+    Denied(Box<ApiError>),
     /// The queue of a run could not be removed.
     #[error("the queue {queue} may still be there, with its jobs: {why}")]
     Left {
@@ -48,6 +53,19 @@ pub enum BenchError {
         /// The cause, as a text for people.
         why: String,
     },
+}
+
+impl BenchError {
+    /// Returns [`BenchError::Denied`] if the error is about the access token.
+    pub(super) fn if_denied(error: ApiError) -> Option<Self> {
+        matches!(error.code, Code::Unauthorized | Code::Forbidden)
+            .then(|| Self::Denied(Box::new(error)))
+    }
+
+    /// The same for the body of a response.
+    pub(super) fn denied_by(body: &[u8]) -> Option<Self> {
+        Self::if_denied(serde_json::from_slice(body).ok()?)
+    }
 }
 
 /// The progress of a run.
@@ -87,7 +105,7 @@ pub struct RunResults {
 /// shared client uses, so that results don't depend on which server leads.
 ///
 /// # Errors
-/// [`BenchError::Unreachable`], if a server's metrics can't be read before or after the measurement.
+/// [`BenchError::Denied`]; or [`BenchError::Unreachable`], if a server's metrics can't be read before or after the measurement.
 pub async fn run(
     mut plan: Plan,
     stop: CancellationToken,
@@ -107,7 +125,9 @@ pub async fn run(
                 rate: None,
                 ..plan.clone()
             };
-            run_producers(&Rc::new(RunState::new(filling, stop.clone())), None, &mut |_| {}).await;
+            let filling = Rc::new(RunState::new(filling, stop.clone()));
+            run_producers(&filling, None, &mut |_| {}).await;
+            filling.check_allowed()?;
         }
         let client = plan
             .coalesces
@@ -128,10 +148,24 @@ pub async fn run(
         }
         run_producers(&run_state, client.as_ref(), &mut on_progress).await;
         drop(consumers);
+        run_state.check_allowed()?;
         let spent = ClusterResourceUsage::by(&run_state.plan).await?.since(before);
         Ok(run_state.outcome(spent))
     };
     LocalSet::new().run_until(Box::pin(all)).await
+}
+
+/// Checks that the access token allows [`clean_up`], by purging a queue that doesn't exist.
+///
+/// # Errors
+/// [`BenchError::Denied`]. Other failures are left for [`run`] to report.
+pub async fn check_clean_up(plan: &Plan) -> Result<(), BenchError> {
+    let mut connection =
+        Connection::to(&plan.servers[0], plan.dialer(), plan.access_token.as_ref());
+    let path = format!("/queues/bench-check-{}/purge", Ulid::generate());
+    let purge = timeout(CLEAN_UP_TIMEOUT, connection.call(Method::POST, &path, String::new()));
+    let Ok(Ok((_, body))) = LocalSet::new().run_until(purge).await else { return Ok(()) };
+    BenchError::denied_by(&body).map_or(Ok(()), Err)
 }
 
 /// Removes the queue of a run and the jobs that were left in it.

@@ -22,7 +22,7 @@ pub(super) async fn produce(run_state: Rc<RunState>, client: Coalescing, number:
         let job = AddRequest { queue, payload: Some(payload), ..AddRequest::default() };
         match client.add(job).await {
             Ok(_) => run_state.note_added(due, count),
-            Err(error) => run_state.note_failure(code(error), RETRY_PAUSE).await,
+            Err(error) => note_error(&run_state, error).await,
         }
     }
 }
@@ -44,7 +44,7 @@ pub(super) async fn consume(run_state: Rc<RunState>, client: Coalescing) {
             Ok(Some(Work::Granted(work))) => work,
             Ok(_) => continue,
             Err(error) => {
-                run_state.note_failure(code(error), RETRY_PAUSE).await;
+                note_error(&run_state, error).await;
                 continue;
             }
         };
@@ -62,14 +62,20 @@ pub(super) async fn consume(run_state: Rc<RunState>, client: Coalescing) {
                 next = work;
                 run_state.note_completed(begun, 1);
             }
-            Err(error) => run_state.note_failure(code(error), RETRY_PAUSE).await,
+            Err(error) => note_error(&run_state, error).await,
         }
     }
 }
 
-fn code(error: ClientError) -> String {
-    match error {
-        ClientError::Api(refusal) => refusal.code.to_string(),
+/// Counts a failed call, and lets its task pause.
+async fn note_error(run_state: &RunState, error: ClientError) {
+    let why = match error {
+        ClientError::Api(refusal) => {
+            let code = refusal.code.to_string();
+            run_state.stop_if_denied(*refusal);
+            code
+        }
         error => error.to_string(),
-    }
+    };
+    run_state.note_failure(why, RETRY_PAUSE).await;
 }

@@ -212,6 +212,29 @@ const OF_SINGLE_JOBS: &str = "/aws-key /openapi.json /work/add /work/add_batch /
     /work/complete /work/complete_batch /work/fail /work/get/{work_id} /work/heartbeat /work/release \
     /work/save /work/saved/{work_id} /work/wait /work/signal /work/start /work/logs /work/logs/{work_id}";
 
+#[test]
+fn bench_names_a_missing_scope_and_counts_the_servers_that_it_measures() {
+    let closed = ClosedCluster::start();
+    let bench =
+        ["bench", "--duration", "100ms", "--producers", "1", "--consumers", "1", "-o", "table"];
+    for (held, missing) in [("work", "`manage`"), ("manage", "`read`")] {
+        let output = closed.try_queue(1, Some(&closed.token(held, &["--scope", held])), &bench);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(6) && error.contains(missing), "{output:?}");
+        assert_eq!(closed.queue(1, None, &["queues"]), "", "with the scope {held}");
+    }
+    let token = closed.token("no-work", &["--scope", "read,manage"]);
+    for workload in ["cycle", "drain", "--coalesce"] {
+        let output = closed.try_queue(1, Some(&token), &["bench", workload]);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(6) && error.contains("`work`"), "{output:?}");
+    }
+    let token = closed.token("both", &["--scope", "work,manage"]);
+    let results = closed.queue(1, Some(&token), &bench);
+    assert!(results.contains("only 1 of 3 servers"), "{results}");
+    assert_eq!(closed.queue(1, None, &["queues"]), "");
+}
+
 // The scopes of each call are those that the server publishes; `tests/http/tokens.rs` compares them with a table.
 /// api 1.tokens.scopes, 1.tokens.closed
 #[test]

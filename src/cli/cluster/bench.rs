@@ -17,7 +17,7 @@ use crate::{
         output::report::{CommandOutput, OutputStyle, Table, cannot_print},
         session::Credentials,
     },
-    client::Trust,
+    client::{ClientError, Trust},
     config::{self, ClientConfig, ProcessEnvironment},
     queue::QueueName,
 };
@@ -30,7 +30,8 @@ Examples:
   queue bench fill --jobs 1000000 --queue big    add a million jobs and keep them
 
 Latency counts from when a request was due, even if a slow response delayed it. The benchmark uses
-a new queue and removes it at the end, unless you name one with --queue.";
+a new queue and removes it at the end, unless you name one with --queue. An access token needs the
+work scope for all queues, and the manage scope to remove the queue.";
 
 /// How long an interrupted run waits for the responses to its last adds.
 const LAST_ADDS: Duration = Duration::from_secs(5);
@@ -115,9 +116,15 @@ impl BenchArgs {
             if cluster.is_some() { Credentials::default() } else { Credentials::of(config)? };
         let Credentials { access_token, trust, .. } = credentials;
         let plan = Plan { access_token, trust, ..self.plan(addresses)? };
+        let stays = self.queue.is_some() || self.work == Workload::Fill || cluster.is_some();
+        if !stays {
+            match until_interrupted(&mut signals, bench::check_clean_up(&plan)).await {
+                Some(checked) => checked?,
+                None => return Ok(Exit::INTERRUPTED),
+            }
+        }
         let bar = progress_bar();
         let on_progress = |moment| bar.set_message(so_far(moment));
-        let stays = self.queue.is_some() || self.work == Workload::Fill || cluster.is_some();
         let measured = {
             let stop = CancellationToken::new();
             let mut running = pin!(bench::run(plan.clone(), stop.clone(), on_progress));
@@ -185,7 +192,8 @@ impl BenchArgs {
 
 impl From<BenchError> for Failure {
     fn from(error: BenchError) -> Self {
-        let code = match &error {
+        let code = match error {
+            BenchError::Denied(error) => return ClientError::Api(error).into(),
             BenchError::Unreachable { .. } => "unreachable",
             BenchError::Left { .. } => "queue_left",
         };
@@ -220,7 +228,7 @@ struct BenchResults<'a> {
     outcome: &'a RunResults,
     /// The number of jobs that went through all steps.
     jobs: f64,
-    voters: f64,
+    servers: f64,
 }
 
 impl BenchResults<'_> {
@@ -228,19 +236,19 @@ impl BenchResults<'_> {
         self.jobs / self.outcome.total.elapsed.as_secs_f64().max(1e-6)
     }
 
-    /// CPU time of all servers together, µs.
+    /// CPU time of the listed servers together, µs.
     fn cpu_per_job(&self) -> f64 {
         self.outcome.spent.cpu_seconds * 1e6 / self.jobs.max(1.0)
     }
 
     /// Average for one server.
     fn fsyncs_per_job(&self) -> f64 {
-        self.outcome.spent.log_fsyncs / self.voters / self.jobs.max(1.0)
+        self.outcome.spent.log_fsyncs / self.servers / self.jobs.max(1.0)
     }
 
     /// Average for one server.
     fn log_bytes_per_job(&self) -> f64 {
-        self.outcome.spent.log_bytes / self.voters / self.jobs.max(1.0)
+        self.outcome.spent.log_bytes / self.servers / self.jobs.max(1.0)
     }
 
     /// How many requests one log entry carries.
@@ -257,7 +265,7 @@ impl BenchResults<'_> {
 fn report(workload: Workload, plan: &Plan, outcome: &RunResults) -> CommandOutput {
     let Progress { elapsed, added, completed } = outcome.total;
     let jobs = if plan.work == WorkloadKind::Add { added } else { completed };
-    let results = BenchResults { outcome, jobs: jobs as f64, voters: plan.servers.len() as f64 };
+    let results = BenchResults { outcome, jobs: jobs as f64, servers: plan.servers.len() as f64 };
     let latencies = [
         ("add", outcome.adds),
         ("add_to_claimed", outcome.deliveries),
@@ -275,6 +283,7 @@ fn report(workload: Workload, plan: &Plan, outcome: &RunResults) -> CommandOutpu
         "jobs_per_second": results.per_second(),
         "latency_us": in_json,
         "failures": outcome.failures,
+        "servers": plan.servers.len(),
         "cpu_us_per_job": results.cpu_per_job(),
         "log_syncs_per_job": results.fsyncs_per_job(),
         "log_bytes_per_job": results.log_bytes_per_job(),
@@ -285,8 +294,13 @@ fn report(workload: Workload, plan: &Plan, outcome: &RunResults) -> CommandOutpu
         format!("{:.0} ({jobs} in {:.1} s)", results.per_second(), elapsed.as_secs_f64()),
     )];
     pairs.extend(latencies.map(|(name, some)| (title(name), for_people(some))));
+    let measured = if results.servers < outcome.spent.voters {
+        format!("only {} of {} servers", results.servers, outcome.spent.voters)
+    } else {
+        "all servers together".to_owned()
+    };
     pairs.extend([
-        ("processor", format!("{:.0} µs per job, all servers together", results.cpu_per_job())),
+        ("processor", format!("{:.0} µs per job, {measured}", results.cpu_per_job())),
         (
             "log",
             format!(
