@@ -7,7 +7,7 @@ import { after, before, test } from "node:test";
 
 import { App, Claimed, Client, Retry, Worker } from "quorate";
 
-import { listen, startClosedServer, until } from "./server.js";
+import { listen, startClosedServer, stopWorkers, until } from "./server.js";
 
 const HOUR = 3_600_000;
 const OLD_LOG = { error: "It requires version 6 of the log.", code: "wrong_state", details: { log_version: 5 } };
@@ -109,7 +109,7 @@ test("a task with a key can have a schedule, and inline ignores the key", async 
   const task = app.task("backup", () => (runs += 1), { queue: "backup", cron: "0 3 1 1 *", unique: "one", onDuplicate: "skip" });
   const running = app.run();
   await Promise.race([running, until("the schedule is set", () => client.schedule("backup"))]);
-  process.emit("SIGTERM", "SIGTERM");
+  stopWorkers();
   await running;
   await app.client.close();
   await app.inline(() => Promise.all([task.add(), task.add()]));

@@ -123,3 +123,10 @@ export function withEnvironment(variables, make) {
     }
   }
 }
+
+/** Stops the workers of this process as SIGTERM does. */
+export function stopWorkers() {
+  // Without a handler of the program's own, the client would end the process 2 s later if another test has a listening server.
+  process.once("SIGTERM", () => {});
+  process.emit("SIGTERM", "SIGTERM");
+}

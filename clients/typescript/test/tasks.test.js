@@ -5,7 +5,7 @@ import { after, before, test } from "node:test";
 
 import { App, Client, currentJob, JobEnded, Refuse, Worker } from "quorate";
 
-import { startClosedServer, until } from "./server.js";
+import { startClosedServer, stopWorkers, until } from "./server.js";
 
 let [server, worker, working] = [];
 const app = new App();
@@ -61,7 +61,7 @@ test("a task with `cron` has a schedule", async () => {
   const running = app.run({ queues: ["none"] });
   const schedule = await until("it has a schedule", () => app.client.schedule("report"));
   assert.deepEqual([schedule.cron, schedule.timeZone, schedule.job.queue, schedule.job.type], ["0 3 * * *", "Europe/Berlin", "reports", "report"]);
-  process.emit("SIGTERM", "SIGTERM");
+  stopWorkers();
   await running;
 });
 

@@ -11,7 +11,7 @@ import { setTimeout as pause } from "node:timers/promises";
 
 import { App, Client, Unreachable } from "quorate";
 
-import { listen, startClosedServer, until as untilWithin, withEnvironment } from "./server.js";
+import { listen, startClosedServer, stopWorkers, until as untilWithin, withEnvironment } from "./server.js";
 
 let [server, client] = [];
 
@@ -273,7 +273,7 @@ async function warningsOf(define, expected, settings) {
     await until("the worker warns", () => warnings.some((told) => expected.test(told)));
     await (await ping.add()).result();
   } finally {
-    process.emit("SIGTERM", "SIGTERM");
+    stopWorkers();
     await running;
     await app.client.close();
   }
