@@ -94,7 +94,7 @@ pub struct RunResults {
     pub claims: u64,
     /// The number of requests that were refused or got no response, by the error's code or text.
     pub failures: BTreeMap<String, u64>,
-    /// The resources that all servers together used for the run.
+    /// The resources that the plan's servers together used for the run.
     pub spent: ClusterResourceUsage,
 }
 

@@ -86,7 +86,7 @@ pub(crate) struct Client {
     /// The append connection. It is only used through `&mut`; the lock exists because openraft
     /// requires the type to be `Sync`.
     lane: Mutex<AppendClient>,
-    /// The last log id that the peer has acknowledged on this connection.
+    /// The last log id that the peer has acknowledged to this client.
     acknowledged: Option<LogId>,
     /// The snapshot that is being sent. Another attempt continues with it.
     exported: Option<Arc<SnapshotExport>>,
