@@ -384,7 +384,6 @@ mod tests {
         assert!(refused.contains("its log has version 3, but"), "{refused}");
     }
 
-    /// api 1.token.group.stored, 5.fault.other-cluster
     #[test]
     fn another_clusters_or_nodes_directory_is_refused() {
         let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));

@@ -224,7 +224,6 @@ mod tests {
         assert_eq!(cli.global.settings.flags, expected.map(|(key, value)| (key, value.to_owned())));
     }
 
-    /// api 4.output.every
     #[test]
     fn every_verb_takes_an_output_format() {
         let mut command = Cli::command();

@@ -161,7 +161,6 @@ mod tests {
         ClientConfig::resolve(&raw, &environment)
     }
 
-    /// api 4.addr.list
     #[test]
     fn addresses_are_a_list_and_a_bare_host_is_http() {
         let config =

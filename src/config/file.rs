@@ -240,7 +240,6 @@ mod tests {
         ConfigFile::parse(Path::new("cluster.yaml"), text)
     }
 
-    /// api 5.file.seed
     #[test]
     fn the_older_systems_cluster_file_is_understood() {
         let file = yaml(
@@ -278,7 +277,6 @@ mod tests {
         assert_eq!(errors.0.len(), 6, "{lines}");
     }
 
-    /// api 5.file.formats
     #[test]
     fn toml_and_yaml_of_the_same_words_are_the_same_file() {
         let toml = ConfigFile::parse(

@@ -26,7 +26,6 @@ pub fn for_people(duration_ms: u64) -> String {
 mod tests {
     use super::*;
 
-    /// api 1.time.strings
     #[test]
     fn durations_are_read_as_people_write_them() {
         let cases = [

@@ -40,7 +40,6 @@ fn a_server_that_wants_access_tokens_is_used_with_one() {
     assert!(user.queue(&words).complaint(2).contains("access_file: "));
 }
 
-/// api 4.token
 #[test]
 fn a_token_is_made_used_and_revoked() {
     let mut user = User::new();

@@ -2,7 +2,6 @@
 
 use crate::harness::{Server, TIMEOUT, User, until};
 
-/// api 4.audit
 #[test]
 fn the_audit_shows_who_changed_what() {
     let mut user = User::new();
@@ -31,7 +30,6 @@ fn the_audit_shows_who_changed_what() {
 }
 
 // Situation: a server stops right after an operator's call. Claim: the next run of the server has it in the audit.
-/// api 4.audit
 #[test]
 fn the_last_call_before_a_stop_is_in_the_audit() {
     let mut user = User::new();

@@ -5,8 +5,6 @@ use serde_json::Value;
 
 use crate::harness::{Server, TIMEOUT, User, finish, signal, until};
 
-/// api 4.bench
-///
 /// Situation: three voters that it starts itself. Claim: it says how fast they were, every job that it added is done,
 /// and nothing of it is left.
 #[test]

@@ -17,7 +17,6 @@ pub(crate) fn user_and_server() -> (User, Server) {
     (user, server)
 }
 
-/// api 4.verbs, 4.exit.0
 #[test]
 fn a_job_goes_from_add_to_completed() {
     let (user, _server) = ClosedServer::start();
@@ -125,7 +124,6 @@ fn a_conflict_and_a_missing_job_have_their_own_codes() {
     assert_eq!(user.queue(&["heartbeat", "a", "--token", "1"]).with_code(4), "lost");
 }
 
-/// api 4.add.wait
 #[test]
 fn waiting_ends_when_the_job_does() {
     let (user, _server) = ClosedServer::start();
@@ -138,7 +136,6 @@ fn waiting_ends_when_the_job_does() {
     assert_eq!(user.queue(&["get", "b"]).with_code(0), "b pending", "it is still to be done");
 }
 
-/// api 4.claim.max
 #[test]
 fn many_jobs_are_claimed_at_once_and_printed_in_every_format() {
     let (user, _server) = ClosedServer::start();
@@ -156,7 +153,6 @@ fn many_jobs_are_claimed_at_once_and_printed_in_every_format() {
     assert_eq!(table.trim(), "no work available");
 }
 
-/// api 4.addr.next
 #[test]
 fn no_server_is_worth_a_retry_and_the_next_address_is_tried() {
     let (mut user, server) = ClosedServer::start();
@@ -204,7 +200,6 @@ fn a_node_without_a_leader_is_passed_over_for_one_that_knows() {
     check(&[&nobody, &nobody]).complaint(5);
 }
 
-/// api 4.precedence.client
 #[test]
 fn the_clients_configuration_file_is_found_and_flags_beat_it() {
     let (user, server) = {

@@ -101,7 +101,6 @@ fn secret_of(token: &str) -> &str {
 
 // Situation: while a job runs, its worker's token is replaced in the file, and the old one revoked. A variable still has the old
 // one. Claim: the job runs once, its command can still call, the new token is masked, and the worker takes the next job.
-/// api 1.tokens.replaced
 #[test]
 fn a_worker_goes_on_with_the_new_token_in_its_file() {
     let (user, closed) = ClosedServer::start();
@@ -125,7 +124,6 @@ fn a_worker_goes_on_with_the_new_token_in_its_file() {
 
 // Situation: a worker's token may only claim, and is revoked while its only place is taken. Claim: it completes a job that prints
 // text, and ends with the reason although it doesn't claim then.
-/// api 4.worker.revoked
 #[test]
 #[ignore = "slow"]
 fn a_worker_whose_only_token_is_revoked_ends() {
@@ -150,7 +148,6 @@ fn a_worker_whose_only_token_is_revoked_ends() {
     );
 }
 
-/// api 4.secrets
 #[test]
 fn no_command_shows_a_token_or_key() {
     let (mut user, closed) = ClosedServer::start();
@@ -203,7 +200,6 @@ fn no_command_shows_a_token_or_key() {
 
 // Situation: the settings of a service are in /etc, and commands name an address. Claim: they use the service's key at its own
 // cluster, and call an open server and another cluster without it, even if `ca_file` trusts that cluster.
-/// api 4.service-key
 #[test]
 #[expect(clippy::print_stderr, reason = "a skipped test says so")]
 fn the_key_of_the_service_is_used_for_its_own_cluster_only() {

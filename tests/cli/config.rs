@@ -36,7 +36,6 @@ fn refusal(user: &User, words: &[&str]) -> String {
     complaint
 }
 
-/// api 5.file.labels, 5.file.nodes
 #[test]
 fn a_cluster_file_lists_voters_and_nodes_with_host_ports_and_labels() {
     let text = "voters: [n1, n2]\nnodes:\n  n1: {host: 10.0.0.1, port: 9000, peer_port: 9500, labels: {rack: a}}\n  \
@@ -50,7 +49,6 @@ fn a_cluster_file_lists_voters_and_nodes_with_host_ports_and_labels() {
     assert_eq!((n2.host.as_str(), n2.port, n2.peer_port), ("db.example.org", 8770, 8771));
 }
 
-/// api 5.file.same, 5.file.picks
 #[test]
 fn the_same_file_serves_every_node_and_node_id_picks() {
     let user = User::new();
@@ -65,7 +63,6 @@ fn the_same_file_serves_every_node_and_node_id_picks() {
     assert!(complaint.contains("n3"), "{complaint}");
 }
 
-/// api 5.env.ours
 #[test]
 fn every_setting_has_its_variable() {
     for known in settings(Audience::Server).iter().chain(settings(Audience::Client)) {
@@ -86,7 +83,6 @@ fn every_setting_has_its_variable() {
     }
 }
 
-/// api 5.env.seed
 #[test]
 fn the_seeds_variables_are_honoured_below_ours() {
     let mut user = User::new();
@@ -102,7 +98,6 @@ fn the_seeds_variables_are_honoured_below_ours() {
     assert_eq!(setting(&printed(&user, &[]), "node_id").0, "new");
 }
 
-/// api 5.print-config
 #[test]
 fn print_config_shows_every_setting_and_where_it_came_from() {
     let mut user = User::new();
@@ -120,7 +115,6 @@ fn print_config_shows_every_setting_and_where_it_came_from() {
     assert!(table.contains("hold_ms") && table.contains("default"), "{table}");
 }
 
-/// api 4.precedence
 #[test]
 fn a_flag_beats_the_environment_which_beats_the_file_and_having_all_is_no_error() {
     let mut user = User::new();
@@ -134,7 +128,6 @@ fn a_flag_beats_the_environment_which_beats_the_file_and_having_all_is_no_error(
     assert_eq!(value(&user, &["--drain-ms", "1000"]), "1000");
 }
 
-/// api 5.fault.unknown-key, 5.fault.range
 #[test]
 fn an_unknown_key_and_a_value_out_of_range_are_one_line_that_names_them() {
     let user = User::new();
@@ -145,7 +138,6 @@ fn an_unknown_key_and_a_value_out_of_range_are_one_line_that_names_them() {
     assert!(complaint.contains("hold_ms: `61s` is out of range: 0 to 60000"), "{complaint}");
 }
 
-/// api 5.fault.port
 #[test]
 fn a_port_in_use_is_one_line_that_names_it() {
     let user = User::new();
@@ -158,7 +150,6 @@ fn a_port_in_use_is_one_line_that_names_it() {
     }
 }
 
-/// api 5.fault.other-node, 5.fault.other-cluster
 #[test]
 fn a_directory_of_another_node_or_cluster_is_one_line_that_names_it_and_stays_as_it_was() {
     let user = User::new();
@@ -184,7 +175,6 @@ fn a_directory_of_another_node_or_cluster_is_one_line_that_names_it_and_stays_as
     assert!(log() == before, "nothing is written");
 }
 
-/// api 4.config.variable, 4.config.default
 #[test]
 fn the_client_reads_the_file_of_queue_config_else_that_of_the_users_folder() {
     let mut user = User::new();
@@ -200,7 +190,6 @@ fn the_client_reads_the_file_of_queue_config_else_that_of_the_users_folder() {
     assert!(complaint.contains(&other.to_string()), "{complaint}");
 }
 
-/// api 4.addr.default
 #[test]
 fn without_an_address_the_client_asks_port_8770_of_this_machine() {
     let nothing = ProcessEnvironment::default();

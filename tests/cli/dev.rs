@@ -35,8 +35,6 @@ fn ids(said: &Value) -> Vec<String> {
     nodes.map(|node| node["process_id"].to_string()).collect()
 }
 
-/// api 4.dev
-///
 /// Situation: a script starts a cluster, kills a node, and ends it. Claim: it serves jobs all along, and neither a
 /// process nor a file is left.
 #[test]

@@ -80,7 +80,6 @@ fn server(user: &User, name: &str) -> Server {
     Server::start(user, &user.path(name))
 }
 
-/// api 4.events
 #[test]
 fn events_prints_a_line_for_each_and_ends_after_as_many_as_were_asked_for() {
     let user = User::new();
@@ -135,7 +134,6 @@ fn what_cannot_be_listened_to_is_said_and_why() {
     user.queue(&["events", "--addr", &address]).complaint(5);
 }
 
-/// api 4.events.next
 #[test]
 fn events_goes_on_at_the_next_address_and_tells_what_nobody_can_tell_any_more() {
     let user = User::new();

@@ -37,7 +37,6 @@ fn why(user: &User, id: &str) -> String {
     run(user, &format!("why {id}"))
 }
 
-/// api 4.add.unique
 #[test]
 fn unique_jobs_are_merged() {
     let (user, server) = with_server(User::new());
@@ -105,7 +104,6 @@ fn files_have_unique_jobs(user: &User) {
     assert_eq!(answer(user, "get d-3")["payload"], json!({"unique": "k"}));
 }
 
-/// api 4.shares
 #[test]
 fn shares_are_limited_and_paused() {
     let (user, _server) = with_server(User::new());
@@ -165,7 +163,6 @@ fn workers_and_operators_pause_a_share(user: &User) {
     user.queue(&words("claim pauses --worker w")).with_code(8);
 }
 
-/// api 4.shares.older-log
 #[test]
 fn an_older_log_refuses_all_but_the_end_of_an_attempt() {
     let mut user = User::new();

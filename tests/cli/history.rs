@@ -127,7 +127,6 @@ fn a_node_without_an_archive_says_so_and_writes_none() {
     assert!(!data_dir.join("archive").exists());
 }
 
-/// api 4.history
 #[test]
 fn history_shows_what_is_finished_the_newest_first() {
     let mut user = User::new();

@@ -56,7 +56,6 @@ fn each_side_gets_the_answers_that_it_gets_alone() {
 }
 
 // Situation: A knows the id and the fencing token of a job of B. Both sides use the same key and share.
-/// api 1.tokens.queues.keys-and-shares
 #[test]
 fn a_token_pauses_shares_and_merges_jobs_only_in_its_queues() {
     let site = Fixture::start();

@@ -42,7 +42,6 @@ fn after_a_bad_night() -> (User, Server) {
     (user, server)
 }
 
-/// api 4.list.newest, 4.several-ids, 4.status.since
 #[test]
 fn the_newest_failures_are_found_and_retried_by_their_ids() {
     let (user, _server) = after_a_bad_night();

@@ -25,7 +25,6 @@ fn refusal(user: &User, words: &[&str]) -> String {
     complaint
 }
 
-/// api 4.members
 #[test]
 fn members_shows_the_node_itself_in_every_format() {
     let (user, _server) = user_and_server();

@@ -40,7 +40,6 @@ fn import(user: &User, queue: &str, count: u32) {
     user.queue(&["add", "--file", &file, "--import-id", "j", "--in-flight", "1"]).with_code(0);
 }
 
-/// api 4.list
 #[test]
 fn jobs_are_listed_in_the_order_of_adding_and_filtered() {
     let (user, _server) = user_and_server();
@@ -98,7 +97,6 @@ fn a_long_list_takes_many_requests_and_is_one_answer() {
     assert!(complaint.contains("after"), "{complaint}");
 }
 
-/// api 4.retry
 #[test]
 fn a_dead_letter_is_retried_by_its_id() {
     let (user, _server) = user_and_server();
@@ -151,7 +149,6 @@ fn more_jobs_than_a_round_takes_are_retried_in_rounds() {
     assert_eq!(pending["by_status"]["pending"], 1500);
 }
 
-/// api 4.pause, 4.resume
 #[test]
 fn a_paused_queue_is_passed_over_until_it_is_resumed() {
     let (user, _server) = user_and_server();
@@ -173,7 +170,6 @@ fn a_paused_queue_is_passed_over_until_it_is_resumed() {
     user.queue(&["claim", "mail", "--worker", "w"]).with_code(0);
 }
 
-/// api 4.purge
 #[test]
 fn a_purge_cancels_what_is_unfinished_and_kills_its_tokens() {
     let (user, _server) = user_and_server();
@@ -246,7 +242,6 @@ fn a_drained_worker_is_granted_nothing_more_and_keeps_what_it_holds() {
     assert_eq!(of_server.with_code(0), "draining");
 }
 
-/// api 4.completions
 #[test]
 fn completions_are_a_script_for_each_shell() {
     let user = User::new();
@@ -255,7 +250,6 @@ fn completions_are_a_script_for_each_shell() {
     assert!(user.queue(&["completions", "csh"]).complaint(2).contains("fish"));
 }
 
-/// api 4.man-pages
 #[test]
 fn every_verb_has_a_page_for_man() {
     let user = User::new();

@@ -41,7 +41,6 @@ fn http(server: &Server, path: &str) -> String {
     response.split_once("\r\n\r\n").unwrap().1.to_owned()
 }
 
-/// api 4.output.json
 #[test]
 fn json_is_the_http_answer() {
     let (user, server) = user_and_server();
@@ -49,7 +48,6 @@ fn json_is_the_http_answer() {
     assert_eq!(printed, http(&server, "/work/get/j"));
 }
 
-/// api 4.output.plain, 4.output.plain.add, 4.output.plain.claim
 #[test]
 fn without_a_terminal_add_prints_the_bare_id_and_claim_id_and_token() {
     let (user, _server) = user_and_server();
@@ -60,7 +58,6 @@ fn without_a_terminal_add_prints_the_bare_id_and_claim_id_and_token() {
     assert_eq!(user.queue(&["get", "j"]).stdout, "j pending\n");
 }
 
-/// api 4.output.table, 4.color.terminal, 4.color.no-color, 4.color.flag
 #[test]
 fn on_a_terminal_a_table_is_printed_in_colour_unless_told_otherwise() {
     let (user, server) = user_and_server();
@@ -84,7 +81,6 @@ fn on_a_terminal_a_table_is_printed_in_colour_unless_told_otherwise() {
     assert!(asked.with_code(0).contains('\x1b'));
 }
 
-/// api 4.errors.stderr, 4.errors.json
 #[test]
 fn errors_go_to_stderr_and_are_json_when_json_was_asked_for() {
     let (user, _server) = user_and_server();
@@ -127,7 +123,6 @@ fn is_in_form(format: &str, words: &[&str], said: &str) {
     assert!(holds, "{words:?} {format}: {said}");
 }
 
-/// api 4.output.formats
 #[test]
 #[ignore = "slow"]
 #[expect(clippy::too_many_lines, reason = "one row for each command")]
@@ -248,7 +243,6 @@ fn add_failed_job(user: &User, id: &str) {
 }
 
 // Situation: stdin is open and silent. Claim: no verb waits for it.
-/// api 4.no-prompt
 #[test]
 fn nothing_ever_asks_a_question() {
     let (user, _server) = user_and_server();
@@ -260,7 +254,6 @@ fn nothing_ever_asks_a_question() {
     }
 }
 
-/// api 4.add.file.progress
 #[test]
 fn an_import_shows_a_progress_bar_on_a_terminal_and_none_elsewhere() {
     let (user, server) = user_and_server();

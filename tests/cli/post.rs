@@ -103,7 +103,6 @@ fn tls() -> (Arc<ServerConfig>, String) {
     (Arc::new(config.unwrap()), ca)
 }
 
-/// api 4.worker.post.success
 #[test]
 fn a_success_completes_the_job_with_a_json_body_as_its_result() {
     let (user, _server, _receiver, worker) = site(
@@ -161,7 +160,6 @@ fn a_receiver_that_waits_ends_its_attempt_normally_and_gets_the_job_again() {
     assert_eq!(standing(&settled(&user, "j", "completed")), ("completed", 1));
 }
 
-/// api 4.worker.post.fail
 #[test]
 fn other_replies_fail_the_attempt_or_the_job() {
     let (user, _server, receiver, _worker) = site(
@@ -205,7 +203,6 @@ fn other_replies_fail_the_attempt_or_the_job() {
     assert!(receiver.requests().iter().all(|request| request.head.starts_with("POST /jobs ")));
 }
 
-/// api 4.worker.post.timeout
 #[test]
 fn a_timeout_fails_the_attempt_and_drops_the_request() {
     let (user, _server, receiver, _worker) = site(
@@ -226,7 +223,6 @@ fn a_timeout_fails_the_attempt_and_drops_the_request() {
     }
 }
 
-/// api 4.worker.post.retry-after
 #[test]
 fn retry_after_gives_the_job_back_and_pauses_its_share() {
     let (user, _server, receiver, _worker) = site(
@@ -255,7 +251,6 @@ fn retry_after_gives_the_job_back_and_pauses_its_share() {
 }
 
 // Situation: the receiver dies during one request, and later comes back. Claim: only that request uses an attempt.
-/// api 4.worker.post.unreachable
 #[test]
 #[ignore = "slow"]
 fn only_requests_under_way_use_an_attempt_while_the_receiver_is_down() {
@@ -329,7 +324,6 @@ fn a_cancelled_job_and_a_second_signal_drop_the_request() {
 
 // Situation: a closed cluster, a token that may only claim from one queue, HTTPS, two secrets, and the longest payload.
 // Claim: the receiver gets the job unchanged and signed, but never the token, and no message shows a secret.
-/// api 4.worker.post.signed
 #[test]
 fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
     let ((mut user, closed), port, (config, ca)) = (ClosedServer::start(), two_ports(), tls());

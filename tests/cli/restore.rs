@@ -12,7 +12,6 @@ fn claim(user: &User, server: &Server) -> u64 {
     said.split(' ').nth(1).unwrap().parse().unwrap()
 }
 
-/// api 1.token.restore, 4.restore
 #[test]
 fn a_backup_becomes_a_cluster_with_its_jobs_and_higher_tokens() {
     let user = User::new();

@@ -12,7 +12,6 @@ use rustix::process::Signal;
 
 use crate::harness::{Server, TIMEOUT, User, finish, has_ended, signal, until};
 
-/// api 4.run.server, 4.run.output
 #[test]
 fn a_command_runs_as_a_job_on_the_server_that_answers() {
     let mut user = User::new();
@@ -38,7 +37,6 @@ fn a_command_runs_as_a_job_on_the_server_that_answers() {
     assert_eq!(failed, "", "nothing that could not run was a job");
 }
 
-/// api 4.run.embedded, 4.run.status
 #[test]
 fn without_a_server_the_process_is_one_and_leaves_nothing_behind() {
     let user = User::new();

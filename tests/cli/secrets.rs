@@ -43,7 +43,6 @@ fn assert_private(directory: &Path) {
     }
 }
 
-/// api 4.secrets.misplaced
 #[test]
 fn a_secret_in_place_of_its_file_is_refused_and_not_printed() {
     let key = "5e".repeat(32);
@@ -73,7 +72,6 @@ fn a_secret_in_place_of_its_file_is_refused_and_not_printed() {
     user.queue(&["ca"]).with_code(0);
 }
 
-/// api 4.status.warnings
 #[test]
 #[ignore = "slow"]
 fn status_and_metrics_warn_before_an_outage() {
@@ -142,7 +140,6 @@ fn status_and_metrics_warn_before_an_outage() {
 
 // Situation: all that is left of a closed cluster is a compressed backup. Claim: it is restored from a pipe, doesn't start without a
 // key, and the way out that the restore names brings a client back under a new key.
-/// api 4.restore.closed
 #[test]
 fn a_closed_backup_needs_a_key_and_says_what_a_new_one_means() {
     let mut user = User::new();
@@ -198,7 +195,6 @@ fn a_closed_backup_needs_a_key_and_says_what_a_new_one_means() {
     user.queue(&["get", "kept"]).with_code(0);
 }
 
-/// api 1.closed.switch
 #[test]
 fn close_is_refused_while_a_restart_may_hide_callers() {
     let mut user = User::new();
@@ -214,7 +210,6 @@ fn close_is_refused_while_a_restart_may_hide_callers() {
     user.queue(&["close", "--force"]).with_code(0);
 }
 
-/// api 4.restore.owner
 #[test]
 #[expect(clippy::print_stderr, reason = "a skipped test says why")]
 fn root_restores_for_the_owner_and_a_start_names_another() {

@@ -24,7 +24,6 @@ fn refusal(user: &User, words: &[&str]) -> String {
 
 // Situation: systemd starts a node and waits until it says that it is ready. Claim: it answers from then on, and says when it
 // begins to stop.
-/// api 4.serve.notify
 #[test]
 fn a_node_tells_systemd_when_it_answers_and_when_it_stops() {
     let mut user = User::new();
@@ -45,7 +44,6 @@ fn a_node_tells_systemd_when_it_answers_and_when_it_stops() {
     assert_eq!(hear(), "STOPPING=1");
 }
 
-/// api 4.serve.no-flags
 #[test]
 fn no_flags_is_a_single_voter_that_is_ready_to_use() {
     let mut user = User::new();
@@ -174,7 +172,6 @@ fn a_port_that_was_taken_for_the_other_is_named() {
     assert!(until(TIMEOUT, is_logged), "{}", first.log(&user));
 }
 
-/// api 5.fault.nothing-written
 #[test]
 fn every_fault_of_a_configuration_is_reported_and_nothing_is_written() {
     let user = User::new();
@@ -218,7 +215,6 @@ fn printed_settings_say_where_they_came_from() {
     assert!(!user.path(".local").exists(), "nothing is written");
 }
 
-/// api 4.serve.config
 #[test]
 fn one_cluster_file_starts_three_nodes_and_one_may_die() {
     let user = User::new();

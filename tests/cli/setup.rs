@@ -48,7 +48,6 @@ fn settings_are_complete_and_replaced_only_on_request() {
     assert_eq!(old, "hold_ms = 1\n", "a copy is kept");
 }
 
-/// api 4.setup.key
 #[test]
 fn piped_keys_are_used_on_every_server_or_refused() {
     let user = User::new();

@@ -23,7 +23,6 @@ fn closed(user: &mut User) -> (Server, String, String, String) {
 
 // Claim: every command trusts the CA in `ca_file`, with and without a token that names another CA. A worker's command does,
 // too.
-/// api 4.ca-file
 #[test]
 fn a_server_is_trusted_by_the_file_of_its_ca() {
     let mut user = User::new();
@@ -67,7 +66,6 @@ fn the_cas_of_the_system_count_by_default_and_by_name() {
     user.queue(&["add", "--ca-file", "system"]).with_code(0);
 }
 
-/// api 4.ca-file
 #[test]
 fn a_wrong_ca_file_is_named() {
     let mut user = User::new();

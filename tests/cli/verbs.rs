@@ -1,6 +1,4 @@
 //! The contract of the client verbs: each flag does what it says, and each end has its code.
-//!
-//! `/// api …` names the promises of the table in `tests/contract.md` that a test holds.
 
 use std::{io::Write as _, process::Stdio};
 
@@ -27,8 +25,6 @@ fn claim(user: &User, words: &[&str]) -> Value {
     response["work"].clone()
 }
 
-/// api 4.add.queue, 4.add.payload, 4.add.type, 4.add.id, 4.add.priority, 4.add.delay
-/// api 4.add.lease, 4.add.max-attempts, 4.add.after
 #[test]
 fn each_flag_of_add_reaches_its_field() {
     let (user, _server) = user_and_server();
@@ -52,7 +48,6 @@ fn each_flag_of_add_reaches_its_field() {
     assert_eq!(job(&user, "first")["state"], "scheduled");
 }
 
-/// api 4.add.payload.file, 4.add.payload.stdin
 #[test]
 fn a_payload_comes_from_a_file_or_from_stdin() {
     let (user, _server) = user_and_server();
@@ -66,7 +61,6 @@ fn a_payload_comes_from_a_file_or_from_stdin() {
     assert_eq!(job(&user, "b")["payload"], json!([1, 2]));
 }
 
-/// api 4.claim.queues, 4.claim.lease, 4.claim.worker
 #[test]
 fn claim_serves_the_queues_it_names_in_their_order() {
     let (user, _server) = user_and_server();
@@ -81,7 +75,6 @@ fn claim_serves_the_queues_it_names_in_their_order() {
     user.queue(&["claim"]).complaint(2);
 }
 
-/// api 4.claim.wait
 #[test]
 fn claim_waits_for_a_job_that_is_not_there_yet() {
     let (user, _server) = user_and_server();
@@ -90,7 +83,6 @@ fn claim_waits_for_a_job_that_is_not_there_yet() {
     assert!(finish(waiting).with_code(0).starts_with("a "));
 }
 
-/// api 4.holder.verbs, 4.complete.result
 #[test]
 fn the_verbs_of_a_holder_take_an_id_and_a_token() {
     let (user, _server) = user_and_server();
@@ -113,7 +105,6 @@ fn the_verbs_of_a_holder_take_an_id_and_a_token() {
     assert_eq!((&shown["result"], &shown["progress"]), (&json!({"ok": 1}), &json!({"at": 1})));
 }
 
-/// api 4.get, 4.status, 4.cancel, 4.leader
 #[test]
 fn get_status_cancel_and_leader_show_what_they_name() {
     let (user, _server) = user_and_server();
@@ -125,7 +116,6 @@ fn get_status_cancel_and_leader_show_what_they_name() {
     assert_eq!(user.queue(&["leader"]).with_code(0), "n1");
 }
 
-/// api 4.exit.2, 4.exit.3, 4.exit.4, 4.exit.7, 4.exit.8
 #[test]
 fn each_way_to_fail_has_its_exit_code() {
     let (user, _server) = user_and_server();
@@ -142,7 +132,6 @@ fn each_way_to_fail_has_its_exit_code() {
     assert_eq!(user.queue(&["get", "j", "--wait"]).with_code(7), "j cancelled");
 }
 
-/// api 4.exit.5
 #[test]
 fn who_is_not_there_or_too_slow_is_worth_a_retry() {
     let (user, _server) = user_and_server();
@@ -154,7 +143,6 @@ fn who_is_not_there_or_too_slow_is_worth_a_retry() {
 
 // Situation: the client names the server in a way that the server does not take for its own, as a page
 // that a browser was lured to would. Claim: it is denied, and the exit code says so.
-/// api 4.exit.6
 #[test]
 fn a_refusal_for_want_of_a_right_is_denied() {
     let (user, server) = user_and_server();

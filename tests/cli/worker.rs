@@ -135,7 +135,6 @@ fn says(path: &Path, what: &str) {
     assert!(until(TIMEOUT, || said().contains(what)), "not said: {what}: {}", said());
 }
 
-/// api 4.worker.command, 4.worker.result
 #[test]
 fn each_job_runs_the_command_with_its_payload_and_the_last_json_line_is_its_result() {
     let site = Fixture::start();
@@ -154,7 +153,6 @@ fn each_job_runs_the_command_with_its_payload_and_the_last_json_line_is_its_resu
     assert!(stdout.contains("ran a\n") && stdout.contains("ran b\n"), "{stdout}");
 }
 
-/// api 4.worker.fail
 #[test]
 fn a_command_that_fails_or_cannot_be_run_fails_the_attempt_and_says_why() {
     let site = Fixture::start();
@@ -382,7 +380,6 @@ fn a_worker_whose_output_nobody_reads_goes_on() {
     worker.terminate().with_code(0);
 }
 
-/// api 4.worker.slots
 #[test]
 #[ignore = "slow"]
 fn a_worker_runs_as_many_jobs_at_once_as_it_has_slots_and_keeps_their_leases() {
@@ -403,7 +400,6 @@ fn a_worker_runs_as_many_jobs_at_once_as_it_has_slots_and_keeps_their_leases() {
     worker.terminate().with_code(0);
 }
 
-/// api 4.worker.drain
 #[test]
 fn sigterm_lets_what_runs_finish_and_claims_no_more() {
     let site = Fixture::start();
@@ -429,7 +425,6 @@ fn sigterm_lets_what_runs_finish_and_claims_no_more() {
     assert!(!started.contains("job b"), "{started}");
 }
 
-/// api 4.worker.release
 #[test]
 fn a_second_signal_gives_back_what_runs_and_leaves_no_process() {
     let site = Fixture::start();
@@ -486,7 +481,6 @@ fn a_worker_can_be_stopped_while_no_server_answers() {
     says(&said, "job a was not released in time");
 }
 
-/// api 4.worker.cancel
 #[test]
 fn a_cancelled_job_ends_its_command_and_the_worker_goes_on() {
     let site = Fixture::start();
@@ -503,7 +497,6 @@ fn a_cancelled_job_ends_its_command_and_the_worker_goes_on() {
     assert!(worker.terminate().stderr.contains("job a was cancelled"));
 }
 
-/// api 4.worker.stale
 #[test]
 fn a_worker_that_slept_past_its_lease_ends_its_command_and_goes_on() {
     let site = Fixture::start();
@@ -527,7 +520,6 @@ fn a_worker_that_slept_past_its_lease_ends_its_command_and_goes_on() {
     assert_eq!(site.job("a")["attempts"][0]["end"], "expired");
 }
 
-/// api 4.worker.name
 #[test]
 fn a_later_worker_of_the_same_name_takes_over_and_the_earlier_one_ends() {
     let site = Fixture::start();
@@ -547,7 +539,6 @@ fn a_later_worker_of_the_same_name_takes_over_and_the_earlier_one_ends() {
     later.with_code(0);
 }
 
-/// api 4.worker.plain
 #[test]
 fn the_job_of_a_killed_worker_that_did_not_gossip_is_handed_on_when_its_connection_ends() {
     let site = Fixture::start();
@@ -566,7 +557,6 @@ fn the_job_of_a_killed_worker_that_did_not_gossip_is_handed_on_when_its_connecti
     let _ = rustix::process::kill_process_group(pid, Signal::KILL);
 }
 
-/// api 4.worker.drained
 #[test]
 #[ignore = "slow"]
 fn a_worker_that_is_told_to_drain_claims_nothing_until_it_is_told_otherwise() {

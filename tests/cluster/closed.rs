@@ -172,7 +172,6 @@ fn is_answered(mut stream: impl Read + Write, hello: &[u8]) -> bool {
 
 // Situation: the hello of a real server, n2, arrives over five kinds of connections. Claim: it is answered only with n2's
 // certificate of this cluster, and each refusal is logged once, however often the peer comes back.
-/// api 1.closed.peers
 #[test]
 fn only_a_server_with_the_key_and_its_own_name_is_a_peer() {
     let (closed, hello) = (ClosedCluster::start(), hello_of("n2"));
@@ -236,7 +235,6 @@ fn bench_names_a_missing_scope_and_counts_the_servers_that_it_measures() {
 }
 
 // The scopes of each call are those that the server publishes; `tests/http/tokens.rs` compares them with a table.
-/// api 1.tokens.scopes, 1.tokens.closed
 #[test]
 #[ignore = "slow"]
 fn each_call_is_open_to_exactly_the_tokens_that_it_names() {

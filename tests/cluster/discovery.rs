@@ -62,7 +62,6 @@ fn knows_alive(cluster: &Cluster, index: usize, count: usize) {
     });
 }
 
-/// api 4.serve.cluster
 #[test]
 fn nodes_that_start_together_with_one_address_each_found_one_cluster() {
     // A chain: the first joins the second, that the third, and the third itself alone.

@@ -62,7 +62,6 @@ fn a_cluster_gets_its_key_one_server_at_a_time() {
 
 // Situation: programs work while an open cluster gets its key, is closed, and then changes its key. Claim: no request fails. With
 // `OLD_QUEUE`, that build founds the cluster.
-/// api 1.closed.load
 #[test]
 #[ignore = "slow"]
 fn a_cluster_is_closed_and_gets_a_new_key_without_a_failed_request() {

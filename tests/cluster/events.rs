@@ -45,7 +45,6 @@ fn await_event(events: &Receiver<Value>, claim: &str, wanted: impl Fn(&Value) ->
     panic!("not within a minute: {claim}; but {others:#?}");
 }
 
-/// api 3.events.killed
 #[test]
 fn who_listens_to_a_survivor_is_told_of_the_new_leader_and_of_the_dead_voter() {
     // With the default timers, survivors on a busy machine take the leader for silent before they find it dead.

@@ -25,7 +25,6 @@ fn trouble(closed: &ClosedCluster, server: usize, code: &str) -> Option<String> 
     Some(found["text"].as_str().unwrap().to_owned())
 }
 
-/// api 1.closed.repin
 #[test]
 #[ignore = "slow"]
 fn a_client_gets_the_new_pin_itself_and_status_says_who_has_not() {
@@ -58,7 +57,6 @@ fn a_client_gets_the_new_pin_itself_and_status_says_who_has_not() {
 
 // Situation: n3 is stolen with the key, and the thief makes a token for himself. The operator goes the steps of the manual. Claim:
 // neither the old secrets under the new pin nor the stolen server get in, and no job is lost.
-/// api 1.closed.theft
 #[test]
 #[ignore = "slow"]
 fn after_a_theft_no_old_secret_works() {
@@ -95,7 +93,6 @@ fn after_a_theft_no_old_secret_works() {
     }
 }
 
-/// api 1.tokens.used
 #[test]
 fn the_list_says_which_tokens_are_used_and_which_are_exposed() {
     let closed = ClosedCluster::start();
@@ -127,7 +124,6 @@ fn the_list_says_which_tokens_are_used_and_which_are_exposed() {
 
 // Situation: a worker holds a job, and another token for claims is revoked. A second worker has kept the gossip's key in a file.
 // Claim: the old key opens nothing after a minute, and the worker with a valid token keeps its job all the time.
-/// api 1.gossip.revoked
 #[test]
 #[ignore = "slow"]
 fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
@@ -203,7 +199,6 @@ fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
 
 // Situation: the servers have a certificate for `queue.test` that has expired; it is renewed, the certificate before its key.
 // Claim: only clients that dial this name get it, and the new one is served without a restart.
-/// api 1.closed.certificate
 #[test]
 #[ignore = "slow"]
 fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
@@ -280,7 +275,6 @@ fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
 }
 
 // Situation: mistakes of an operator, one after the other, in one cluster. Claim: each is either harmless or named with its remedy.
-/// api 1.closed.mistakes
 #[test]
 #[ignore = "slow"]
 fn a_copy_stays_apart_and_another_key_is_named() {

@@ -36,7 +36,6 @@ fn usage(cluster: &Cluster, at: usize, jobs: u64) -> Value {
 
 // Situation: one server has a snapshot from the middle of the log, the others only the log, when all are killed. Later a server
 // joins, and a backup is restored. Claim: every server has counted each job once, and the time since the backup is a gap.
-/// api 3.usage.kept
 #[test]
 #[ignore = "slow"]
 fn every_server_counts_each_job_once() {

@@ -105,7 +105,6 @@ fn work(at: &str, client: usize, is_done: &AtomicBool) -> usize {
 // Situation: three voters become five and three again, the leader among those that go, while jobs are
 // added, claimed and completed through a voter that stays. Claim: every request is answered well, and
 // nothing is lost.
-/// api 1.repeat.rest.cluster
 #[test]
 fn three_voters_become_five_and_three_again_and_no_client_sees_it() {
     let cluster = three_and(2, Timers::Steady);
@@ -210,7 +209,6 @@ fn a_dead_voters_place_is_taken_by_a_fresh_directory() {
 
 // Situation: a voter is removed by the command line, and started again. Claim: it says that it has no
 // vote, and the others go on under the same leader and term.
-/// api 4.remove-voter, 4.transfer, 4.add-voter
 #[test]
 #[ignore = "slow"]
 fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {

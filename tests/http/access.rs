@@ -18,7 +18,6 @@ async fn guarded() -> TestNode {
     Setup { access, ..Setup::default() }.start().await
 }
 
-/// api 1.error.401
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_token_or_with_a_wrong_one_nothing_is_done() {
     let site = guarded().await;
@@ -51,7 +50,6 @@ async fn a_refusal_says_when_it_closes_the_connection() {
     }
 }
 
-/// api 1.error.403
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_goes_as_far_as_its_scope() {
     let site = guarded().await;

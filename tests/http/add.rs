@@ -1,6 +1,4 @@
 //! The contract of `POST /work/add` and `/work/add_batch`: the default, the limits and the effect of each field.
-//!
-//! `/// api …` names the promises in `tests/contract.md` that a test checks.
 
 use std::time::{Duration, Instant};
 
@@ -24,9 +22,6 @@ async fn backoff_of(site: &TestNode, work: &Value) -> u64 {
     retrying["run_at_ms"].as_u64().unwrap() - ended_at.unwrap()
 }
 
-/// api 2.add.payload.default, 2.add.queue.default, 2.add.work-type.default, 2.add.priority.default
-/// api 2.add.delay.default, 2.add.lease.default, 2.add.max-attempts.default, 2.add.tags.default
-/// api 2.add.depends-on.default, 2.add.group.default, 2.add.expires.default
 #[tokio::test(flavor = "multi_thread")]
 async fn what_an_add_leaves_out_has_the_tables_default() {
     let site = TestNode::start().await;
@@ -41,7 +36,6 @@ async fn what_an_add_leaves_out_has_the_tables_default() {
     }
 }
 
-/// api 2.add.payload.any, 2.add.payload.bytes, 2.add.payload.given-back, 2.add.payload.content-type
 #[tokio::test(flavor = "multi_thread")]
 async fn a_payload_is_any_json_and_comes_back_as_the_bytes_that_came() {
     let site = TestNode::start().await;
@@ -61,7 +55,6 @@ async fn a_payload_is_any_json_and_comes_back_as_the_bytes_that_came() {
     }
 }
 
-/// api 2.add.shorthand, 2.add.config
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_payload_what_the_table_does_not_name_becomes_it() {
     let site = TestNode::start().await;
@@ -75,7 +68,6 @@ async fn without_a_payload_what_the_table_does_not_name_becomes_it() {
     assert_eq!(site.job("other").await["payload"], json!({"a": 1}));
 }
 
-/// api 2.add.unknown-field
 #[tokio::test(flavor = "multi_thread")]
 async fn beside_a_payload_an_unknown_field_is_an_error() {
     let site = TestNode::start().await;
@@ -85,7 +77,6 @@ async fn beside_a_payload_an_unknown_field_is_an_error() {
     assert_eq!(site.get("/work/status").await.json()["total_items"], 0);
 }
 
-/// api 2.add.work-id.made, 1.repeat.add-id
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_that_is_not_given_is_a_ulid_of_the_servers() {
     let site = TestNode::start().await;
@@ -100,7 +91,6 @@ async fn an_id_that_is_not_given_is_a_ulid_of_the_servers() {
     assert!(ids.is_sorted() && ids[0] != ids[1] && ids[1] != ids[2], "{ids:?}");
 }
 
-/// api 2.add.work-id.alphabet, 2.add.queue.alphabet, 2.add.queue.slash, 2.add.work-type.alphabet
 #[tokio::test(flavor = "multi_thread")]
 async fn names_have_their_alphabets_and_lengths() {
     let site = TestNode::start().await;
@@ -123,7 +113,6 @@ async fn names_have_their_alphabets_and_lengths() {
     site.refuses("/work/add", json!({"work_type": "a:b"}), "work_type").await;
 }
 
-/// api 2.add.work-id.kept, 2.add.work-id.key
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_is_the_jobs_as_long_as_it_is_kept_whatever_has_become_of_it() {
     let site = TestNode::start().await;
@@ -146,7 +135,6 @@ async fn an_id_is_the_jobs_as_long_as_it_is_kept_whatever_has_become_of_it() {
     assert_eq!(site.get("/work/status").await.json()["total_items"], 1);
 }
 
-/// api 1.error.409.id-conflict, 2.add.status
 #[tokio::test(flavor = "multi_thread")]
 async fn adding_again_answers_200_and_duplicate() {
     let site = TestNode::start().await;
@@ -161,7 +149,6 @@ async fn adding_again_answers_200_and_duplicate() {
     assert!(text.contains(r#""payload":{ "a" : 1.50 }"#), "{text}");
 }
 
-/// api 2.add.priority.range
 #[tokio::test(flavor = "multi_thread")]
 async fn a_priority_is_an_integer_from_0_to_100() {
     let site = TestNode::start().await;
@@ -173,7 +160,6 @@ async fn a_priority_is_an_integer_from_0_to_100() {
     }
 }
 
-/// api 2.add.priority.higher-first, 2.add.priority.fifo
 #[tokio::test(flavor = "multi_thread")]
 async fn higher_priorities_go_first_and_equal_ones_in_the_order_of_their_adds() {
     let site = TestNode::start().await;
@@ -183,7 +169,6 @@ async fn higher_priorities_go_first_and_equal_ones_in_the_order_of_their_adds() 
     assert_eq!(claim_ids(&site).await, ["c", "e", "a", "d", "b", "f"]);
 }
 
-/// api 2.add.delay.not-before, 2.state.scheduled
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delayed_job_is_scheduled_and_handed_out_no_earlier() {
     let site = TestNode::start().await;
@@ -198,7 +183,6 @@ async fn a_delayed_job_is_scheduled_and_handed_out_no_earlier() {
     assert!(start.elapsed() >= Duration::from_millis(990), "{:?}", start.elapsed());
 }
 
-/// api 2.add.run-at
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instant_may_be_named_instead_of_a_delay() {
     let site = TestNode::start().await;
@@ -211,7 +195,6 @@ async fn an_instant_may_be_named_instead_of_a_delay() {
     site.refuses("/work/add", json!({"delay_ms": -1}), "delay_ms").await;
 }
 
-/// api 2.add.lease.range, 2.add.lease.granted, 2.add.lease.timeout-seconds, 2.claim.lease
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_is_the_jobs_own_unless_the_claim_asks_otherwise() {
     let site = TestNode::start().await;
@@ -237,7 +220,6 @@ async fn a_lease_is_the_jobs_own_unless_the_claim_asks_otherwise() {
     assert_eq!(site.add(json!({"lease_ms": 100})).await["state"], "pending");
 }
 
-/// api 2.add.max-attempts.range, 2.add.max-attempts.grant-counts, 2.add.max-attempts.release
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_counts_as_an_attempt_until_it_is_released() {
     let site = TestNode::start().await;
@@ -256,7 +238,6 @@ async fn a_grant_counts_as_an_attempt_until_it_is_released() {
     assert_eq!(site.settle("fail", &again, json!({})).await["status"], "failed");
 }
 
-/// api 2.add.max-attempts.lost, 2.add.max-attempts.lost-apart, 2.add.max-attempts.lost-place
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_attempt_counts_is_shown_apart_and_costs_neither_a_place_nor_a_backoff() {
     let site = TestNode::start().await;
@@ -271,7 +252,6 @@ async fn a_lost_attempt_counts_is_shown_apart_and_costs_neither_a_place_nor_a_ba
     assert_eq!((&work["work"]["work_id"], &work["work"]["attempt"]), (&json!("a"), &json!(2)));
 }
 
-/// api 2.add.max-attempts.last-lost
 #[tokio::test(flavor = "multi_thread")]
 async fn losing_the_last_attempt_makes_a_job_failed() {
     let site = TestNode::start().await;
@@ -283,7 +263,6 @@ async fn losing_the_last_attempt_makes_a_job_failed() {
     assert!(error.contains("the lease of w1 ran out"), "{error}");
 }
 
-/// api 2.add.backoff.default
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_job_backs_off_a_second_more_or_less_a_tenth_unless_it_says_otherwise() {
     let site = TestNode::start().await;
@@ -318,7 +297,6 @@ async fn backoffs(site: &TestNode, work_id: &str, backoff: Value, attempts: usiz
     waits
 }
 
-/// api 2.add.backoff.factor, 2.add.backoff.max, 2.add.backoff.thousandths
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backoff_grows_by_its_factor_to_its_maximum_in_thousandths() {
     let site = TestNode::start().await;
@@ -343,7 +321,6 @@ async fn a_backoff_grows_by_its_factor_to_its_maximum_in_thousandths() {
     }
 }
 
-/// api 2.add.backoff.jitter
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backoffs_jitter_is_that_of_the_jobs_id_and_attempt_on_every_server() {
     let (one, other) = tokio::join!(TestNode::start(), TestNode::start());
@@ -358,7 +335,6 @@ async fn a_backoffs_jitter_is_that_of_the_jobs_id_and_attempt_on_every_server() 
     assert!(drawn[0] != drawn[1] && drawn[1] != drawn[2], "{drawn:?}");
 }
 
-/// api 2.add.expires.unclaimed, 2.add.expires.claimed, 2.state.expired
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_that_nobody_claims_in_time_expires_and_one_claimed_once_never_does() {
     let site = TestNode::start().await;
@@ -372,7 +348,6 @@ async fn a_job_that_nobody_claims_in_time_expires_and_one_claimed_once_never_doe
     site.refuses("/work/add", json!({"expires_in_ms": 0}), "expires_in_ms").await;
 }
 
-/// api 2.add.depends-on.known, 2.add.depends-on.batch, 2.add.depends-on.blocked, 2.state.blocked
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_is_blocked_until_all_it_depends_on_is_completed() {
     let site = TestNode::start().await;
@@ -401,7 +376,6 @@ async fn a_job_waits_for_another_and_shows_for_which() {
     assert_eq!(site.state_of("second").await, "pending");
 }
 
-/// api 2.add.depends-on.unknown, 2.add.depends-on.itself
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dependency_that_nobody_knows_is_invalid_and_itself_a_circle() {
     let site = TestNode::start().await;
@@ -411,7 +385,6 @@ async fn a_dependency_that_nobody_knows_is_invalid_and_itself_a_circle() {
     site.get("/work/get/a").await.failed(404, "not_found");
 }
 
-/// api 2.add.depends-on.fails, 2.add.depends-on.run
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dependency_that_ends_otherwise_fails_the_job_unless_it_is_to_run() {
     let site = TestNode::start().await;
@@ -441,7 +414,6 @@ async fn a_dependency_that_ends_otherwise_fails_the_job_unless_it_is_to_run() {
     }
 }
 
-/// api 2.add.group.one, 2.add.group.add-order, 2.add.group.priority, 2.add.group.others
 #[tokio::test(flavor = "multi_thread")]
 async fn one_job_of_a_group_is_leased_at_a_time_in_the_order_of_their_adds() {
     let site = TestNode::start().await;
@@ -457,7 +429,6 @@ async fn one_job_of_a_group_is_leased_at_a_time_in_the_order_of_their_adds() {
     assert_eq!(claim_ids(&site).await, ["h2"]);
 }
 
-/// api 2.add.group.head-holds, 2.add.group.finished-frees
 #[tokio::test(flavor = "multi_thread")]
 async fn a_head_that_cannot_go_yet_holds_its_group_and_a_finished_one_frees_it() {
     let site = TestNode::start().await;
@@ -487,7 +458,6 @@ async fn a_head_that_cannot_go_yet_holds_its_group_and_a_finished_one_frees_it()
     }
 }
 
-/// api 2.add.tags
 #[tokio::test(flavor = "multi_thread")]
 async fn tags_are_at_most_sixteen_strings_and_are_shown() {
     let site = TestNode::start().await;
@@ -501,7 +471,6 @@ async fn tags_are_at_most_sixteen_strings_and_are_shown() {
     }
 }
 
-/// api 2.add.answer
 #[tokio::test(flavor = "multi_thread")]
 async fn the_answer_to_an_add_has_the_contracts_fields() {
     let site = TestNode::start().await;
@@ -511,7 +480,6 @@ async fn the_answer_to_an_add_has_the_contracts_fields() {
     assert_eq!(site.add(job).await, expected);
 }
 
-/// api 2.add-batch.answer, 2.add-batch.max
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_answers_with_the_id_of_each_item_and_has_at_most_a_thousand() {
     let site = TestNode::start().await;
@@ -526,7 +494,6 @@ async fn a_batch_answers_with_the_id_of_each_item_and_has_at_most_a_thousand() {
     assert_eq!(most["count"], 1000);
 }
 
-/// api 2.add-batch.all-or-nothing, 2.add-batch.index
 #[tokio::test(flavor = "multi_thread")]
 async fn one_bad_item_rejects_a_whole_batch_and_is_named() {
     let site = TestNode::start().await;
@@ -546,7 +513,6 @@ async fn one_bad_item_rejects_a_whole_batch_and_is_named() {
     }
 }
 
-/// api 2.add-batch.each, 2.add-batch.each-count
 #[tokio::test(flavor = "multi_thread")]
 async fn each_item_of_a_batch_that_is_not_atomic_answers_for_itself() {
     let site = TestNode::start().await;

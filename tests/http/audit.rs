@@ -36,7 +36,6 @@ async fn limits_and_pauses_of_shares_are_audited() {
     }
 }
 
-/// api 1.audit.calls
 #[tokio::test(flavor = "multi_thread")]
 async fn every_server_knows_who_changed_the_cluster() {
     let sites = cluster(Setup::three()).await;
@@ -78,7 +77,6 @@ async fn every_server_knows_who_changed_the_cluster() {
 
 // Situation: somebody tries many calls without the right token. Claim: the audit has one record for the address, and the next
 // record counts the others.
-/// api 1.audit.refused
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stranger_cannot_fill_the_audit() {
     let site = start().await;
@@ -101,7 +99,6 @@ async fn a_stranger_cannot_fill_the_audit() {
     assert!(refusals <= 2 && refusals as u64 + left_out == 51, "{calls}");
 }
 
-/// api 1.audit.text
 #[tokio::test(flavor = "multi_thread")]
 async fn the_audit_has_neither_secrets_nor_payloads_nor_control_characters() {
     let site = start().await;
@@ -125,7 +122,6 @@ async fn the_audit_has_neither_secrets_nor_payloads_nor_control_characters() {
     assert!(!text.contains("s3cr3t") && !text.contains(&secret[3..]), "{text}");
 }
 
-/// api 1.audit.who
 #[tokio::test(flavor = "multi_thread")]
 async fn only_operators_read_the_audit() {
     let site = start().await;

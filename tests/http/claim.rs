@@ -14,7 +14,6 @@ async fn claim_with(site: &TestNode, extra: Value) -> Value {
     site.call("/work/claim", body).await
 }
 
-/// api 2.claim.node-id, 2.claim.worker-id
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_names_its_worker_under_either_name() {
     let site = TestNode::start().await;
@@ -31,7 +30,6 @@ async fn a_claim_names_its_worker_under_either_name() {
     site.refuses("/work/claim", json!({"node_id": "a", "worker_id": "a"}), "worker_id").await;
 }
 
-/// api 2.claim.session, 2.claim.labels
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_takes_a_session_and_labels() {
     let site = TestNode::start().await;
@@ -42,7 +40,6 @@ async fn a_claim_takes_a_session_and_labels() {
     site.refuses("/work/claim", json!({"node_id": "w", "labels": {"a": 1}}), "labels").await;
 }
 
-/// api 1.error.409.stale-session, 2.claim.session.later, 2.claim.session.stale
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_session_of_a_worker_ends_the_earlier_one() {
     let site = TestNode::start().await;
@@ -61,7 +58,6 @@ async fn a_later_session_of_a_worker_ends_the_earlier_one() {
     assert_eq!((&shown["session"], &shown["held"]), (&json!(8), &json!(1)));
 }
 
-/// api 2.claim.queues.order
 #[tokio::test(flavor = "multi_thread")]
 async fn listed_queues_are_served_in_their_order_whatever_the_priorities() {
     let site = TestNode::start().await;
@@ -77,7 +73,6 @@ async fn listed_queues_are_served_in_their_order_whatever_the_priorities() {
     assert_eq!(order, [json!("2"), json!("1"), Value::Null]);
 }
 
-/// api 2.claim.queues.all
 #[tokio::test(flavor = "multi_thread")]
 async fn without_queues_the_highest_priority_of_all_goes_first_and_then_the_oldest() {
     let site = TestNode::start().await;
@@ -91,7 +86,6 @@ async fn without_queues_the_highest_priority_of_all_goes_first_and_then_the_olde
     }
 }
 
-/// api 2.claim.work-types, 2.claim.capabilities, 2.claim.work-types.all
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_takes_the_kinds_it_names_or_all() {
     let site = TestNode::start().await;
@@ -106,7 +100,6 @@ async fn a_claim_takes_the_kinds_it_names_or_all() {
     assert_eq!(site.claim().await["work_id"], "a");
 }
 
-/// api 2.claim.wait.limit, 2.claim.wait.ends
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_waits_as_long_as_it_says_and_at_most_a_minute() {
     let site = TestNode::start().await;
@@ -118,7 +111,6 @@ async fn a_claim_waits_as_long_as_it_says_and_at_most_a_minute() {
 }
 
 // Situation: three workers wait. Claim: each of them gets one of the added jobs.
-/// api 2.claim.wait.one-wakes-one
 #[tokio::test(flavor = "multi_thread")]
 async fn each_of_three_jobs_ends_one_of_three_long_polls() {
     let site = TestNode::start().await;
@@ -138,7 +130,6 @@ async fn each_of_three_jobs_ends_one_of_three_long_polls() {
     assert_eq!(got, ["a", "b", "c"]);
 }
 
-/// api 2.claim.query, 2.claim.query.lists
 #[tokio::test(flavor = "multi_thread")]
 async fn query_parameters_say_what_the_body_would() {
     let site = TestNode::start().await;
@@ -176,7 +167,6 @@ async fn a_claim_may_be_a_query_and_is_repeated_under_its_id() {
     assert_eq!(lost, json!({"work_id": "j1", "token": token, "lost": true, "state": "completed"}));
 }
 
-/// api 2.claim.answer, 1.token.is-rev
 #[tokio::test(flavor = "multi_thread")]
 async fn the_answer_to_a_claim_has_the_contracts_fields() {
     let site = TestNode::start().await;
@@ -193,7 +183,6 @@ async fn the_answer_to_a_claim_has_the_contracts_fields() {
     assert_eq!(claim, json!({"status": "claimed", "work": expected, "rev": 2}));
 }
 
-/// api 2.claim.answer.empty
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_without_work_says_so() {
     let site = TestNode::start().await;
@@ -204,7 +193,6 @@ async fn a_claim_without_work_says_so() {
     assert_eq!(batch, nothing);
 }
 
-/// api 2.claim-batch.max, 2.claim-batch.max.default
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_of_claims_gets_ten_jobs_unless_it_asks_for_up_to_a_thousand() {
     let site = TestNode::start().await;
@@ -225,7 +213,6 @@ async fn a_batch_of_claims_gets_ten_jobs_unless_it_asks_for_up_to_a_thousand() {
     assert_eq!(rest["count"], 15);
 }
 
-/// api 2.claim-batch.tokens
 #[tokio::test(flavor = "multi_thread")]
 async fn each_grant_of_a_batch_has_a_token_of_its_own_in_the_order_of_the_items() {
     let site = TestNode::start().await;
@@ -240,7 +227,6 @@ async fn each_grant_of_a_batch_has_a_token_of_its_own_in_the_order_of_the_items(
     assert_eq!((&claim["status"], &claim["count"]), (&json!("claimed"), &json!(3)));
 }
 
-/// api 1.repeat.claim, 1.repeat.claim.lost
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_claim_gets_the_same_jobs_and_is_told_what_is_no_longer_held() {
     let site = TestNode::start().await;
@@ -260,7 +246,6 @@ async fn a_repeated_claim_gets_the_same_jobs_and_is_told_what_is_no_longer_held(
     assert_eq!(same, first["items"][1]);
 }
 
-/// api 1.repeat.claim.scope, 1.repeat.claim.conflict, 1.repeat.claim.empty
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_id_is_its_workers_own_and_stands_for_the_same_arguments() {
     let site = TestNode::start().await;
@@ -280,7 +265,6 @@ async fn a_request_id_is_its_workers_own_and_stands_for_the_same_arguments() {
     }
 }
 
-/// api 1.repeat.claim.header
 #[tokio::test(flavor = "multi_thread")]
 async fn the_idempotency_key_of_a_claim_is_its_request_id() {
     let site = TestNode::start().await;

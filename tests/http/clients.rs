@@ -14,7 +14,6 @@ pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// api 2.fail.error.any
 // Situation: a worker reports a failure with a text that was cut in the middle of an emoji, or is too long. Claim: the
 // attempt ends, and the error can be read.
 #[tokio::test(flavor = "multi_thread")]
@@ -38,7 +37,6 @@ async fn the_report_of_a_failure_gets_through_whatever_its_text_is() {
     }
 }
 
-/// api 2.add.payload.readable
 // Situation: a payload, a progress and a result have half an emoji. Claim: all JSON parsers can read the answers, and
 // adding the same payload again is a duplicate.
 #[tokio::test(flavor = "multi_thread")]
@@ -60,7 +58,6 @@ async fn half_an_emoji_is_answered_readably_and_compared_as_it_came() {
     assert_eq!(site.get("/work/list").await.json()["items"][0]["payload"]["a"], "\u{fffd}");
 }
 
-/// api 2.holder.worker
 #[tokio::test(flavor = "multi_thread")]
 async fn every_call_of_a_holder_takes_the_name_of_its_worker() {
     let site = TestNode::start().await;
@@ -75,7 +72,6 @@ async fn every_call_of_a_holder_takes_the_name_of_its_worker() {
     }
 }
 
-/// api 1.http.encoding
 #[tokio::test(flavor = "multi_thread")]
 async fn compressed_bodies_are_taken_up_to_the_bound_of_what_they_unpack_to() {
     let site = TestNode::start().await;
@@ -108,7 +104,6 @@ async fn a_byte_order_mark_is_passed_over_and_utf_16_told_so() {
     assert_eq!(refused.json()["error"], "The body is UTF-16; send it as UTF-8.");
 }
 
-/// api 1.repeat.key.quoted
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idempotency_key_in_quotes_is_the_same_key() {
     let site = TestNode::start().await;
@@ -132,7 +127,6 @@ async fn slashes_too_many_lead_where_the_path_does_but_not_to_the_operators_call
     }
 }
 
-/// api 2.add.hint
 // Situation: a job in the short form has a typo, or a time in seconds. Claim: the job is added as it was sent, and the
 // answer names the field, for all calls that add jobs.
 #[tokio::test(flavor = "multi_thread")]

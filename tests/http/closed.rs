@@ -39,7 +39,6 @@ pub(crate) async fn create(site: &TestNode, body: Value) -> String {
     format!("Bearer {}", created.json()["secret"].as_str().unwrap())
 }
 
-/// api 1.closed.founded
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_is_founded_with_a_key_is_closed() {
     let site = closed().await;
@@ -63,7 +62,6 @@ async fn a_cluster_that_is_founded_with_a_key_is_closed() {
 
 // Situation: the cluster is opened, and a client without a token calls. Claim: the cluster isn't closed again before the client
 // has a token, unless that is forced.
-/// api 1.closed.switch
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_is_locked_out_by_accident() {
     let site = closed().await;
@@ -80,7 +78,6 @@ async fn nobody_is_locked_out_by_accident() {
     site.get("/work/status").await.failed(401, "unauthorized");
 }
 
-/// api 1.tokens.revoked.waiting
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_token_ends_streams_and_waiting_calls() {
     let site = closed().await;
@@ -112,7 +109,6 @@ async fn a_token_that_revokes_itself_gets_the_answer() {
     }
 }
 
-/// api 1.tokens.queues
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_for_some_queues_sees_no_job_of_others() {
     let site = closed().await;
@@ -185,7 +181,6 @@ async fn a_token_for_some_queues_sees_no_job_of_others() {
     send(&site, "POST /work/complete", &token, end).await.failed(403, "forbidden");
 }
 
-/// api 1.tokens.share
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_gets_its_share_and_can_always_end_jobs() {
     let site = closed().await;
@@ -220,7 +215,6 @@ async fn a_body_counts_once_and_with_its_whole_length() {
     site.send("POST", "/work/add", &headers, &job).await.failed(429, "rate_limited");
 }
 
-/// api 1.tokens.share.next
 #[tokio::test(flavor = "multi_thread")]
 async fn next_and_then_stay_within_a_tokens_share() {
     let site = closed().await;
@@ -245,7 +239,6 @@ async fn next_and_then_stay_within_a_tokens_share() {
 }
 
 // Situation: calls of one HTTP/2 connection are refused before their bodies have arrived. Claim: each gets its answer.
-/// api 1.http.refused
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_calls_do_not_end_their_http2_connection() {
     let site = closed().await;
@@ -273,7 +266,6 @@ async fn refused_calls_do_not_end_their_http2_connection() {
 
 // Situation: a proxy calls a closed cluster over HTTP. Claim: the page doesn't redirect to an address that may be wrong or its
 // own, and both the page and the API say what to set.
-/// api 1.closed.proxy
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proxy_that_calls_in_clear_is_told_what_to_set() {
     let site = closed().await;
@@ -301,7 +293,6 @@ async fn a_proxy_that_calls_in_clear_is_told_what_to_set() {
     assert_eq!(ask("GET / HTTP/1.1\r\nSec-Fetch-Mode: navigate").await.status, 307);
 }
 
-/// api 1.gossip.keys
 #[tokio::test(flavor = "multi_thread")]
 async fn gossip_keys_are_never_sent_in_clear() {
     let site = closed().await;

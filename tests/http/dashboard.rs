@@ -16,7 +16,6 @@ fn quoted_after<'text>(text: &'text str, start: &str) -> Vec<&'text str> {
     text.split(start).skip(1).filter_map(|rest| Some(rest.split_once('"')?.0)).collect()
 }
 
-/// api 3.dashboard
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_and_all_that_it_refers_to_are_served() {
     let site = TestNode::start().await;

@@ -31,7 +31,6 @@ async fn failures(site: &TestNode) -> Vec<(u16, &'static str, Reply)> {
     ]
 }
 
-/// api 1.error.shape, 1.error.applied.no
 #[tokio::test(flavor = "multi_thread")]
 async fn every_failure_has_the_five_fields_and_says_that_nothing_was_applied() {
     let site = TestNode::start().await;
@@ -48,7 +47,6 @@ async fn every_failure_has_the_five_fields_and_says_that_nothing_was_applied() {
     }
 }
 
-/// api 1.error.400.json
 #[tokio::test(flavor = "multi_thread")]
 async fn what_does_not_parse_is_invalid_json() {
     let site = TestNode::start().await;
@@ -71,7 +69,6 @@ async fn what_does_not_parse_is_invalid_json() {
     }
 }
 
-/// api 1.error.400.missing, 1.error.400.type, 1.error.400.range, 1.error.400.unknown, 1.error.field
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bad_field_is_named() {
     let site = TestNode::start().await;
@@ -112,7 +109,6 @@ async fn a_bad_field_is_named() {
     assert_eq!(held.failed(400, "invalid_argument")["field"], "X-Queue-Hold-Ms");
 }
 
-/// api 1.error.400.unknown
 #[tokio::test(flavor = "multi_thread")]
 async fn every_call_names_an_unknown_field() {
     let site = TestNode::start().await;
@@ -142,7 +138,6 @@ async fn every_call_names_an_unknown_field() {
     }
 }
 
-/// api 1.error.400.query
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_parameter_that_a_call_does_not_take_is_named() {
     let site = TestNode::start().await;
@@ -176,7 +171,6 @@ async fn a_query_parameter_that_a_call_does_not_take_is_named() {
     assert_eq!(site.get("/work/status").await.json()["total_items"], 1);
 }
 
-/// api 1.error.404.path, 1.error.405
 #[tokio::test(flavor = "multi_thread")]
 async fn unknown_paths_and_wrong_verbs_are_errors_of_the_table() {
     let site = TestNode::start().await;
@@ -194,7 +188,6 @@ async fn unknown_paths_and_wrong_verbs_are_errors_of_the_table() {
     site.send("BREW", "/nowhere", &[], b"").await.failed(404, "not_found");
 }
 
-/// api 1.error.404.job
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_job_is_not_found() {
     let site = TestNode::start().await;
@@ -207,7 +200,6 @@ async fn an_unknown_job_is_not_found() {
     site.get("/work/get/no?wait_ms=10000").await.failed(404, "not_found");
 }
 
-/// api 1.error.409.stale-token
 #[tokio::test(flavor = "multi_thread")]
 async fn a_spent_token_is_told_how_it_ended_and_who_holds_the_job_now() {
     let site = TestNode::start().await;
@@ -234,7 +226,6 @@ async fn a_spent_token_is_told_how_it_ended_and_who_holds_the_job_now() {
     }
 }
 
-/// api 1.error.409.wrong-state
 #[tokio::test(flavor = "multi_thread")]
 async fn a_completed_job_cannot_be_cancelled() {
     let site = TestNode::start().await;
@@ -245,7 +236,6 @@ async fn a_completed_job_cannot_be_cancelled() {
     assert_eq!(refused.failed(409, "wrong_state")["state"], "completed");
 }
 
-/// api 1.error.413.payload, 1.error.413.result
 #[tokio::test(flavor = "multi_thread")]
 async fn a_payload_and_a_result_have_their_bounds() {
     let site = TestNode::start().await;
@@ -275,7 +265,6 @@ async fn a_payload_and_a_result_have_their_bounds() {
     assert_eq!(site.settle("complete", &work, result).await["status"], "completed");
 }
 
-/// api 1.error.413.body
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_over_eight_mebibytes_is_refused_before_it_is_read() {
     let site = TestNode::start().await;
@@ -301,7 +290,6 @@ async fn a_body_over_eight_mebibytes_is_refused_before_it_is_read() {
     site.raw(&chunked).await.unwrap().failed(413, "payload_too_large");
 }
 
-/// api 1.error.409.dependency-cycle, 2.add.depends-on.circle
 #[tokio::test(flavor = "multi_thread")]
 async fn a_circle_of_dependencies_is_refused() {
     let site = TestNode::start().await;
@@ -330,7 +318,6 @@ async fn pages_of_other_sites_are_forbidden() {
     assert_eq!(site.get("/work/status").await.json()["total_items"], 3);
 }
 
-/// api 1.error.503.shutting-down
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_node_says_that_it_is_shutting_down() {
     let site = TestNode::start().await;

@@ -148,7 +148,6 @@ async fn site_with(listeners: usize, events: usize) -> TestNode {
     site
 }
 
-/// api 3.events.jobs, 3.events.fields
 #[tokio::test(flavor = "multi_thread")]
 async fn each_thing_that_happens_to_a_job_is_told_under_its_name() {
     let site = TestNode::start().await;
@@ -212,7 +211,6 @@ async fn each_thing_that_happens_to_a_job_is_told_under_its_name() {
     stream.expect("job_expired").await;
 }
 
-/// api 3.events.filters
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listener_gets_the_types_and_queues_that_it_asks_for() {
     let site = TestNode::start().await;
@@ -233,7 +231,6 @@ async fn a_listener_gets_the_types_and_queues_that_it_asks_for() {
     site.stop_serving().await;
 }
 
-/// api 3.events.resume
 #[tokio::test(flavor = "multi_thread")]
 async fn who_comes_back_with_the_last_id_misses_nothing() {
     let site = TestNode::start().await;
@@ -252,7 +249,6 @@ async fn who_comes_back_with_the_last_id_misses_nothing() {
     assert_eq!(Stream::open(&site, &old, Some(id)).await.next().await["work_id"], "b");
 }
 
-/// api 3.events.gap.slow, 3.events.gap.old
 #[tokio::test(flavor = "multi_thread")]
 async fn who_falls_behind_what_is_kept_is_told_how_much_it_missed_and_goes_on() {
     let site = site_with(8, 10).await;
@@ -290,7 +286,6 @@ async fn who_falls_behind_what_is_kept_is_told_how_much_it_missed_and_goes_on() 
     }
 }
 
-/// api 3.events.gap.run
 #[tokio::test(flavor = "multi_thread")]
 async fn the_id_of_another_node_or_run_is_a_gap_and_never_another_event() {
     let [one, other] = [TestNode::start().await, TestNode::start().await];
@@ -320,7 +315,6 @@ async fn a_browser_too_many_comes_back_later() {
     assert!(!response.contains("\nid:") && !response.contains("\ndata:"), "{response}");
 }
 
-/// api 3.events.bounded
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listener_too_many_is_told_so_until_another_one_leaves() {
     let site = site_with(1, 10).await;
@@ -334,7 +328,6 @@ async fn a_listener_too_many_is_told_so_until_another_one_leaves() {
     Stream::open(&site, "", None).await;
 }
 
-/// api 3.events.refused
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_listener_asks_for_wrongly_is_named() {
     let site = TestNode::start().await;
@@ -355,7 +348,6 @@ async fn what_a_listener_asks_for_wrongly_is_named() {
 
 // Situation: nothing happens for longer than a client may leave data unread. Claim: the stream stays open and sends
 // heartbeats, and its id moves past events that the client didn't request.
-/// api 3.events.heartbeat
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_stream_lives_and_says_so() {
     let http = Limits {
@@ -374,7 +366,6 @@ async fn a_silent_stream_lives_and_says_so() {
 
 // Situation: a client listens, but never reads. Claim: its connection is closed, another client can take its place,
 // and other clients notice nothing.
-/// api 3.events.stuck
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_takes_nothing_is_cut_off_and_holds_nobody_up() {
     let http = Limits { write_timeout: Duration::from_millis(300), ..Limits::default() };
@@ -445,7 +436,6 @@ async fn until_told(body: &mut hyper::body::Incoming, text: &str) {
     timeout(TIMEOUT, told).await.unwrap_or_else(|_| panic!("not in time: {text}"));
 }
 
-/// api 3.events.end
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_ends_cleanly_when_its_node_stops() {
     let mut site = TestNode::start().await;
@@ -460,7 +450,6 @@ async fn a_stream_ends_cleanly_when_its_node_stops() {
 
 // Situation: of three voters with gossip, one hands over leadership and one stops. Claim: every node reports all jobs
 // in the order of their revisions, the changes of leader, and the members.
-/// api 3.events.every-node, 3.events.order, 3.events.leader, 3.events.hosts
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_tells_of_every_job_of_leaders_and_of_members() {
     let mut setups = Setup::three();
@@ -510,7 +499,6 @@ async fn every_node_tells_of_every_job_of_leaders_and_of_members() {
     );
 }
 
-/// api 3.events.audit
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_of_operators_are_events_for_those_who_ask_for_them() {
     let site = TestNode::start().await;

@@ -47,7 +47,6 @@ async fn fail(site: &TestNode, id: &str, queue: &str, error: &str) {
     site.settle("fail", &claim(site, "w", queue).await, json!({"error": error})).await;
 }
 
-/// api 2.list.newest
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_can_begin_with_the_newest_job() {
     let site = start().await;
@@ -64,7 +63,6 @@ async fn a_list_can_begin_with_the_newest_job() {
     assert_eq!(listed(&site, "order=newest&limit=1&text=needle").await, ["c", "a"]);
 }
 
-/// api 2.list.held
 #[tokio::test(flavor = "multi_thread")]
 async fn held_jobs_are_listed_in_both_orders_whoever_holds_them() {
     let site = start().await;
@@ -82,7 +80,6 @@ async fn held_jobs_are_listed_in_both_orders_whoever_holds_them() {
     assert_eq!(listed(&site, "state=claimed,running").await, [""; 0]);
 }
 
-/// api 2.list.brief
 #[tokio::test(flavor = "multi_thread")]
 async fn a_brief_list_leaves_out_everything_large() {
     let site = start().await;
@@ -112,7 +109,6 @@ async fn a_brief_list_leaves_out_everything_large() {
     assert_eq!(get(&site, "/work/list?brief=false").await["items"][0]["result"], json!({"n": 1}));
 }
 
-/// api 2.count.by-state
 #[tokio::test(flavor = "multi_thread")]
 async fn matching_jobs_are_counted_by_state() {
     let site = start().await;
@@ -128,7 +124,6 @@ async fn matching_jobs_are_counted_by_state() {
     assert_eq!(get(&site, "/work/count").await.get("states"), None);
 }
 
-/// api 2.errors.queues, 2.get.error-group
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_of_errors_names_its_queues_and_a_job_its_group() {
     let site = start().await;
@@ -161,7 +156,6 @@ async fn coloured_errors_are_grouped_by_their_words_and_kept_as_sent() {
     assert_eq!(site.job("red").await["error"], red);
 }
 
-/// api 2.bulk.ids
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bulk_action_takes_the_ids_of_its_jobs() {
     let site = start().await;
@@ -193,7 +187,6 @@ async fn a_bulk_action_takes_the_ids_of_its_jobs() {
     assert_eq!(get(&site, "/work/count?state=pending").await["count"], 47);
 }
 
-/// api 2.get.related, 2.get.related.within
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_is_shown_with_its_dependencies_and_dependents() {
     let site = start().await;
@@ -219,7 +212,6 @@ async fn a_job_is_shown_with_its_dependencies_and_dependents() {
     assert_eq!((ids(&job["dependencies"]), ids(&job["dependents"])), (vec!["own"], vec!["next"]));
 }
 
-/// api 2.schedules.last, 2.schedules.times
 #[tokio::test(flavor = "multi_thread")]
 async fn schedules_are_listed_with_their_times_and_their_last_job() {
     let site = start().await;

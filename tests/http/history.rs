@@ -138,7 +138,6 @@ async fn a_history_that_is_asked_for_wrongly_is_told_which_field() {
 
 // Claim: a job that has left the state comes from the archive with all fields. Values from its tombstone are exact,
 // and the job is still found after the tombstone is gone.
-/// api 1.retention.archive
 #[tokio::test]
 async fn get_finds_in_the_archive_what_the_state_has_only_a_tombstone_of_or_nothing() {
     let bench = ArchiveFixture::start().await;
@@ -224,7 +223,6 @@ async fn a_history_of_large_jobs_is_cut_to_what_one_answer_holds() {
     assert_eq!(named(&jobs), expected);
 }
 
-/// api 2.history
 #[tokio::test(flavor = "multi_thread")]
 async fn the_history_has_the_finished_jobs_the_newest_first() {
     let site = TestNode::start().await;

@@ -23,7 +23,6 @@ fn lease(work: &Value) -> Value {
     json!({"work_id": work["work_id"], "token": work["token"]})
 }
 
-/// api 1.token.carried, 2.holder.needs
 #[tokio::test(flavor = "multi_thread")]
 async fn every_call_of_a_holder_needs_the_job_and_its_token() {
     let (site, _) = held(json!({})).await;
@@ -35,7 +34,6 @@ async fn every_call_of_a_holder_needs_the_job_and_its_token() {
     assert_eq!(site.job("j").await["state"], "claimed");
 }
 
-/// api 2.start.answer, 2.state.claimed, 2.state.running.start, 1.rev.change
 #[tokio::test(flavor = "multi_thread")]
 async fn start_makes_a_claimed_job_running() {
     let (site, work) = held(json!({})).await;
@@ -45,7 +43,6 @@ async fn start_makes_a_claimed_job_running() {
     assert_eq!(site.job("j").await["state"], "running");
 }
 
-/// api 2.state.running.heartbeat
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_heartbeat_makes_a_claimed_job_running() {
     let (site, work) = held(json!({})).await;
@@ -55,7 +52,6 @@ async fn a_first_heartbeat_makes_a_claimed_job_running() {
     assert_eq!(site.job("j").await["state"], "running");
 }
 
-/// api 2.heartbeat.answer, 2.heartbeat.order, 2.heartbeat.one-call
 #[tokio::test(flavor = "multi_thread")]
 async fn one_heartbeat_keeps_all_leases_of_a_worker_and_answers_in_order() {
     let site = TestNode::start().await;
@@ -77,7 +73,6 @@ async fn one_heartbeat_keeps_all_leases_of_a_worker_and_answers_in_order() {
     assert_eq!((&beaten["drain"], beaten["rev"].is_u64()), (&json!(false), true));
 }
 
-/// api 2.heartbeat.lease, 2.heartbeat.never-shortens
 #[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_extends_a_lease_and_never_shortens_it() {
     let (site, work) = held(json!({})).await;
@@ -94,7 +89,6 @@ async fn a_heartbeat_extends_a_lease_and_never_shortens_it() {
     site.refuses("/work/heartbeat", json!({"items": [item]}), "items[0].lease_ms").await;
 }
 
-/// api 2.heartbeat.progress
 #[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_tells_of_progress() {
     let (site, work) = held(json!({})).await;
@@ -106,7 +100,6 @@ async fn a_heartbeat_tells_of_progress() {
     assert_eq!(site.job("j").await["progress"], json!({"done": [1, 2]}), "it stays after the end");
 }
 
-/// api 2.heartbeat.max
 #[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_names_at_most_a_thousand_leases() {
     let site = TestNode::start().await;
@@ -116,7 +109,6 @@ async fn a_heartbeat_names_at_most_a_thousand_leases() {
     assert_eq!(most["items"].as_array().unwrap().len(), 1000);
 }
 
-/// api 2.complete.result, 2.complete.answer, 2.state.completed
 #[tokio::test(flavor = "multi_thread")]
 async fn complete_keeps_the_result_as_it_came() {
     let (site, work) = held(json!({})).await;
@@ -128,7 +120,6 @@ async fn complete_keeps_the_result_as_it_came() {
     assert!(shown.contains(r#""state":"completed""#), "{shown}");
 }
 
-/// api 2.complete.then, 2.complete.then.rejects
 #[tokio::test(flavor = "multi_thread")]
 async fn one_invalid_job_of_then_rejects_the_call_and_leaves_the_lease() {
     let (site, work) = held(json!({})).await;
@@ -155,7 +146,6 @@ async fn one_invalid_job_of_then_rejects_the_call_and_leaves_the_lease() {
 
 // Situation: `then` has a job that depends on the completed job. Claim: both happen in one step, so the new job is
 // ready at once. While a lease runs, ticks may come in between, so one of several attempts must see none.
-/// api 2.complete.then.same-entry
 #[tokio::test(flavor = "multi_thread")]
 async fn the_jobs_of_then_come_with_the_completion_in_one_entry_of_the_log() {
     let site = TestNode::start().await;
@@ -176,7 +166,6 @@ async fn the_jobs_of_then_come_with_the_completion_in_one_entry_of_the_log() {
     panic!("it never takes one entry alone");
 }
 
-/// api 2.complete-batch, 2.complete-batch.max
 #[tokio::test(flavor = "multi_thread")]
 async fn complete_batch_answers_200_and_in_order_with_an_error_where_one_failed() {
     let site = TestNode::start().await;
@@ -206,7 +195,6 @@ async fn complete_batch_answers_200_and_in_order_with_an_error_where_one_failed(
     site.refuses("/work/complete_batch", json!({"items": many}), "items").await;
 }
 
-/// api 2.fail.retrying, 2.fail.retry-in, 2.state.scheduled.backing-off
 #[tokio::test(flavor = "multi_thread")]
 async fn fail_says_when_the_job_comes_back() {
     let (site, work) = held(json!({})).await;
@@ -236,7 +224,6 @@ async fn a_failed_job_backs_off_and_then_is_failed() {
     assert_eq!((&job["state"], &job["error"]), (&json!("failed"), &json!("boom")));
 }
 
-/// api 2.fail.failed, 2.state.failed.exhausted, 2.state.failed.no-retry
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_is_failed_when_its_attempts_are_used_up_or_no_retry_is_wanted() {
     let site = TestNode::start().await;
@@ -250,7 +237,6 @@ async fn a_job_is_failed_when_its_attempts_are_used_up_or_no_retry_is_wanted() {
     }
 }
 
-/// api 2.release.place, 2.release.attempt, 2.state.pending
 #[tokio::test(flavor = "multi_thread")]
 async fn a_released_job_is_back_at_its_old_place() {
     let (site, work) = held(json!({})).await;
@@ -262,7 +248,6 @@ async fn a_released_job_is_back_at_its_old_place() {
     assert_eq!(site.claim().await["work_id"], "j");
 }
 
-/// api 2.release.delay
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_may_be_delayed() {
     let (site, work) = held(json!({})).await;
@@ -271,7 +256,6 @@ async fn a_release_may_be_delayed() {
     assert_eq!(site.claim().await, Value::Null);
 }
 
-/// api 1.repeat.holder, 1.repeat.rev
 #[tokio::test(flavor = "multi_thread")]
 async fn each_call_of_a_holder_answers_its_repeat_as_it_did_at_the_revision_of_now() {
     let site = TestNode::start().await;
@@ -298,7 +282,6 @@ async fn each_call_of_a_holder_answers_its_repeat_as_it_did_at_the_revision_of_n
     }
 }
 
-/// api 1.repeat.newer-grant
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeat_is_answered_even_after_a_newer_grant_and_changes_nothing() {
     let (site, first) = held(json!({})).await;
@@ -310,7 +293,6 @@ async fn a_repeat_is_answered_even_after_a_newer_grant_and_changes_nothing() {
     assert_eq!((&job["state"], &job["token"]), (&json!("claimed"), &second["token"]));
 }
 
-/// api 1.repeat.other-verb
 #[tokio::test(flavor = "multi_thread")]
 async fn another_verb_under_a_spent_token_is_told_how_it_ended() {
     let site = TestNode::start().await;
@@ -328,7 +310,6 @@ async fn another_verb_under_a_spent_token_is_told_how_it_ended() {
     }
 }
 
-/// api 2.cancel.leased, 2.cancel.told, 2.state.cancelled
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_lease_is_dead_at_once_and_its_worker_is_told() {
     let (site, work) = held(json!({})).await;
@@ -343,7 +324,6 @@ async fn a_cancelled_lease_is_dead_at_once_and_its_worker_is_told() {
     assert_eq!(beaten["items"][0]["status"], "cancel_requested");
 }
 
-/// api 1.repeat.cancel
 #[tokio::test(flavor = "multi_thread")]
 async fn cancelling_a_cancelled_job_is_a_duplicate() {
     let site = TestNode::start().await;
@@ -359,7 +339,6 @@ async fn cancelling_a_cancelled_job_is_a_duplicate() {
     assert_eq!(site.call("/work/cancel", json!({"work_id": "k"})).await["duplicate"], true);
 }
 
-/// api 2.state.terminal
 #[tokio::test(flavor = "multi_thread")]
 async fn a_terminal_state_is_final() {
     let site = TestNode::start().await;

@@ -53,7 +53,6 @@ async fn trickle(stream: &mut TcpStream, byte: u8) {
     timeout(TIMEOUT, closed).await.expect("the server closes");
 }
 
-/// api 1.error.nothing-else
 #[tokio::test(flavor = "multi_thread")]
 async fn random_bytes_get_an_error_of_the_table_or_nothing() {
     let site = TestNode::with(impatient()).await;
@@ -68,7 +67,6 @@ async fn random_bytes_get_an_error_of_the_table_or_nothing() {
     assert_eq!(site.get("/health").await.status, 200);
 }
 
-/// api 1.error.nothing-else
 #[tokio::test(flavor = "multi_thread")]
 async fn random_json_gets_an_error_of_the_table() {
     let site = TestNode::start().await;
@@ -82,7 +80,6 @@ async fn random_json_gets_an_error_of_the_table() {
     }
 }
 
-/// api 1.error.nothing-else
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_not_http_gets_the_contracts_json() {
     let site = TestNode::start().await;
@@ -211,7 +208,6 @@ async fn a_client_that_reads_nothing_is_cut_off() {
     timeout(TIMEOUT, asking).await.expect("the server closes");
 }
 
-/// api 1.http.versions
 #[tokio::test(flavor = "multi_thread")]
 async fn http2_is_spoken_on_the_same_port() {
     let site = TestNode::start().await;

@@ -15,7 +15,6 @@ async fn list(site: &TestNode, query: &str) -> Value {
     reply.json()
 }
 
-/// api 2.list.answer, 2.list.order, 2.list.items
 #[tokio::test(flavor = "multi_thread")]
 async fn the_list_has_every_job_in_the_order_of_their_adds_as_get_shows_them() {
     let site = TestNode::start().await;
@@ -31,7 +30,6 @@ async fn the_list_has_every_job_in_the_order_of_their_adds_as_get_shows_them() {
     assert_eq!(listed["items"][1], job);
 }
 
-/// api 2.list.limit, 2.list.after
 #[tokio::test(flavor = "multi_thread")]
 async fn the_list_comes_in_pages() {
     let site = TestNode::start().await;
@@ -70,7 +68,6 @@ async fn changes_between_two_pages_move_no_other_job() {
     assert_eq!((ids(&last), &last["next"]), (vec!["j5"], &Value::Null));
 }
 
-/// api 2.list.filters, 2.list.states
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_shows_only_what_agrees_with_everything_named() {
     let site = TestNode::start().await;
@@ -107,7 +104,6 @@ async fn a_list_shows_only_what_agrees_with_everything_named() {
     }
 }
 
-/// api 2.list.filters, 2.list.limit, 2.list.after
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bad_parameter_of_a_list_is_named() {
     let site = TestNode::start().await;

@@ -31,7 +31,6 @@ async fn a_long_poll_without_work_ends_in_time() {
 
 // Situation: a waiting worker disconnects, and another waits behind it. Claim: the other worker gets the job, at its
 // first attempt or after a release that doesn't count.
-/// api 2.claim.gone
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiter_whose_connection_is_gone_is_passed_over() {
     let site = TestNode::start().await;
@@ -68,7 +67,6 @@ async fn a_grant_that_nobody_can_receive_goes_back() {
 // Situation: a worker claims far more than the sockets' buffers hold, reads nothing and disconnects. Claim: the server
 // releases the jobs, and the attempts don't count. Jobs that were claimed with the worker's own request id stay
 // claimed, because the worker will retry.
-/// api 2.claim.unwritten
 #[tokio::test(flavor = "multi_thread")]
 async fn grants_whose_answer_cannot_be_written_go_back_unless_the_worker_can_repeat_its_claim() {
     let site = TestNode::start().await;

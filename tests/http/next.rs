@@ -17,8 +17,6 @@ fn next() -> Value {
     json!({"next": {"node_id": "w1", "queues": ["q"]}})
 }
 
-/// api 2.next.granted
-/// api 2.next.empty
 #[tokio::test(flavor = "multi_thread")]
 async fn the_end_of_a_job_brings_the_next_or_null() {
     let site = TestNode::start().await;
@@ -38,7 +36,6 @@ async fn the_end_of_a_job_brings_the_next_or_null() {
     assert_eq!(ended.get("next"), None, "nobody asked for it");
 }
 
-/// api 2.next.batch
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_of_completions_brings_several_jobs() {
     let site = TestNode::start().await;
@@ -59,7 +56,6 @@ async fn a_batch_of_completions_brings_several_jobs() {
     assert_eq!(refused["items"][0]["details"]["field"], "items[0].next");
 }
 
-/// api 2.next.refused-end
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_end_brings_no_job() {
     let site = TestNode::start().await;
@@ -74,7 +70,6 @@ async fn a_refused_end_brings_no_job() {
     assert_eq!((&claimed["work_id"], &claimed["attempt"]), (&json!("b"), &json!(1)));
 }
 
-/// api 2.next.refused-claim
 #[tokio::test(flavor = "multi_thread")]
 async fn an_end_counts_even_if_its_claim_is_refused() {
     let site = TestNode::start().await;
@@ -86,7 +81,6 @@ async fn an_end_counts_even_if_its_claim_is_refused() {
     assert_eq!(site.state_of("c").await, "pending");
 }
 
-/// api 2.next.invalid
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_claim_refuses_the_whole_call() {
     let site = TestNode::start().await;
@@ -108,7 +102,6 @@ async fn an_invalid_claim_refuses_the_whole_call() {
 
 // Situation: a worker gets no answer and repeats its call. Claim: the job is completed once, and with a `request_id`
 // the worker gets the same next job, also from a claim with that id.
-/// api 2.next.repeated
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_end_brings_the_same_job() {
     let site = TestNode::start().await;
@@ -128,7 +121,6 @@ async fn a_repeated_end_brings_the_same_job() {
 
 // Situation: a worker ends a job and is gone before it can read the answer. Claim: another worker soon gets the next job,
 // at its first attempt.
-/// api 2.next.gone
 #[tokio::test(flavor = "multi_thread")]
 async fn a_next_job_whose_answer_cannot_be_written_goes_back() {
     let site = TestNode::start().await;
@@ -161,7 +153,6 @@ async fn a_next_job_whose_answer_cannot_be_written_goes_back() {
 
 // Situation: a worker whose resources are used up ends its job, and so does the worker that holds a group, in a queue that
 // lets one job run at a time. Claim: the room that the ended job leaves counts for the next job.
-/// api 2.next.room
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_job_may_take_the_room_of_the_ended_job() {
     let site = TestNode::start().await;
@@ -177,7 +168,6 @@ async fn the_next_job_may_take_the_room_of_the_ended_job() {
     assert_eq!(ended["next"]["work_id"], "b");
 }
 
-/// api 2.next.line
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_that_waits_keeps_its_place_beside_next() {
     let site = TestNode::start().await;
@@ -190,7 +180,6 @@ async fn a_claim_that_waits_keeps_its_place_beside_next() {
     assert_eq!(claimed["work"]["work_id"], "b");
 }
 
-/// api 2.next.paused
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_queue_and_a_draining_worker_bring_null() {
     let site = TestNode::start().await;
@@ -207,7 +196,6 @@ async fn a_paused_queue_and_a_draining_worker_bring_null() {
 }
 
 // Situation: each job of a chain adds the next one. Claim: the worker gets it with the answer, so three jobs take four calls.
-/// api 2.next.chain
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_job_may_be_one_that_the_end_adds() {
     let site = TestNode::start().await;

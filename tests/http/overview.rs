@@ -23,7 +23,6 @@ pub(crate) async fn fail(site: &TestNode, queue: &str) -> Value {
     site.job(claim["work"]["work_id"].as_str().unwrap()).await["ended_at_ms"].clone()
 }
 
-/// api 3.status.headline, 3.status.since
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_has_a_short_headline_and_says_since_when() {
     let site = TestNode::start().await;
@@ -51,7 +50,6 @@ async fn the_status_has_a_short_headline_and_says_since_when() {
     assert_eq!(headlines, expected);
 }
 
-/// api 3.status.queues
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_can_have_only_the_neediest_queues() {
     let site = TestNode::start().await;
@@ -70,7 +68,6 @@ async fn the_status_can_have_only_the_neediest_queues() {
     }
 }
 
-/// api 3.status.scopes
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_has_the_scopes_that_allow_the_callers_calls() {
     let site = TestNode::start().await;
@@ -105,7 +102,6 @@ async fn the_status_has_the_scopes_that_allow_the_callers_calls() {
     }
 }
 
-/// api 3.peers.free-bytes, 3.lease.of-leader, 2.workers.capacity, 3.status.summary
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn every_node_knows_the_disks_the_logs_and_the_busy_workers() {

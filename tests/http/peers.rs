@@ -29,7 +29,6 @@ fn count(peers: &Value, field: &str, value: &str) -> usize {
     peers["peers"].as_array().unwrap().iter().filter(|peer| peer[field] == value).count()
 }
 
-/// api 3.peers.fields, 3.peers.gossip-peers
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_gossips_is_its_own_first_member() {
     let site = Setup { gossip: Some(vec![]), ..Setup::default() }.start().await;
@@ -57,7 +56,6 @@ async fn a_node_that_gossips_is_its_own_first_member() {
     assert_eq!(site.get("/gossip/peers").await.json()["peers"][0]["node_id"], "n1");
 }
 
-/// api 3.peers.off
 #[tokio::test(flavor = "multi_thread")]
 async fn without_gossip_there_are_no_members_and_a_leader_vouches_for_the_rest() {
     let site = TestNode::start().await;
@@ -69,7 +67,6 @@ async fn without_gossip_there_are_no_members_and_a_leader_vouches_for_the_rest()
 
 // Situation: of three voters, each knows one other at the start, and an operator stops one. Claim: all find each
 // other, and the other two report the stopped voter as down, because it announced that it leaves.
-/// api 1.peers.gossip, 3.peers.all, 3.status.swim, 3.status.alive-peers
 #[tokio::test(flavor = "multi_thread")]
 async fn every_member_is_shown_with_its_state_and_counted() {
     let mut sites = three().await;

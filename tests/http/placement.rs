@@ -20,7 +20,6 @@ async fn claim(site: &TestNode, worker: &str, more: Value) -> Value {
     site.call("/work/claim", body).await["work"]["work_id"].clone()
 }
 
-/// api 2.add.needs, 2.claim.capacity
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_goes_to_a_worker_that_has_what_it_needs() {
     let site = started().await;
@@ -57,7 +56,6 @@ async fn a_worker_that_ends_a_job_has_room_for_one_that_waits() {
     assert_eq!(timeout(TIMEOUT, waiting).await.unwrap(), "b");
 }
 
-/// api 2.claim.rank
 #[tokio::test(flavor = "multi_thread")]
 async fn the_best_of_those_who_wait_gets_the_job_also_through_a_follower() {
     let sites = cluster(Setup::three()).await;
@@ -96,7 +94,6 @@ async fn parked(sites: &[TestNode]) -> u64 {
     parked
 }
 
-/// api 2.add.private, 2.queues.private
 #[tokio::test(flavor = "multi_thread")]
 async fn claims_that_name_no_queue_pass_private_ones_over() {
     let site = started().await;
@@ -110,7 +107,6 @@ async fn claims_that_name_no_queue_pass_private_ones_over() {
     assert_eq!(claim(&site, "w", json!({})).await, "b");
 }
 
-/// api 2.add.share
 #[tokio::test(flavor = "multi_thread")]
 async fn one_users_flood_does_not_hold_up_another() {
     let site = started().await;
@@ -130,7 +126,6 @@ async fn one_users_flood_does_not_hold_up_another() {
     assert_eq!(got, ["a1", "of-nobody", "b1", "a2", "a3", "a4"]);
 }
 
-/// api 2.queues.reserve-after
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_that_needs_a_whole_worker_gets_one_while_small_ones_keep_coming() {
     let site = started().await;
@@ -168,7 +163,6 @@ async fn why(site: &TestNode, path: &str) -> Vec<String> {
     reasons.iter().map(|reason| reason["code"].as_str().unwrap().to_owned()).collect()
 }
 
-/// api 2.why
 #[tokio::test(flavor = "multi_thread")]
 async fn why_tells_what_keeps_a_job_from_a_worker() {
     let site = started().await;
@@ -191,7 +185,6 @@ async fn why_tells_what_keeps_a_job_from_a_worker() {
     assert_eq!(site.get("/queues/unknown/why").await.status, 404);
 }
 
-/// api 2.why.workers
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_knows_who_waits_and_what_they_have() {
     let sites = cluster(Setup::three()).await;
@@ -219,7 +212,6 @@ async fn every_node_knows_who_waits_and_what_they_have() {
     assert_eq!(got, "b");
 }
 
-/// api 2.add.depends-min
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_may_wait_for_some_of_its_dependencies() {
     let site = started().await;
@@ -240,7 +232,6 @@ async fn a_job_may_wait_for_some_of_its_dependencies() {
     site.refuses("/work/add", too_many, "depends_min").await;
 }
 
-/// api 2.add.run-max
 #[tokio::test(flavor = "multi_thread")]
 async fn no_heartbeat_keeps_a_job_beyond_its_time() {
     let site = started().await;
@@ -259,7 +250,6 @@ async fn no_heartbeat_keeps_a_job_beyond_its_time() {
     );
 }
 
-/// api 1.upgrade.new-fields
 #[tokio::test(flavor = "multi_thread")]
 async fn what_needs_a_later_version_of_the_log_is_refused_until_the_switch() {
     let site = Setup { hold_upgrade: true, ..Setup::default() }.start().await;

@@ -302,7 +302,6 @@ async fn failed_jobs_and_consecutive_failures_are_reported_until_resolved() {
     assert_eq!(told(&site, "jobs_failing").await, [] as [Value; 0]);
 }
 
-/// api 3.status.recent-first
 #[tokio::test(flavor = "multi_thread")]
 async fn failures_of_the_last_minutes_come_before_older_troubles() {
     let clock = OffsetClock::start();

@@ -59,7 +59,6 @@ async fn answer(waiting: &mut TcpStream) -> Value {
     read_reply(waiting).await.unwrap().json()
 }
 
-/// api 2.queues.exists, 2.queues.unknown, 1.error.404.queue
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_exists_once_an_add_or_a_put_has_named_it() {
     let site = TestNode::start().await;
@@ -93,7 +92,6 @@ async fn a_queue_exists_once_an_add_or_a_put_has_named_it() {
     assert!(listed["rev"].is_u64(), "{listed}");
 }
 
-/// api 2.queues.answer
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_shows_its_settings_and_its_counts() {
     let site = TestNode::start().await;
@@ -163,7 +161,6 @@ async fn queues_are_listed_by_name_page_by_page() {
     assert_eq!((stale.status, &*stale.headers["x-queue-consistency"]), (200, "stale"));
 }
 
-/// api 2.queues.put, 2.queues.put.merges
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_changes_what_it_names_and_null_takes_a_limit_away() {
     let site = TestNode::start().await;
@@ -184,7 +181,6 @@ async fn a_put_changes_what_it_names_and_null_takes_a_limit_away() {
     assert_eq!(site.get("/work/status").await.json()["queues"]["q"]["paused"], false);
 }
 
-/// api 2.queues.put.checked
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_of_a_bad_or_unknown_field_is_refused_by_name_and_makes_no_queue() {
     let site = TestNode::start().await;
@@ -215,7 +211,6 @@ async fn a_put_of_a_bad_or_unknown_field_is_refused_by_name_and_makes_no_queue()
     }
 }
 
-/// api 2.queues.rev
 #[tokio::test(flavor = "multi_thread")]
 async fn what_changes_a_queue_raises_the_revision_by_one_and_what_changes_nothing_does_not() {
     let site = TestNode::start().await;
@@ -230,7 +225,6 @@ async fn what_changes_a_queue_raises_the_revision_by_one_and_what_changes_nothin
     assert_eq!((&again["status"], &again["rev"]), (&json!("paused"), &json!(before + 2)));
 }
 
-/// api 2.queues.pause, 2.queues.resume, 2.status.paused
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_queue_takes_jobs_and_grants_none_until_it_is_resumed() {
     let site = TestNode::start().await;
@@ -261,7 +255,6 @@ async fn a_paused_queue_takes_jobs_and_grants_none_until_it_is_resumed() {
     assert_eq!(answer(&mut waiting).await["work"]["work_id"], "c");
 }
 
-/// api 2.queues.purge, 2.queues.purge.tokens, 2.queues.purge.answer
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_cancels_every_unfinished_job_added_before_it() {
     let site = TestNode::start().await;
@@ -299,7 +292,6 @@ async fn a_purge_cancels_every_unfinished_job_added_before_it() {
     assert_eq!(claim_from(&site, "q", 9).await[0]["work_id"], "after");
 }
 
-/// api 2.queues.purge.many, 2.queues.purge.none
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_takes_any_number_at_once_and_of_none_it_changes_nothing() {
     let site = TestNode::start().await;
@@ -316,7 +308,6 @@ async fn a_purge_takes_any_number_at_once_and_of_none_it_changes_nothing() {
     assert_eq!((&none["count"], &none["rev"]), (&json!(0), &json!(before + 1)));
 }
 
-/// api 2.queues.delete
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_empty_queue_is_deleted() {
     let site = TestNode::start().await;
@@ -341,7 +332,6 @@ async fn only_an_empty_queue_is_deleted() {
     assert_eq!((&anew["max_leased"], &anew["jobs"]), (&Value::Null, &json!(1)));
 }
 
-/// api 2.queues.max-jobs, 2.queues.max-jobs.idempotent, 1.error.429.queue-full, 1.error.429.retry-after
 #[tokio::test(flavor = "multi_thread")]
 async fn max_jobs_counts_the_unfinished_and_lets_repeats_pass() {
     let site = TestNode::start().await;
@@ -362,7 +352,6 @@ async fn max_jobs_counts_the_unfinished_and_lets_repeats_pass() {
     assert_eq!(add_to(&site, "q", "e").await.status, 201, "a cancelled job makes room");
 }
 
-/// api 2.queues.max-jobs.batch, 2.complete.then.max-jobs
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_is_held_to_max_jobs_as_a_whole_and_then_is_not_held_to_it() {
     let site = TestNode::start().await;
@@ -378,7 +367,6 @@ async fn a_batch_is_held_to_max_jobs_as_a_whole_and_then_is_not_held_to_it() {
     assert_eq!(queue(&site, "q").await["jobs"], 3);
 }
 
-/// api 2.queues.exact
 #[tokio::test(flavor = "multi_thread")]
 async fn of_many_adds_at_once_exactly_max_jobs_are_accepted() {
     let site = std::sync::Arc::new(TestNode::start().await);
@@ -393,7 +381,6 @@ async fn of_many_adds_at_once_exactly_max_jobs_are_accepted() {
     assert_eq!(queue(&site, "q").await["jobs"], 10);
 }
 
-/// api 2.queues.max-bytes
 #[tokio::test(flavor = "multi_thread")]
 async fn max_bytes_counts_the_payloads_of_the_unfinished() {
     let site = TestNode::start().await;
@@ -413,7 +400,6 @@ async fn max_bytes_counts_the_payloads_of_the_unfinished() {
     assert_eq!(add_to(&site, "q", "d").await.status, 201, "a higher limit makes room");
 }
 
-/// api 2.queues.default-lease, 2.queues.max-attempts
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_gives_its_jobs_the_lease_and_the_attempts_that_they_do_not_name() {
     let site = TestNode::start().await;
@@ -427,7 +413,6 @@ async fn a_queue_gives_its_jobs_the_lease_and_the_attempts_that_they_do_not_name
     assert_eq!(work[2]["lease_ms"], 4000);
 }
 
-/// api 2.queues.max-leased
 #[tokio::test(flavor = "multi_thread")]
 async fn max_leased_bounds_what_is_held_at_a_time() {
     let site = TestNode::start().await;
@@ -454,7 +439,6 @@ async fn max_leased_bounds_what_is_held_at_a_time() {
     assert_eq!(answer(&mut waiting).await["work"]["work_id"], "d");
 }
 
-/// api 2.queues.rate, 2.queues.rate.empty
 #[tokio::test(flavor = "multi_thread")]
 async fn rate_per_second_bounds_the_grants_of_a_second_and_answers_empty() {
     let site = TestNode::start().await;
@@ -483,7 +467,6 @@ async fn rate_per_second_bounds_the_grants_of_a_second_and_answers_empty() {
     assert!(asked.elapsed() >= Duration::from_millis(950), "{:?}", asked.elapsed());
 }
 
-/// api 1.repeat.rest.request-id, 1.repeat.rest.header
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_under_the_same_identity_is_done_once() {
     let site = TestNode::start().await;
@@ -509,7 +492,6 @@ async fn a_purge_under_the_same_identity_is_done_once() {
     assert_eq!(two.failed(400, "invalid_argument")["field"], "request_id");
 }
 
-/// api 1.repeat.rest.put
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_under_the_same_request_id_is_done_once() {
     let site = TestNode::start().await;
@@ -556,7 +538,6 @@ async fn a_put_that_is_repeated_after_a_delete_makes_no_queue() {
     site.get("/queues/q").await.failed(404, "not_found");
 }
 
-/// api 1.repeat.rest.memory
 #[test]
 fn what_has_no_other_identity_is_remembered_for_five_minutes() {
     assert_eq!(queue::Limits::default().memory_ms, 300_000);

@@ -12,7 +12,6 @@ fn names(object: &Value) -> Vec<&str> {
     names
 }
 
-/// api 2.get.whole, 1.time.at-ms, 1.time.ms
 #[tokio::test(flavor = "multi_thread")]
 async fn get_shows_the_whole_job_and_its_times_as_integers() {
     let site = TestNode::start().await;
@@ -42,7 +41,6 @@ async fn get_shows_the_whole_job_and_its_times_as_integers() {
     assert_eq!(attempt["ended_at_ms"], ended["ended_at_ms"]);
 }
 
-/// api 2.get.attempts, 2.get.attempts.ends
 #[tokio::test(flavor = "multi_thread")]
 async fn get_lists_the_attempts_oldest_first_and_how_each_ended() {
     let site = TestNode::start().await;
@@ -77,7 +75,6 @@ async fn get_lists_the_attempts_oldest_first_and_how_each_ended() {
     assert_eq!(site.job("k").await["attempts"][0]["end"], "cancelled");
 }
 
-/// api 2.get.attempts.kept
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_thirty_two_attempts_are_kept() {
     let site = TestNode::start().await;
@@ -93,7 +90,6 @@ async fn the_last_thirty_two_attempts_are_kept() {
     assert_eq!(kept.collect::<Vec<_>>(), tokens[2..]);
 }
 
-/// api 2.get.wait
 #[tokio::test(flavor = "multi_thread")]
 async fn get_waits_until_a_job_is_terminal_or_the_time_is_up() {
     let site = TestNode::start().await;
@@ -107,7 +103,6 @@ async fn get_waits_until_a_job_is_terminal_or_the_time_is_up() {
     assert_eq!(site.get("/work/get/j?wait_ms=60s").await.json()["state"], "completed");
 }
 
-/// api 2.status.answer, 2.status.queues
 #[tokio::test(flavor = "multi_thread")]
 async fn status_counts_the_jobs_by_state_kind_and_queue() {
     let site = TestNode::start().await;
@@ -127,7 +122,6 @@ async fn status_counts_the_jobs_by_state_kind_and_queue() {
     assert_eq!(status, expected);
 }
 
-/// api 2.for-node
 #[tokio::test(flavor = "multi_thread")]
 async fn for_node_shows_what_a_worker_holds() {
     let site = TestNode::start().await;
@@ -143,7 +137,6 @@ async fn for_node_shows_what_a_worker_holds() {
     assert_eq!((&nobody["count"], &nobody["work_items"]), (&json!(0), &json!([])));
 }
 
-/// api 1.read.stale
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stale_read_says_that_it_is_one_on_every_read() {
     let site = TestNode::start().await;

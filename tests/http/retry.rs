@@ -18,7 +18,6 @@ async fn rev(site: &TestNode) -> Value {
     site.get("/work/status").await.json()["rev"].clone()
 }
 
-/// api 2.retry.one, 2.retry.answer, 2.retry.history, 2.state.retry
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retried_job_has_a_fresh_count_of_attempts_and_its_history() {
     let site = TestNode::start().await;
@@ -54,7 +53,6 @@ async fn a_retry_wakes_a_waiting_claim() {
     assert_eq!(claim["work"]["work_id"], "j");
 }
 
-/// api 2.retry.wrong-state, 2.retry.bulk.limit
 #[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_be_retried_says_why_and_so_does_its_dry_run() {
     let site = TestNode::start().await;
@@ -88,7 +86,6 @@ async fn what_cannot_be_retried_says_why_and_so_does_its_dry_run() {
     }
 }
 
-/// api 2.retry.bulk, 2.retry.dry-run, 2.retry.bulk.limit
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bulk_retry_takes_the_oldest_and_its_dry_run_tells_which() {
     let site = TestNode::start().await;
@@ -135,7 +132,6 @@ async fn a_bulk_retry_takes_the_oldest_and_its_dry_run_tells_which() {
     }
 }
 
-/// api 1.repeat.rest.retry
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_retry_answers_as_the_first_did() {
     let site = TestNode::start().await;

@@ -8,7 +8,6 @@ use tokio::time::timeout;
 
 use crate::support::{Setup, TIMEOUT, TestNode};
 
-/// api 1.http.json
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_and_answers_are_json_in_utf_8() {
     let site = TestNode::start().await;
@@ -128,7 +127,6 @@ fn is_call(call: &str, documented: &str) -> bool {
         && call.zip(documented).all(|(part, named)| part == named || named.starts_with('{'))
 }
 
-/// api 1.rev.every, 1.header.rev, 1.header.node, 1.header.leader, 1.rev.grows
 #[tokio::test(flavor = "multi_thread")]
 async fn every_answer_carries_its_revision_and_who_gave_it() {
     let site = TestNode::start().await;
@@ -144,7 +142,6 @@ async fn every_answer_carries_its_revision_and_who_gave_it() {
     assert!(site.get("/nowhere").await.headers.contains_key("x-queue-rev"));
 }
 
-/// api 1.header.request-id
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_id_is_echoed_or_made() {
     let site = TestNode::start().await;
@@ -162,7 +159,6 @@ async fn a_request_id_is_echoed_or_made() {
     assert_eq!((added.status, &*added.headers["x-request-id"]), (201, "mine-1"));
 }
 
-/// api 1.header.leader-unknown
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leaders_header_is_empty_while_there_is_none() {
     let seeds = vec!["127.0.0.1:1".to_owned()];
@@ -172,7 +168,6 @@ async fn the_leaders_header_is_empty_while_there_is_none() {
     assert_eq!((health.status, health.headers["x-queue-leader"].as_str()), (200, ""));
 }
 
-/// api 1.rev.by-one, 1.rev.nothing-else
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_a_grant_and_an_expiry_raise_the_revision_by_one_and_nothing_else_does() {
     let site = TestNode::start().await;
@@ -190,7 +185,6 @@ async fn a_change_a_grant_and_an_expiry_raise_the_revision_by_one_and_nothing_el
     assert_eq!(rev().await, 3, "a grant and an expiry");
 }
 
-/// api 1.rev.empty-claim
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_claim_never_enters_the_log() {
     // Switching the log's version would add an entry.
@@ -210,7 +204,6 @@ async fn an_empty_claim_never_enters_the_log() {
     assert_eq!(index().await, of_the_add);
 }
 
-/// api 1.token.grows
 #[tokio::test(flavor = "multi_thread")]
 async fn each_grant_of_a_job_has_a_greater_token_than_all_before() {
     let site = TestNode::start().await;
@@ -225,7 +218,6 @@ async fn each_grant_of_a_job_has_a_greater_token_than_all_before() {
     }
 }
 
-/// api 1.time.strings
 #[tokio::test(flavor = "multi_thread")]
 async fn a_duration_may_be_a_string_in_every_request() {
     let site = TestNode::start().await;
@@ -248,7 +240,6 @@ async fn a_duration_may_be_a_string_in_every_request() {
     }
 }
 
-/// api 1.repeat.rest.add-batch
 #[tokio::test(flavor = "multi_thread")]
 async fn adds_without_ids_are_safe_to_repeat_under_a_key() {
     let site = TestNode::start().await;
@@ -285,7 +276,6 @@ async fn an_empty_batch_does_nothing_and_says_at_which_revision() {
 
 // Situation: three voters. Claim: each call works at a follower as at the leader. The answer isn't a redirect, names
 // the follower, and has the revision of the change.
-/// api 1.any-node.takes, 1.any-node.no-redirect
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_takes_every_call_and_neither_redirects_nor_refuses() {
     let mut sites = Vec::new();

@@ -276,7 +276,6 @@ async fn a_worker_claims_its_next_job_when_it_ends_a_job() {
 
 // Situation: while a job runs and events are read, the token is replaced at its source and the old one revoked. Later the new one
 // is revoked, too. Claim: the job runs once, no event is missed, and only then the worker ends, with the reason.
-/// api 1.tokens.replaced
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_token_costs_no_job_and_no_event() {
     let (closed, _) = ClosedCluster::start().await;

@@ -42,7 +42,6 @@ async fn why(site: &TestNode, id: &str) -> (String, String) {
     (text("subcode"), text("text"))
 }
 
-/// api 2.shares.max-leased
 #[tokio::test(flavor = "multi_thread")]
 async fn each_share_runs_at_most_its_limit_at_once() {
     let site =
@@ -76,7 +75,6 @@ async fn each_share_runs_at_most_its_limit_at_once() {
     starts(&site, &["a2", "a4", "a5"]).await;
 }
 
-/// api 2.shares.rate
 #[tokio::test(flavor = "multi_thread")]
 async fn each_share_starts_at_most_its_rate_in_a_period() {
     let settings = r#"{"share_rate": 1, "share_rate_period_ms": "1h"}"#;
@@ -107,7 +105,6 @@ async fn each_share_starts_at_most_its_rate_in_a_period() {
     assert_eq!(site.claim_soon().await["work_id"], "c2");
 }
 
-/// api 2.shares.pause.worker
 #[tokio::test(flavor = "multi_thread")]
 async fn fail_and_release_pause_a_share_only_with_its_token() {
     let site = start("", &["a1", "b1", "c1", "d1", "n1"]).await;
@@ -144,7 +141,6 @@ async fn fail_and_release_pause_a_share_only_with_its_token() {
     assert!(began.elapsed() >= Duration::from_millis(190), "{:?}", began.elapsed());
 }
 
-/// api 2.shares.pause.operator
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_pauses_and_resumes_one_share() {
     let site = start("", &[]).await;
@@ -172,7 +168,6 @@ async fn an_operator_pauses_and_resumes_one_share() {
     site.post("/queues/unknown/resume", r#"{"share": "a"}"#).await.failed(404, "not_found");
 }
 
-/// api 2.shares.settings
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_are_shown_while_they_are_set() {
     let settings = r#"{"share_max_leased": 3, "share_rate": 5, "share_rate_period_ms": "1m", "private": true, "max_jobs": 9}"#;
@@ -211,7 +206,6 @@ async fn settings_are_shown_while_they_are_set() {
     }
 }
 
-/// api 2.shares.version
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_and_pauses_are_refused_until_the_cluster_has_switched() {
     let site = Setup { hold_upgrade: true, ..Setup::default() }.start().await;

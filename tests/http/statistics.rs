@@ -28,7 +28,6 @@ fn sums(rates: &Value) -> [u64; 4] {
     ["added", "completed", "retried", "failed"].map(|name| sum(&rates[name]))
 }
 
-/// api 3.rates
 #[tokio::test(flavor = "multi_thread")]
 async fn rates_count_each_job_once_in_steps_of_any_length() {
     let site = site_with_work().await;
@@ -52,7 +51,6 @@ async fn rates_count_each_job_once_in_steps_of_any_length() {
     }
 }
 
-/// api 3.usage
 #[tokio::test(flavor = "multi_thread")]
 async fn usage_counts_ended_jobs_and_the_time_of_their_attempts() {
     let site = site_with_work().await;
@@ -85,7 +83,6 @@ async fn usage_counts_ended_jobs_and_the_time_of_their_attempts() {
     assert_eq!(periods.map(|period| ms(period, "jobs")).sum::<u64>(), 2);
 }
 
-/// api 3.usage.csv
 #[tokio::test(flavor = "multi_thread")]
 async fn a_spreadsheet_takes_names_in_csv_as_text() {
     let site = site_with_work().await;

@@ -130,7 +130,6 @@ async fn a_certificate_that_is_not_accepted_is_explained() {
     assert!(refused.to_string().contains("If a proxy ends HTTPS there, set ca_file"), "{refused}");
 }
 
-/// api 1.http.alpn
 #[tokio::test(flavor = "multi_thread")]
 async fn http2_is_chosen_when_tls_begins() {
     let site = closed(1).await;

@@ -85,7 +85,6 @@ async fn status_on(
     read_reply(stream).await.expect("an answer").status
 }
 
-/// api 1.tokens.scopes, 1.tokens.closed
 #[tokio::test(flavor = "multi_thread")]
 async fn each_scope_allows_exactly_its_calls() {
     let site = Setup { key: Some(1), ..Setup::default() }.start().await;
@@ -129,7 +128,6 @@ async fn each_scope_allows_exactly_its_calls() {
 
 // Situation: a cluster without access files, whose programs send no token, or one for a proxy. Claim: the first token changes
 // nothing for them, and whoever sends a token of the cluster may do only what it allows.
-/// api 1.tokens.open
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_token_locks_nobody_out() {
     let site = start().await;
@@ -152,7 +150,6 @@ async fn the_first_token_locks_nobody_out() {
     assert_eq!(site.send("POST", "/tokens", &headers, body).await.status, 201);
 }
 
-/// api 1.tokens.revoked
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_token_is_refused_by_every_server() {
     let sites = cluster(Setup::three()).await;
@@ -175,7 +172,6 @@ async fn a_revoked_token_is_refused_by_every_server() {
     assert_eq!(sites[0].get("/tokens").await.json()["tokens"], json!([]));
 }
 
-/// api 1.tokens.expiry
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_is_refused_from_its_expiry_on() {
     let site = start().await;
@@ -204,7 +200,6 @@ impl Clock for OffsetClock {
     }
 }
 
-/// api 1.tokens.expiry.alone
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_expires_without_a_leader() {
     let clock = Arc::new(OffsetClock(MachineClock::start(), AtomicU64::new(0)));
@@ -229,7 +224,6 @@ async fn a_token_expires_without_a_leader() {
     assert_eq!(site.handle.access().tokens().count(), 1, "no entry has removed it");
 }
 
-/// api 1.tokens.retry
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_is_created_once_however_often_it_is_asked_for() {
     let site = start().await;
@@ -248,7 +242,6 @@ async fn a_token_is_created_once_however_often_it_is_asked_for() {
     site.send("DELETE", "/tokens/a", &[], b"").await.failed(404, "not_found");
 }
 
-/// api 1.tokens.hash
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_first_answer_has_the_secret() {
     let site = start().await;

@@ -32,7 +32,6 @@ async fn add_held(site: &TestNode, work_id: &str, hold_ms: &str) -> Reply {
     site.send("POST", "/work/add", &[("X-Queue-Hold-Ms", hold_ms)], body.as_bytes()).await
 }
 
-/// api 1.error.503.not-ready, 1.error.503.retry-after
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_in_no_cluster_is_not_ready() {
     // No node listens on port 1, so the other voters are never found.
@@ -58,7 +57,6 @@ async fn poll(site: &TestNode) -> TcpStream {
     stream
 }
 
-/// api 1.error.429.too-many-waiters, 1.error.429.retry-after
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claim_too_many_is_told_so_and_the_waiting_one_stays() {
     let limits = node::Limits { claims: 1, ..node::Limits::default() };
@@ -84,7 +82,6 @@ async fn a_claim_too_many_is_told_so_and_the_waiting_one_stays() {
 // Situation: the log's disk doesn't respond, so proposed commands are neither durable nor rejected. Claim: their
 // callers learn that the outcome is unknown, and callers that find the lane full learn that nothing happened. When the
 // disk responds again, the command was applied once.
-/// api 1.hold.504, 1.error.429.rate-limited, 1.error.504
 #[tokio::test(flavor = "multi_thread")]
 async fn an_add_whose_disk_hangs_has_an_unknown_outcome_and_may_be_repeated() {
     let disk = HangingDisk::default();
@@ -147,7 +144,6 @@ async fn leader_of(sites: &[TestNode]) -> usize {
     eventually("there is a leader", async || sites.iter().position(leads)).await
 }
 
-/// api 1.hold.held, 1.hold.header, 1.hold.503, 1.read.stale.local, 1.error.503.no-leader
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_is_held_without_a_leader_and_then_certainly_not_applied() {
     let mut sites = cluster(Setup::three()).await;
@@ -191,7 +187,6 @@ async fn until_it_has_room(site: &TestNode, has_room: bool) {
     .await;
 }
 
-/// api 1.error.503.disk-full
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nearly_full_disk_refuses_adds_and_nothing_else() {
     let gauge = Arc::new(FakeDiskSpace::with(ROOMY));
@@ -226,7 +221,6 @@ async fn a_nearly_full_disk_refuses_adds_and_nothing_else() {
 
 // Situation: one of three voters, a follower, runs out of memory, first a little and then badly. Claim: all nodes refuse adds,
 // and in the second case long results, too. Everything else works, and adds do again once the voter has memory.
-/// api 1.error.503.memory-full
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_short_of_memory_refuses_adds_everywhere_and_nothing_else() {
     let mut setups = Setup::three();

@@ -27,7 +27,6 @@ async fn claim(site: &TestNode, queue: &str) -> Value {
     site.call("/work/claim", json!({"node_id": "w", "queues": [queue]})).await["work"].take()
 }
 
-/// api 2.add.unique.merged, 2.add.unique.repeat
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merged_add_creates_nothing_and_names_the_other_job() {
     let site = start().await;
@@ -64,7 +63,6 @@ async fn a_merged_add_creates_nothing_and_names_the_other_job() {
     assert_eq!(add(&site, "q", "d", "skip").await, "tag", "the newest job with the tag");
 }
 
-/// api 2.add.unique.modes, 2.add.unique.replace
 #[tokio::test(flavor = "multi_thread")]
 async fn the_mode_decides_about_waiting_and_started_jobs() {
     let site = start().await;
@@ -92,7 +90,6 @@ async fn the_mode_decides_about_waiting_and_started_jobs() {
     );
 }
 
-/// api 2.add.unique.free
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_is_free_when_its_job_ends_and_moves_with_it() {
     let site = start().await;
@@ -115,7 +112,6 @@ async fn a_key_is_free_when_its_job_ends_and_moves_with_it() {
     assert_eq!(add(&site, "cancel", "y", "skip").await, "y");
 }
 
-/// api 2.add.unique.batch
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_and_then_merge_job_by_job() {
     let site = start().await;
@@ -149,7 +145,6 @@ async fn batches_and_then_merge_job_by_job() {
     assert_eq!(done["items"][0]["then"], json!([{"work_id": "each-1", "duplicate": true}]));
 }
 
-/// api 2.add.unique.full
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_queue_accepts_a_merged_add_unless_its_payload_grows() {
     let site = start().await;
@@ -165,7 +160,6 @@ async fn a_full_queue_accepts_a_merged_add_unless_its_payload_grows() {
     assert_eq!(site.job("a").await["payload"], "longer");
 }
 
-/// api 2.add.unique.invalid
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_input_names_its_field() {
     let site = start().await;
@@ -195,7 +189,6 @@ async fn bad_input_names_its_field() {
     assert_eq!(site.job("short").await["payload"], json!({"unique": "k", "on_duplicate": "x"}));
 }
 
-/// api 2.add.unique.version
 #[tokio::test(flavor = "multi_thread")]
 async fn unique_is_refused_until_the_cluster_has_switched() {
     let site = Setup { hold_upgrade: true, ..Setup::default() }.start().await;

@@ -53,7 +53,6 @@ async fn claimed(site: &TestNode, work_id: &str) -> Value {
     site.claim_soon().await
 }
 
-/// api 2.heartbeat.wait.news
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiting_heartbeat_tells_of_a_cancelled_job_at_once_at_any_node() {
     let sites = cluster(Setup::three()).await;
@@ -77,7 +76,6 @@ async fn a_waiting_heartbeat_tells_of_a_cancelled_job_at_once_at_any_node() {
     }
 }
 
-/// api 2.heartbeat.wait.own, 2.heartbeat.wait.items
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_that_the_worker_ends_itself_are_no_news_and_lost_ones_are_answered_at_once() {
     let site = TestNode::start().await;
@@ -91,7 +89,6 @@ async fn jobs_that_the_worker_ends_itself_are_no_news_and_lost_ones_are_answered
     assert_eq!(at_once["lost"], json!([]));
 }
 
-/// api 2.heartbeat.wait.drain
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiting_heartbeat_tells_once_that_the_worker_is_to_drain() {
     let site = TestNode::start().await;
@@ -104,7 +101,6 @@ async fn a_waiting_heartbeat_tells_once_that_the_worker_is_to_drain() {
     until_it_waits(&site, &mut again, &held).await;
 }
 
-/// api 2.heartbeat.wait.end, 2.heartbeat.wait.worker
 #[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_waits_as_long_as_it_says_and_names_its_worker() {
     let mut site = TestNode::start().await;
@@ -127,7 +123,6 @@ async fn a_heartbeat_waits_as_long_as_it_says_and_names_its_worker() {
 
 // Situation: a worker's process dies while its lease would last for an hour. Claim: other workers get its jobs within
 // a second or two. The attempt counts and has the reason, and there is no backoff.
-/// api 2.heartbeat.wait.gone
 #[tokio::test(flavor = "multi_thread")]
 async fn a_workers_jobs_are_handed_on_soon_after_its_connection_ended() {
     let sites = cluster(Setup::three()).await;
@@ -149,7 +144,6 @@ async fn a_workers_jobs_are_handed_on_soon_after_its_connection_ended() {
 
 // Situation: the connection of a waiting heartbeat ends, and the worker calls another node. Claim: it keeps its job,
 // even if that call only ends another job.
-/// api 2.heartbeat.wait.back
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_is_heard_at_any_node_keeps_its_jobs() {
     /// A worker that stays silent for that long is rightly missed.
@@ -194,7 +188,6 @@ async fn read_reply_within(stream: &mut TcpStream, wait: Duration) -> Option<Val
 
 // Situation: ten of twelve workers disappear at once, and later one more. Claim: the jobs of the ten stay until their
 // leases expire, and the job of the single worker moves at once.
-/// api 2.heartbeat.wait.storm
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn workers_that_go_together_keep_their_leases() {
@@ -247,7 +240,6 @@ async fn the_machine_of_a_waiting_worker_is_probed() {
 
 // Situation: a follower cuts a worker's waiting heartbeat and claim, because their token is revoked. Then another worker dies.
 // Claim: when that death has been noticed, the first worker still has its job.
-/// api 1.tokens.revoked.worker
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_that_is_cut_for_its_token_is_no_death() {
     let sites = cluster(Setup::three()).await;

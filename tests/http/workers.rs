@@ -16,7 +16,6 @@ async fn is_to_drain(site: &TestNode) -> Value {
     site.call("/work/heartbeat", json!({"node_id": "w1", "items": []})).await["drain"].clone()
 }
 
-/// api 2.workers.list, 2.workers.get, 2.workers.labels
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_is_shown_once_it_was_granted_a_job() {
     let site = TestNode::start().await;
@@ -42,7 +41,6 @@ async fn a_worker_is_shown_once_it_was_granted_a_job() {
     assert_eq!((stale.status, &*stale.headers["x-queue-consistency"]), (200, "stale"));
 }
 
-/// api 2.workers.unknown, 1.error.404.node
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_worker_is_not_found() {
     let site = TestNode::start().await;
@@ -72,7 +70,6 @@ async fn workers_are_listed_by_name_page_by_page() {
     assert_eq!(bad.failed(400, "invalid_argument")["field"], "after");
 }
 
-/// api 2.workers.drain, 2.workers.drain.told
 #[tokio::test(flavor = "multi_thread")]
 async fn a_draining_worker_is_told_at_its_next_heartbeat_and_gets_no_more_work() {
     let site = TestNode::start().await;
@@ -100,7 +97,6 @@ async fn a_draining_worker_is_told_at_its_next_heartbeat_and_gets_no_more_work()
     assert_eq!(completed["status"], "completed", "what it holds it finishes");
 }
 
-/// api 2.workers.resume
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_is_resumed_gets_work_again() {
     let site = TestNode::start().await;

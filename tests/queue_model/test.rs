@@ -326,7 +326,6 @@ fn rules_agree_with_the_model_on_a_sample_of_seeds() {
     }
 }
 
-/// api 1.token.unique, 2.status.kept
 #[test]
 #[ignore = "slow"]
 fn rules_agree_with_the_model_over_random_commands_in_version_1() {

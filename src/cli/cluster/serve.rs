@@ -192,7 +192,6 @@ mod tests {
         config::{ValueKind, settings},
     };
 
-    /// api 4.serve.flags
     #[test]
     fn every_server_setting_has_its_flag_and_every_flag_its_setting() {
         let command = Cli::command();

@@ -91,7 +91,6 @@ impl SignedClient {
     }
 }
 
-/// api 1.tokens.aws
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_unchanged_request_of_a_living_token_passes() {
     let site = start().await;

@@ -134,7 +134,6 @@ async fn what_the_sqs_api_does_not_do_is_refused_with_the_way_out() {
     assert_eq!(code(&early, 400), "UnsupportedOperation");
 }
 
-/// api 2.queues.giving-up
 #[tokio::test(flavor = "multi_thread")]
 async fn native_jobs_give_up_by_age_and_move_as_dead_letters() {
     let SqsServer { site, clock } = SqsServer::start().await;

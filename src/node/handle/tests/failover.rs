@@ -76,7 +76,6 @@ async fn load_on_followers(cluster: &Cluster) -> (usize, Vec<Handle>, Load) {
     (leader, survivors, load)
 }
 
-/// api 1.hold.failover, 1.repeat.by-node
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_see_no_error_when_the_leader_crashes() {
     let mut cluster = Cluster::of(3).await;
@@ -164,7 +163,6 @@ async fn a_crash_and_a_start_are_told_apart() {
     cluster.end().await;
 }
 
-/// api 1.hold.failover
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_without_a_leader_wait_for_the_next_one() {
     let mut cluster = Cluster::of(3).await;

@@ -26,7 +26,6 @@ impl EntryWriter for FailingLog {
 
 // Situation: the first leader of a cluster with a key can't write its first entry at once. Raft refuses it, as it does while
 // the quorum is slow, and the next try is lost. Claim: the cluster is closed before it takes a job.
-/// api 1.closed.founded
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_is_closed_although_its_first_entry_is_refused() {
     // Without a key and an upgrade, the node's own term start writes nothing, so the cluster is still new.

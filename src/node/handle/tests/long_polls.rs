@@ -148,7 +148,6 @@ async fn only_the_node_that_a_worker_asked_has_heard_it() {
     cluster.end().await;
 }
 
-/// api 2.claim.wait.one-wakes-one
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_added_job_wakes_one_waiter_wherever_it_waits() {
     let cluster = Cluster::of(3).await;
@@ -327,7 +326,6 @@ async fn many_long_polls_at_one_follower_hold_up_nothing_else() {
     cluster.end().await;
 }
 
-/// api 1.hold.poll
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_poll_without_a_leader_ends_with_its_hold() {
     let mut cluster = Cluster::of(3).await;
@@ -365,7 +363,6 @@ async fn a_stopping_node_answers_its_own_long_polls() {
 
 // Situation: a node leaves step by step, while claims of its own clients and of another node wait. Claim: it serves
 // every request meanwhile, no waiting client gets an error, and later requests don't wait.
-/// api 1.stop.serves, 1.stop.polls
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_leaves_serves_to_the_end() {
     for leads in [true, false] {

@@ -108,7 +108,6 @@ async fn a_new_claim_is_never_told_of_lost_jobs() {
     cluster.end().await;
 }
 
-/// api 1.ack.applied, 1.read.linearizable
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_followers_read_sees_the_latest_write() {
     let cluster = Cluster::of(3).await;
@@ -125,7 +124,6 @@ async fn a_followers_read_sees_the_latest_write() {
     cluster.end().await;
 }
 
-/// api 1.rev.same
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_that_applied_the_same_say_the_same() {
     let cluster = Cluster::of(3).await;
@@ -191,7 +189,6 @@ async fn a_request_without_a_quorum_is_certainly_not_applied() {
     cluster.end().await;
 }
 
-/// api 1.error.429.before
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn overload_refuses_adds_before_proposing_and_lets_heartbeats_pass() {
     let cluster = Cluster::with(1, |options| options.limits.lane_commands = 2).await;

@@ -264,7 +264,6 @@ fn replace() -> raft::VoterChange {
     raft::VoterChange::Replace { label: "n1".into(), address: Some("h:1".into()) }
 }
 
-/// api 1.hold.deadline.carried
 #[test]
 fn requests_keep_the_bytes_of_their_format() {
     let submitted = CommandBatch { commands: vec![Bytes::from_static(b"xy")], remaining_ms: 5_000 };
@@ -500,7 +499,6 @@ fn responses_keep_the_bytes_of_their_format() {
     }
 }
 
-/// api 1.token.group.sent
 #[test]
 fn a_call_for_another_group_is_refused() {
     let mut bytes = Request::Ping.encode().to_vec();

@@ -79,7 +79,6 @@ async fn holders_go_before_claims_and_claims_before_adds() {
     assert_eq!(batches(&works), [vec![(4, 0), (2, 0), (1, 0), (3, 0)]]);
 }
 
-/// api 1.hold.deadline.kept
 #[tokio::test]
 async fn what_is_past_its_deadline_or_abandoned_is_never_taken() {
     let now = Instant::now();
@@ -112,7 +111,6 @@ async fn each_submission_gets_its_own_outcomes() {
 // Situation: clients add jobs faster than batches take them, for longer than a burst lasts. Claim: adds are refused
 // only then, and one batch of them still waits. Requests that add few jobs still find space, and so do calls of lease
 // holders. Some time after the last refusal, adds may wait again.
-/// api 1.error.429.rate-limited
 #[tokio::test(start_paused = true)]
 async fn adds_are_refused_only_when_there_are_too_many() {
     let batcher = Batcher::shedding();

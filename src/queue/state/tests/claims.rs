@@ -56,7 +56,6 @@ fn bench_with_others(others: u32) -> Fixture {
 
 // Situation: there are a thousand times as many jobs of another type. Claim: a claim doesn't look at them. Looking at each job
 // would take a thousand times as long; the limit of thirty leaves a margin for effects of caches and trees.
-/// api 2.claim.work-types.cost
 #[test]
 fn claim_costs_no_more_for_any_number_of_jobs_of_other_types() {
     let cost = |others: u32| {
@@ -75,7 +74,6 @@ fn claim_costs_no_more_for_any_number_of_jobs_of_other_types() {
     assert!(many < few * 30, "{few:?} and {many:?}");
 }
 
-/// api 2.status.kept
 #[test]
 fn totals_cost_no_more_for_any_number_of_jobs() {
     let cost = |others: u32| {

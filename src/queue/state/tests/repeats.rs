@@ -2,7 +2,6 @@
 
 use super::*;
 
-/// api 1.repeat.newer-grant
 #[test]
 fn same_verb_under_a_spent_token_answers_as_it_did_even_after_a_newer_grant() {
     let mut bench = Fixture::new();
@@ -23,7 +22,6 @@ fn same_verb_under_a_spent_token_answers_as_it_did_even_after_a_newer_grant() {
     assert_eq!(bench.rev(), rev);
 }
 
-/// api 1.repeat.claim
 #[test]
 fn repeated_claim_returns_the_same_grants_with_what_is_left_of_them() {
     let mut bench = Fixture::new();
@@ -57,7 +55,6 @@ fn empty_answer_to_a_claim_is_not_remembered() {
     assert_eq!(bench.claim_with(claim).len(), 1);
 }
 
-/// api 1.repeat.claim.stored
 #[test]
 fn job_remembers_its_last_32_attempts_and_their_claims_only() {
     let mut bench = Fixture::new();

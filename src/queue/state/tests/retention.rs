@@ -2,7 +2,6 @@
 
 use super::*;
 
-/// api 1.retention.exact.depends-on
 #[test]
 fn dependency_of_which_only_a_tombstone_is_left_counts_as_it_ended() {
     let mut bench = Fixture::new();
@@ -21,7 +20,6 @@ fn dependency_of_which_only_a_tombstone_is_left_counts_as_it_ended() {
     assert_eq!((bench.state_of("1"), bench.state_of("2")), (JobState::Pending, JobState::Failed));
 }
 
-/// api 1.retention.tombstone
 #[test]
 fn tombstone_keeps_the_id_the_content_the_state_and_the_token_of_its_job() {
     let mut bench = Fixture::new();
@@ -39,7 +37,6 @@ fn tombstone_keeps_the_id_the_content_the_state_and_the_token_of_its_job() {
     assert_eq!(bench.add(other), Err(conflict));
 }
 
-/// api 1.retention.default, 1.retention.floor, 1.retention.most
 #[test]
 fn finished_jobs_and_tombstones_stay_as_long_as_the_contract_says() {
     const HOUR_MS: u64 = 3_600_000;
@@ -65,7 +62,6 @@ fn finished_jobs_and_tombstones_stay_as_long_as_the_contract_says() {
     assert_eq!(Limits::default().tombstones_max, 5_000_000);
 }
 
-/// api 1.retention.leaves, 1.retention.exact.add, 1.retention.exact.get
 #[test]
 fn tombstone_answers_for_its_job_and_goes_in_its_time() {
     let mut bench = Fixture::new();
@@ -86,7 +82,6 @@ fn tombstone_answers_for_its_job_and_goes_in_its_time() {
     assert_eq!(bench.state.job(&id_of("1")), None);
 }
 
-/// api 1.retention.429
 #[test]
 fn adds_are_refused_while_every_tombstone_is_taken() {
     let limits = Limits { retention_ms: 10, tombstones_max: 1, ..Limits::default() };

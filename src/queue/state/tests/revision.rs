@@ -2,7 +2,6 @@
 
 use super::*;
 
-/// api 1.rev.nothing-else
 #[test]
 fn neither_tick_nor_rejection_nor_duplicate_raises_the_revision() {
     let mut bench = Fixture::new();
@@ -17,7 +16,6 @@ fn neither_tick_nor_rejection_nor_duplicate_raises_the_revision() {
     assert_ne!(bench.state.hash(), hash, "the hash covers every entry");
 }
 
-/// api 1.rev.by-one
 #[test]
 fn each_change_of_a_job_raises_the_revision_by_one() {
     let mut bench = Fixture::new();

@@ -50,7 +50,6 @@ fn heartbeat_makes_it_running_and_never_shortens_the_lease() {
     );
 }
 
-/// api 1.token.until-applied
 #[test]
 fn lease_past_its_deadline_holds_until_its_end_is_applied() {
     // With one step per entry, the second lease is left over when the first lease ends.
