@@ -52,22 +52,19 @@ impl WriteGapGoal {
     }
 }
 
-/// The project's own limits, ms: median and maximum, idle and under load.
+/// The bounds of `docs/guarantees.md`. A test compares them with that page.
 const fn of_table(fault: NodeOrWorkerFault, target: VictimRole, is_loaded: bool) -> WriteGapLimits {
-    let (idle, loaded) = match (target, fault) {
+    let (median, max) = match (target, fault) {
         (VictimRole::Worker, _) => {
             let p99 = Some(Duration::from_secs(1));
             return WriteGapLimits { median: None, p99, max: None };
         }
-        (VictimRole::Follower, _) => {
-            return WriteGapLimits::at_most(if is_loaded { 100 } else { 50 });
-        }
-        (VictimRole::Leader, NodeOrWorkerFault::Kill) => ((50, 250), (100, 400)),
-        (VictimRole::Leader, NodeOrWorkerFault::Stop) => ((200, 500), (250, 600)),
-        (VictimRole::Leader, NodeOrWorkerFault::Term) => ((20, 100), (50, 150)),
-        (VictimRole::Leader, _) => ((250, 600), (300, 800)),
+        (VictimRole::Follower, _) => return WriteGapLimits::at_most(50),
+        (VictimRole::Leader, NodeOrWorkerFault::Kill) => (50, 250),
+        (VictimRole::Leader, NodeOrWorkerFault::Term) if is_loaded => (50, 150),
+        (VictimRole::Leader, NodeOrWorkerFault::Term) => (20, 100),
+        (VictimRole::Leader, _) => (200, 500),
     };
-    let (median, max) = if is_loaded { loaded } else { idle };
     let [median, max] = [Some(Duration::from_millis(median)), Some(Duration::from_millis(max))];
     WriteGapLimits { median, p99: None, max }
 }
@@ -132,6 +129,43 @@ mod tests {
         values.iter().copied().map(Duration::from_millis).collect()
     }
 
+    /// Asserts that the line of `docs/guarantees.md` with this start contains the text.
+    fn assert_documented(start: &str, text: &str) {
+        let page = include_str!("../../../../docs/guarantees.md");
+        let line = page.lines().find(|line| line.starts_with(start)).expect(start);
+        assert!(line.contains(text), "the harness has `{text}`, but the guarantees say: {line}");
+    }
+
+    #[test]
+    fn the_goals_are_the_documented_bounds() {
+        use NodeOrWorkerFault::{Kill, OneWayIn, OneWayOut, Partition, Stop, TcpCut, Term};
+        use VictimRole::{Follower, Leader, Worker};
+
+        for (is_loaded, term_line) in [(false, "  - idle:"), (true, "  - under load:")] {
+            let bounds = |fault, target| {
+                let WriteGapLimits { median, p99, max } = of_table(fault, target, is_loaded);
+                let named = [("p50", median), ("p99", p99), ("max", max)].into_iter();
+                let texts = named.filter_map(|(name, bound)| {
+                    Some(format!("{name} ≤ {} ms", bound?.as_millis()))
+                });
+                texts.collect::<Vec<_>>().join(", ")
+            };
+            assert_documented(term_line, &bounds(Term, Leader));
+            for fault in [Kill, Stop, Partition, OneWayOut, OneWayIn, TcpCut] {
+                let row = if fault == Kill { "| L1 |" } else { "| L2 |" };
+                assert_documented(row, &format!("| {} |", bounds(fault, Leader)));
+                assert_documented("| L3 |", &format!("| {} |", bounds(fault, Follower)));
+                assert_documented("| L5 |", &format!("| {},", bounds(fault, Worker)));
+            }
+        }
+        let [near, far] = [80, 160].map(|ms| {
+            let goal = WriteGapGoal::Table.at(Duration::from_millis(ms));
+            goal.of(Kill, Leader, false).unwrap().max.unwrap().as_secs_f64()
+        });
+        let distant = format!("| {near} s up to a round trip of 80 ms, {far} s up to 160 ms;");
+        assert_documented("| L10 |", &distant);
+    }
+
     #[test]
     fn median_and_maximum_are_both_asked() {
         let goal =
@@ -147,8 +181,8 @@ mod tests {
     fn a_followers_loss_has_one_bound() {
         let goal =
             WriteGapGoal::Table.of(NodeOrWorkerFault::Stop, VictimRole::Follower, true).unwrap();
-        assert_eq!(goal.to_string(), "≤ - / 100 ms");
-        assert!(goal.is_met_by(&gaps(&[99, 100])));
+        assert_eq!(goal.to_string(), "≤ - / 50 ms");
+        assert!(goal.is_met_by(&gaps(&[49, 50])));
     }
 
     #[test]
