@@ -5,6 +5,7 @@
 //! a job, the one after completes it; the snapshot's records are encoded and written to a file beside it, as a
 //! voter does. It fails if an apply took more than [`LIMIT`] of CPU time. The machine itself pauses threads while a
 //! file is written, so the wall clock is compared with a control: a loop that only computes, beside the same snapshot.
+//! A stall that snapshots cause recurs in every round, unlike the machine's pauses, so the wall clock counts the best round.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its table")]
 
@@ -30,10 +31,10 @@ const PAYLOAD_BYTES: usize = 128;
 const CLOCKS: [&str; 2] = ["wall clock", "processor"];
 /// An apply may be delayed by so much.
 const LIMIT: Duration = Duration::from_millis(5);
-/// How many snapshots the control runs beside. Its longest pause varies much between snapshots.
-const CONTROL_ROUNDS: usize = 3;
-/// By the wall clock, an apply may take [`LIMIT`] plus this multiple of the control's longest step.
-const CONTROL_FACTOR: u32 = 2;
+/// How many snapshots the applies and the control each run beside. The longest pause varies much between snapshots.
+const ROUNDS: usize = 3;
+/// By the wall clock, an apply may take [`LIMIT`] plus the control's longest step, which counts up to this length.
+const PAUSE_MAX: Duration = Duration::from_millis(35);
 
 fn main() -> ExitCode {
     let jobs = std::env::args().skip(1).find_map(|text| text.parse().ok()).unwrap_or(JOBS_DEFAULT);
@@ -55,18 +56,22 @@ fn main() -> ExitCode {
     );
     let calm = applies_while(&mut state, &mut load, |cycle| cycle < 100_000);
     report("no snapshot", &calm);
-    let frozen = Instant::now();
-    let image = state.freeze();
-    println!("freezing took {} us", frozen.elapsed().as_micros());
-    let stalls =
-        beside_snapshot(image, |is_writing| applies_while(&mut state, &mut load, |_| is_writing()));
-    let stalls = report("snapshot", &stalls);
-    let control: Vec<Took> =
-        (0..CONTROL_ROUNDS).flat_map(|_| beside_snapshot(state.freeze(), control_while)).collect();
-    let [pause, _] = report("control", &control);
-    let limits = [LIMIT + pause * CONTROL_FACTOR, LIMIT];
+    let (mut wall, mut cpu, mut pause) = (Duration::MAX, Duration::ZERO, Duration::ZERO);
+    for _ in 0..ROUNDS {
+        let frozen = Instant::now();
+        let image = state.freeze();
+        println!("freezing took {} us", frozen.elapsed().as_micros());
+        let applies = beside_snapshot(image, |is_writing| {
+            applies_while(&mut state, &mut load, |_| is_writing())
+        });
+        let longest = report("snapshot", &applies);
+        wall = wall.min(longest[0]);
+        cpu = cpu.max(longest[1]);
+        pause = pause.max(report("control", &beside_snapshot(state.freeze(), control_while))[0]);
+    }
+    let limits = [LIMIT + pause.min(PAUSE_MAX), LIMIT];
     let mut exit = ExitCode::SUCCESS;
-    for ((clock, longest), limit) in CLOCKS.iter().zip(stalls).zip(limits) {
+    for ((clock, longest), limit) in CLOCKS.iter().zip([wall, cpu]).zip(limits) {
         let verdict = if longest <= limit { "holds" } else { "DOES NOT HOLD" };
         println!("no apply longer than {} ms by the {clock}: {verdict}", limit.as_millis());
         if longest > limit {
