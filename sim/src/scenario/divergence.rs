@@ -16,8 +16,8 @@ use crate::{
 const DETECTION: Duration = Duration::from_secs(5);
 /// The number of acknowledged jobs that a rollback loses.
 const LOST_JOBS: usize = 10;
-/// An idle server syncs its commit index within this time. After an earlier power loss, its last job is only in its log.
-const COMMIT_INDEX_SYNC: Duration = Duration::from_secs(12);
+/// The payload of one more lost job, which the up-to-date voter may have only in its log.
+const LAST_PAYLOAD: &[u8] = b"last before the power loss";
 
 /// How the up-to-date voter meets the history that has replaced its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,8 +57,13 @@ fn rollback(script: &mut Script, variant: Variant) -> Step {
         require(script.call(current, transfer)?, "the leadership wasn't transferred")?;
     }
     script.add_jobs(current, LOST_JOBS)?;
-    script.sleep(COMMIT_INDEX_SYNC)?;
+    script.settle()?;
     let (kept, old_term) = (script.acknowledged(), script.raft(current, |raft| raft.term));
+    // No fsync waits for the record that a job is committed, so the power loss can leave the last job only in the log.
+    // A fenced server never applies that job, but must keep it for `queue backup --data-dir`.
+    script.add(current, LAST_PAYLOAD, STEP_TIMEOUT)?;
+    script.forget_last_job();
+    script.settle()?;
     let log_end = |script: &Script| script.raft(current, |raft| raft.last_log_index);
     let old_log_end = log_end(script);
     script.cluster.stop(current);
@@ -83,6 +88,10 @@ fn rollback(script: &mut Script, variant: Variant) -> Step {
     require_fence(script, current)?;
     require(script.missing(current, &kept)?.is_empty(), "the fenced server has lost jobs")?;
     require(log_end(script) == old_log_end, "the fenced server's log has changed")?;
+    let files = script.cluster.disk_image(current);
+    let has_last_job =
+        files.values().any(|file| file.windows(LAST_PAYLOAD.len()).any(|it| it == LAST_PAYLOAD));
+    require(has_last_job, "the fenced server's files lack its last job")?;
     require(script.missing(stale, &kept)?.len() == LOST_JOBS, "the rollback lost no jobs")
 }
 

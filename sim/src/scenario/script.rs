@@ -216,6 +216,11 @@ impl Script<'_> {
         self.acknowledged.clone()
     }
 
+    /// Exempts the last acknowledged job from [`Script::finish`], which sees only applied jobs. The caller must check that job.
+    pub fn forget_last_job(&mut self) {
+        self.acknowledged.pop();
+    }
+
     /// Returns those of these jobs that a server's own state lacks.
     pub fn missing(&mut self, place: HostIndex, jobs: &[JobId]) -> Step<Vec<JobId>> {
         let jobs = jobs.to_vec();
