@@ -1,4 +1,4 @@
-//! Requests and answers of `/admin/`.
+//! Requests and responses of `/admin/`.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{ApiError, fields::Fields, schema::DurationMs};
 
-/// The answer to `POST /admin/shutdown`. The server sends it before it stops.
+/// The response to `POST /admin/shutdown`. The server sends it before it stops.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ShutdownResponse {
     /// `shutting_down`.
@@ -17,7 +17,7 @@ pub struct ShutdownResponse {
     pub node_id: String,
 }
 
-/// The answer to `POST /admin/snapshot`.
+/// The response to `POST /admin/snapshot`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SnapshotResponse {
     /// `written`.
@@ -28,14 +28,14 @@ pub struct SnapshotResponse {
     pub log_index: u64,
 }
 
-/// The answer to `GET` and `POST /admin/config`.
+/// The response to `GET` and `POST /admin/config`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigResponse {
     /// All settings of the server, with their current values.
     pub settings: Vec<Setting>,
 }
 
-/// The answer to `POST /admin/reload`.
+/// The response to `POST /admin/reload`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReloadResponse {
     /// The settings that the server uses as they are now: files that it read again, and values that have changed.

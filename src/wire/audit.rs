@@ -23,14 +23,14 @@ const KINDS: NonStringParameters =
 /// The query of `GET /audit`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema)]
 pub struct AuditQuery {
-    /// Only calls that were answered at this time or later, in ms since the Unix epoch.
+    /// Only calls that got their response at this time or later, in ms since the Unix epoch.
     pub since_ms: Option<u64>,
-    /// The most calls on a page. Default: 100.
+    /// The maximum number of calls on a page. Default: 100.
     #[schemars(range(min = 1, max = PAGE_MAX))]
     pub limit: u32,
     /// Continues after an earlier page: its `next`.
     pub after: Option<u64>,
-    /// Whether the answer includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
+    /// Whether the response includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
     /// `linearizable`.
     #[schemars(rename = "consistency", default)]
     pub freshness: Freshness,
@@ -56,9 +56,9 @@ impl AuditQuery {
 pub struct AuditedCall {
     /// The record's number. It grows with each record.
     pub number: u64,
-    /// When the server answered, in ms since the Unix epoch.
+    /// When the server responded, in ms since the Unix epoch.
     pub at_ms: u64,
-    /// The server that answered.
+    /// The server that responded.
     pub node_id: String,
     /// The name of the caller's access token, or `file:` and the scope for a token of an access file; `null` if the call had
     /// no known token.
@@ -74,11 +74,11 @@ pub struct AuditedCall {
     pub method: String,
     /// The path, without its query.
     pub path: String,
-    /// Some fields of the request; never a secret or a payload. Fields within others have names such as `where.queue`, and
-    /// long values are cut.
+    /// Some fields of the request; never a secret or a payload. Nested fields have names such as `where.queue`, and
+    /// long values are truncated.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub details: BTreeMap<String, Value>,
-    /// The HTTP status; `null` if the client left before the answer. Then the call may have had its effect.
+    /// The HTTP status; `null` if the client disconnected before the response. The call may still have taken effect.
     #[serde(default)]
     pub status: Option<u16>,
     /// The code of the error.
@@ -97,17 +97,17 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// The answer to `GET /audit`.
+/// The response to `GET /audit`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditResponse {
     /// The calls, the latest first.
     pub calls: Vec<AuditedCall>,
-    /// How many calls the answer has.
+    /// The number of calls in the response.
     pub count: usize,
     /// Send this as `after` to get the next page; `null` at the end.
     #[serde(default)]
     pub next: Option<u64>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 

@@ -160,7 +160,7 @@ pub enum BulkDone {
     Changed,
 }
 
-/// The answer to `POST /work/change`.
+/// The response to `POST /work/change`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeResponse {
     /// `changed`.
@@ -170,7 +170,7 @@ pub struct ChangeResponse {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -232,7 +232,7 @@ pub struct BulkRequest {
     /// With `"do": "retry"`: runs the jobs without waiting for their dependencies. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_dependencies: bool,
-    /// The most jobs in this call; values above 300 count as 300. Default: 300.
+    /// The maximum number of jobs in this call; values above 300 count as 300. Default: 300.
     #[schemars(range(min = 1, max = RETRY_MAX))]
     pub limit: u32,
     /// Continues after an earlier call: its `next`.
@@ -388,7 +388,7 @@ fn nested<T>(
     })
 }
 
-/// The answer to `POST /work/bulk`.
+/// The response to `POST /work/bulk`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BulkResponse {
     /// `retried`, `cancelled`, `discarded` or `changed`, also when no job was found.
@@ -413,11 +413,11 @@ pub struct BulkResponse {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `GET /work/count`.
+/// The response to `GET /work/count`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CountResponse {
     /// How many jobs meet the conditions.
@@ -425,7 +425,7 @@ pub struct CountResponse {
     /// With `by=state`: how many of these jobs are in each state; states without jobs are absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub states: Option<StateCounts>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -451,13 +451,13 @@ pub struct ErrorGroup {
     pub example: String,
 }
 
-/// The answer to `GET /work/errors`.
+/// The response to `GET /work/errors`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorsResponse {
     /// The groups, the most frequent error first.
     pub errors: Vec<ErrorGroup>,
     /// How many jobs have an error.
     pub count: u64,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }

@@ -66,10 +66,10 @@ pub struct ClaimRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 100))]
     pub rank: Option<u8>,
-    /// Whether the answer includes the states and results of the jobs in `depends_on`. Default: `false`.
+    /// Whether the response includes the states and results of the jobs in `depends_on`. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dependencies: bool,
-    /// The most jobs to get, in `claim_batch` only. `max_items` is another name for it. Default: 10.
+    /// The maximum number of jobs to get, in `claim_batch` only. `max_items` is another name for it. Default: 10.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1000))]
     pub max: Option<u32>,
@@ -159,18 +159,18 @@ fn max(fields: &mut Fields<'_>) -> Result<Option<u32>, ApiError> {
     Ok(max.map(|max| max.try_into().expect("the range was checked")))
 }
 
-/// The answer to `claim`.
+/// The response to `claim`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimResponse {
     /// `claimed` or `no_work_available`.
     pub status: Done,
     /// The job; `null` when there was none.
     pub work: Option<Work>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `claim_batch`.
+/// The response to `claim_batch`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimBatchResponse {
     /// `claimed` or `no_work_available`.
@@ -179,17 +179,17 @@ pub struct ClaimBatchResponse {
     pub count: usize,
     /// The jobs, in the order in which they were granted.
     pub items: Vec<Work>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// One job of a claim's answer.
+/// One job of a claim's response.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Work {
     /// The worker holds the job.
     Granted(Box<GrantedWork>),
-    /// In the answer to a repeated claim: the worker no longer holds the job.
+    /// In the response to a repeated claim: the worker no longer holds the job.
     Lost(LostWork),
 }
 
@@ -257,7 +257,7 @@ pub struct Dependency {
     /// What the job produced. Absent when it produced nothing, or was left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<Box<RawValue>>,
-    /// `true` when the result was left out, because an answer has at most 1 MiB of results. `GET /work/get` shows it.
+    /// `true` when the result was left out, because a response has at most 1 MiB of results. `GET /work/get` shows it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omitted: bool,
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::queue::{Rev, Scope};
 
-/// The answer to `GET /health`.
+/// The response to `GET /health`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
     /// `ok`.
@@ -24,7 +24,7 @@ pub struct Health {
     pub insecure: bool,
 }
 
-/// The answer to `GET /ready`. A server that isn't ready answers the error `not_ready` with the same checks in `details`.
+/// The response to `GET /ready`. A server that isn't ready returns the error `not_ready` with the same checks in `details`.
 /// The checks `disk` and `wall_clock` can fail while the server stays ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Ready {
@@ -41,7 +41,7 @@ pub struct Check {
     pub name: String,
     /// Whether the check passes.
     pub ok: bool,
-    /// The result, for people.
+    /// A human-readable result.
     pub detail: String,
 }
 
@@ -49,8 +49,8 @@ pub struct Check {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema)]
 #[non_exhaustive]
 pub struct StatusQuery {
-    /// The most queues in `work.queues`: those that most need attention, because they have a trouble, failed jobs or jobs
-    /// that wait. Default: all queues.
+    /// The maximum number of queues in `work.queues`: those that most need attention, because they have a problem,
+    /// failed jobs or jobs that wait. Default: all queues.
     #[schemars(range(max = PAGE_MAX))]
     pub queues: Option<usize>,
 }
@@ -67,14 +67,14 @@ impl StatusQuery {
     }
 }
 
-/// The answer to `GET /status`.
+/// The response to `GET /status`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
     /// This server's name.
     pub node_id: String,
     /// `fresh`, `learner`, `follower`, `candidate` or `leader`.
     pub role: String,
-    /// The server that leads; `null` while there is none.
+    /// The leader's name; `null` while there is none.
     pub leader_id: Option<String>,
     /// The Raft term.
     pub term: u64,
@@ -103,10 +103,10 @@ pub struct NodeStatus {
     /// The server's archive of finished jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveStatus>,
-    /// The `headline` of the first trouble; without one, usually `All is well`. Older versions don't have this field.
+    /// The `headline` of the first problem; if there is none, usually `All is well`. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub headline: Option<String>,
-    /// The voters and the leader in one line, for people. Older versions don't have this field.
+    /// The voters and the leader in one line, as human-readable text. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<String>,
     /// The scopes that the caller has at this server, from where it calls. A call requires one of its `x-scopes`. Older
@@ -114,15 +114,15 @@ pub struct NodeStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Vec<Scope>>")]
     pub scopes: Option<Vec<String>>,
-    /// Everything that this server knows to be wrong, the worst first. Within a severity, troubles that began or grew in the
-    /// last ten minutes come first. Older versions don't have this field.
+    /// All problems that this server has detected, the most severe first. Within a severity, problems that began or
+    /// grew in the last ten minutes come first. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub troubles: Option<Vec<Trouble>>,
     /// The version of the log that the cluster uses. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_version: Option<LogVersion>,
-    /// Who may use this server without an access token, for people: everyone who reaches an address. Absent if only its own
-    /// machine can, or nobody.
+    /// Who may use this server without an access token, as human-readable text: everyone who reaches an address. Absent
+    /// if only its own machine can, or nobody.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_to: Option<String>,
     /// The number of jobs, as of `applied_index`.
@@ -136,19 +136,20 @@ pub struct LogVersion {
     pub in_force: u32,
     /// The newest version that this server supports.
     pub known: u32,
-    /// Why the cluster hasn't switched to a newer version yet, for people. Absent if there is no reason.
+    /// Why the cluster hasn't switched to a newer version yet, as human-readable text. Absent if there is no reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
 }
 
-/// Something that is wrong, and what to do about it.
+/// A problem, and how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Trouble {
-    /// The kind of trouble: `log_failed`, `replicas_differ`, `two_clusters`, `stalled`, `no_cluster`, `alone_by_mistake`, `no_vote`,
-    /// `no_leader`, `disk_short`, `memory_short`, `connections_full`, `payload_damaged`,
-    /// `voter_lagging`, `disk_slow`, `clock_off`, `leaders_lost`, `gossip_unreadable`, `gossip_blocked`, `token_expiring`,
-    /// `settings_unusable`, `certificate_unusable`, `certificate_expiring`, `key_changing`, `jobs_failing`, `queue_unattended`,
-    /// `queue_misconfigured`, `schedule_late`, `dead_letters` or `archive_off`. There may be more.
+    /// The kind of problem: `log_failed`, `replicas_differ`, `two_clusters`, `stalled`, `no_cluster`,
+    /// `alone_by_mistake`, `no_vote`, `no_leader`, `disk_short`, `memory_short`, `connections_full`, `payload_damaged`,
+    /// `voter_lagging`, `disk_slow`, `clock_off`, `leaders_lost`, `gossip_unreadable`, `gossip_blocked`,
+    /// `token_expiring`, `settings_unusable`, `certificate_unusable`, `certificate_expiring`, `key_changing`,
+    /// `jobs_failing`, `queue_unattended`, `queue_misconfigured`, `schedule_late`, `dead_letters` or `archive_off`.
+    /// There may be more.
     pub code: String,
     /// `critical` when some requests of clients fail, otherwise `warning`.
     pub severity: String,
@@ -157,13 +158,13 @@ pub struct Trouble {
     /// What is wrong, in at most 80 characters and without a full stop. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub headline: Option<String>,
-    /// When the trouble began, in ms since the Unix epoch. For troubles of servers: when this server first saw it. Older
+    /// When the problem began, in ms since the Unix epoch. For a server's problems: when this server first saw it. Older
     /// versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_at_ms: Option<u64>,
-    /// What is wrong, for people.
+    /// What is wrong, as human-readable text.
     pub text: String,
-    /// How to fix it, for people, with the command if there is one.
+    /// How to fix it, as human-readable text, with the command if there is one.
     pub mend: String,
 }
 
@@ -182,7 +183,7 @@ pub struct ArchiveStatus {
     pub dropped: u64,
     /// How many jobs could not be read from the archive.
     pub unreadable: u64,
-    /// The state of the archive, for people.
+    /// A human-readable description of the archive's state.
     pub detail: String,
 }
 
@@ -197,16 +198,16 @@ pub struct Swim {
     pub down: usize,
 }
 
-/// The answer to `GET /election/status`.
+/// The response to `GET /election/status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ElectionStatus {
     /// This server's name.
     pub node_id: String,
     /// This server's role, as in `GET /status`.
     pub role: String,
-    /// The server that leads; `null` while there is none.
+    /// The leader's name; `null` while there is none.
     pub leader_id: Option<String>,
-    /// Whether this server leads.
+    /// Whether this server is the leader.
     pub is_leader: bool,
     /// The Raft term.
     pub term: u64,
@@ -226,15 +227,15 @@ pub struct LeaderChange {
     pub leader_id: String,
     /// When the server saw the change, in ms since the Unix epoch.
     pub at_ms: u64,
-    /// How long the server heard from no leader, in ms.
+    /// How long the server had no contact with a leader, in ms.
     pub gap_ms: u64,
     /// Why the leader changed: `start` (the first leader), `transfer` (the old leader handed over), `crash` (its
-    /// process ended), `hang` (its process didn't answer, but its machine did), `partition` (its machine didn't answer
+    /// process ended), `hang` (its process didn't respond, but its machine did), `partition` (its machine didn't respond
     /// either) or `unknown`.
     pub cause: String,
 }
 
-/// The server whose knowledge `GET /lease/status` shows.
+/// The server whose view `GET /lease/status` shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -247,8 +248,8 @@ pub enum LeaseOf {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema)]
 #[non_exhaustive]
 pub struct LeaseQuery {
-    /// With `leader`, any server gives the leader's answer. If no leader answers, the server gives its own, in which `is_leader`
-    /// is `false`.
+    /// With `leader`, any server returns the leader's response. If no leader responds, the server returns its own, in
+    /// which `is_leader` is `false`.
     pub of: Option<LeaseOf>,
 }
 
@@ -263,14 +264,14 @@ impl LeaseQuery {
     }
 }
 
-/// The answer to `GET /lease/status`: the leader's contact with the other voters.
+/// The response to `GET /lease/status`: the leader's contact with the other voters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LeaseStatus {
     /// This server's name.
     pub node_id: String,
-    /// The server that leads; `null` while there is none.
+    /// The leader's name; `null` while there is none.
     pub leader_id: Option<String>,
-    /// Whether this server leads.
+    /// Whether this server is the leader.
     pub is_leader: bool,
     /// The Raft term.
     pub term: u64,

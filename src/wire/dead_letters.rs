@@ -42,7 +42,7 @@ pub enum Discarded {
 pub struct DiscardedJobs {
     /// The queue whose failed jobs to discard, the oldest first.
     pub queue: QueueName,
-    /// The most failed jobs to discard. Default: 100.
+    /// The maximum number of failed jobs to discard. Default: 100.
     #[schemars(range(min = 1, max = RETRY_MAX))]
     pub limit: u32,
 }
@@ -75,7 +75,7 @@ impl Discarded {
     }
 }
 
-/// The answer to `discard`.
+/// The response to `discard`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DiscardResponse {
     /// `discarded`, even if there was no failed job.
@@ -88,18 +88,18 @@ pub struct DiscardResponse {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
 /// `PUT /dead-letters`. Absent fields keep their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct SetDeadLettersRequest {
-    /// The most failed jobs to keep for longer than an hour.
+    /// The maximum number of failed jobs to keep for longer than an hour.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = LIMIT_MAX))]
     pub max_jobs: Option<u64>,
-    /// The most bytes of these failed jobs: payloads, results and errors.
+    /// The maximum size of these failed jobs, in bytes: payloads, results and errors.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = LIMIT_MAX))]
     pub max_bytes: Option<u64>,
@@ -121,12 +121,12 @@ impl SetDeadLettersRequest {
     }
 }
 
-/// The answer to `GET` and `PUT /dead-letters`.
+/// The response to `GET` and `PUT /dead-letters`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeadLettersResponse {
-    /// The most failed jobs that are kept for longer than an hour.
+    /// The maximum number of failed jobs that are kept for longer than an hour.
     pub max_jobs: u64,
-    /// The most bytes of these failed jobs.
+    /// The maximum size of these failed jobs, in bytes.
     pub max_bytes: u64,
     /// How many failed jobs are older than an hour.
     pub jobs: u64,
@@ -134,7 +134,7 @@ pub struct DeadLettersResponse {
     pub bytes: u64,
     /// How many failed jobs were ever dropped because of these limits.
     pub dropped: u64,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 

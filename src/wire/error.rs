@@ -35,7 +35,7 @@ macro_rules! codes {
             /// All codes, in the order of the table.
             pub const ALL: &'static [Self] = &[$(Self::$name),*];
 
-            /// The code's name in answers.
+            /// The code's name in responses.
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $code),* }
             }
@@ -55,7 +55,7 @@ macro_rules! codes {
                 match self { $(Self::$name => Applied::$applied),* }
             }
 
-            /// When the server answers this code, for people.
+            /// Describes when the server returns this code.
             pub const fn when(self) -> &'static str {
                 match self { $(Self::$name => $when),* }
             }
@@ -81,7 +81,7 @@ codes! {
     StaleSession "stale_session" 409 Never No
         "The worker has a newer session, or this session was declared down. `details` has `current_session` and `down`.";
     WrongState "wrong_state" 409 Never No
-        "The call isn't possible in the job's state (`details.state`), the queue still has jobs (`details.unfinished`), or the cluster can't change its voters or leader like this now.";
+        "The call isn't possible in the job's state (`details.state`), the queue still has jobs (`details.unfinished`), or the cluster can't change its voters or leader in this way at the moment.";
     IdConflict "id_conflict" 409 Never No
         "The same `work_id` or `request_id` was already used with different content, or the name of an access token is taken.";
     DependencyCycle "dependency_cycle" 409 Never No
@@ -89,9 +89,9 @@ codes! {
     PayloadTooLarge "payload_too_large" 413 Never No
         "Too large: a payload over 1 MiB, a result over 256 KiB, more than 100 headers or 16 KiB of them, a body over `max_body_bytes` (8 MiB, uncompressed), or a call that needs more than 12 MiB in the log.";
     QueueFull "queue_full" 429 Later No
-        "A queue has reached its limit, or the cluster can't remember more finished jobs, operations or workers. `Retry-After` says when to retry.";
+        "A queue has reached its limit, or the cluster can't store more finished jobs, operations or workers. `Retry-After` says when to retry.";
     RateLimited "rate_limited" 429 Later No
-        "The server or the cluster has too many requests at the moment, large requests and answers need too much memory, or the server is already writing a backup. `Retry-After` says when to retry.";
+        "The server or the cluster has too many requests at the moment, large requests and responses need too much memory, or the server is already writing a backup. `Retry-After` says when to retry.";
     TooManyWaiters "too_many_waiters" 429 Later No
         "Too many calls are already waiting, or too many clients listen to events. `Retry-After` says when to retry.";
     NoLeader "no_leader" 503 Later No
@@ -114,19 +114,19 @@ impl fmt::Display for Code {
     }
 }
 
-/// The body of every failed answer.
+/// The body of every error response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{error} ({code})")]
 pub struct ApiError {
-    /// The error, for people.
+    /// A human-readable error message.
     pub error: String,
-    /// The error's code, for programs.
+    /// A machine-readable error code.
     pub code: Code,
     /// Whether a retry of the same request may succeed.
     pub retryable: bool,
     /// Whether the request may have had an effect.
     pub applied: Applied,
-    /// Further facts for programs: `field`, `index`, `current_token`, `retry_after_ms`, ….
+    /// Machine-readable details: `field`, `index`, `current_token`, `retry_after_ms`, ….
     #[serde(default)]
     pub details: Map<String, Value>,
 }
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_lost_answer_is_unknown() {
+    fn only_a_lost_response_has_an_unknown_outcome() {
         let unknown = Code::ALL.iter().filter(|code| code.applied() == Applied::Unknown);
         assert_eq!(unknown.collect::<Vec<_>>(), [&Code::OutcomeUnknown]);
     }

@@ -44,9 +44,9 @@ macro_rules! types {
 types! {
     /// The cluster has a new leader.
     LeaderElected "leader_elected";
-    /// A server or worker joined, came back, or answers again.
+    /// A server or worker joined, came back, or responds again.
     HostOnline "host_online";
-    /// A server or worker doesn't answer. It counts as offline if that lasts.
+    /// A server or worker doesn't respond. It counts as offline if that lasts.
     HostSuspect "host_suspect";
     /// A server or worker failed or left.
     HostOffline "host_offline";
@@ -155,7 +155,7 @@ pub struct Event {
     #[serde(rename = "type")]
     pub event_type: EventType,
     /// When it happened, in ms since the Unix epoch. Events of jobs have the time of the leader's clock, others that of
-    /// the server that answers.
+    /// the responding server.
     pub at_ms: u64,
     /// `job_*`: the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -196,7 +196,7 @@ pub struct Event {
     /// `leader_elected`: the Raft term.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// `leader_elected`: how long the server heard from no leader, in ms.
+    /// `leader_elected`: how long the server had no contact with a leader, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap_ms: Option<u64>,
     /// `leader_elected`: why the leader changed, as in `GET /election/status`.

@@ -3,8 +3,8 @@
 use super::*;
 use crate::queue::QueueName;
 
-/// The most bytes that a request may take as JSON, for each byte of the body that it was read from: an escaped control
-/// character takes six.
+/// The maximum number of bytes that a request may take as JSON, for each byte of the body that it was read from: an
+/// escaped control character takes six.
 const GROWTH_MAX: usize = 6;
 /// The bytes that defaults may add to a request.
 const DEFAULTS_BYTES_MAX: usize = 4096;

@@ -1,7 +1,7 @@
 //! Hints about probable mistakes in requests that are valid.
 //!
 //! The short form of `add` puts all unknown fields into the payload, and accepts any number as a time. Programs rely
-//! on both, so the server accepts typos, and the answer has a hint. A hint requires both a name (or time) that is
+//! on both, so the server accepts typos, and the response has a hint. A hint requires both a name (or time) that is
 //! similar to the right one and a value that would fit. So ordinary payloads whose words resemble a job's fields get
 //! no hints.
 

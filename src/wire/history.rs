@@ -13,7 +13,7 @@ use crate::queue::{JobState, Rev};
 
 /// The default `limit`.
 const LIMIT_DEFAULT: u64 = 100;
-/// The most jobs of an answer.
+/// The maximum number of jobs in a response.
 const LIMIT_MAX: u64 = 1000;
 const KINDS: NonStringParameters =
     NonStringParameters { lists: &["status"], repeated: &[], numbers: &["limit"] };
@@ -24,10 +24,10 @@ pub struct HistoryQuery {
     /// Only jobs that ended in one of these states, comma-separated or repeated. Default: all.
     #[schemars(rename = "status")]
     pub states: Vec<JobState>,
-    /// The most jobs in the answer. Default: 100.
+    /// The maximum number of jobs in the response. Default: 100.
     #[schemars(range(min = 1, max = LIMIT_MAX))]
     pub limit: usize,
-    /// Whether the answer includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
+    /// Whether the response includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
     /// `linearizable`.
     #[schemars(rename = "consistency", default)]
     pub freshness: Freshness,
@@ -58,17 +58,17 @@ fn states(fields: &mut Fields<'_>) -> Result<Vec<JobState>, ApiError> {
     }
 }
 
-/// The answer to `GET /work/history`.
+/// The response to `GET /work/history`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryResponse {
-    /// The finished jobs, the latest first: those of the last hour, then those in the archive of the server that answers.
+    /// The finished jobs, the latest first: those of the last hour, then those in the archive of the responding server.
     pub history: Vec<Job>,
-    /// How many jobs the answer has.
+    /// The number of jobs in the response.
     pub count: usize,
     /// Why the archive could not be read; absent if it could.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive_unavailable: Option<String>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 

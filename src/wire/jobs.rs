@@ -22,7 +22,7 @@ use crate::queue::{
 
 /// The longest delay, backoff or expiry, ms: 100 years, so that sums of them stay far below 2^53.
 pub(super) const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
-/// The most jobs that one job may wait for.
+/// The maximum number of jobs that one job may wait for.
 pub const DEPENDENCIES_MAX: usize = 1000;
 /// The most dependencies that the jobs of an atomic batch, or of a `then`, may have in all. All other calls wait while the
 /// servers look them up.
@@ -108,7 +108,7 @@ pub struct AddRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub private: Option<bool>,
     /// A key of 1 to 4096 bytes. If an unfinished job has the same queue, type and key, `on_duplicate` decides whether
-    /// this add is merged into that job. A merged add creates nothing, and the answer has that job's `work_id`. The key
+    /// this add is merged into that job. A merged add creates nothing, and the response has that job's `work_id`. The key
     /// is stored as the tag `unique`. Can't be combined with `depends_on`. Requires `payload`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = KEY_BYTES_MAX))]
@@ -323,7 +323,7 @@ fn dependency_failure<S: serde::Serializer>(
     })
 }
 
-/// The answer to `add`.
+/// The response to `add`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AddResponse {
     /// `added`.
@@ -343,11 +343,11 @@ pub struct AddResponse {
     /// A probable mistake in the request, and how to fix it. The job was added anyway. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The result of a call: the `status` of its answer.
+/// The result of a call: the `status` of its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Done {
@@ -363,7 +363,7 @@ pub enum Done {
     Completed,
     /// `fail`: another attempt follows.
     Retrying,
-    /// `fail`: the job failed for good.
+    /// `fail`: the job failed permanently.
     Failed,
     /// `release`: the job is back in its queue.
     Released,
@@ -466,7 +466,7 @@ fn check_dependencies<'job>(
     Err(ApiError::invalid(field, reason))
 }
 
-/// The answer to `add_batch`.
+/// The response to `add_batch`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AddBatchResponse {
     /// `added`.
@@ -477,7 +477,7 @@ pub struct AddBatchResponse {
     pub work_ids: Vec<JobId>,
     /// One result for each item, in the same order.
     pub items: Vec<Item<AddedItem>>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -488,7 +488,7 @@ pub struct AddedItem {
     pub work_id: JobId,
     /// Whether the job already existed: the add was a repeat, or was merged because of `unique`.
     pub duplicate: bool,
-    /// A probable mistake, as in the answer to `add`. At most ten jobs of an answer have a hint.
+    /// A probable mistake, as in the response to `add`. At most ten jobs in a response have a hint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }

@@ -81,14 +81,14 @@ pub use voters::*;
 pub use why::*;
 pub use workers::*;
 
-/// The types of names and ids in requests and answers.
+/// The types of names and ids in requests and responses.
 pub use queue;
 
 /// The deepest nesting of arrays and objects in a body.
 pub const JSON_DEPTH_MAX: usize = 128;
 /// The most items in one batch.
 pub const BATCH_ITEMS_MAX: usize = 1000;
-/// The most queues, and the most types, in one claim.
+/// The maximum number of queues, and of types, in one claim.
 pub const CLAIM_NAMES_MAX: usize = 100;
 /// The largest payload, bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
@@ -96,7 +96,7 @@ pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 pub const RESULT_BYTES_MAX: usize = 256 << 10;
 /// The longest `error` of a failed attempt, bytes.
 pub const ERROR_BYTES_MAX: usize = 16 << 10;
-/// The most queues, workers or jobs on one page of a list.
+/// The maximum number of queues, workers or jobs on one page of a list.
 pub const PAGE_MAX: u32 = 1000;
 /// The longest wait of a long poll, ms.
 pub const WAIT_MS_MAX: u64 = 60_000;

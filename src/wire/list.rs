@@ -38,13 +38,13 @@ pub struct ListQuery {
     /// Further conditions.
     #[schemars(flatten)]
     pub past: Past,
-    /// The most jobs on a page. Default: 100.
+    /// The maximum number of jobs on a page. Default: 100.
     #[schemars(range(min = 1, max = PAGE_MAX))]
     pub limit: u32,
     /// Continues after an earlier page: its `next`.
     #[schemars(with = "Option<String>")]
     pub after: Option<Cursor>,
-    /// Whether the answer includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
+    /// Whether the response includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
     /// `linearizable`.
     #[schemars(rename = "consistency", default)]
     pub freshness: Freshness,
@@ -151,7 +151,7 @@ pub struct CountQuery {
     /// The conditions.
     #[schemars(flatten)]
     pub list: ListQuery,
-    /// With `state`, the answer also has the number of jobs in each state.
+    /// With `state`, the response also has the number of jobs in each state.
     pub by: Option<CountBy>,
 }
 
@@ -216,7 +216,7 @@ impl fmt::Display for Cursor {
     }
 }
 
-/// The answer to `GET /work/list`.
+/// The response to `GET /work/list`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ListResponse")]
 pub struct ListResponse<Item = Job> {
@@ -225,7 +225,7 @@ pub struct ListResponse<Item = Job> {
     /// Send this as `after` to get the next page; `null` at the end.
     #[serde(default)]
     pub next: Option<String>,
-    /// The revision of this answer. The page includes all changes up to it.
+    /// The revision of this response. The page includes all changes up to it.
     pub rev: Rev,
 }
 

@@ -92,7 +92,7 @@ pub struct WriteLogsResponse {
 pub struct LogReceipt {
     /// Whether a server has the piece. A dropped piece may be sent again later.
     pub status: LogStatus,
-    /// After `dropped`: the reason, for people.
+    /// After `dropped`: a human-readable reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
@@ -103,7 +103,7 @@ pub struct LogReceipt {
 pub enum LogStatus {
     /// A server has it.
     Stored,
-    /// It exceeded a limit, or no disk took it in time.
+    /// It exceeded a limit, or no server stored it in time.
     Dropped,
 }
 

@@ -74,10 +74,10 @@ fn next(fields: &mut Fields<'_>, kind: ClaimKind) -> Result<Option<Box<ClaimRequ
     Ok(Some(Box::new(next)))
 }
 
-/// An answer with the worker's next jobs.
+/// A response with the worker's next jobs.
 #[derive(Debug, Clone, Serialize)]
 pub struct AndNext<Answer, Jobs> {
-    /// The answer to the same request without `next`.
+    /// The response to the same request without `next`.
     #[serde(flatten)]
     pub answer: Answer,
     /// Only if the request has `next`: the worker's next job, or `null` if there is none. In `complete_batch`, a list.

@@ -5,30 +5,30 @@ use std::{collections::BTreeMap, fmt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The answer to `GET /peers` and `GET /gossip/peers`: all members, as the server that answers sees them.
+/// The response to `GET /peers` and `GET /gossip/peers`: all members, as the responding server sees them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeersResponse {
-    /// The server that answers.
+    /// The responding server.
     pub node_id: String,
     /// Whether gossip is on. Otherwise the server knows no members.
     pub gossip: bool,
     /// The cluster's name; absent if gossip is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
-    /// The timers of the gossip: `local`, `lan` or `wan`. All members share them.
+    /// The gossip timing profile: `local`, `lan` or `wan`. All members use the same profile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profile: Option<String>,
-    /// How many members the answer has.
+    /// The number of members in the response.
     pub count: usize,
     /// The members by name, including this server.
     pub peers: Vec<PeerMember>,
 }
 
-/// The answer to `GET /gossip/keys`.
+/// The response to `GET /gossip/keys`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GossipKeysResponse {
-    /// The keys that open the datagrams, as 64 hexadecimal digits each. The first seals them. Empty if gossip is off or not
-    /// encrypted.
+    /// The keys that decrypt gossip datagrams, as 64 hexadecimal digits each. The first key encrypts them. Empty if
+    /// gossip is off or not encrypted.
     pub keys: Vec<String>,
 }
 
@@ -43,7 +43,7 @@ impl fmt::Debug for GossipKeysResponse {
 pub struct PeerMember {
     /// The member's name. A worker claims jobs under the same name.
     pub node_id: String,
-    /// Whether the member answers.
+    /// Whether the member responds.
     pub state: MemberState,
     /// The kind of member; `null` if unknown.
     pub kind: Option<MemberKind>,
@@ -66,16 +66,16 @@ pub struct PeerMember {
     /// Free text about the member, from its configuration.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// The average round trip to the member, in µs; `null` before its first answer.
+    /// The average round trip to the member, in µs; `null` before its first response.
     pub rtt_us: Option<u64>,
-    /// The free space on the disk of a voter's data directory, in bytes. Absent while the voter doesn't answer.
+    /// The free space on the disk of a voter's data directory, in bytes. Absent while the voter doesn't respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub free_bytes: Option<u64>,
     /// When this server first saw the member in this state, in ms since the Unix epoch.
     pub since_at_ms: u64,
     /// How long ago that was, in ms.
     pub since_ms_ago: u64,
-    /// `true` for the server that answers.
+    /// `true` for the responding server.
     #[serde(rename = "self", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_self: bool,
 }
@@ -86,9 +86,9 @@ pub struct PeerMember {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
-    /// The member answers.
+    /// The member responds.
     Alive,
-    /// The member doesn't answer. It counts as `down` if that lasts.
+    /// The member doesn't respond. It counts as `down` if that lasts.
     Suspect,
     /// The member failed or left.
     Down,

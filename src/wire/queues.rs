@@ -170,7 +170,7 @@ pub struct PauseQueueRequest {
     /// Pauses only this share of the queue. Requires `for_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub share: Option<ShareName>,
-    /// How long no job of the share starts. If the share is already paused, the later end holds. Requires `share`.
+    /// How long no job of the share starts. If the share is already paused, the later end time applies. Requires `share`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = SHARE_PAUSE_BY_OPERATOR_MS_MAX))]
     pub for_ms: Option<u64>,
@@ -229,12 +229,12 @@ impl ResumeQueueRequest {
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(rename = "NamesQueryOf{Name}")]
 pub struct NamesQuery<Name> {
-    /// The most entries on a page. Default: 1000.
+    /// The maximum number of entries on a page. Default: 1000.
     #[schemars(range(min = 1, max = PAGE_MAX))]
     pub limit: u32,
     /// Continues after an earlier page: its `next`.
     pub after: Option<Name>,
-    /// Whether the answer includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
+    /// Whether the response includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
     /// `linearizable`.
     #[schemars(rename = "consistency", default)]
     pub freshness: Freshness,
@@ -326,27 +326,27 @@ pub struct Queue {
     pub oldest_pending_ms: Option<u64>,
 }
 
-/// The answer to `GET /queues`.
+/// The response to `GET /queues`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QueuesResponse {
     /// The queues, by name.
     pub queues: Vec<Queue>,
-    /// How many queues the answer has.
+    /// The number of queues in the response.
     pub count: usize,
     /// Send this as `after` to get the next page; `null` at the end.
     #[serde(default)]
     pub next: Option<QueueName>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `GET /queues/{name}`: the queue's fields and `rev`.
+/// The response to `GET /queues/{name}`: the queue's fields and `rev`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QueueResponse {
     /// The queue.
     #[serde(flatten)]
     pub queue: Queue,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -371,16 +371,16 @@ pub struct LimitedShare {
 pub struct SharesResponse {
     /// The shares that are paused or at a limit, by name.
     pub shares: Vec<LimitedShare>,
-    /// How many shares the response has.
+    /// The number of shares in the response.
     pub count: usize,
     /// Send this as `after` to get the next page; `null` at the end.
     #[serde(default)]
     pub next: Option<ShareName>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `PUT /queues/{name}`.
+/// The response to `PUT /queues/{name}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SetQueueResponse {
     /// `created` or `updated`.
@@ -391,11 +391,11 @@ pub struct SetQueueResponse {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `pause`, `resume`, `purge` and `DELETE` of a queue.
+/// The response to `pause`, `resume`, `purge` and `DELETE` of a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct QueueOperated {
     /// What the call did.
@@ -411,7 +411,7 @@ pub struct QueueOperated {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 

@@ -24,7 +24,7 @@ pub struct ReadQuery {
     /// How long the call may wait until the job ends. Default: 0.
     #[schemars(with = "Option<DurationMs>", extend("maximum" = WAIT_MS_MAX))]
     pub wait_ms: Option<u64>,
-    /// Whether the answer includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
+    /// Whether the response includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
     /// `linearizable`.
     #[schemars(rename = "consistency", default)]
     pub freshness: Freshness,
@@ -34,10 +34,10 @@ pub struct ReadQuery {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, JsonSchema)]
 #[schemars(rename_all = "snake_case")]
 pub enum Freshness {
-    /// The answer includes all changes that were acknowledged before the request.
+    /// The response includes all changes that were acknowledged before the request.
     #[default]
     Linearizable,
-    /// The answer shows the server's own state, which may be older. Works without a leader.
+    /// The response shows the server's own state, which may be older. Works without a leader.
     Stale,
 }
 
@@ -82,7 +82,7 @@ pub struct GetQuery {
     /// The wait and the consistency.
     #[schemars(flatten)]
     pub read: ReadQuery,
-    /// Whether the answer has `dependencies` and `dependents`. Default: `false`.
+    /// Whether the response has `dependencies` and `dependents`. Default: `false`.
     pub related: bool,
 }
 
@@ -101,7 +101,7 @@ impl GetQuery {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, JsonSchema)]
 #[non_exhaustive]
 pub struct BackupQuery {
-    /// Whether the answer includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
+    /// Whether the response includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
     /// `linearizable`.
     #[schemars(rename = "consistency", default)]
     pub freshness: Freshness,
@@ -133,7 +133,7 @@ pub(super) fn freshness(fields: &mut Fields<'_>) -> Result<Freshness, ApiError> 
 }
 
 /// A job. An hour after its end, the cluster keeps only a tombstone with `work_id`, `state` and the last `token`. The
-/// archive of the server that answers may still have the other fields.
+/// archive of the responding server may still have the other fields.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Job {
     /// The job's id.
@@ -234,7 +234,7 @@ pub struct Job {
     /// `true` if only the tombstone is left.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tombstone: bool,
-    /// `true` if the answer comes from the server's archive.
+    /// `true` if the response comes from the server's archive.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub archived: bool,
 }
@@ -302,7 +302,7 @@ pub struct RelatedJob {
     pub ended_at_ms: Option<u64>,
 }
 
-/// The answer to `GET /work/get/{work_id}`: the job's fields and `rev`.
+/// The response to `GET /work/get/{work_id}`: the job's fields and `rev`.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 pub struct GetResponse {
     /// The job.
@@ -317,7 +317,7 @@ pub struct GetResponse {
     /// The job's steps, checkpoint, waits and signals. Absent if it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saved: Option<SavedSummary>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -343,7 +343,7 @@ impl<'de> Deserialize<'de> for GetResponse {
 /// The number of jobs in each state. States without jobs are absent.
 pub type StateCounts = BTreeMap<JobState, u64>;
 
-/// The answer to `GET /work/status`.
+/// The response to `GET /work/status`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct WorkStatus {
     /// The number of all jobs, including those that finished in the last hour.
@@ -357,11 +357,11 @@ pub struct WorkStatus {
     /// Only in `GET /status`: the number of all queues, including those that `queues=N` leaves out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue_count: Option<usize>,
-    /// Whether the server that answers leads.
+    /// Whether the responding server is the leader.
     pub is_leader: bool,
-    /// The server that leads; `null` while there is none.
+    /// The leader's name; `null` while there is none.
     pub leader_id: Option<String>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -395,7 +395,7 @@ impl<'de> Deserialize<'de> for QueueStatus {
     }
 }
 
-/// The answer to `GET /work/for-node/{node_id}`.
+/// The response to `GET /work/for-node/{node_id}`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ForNodeResponse {
     /// The worker's name.
@@ -404,7 +404,7 @@ pub struct ForNodeResponse {
     pub work_items: Vec<Job>,
     /// How many jobs the worker holds in all.
     pub count: usize,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 

@@ -58,7 +58,7 @@ pub struct RetriedJobs {
     pub queue: QueueName,
     /// The state of the jobs to retry. Default: `failed`.
     pub state: JobState,
-    /// The most jobs to retry. Default: 100.
+    /// The maximum number of jobs to retry. Default: 100.
     #[schemars(range(min = 1, max = RETRY_MAX))]
     pub limit: u32,
 }
@@ -133,7 +133,7 @@ fn limit(fields: &mut Fields<'_>) -> Result<Option<u32>, ApiError> {
     Ok(limit.map(|limit| limit.try_into().expect("the range was checked")))
 }
 
-/// The answer to `retry`.
+/// The response to `retry`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RetryResponse {
     /// `retried`, even if there was no job to retry.
@@ -153,7 +153,7 @@ pub struct RetryResponse {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 

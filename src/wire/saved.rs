@@ -214,7 +214,7 @@ pub struct SignalResponse {
 /// The query of `GET /work/saved/{work_id}`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema)]
 pub struct SavedQuery {
-    /// The token of the job's present lease. Required without the scope `read`.
+    /// The token of the job's current lease. Required without the scope `read`.
     pub token: Option<Token>,
     /// Leaves out the steps and waits with other names, and the checkpoint's value.
     pub name: Option<StepName>,

@@ -20,7 +20,7 @@ const EVERY_MS: std::ops::RangeInclusive<u64> = 1_000..=100 * 365 * 24 * 3_600_0
 const EXPRESSION_MAX: usize = 256;
 /// The highest `missed_max`.
 const MISSED_MAX: u32 = 1000;
-/// The most times in an answer.
+/// The maximum number of times in a response.
 const TIMES_MAX: u64 = 100;
 const KINDS: NonStringParameters =
     NonStringParameters { lists: &[], repeated: &[], numbers: &["limit", "times"] };
@@ -71,7 +71,7 @@ pub struct SetScheduleRequest {
     pub job: AddRequest,
     /// What to do about times that were missed while the cluster was down. Default: `last`.
     pub missed: MissedTimes,
-    /// With `"missed": "all"`: the most jobs to add for missed times. Default: 100.
+    /// With `"missed": "all"`: the maximum number of jobs to add for missed times. Default: 100.
     #[schemars(range(min = 1, max = MISSED_MAX))]
     pub missed_max: u32,
     /// What to do if the previous job hasn't ended yet. Default: `add`.
@@ -165,7 +165,7 @@ fn job(fields: &mut Fields<'_>) -> Result<AddRequest, ApiError> {
     }
 }
 
-/// The number of times that the answer shows of a schedule.
+/// How many of a schedule's next times the response lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema)]
 pub struct ScheduleQuery {
     /// How many of the next times to show. Default: 1.
@@ -197,7 +197,7 @@ pub struct GetScheduleQuery {
     /// The number of times to show.
     #[schemars(flatten)]
     pub shown: ScheduleQuery,
-    /// Whether the answer includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
+    /// Whether the response includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
     /// `linearizable`.
     #[schemars(rename = "consistency", default)]
     pub freshness: Freshness,
@@ -256,7 +256,7 @@ pub struct Schedule {
     pub job: Box<RawValue>,
     /// What to do about times that were missed while the cluster was down.
     pub missed: MissedTimes,
-    /// With `"missed": "all"`: the most jobs to add for missed times.
+    /// With `"missed": "all"`: the maximum number of jobs to add for missed times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed_max: Option<u32>,
     /// What to do if the previous job hasn't ended yet.
@@ -277,21 +277,21 @@ pub struct Schedule {
     pub skipped: u64,
 }
 
-/// The answer to `GET /schedules`.
+/// The response to `GET /schedules`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct SchedulesResponse {
     /// The schedules, by name.
     pub schedules: Vec<Schedule>,
-    /// How many schedules the answer has.
+    /// The number of schedules in the response.
     pub count: usize,
     /// Send this as `after` to get the next page; `null` at the end.
     #[serde(default)]
     pub next: Option<ScheduleName>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `GET` and `PUT /schedules/{name}`.
+/// The response to `GET` and `PUT /schedules/{name}`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleResponse {
     /// `created` or `updated` after a `PUT`; absent otherwise.
@@ -305,11 +305,11 @@ pub struct ScheduleResponse {
     /// A probable mistake in `cron`, and how to fix it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `pause`, `resume`, `run` and `DELETE` of a schedule.
+/// The response to `pause`, `resume`, `run` and `DELETE` of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleOperated {
     /// What the call did.
@@ -322,6 +322,6 @@ pub struct ScheduleOperated {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }

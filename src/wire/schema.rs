@@ -60,26 +60,26 @@ pub(super) fn with_claim(schema: &mut Schema) {
     );
 }
 
-/// Adds `next` to the schema of the answer: [`crate::AndNext`] writes it.
+/// Adds `next` to the schema of the response: [`crate::AndNext`] writes it.
 pub(super) fn with_next_job(schema: &mut Schema) {
     with_next(
         schema,
         json_schema!({
             "type": ["object", "null"],
-            "description": "Only if the request has `next`: the worker's next job, with the fields of `work` in the answer to \
+            "description": "Only if the request has `next`: the worker's next job, with the fields of `work` in the response to \
                             `POST /work/claim`, or `null` if there is none.",
         }),
     );
 }
 
-/// The same for an answer with several jobs.
+/// The same for a response with several jobs.
 pub(super) fn with_next_jobs(schema: &mut Schema) {
     with_next(
         schema,
         json_schema!({
             "type": "array",
             "items": { "type": "object" },
-            "description": "Only if the request has `next`: the worker's next jobs, as `POST /work/claim_batch` answers them.",
+            "description": "Only if the request has `next`: the worker's next jobs, as `POST /work/claim_batch` returns them.",
         }),
     );
 }

@@ -45,7 +45,7 @@ pub(super) fn finish<T: JsonSchema + 'static>(mut fields: Fields<'_>) -> Result<
 pub struct StartRequest {
     /// The job's id.
     pub work_id: JobId,
-    /// The token from the claim's answer.
+    /// The token from the claim's response.
     pub token: Token,
 }
 
@@ -65,7 +65,7 @@ impl StartRequest {
 pub struct CompleteRequest {
     /// The job's id.
     pub work_id: JobId,
-    /// The token from the claim's answer.
+    /// The token from the claim's response.
     pub token: Token,
     /// The job's result: any JSON, up to 256 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -100,7 +100,7 @@ fn json(fields: &mut Fields<'_>, name: &str) -> Result<Option<Box<RawValue>>, Ap
     Ok(Some(raw.to_owned()))
 }
 
-/// `POST /work/complete_batch`. Each item gets its own answer.
+/// `POST /work/complete_batch`. Each item gets its own result.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 #[schemars(rename = "CompleteBatchRequest", transform = with_worker, transform = with_claim)]
 pub struct CompleteBatchRequest<Item = CompleteRequest> {
@@ -127,13 +127,13 @@ impl CompleteBatchRequest<Result<CompleteRequest, ApiError>> {
     }
 }
 
-/// The answer to `complete_batch`.
+/// The response to `complete_batch`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(transform = with_next_jobs)]
 pub struct CompleteBatchResponse {
-    /// One answer for each item, in the same order.
+    /// One result for each item, in the same order.
     pub items: Vec<Item<SettleResponse>>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -143,7 +143,7 @@ pub struct CompleteBatchResponse {
 pub struct FailRequest {
     /// The job's id.
     pub work_id: JobId,
-    /// The token from the claim's answer.
+    /// The token from the claim's response.
     pub token: Token,
     /// The error. The queue keeps the first 16 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -203,7 +203,7 @@ impl FailRequest {
 pub struct ReleaseRequest {
     /// The job's id.
     pub work_id: JobId,
-    /// The token from the claim's answer.
+    /// The token from the claim's response.
     pub token: Token,
     /// How long the job waits until workers can claim it again. Default: 0.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -258,7 +258,7 @@ impl ReleaseRequest {
     }
 }
 
-/// The answer to `start`, `complete`, `fail`, `release` and `cancel`.
+/// The response to `start`, `complete`, `fail`, `release` and `cancel`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(transform = with_next_job)]
 pub struct SettleResponse {
@@ -279,7 +279,7 @@ pub struct SettleResponse {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -290,10 +290,10 @@ pub struct HeartbeatRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_id: Option<WorkerId>,
     /// The leases to extend. For a single lease, you can send its fields instead of the list. With an empty list, the
-    /// call only asks for news of the worker.
+    /// call only checks for changes that affect the worker.
     #[schemars(length(max = super::BATCH_ITEMS_MAX))]
     pub items: Vec<Beat>,
-    /// How long the call may wait for news: the worker loses a job, or should stop claiming jobs. Requires `node_id`.
+    /// How long the call may wait for a change: the worker loses a job, or should stop claiming jobs. Requires `node_id`.
     /// Default: 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("maximum" = WAIT_MS_MAX))]
@@ -305,7 +305,7 @@ pub struct HeartbeatRequest {
 pub struct Beat {
     /// The job's id.
     pub work_id: JobId,
-    /// The token from the claim's answer.
+    /// The token from the claim's response.
     pub token: Token,
     /// The lease's new duration from now on. A heartbeat never shortens a lease. Default: the duration from the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -351,7 +351,7 @@ impl Beat {
     }
 }
 
-/// The answer to `heartbeat`.
+/// The response to `heartbeat`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HeartbeatResponse {
     /// One result for each lease, in the same order.
@@ -361,7 +361,7 @@ pub struct HeartbeatResponse {
     /// With `wait_ms`: the jobs that the worker lost while the call waited, including jobs that weren't in `items`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Vec<Beaten>>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 

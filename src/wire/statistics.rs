@@ -13,7 +13,7 @@ use super::{
 };
 use crate::queue::{QueueName, Rev};
 
-/// The most queues in a query of rates.
+/// The maximum number of queues in a query of rates.
 const QUEUES_MAX: usize = 100;
 /// The most steps in a query.
 const STEPS_MAX: u64 = 400;
@@ -25,13 +25,13 @@ const KINDS: NonStringParameters =
 /// The query of `GET /rates`.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 pub struct RatesQuery {
-    /// The number of steps. The last step contains the present. Default: 60.
+    /// The number of steps. The last step includes the current time. Default: 60.
     #[schemars(range(min = 1, max = STEPS_MAX))]
     pub steps: u64,
     /// The length of a step, in ms. Multiples of 5 seconds reach back 10 minutes, of a minute an hour, and of 5 minutes a day.
     /// Default: a minute.
     pub step_ms: u64,
-    /// The queues whose rates the answer has in addition to the total; at most 100.
+    /// The queues whose rates to return in addition to the total; at most 100.
     pub queue: Vec<QueueName>,
 }
 
@@ -54,7 +54,7 @@ impl RatesQuery {
     }
 }
 
-/// The answer to `GET /rates`.
+/// The response to `GET /rates`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RatesResponse {
     /// The beginning of the first step, in ms since the Unix epoch.
@@ -65,11 +65,11 @@ pub struct RatesResponse {
     pub total: Rates,
     /// The rates of the queues that the query named.
     pub queues: BTreeMap<QueueName, Rates>,
-    /// When counting began, in ms since the Unix epoch. Nothing is known about earlier steps.
+    /// When counting began, in ms since the Unix epoch. There is no data for earlier steps.
     pub since_ms: u64,
-    /// Later times about which nothing is known.
+    /// Later intervals that have no data.
     pub gaps: Vec<CountingGap>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -82,7 +82,7 @@ pub struct Rates {
     pub completed: Vec<u32>,
     /// Attempts that failed or were lost, and are followed by another.
     pub retried: Vec<u32>,
-    /// Jobs that failed for good.
+    /// Jobs that failed permanently.
     pub failed: Vec<u32>,
     /// How long jobs waited for a worker after they were ready, over all steps; `null` if none was claimed.
     pub wait_ms: Option<Percentiles>,
@@ -90,16 +90,16 @@ pub struct Rates {
     pub run_ms: Option<Percentiles>,
 }
 
-/// Typical durations, in ms. They may be a fifth off.
+/// Typical durations, in ms. They are accurate to 20 %.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Percentiles {
     /// The median.
     pub p50: u64,
-    /// 95 % were no longer than this.
+    /// The 95th percentile.
     pub p95: u64,
 }
 
-/// A time whose jobs weren't counted: from a backup until it was restored.
+/// An interval in which jobs weren't counted: from a backup until it was restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CountingGap {
     /// The beginning, in ms since the Unix epoch.
@@ -122,7 +122,7 @@ pub enum UsageBy {
 }
 
 impl UsageBy {
-    /// The name in queries and answers.
+    /// The name in queries and responses.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Queue => "queue",
@@ -144,7 +144,7 @@ pub enum UsageStep {
 }
 
 impl UsageStep {
-    /// The name in queries and answers.
+    /// The name in queries and responses.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Hour => "hour",
@@ -161,7 +161,7 @@ impl UsageStep {
     }
 }
 
-/// The format of an answer about usage.
+/// The format of a usage response.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum UsageFormat {
@@ -179,14 +179,14 @@ pub struct UsageQuery {
     pub by: UsageBy,
     /// The length of a period. Default: `day`.
     pub step: UsageStep,
-    /// The number of periods. The last period contains the present. Default: 24 hours, or 30 days.
+    /// The number of periods. The last period includes the current time. Default: 24 hours, or 30 days.
     #[schemars(range(min = 1, max = STEPS_MAX))]
     pub steps: Option<u64>,
     /// Limits `periods`, and the lines of CSV, to this name.
     pub name: Option<String>,
-    /// The format of the answer. Default: `json`.
+    /// The format of the response. Default: `json`.
     pub format: UsageFormat,
-    /// Whether the answer includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
+    /// Whether the response includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
     /// `linearizable`.
     #[schemars(rename = "consistency", default)]
     pub freshness: Freshness,
@@ -217,7 +217,7 @@ impl UsageQuery {
     }
 }
 
-/// The answer to `GET /usage`.
+/// The response to `GET /usage`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UsageResponse {
     /// The attribute of jobs that names the rows.
@@ -234,11 +234,11 @@ pub struct UsageResponse {
     pub other: Usage,
     /// The usage in each period, the oldest first.
     pub periods: Vec<Usage>,
-    /// When counting began, in ms since the Unix epoch. Nothing is known about earlier times.
+    /// When counting began, in ms since the Unix epoch. There is no data for earlier times.
     pub since_ms: u64,
-    /// Later times about which nothing is known.
+    /// Later intervals that have no data.
     pub gaps: Vec<CountingGap>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -255,9 +255,9 @@ pub struct UsageRow {
 /// How much work was done. A job or an attempt counts in the period in which it ends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Usage {
-    /// Jobs that were completed or failed for good.
+    /// Jobs that were completed or failed permanently.
     pub jobs: u64,
-    /// Jobs that failed for good.
+    /// Jobs that failed permanently.
     pub failed: u64,
     /// How long workers held the jobs, in ms, including attempts that failed or were lost.
     pub run_ms: u64,

@@ -8,7 +8,7 @@ const BACKSLASH: u8 = b'\\';
 /// server accepts and stores them, but many parsers reject them: `jq` 1.6, Python's `utf-8` encoder and most typed
 /// parsers.
 ///
-/// This happens in answers, not in requests. A job's identity includes a hash of its payload's bytes. If requests
+/// This happens in responses, not in requests. A job's identity includes a hash of its payload's bytes. If requests
 /// changed these bytes, a repeated `add` wouldn't match a job that an older release has stored.
 pub fn readable(json: &str) -> Cow<'_, str> {
     if !json.contains("\\ud") && !json.contains("\\uD") {

@@ -13,7 +13,7 @@ use crate::queue::{QueuePattern, RequestId, Rev, Scope, TokenName};
 /// The shortest and the longest life of a token that expires, ms.
 const EXPIRES_IN_MS: std::ops::RangeInclusive<u64> = 1_000..=100 * 365 * 24 * 3_600_000;
 
-/// The most queues of a token. One name can stand for many.
+/// The maximum number of queues of a token. One name can stand for many.
 const QUEUES_MAX: usize = 100;
 
 /// `POST /tokens`.
@@ -29,20 +29,21 @@ pub struct CreateTokenRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("minimum" = EXPIRES_IN_MS.start(), "maximum" = EXPIRES_IN_MS.end()))]
     pub expires_in_ms: Option<u64>,
-    /// The queues whose jobs the token allows to add, claim, cancel and read; `*` stands for any characters. Default: all.
+    /// The queues whose jobs the token may add, claim, cancel and read; `*` stands for any characters. Default: all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = QUEUES_MAX), extend("examples" = [["mail*"]]))]
     pub queues: Vec<QueuePattern>,
-    /// The most requests each second at each server. Heartbeats and the ends of jobs without `then` are never refused. Default: no limit.
+    /// The maximum number of requests per second on each server. Heartbeats and calls that end a job without `then` are
+    /// never refused. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub requests_per_second: Option<u32>,
-    /// The most bytes each second at each server, in requests and answers. Default: no limit.
+    /// The maximum number of bytes per second on each server, in requests and responses. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub bytes_per_second: Option<u64>,
-    /// The secret: `q0_` and at least 32 random characters. Send your own to be able to retry the call. Default: the server
-    /// makes one.
+    /// The secret: `q0_` and at least 32 random characters. Send your own to be able to retry the call. Default: the
+    /// server generates one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", extend("examples" = ["q0_7d0c1f3b9a5e4826b1d07c3fe95a6248"]))]
     pub secret: Option<AccessToken>,
@@ -124,7 +125,7 @@ impl CloseRequest {
     }
 }
 
-/// The answer to `POST /cluster/close` and `POST /cluster/open`.
+/// The response to `POST /cluster/close` and `POST /cluster/open`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccessResponse {
     /// Whether every call now requires encryption and an access token.
@@ -132,11 +133,11 @@ pub struct AccessResponse {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `POST /tokens`.
+/// The response to `POST /tokens`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct CreateTokenResponse {
     /// `created`.
@@ -150,7 +151,7 @@ pub struct CreateTokenResponse {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -164,10 +165,10 @@ pub struct TokenInfo {
     /// The queues of the token; absent: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub queues: Vec<QueuePattern>,
-    /// The most requests each second at each server; absent: no limit.
+    /// The maximum number of requests per second on each server; absent: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests_per_second: Option<u32>,
-    /// The most bytes each second at each server; absent: no limit.
+    /// The maximum number of bytes per second on each server; absent: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
     /// When the token was created, in ms since the Unix epoch.
@@ -175,7 +176,8 @@ pub struct TokenInfo {
     /// When the token expires, in ms since the Unix epoch; `null` if never.
     #[serde(default)]
     pub expires_at_ms: Option<u64>,
-    /// When the token was last used, in ms since the Unix epoch; `null` if never. Uses in the hour after that aren't noted.
+    /// When the token was last used, in ms since the Unix epoch; `null` if never. Uses in the hour after that aren't
+    /// recorded.
     #[serde(default)]
     pub last_used_at_ms: Option<u64>,
     /// `true` if a client sent this `q1_` token unencrypted, so that others may know it; absent otherwise.
@@ -183,18 +185,18 @@ pub struct TokenInfo {
     pub exposed: bool,
 }
 
-/// The answer to `GET /tokens`.
+/// The response to `GET /tokens`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokensResponse {
     /// The access tokens, by name. Revoked and expired tokens are gone.
     pub tokens: Vec<TokenInfo>,
-    /// How many tokens the answer has.
+    /// The number of tokens in the response.
     pub count: usize,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `DELETE /tokens/{name}`.
+/// The response to `DELETE /tokens/{name}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevokeTokenResponse {
     /// `deleted`.
@@ -204,11 +206,11 @@ pub struct RevokeTokenResponse {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `GET /aws-key`.
+/// The response to `GET /aws-key`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AwsKeyResponse {
     /// The value for `AWS_ACCESS_KEY_ID`.

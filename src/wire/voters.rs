@@ -131,7 +131,7 @@ impl TransferRequest {
     }
 }
 
-/// The answer to a change of the voters.
+/// The response to a change of the voters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VoterResponse {
     /// `added`, `removed` or `replaced`. With status 202 the change continues: `checking`, `catching_up` or
@@ -148,21 +148,21 @@ pub struct VoterResponse {
     /// After `catching_up`: the log index that the new voter must reach.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target_index: Option<u64>,
-    /// Further information for people, such as what to do next.
+    /// A human-readable note, such as what to do next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }
 
-/// The answer to `POST /election/transfer` and `/election/start`.
+/// The response to `POST /election/transfer` and `/election/start`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TransferResponse {
     /// `transferred`.
     pub status: String,
-    /// The server that leads.
+    /// The leader's name.
     pub leader_id: String,
-    /// The Raft term, as the server that answers knows it.
+    /// The Raft term, as the responding server knows it.
     pub term: u64,
-    /// `true` if that server already led; absent otherwise.
+    /// `true` if that server was already the leader; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::queue::{JobId, JobState, QueueName, Rev};
 
-/// The answer to `GET /work/why/{work_id}` and `GET /queues/{name}/why`.
+/// The response to `GET /work/why/{work_id}` and `GET /queues/{name}/why`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WhyResponse {
     /// The job, or the next job of the queue. `null` if the queue has no unfinished jobs.
@@ -16,20 +16,20 @@ pub struct WhyResponse {
     pub state: Option<JobState>,
     /// Why the job isn't running. There is always at least one reason.
     pub reasons: Vec<Reason>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
 /// A reason why a job isn't running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Reason {
-    /// The reason, for programs.
+    /// A machine-readable reason.
     pub code: WhyCode,
-    /// If `code` is `other`: the reason, for programs. Now `share_max_leased`, `share_rate`, `share_paused`,
+    /// If `code` is `other`: a machine-readable reason. Currently `share_max_leased`, `share_rate`, `share_paused`,
     /// `dead_letter`, `signal`, `sleep` or `last_attempt`; newer servers may have more. Absent for all other reasons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subcode: Option<String>,
-    /// The reason in one line, for people.
+    /// A human-readable reason, in one line.
     pub text: String,
 }
 

@@ -33,37 +33,37 @@ pub struct Worker {
     /// The capacity in the worker's last claim, if any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub capacity: Capacity,
-    /// When the worker last got a job, sent a heartbeat or was drained, in ms since the Unix epoch. Exact to 10 s.
+    /// When the worker last got a job, sent a heartbeat or was drained, in ms since the Unix epoch. Accurate to 10 s.
     pub last_seen_at_ms: u64,
     /// How long ago that was, in ms. 0 while the worker waits for a job, or while gossip reports it alive.
     pub last_seen_ms_ago: u64,
 }
 
-/// The answer to `GET /workers`.
+/// The response to `GET /workers`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkersResponse {
     /// The workers, by name.
     pub workers: Vec<Worker>,
-    /// How many workers the answer has.
+    /// The number of workers in the response.
     pub count: usize,
     /// Send this as `after` to get the next page; `null` at the end.
     #[serde(default)]
     pub next: Option<WorkerId>,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `GET /workers/{node_id}`: the worker's fields and `rev`.
+/// The response to `GET /workers/{node_id}`: the worker's fields and `rev`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkerResponse {
     /// The worker.
     #[serde(flatten)]
     pub worker: Worker,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
-/// The answer to `drain` and `resume` of a worker.
+/// The response to `drain` and `resume` of a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkerOperated {
     /// `draining` or `resumed`.
@@ -73,7 +73,7 @@ pub struct WorkerOperated {
     /// `true` if an earlier call already did this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
-    /// The revision of this answer.
+    /// The revision of this response.
     pub rev: Rev,
 }
 
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_comes_back_from_its_answer() {
+    fn a_worker_round_trips_through_its_response() {
         let golden = r#"{"node_id":"w","labels":{"gpu":"a100"},"session":null,"draining":true,"held":2,"last_seen_at_ms":5,"last_seen_ms_ago":1,"rev":9}"#;
         let read: WorkerResponse = serde_json::from_str(golden).unwrap();
         assert_eq!(serde_json::to_string(&read).unwrap(), golden);

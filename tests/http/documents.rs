@@ -6,7 +6,7 @@ use quorate::wire::{Applied, Code};
 
 const HEAD: &str = "# Errors
 
-Every failed answer has a body like this:
+Every error response has a body like this:
 
 ```json
 {\"error\": \"`priority` must be an integer from 0 to 100.\", \"code\": \"invalid_argument\", \"retryable\": false,
@@ -15,18 +15,18 @@ Every failed answer has a body like this:
 
 | field | meaning |
 |---|---|
-| `error` | The error, for people. The text may change. |
-| `code` | The error, for programs. |
+| `error` | A human-readable error message. The text may change. |
+| `code` | A machine-readable error code. |
 | `retryable` | Whether a retry of the same request may succeed. It never does after a 409, although some HTTP clients retry each 409. The header `X-Should-Retry: false` stops many of them. |
 | `applied` | `no`: the request had no effect, and won't have one later. `unknown`: it may have had an effect. |
-| `details` | Further facts for programs: `field` names the wrong field, `index` the item of a batch, and `retry_after_ms` says when to retry. |
+| `details` | Machine-readable details: `field` names the invalid field, `index` the item of a batch, and `retry_after_ms` says when to retry. |
 
 | HTTP | code | retryable | applied | when |
 |---|---|---|---|---|
 ";
 
 #[test]
-fn the_page_of_errors_is_the_table() {
+fn the_errors_page_matches_the_table_of_codes() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/errors.md");
     let page = page();
     if std::env::var_os("UPDATE").is_some() {

@@ -1,4 +1,4 @@
-//! The `OpenAPI` document matches the server: the committed copy is current, all routes are documented and answer, and
+//! The `OpenAPI` document matches the server: the committed copy is current, all routes are documented and respond, and
 //! the schemas of requests match the parsers.
 
 use std::{collections::BTreeSet, fs, path::Path};
@@ -115,7 +115,7 @@ fn operations(document: &Value) -> Vec<(String, &Value)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_committed_document_is_what_the_server_answers() {
+async fn the_committed_document_is_what_the_server_returns() {
     let site = TestNode::start().await;
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/openapi.json");
     let served = serde_json::to_string_pretty(&document(&site).await).unwrap() + "\n";
@@ -142,7 +142,7 @@ async fn every_route_of_the_contract_is_in_the_document() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_documented_route_answers() {
+async fn every_documented_route_responds() {
     let site = TestNode::start().await;
     let document = document(&site).await;
     for (call, _) in operations(&document) {

@@ -90,7 +90,7 @@ impl<'document> Reference<'document> {
     fn described(&mut self, call: &str, before: &str) -> String {
         let (verb, path) = call.split_once(' ').unwrap();
         let operation = &self.document["paths"][path][verb.to_lowercase()];
-        let (request, response) = before.split_once("**Answer**").unwrap_or((before, before));
+        let (request, response) = before.split_once("**Response**").unwrap_or((before, before));
         let [request, response] = [request, response]
             .map(|rows| rows.lines().filter_map(|row| row.split('`').nth(1)).collect::<Vec<_>>());
         let mut text = format!("{}\n", operation["summary"].as_str().unwrap());
@@ -112,9 +112,9 @@ impl<'document> Reference<'document> {
         for (media_type, content) in success["content"].as_object().unwrap() {
             if content["schema"].is_object() {
                 let fields = fields_of_type(&content["schema"], self.document);
-                self.table(call, "Answer", fields, false, &response, &mut text);
+                self.table(call, "Response", fields, false, &response, &mut text);
             } else if path != "/openapi.json" {
-                write!(text, "\nAnswer: `{media_type}`.\n").unwrap();
+                write!(text, "\nResponse: `{media_type}`.\n").unwrap();
             }
         }
         text
@@ -149,7 +149,7 @@ impl<'document> Reference<'document> {
             own.retain(|row| !earlier.contains(row));
             let missing = earlier.iter().filter(|row| !rows.contains(row));
             let missing: Vec<_> = missing.map(|row| format!("`{}`", name_in(row))).collect();
-            let place = if other == call {
+            let link = if other == call {
                 "as above".to_owned()
             } else {
                 format!("as in [`{other}`](#{})", anchor(other))
@@ -160,7 +160,7 @@ impl<'document> Reference<'document> {
                 format!(" without {}", missing.join(", "))
             };
             let and = if own.is_empty() { "." } else { ", and:" };
-            write!(text, "\n**{title}**: {place}{without}{and}\n").unwrap();
+            write!(text, "\n**{title}**: {link}{without}{and}\n").unwrap();
         } else {
             write!(text, "\n**{title}**\n").unwrap();
         }

@@ -19,10 +19,10 @@ use crate::{
 const ACCESS_TOKEN: &str = "AccessToken";
 /// The headers that every response has.
 const RESPONSE_HEADERS: [(&str, &str); 5] = [
-    ("X-Queue-Node", "The node that answered."),
+    ("X-Queue-Node", "The node that responded."),
     ("X-Queue-Leader", "The leader's name; empty if the node knows no leader."),
-    ("X-Queue-Rev", "The revision of the answer."),
-    ("X-Queue-Consistency", "`linearizable` or `stale`; only in successful JSON answers."),
+    ("X-Queue-Rev", "The revision of the response."),
+    ("X-Queue-Consistency", "`linearizable` or `stale`; only in successful JSON responses."),
     ("X-Request-Id", "The id that the request had, or a new id."),
 ];
 
@@ -182,7 +182,7 @@ fn request_headers() -> Value {
         },
         "RequestId": {
             "name": "X-Request-Id", "in": "header",
-            "description": "An id that the answer repeats: 1 to 128 visible ASCII characters.",
+            "description": "An id that the response echoes: 1 to 128 visible ASCII characters.",
             "schema": { "type": "string", "minLength": 1, "maxLength": 128 },
         },
         "IdempotencyKey": {

@@ -284,14 +284,14 @@ fn leases() -> Vec<Route> {
     vec![
         Route::new(Method::POST, "/work/claim", CLAIM, claims::claim)
             .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
-            .with_summary("Gives a worker the next ready job. Can wait for one.")
+            .with_summary("Gives a worker the next ready job. Supports long polling.")
             .query::<ClaimRequest>(CLAIM_QUERY)
             .may_take::<ClaimRequest>()
             .takes_idempotency_key()
             .returns::<ClaimResponse>(),
         Route::new(Method::POST, "/work/claim_batch", CLAIM, claims::claim_batch)
             .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
-            .with_summary("Gives a worker up to `max` ready jobs. Can wait for one.")
+            .with_summary("Gives a worker up to `max` ready jobs. Supports long polling.")
             .query::<ClaimRequest>(&[CLAIM_QUERY, &["max"]].concat())
             .may_take::<ClaimRequest>()
             .takes_idempotency_key()
@@ -304,7 +304,7 @@ fn leases() -> Vec<Route> {
         Route::new(Method::POST, "/work/heartbeat", CLAIM, settle::heartbeat)
             .fails(&[Code::PayloadTooLarge, Code::TooManyWaiters])
             .with_summary(
-                "Extends a worker's leases, and reports cancelled jobs. Can wait for news.",
+                "Extends a worker's leases, and reports cancelled jobs. Can wait for a change.",
             )
             .takes::<HeartbeatRequest>()
             .returns::<HeartbeatResponse>(),
@@ -553,18 +553,18 @@ fn workers() -> Vec<Route> {
 fn node() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/health", EVERYONE, cluster::health)
-            .with_summary("Answers 200 while the process runs.")
+            .with_summary("Returns 200 while the process runs.")
             .returns::<Health>(),
         Route::new(Method::GET, "/ready", EVERYONE, cluster::ready)
             .fails(&[Code::NotReady, Code::ShuttingDown])
-            .with_summary("Answers 200 if the server knows a leader and has caught up.")
+            .with_summary("Returns 200 if the server knows a leader and has caught up.")
             .returns::<Ready>(),
         Route::new(Method::GET, "/ca", EVERYONE, ca::ca)
             .fails(&[Code::NotFound])
-            .with_summary("Answers the certificates of the cluster's authorities as PEM, for clients without a pinned token.")
+            .with_summary("Returns the certificates of the cluster's authorities as PEM, for clients without a pinned token.")
             .returns_media(ca::PEM),
         Route::new(Method::GET, "/status", READ, cluster::status)
-            .with_summary("Shows the server, its cluster, the number of jobs, and everything that is wrong.")
+            .with_summary("Shows the server, its cluster, the number of jobs, and all current problems.")
             .query::<StatusQuery>(&["queues"])
             .returns::<NodeStatus>(),
         Route::new(Method::GET, "/election/status", READ, cluster::election)
@@ -583,11 +583,11 @@ fn node() -> Vec<Route> {
             .returns::<PeersResponse>(),
         Route::new(Method::GET, "/gossip/keys", CLAIM, peers::gossip_keys)
             .fails(&[Code::Forbidden])
-            .with_summary("Answers the keys of the gossip to workers that take part in it.")
+            .with_summary("Returns the gossip keys, for workers that take part in gossip.")
             .returns::<GossipKeysResponse>(),
         Route::new(Method::GET, "/aws-key", ANY, tokens::aws_key)
             .fails(&[Code::Forbidden])
-            .with_summary("Answers the AWS access key of the caller's own token, for programs that use SQS.")
+            .with_summary("Returns the AWS access key of the caller's own token, for programs that use SQS.")
             .returns::<AwsKeyResponse>(),
         Route::new(Method::GET, "/events", READ, events::events)
             .fails(&[Code::TooManyWaiters])
@@ -595,19 +595,19 @@ fn node() -> Vec<Route> {
             .query::<EventsQuery>(EVENTS_QUERY)
             .streams::<Event>(),
         Route::new(Method::GET, "/metrics", READ, metrics::metrics)
-            .with_summary("Answers the server's metrics as OpenMetrics text, which Prometheus reads.")
+            .with_summary("Returns the server's metrics as OpenMetrics text, which Prometheus reads.")
             .returns_media(metrics::OPEN_METRICS),
         Route::new(Method::GET, "/openapi.json", READ, openapi::openapi)
-            .with_summary("Answers this API as an OpenAPI document.")
+            .with_summary("Returns this API as an OpenAPI document.")
             .returns_media("application/json"),
         Route::new(Method::GET, "/", EVERYONE, dashboard::page)
-            .with_summary("Answers the dashboard, a web page.")
+            .with_summary("Returns the dashboard, a web page.")
             .returns_media(dashboard::HTML),
         Route::new(Method::GET, "/dashboard.css", EVERYONE, dashboard::style)
-            .with_summary("Answers the dashboard's style sheet.")
+            .with_summary("Returns the dashboard's style sheet.")
             .returns_media(dashboard::CSS),
         Route::new(Method::GET, "/dashboard.js", EVERYONE, dashboard::script)
-            .with_summary("Answers the dashboard's script.")
+            .with_summary("Returns the dashboard's script.")
             .returns_media(dashboard::JAVASCRIPT),
     ]
 }
@@ -630,14 +630,14 @@ fn changes() -> Vec<Route> {
                 .audits(&["node_id", "peer_addr"])
                 .fails(&[Code::WrongState, Code::OutcomeUnknown])
                 .takes::<RemoveVoterRequest>(),
-            "Removes a voter. A leader hands over first.",
+            "Removes a voter. A leader transfers its leadership first.",
         ),
         change(
             Route::new(Method::POST, "/cluster/replace", ADMIN, voters::replace)
                 .audits(&["node_id", "peer_addr"])
                 .fails(&[Code::NotFound, Code::WrongState, Code::OutcomeUnknown])
                 .takes::<VoterRequest>(),
-            "Replaces a voter that doesn't answer with a new server.",
+            "Replaces a voter that doesn't respond with a new server.",
         ),
         Route::new(Method::POST, "/cluster/close", ADMIN, closing::close)
             .fails(&[Code::WrongState, Code::IdConflict])
@@ -676,7 +676,9 @@ fn tokens() -> Vec<Route> {
         Route::new(Method::POST, "/tokens", ADMIN, tokens::create)
             .audits(&["name", "scopes", "expires_in_ms"])
             .fails(&[Code::IdConflict])
-            .with_summary("Creates an access token, and answers its secret this once.")
+            .with_summary(
+                "Creates an access token, and returns its secret, which no other call shows.",
+            )
             .takes::<CreateTokenRequest>()
             .takes_idempotency_key()
             .returns::<CreateTokenResponse>()
@@ -705,7 +707,7 @@ fn admin() -> Vec<Route> {
             .returns::<AuditResponse>(),
         Route::new(Method::POST, "/admin/shutdown", ADMIN, admin::shutdown)
             .audits(&[])
-            .with_summary("Stops this server after the answer, as SIGTERM does.")
+            .with_summary("Stops this server after it responds, as SIGTERM does.")
             .returns::<ShutdownResponse>()
             .with_statuses(&[202]),
         Route::new(Method::GET, "/admin/config", ADMIN, admin::config)
@@ -770,7 +772,7 @@ impl Router {
         Self(router)
     }
 
-    /// Finds a request's route, or answers that there is none. `HEAD` uses the route of `GET`.
+    /// Finds a request's route, or returns an error if there is none. `HEAD` uses the route of `GET`.
     pub(crate) fn find(
         &self,
         method: &Method,

@@ -32,13 +32,13 @@ schemas! {
     JobId { "type": "string", "pattern": "^[A-Za-z0-9._:-]{1,128}$" }
     /// A queue's name.
     QueueName { "type": "string", "pattern": "^[A-Za-z0-9._-]{1,128}$" }
-    /// A job's kind.
+    /// A job's type.
     WorkType { "type": "string", "pattern": "^[A-Za-z0-9._-]{1,64}$" }
     /// A worker's name.
     WorkerId { "type": "string", "pattern": "^[A-Za-z0-9._:-]{1,128}$" }
     /// The name of a group of jobs, of which at most one is leased at a time.
     GroupName { "type": "string", "minLength": 1, "maxLength": 4096, "pattern": "^[^\\x00-\\x1f\\x7f]+$" }
-    /// Whose job it is: a user, a tenant, a campaign.
+    /// A tenant key: the user, tenant or campaign that a job belongs to.
     ShareName { "type": "string", "minLength": 1, "maxLength": 4096, "pattern": "^[^\\x00-\\x1f\\x7f]+$" }
     /// The name of a job's step, sleep or signal.
     StepName { "type": "string", "minLength": 1, "maxLength": 256, "pattern": "^[^\\x00-\\x1f\\x7f]+$" }
@@ -53,13 +53,13 @@ schemas! {
         "type": "string",
         "enum": ["read", "add", "claim", "manage", "work", "admin"],
     }
-    /// What makes a call safe to repeat.
+    /// An idempotency key, which makes a call safe to retry.
     RequestId { "type": "string", "pattern": "^[A-Za-z0-9._:-]{1,128}$" }
     /// The revision of the queue's state: raised by one at each change, each grant and each expiry.
     Rev { "type": "integer", "minimum": 0, "maximum": 9_007_199_254_740_991_u64 }
     /// A fencing token: the revision of its grant. It strictly grows and is never reused.
     Token { "type": "integer", "minimum": 0, "maximum": 9_007_199_254_740_991_u64 }
-    /// Where a job is in its life; the last four are terminal.
+    /// A job's state. The last four states are terminal.
     JobState {
         "type": "string",
         "enum": ["scheduled", "blocked", "pending", "claimed", "running", "completed", "failed",

@@ -64,7 +64,7 @@ fn a_claim_lists_at_most_a_hundred_queues_and_a_hundred_kinds() {
 }
 
 #[test]
-fn answers_have_the_contracts_shape() {
+fn responses_have_the_contracts_shape() {
     let golden = r#"{"status":"claimed","work":{"work_id":"j","queue":"q","work_type":"t","payload":{ "a":1 },"priority":50,"attempt":1,"max_attempts":3,"token":4712,"lease_ms":30000,"lease_expires_in_ms":29998,"added_at_ms":1,"tags":{}},"rev":4712}"#;
     let read: ClaimResponse = serde_json::from_str(golden).unwrap();
     assert!(matches!(read.work, Some(Work::Granted(_))));

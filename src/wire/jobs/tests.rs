@@ -134,7 +134,7 @@ fn a_batch_has_at_most_a_thousand_items() {
 }
 
 #[test]
-fn answers_have_the_contracts_shape() {
+fn responses_have_the_contracts_shape() {
     let response = AddResponse {
         status: Done::Added,
         work_id: JobId::parse("j1").unwrap(),

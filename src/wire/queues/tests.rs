@@ -70,7 +70,7 @@ fn a_list_of_names_is_bounded() {
 }
 
 #[test]
-fn a_queue_comes_back_from_its_answer() {
+fn a_queue_round_trips_through_its_response() {
     let golden = r#"{"status":"created","queue":"q","paused":false,"max_jobs":10,"max_bytes":null,"default_lease_ms":null,"max_attempts":null,"max_leased":null,"rate_per_second":null,"jobs":3,"bytes":6,"leased":1,"by_status":{"pending":2,"claimed":1},"oldest_pending_ms":7,"rev":9}"#;
     let read: SetQueueResponse = serde_json::from_str(golden).unwrap();
     assert_eq!(serde_json::to_string(&read).unwrap(), golden);

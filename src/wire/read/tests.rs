@@ -22,7 +22,7 @@ fn a_read_that_never_waits_takes_no_waiting_time() {
 }
 
 #[test]
-fn a_job_comes_back_from_its_answer() {
+fn a_job_round_trips_through_its_response() {
     let golden = r#"{"work_id":"j","state":"running","queue":"q","work_type":"t","payload":{ "a":1 },"priority":50,"attempt":1,"max_attempts":3,"attempts":[{"attempt":1,"token":5,"node_id":"w","claimed_at_ms":2}],"token":5,"node_id":"w","lease_expires_in_ms":10,"added_at_ms":1,"tags":{},"rev":6}"#;
     let read: GetResponse = serde_json::from_str(golden).unwrap();
     assert_eq!(serde_json::to_string(&read).unwrap(), golden);

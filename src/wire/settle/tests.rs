@@ -115,7 +115,7 @@ fn one_bad_item_of_complete_batch_stands_alone() {
 }
 
 #[test]
-fn answers_have_the_contracts_shape() {
+fn responses_have_the_contracts_shape() {
     let work_id = JobId::parse("j").unwrap();
     let first = SettleResponse {
         last_attempt: false,
