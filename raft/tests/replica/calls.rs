@@ -59,10 +59,10 @@ async fn the_handlers_future_is_dropped_when_its_deadline_passes() {
     eventually("no handler is alive", || nodes[1].calls.load(Ordering::SeqCst) == 0).await;
 }
 
-// Situation: a peer has sent a request, and then connects again. Claim: its earlier request is dropped. (Once, a claim
-// that the network had delayed for seconds was granted a job after its caller had been told that there was none.)
+// When a peer reconnects, its earlier request is dropped. Otherwise a claim that the network has delayed could be
+// granted a job after its caller was told that there was none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_newer_connection_of_a_peer_ends_what_it_asked_over_the_one_before() {
+async fn reconnecting_cancels_the_requests_of_the_previous_connection() {
     let nodes = steady_three().await;
     let (caller, peer) = (nodes[0].replica().clone(), nodes[1].peer());
     let time_limit = Duration::from_mins(1);

@@ -32,7 +32,7 @@ fn others(at: usize) -> [usize; 2] {
     [(at + 1) % 3, (at + 2) % 3]
 }
 
-// The scenario of issue 3, a killed leader, in one process: its port refuses connections.
+// Simulates a killed leader in one process: its port refuses connections.
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_port_refuses_is_replaced_at_once() {
     let mut wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
