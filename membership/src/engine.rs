@@ -355,8 +355,8 @@ impl Engine {
             return;
         }
         let count = self.foca.num_members();
-        let place = self.rng.random_range(0..count.max(1));
-        let member = self.foca.iter_members().nth(place).map(|member| member.id().clone());
+        let index = self.rng.random_range(0..count.max(1));
+        let member = self.foca.iter_members().nth(index).map(|member| member.id().clone());
         if let Some(member) = member
             && let Err(error) = self.foca.announce(member, &mut self.effects)
         {
@@ -537,8 +537,8 @@ impl Engine {
     }
 
     fn on_heard(&mut self, identity: &Identity, now: ClockReading) {
-        if let Some(place) = self.suspects.iter().position(|suspect| suspect == identity) {
-            let suspect = self.suspects.swap_remove(place);
+        if let Some(index) = self.suspects.iter().position(|suspect| suspect == identity) {
+            let suspect = self.suspects.swap_remove(index);
             self.look_at(suspect, now);
         }
     }

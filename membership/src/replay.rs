@@ -71,7 +71,7 @@ impl SenderWindow {
         if number > self.latest {
             return true;
         }
-        let (word, bit) = place(number);
+        let (word, bit) = word_and_bit(number);
         self.latest - number < span() && self.bits[word] & bit == 0
     }
 
@@ -79,7 +79,7 @@ impl SenderWindow {
         if number > self.latest {
             // Clear the bits of the numbers that leave the window, because the new numbers reuse them.
             for slid in 1..=(number - self.latest).min(span()) {
-                let (word, bit) = place(self.latest.wrapping_add(slid));
+                let (word, bit) = word_and_bit(self.latest.wrapping_add(slid));
                 self.bits[word] &= !bit;
             }
             if number - self.latest >= span() {
@@ -87,7 +87,7 @@ impl SenderWindow {
             }
             self.latest = number;
         }
-        let (word, bit) = place(number);
+        let (word, bit) = word_and_bit(number);
         self.bits[word] |= bit;
     }
 }
@@ -96,9 +96,9 @@ fn span() -> u64 {
     64 * WORDS as u64
 }
 
-fn place(number: u64) -> (usize, u64) {
-    let place = usize::try_from(number % span()).expect("below 1024");
-    (place / 64, 1 << (place % 64))
+fn word_and_bit(number: u64) -> (usize, u64) {
+    let index = usize::try_from(number % span()).expect("below 1024");
+    (index / 64, 1 << (index % 64))
 }
 
 #[cfg(test)]

@@ -76,8 +76,8 @@ impl AnnounceSchedule {
         }
         self.due_us = now_us + COMPANY_EVERY_US;
         self.turn = self.turn.wrapping_add(1);
-        let place = self.turn.checked_rem(unseen.len());
-        place.map(|place| unseen[place]).into_iter().collect()
+        let index = self.turn.checked_rem(unseen.len());
+        index.map(|index| unseen[index]).into_iter().collect()
     }
 
     fn hurry(&mut self, now_us: u64) {

@@ -26,8 +26,8 @@ impl Histogram {
     /// Records a duration.
     pub fn note(&self, took: Duration) {
         let is_in = |bound_ms: &u64| took <= Duration::from_millis(*bound_ms);
-        let place = self.bounds_ms.iter().position(is_in).unwrap_or(BOUNDS);
-        self.counts[place].fetch_add(1, Ordering::Relaxed);
+        let index = self.bounds_ms.iter().position(is_in).unwrap_or(BOUNDS);
+        self.counts[index].fetch_add(1, Ordering::Relaxed);
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.sum_us.fetch_add(took_us, Ordering::Relaxed);
     }
@@ -36,7 +36,7 @@ impl Histogram {
     pub fn timings(&self) -> HistogramSnapshot {
         HistogramSnapshot {
             bounds_ms: self.bounds_ms,
-            counts: array::from_fn(|place| self.counts[place].load(Ordering::Relaxed)),
+            counts: array::from_fn(|index| self.counts[index].load(Ordering::Relaxed)),
             sum: Duration::from_micros(self.sum_us.load(Ordering::Relaxed)),
         }
     }
@@ -72,7 +72,7 @@ impl HistogramSnapshot {
     /// How many durations were certainly longer than `ms`, one of the bounds.
     pub fn above(&self, ms: u64) -> u64 {
         let buckets = self.counts.iter().enumerate();
-        let longer = buckets.filter(|(place, _)| *place > 0 && self.bounds_ms[place - 1] >= ms);
+        let longer = buckets.filter(|(index, _)| *index > 0 && self.bounds_ms[index - 1] >= ms);
         longer.map(|(_, count)| count).sum()
     }
 }

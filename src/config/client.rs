@@ -166,7 +166,7 @@ mod tests {
         let config =
             resolve(&[("addr", "n1:1, http://n2:2/, https://proxy/queue/".into())], &[]).unwrap();
         assert_eq!(config.addresses, ["http://n1:1", "http://n2:2", "https://proxy/queue"]);
-        for (given, complaint) in [
+        for (given, expected) in [
             ("", "must name at least one server"),
             ("https://a:1/queue?x", "has an invalid path"),
             ("a:1/queue", "is not `host:port`"),
@@ -175,7 +175,7 @@ mod tests {
             ("http://a b:1", "is not `host:port`"),
         ] {
             let error = resolve(&[("addr", given.into())], &[]).unwrap_err().to_string();
-            assert!(error.starts_with("addr: ") && error.contains(complaint), "{error}");
+            assert!(error.starts_with("addr: ") && error.contains(expected), "{error}");
         }
     }
 

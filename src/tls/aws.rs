@@ -150,10 +150,10 @@ impl<'header> AwsAuthorizationHeader<'header> {
         canonical.update(format!("POST\n{}\n\n", request.path));
         for name in self.headers() {
             canonical.update(name);
-            for (place, value) in values(name).enumerate() {
-                canonical.update(if place == 0 { ":" } else { "," });
-                for (place, word) in value.split_ascii_whitespace().enumerate() {
-                    canonical.update(if place == 0 { "" } else { " " });
+            for (index, value) in values(name).enumerate() {
+                canonical.update(if index == 0 { ":" } else { "," });
+                for (index, word) in value.split_ascii_whitespace().enumerate() {
+                    canonical.update(if index == 0 { "" } else { " " });
                     canonical.update(word);
                 }
             }

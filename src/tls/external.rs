@@ -191,9 +191,9 @@ fn contains(bytes: &[u8], part: &[u8]) -> bool {
 
 /// Reads the dates of a certificate of version 3 (RFC 5280 §4.1): the fifth field of its signed part.
 fn validity(certificate: &CertificateDer<'_>) -> Option<(u64, u64)> {
-    let field = |der: &[u8], place: usize| {
+    let field = |der: &[u8], index: usize| {
         let fields = yasna::parse_der(der, |all| all.collect_sequence_of(unparsed));
-        fields.ok()?.into_iter().nth(place)
+        fields.ok()?.into_iter().nth(index)
     };
     let validity = field(&field(certificate, 0)?, 4)?;
     let dates = yasna::parse_der(&validity, |both| both.collect_sequence_of(date_ms)).ok()?;

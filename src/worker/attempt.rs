@@ -303,12 +303,12 @@ impl AttemptContext {
         arguments: &[OsString],
     ) -> HostHealthVerdict {
         let both = Arc::clone(&streams.both);
-        let (found, output, complaint) = streams.end().await;
+        let (found, output, stderr) = streams.end().await;
         let log = both.lock().expect("nothing panics while it is locked").end();
-        let [output, complaint, log] =
-            [output, complaint, log].map(|text| self.options.secrets.masked(&text));
+        let [output, stderr, log] =
+            [output, stderr, log].map(|text| self.options.secrets.masked(&text));
         let payload = self.work.payload.get();
-        let local_failure = LocalFailure::of_end(status, &complaint, arguments, payload);
+        let local_failure = LocalFailure::of_end(status, &stderr, arguments, payload);
         if let Some(local_failure) = local_failure
             && self.record.may_be_local(&self.work.work_id)
         {
@@ -316,11 +316,11 @@ impl AttemptContext {
         }
         self.record.note_work();
         // The error has only stderr, or else stdout.
-        if !(status.success() || output.is_empty() || complaint.is_empty()) {
+        if !(status.success() || output.is_empty() || stderr.is_empty()) {
             let remark = Diagnostics::of_log(&log);
             drop(timeout(OUTPUT_TIMEOUT, remark.leave(&self.client, &self.work)).await);
         }
-        self.settle_and_claim(Settlement::of(status, found, [&output, &complaint, &log])).await
+        self.settle_and_claim(Settlement::of(status, found, [&output, &stderr, &log])).await
     }
 
     /// Reports the outcome of work that was done, and claims the worker's next job if the worker allows that.
@@ -440,9 +440,9 @@ impl StdioTasks {
         let Self { feed, stdout, stderr, .. } = self;
         feed.abort();
         let printed = stdout.taken(|it| (it.inspector.found(), it.inspector.tail.end()));
-        let ((found, output), complaint) =
+        let ((found, output), stderr) =
             tokio::join!(printed, stderr.taken(|it| it.inspector.end()));
-        (found, output, complaint)
+        (found, output, stderr)
     }
 }
 

@@ -4,20 +4,20 @@
 /// The number of characters of an error that decide its group (`queue::errors`).
 const GROUPED_BY: usize = 300;
 
-/// The error of a command whose end is described by `ended`, and whose last output was `complaint`.
-pub(super) fn error(ended: &str, complaint: &str) -> String {
-    let said = gist(complaint);
-    match complaint {
+/// The error of a command whose end is described by `ended`, and whose last output was `output`.
+pub(super) fn error(ended: &str, output: &str) -> String {
+    let said = gist(output);
+    match output {
         "" => ended.to_owned(),
-        _ if said == complaint => format!("{said}\n{ended}"),
+        _ if said == output => format!("{said}\n{ended}"),
         // Pads with spaces, so that the rest of the output doesn't put equal errors into different groups.
-        _ => format!("{:<GROUPED_BY$}\n{complaint}", format!("{said}\n{ended}")),
+        _ => format!("{:<GROUPED_BY$}\n{output}", format!("{said}\n{ended}")),
     }
 }
 
 /// The line that says what went wrong: the exception's line if there is a stack trace, else the last line.
-fn gist(complaint: &str) -> &str {
-    let lines: Vec<&str> = complaint.lines().filter(|line| !line.trim().is_empty()).collect();
+fn gist(output: &str) -> &str {
+    let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
     let is_indented = |line: &str| line.starts_with([' ', '\t']);
     let after_last = |is_head: &dyn Fn(&str) -> bool| {
         let head = lines.iter().rposition(|line| is_head(line))?;
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn the_line_that_says_what_went_wrong_comes_first() {
-        for (complaint, said) in [
+        for (output, said) in [
             ("no disk", "no disk"),
             ("reading a.txt\nno disk", "no disk"),
             (
@@ -66,8 +66,8 @@ mod tests {
                 "panic: no disk",
             ),
         ] {
-            assert_eq!(gist(complaint), said);
-            assert!(error("it ended", complaint).starts_with(&format!("{said}\nit ended")));
+            assert_eq!(gist(output), said);
+            assert!(error("it ended", output).starts_with(&format!("{said}\nit ended")));
         }
         assert_eq!(error("it ended", ""), "it ended");
     }
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn what_else_was_printed_does_not_decide_the_group_of_an_error() {
         let beginning =
-            |complaint| error("it ended", complaint).chars().take(GROUPED_BY).collect::<String>();
+            |output| error("it ended", output).chars().take(GROUPED_BY).collect::<String>();
         assert_eq!(beginning("mail to ann\nno disk"), beginning("mail to bob\nno disk"));
         assert!(error("it ended", "mail to ann\nno disk").ends_with("\nmail to ann\nno disk"));
     }

@@ -42,7 +42,7 @@ impl LocalFailure {
     /// Decides from a command's exit and output whether the failure was local.
     pub(super) fn of_end(
         status: ExitStatus,
-        complaint: &str,
+        stderr: &str,
         arguments: &[OsString],
         payload: &str,
     ) -> Option<Self> {
@@ -55,7 +55,7 @@ impl LocalFailure {
         if !matches!(code, NOT_FOUND | NOT_EXECUTABLE) {
             return None;
         }
-        let (line, name) = complaint.lines().rev().find_map(|line| Some((line, named(line)?)))?;
+        let (line, name) = stderr.lines().rev().find_map(|line| Some((line, named(line)?)))?;
         let is_of_command =
             || arguments.iter().any(|argument| argument.to_string_lossy().contains(name));
         if payload.contains(name) && !is_of_command() {
@@ -114,29 +114,26 @@ mod tests {
 
     use super::*;
 
-    fn end(code: i32, complaint: &str, payload: &str) -> Option<LocalFailure> {
+    fn end(code: i32, stderr: &str, payload: &str) -> Option<LocalFailure> {
         let arguments = ["-c", "convert \"$1\""].map(OsString::from);
-        LocalFailure::of_end(ExitStatus::from_raw(code << 8), complaint, &arguments, payload)
+        LocalFailure::of_end(ExitStatus::from_raw(code << 8), stderr, &arguments, payload)
     }
 
     #[test]
     fn a_missing_program_is_a_local_failure_unless_the_job_has_named_it() {
-        for complaint in [
+        for stderr in [
             "sh: 1: convert: not found",
             "bash: line 1: convert: command not found",
             "zsh:1: command not found: convert",
             "env: ‘convert’: No such file or directory\nenv: use -[v]S to pass options in shebang lines",
             "timeout: failed to run command ‘convert’: No such file or directory",
         ] {
-            let found = end(127, complaint, "{\"n\":1}").expect(complaint);
+            let found = end(127, stderr, "{\"n\":1}").expect(stderr);
             assert!(found.is_not_found() && found.to_string().contains("convert"), "{found}");
-            assert!(
-                end(127, complaint, "{\"action\":\"convert\"}").is_some(),
-                "the command says it"
-            );
-            let other = complaint.replace("convert", "mogrify");
+            assert!(end(127, stderr, "{\"action\":\"convert\"}").is_some(), "the command says it");
+            let other = stderr.replace("convert", "mogrify");
             assert!(end(127, &other, "{\"n\":1}").is_some());
-            assert_eq!(end(127, &other, "{\"action\":\"mogrify -x\"}"), None, "{complaint}");
+            assert_eq!(end(127, &other, "{\"action\":\"mogrify -x\"}"), None, "{stderr}");
         }
         assert!(!end(126, "sh: 1: ./x: Permission denied", "1").unwrap().is_not_found());
     }

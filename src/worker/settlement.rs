@@ -69,21 +69,21 @@ impl Settlement {
     pub(super) fn of(
         status: ExitStatus,
         found: ScanResult,
-        [output, complaint, log]: [&str; 3],
+        [output, stderr, log]: [&str; 3],
     ) -> Self {
         let ScanResult { result, problem: note } = found;
         if status.success() {
             let mut remark = Diagnostics { note, ..Diagnostics::default() };
             if result.is_none() {
                 end_of(output, OUTPUT_BYTES_MAX).clone_into(&mut remark.output);
-                let is_more = !complaint.is_empty();
+                let is_more = !stderr.is_empty();
                 end_of(if is_more { log } else { "" }, LOG_BYTES_MAX).clone_into(&mut remark.log);
             }
             return Self::Complete { result, remark };
         }
         // Many programs print their errors to stdout.
-        let complaint = if complaint.is_empty() { output } else { complaint };
-        Self::fail(error_text::error(&format!("the command ended with {status}"), complaint))
+        let tail = if stderr.is_empty() { output } else { stderr };
+        Self::fail(error_text::error(&format!("the command ended with {status}"), tail))
     }
 
     /// Fails the attempt, with the job's own backoff.
@@ -304,12 +304,8 @@ mod tests {
     use super::*;
     use crate::wire::ApiError;
 
-    fn ended(code: i32, output: &str, complaint: &str) -> Settlement {
-        Settlement::of(
-            ExitStatus::from_raw(code << 8),
-            ScanResult::default(),
-            [output, complaint, ""],
-        )
+    fn ended(code: i32, output: &str, stderr: &str) -> Settlement {
+        Settlement::of(ExitStatus::from_raw(code << 8), ScanResult::default(), [output, stderr, ""])
     }
 
     #[test]

@@ -16,12 +16,12 @@ fn a_server_that_wants_access_tokens_is_used_with_one() {
     let server = Server::spawn(&user, port, &words);
     user.set("QUEUE_ADDR", &server.address);
     assert!(until(TIMEOUT, || user.queue(&["leader"]).code == Some(6)), "it asks for a token");
-    assert!(user.queue(&["add"]).complaint(6).contains("access token"));
+    assert!(user.queue(&["add"]).stderr(6).contains("access token"));
 
     user.set("QUEUE_ACCESS_TOKEN_FILE", &token);
     assert!(until(TIMEOUT, || user.queue(&["leader"]).code == Some(0)));
     user.queue(&["add", "--id", "j"]).with_code(0);
-    assert!(user.queue(&["purge", "default"]).complaint(6).contains("for `admin`"));
+    assert!(user.queue(&["purge", "default"]).stderr(6).contains("for `admin`"));
     // The command of a worker finds the same variable. It may be faster than the worker's report that the job runs.
     let command = "while \"$0\" get \"$QUEUE_WORK_ID\" | grep -q claimed; do sleep 0.02; done; \
                    \"$0\" get \"$QUEUE_WORK_ID\" -o json";
@@ -34,10 +34,10 @@ fn a_server_that_wants_access_tokens_is_used_with_one() {
     assert!(finish(worker).with_code(0).contains("running"), "it saw its own job");
 
     let short = user.write("short", "secret");
-    let complaint = user.queue(&["leader", "--access-token-file", &short]).complaint(2);
-    assert!(complaint.contains("access_token_file: ") && !complaint.contains("secret"));
+    let stderr = user.queue(&["leader", "--access-token-file", &short]).stderr(2);
+    assert!(stderr.contains("access_token_file: ") && !stderr.contains("secret"));
     let words = ["serve", "--data-dir", &data, "--access-file", &short];
-    assert!(user.queue(&words).complaint(2).contains("access_file: "));
+    assert!(user.queue(&words).stderr(2).contains("access_file: "));
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_token_is_made_used_and_revoked() {
     let create = ["token", "create", "mailer", "--scope", "work", "--expires", "90d"];
     let secret = user.queue(&create).with_code(0);
     assert!(secret.starts_with("q0_") && secret.lines().count() == 1, "{secret}");
-    let said = user.queue(&create).complaint(4);
+    let said = user.queue(&create).stderr(4);
     assert!(said.contains("already an access token mailer"), "{said}");
     assert_eq!(user.queue(&["token", "list"]).with_code(0), "mailer");
     let table = user.queue(&["token", "list", "-o", "table"]).with_code(0);
@@ -61,14 +61,14 @@ fn a_token_is_made_used_and_revoked() {
     let with_token =
         |words: &[&str]| user.queue(&[words, &["--access-token-file", &file]].concat());
     with_token(&["add", "--id", "j"]).with_code(0);
-    assert!(with_token(&["purge", "default"]).complaint(6).contains("for `admin` or `manage`"));
-    with_token(&["token", "list"]).complaint(6);
+    assert!(with_token(&["purge", "default"]).stderr(6).contains("for `admin` or `manage`"));
+    with_token(&["token", "list"]).stderr(6);
     let backup = user.path("backup").display().to_string();
     user.queue(&["backup", &backup]).with_code(0);
     assert_eq!(user.queue(&["token", "revoke", "mailer"]).with_code(0), "deleted");
-    assert!(with_token(&["add"]).complaint(6).contains("revoked"));
-    user.queue(&["token", "revoke", "mailer"]).complaint(3);
-    let said = user.queue(&["token", "crate", "x"]).complaint(2);
+    assert!(with_token(&["add"]).stderr(6).contains("revoked"));
+    user.queue(&["token", "revoke", "mailer"]).stderr(3);
+    let said = user.queue(&["token", "crate", "x"]).stderr(2);
     assert!(said.contains("create"), "{said}");
     user.queue(&["add"]).with_code(0);
 

@@ -26,7 +26,7 @@ fn the_audit_shows_who_changed_what() {
     assert_eq!(audit(&["--since", "2200-01-01"]), "");
     let table = audit(&["-o", "table"]);
     assert!(table.contains("CALLER") && table.contains("POST /queues/mail/purge"), "{table}");
-    user.queue(&["audit", "--access-token-file", &token]).complaint(6);
+    user.queue(&["audit", "--access-token-file", &token]).stderr(6);
 }
 
 // Situation: a server stops right after an operator's call. Claim: the next run of the server has it in the audit.

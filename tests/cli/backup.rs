@@ -119,13 +119,13 @@ fn a_backup_that_is_cut_or_damaged_leaves_no_file() {
         ("a byte has changed", chunked(&damaged, true), "checksum"),
         ("it is something else", chunked(b"<html>hello</html>", true), "isn't a backup"),
     ] {
-        let complaint = user.queue(&["backup", &name, "--addr", &canned(response)]).complaint(5);
-        assert!(complaint.contains(reason), "{case}: {complaint}");
+        let stderr = user.queue(&["backup", &name, "--addr", &canned(response)]).stderr(5);
+        assert!(stderr.contains(reason), "{case}: {stderr}");
         assert!(!file.exists() && partials(&user) == 0, "{case}");
     }
     // What was there before stays.
     fs::write(&file, "the former one").unwrap();
-    user.queue(&["backup", &name, "--addr", &canned(chunked(half, true))]).complaint(5);
+    user.queue(&["backup", &name, "--addr", &canned(chunked(half, true))]).stderr(5);
     assert_eq!(fs::read_to_string(&file).unwrap(), "the former one");
 }
 
@@ -143,7 +143,7 @@ fn two_backups_to_the_same_file_at_once_do_not_mix() {
     user.queue(&["backup", &name, "--addr", &server.address]).with_code(0);
     let whole = fs::read(&file).unwrap();
     go_on.send(()).unwrap();
-    finish(slow).complaint(5);
+    finish(slow).stderr(5);
     assert!(fs::read(&file).unwrap() == whole, "the slow one has written into it");
     assert_eq!(partials(&user), 0);
 }
@@ -157,7 +157,7 @@ fn a_backup_that_is_told_to_end_leaves_nothing() {
     let running = user.command(&["backup", &name, "--addr", &address]).spawn().unwrap();
     assert!(until(TIMEOUT, || partials(&user) == 1));
     signal(&running, Signal::TERM);
-    finish(running).complaint(130);
+    finish(running).stderr(130);
     assert_eq!(partials(&user), 0);
 }
 
@@ -166,11 +166,11 @@ fn a_file_that_cannot_be_written_and_a_server_that_is_not_there_are_told_apart()
     let user = User::new();
     let server = served(&user);
     let nowhere = user.path("no/such/folder/x.backup").display().to_string();
-    let complaint = user.queue(&["backup", &nowhere, "--addr", &server.address]).complaint(1);
-    assert!(complaint.contains("cannot write") && complaint.contains(&nowhere), "{complaint}");
+    let stderr = user.queue(&["backup", &nowhere, "--addr", &server.address]).stderr(1);
+    assert!(stderr.contains("cannot write") && stderr.contains(&nowhere), "{stderr}");
     assert_eq!(server.terminate(), Some(0));
     let file = user.path("x.backup").display().to_string();
-    user.queue(&["backup", &file, "--addr", "http://127.0.0.1:1"]).complaint(5);
+    user.queue(&["backup", &file, "--addr", "http://127.0.0.1:1"]).stderr(5);
     assert!(!user.path("x.backup").exists() && partials(&user) == 0);
 }
 
@@ -255,7 +255,7 @@ fn a_single_server_with_a_lost_tail_refuses_to_start_and_the_offline_backup_rest
     };
     let lost_token = claim(&user);
     let offline = ["backup", "--data-dir", "data", "x.backup"];
-    assert!(user.queue(&offline).complaint(2).contains("in use"));
+    assert!(user.queue(&offline).stderr(2).contains("in use"));
     // Only the flag selects the offline mode.
     user.set("QUEUE_DATA_DIR", "data");
     assert_eq!(json_of(&user, "backup online.backup")["jobs"], 3);
@@ -264,10 +264,10 @@ fn a_single_server_with_a_lost_tail_refuses_to_start_and_the_offline_backup_rest
     let (segment, bytes, offset) = locate(&user.path("data/log"), "lost");
     fs::write(segment, &bytes[..offset]).unwrap();
     let listen = two_ports().to_string();
-    let refusal = user.queue(&["serve", "--node-id", "n1", "--listen", &listen]).complaint(1);
+    let refusal = user.queue(&["serve", "--node-id", "n1", "--listen", &listen]).stderr(1);
     assert!(refusal.contains("queue backup --data-dir"), "{refusal}");
 
-    let inside = user.queue(&["backup", "--data-dir", "data", "data/x.backup"]).complaint(2);
+    let inside = user.queue(&["backup", "--data-dir", "data", "data/x.backup"]).stderr(2);
     assert!(inside.contains("outside the data directory"), "{inside}");
     let before = files(&user.path("data"));
     run(&user, "chmod", &["-R", "a-w", "data"]);
@@ -331,9 +331,9 @@ fn an_offline_backup_rescues_what_is_left_and_says_where_it_stopped() {
 
     fs::remove_dir_all(&snapshots).unwrap();
     fs::remove_file(&segments[0].0).unwrap();
-    let complaint = user.queue(&["backup", "--data-dir", "data", "none.backup"]).complaint(1);
-    assert!(complaint.contains("nothing in data can be rescued"), "{complaint}");
-    user.queue(&["backup", "--data-dir", "whole/log", "none.backup"]).complaint(2);
+    let stderr = user.queue(&["backup", "--data-dir", "data", "none.backup"]).stderr(1);
+    assert!(stderr.contains("nothing in data can be rescued"), "{stderr}");
+    user.queue(&["backup", "--data-dir", "whole/log", "none.backup"]).stderr(2);
     assert!(!user.path("none.backup").exists() && partials(&user) == 0);
 }
 
@@ -361,7 +361,7 @@ fn a_job_whose_damaged_payload_was_skipped_runs_only_with_a_new_payload() {
     assert_eq!(server.terminate(), Some(0));
     damage(&user.path("data/payloads"), "victim");
     let refuses_unless_skipped = |user: &User, line: &str| {
-        let refusal = user.queue(&line.split(' ').collect::<Vec<_>>()).complaint(4);
+        let refusal = user.queue(&line.split(' ').collect::<Vec<_>>()).stderr(4);
         assert!(refusal.contains("victim") && refusal.contains("--skip-damaged"), "{refusal}");
         let report = json_of(user, &format!("{line} --skip-damaged"));
         assert_eq!((&report["jobs"], &report["without_payload"]), (&json!(2), &json!(["victim"])));
@@ -422,8 +422,8 @@ fn a_backup_is_verified_without_a_server_and_without_writing() {
         (&newer, "cannot be restored: the snapshot has version 99"),
         (b"<html>", "isn't a backup"),
     ] {
-        let complaint = verify(bytes, "x").complaint(1);
-        assert!(complaint.contains(reason), "{complaint}");
+        let stderr = verify(bytes, "x").stderr(1);
+        assert!(stderr.contains(reason), "{stderr}");
     }
     assert_eq!(files(user.home.path()).len(), 1);
     assert_eq!(json_of(&user, &format!("restore {path} --data-dir new"))["jobs"], report["jobs"]);

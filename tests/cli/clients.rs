@@ -81,8 +81,8 @@ fn a_job_added_after_others_is_handed_out_when_they_have_completed() {
     }
     let next = user.queue(&["claim", "--worker", "w"]).with_code(0);
     assert!(next.starts_with("c "), "{next}");
-    let complaint = user.queue(&["add", "--after", "nowhere"]).complaint(2);
-    assert!(complaint.contains("nowhere"), "{complaint}");
+    let stderr = user.queue(&["add", "--after", "nowhere"]).stderr(2);
+    assert!(stderr.contains("nowhere"), "{stderr}");
 }
 
 #[test]
@@ -112,14 +112,14 @@ fn a_conflict_and_a_missing_job_have_their_own_codes() {
     let (user, _server) = ClosedServer::start();
     user.queue(&["add", "--id", "a"]).with_code(0);
     user.queue(&["claim", "--worker", "w1"]).with_code(0);
-    let complaint = user.queue(&["complete", "a", "--token", "1"]).complaint(4);
-    assert!(complaint.contains("stale_token") && complaint.contains("w1"), "{complaint}");
-    assert_eq!(complaint.lines().count(), 1, "{complaint}");
-    let complaint = user.queue(&["get", "nowhere", "-o", "json"]).complaint(3);
-    let error: Value = serde_json::from_str(&complaint).unwrap();
+    let stderr = user.queue(&["complete", "a", "--token", "1"]).stderr(4);
+    assert!(stderr.contains("stale_token") && stderr.contains("w1"), "{stderr}");
+    assert_eq!(stderr.lines().count(), 1, "{stderr}");
+    let stderr = user.queue(&["get", "nowhere", "-o", "json"]).stderr(3);
+    let error: Value = serde_json::from_str(&stderr).unwrap();
     assert_eq!((&error["code"], &error["applied"]), (&"not_found".into(), &"no".into()));
     let other = ["add", "--id", "a", "--payload", "7"];
-    assert!(user.queue(&other).complaint(4).contains("id_conflict"));
+    assert!(user.queue(&other).stderr(4).contains("id_conflict"));
     assert_eq!(user.queue(&["add", "--id", "a"]).with_code(0), "a", "adding it again is safe");
     assert_eq!(user.queue(&["heartbeat", "a", "--token", "1"]).with_code(4), "lost");
 }
@@ -157,8 +157,8 @@ fn many_jobs_are_claimed_at_once_and_printed_in_every_format() {
 fn no_server_is_worth_a_retry_and_the_next_address_is_tried() {
     let (mut user, server) = ClosedServer::start();
     let nobody = format!("http://127.0.0.1:{}", two_ports());
-    let complaint = user.queue(&["leader", "--addr", &nobody, "-o", "json"]).complaint(5);
-    let error: Value = serde_json::from_str(&complaint).unwrap();
+    let stderr = user.queue(&["leader", "--addr", &nobody, "-o", "json"]).stderr(5);
+    let error: Value = serde_json::from_str(&stderr).unwrap();
     assert_eq!((&error["code"], &error["applied"]), (&"unreachable".into(), &"no".into()));
     user.set("QUEUE_ADDR", &format!("{nobody},{}", server.address()));
     assert_eq!(user.queue(&["add", "--id", "a"]).with_code(0), "a");
@@ -197,7 +197,7 @@ fn a_node_without_a_leader_is_passed_over_for_one_that_knows() {
     let passed = check(&[&nobody, &server.address]);
     assert!(passed.stderr.starts_with("warning: no server answers"), "{passed:?}");
     assert!(passed.with_code(0).starts_with("node n1"));
-    check(&[&nobody, &nobody]).complaint(5);
+    check(&[&nobody, &nobody]).stderr(5);
 }
 
 #[test]
@@ -214,8 +214,8 @@ fn the_clients_configuration_file_is_found_and_flags_beat_it() {
     assert_eq!(response["leader_id"], "n1");
     assert_eq!(user.queue(&["leader", "-o", "plain"]).with_code(0), "n1");
     user.write(".config/queue/config.toml", "adr = \"x\"\n");
-    let complaint = user.queue(&["leader"]).complaint(2);
-    assert!(complaint.contains("adr: unknown key"), "{complaint}");
+    let stderr = user.queue(&["leader"]).stderr(2);
+    assert!(stderr.contains("adr: unknown key"), "{stderr}");
 }
 
 #[test]
@@ -229,11 +229,11 @@ fn a_wrong_command_line_is_usage_with_a_hint_and_sends_nothing() {
         (&["complete", "a"], "--token"),
         (&["leader", "--timeout", "9"], "has no unit"),
     ] {
-        let complaint = user.queue(words).complaint(2);
-        assert!(complaint.contains(hint), "{words:?}: {complaint}");
+        let stderr = user.queue(words).stderr(2);
+        assert!(stderr.contains(hint), "{words:?}: {stderr}");
     }
-    let complaint = user.queue(&["add", "--priorty", "3", "-o", "json"]).complaint(2);
-    assert_eq!(serde_json::from_str::<Value>(&complaint).unwrap()["code"], "usage");
+    let stderr = user.queue(&["add", "--priorty", "3", "-o", "json"]).stderr(2);
+    assert_eq!(serde_json::from_str::<Value>(&stderr).unwrap()["code"], "usage");
 }
 
 #[test]

@@ -26,14 +26,14 @@ fn setting(printed: &[(String, String, String)], key: &str) -> (String, String) 
     (value.clone(), origin.clone())
 }
 
-/// The complaint of a `serve` that must not start and must not write: one line, exit code 2.
+/// The stderr of a `serve` that must not start and must not write: one line, exit code 2.
 #[track_caller]
 fn refusal(user: &User, words: &[&str]) -> String {
     let data = user.path("untouched").display().to_string();
-    let complaint = user.queue(&[&["serve", "--data-dir", &data], words].concat()).complaint(2);
+    let stderr = user.queue(&[&["serve", "--data-dir", &data], words].concat()).stderr(2);
     assert!(!Path::new(&data).exists(), "nothing is written");
-    assert_eq!(complaint.lines().count(), 1, "{complaint}");
-    complaint
+    assert_eq!(stderr.lines().count(), 1, "{stderr}");
+    stderr
 }
 
 #[test]
@@ -59,8 +59,8 @@ fn the_same_file_serves_every_node_and_node_id_picks() {
         let origin = format!("{file}: nodes.{node}.port");
         assert_eq!(setting(&shown, "listen"), (listen.to_owned(), origin));
     }
-    let complaint = refusal(&user, &["--config", &file, "--node-id", "n3"]);
-    assert!(complaint.contains("n3"), "{complaint}");
+    let stderr = refusal(&user, &["--config", &file, "--node-id", "n3"]);
+    assert!(stderr.contains("n3"), "{stderr}");
 }
 
 #[test]
@@ -132,10 +132,10 @@ fn a_flag_beats_the_environment_which_beats_the_file_and_having_all_is_no_error(
 fn an_unknown_key_and_a_value_out_of_range_are_one_line_that_names_them() {
     let user = User::new();
     let file = user.write("c.toml", "drain = 5\n");
-    let complaint = refusal(&user, &["--config", &file]);
-    assert!(complaint.contains("drain: unknown key") && complaint.contains(&file), "{complaint}");
-    let complaint = refusal(&user, &["--hold-ms", "61s"]);
-    assert!(complaint.contains("hold_ms: `61s` is out of range: 0 to 60000"), "{complaint}");
+    let stderr = refusal(&user, &["--config", &file]);
+    assert!(stderr.contains("drain: unknown key") && stderr.contains(&file), "{stderr}");
+    let stderr = refusal(&user, &["--hold-ms", "61s"]);
+    assert!(stderr.contains("hold_ms: `61s` is out of range: 0 to 60000"), "{stderr}");
 }
 
 #[test]
@@ -145,8 +145,8 @@ fn a_port_in_use_is_one_line_that_names_it() {
     for (port, above) in [(two_ports(), 0), (two_ports(), 1)] {
         let taken = port + above;
         let _holder = TcpListener::bind(("127.0.0.1", taken)).unwrap();
-        let complaint = refusal(&user, &["--listen", &port.to_string()]);
-        assert!(complaint.contains(&format!("127.0.0.1:{taken} is in use")), "{complaint}");
+        let stderr = refusal(&user, &["--listen", &port.to_string()]);
+        assert!(stderr.contains(&format!("127.0.0.1:{taken} is in use")), "{stderr}");
     }
 }
 
@@ -168,9 +168,9 @@ fn a_directory_of_another_node_or_cluster_is_one_line_that_names_it_and_stays_as
         (["--node-id", "n2"].to_vec(), "\"n1\""),
         (vec!["--node-id", "n1", "--cluster", "other"], "other"),
     ] {
-        let complaint = user.queue(&[&serve[..], &words].concat()).complaint(2);
-        assert!(complaint.contains(&data_dir) && complaint.contains(named), "{complaint}");
-        assert_eq!(complaint.lines().count(), 1, "{complaint}");
+        let stderr = user.queue(&[&serve[..], &words].concat()).stderr(2);
+        assert!(stderr.contains(&data_dir) && stderr.contains(named), "{stderr}");
+        assert_eq!(stderr.lines().count(), 1, "{stderr}");
     }
     assert!(log() == before, "nothing is written");
 }
@@ -182,12 +182,12 @@ fn the_client_reads_the_file_of_queue_config_else_that_of_the_users_folder() {
     let (one, other) = (two_ports(), two_ports());
     std::fs::create_dir_all(user.path(".config/queue")).unwrap();
     user.write(".config/queue/config.toml", &addressed(one));
-    let complaint = user.queue(&["leader"]).complaint(5);
-    assert!(complaint.contains(&one.to_string()), "{complaint}");
+    let stderr = user.queue(&["leader"]).stderr(5);
+    assert!(stderr.contains(&one.to_string()), "{stderr}");
     let file = user.write("mine.toml", &addressed(other));
     user.set("QUEUE_CONFIG", &file);
-    let complaint = user.queue(&["leader"]).complaint(5);
-    assert!(complaint.contains(&other.to_string()), "{complaint}");
+    let stderr = user.queue(&["leader"]).stderr(5);
+    assert!(stderr.contains(&other.to_string()), "{stderr}");
 }
 
 #[test]

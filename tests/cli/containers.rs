@@ -76,8 +76,8 @@ fn of_several_directories_none_is_guessed() {
     for node in ["b", "c"] {
         add_once(&user, &["--node-id", node], node);
     }
-    let complaint = user.queue(&["serve"]).complaint(2);
-    assert!(complaint.contains("directories of b, c") && complaint.contains("--node-id"));
+    let stderr = user.queue(&["serve"]).stderr(2);
+    assert!(stderr.contains("directories of b, c") && stderr.contains("--node-id"));
     assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 3, "nothing is written");
     assert_eq!(name(&user, &["--node-id", "b"]), ("b".to_owned(), "flag".to_owned()));
 }

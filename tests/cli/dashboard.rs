@@ -282,11 +282,11 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
 fn a_dashboard_that_would_show_nothing_is_refused_at_once() {
     let shown = DashboardFixture::new();
     let token = shown.user.write("wrong", "fedcba9876543210");
-    shown.user.queue(&["dashboard", "--access-token-file", &token]).complaint(6);
+    shown.user.queue(&["dashboard", "--access-token-file", &token]).stderr(6);
     let port = shown.port.to_string();
-    let complaint = shown.user.queue(&["dashboard", "--port", &port]).complaint(2);
-    assert!(complaint.contains(&format!("cannot listen on port {port}")), "{complaint}");
-    shown.user.queue(&["dashboard", "--addr", "http://127.0.0.1:9"]).complaint(5);
+    let stderr = shown.user.queue(&["dashboard", "--port", &port]).stderr(2);
+    assert!(stderr.contains(&format!("cannot listen on port {port}")), "{stderr}");
+    shown.user.queue(&["dashboard", "--addr", "http://127.0.0.1:9"]).stderr(5);
 }
 
 // Situation: other users open connections and say nothing. Claim: they take a bounded number of places, and give them back.

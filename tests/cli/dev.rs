@@ -63,7 +63,7 @@ fn a_port_that_is_taken_is_named_before_anything_is_written() {
     let user = User::new();
     let port = port();
     let _taken = std::net::TcpListener::bind(format!("127.0.0.1:{port}")).unwrap();
-    let said = user.queue(&["dev", "--port", &port]).complaint(2);
+    let said = user.queue(&["dev", "--port", &port]).stderr(2);
     assert!(said.contains(&format!("port {port} is taken")) && said.contains("--port"), "{said}");
     assert_eq!(std::fs::read_dir(user.home.path()).unwrap().count(), 0);
 }

@@ -125,13 +125,13 @@ fn what_cannot_be_listened_to_is_said_and_why() {
     let user = User::new();
     let server = server(&user, "data");
     let address = server.address.clone();
-    let complaint = user.queue(&["events", "--types", "job_lost", "--addr", &address]).complaint(2);
-    assert!(complaint.contains("job_lost") && complaint.contains("job_added"), "{complaint}");
-    let complaint = user.queue(&["events", "--after", "soon", "--addr", &address]).complaint(2);
-    assert!(complaint.contains("`after`"), "{complaint}");
-    user.queue(&["events", "--limit", "0", "--addr", &address]).complaint(2);
+    let stderr = user.queue(&["events", "--types", "job_lost", "--addr", &address]).stderr(2);
+    assert!(stderr.contains("job_lost") && stderr.contains("job_added"), "{stderr}");
+    let stderr = user.queue(&["events", "--after", "soon", "--addr", &address]).stderr(2);
+    assert!(stderr.contains("`after`"), "{stderr}");
+    user.queue(&["events", "--limit", "0", "--addr", &address]).stderr(2);
     assert_eq!(server.terminate(), Some(0));
-    user.queue(&["events", "--addr", &address]).complaint(5);
+    user.queue(&["events", "--addr", &address]).stderr(5);
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn unique_jobs_are_merged() {
     let long = format!("add long --unique {}", "k".repeat(1000));
     assert_eq!(run(&user, &long), run(&user, &long));
     for flag in ["--unique k", "--on-duplicate skip"] {
-        let refusal = user.queue(&words(&format!("schedule set s --every 1h {flag}"))).complaint(2);
+        let refusal = user.queue(&words(&format!("schedule set s --every 1h {flag}"))).stderr(2);
         assert!(refusal.contains("use --overlap skip"), "{refusal}");
     }
 }
@@ -57,7 +57,7 @@ fn each_mode_merges_as_the_manual_says(user: &User) {
     assert_eq!(add("--id b --payload 2"), "a");
     let table = add("--id c --on-duplicate follow -o table");
     assert!(table.contains("merged into this job"), "{table}");
-    user.queue(&["get", "b"]).complaint(3);
+    user.queue(&["get", "b"]).stderr(3);
     let job = answer(user, "get a");
     assert_eq!((&job["payload"], &job["tags"]), (&json!({}), &json!({"unique": "album/7"})));
 
@@ -115,10 +115,10 @@ fn shares_are_limited_and_paused() {
         ("pause pauses --share alice --for 0s", "must be 1ms to 36525d"),
         ("release p1 --token 1 --pause-share 25h", "must be 1ms to 1d"),
     ] {
-        let refusal = user.queue(&words(command)).complaint(2);
+        let refusal = user.queue(&words(command)).stderr(2);
         assert!(refusal.contains(advice), "{command}: {refusal}");
     }
-    user.queue(&words("pause nowhere --share alice --for 1h")).complaint(3);
+    user.queue(&words("pause nowhere --share alice --for 1h")).stderr(3);
 }
 
 fn limits_are_set_shown_and_removed(user: &User) {
@@ -175,7 +175,7 @@ fn an_older_log_refuses_all_but_the_end_of_an_attempt() {
         "pause q --share alice --for 1h",
         "resume q --share alice",
     ] {
-        let refusal = user.queue(&words(command)).complaint(4);
+        let refusal = user.queue(&words(command)).stderr(4);
         assert!(refusal.contains("requires version 6"), "{command}: {refusal}");
     }
     for (verb, status) in [("release", "released"), ("fail", "retrying")] {

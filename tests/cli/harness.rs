@@ -33,7 +33,7 @@ impl CommandOutput {
 
     /// Its stderr, if it ended with this code and said nothing else.
     #[track_caller]
-    pub(crate) fn complaint(self, code: i32) -> String {
+    pub(crate) fn stderr(self, code: i32) -> String {
         assert_eq!((self.code, self.stdout.as_str()), (Some(code), ""), "{}", self.shortly());
         self.stderr.trim_end().to_owned()
     }

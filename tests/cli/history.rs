@@ -73,8 +73,8 @@ fn history_shows_finished_jobs_in_every_format() {
     let table = queue(&["history", "-o", "table"]).with_code(0);
     assert!(table.contains("WORK ID") && table.contains("archive"), "{table}");
     assert_eq!(queue(&["get", "old"]).with_code(0), "old cancelled");
-    assert!(queue(&["history", "--status", "pending"]).complaint(2).contains("pending"));
-    assert!(queue(&["history", "--limit", "1001"]).complaint(2).contains("1001"));
+    assert!(queue(&["history", "--status", "pending"]).stderr(2).contains("pending"));
+    assert!(queue(&["history", "--limit", "1001"]).stderr(2).contains("1001"));
 }
 
 // Situation: a node is killed, and the files of its archive are overwritten with noise. Claim: it starts,

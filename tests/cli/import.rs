@@ -56,9 +56,9 @@ fn a_line_that_the_server_refuses_is_named_too() {
     let (user, _server) = user_and_server();
     user.queue(&["add", "--id", "taken", "--payload", "1"]).with_code(0);
     let file = user.write("jobs.ndjson", "{}\n\n{\"work_id\": \"taken\", \"payload\": 2}\n");
-    let complaint = user.queue(&["add", "--file", &file]).complaint(4);
-    assert!(complaint.contains("line 3: "), "{complaint}");
-    assert!(complaint.contains("0 jobs acknowledged"), "{complaint}");
+    let stderr = user.queue(&["add", "--file", &file]).stderr(4);
+    assert!(stderr.contains("line 3: "), "{stderr}");
+    assert!(stderr.contains("0 jobs acknowledged"), "{stderr}");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn stdin_is_a_file_too() {
     child.stdin.take().unwrap().write_all(lines(3).as_bytes()).unwrap();
     let table = finish(child).with_code(0);
     assert!(table.trim().starts_with("added 3 jobs in "), "{table}");
-    user.queue(&["add", "--file", "/nonexistent"]).complaint(2);
+    user.queue(&["add", "--file", "/nonexistent"]).stderr(2);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn an_interrupted_import_says_how_far_it_came() {
     let last = ["get", "imp-1000"];
     assert!(until(TIMEOUT, || user.queue(&last).code == Some(0)));
     signal(&child, Signal::INT);
-    let error: Value = serde_json::from_str(&finish(child).complaint(130)).unwrap();
+    let error: Value = serde_json::from_str(&finish(child).stderr(130)).unwrap();
     assert_eq!(
         (&error["code"], &error["details"]["import_id"]),
         (&"interrupted".into(), &"imp".into())
@@ -251,13 +251,13 @@ fn a_file_without_jobs_says_so() {
         ("blank.ndjson", "\n \n"),
     ] {
         user.write(name, text);
-        let note = user.queue(&["add", "--file", name]).complaint(0);
+        let note = user.queue(&["add", "--file", name]).stderr(0);
         assert!(note.starts_with(&format!("note: {name} has no jobs")), "{note}");
     }
-    assert_eq!(user.queue(&["add", "--file", "-"]).complaint(0), "note: stdin has no jobs");
+    assert_eq!(user.queue(&["add", "--file", "-"]).stderr(0), "note: stdin has no jobs");
     // Without a table's name, a single line may be any text.
     user.write("header", "queue,to\n");
-    let error = user.queue(&["add", "--file", "header"]).complaint(1);
+    let error = user.queue(&["add", "--file", "header"]).stderr(1);
     assert!(error.contains("line 1: found no jobs"), "{error}");
 }
 

@@ -95,7 +95,7 @@ fn all_attempts_are_followed_whole_and_only_the_output_goes_to_stdout() {
 
     queue(&user, "logs j --delete").with_code(0);
     assert!(!queue(&user, "logs j").stdout.starts_with("1\n"));
-    queue(&user, "logs none").complaint(3);
+    queue(&user, "logs none").stderr(3);
 }
 
 #[test]

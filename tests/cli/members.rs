@@ -14,15 +14,15 @@ fn user_and_server() -> (User, Server) {
     (user, server)
 }
 
-/// The complaint of a `serve` that must not start and must not write.
+/// The stderr of a `serve` that must not start and must not write.
 #[track_caller]
 fn refusal(user: &User, words: &[&str]) -> String {
     let data = user.path("untouched").display().to_string();
     let port = two_ports().to_string();
     let words = [&["serve", "--data-dir", &data, "--listen", &port], words].concat();
-    let complaint = user.queue(&words).complaint(2);
+    let stderr = user.queue(&words).stderr(2);
     assert!(!Path::new(&data).exists(), "nothing is written");
-    complaint
+    stderr
 }
 
 #[test]
@@ -72,8 +72,8 @@ fn a_node_without_gossip_says_so() {
     let words = ["serve", "--listen", &port.to_string(), "--data-dir", &data, "--gossip", "off"];
     let server = Server::spawn(&user, port, &words);
     server.await_leader(&user);
-    let complaint = user.queue(&["members", "--addr", &server.address]).complaint(5);
-    assert!(complaint.contains("does not gossip"), "{complaint}");
+    let stderr = user.queue(&["members", "--addr", &server.address]).stderr(5);
+    assert!(stderr.contains("does not gossip"), "{stderr}");
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_key_is_made_once_and_serves() {
     let user = User::new();
     let file = user.path("gossip.key").display().to_string();
     assert_eq!(user.queue(&["keygen", &file]).with_code(0), file);
-    let again = user.queue(&["keygen", &file]).complaint(1);
+    let again = user.queue(&["keygen", &file]).stderr(1);
     assert!(again.contains("already exists"), "{again}");
     let printed = user.queue(&["keygen"]).with_code(0);
     let key = printed.lines().last().unwrap();
@@ -100,12 +100,12 @@ fn the_cluster_key_gives_the_same_certificate_everywhere() {
     assert_eq!(user.queue(&["keygen", "--cluster", &file]).with_code(0), file);
     let pem = user.queue(&["ca", "--cluster-key-file", &file]).with_code(0);
     assert!(pem.starts_with("-----BEGIN CERTIFICATE-----"), "{pem}");
-    assert!(user.queue(&["ca"]).complaint(2).contains("--cluster-key-file FILE"));
+    assert!(user.queue(&["ca"]).stderr(2).contains("--cluster-key-file FILE"));
     let settings = user.write("config.toml", &format!("cluster_key_file = {file:?}\n"));
     assert_eq!(user.queue(&["ca", "--config", &settings]).with_code(0), pem);
     // Workers have the gossip key, and must not be able to make certificates.
-    let complaint = refusal(&user, &["--cluster-key-file", &file, "--gossip-key-file", &file]);
-    assert!(complaint.contains("gossip_key_file") && complaint.contains("has the cluster key"));
+    let stderr = refusal(&user, &["--cluster-key-file", &file, "--gossip-key-file", &file]);
+    assert!(stderr.contains("gossip_key_file") && stderr.contains("has the cluster key"));
     user.set("QUEUE_CLUSTER_KEY_FILE", &file);
     assert_eq!(user.queue(&["ca"]).with_code(0), pem);
 }
@@ -114,14 +114,14 @@ fn the_cluster_key_gives_the_same_certificate_everywhere() {
 fn a_key_file_that_cannot_be_used_is_one_line_and_nothing_is_written() {
     let user = User::new();
     let bad = user.write("bad.key", "# no key\nabc\n");
-    for (file, complaint) in [
+    for (file, expected) in [
         (bad.as_str(), "bad.key: line 2 of the keyring has 3 characters where a key has 64"),
         ("/no/such.key", "cannot read the keyring /no/such.key"),
     ] {
         let said = refusal(&user, &["--gossip-key-file", file]);
         let errors: Vec<_> = said.lines().filter(|line| line.starts_with("error: ")).collect();
         let [error] = errors[..] else { panic!("one line: {said}") };
-        assert!(error.contains("gossip_key_file: ") && error.contains(complaint), "{error}");
+        assert!(error.contains("gossip_key_file: ") && error.contains(expected), "{error}");
     }
 }
 
@@ -130,22 +130,19 @@ fn a_gossip_port_in_use_is_one_line_and_nothing_is_written() {
     let user = User::new();
     let port = two_ports();
     let _holder = UdpSocket::bind(("127.0.0.1", port)).unwrap();
-    let complaint = refusal(&user, &["--peer-listen", &port.to_string()]);
-    assert!(
-        complaint.contains(&format!("peer_listen: 127.0.0.1:{port} (UDP) is in use")),
-        "{complaint}"
-    );
-    assert_eq!(complaint.lines().count(), 1, "{complaint}");
+    let stderr = refusal(&user, &["--peer-listen", &port.to_string()]);
+    assert!(stderr.contains(&format!("peer_listen: 127.0.0.1:{port} (UDP) is in use")), "{stderr}");
+    assert_eq!(stderr.lines().count(), 1, "{stderr}");
 }
 
 #[test]
-fn beyond_loopback_gossip_needs_a_key_and_the_complaint_says_how_to_get_one() {
+fn beyond_loopback_gossip_needs_a_key_and_the_error_says_how_to_get_one() {
     let user = User::new();
     let open = ["--peer-listen", "0.0.0.0:8771", "--peer-advertise", "10.0.0.1:8771"];
     for words in [&open[..], &[&open[..], &["--insecure"]].concat()] {
-        let complaint = refusal(&user, words);
-        let line = complaint.lines().find(|line| line.contains("gossip_key_file: is required"));
-        let line = line.unwrap_or_else(|| panic!("{words:?}: {complaint}"));
+        let stderr = refusal(&user, words);
+        let line = stderr.lines().find(|line| line.contains("gossip_key_file: is required"));
+        let line = line.unwrap_or_else(|| panic!("{words:?}: {stderr}"));
         assert!(line.contains("queue keygen FILE") && line.contains("--gossip off"), "{line}");
     }
 }

@@ -93,21 +93,21 @@ fn a_long_list_takes_many_requests_and_is_one_answer() {
     assert_eq!(user.queue(&["list"]).with_code(0).lines().count(), 100);
     let table = user.queue(&["list", "-o", "table"]).with_code(0);
     assert!(table.lines().last().unwrap().contains("--all"), "{table}");
-    let complaint = user.queue(&["list", "--after", "j-7"]).complaint(2);
-    assert!(complaint.contains("after"), "{complaint}");
+    let stderr = user.queue(&["list", "--after", "j-7"]).stderr(2);
+    assert!(stderr.contains("after"), "{stderr}");
 }
 
 #[test]
 fn a_dead_letter_is_retried_by_its_id() {
     let (user, _server) = user_and_server();
     add(&user, "mail", &["a"]);
-    assert!(user.queue(&["retry", "a"]).complaint(4).contains("wrong_state"));
+    assert!(user.queue(&["retry", "a"]).stderr(4).contains("wrong_state"));
     fail_next(&user, "mail");
     assert_eq!(user.queue(&["retry", "a", "--dry-run"]).with_code(0), "a");
     assert_eq!(user.queue(&["get", "a"]).with_code(0), "a failed", "nothing was changed");
     assert_eq!(user.queue(&["retry", "a"]).with_code(0), "a");
     assert_eq!(user.queue(&["get", "a"]).with_code(0), "a pending");
-    assert!(user.queue(&["retry", "nowhere"]).complaint(3).contains("not_found"));
+    assert!(user.queue(&["retry", "nowhere"]).stderr(3).contains("not_found"));
     user.queue(&["cancel", "a"]).with_code(0);
     assert_eq!(json(&user, &["retry", "a"])["work_ids"], serde_json::json!(["a"]));
     assert_eq!(user.queue(&["get", "a"]).with_code(0), "a pending");
@@ -129,8 +129,8 @@ fn dead_letters_of_a_queue_are_retried_together() {
     let response = json(&user, &retry);
     assert_eq!((&response["status"], &response["count"]), (&"retried".into(), &0.into()));
     assert_eq!(user.queue(&["list", "--state", "pending"]).with_code(0), "a\nb\nc\nd");
-    assert!(user.queue(&["retry", "--queue", "nowhere"]).complaint(3).contains("nowhere"));
-    user.queue(&["retry", "--queue", "nowhere", "--all"]).complaint(3);
+    assert!(user.queue(&["retry", "--queue", "nowhere"]).stderr(3).contains("nowhere"));
+    user.queue(&["retry", "--queue", "nowhere", "--all"]).stderr(3);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn more_jobs_than_a_round_takes_are_retried_in_rounds() {
 #[test]
 fn a_paused_queue_is_passed_over_until_it_is_resumed() {
     let (user, _server) = user_and_server();
-    assert!(user.queue(&["pause", "mail"]).complaint(3).contains("mail"));
+    assert!(user.queue(&["pause", "mail"]).stderr(3).contains("mail"));
     add(&user, "mail", &["a"]);
     assert_eq!(user.queue(&["pause", "mail"]).with_code(0), "paused");
     assert_eq!(user.queue(&["pause", "mail"]).with_code(0), "paused", "repeating it is safe");
@@ -162,7 +162,7 @@ fn a_paused_queue_is_passed_over_until_it_is_resumed() {
     let waiting = user.command(&["claim", "--worker", "w", "--wait", "20s"]).spawn().unwrap();
     assert_eq!(user.queue(&["resume", "mail"]).with_code(0), "resumed");
     assert!(crate::harness::finish(waiting).with_code(0).starts_with("a "));
-    user.queue(&["resume", "nowhere"]).complaint(3);
+    user.queue(&["resume", "nowhere"]).stderr(3);
     add(&user, "mail", &["b"]);
     assert_eq!(json(&user, &["pause", "mail"])["status"], "paused");
     user.queue(&["claim", "mail", "--worker", "w"]).with_code(8);
@@ -183,17 +183,17 @@ fn a_purge_cancels_what_is_unfinished_and_kills_its_tokens() {
     assert_eq!(user.queue(&["get", "b"]).with_code(0), "b cancelled");
     assert_eq!(user.queue(&["purge", "mail"]).with_code(0), "0");
     assert_eq!(user.queue(&["list", "--state", "cancelled"]).with_code(0), "a\nb\nc");
-    user.queue(&["complete", "a", "--token", token]).complaint(4);
+    user.queue(&["complete", "a", "--token", token]).stderr(4);
     assert_eq!(user.queue(&["heartbeat", "a", "--token", token]).with_code(4), "cancel_requested");
-    user.queue(&["purge", "nowhere"]).complaint(3);
-    user.queue(&["purge", "nowhere", "--dry-run"]).complaint(3);
+    user.queue(&["purge", "nowhere"]).stderr(3);
+    user.queue(&["purge", "nowhere", "--dry-run"]).stderr(3);
 }
 
 #[test]
 fn a_queue_is_set_shown_and_deleted() {
     let (user, _server) = user_and_server();
     assert_eq!(user.queue(&["queues"]).with_code(0), "");
-    user.queue(&["queues", "mail"]).complaint(3);
+    user.queue(&["queues", "mail"]).stderr(3);
     let set = ["set-queue", "mail", "--max-jobs", "2", "--rate", "50", "--default-lease", "1m"];
     assert_eq!(user.queue(&set).with_code(0), "created");
     assert_eq!(user.queue(&set).with_code(0), "updated");
@@ -201,7 +201,7 @@ fn a_queue_is_set_shown_and_deleted() {
     assert_eq!((&limited["max_jobs"], &limited["default_lease_ms"]), (&2.into(), &60_000.into()));
     add(&user, "mail", &["a", "b"]);
     let third = ["add", "mail", "--id", "c"];
-    let refused = user.queue(&[&third[..], &["--timeout", "1s"]].concat()).complaint(5);
+    let refused = user.queue(&[&third[..], &["--timeout", "1s"]].concat()).stderr(5);
     assert!(refused.contains("queue_full"), "{refused}");
     let open = ["set-queue", "mail", "--max-jobs", "none"];
     user.queue(&open).with_code(0);
@@ -210,18 +210,18 @@ fn a_queue_is_set_shown_and_deleted() {
     assert!(shown.contains("max_jobs none\n") && shown.contains("rate_per_second 50"), "{shown}");
     user.queue(&["set-queue", "other"]).with_code(0);
     assert_eq!(user.queue(&["queues"]).with_code(0), "mail\nother");
-    assert!(user.queue(&["delete-queue", "mail"]).complaint(4).contains("wrong_state"));
+    assert!(user.queue(&["delete-queue", "mail"]).stderr(4).contains("wrong_state"));
     assert_eq!(user.queue(&["delete-queue", "other"]).with_code(0), "deleted");
-    user.queue(&["delete-queue", "other"]).complaint(3);
+    user.queue(&["delete-queue", "other"]).stderr(3);
     assert_eq!(user.queue(&["queues"]).with_code(0), "mail");
-    assert!(user.queue(&["set-queue", "mail", "--max-jobs", "0"]).complaint(2).contains("none"));
+    assert!(user.queue(&["set-queue", "mail", "--max-jobs", "0"]).stderr(2).contains("none"));
 }
 
 #[test]
 fn a_drained_worker_is_granted_nothing_more_and_keeps_what_it_holds() {
     let (user, _server) = user_and_server();
     assert_eq!(user.queue(&["workers", "-o", "table"]).with_code(0).trim(), "no workers");
-    user.queue(&["workers", "w"]).complaint(3);
+    user.queue(&["workers", "w"]).stderr(3);
     add(&user, "mail", &["a", "b"]);
     let claim = ["claim", "--worker", "w"];
     let held = user.queue(&claim).with_code(0);
@@ -247,7 +247,7 @@ fn completions_are_a_script_for_each_shell() {
     let user = User::new();
     let script = user.queue(&["completions", "bash"]).with_code(0);
     assert!(script.contains("set-queue") && script.contains("--max-jobs"));
-    assert!(user.queue(&["completions", "csh"]).complaint(2).contains("fish"));
+    assert!(user.queue(&["completions", "csh"]).stderr(2).contains("fish"));
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn every_verb_has_a_page_for_man() {
     assert!(page("queue.1").contains("queue\\-set\\-queue(1)"), "{}", page("queue.1"));
     assert!(page("queue-add.1").contains("\\-\\-max\\-attempts"));
     let file = user.path("man/man1/queue.1").display().to_string();
-    assert!(user.queue(&["man-pages", &file]).complaint(1).contains(&file));
+    assert!(user.queue(&["man-pages", &file]).stderr(1).contains(&file));
 }
 
 // Situation: somebody reads the first ids of a retry of many. Claim: all are put back all the same.

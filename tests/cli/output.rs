@@ -232,7 +232,7 @@ fn every_format_is_taken_by_every_verb() {
     asked.extend(["step", "checkpoint", "sleep", "wait-for"].map(str::to_owned));
     asked.extend([&others[..], &of_clusters, &endless].concat().into_iter().map(str::to_owned));
     assert_eq!(asked, verbs(&user));
-    user.queue(&["status", "-o", "xml"]).complaint(2);
+    user.queue(&["status", "-o", "xml"]).stderr(2);
 }
 
 fn add_failed_job(user: &User, id: &str) {

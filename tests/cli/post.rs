@@ -416,7 +416,7 @@ fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
     user.set("QUEUE_ADDR", &format!("127.0.0.1:{port}"));
     user.set("SSL_CERT_FILE", &user.write("empty.pem", ""));
     let refuses = |words: &[&str], fault: &str| {
-        let said = user.queue(&[&["worker", "--no-gossip"], words].concat()).complaint(2);
+        let said = user.queue(&[&["worker", "--no-gossip"], words].concat()).stderr(2);
         assert!(said.contains(fault) && !said.contains("hidden"), "{words:?}: {said}");
     };
     for (url, fault) in [

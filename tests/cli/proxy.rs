@@ -92,7 +92,7 @@ fn workers_behind_nginx_keep_long_jobs_through_a_restart() {
     let _nginx = Nginx::start(program, &user, &block, port);
     let address = format!("https://127.0.0.1:{port}/queue");
     user.set("QUEUE_ADDR", &address);
-    let refused = user.queue(&["add"]).complaint(5);
+    let refused = user.queue(&["add"]).stderr(5);
     assert!(refused.contains("set ca_file (QUEUE_CA_FILE)"), "{refused}");
     user.set("QUEUE_CA_FILE", &ca);
 

@@ -61,18 +61,18 @@ fn what_is_no_backup_or_no_empty_directory_is_refused_and_nothing_is_touched() {
         (b"<html>", "isn't a backup"),
     ] {
         fs::write(&bad, bytes).unwrap();
-        let complaint = user.queue(&["restore", &name, "--data-dir", &data]).complaint(1);
-        assert!(complaint.contains(&name) && complaint.contains(reason), "{complaint}");
+        let stderr = user.queue(&["restore", &name, "--data-dir", &data]).stderr(1);
+        assert!(stderr.contains(&name) && stderr.contains(reason), "{stderr}");
     }
-    let missing = user.queue(&["restore", "no.backup", "--data-dir", &data]).complaint(1);
+    let missing = user.queue(&["restore", "no.backup", "--data-dir", &data]).stderr(1);
     assert!(missing.contains("no.backup"), "{missing}");
     assert!(!user.path("new").exists());
 
     let taken = user.path("data").display().to_string();
     let words = ["restore", &file, "--data-dir", &taken, "--node-id", "n1"];
-    let complaint = user.queue(&words).complaint(2);
-    assert!(complaint.contains("in use"), "{complaint}");
+    let stderr = user.queue(&words).stderr(2);
+    assert!(stderr.contains("in use"), "{stderr}");
     assert_eq!(server.terminate(), Some(0));
-    let complaint = user.queue(&words).complaint(2);
-    assert!(complaint.contains("isn't empty"), "{complaint}");
+    let stderr = user.queue(&words).stderr(2);
+    assert!(stderr.contains("isn't empty"), "{stderr}");
 }

@@ -31,7 +31,7 @@ fn a_command_runs_as_a_job_on_the_server_that_answers() {
     let job = user.queue(&["get", id, "-o", "json"]).with_code(0);
     assert!(job.contains("\"result\":{\"exit_code\":0}"), "{job}");
     assert_eq!(user.queue(&["queues", "-o", "plain"]).with_code(0), "", "its queue is gone");
-    let missing = user.queue(&["run", "--", "pyhton", "x.py"]).complaint(127);
+    let missing = user.queue(&["run", "--", "pyhton", "x.py"]).stderr(127);
     assert!(missing.contains("cannot run pyhton"), "{missing}");
     let failed = user.queue(&["history", "--state", "failed", "-o", "plain"]).with_code(0);
     assert_eq!(failed, "", "nothing that could not run was a job");
@@ -50,7 +50,7 @@ fn without_a_server_the_process_is_one_and_leaves_nothing_behind() {
         assert_eq!(home(), 0, "the temporary folder is gone");
     }
     let missing = user.queue(&[&["run"], &nobody[..], &["--", "/nonexistent"]].concat());
-    assert!(missing.complaint(127).contains("cannot run /nonexistent"));
+    assert!(missing.stderr(127).contains("cannot run /nonexistent"));
 }
 
 #[test]

@@ -36,8 +36,8 @@ fn a_schedule_is_set_shown_run_and_deleted() {
     let table = user.queue(&["schedule", "list", "-o", "table"]).with_code(0);
     assert!(table.contains("0 3 * * * Europe/Berlin") && table.contains("paused"), "{table}");
     assert_eq!(user.queue(&["schedule", "delete", "tick"]).with_code(0), "deleted");
-    user.queue(&["schedule", "show", "tick"]).complaint(3);
-    let wrong = user.queue(&["schedule", "set", "x", "--cron", "0 3 * *"]).complaint(2);
+    user.queue(&["schedule", "show", "tick"]).stderr(3);
+    let wrong = user.queue(&["schedule", "set", "x", "--cron", "0 3 * *"]).stderr(2);
     assert!(wrong.contains("minute hour day month weekday"), "{wrong}");
 }
 

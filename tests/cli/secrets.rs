@@ -58,7 +58,7 @@ fn a_secret_in_place_of_its_file_is_refused_and_not_printed() {
         for secret in [format!("{key}\n"), format!("# The cluster key.\n{key}\n"), pem.clone()] {
             let mut user = User::new();
             user.set(variable, &secret);
-            let said = user.queue(words).complaint(2);
+            let said = user.queue(words).stderr(2);
             assert!(said.contains("must be the name of a file"), "{variable}: {said}");
             assert!(!secret.lines().any(|line| said.contains(line)), "{variable}: {said}");
         }
@@ -130,7 +130,7 @@ fn status_and_metrics_warn_before_an_outage() {
         user.write(file, &wrong);
         await_trouble(code, part);
         if file == "key.pem" {
-            assert!(user.queue(&["reload"]).complaint(2).contains(part));
+            assert!(user.queue(&["reload"]).stderr(2).contains(part));
         }
         user.write(file, &right);
     }
@@ -167,7 +167,7 @@ fn a_closed_backup_needs_a_key_and_says_what_a_new_one_means() {
         (b"\x28\xb5\x2f\xfd", "zstd -dc"),
         (b"", "isn't a backup"),
     ] {
-        let said = restore(&user, "-", "new", input).complaint(1);
+        let said = restore(&user, "-", "new", input).stderr(1);
         assert!(said.contains(fault), "{said}");
     }
     assert_eq!(fs::read_dir(user.home.path()).unwrap().count(), 1, "nothing is left behind");
@@ -176,7 +176,7 @@ fn a_closed_backup_needs_a_key_and_says_what_a_new_one_means() {
     assert!(said.code == Some(0) && said.stderr.contains("without `cluster_key_file`"), "{said:?}");
     assert_private(&user.path("new"));
     let listen = two_ports().to_string();
-    let said = user.queue(&["serve", "--data-dir", "new", "--listen", &listen]).complaint(2);
+    let said = user.queue(&["serve", "--data-dir", "new", "--listen", &listen]).stderr(2);
     assert!(said.contains("error: cluster_key_file: is required"), "{said}");
 
     user.set("QUEUE_CLUSTER_KEY_FILE", &user.write("new.key", &"7a".repeat(32)));
@@ -202,7 +202,7 @@ fn close_is_refused_while_a_restart_may_hide_callers() {
     user.queue(&["add", "--addr", &open.address]).with_code(0);
     assert_eq!(open.terminate(), Some(0));
     let _server = closed("", &mut user);
-    let said = user.queue(&["close"]).complaint(4);
+    let said = user.queue(&["close"]).stderr(4);
     assert!(
         said.contains("since their last restart: n1 for ") && said.contains("--force"),
         "{said}"
@@ -244,7 +244,7 @@ fn root_restores_for_the_owner_and_a_start_names_another() {
             &two_ports().to_string(),
         ]);
         serve.env_clear().current_dir(user.home.path()).uid(NOBODY).gid(NOBODY);
-        let said = finish(serve.stderr(Stdio::piped()).spawn().unwrap()).complaint(2);
+        let said = finish(serve.stderr(Stdio::piped()).spawn().unwrap()).stderr(2);
         assert!(said.contains(&format!("{of_root} belongs to the user root")), "{said}");
         assert!(said.contains("chown -R") && !said.contains("--data-dir"), "{said}");
     }

@@ -12,14 +12,14 @@ use serde_json::Value;
 
 use crate::harness::{Server, TIMEOUT, User, two_ports, until};
 
-/// The complaint of a `serve` that must not start and must not write.
+/// The stderr of a `serve` that must not start and must not write.
 #[track_caller]
 fn refusal(user: &User, words: &[&str]) -> String {
     let data = user.path("untouched").display().to_string();
     let words = [&["serve", "--data-dir", &data], words].concat();
-    let complaint = user.queue(&words).complaint(2);
+    let stderr = user.queue(&words).stderr(2);
     assert!(!Path::new(&data).exists(), "nothing is written");
-    complaint
+    stderr
 }
 
 // Situation: systemd starts a node and waits until it says that it is ready. Claim: it answers from then on, and says when it
@@ -92,9 +92,9 @@ fn a_port_in_use_is_one_line_and_nothing_is_written() {
         let port = two_ports();
         let taken = port + offset;
         let holder = TcpListener::bind(("127.0.0.1", taken)).unwrap();
-        let complaint = refusal(&user, &["--listen", &port.to_string()]);
-        assert!(complaint.contains(&format!("127.0.0.1:{taken} is in use")), "{complaint}");
-        assert_eq!(complaint.lines().count(), 1, "{complaint}");
+        let stderr = refusal(&user, &["--listen", &port.to_string()]);
+        assert!(stderr.contains(&format!("127.0.0.1:{taken} is in use")), "{stderr}");
+        assert_eq!(stderr.lines().count(), 1, "{stderr}");
         drop(holder);
     }
 }
@@ -107,13 +107,13 @@ fn a_directory_of_another_node_or_process_is_refused() {
     let data = data.display().to_string();
     let port = two_ports().to_string();
     let words = ["serve", "--listen", &port, "--data-dir", &data, "--node-id", "n1"];
-    let complaint = user.queue(&words).complaint(2);
-    assert!(complaint.contains("in use by another process"), "{complaint}");
+    let stderr = user.queue(&words).stderr(2);
+    assert!(stderr.contains("in use by another process"), "{stderr}");
     assert_eq!(server.terminate(), Some(0));
     let words = ["serve", "--listen", &port, "--data-dir", &data, "--node-id", "n2"];
-    let complaint = user.queue(&words).complaint(2);
-    assert!(complaint.contains(&data) && complaint.contains("\"n1\""), "{complaint}");
-    assert_eq!(complaint.lines().count(), 1, "{complaint}");
+    let stderr = user.queue(&words).stderr(2);
+    assert!(stderr.contains(&data) && stderr.contains("\"n1\""), "{stderr}");
+    assert_eq!(stderr.lines().count(), 1, "{stderr}");
 }
 
 #[test]
@@ -133,13 +133,13 @@ fn a_corrupt_log_is_refused_loudly() {
     let (data, port) = (data.display().to_string(), two_ports().to_string());
     let words =
         ["serve", "--listen", &port, "--data-dir", &data, "--node-id", "n1", "--log", "off"];
-    let complaint = user.queue(&words).complaint(1);
-    assert!(complaint.contains("corrupt at byte"), "{complaint}");
+    let stderr = user.queue(&words).stderr(1);
+    assert!(stderr.contains("corrupt at byte"), "{stderr}");
     assert!(
-        complaint.contains("`queue replace-voter n1 ") && complaint.contains("`queue restore "),
-        "{complaint}"
+        stderr.contains("`queue replace-voter n1 ") && stderr.contains("`queue restore "),
+        "{stderr}"
     );
-    assert_eq!(complaint.lines().count(), 1, "{complaint}");
+    assert_eq!(stderr.lines().count(), 1, "{stderr}");
 }
 
 // Situation: a new server is told to join another at the port for clients, and a client calls the port for servers.
@@ -176,11 +176,11 @@ fn a_port_that_was_taken_for_the_other_is_named() {
 fn every_fault_of_a_configuration_is_reported_and_nothing_is_written() {
     let user = User::new();
     let file = user.write("cluster.yaml", "voters: [n1]\nnods: {}\ndrain_ms: 5\n");
-    let complaint = refusal(&user, &["--config", &file]);
+    let stderr = refusal(&user, &["--config", &file]);
     let expected = format!("error: nods: unknown key; did you mean `nodes`? (from {file}: nods)");
-    assert_eq!(complaint, expected);
-    let complaint = refusal(&user, &["--listen", "nowhere", "--drain-ms", "9h", "--timing", "x"]);
-    assert_eq!(complaint.lines().count(), 3, "{complaint}");
+    assert_eq!(stderr, expected);
+    let stderr = refusal(&user, &["--listen", "nowhere", "--drain-ms", "9h", "--timing", "x"]);
+    assert_eq!(stderr.lines().count(), 3, "{stderr}");
     for (words, hint) in [
         (&["--listen", "0.0.0.0:22000"][..], "--insecure"),
         (&["--bootstrap-expect", "3"], "join: is required"),
@@ -188,8 +188,8 @@ fn every_fault_of_a_configuration_is_reported_and_nothing_is_written() {
         (&["--nod-id", "x"], "--node-id"),
         (&["-o", "json", "--listen", "x"], "\"code\":\"invalid_configuration\""),
     ] {
-        let complaint = refusal(&user, words);
-        assert!(complaint.contains(hint), "{words:?}: {complaint}");
+        let stderr = refusal(&user, words);
+        assert!(stderr.contains(hint), "{words:?}: {stderr}");
     }
 }
 

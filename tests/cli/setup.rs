@@ -19,8 +19,8 @@ fn each_mistake_in_the_list_of_servers_is_told_with_the_way_out() {
         (&["127.0.0.2", "127.0.0.3", "127.0.0.4"], "127.0.0.2 and 127.0.0.3 are both this machine"),
     ] {
         let words = [&["setup", "--dir", "settings"], servers].concat();
-        let complaint = user.queue(&words).complaint(2);
-        assert!(complaint.contains(told), "{servers:?}: {complaint}");
+        let stderr = user.queue(&words).stderr(2);
+        assert!(stderr.contains(told), "{servers:?}: {stderr}");
         assert!(!user.path("settings").exists(), "nothing is written");
     }
 }
@@ -40,8 +40,8 @@ fn settings_are_complete_and_replaced_only_on_request() {
 
     user.queue(&setup).with_code(0);
     user.write("settings/config.toml", "hold_ms = 1\n");
-    let complaint = user.queue(&setup).complaint(2);
-    assert!(complaint.contains("--force"), "{complaint}");
+    let stderr = user.queue(&setup).stderr(2);
+    assert!(stderr.contains("--force"), "{stderr}");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "hold_ms = 1\n");
     user.queue(&[&setup[..], &["--force"]].concat()).with_code(0);
     let old = std::fs::read_to_string(user.path("settings/config.toml.old")).unwrap();
@@ -59,13 +59,13 @@ fn piped_keys_are_used_on_every_server_or_refused() {
     let written = |folder: &str| std::fs::read_to_string(user.path(folder).join("cluster.key"));
     let (one, other) = ("5e".repeat(32), "7a".repeat(32));
     for own in ["127.0.0.11", "127.0.0.12"] {
-        let said = setup(own, own, &one[1..]).complaint(2);
+        let said = setup(own, own, &one[1..]).stderr(2);
         assert!(said.contains("isn't a key") && !said.contains(&one[1..]) && written(own).is_err());
         let both = format!("# The keys.\n\n{one}\r\n# New.\n{other}");
         setup(own, own, &both).with_code(0);
         setup(own, own, &both).with_code(0);
         setup(own, own, "").with_code(0);
-        assert!(setup(own, own, &other).complaint(2).contains("has other keys"));
+        assert!(setup(own, own, &other).stderr(2).contains("has other keys"));
         assert_eq!(written(own).unwrap(), format!("{one}\n{other}\n"));
     }
 }

@@ -91,7 +91,7 @@ fn a_script_resumes_after_its_waits_on_a_closed_cluster() {
         assert!(shown.contains(line) && !shown.contains("ready"), "{line}: {shown}");
     }
     user.queue(&["signal", "j", "ok & go", "--value", "-7"]).with_code(0);
-    user.queue(&["signal", "j", "ok & go", "--value", "8"]).complaint(4);
+    user.queue(&["signal", "j", "ok & go", "--value", "8"]).stderr(4);
     assert_eq!(job_when(&user, "completed")["result"], json!([10, -7, {"at": 1}]));
     worker.terminate().with_code(0);
     let log = read(&user, "log");
@@ -103,13 +103,13 @@ fn a_script_resumes_after_its_waits_on_a_closed_cluster() {
 #[test]
 fn a_step_replays_its_bytes_and_saves_no_failure() {
     let (mut user, _server) = user_and_server();
-    assert!(user.queue(&["step", "s", "--", "true"]).complaint(2).contains("inside a job"));
+    assert!(user.queue(&["step", "s", "--", "true"]).stderr(2).contains("inside a job"));
     enter_job(&mut user);
     assert_eq!(
         user.queue(&["step", "0", "--", "sh", "-c", "echo no; exit 42"]).with_code(42),
         "no"
     );
-    user.queue(&["step", "0", "--", "./missing"]).complaint(127);
+    user.queue(&["step", "0", "--", "./missing"]).stderr(127);
     for (name, bytes) in
         [&b""[..], b" a\0\r\n\n", b"\xff\xfe", &vec![1; 100_000]].iter().enumerate()
     {
@@ -121,9 +121,9 @@ fn a_step_replays_its_bytes_and_saves_no_failure() {
             assert!(fs::read(user.path("out")).unwrap() == *bytes, "{name} {program}");
         }
     }
-    user.queue(&["step", "large", "--", "seq", "100000"]).complaint(1);
+    user.queue(&["step", "large", "--", "seq", "100000"]).stderr(1);
     assert!(job_when(&user, "failed")["error"].to_string().contains("262144"));
-    user.queue(&["step", "stale", "--", "touch", "ran"]).complaint(4);
+    user.queue(&["step", "stale", "--", "touch", "ran"]).stderr(4);
     assert!(!user.path("ran").exists());
 }
 
@@ -302,7 +302,7 @@ fn queue_run_waits_in_the_process_and_refuses_a_second_use_of_a_name() {
 fn a_wait_exits_with_9_if_nothing_stops_the_script() {
     let (mut user, _server) = user_and_server();
     enter_job(&mut user);
-    assert!(user.queue(&["wait-for", "go"]).complaint(9).contains("must exit"));
+    assert!(user.queue(&["wait-for", "go"]).stderr(9).contains("must exit"));
 }
 
 #[test]

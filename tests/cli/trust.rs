@@ -29,7 +29,7 @@ fn a_server_is_trusted_by_the_file_of_its_ca() {
     let (server, https, ca, token) = closed(&mut user);
     let elsewhere = format!("q1_{}_{}", "a".repeat(52), &token[56..]);
     user.set("QUEUE_ADDR", &https);
-    let refused = user.queue(&["add"]).complaint(5);
+    let refused = user.queue(&["add"]).stderr(5);
     assert!(refused.contains("Set ca_file (QUEUE_CA_FILE)"), "{refused}");
     user.queue(&["add", "--id", "j", "--ca-file", &ca]).with_code(0);
 
@@ -49,7 +49,7 @@ fn a_server_is_trusted_by_the_file_of_its_ca() {
     // The file replaces the CA that a token names.
     user.set("QUEUE_ACCESS_TOKEN", &elsewhere);
     user.queue(&["add"]).with_code(0);
-    let refused = user.queue(&["add", "--ca-file", ""]).complaint(5);
+    let refused = user.queue(&["add", "--ca-file", ""]).stderr(5);
     assert!(refused.contains("the cluster that the access token belongs to"), "{refused}");
     user.set("QUEUE_ACCESS_TOKEN", &token);
     user.queue(&["add", "--addr", &server.address]).with_code(0);
@@ -60,7 +60,7 @@ fn the_cas_of_the_system_count_by_default_and_by_name() {
     let mut user = User::new();
     let (_server, https, ca, _) = closed(&mut user);
     user.set("QUEUE_ADDR", &https);
-    user.queue(&["add", "--ca-file", "system"]).complaint(5);
+    user.queue(&["add", "--ca-file", "system"]).stderr(5);
     user.set("SSL_CERT_FILE", &ca);
     user.queue(&["add"]).with_code(0);
     user.queue(&["add", "--ca-file", "system"]).with_code(0);
@@ -77,9 +77,9 @@ fn a_wrong_ca_file_is_named() {
         (broken, "has an invalid certificate"),
     ] {
         let file = user.write("ca.pem", text);
-        let complaint = user.queue(&["add", "--ca-file", &file]).complaint(2);
-        assert!(complaint.contains(&format!("ca_file: {file} {fault}")), "{complaint}");
+        let stderr = user.queue(&["add", "--ca-file", &file]).stderr(2);
+        assert!(stderr.contains(&format!("ca_file: {file} {fault}")), "{stderr}");
     }
-    let complaint = user.queue(&["add", "--ca-file", "missing.pem"]).complaint(2);
-    assert!(complaint.contains("ca_file: cannot read missing.pem: No such file"), "{complaint}");
+    let stderr = user.queue(&["add", "--ca-file", "missing.pem"]).stderr(2);
+    assert!(stderr.contains("ca_file: cannot read missing.pem: No such file"), "{stderr}");
 }

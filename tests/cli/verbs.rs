@@ -72,7 +72,7 @@ fn claim_serves_the_queues_it_names_in_their_order() {
     assert_eq!(claim(&user, &["c", "b"])["work_id"], "b");
     assert_eq!(job(&user, "b")["node_id"], "w");
     user.queue(&["claim", "c", "b", "--worker", "w"]).with_code(8);
-    user.queue(&["claim"]).complaint(2);
+    user.queue(&["claim"]).stderr(2);
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn the_verbs_of_a_holder_take_an_id_and_a_token() {
         if verb == "heartbeat" {
             user.queue(&["release", "j", "--token", &token]).with_code(0);
         }
-        user.queue(&[verb, "j"]).complaint(2);
+        user.queue(&[verb, "j"]).stderr(2);
     }
     let shown = job(&user, "j");
     assert_eq!((&shown["result"], &shown["progress"]), (&json!({"ok": 1}), &json!({"at": 1})));
@@ -119,15 +119,15 @@ fn get_status_cancel_and_leader_show_what_they_name() {
 #[test]
 fn each_way_to_fail_has_its_exit_code() {
     let (user, _server) = user_and_server();
-    user.queue(&["add", "--priority", "101"]).complaint(2);
-    user.queue(&["add", "--after", "nowhere"]).complaint(2);
-    user.queue(&["get", "nowhere"]).complaint(3);
-    user.queue(&["cancel", "nowhere"]).complaint(3);
+    user.queue(&["add", "--priority", "101"]).stderr(2);
+    user.queue(&["add", "--after", "nowhere"]).stderr(2);
+    user.queue(&["get", "nowhere"]).stderr(3);
+    user.queue(&["cancel", "nowhere"]).stderr(3);
     assert_eq!(user.queue(&["claim", "--worker", "w"]).with_code(8), "");
     user.queue(&["add", "--id", "j"]).with_code(0);
-    user.queue(&["complete", "j", "--token", "1"]).complaint(4);
+    user.queue(&["complete", "j", "--token", "1"]).stderr(4);
     assert_eq!(user.queue(&["heartbeat", "j", "--token", "1"]).with_code(4), "lost");
-    user.queue(&["add", "--id", "j", "--payload", "1"]).complaint(4);
+    user.queue(&["add", "--id", "j", "--payload", "1"]).stderr(4);
     user.queue(&["cancel", "j"]).with_code(0);
     assert_eq!(user.queue(&["get", "j", "--wait"]).with_code(7), "j cancelled");
 }
@@ -136,7 +136,7 @@ fn each_way_to_fail_has_its_exit_code() {
 fn who_is_not_there_or_too_slow_is_worth_a_retry() {
     let (user, _server) = user_and_server();
     let nobody = format!("http://127.0.0.1:{}", two_ports());
-    user.queue(&["status", "--addr", &nobody]).complaint(5);
+    user.queue(&["status", "--addr", &nobody]).stderr(5);
     user.queue(&["add", "--id", "j"]).with_code(0);
     assert_eq!(user.queue(&["get", "j", "--wait=10ms"]).with_code(5), "j pending");
 }
@@ -146,7 +146,7 @@ fn who_is_not_there_or_too_slow_is_worth_a_retry() {
 #[test]
 fn a_refusal_for_want_of_a_right_is_denied() {
     let (user, server) = user_and_server();
-    let complaint =
-        user.queue(&["leader", "--addr", &format!("http://127.1:{}", server.port)]).complaint(6);
-    assert!(complaint.contains("forbidden"), "{complaint}");
+    let stderr =
+        user.queue(&["leader", "--addr", &format!("http://127.1:{}", server.port)]).stderr(6);
+    assert!(stderr.contains("forbidden"), "{stderr}");
 }

@@ -180,8 +180,8 @@ fn what_this_machine_cannot_run_is_given_back_and_counts_for_nothing() {
     }
     for (program, why) in [("pyhton", "No such file"), ("/nonexistent/x", "No such file")] {
         let words = ["worker", "--no-gossip", "--", program, "x.py"];
-        let complaint = site.user.queue(&words).complaint(127);
-        assert!(complaint.contains(&format!("cannot run {program}: {why}")), "{complaint}");
+        let stderr = site.user.queue(&words).stderr(127);
+        assert!(stderr.contains(&format!("cannot run {program}: {why}")), "{stderr}");
     }
     let script = site.user.write("not-executable", "");
     assert_eq!(site.user.queue(&["worker", "--", &script]).code, Some(126));
@@ -228,7 +228,7 @@ fn a_result_is_what_the_command_meant_and_anything_else_is_kept_as_its_output() 
 }
 
 #[test]
-fn a_complaint_in_any_encoding_reaches_the_job() {
+fn stderr_in_any_encoding_reaches_the_job() {
     let site = Fixture::start();
     site.add("a", &["--max-attempts", "1"]);
     let script = r"printf 'Jos\351 \360\237 \000 \033[31m' >&2; exit 1";

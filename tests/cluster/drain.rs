@@ -120,8 +120,8 @@ impl Drain {
         let deadline = Instant::now() + DRAIN_MAX;
         let mut forgotten: Vec<(Instant, String, u64)> = Vec::new();
         for claim in 0_u64.. {
-            while let Some(place) = forgotten.iter().position(|(due, ..)| *due <= Instant::now()) {
-                let (_, job, token) = forgotten.swap_remove(place);
+            while let Some(index) = forgotten.iter().position(|(due, ..)| *due <= Instant::now()) {
+                let (_, job, token) = forgotten.swap_remove(index);
                 self.complete(&mut client, &job, token);
             }
             let completed = self.completed.load(Ordering::Relaxed);

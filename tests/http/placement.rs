@@ -59,8 +59,8 @@ async fn a_worker_that_ends_a_job_has_room_for_one_that_waits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_best_of_those_who_wait_gets_the_job_also_through_a_follower() {
     let sites = cluster(Setup::three()).await;
-    let asks = |worker: &'static str, rank: u8, place: usize| {
-        claim(&sites[place], worker, json!({"rank": rank, "wait_ms": 30_000}))
+    let asks = |worker: &'static str, rank: u8, index: usize| {
+        claim(&sites[index], worker, json!({"rank": rank, "wait_ms": 30_000}))
     };
     let add = async {
         while parked(&sites).await < 3 {

@@ -42,7 +42,7 @@ fn do_a_job(page: &Page, site: &TestNetwork, token: &str) {
     let _worker = client.start(&page.block("queue worker -- cat").with("q1_…", token));
     let completed = "sudo queue list --state completed -o jsonl | jq -c .payload";
     site.machine(3).await_output(completed, r#"{"to":"ann"}"#);
-    client.try_sh("queue list").complaint(6);
+    client.try_sh("queue list").stderr(6);
 }
 
 fn call_with_curl(page: &Page, site: &TestNetwork, token: &str) {
@@ -108,7 +108,7 @@ fn grow_to_three_servers(page: &Page, site: &TestNetwork) {
     assert_eq!(n1.voters(), "n1,n2,n3");
     n2.sh(&format!("sudo queue complete {}", lease.replace(' ', " --token ")));
     n1.sh("sudo queue close --force");
-    n1.try_sh("queue list").complaint(6);
+    n1.try_sh("queue list").stderr(6);
 }
 
 // Claim: n2 doesn't reboot while n3 is down, and does once n3 is back.
@@ -156,7 +156,7 @@ fn without_the_package(page: &Page) {
             .start(&page.block("queue serve").with("--node-id n1 --peer-advertise 10.0.0.1", &own))
     });
     site.await_servers();
-    n1.try_sh("queue add").complaint(6);
+    n1.try_sh("queue add").stderr(6);
     let status = n1.with("QUEUE_CLUSTER_KEY_FILE", "cluster.key").json("queue status -o json");
     assert_eq!(status["voters"].as_array().unwrap().len(), 3);
 }

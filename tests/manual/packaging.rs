@@ -32,7 +32,7 @@ fn the_pods_have_certificates_for_all_their_names_and_workers_do_a_job() {
         pod.with("NAMES", &names).with("QUEUE_DATA_DIR", "data").start(&command)
     });
     site.await_servers();
-    client.try_sh("queue list").complaint(6);
+    client.try_sh("queue list").stderr(6);
     let operator = pods[0].with("QUEUE_CLUSTER_KEY_FILE", "etc/quorate/key");
     client.write("app.token", &operator.sh("queue token create app --scope work"));
     client.write("cluster.pem", &operator.sh("queue ca"));
@@ -116,7 +116,7 @@ fn the_services_of_compose_do_a_job() {
     }
     assert!(secrets() == first);
     let _worker = client.start(&service("worker", &client));
-    client.try_sh("queue list").complaint(6);
+    client.try_sh("queue list").stderr(6);
     let operator = servers[0].with("QUEUE_CLUSTER_KEY_FILE", "etc/quorate/cluster.key");
     operator.sh(r#"queue add --id j --payload '{"n": 1}' --wait"#);
     assert_eq!(operator.json("queue get j -o json")["result"], json!({"n": 1}));

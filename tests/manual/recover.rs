@@ -186,7 +186,7 @@ fn a_single_server_loses_its_log_tail(page: &Page, site: &TestNetwork, mailer: &
     let bytes = fs::read(&segment).unwrap();
     let end = bytes.windows(7).position(|bytes| bytes == b"cut-off").unwrap();
     fs::write(&segment, &bytes[..end]).unwrap();
-    let refusal = n1.try_sh("sudo systemctl start quorate").complaint(1);
+    let refusal = n1.try_sh("sudo systemctl start quorate").stderr(1);
     assert!(refusal.contains("has lost data"), "{refusal}");
     n1.run(&page.block("node rescued.backup"));
     n1.sh("mv rescued.backup last.backup");

@@ -9,7 +9,7 @@ pub(crate) fn replace_a_token(page: &Page, site: &TestNetwork) {
     assert!(listed.lines().any(|name| name == "mailer"), "{listed}");
     n1.copy("mailer.token", &client);
     let mailer = client.with("QUEUE_ACCESS_TOKEN_FILE", "mailer.token");
-    mailer.try_sh("queue add --queue pay").complaint(6);
+    mailer.try_sh("queue add --queue pay").stderr(6);
     mailer.sh("cp mailer.token old.token; queue add --queue mail --id first");
     let job = "echo $QUEUE_WORK_ID >>runs; while [ ! -e go ] && [ -e runs ]; do sleep 0.1; done";
     let _worker = mailer.start_sh(&format!("queue worker mail -- sh -c '{job}'"));
@@ -44,8 +44,8 @@ pub(crate) fn close(page: &Page) {
         let token = access.text.lines().find_map(|line| line.strip_prefix(scope)).unwrap();
         client.with("QUEUE_ACCESS_TOKEN", token.trim())
     });
-    client.try_sh("queue list").complaint(6);
-    reader.try_sh("queue add").complaint(6);
+    client.try_sh("queue list").stderr(6);
+    reader.try_sh("queue add").stderr(6);
     worker.sh("queue add --id before");
     assert_eq!(reader.sh("queue list"), "before");
 

@@ -447,8 +447,8 @@ impl Generator {
     fn claim(&mut self) -> Claim {
         if !self.claims.is_empty() && self.one_in(if self.profile.is_crowded { 2 } else { 3 }) {
             let recent = u32::try_from(self.claims.len().min(6)).unwrap();
-            let place = self.claims.len() - 1 - self.below(recent) as usize;
-            let mut claim = self.claims[place].clone();
+            let index = self.claims.len() - 1 - self.below(recent) as usize;
+            let mut claim = self.claims[index].clone();
             if self.one_in(6) {
                 claim.max += 1;
             }
@@ -511,8 +511,8 @@ impl Generator {
         }
         let reach = if self.one_in(3) { 100 } else { 6 };
         let recent = u32::try_from(self.holdings.len().min(reach)).unwrap();
-        let place = self.holdings.len() - 1 - self.below(recent) as usize;
-        let mut holding = self.holdings[place].clone();
+        let index = self.holdings.len() - 1 - self.below(recent) as usize;
+        let mut holding = self.holdings[index].clone();
         if self.one_in(40) {
             holding.job = self.id();
         }

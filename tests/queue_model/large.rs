@@ -28,7 +28,7 @@ fn check(rule: Rule, commands: &[Command]) {
             counts: false,
             look,
         };
-        let applied = pair.take(&step).unwrap_or_else(|complaint| panic!("{complaint:.5000}"));
+        let applied = pair.take(&step).unwrap_or_else(|problem| panic!("{problem:.5000}"));
         assert_eq!(applied.outcomes[0].result.as_ref().err(), None);
         is_noticed = is_noticed
             || planted.apply(&step.entry) != applied

@@ -192,8 +192,8 @@ impl Events {
     /// Makes this address the first to be asked.
     fn begin_with(&mut self, address: &Uri) {
         let addresses = &mut self.options.addresses;
-        let place = addresses.iter().position(|other| other == address).unwrap_or(0);
-        addresses.rotate_left(place);
+        let index = addresses.iter().position(|other| other == address).unwrap_or(0);
+        addresses.rotate_left(index);
     }
 
     fn lose(&mut self, reason: String) -> Told {

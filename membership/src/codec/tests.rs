@@ -186,10 +186,10 @@ fn a_claimed_length_allocates_nothing() {
 fn an_identity_that_could_not_be_made_is_not_decoded() {
     let good = encoded_member(&Member::alive(n1()));
     // The name's first byte, the state's tag, the address's port.
-    for (place, hostile) in [(10, b'\n'), (10, 0xff), (32, 3)] {
+    for (index, hostile) in [(10, b'\n'), (10, 0xff), (32, 3)] {
         let mut bytes = good.clone();
-        bytes[place] = hostile;
-        assert!(Codec.decode_member(&bytes[..]).is_err(), "{place}");
+        bytes[index] = hostile;
+        assert!(Codec.decode_member(&bytes[..]).is_err(), "{index}");
     }
     let mut bytes = good;
     bytes[20..22].fill(0);
@@ -205,8 +205,8 @@ fn hostile_bytes_are_refused_or_mean_what_they_say() {
     for _ in 0..20_000 {
         let mut bytes = good.clone();
         for _ in 0..rng.random_range(1..4) {
-            let place = rng.random_range(0..bytes.len());
-            bytes[place] = rng.random();
+            let index = rng.random_range(0..bytes.len());
+            bytes[index] = rng.random();
         }
         bytes.truncate(rng.random_range(0..=bytes.len()));
         if let Ok(header) = Codec.decode_header(&bytes[..]) {

@@ -166,7 +166,7 @@ fn no_two_lives_share_a_nonce() {
         stream(&Identity::new("n1", "10.0.0.1:8772".parse().unwrap(), 1).unwrap(), 1),
         stream(&Identity::new("n1", "10.0.0.2:8771".parse().unwrap(), 1).unwrap(), 1),
     ];
-    for (place, life) in lives.iter().enumerate() {
-        assert!(!lives[..place].contains(life));
+    for (index, life) in lives.iter().enumerate() {
+        assert!(!lives[..index].contains(life));
     }
 }

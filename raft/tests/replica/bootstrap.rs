@@ -147,9 +147,9 @@ async fn nodes_without_seeds_find_each_other_by_what_they_learn_while_running() 
     sleep(Duration::from_millis(300)).await;
     assert!(nodes.iter().all(|node| node.status().role == Role::Fresh));
     // The first node learns the address of the second, and the second that of the third. Such a chain is enough.
-    for (place, next) in [(0, 1), (1, 2)] {
+    for (index, next) in [(0, 1), (1, 2)] {
         let seed = nodes[next].options.advertise.clone();
-        nodes[place].replica().learn_seeds(vec!["127.0.0.1:1".to_owned(), seed]);
+        nodes[index].replica().learn_seeds(vec!["127.0.0.1:1".to_owned(), seed]);
     }
     one_cluster(&nodes, 3).await;
 }

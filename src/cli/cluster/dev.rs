@@ -181,13 +181,13 @@ impl Console {
     async fn press(&mut self, key: u8, picture: &ClusterView) -> Result<(), Failure> {
         let was_freezing = std::mem::replace(&mut self.is_freezing, key == b'f');
         self.awaits_leader = key == b'l' && picture.leader().is_none();
-        let place = match key {
-            b'l' => picture.leader().map(|(place, _)| place),
+        let index = match key {
+            b'l' => picture.leader().map(|(index, _)| index),
             b'1'..=b'9' => Some(usize::from(key - b'1')),
             b'w' => return self.work.begin_or_end(),
             _ => None,
         };
-        let Some(voter) = place.and_then(|place| self.cluster.voters.get_mut(place)) else {
+        let Some(voter) = index.and_then(|index| self.cluster.voters.get_mut(index)) else {
             return Ok(());
         };
         self.work.forget_the_slowest();

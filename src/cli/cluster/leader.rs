@@ -44,7 +44,7 @@ fn report(response: &Answer<ElectionStatus>) -> CommandOutput {
     ];
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let now_ms = u64::try_from(now_ms).unwrap_or(u64::MAX);
-    for (place, change) in status.changes.iter().take(SHOWN_MAX).enumerate() {
+    for (index, change) in status.changes.iter().take(SHOWN_MAX).enumerate() {
         let line = format!(
             "to {} in term {}, after {} without a leader ({}), {} ago",
             change.leader_id,
@@ -53,7 +53,7 @@ fn report(response: &Answer<ElectionStatus>) -> CommandOutput {
             change.cause,
             for_people(now_ms.saturating_sub(change.at_ms)),
         );
-        pairs.push((if place == 0 { "changes" } else { "" }, line.into()));
+        pairs.push((if index == 0 { "changes" } else { "" }, line.into()));
     }
     CommandOutput {
         json: response.body.clone(),

@@ -122,7 +122,7 @@ impl DecodingReader {
             DecoderResult::InputEmpty | DecoderResult::OutputFull => {}
             DecoderResult::Malformed(length, after) => {
                 let bad = read.checked_sub(usize::from(length) + usize::from(after));
-                let byte = bad.and_then(|place| self.coded.get(place));
+                let byte = bad.and_then(|index| self.coded.get(index));
                 let byte = byte.map_or(String::new(), |byte| format!(" (byte {byte:#04x})"));
                 let reason = format!(
                     "is not {}{byte}: save it as UTF-8, or convert it: iconv -f WINDOWS-1252 -t UTF-8",

@@ -88,7 +88,7 @@ fn one_cluster_file_serves_every_node() {
 
 #[test]
 fn a_cluster_that_does_not_add_up_is_refused() {
-    for (flags, yaml, complaint) in [
+    for (flags, yaml, expected) in [
         (
             vec![("node_id", "n9")],
             CLUSTER,
@@ -114,7 +114,7 @@ fn a_cluster_that_does_not_add_up_is_refused() {
         (vec![("join", "a")], "", "join: `a` is not `host:port` (from --join)"),
     ] {
         let errors = resolve(&flags, &[], yaml).unwrap_err().to_string();
-        assert!(errors.contains(complaint), "{complaint} in\n{errors}");
+        assert!(errors.contains(expected), "{expected} in\n{errors}");
     }
 }
 
@@ -230,7 +230,7 @@ fn listening_beyond_loopback_needs_a_decision() {
 
 #[test]
 fn the_two_addresses_differ_and_have_ports() {
-    for (listen, peer_listen, complaint) in [
+    for (listen, peer_listen, expected) in [
         ("127.0.0.1:9", "127.0.0.1:9", "peer_listen: is the same address"),
         ("127.0.0.1:0", "127.0.0.1:9", "listen: `127.0.0.1:0`: the port must be 1 to 65535"),
         (":8770", "127.0.0.1:9", "listen: `:8770`: for all addresses, use `0.0.0.0:8770`"),
@@ -238,7 +238,7 @@ fn the_two_addresses_differ_and_have_ports() {
     ] {
         let flags = [("listen", listen), ("peer_listen", peer_listen)];
         let errors = resolve(&flags, &[], "").unwrap_err().to_string();
-        assert!(errors.contains(complaint), "{complaint} in\n{errors}");
+        assert!(errors.contains(expected), "{expected} in\n{errors}");
     }
     let errors = resolve(&[("listen", "65535")], &[], "").unwrap_err().to_string();
     assert_eq!(errors, "peer_listen: is required, because `listen` has the last port, 65535");

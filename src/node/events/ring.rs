@@ -77,8 +77,8 @@ impl RingBuffer {
 
     /// The event with this number, if it is kept.
     pub(super) fn get(&self, number: u64) -> Option<&BufferedEvent> {
-        let place = number.checked_sub(self.first)?;
-        self.kept.get(usize::try_from(place).ok()?)
+        let index = number.checked_sub(self.first)?;
+        self.kept.get(usize::try_from(index).ok()?)
     }
 }
 

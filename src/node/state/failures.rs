@@ -50,10 +50,10 @@ impl QueueAttemptFailureStreaks {
     /// The attempts that an entry may end. Includes successes only while a queue has counted failures.
     pub(crate) fn asked(&self, entry: &Entry) -> Vec<EndingAttempt> {
         let has_runs = self.count.load(Ordering::Relaxed) > 0;
-        let ends = entry.commands.iter().enumerate().filter_map(|(place, command)| {
+        let ends = entry.commands.iter().enumerate().filter_map(|(index, command)| {
             match command.inner() {
-                Command::Fail(fail) => Some((place, fail.holding.job.clone())),
-                other if has_runs => Some((place, other.completion()?.holding.job.clone())),
+                Command::Fail(fail) => Some((index, fail.holding.job.clone())),
+                other if has_runs => Some((index, other.completion()?.holding.job.clone())),
                 _ => None,
             }
         });
@@ -62,8 +62,8 @@ impl QueueAttemptFailureStreaks {
 
     /// Counts the results of these attempts after the entry was applied.
     pub(crate) fn note(&self, asked: Vec<EndingAttempt>, outcomes: &[Outcome], state: &State) {
-        for (place, job) in asked {
-            let has_failed = match outcomes.get(place).map(|outcome| &outcome.result) {
+        for (index, job) in asked {
+            let has_failed = match outcomes.get(index).map(|outcome| &outcome.result) {
                 Some(Ok(
                     CommandReply::Retrying { once: CallEffect::First, .. }
                     | CommandReply::Failed(CallEffect::First),

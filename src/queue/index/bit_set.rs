@@ -23,17 +23,17 @@ pub(crate) struct SparseBitSet {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Word {
     /// The word's numbers divided by [`WORD`].
-    place: u64,
+    index: u64,
     bits: u64,
 }
 
 impl Word {
-    fn of((place, bits): (u64, u64)) -> Self {
-        Self { place, bits }
+    fn of((index, bits): (u64, u64)) -> Self {
+        Self { index, bits }
     }
 
     fn is_at(self, position: u64) -> bool {
-        self.place == position && self.bits != 0
+        self.index == position && self.bits != 0
     }
 }
 
@@ -47,7 +47,7 @@ impl SparseBitSet {
     }
 
     pub(crate) fn first(&self) -> Option<u64> {
-        (self.len > 0).then(|| lowest(self.low.place, self.low.bits))
+        (self.len > 0).then(|| lowest(self.low.index, self.low.bits))
     }
 
     pub(crate) fn contains(&self, number: u64) -> bool {
@@ -67,29 +67,29 @@ impl SparseBitSet {
     }
 
     /// The bits of the word at this index, which is added if it is missing. The caller must set one.
-    fn word_at(&mut self, place: u64) -> &mut u64 {
-        let new = Word { place, bits: 0 };
-        if self.low.bits == 0 || self.low.place == place {
-            self.low.place = place;
+    fn word_at(&mut self, index: u64) -> &mut u64 {
+        let new = Word { index, bits: 0 };
+        if self.low.bits == 0 || self.low.index == index {
+            self.low.index = index;
             &mut self.low.bits
-        } else if self.high.is_at(place) {
+        } else if self.high.is_at(index) {
             &mut self.high.bits
-        } else if place < self.low.place {
+        } else if index < self.low.index {
             let former = std::mem::replace(&mut self.low, new);
             if self.high.bits == 0 {
                 self.high = former;
             } else {
-                self.between.insert(former.place, former.bits);
+                self.between.insert(former.index, former.bits);
             }
             &mut self.low.bits
-        } else if place > self.high.place {
+        } else if index > self.high.index {
             let former = std::mem::replace(&mut self.high, new);
             if former.bits != 0 {
-                self.between.insert(former.place, former.bits);
+                self.between.insert(former.index, former.bits);
             }
             &mut self.high.bits
         } else {
-            self.between.entry(place).or_default()
+            self.between.entry(index).or_default()
         }
     }
 
@@ -108,10 +108,10 @@ impl SparseBitSet {
     }
 
     fn remove_word(&mut self, position: u64) {
-        if position == self.low.place {
+        if position == self.low.index {
             let next = self.between.pop_first().map(Word::of);
             self.low = next.unwrap_or_else(|| std::mem::take(&mut self.high));
-        } else if position == self.high.place {
+        } else if position == self.high.index {
             self.high = self.between.pop_last().map(Word::of).unwrap_or_default();
         } else {
             self.between.remove(&position);
@@ -120,8 +120,8 @@ impl SparseBitSet {
 
     /// Removes the first word, which has up to 64 numbers. Returns `false` if the set is empty.
     pub(crate) fn pop_word(&mut self) -> bool {
-        let Word { place, bits } = self.low;
-        self.remove_word(place);
+        let Word { index, bits } = self.low;
+        self.remove_word(index);
         self.len -= bits.count_ones() as usize;
         bits != 0
     }
@@ -134,9 +134,9 @@ impl SparseBitSet {
 
     /// The numbers in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = u64> {
-        self.words().flat_map(|Word { place, bits: mut left }| {
+        self.words().flat_map(|Word { index, bits: mut left }| {
             std::iter::from_fn(move || {
-                let number = (left != 0).then(|| lowest(place, left))?;
+                let number = (left != 0).then(|| lowest(index, left))?;
                 left &= left - 1;
                 Some(number)
             })
@@ -145,8 +145,8 @@ impl SparseBitSet {
 
     /// The numbers in descending order.
     pub(crate) fn descending(&self) -> impl Iterator<Item = u64> {
-        self.words().rev().flat_map(|Word { place, bits }| {
-            let numbers = (0..WORD).rev().map(move |offset| place * WORD + offset);
+        self.words().rev().flat_map(|Word { index, bits }| {
+            let numbers = (0..WORD).rev().map(move |offset| index * WORD + offset);
             numbers.filter(move |number| bits & bit(*number) != 0)
         })
     }

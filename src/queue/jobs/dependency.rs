@@ -318,40 +318,40 @@ impl FoundJobOrTombstone<'_> {
 /// jobs topologically. From the first job that can't be sorted, it follows the first unsorted dependency of each job,
 /// or else the previous job of the group, until it reaches a job with such a dependency for the second time.
 pub(crate) fn find_cycle(new_jobs: &[&NewJob], are_local: bool) -> Option<usize> {
-    let places: BTreeMap<&JobId, usize> =
-        new_jobs.iter().enumerate().map(|(place, job)| (&job.id, place)).collect();
+    let indexes: BTreeMap<&JobId, usize> =
+        new_jobs.iter().enumerate().map(|(index, job)| (&job.id, index)).collect();
     let mut last_of = BTreeMap::new();
-    let before_in_group = new_jobs.iter().enumerate().map(|(place, job)| {
-        last_of.insert((job.group.as_ref()?, are_local.then_some(&job.queue)), place)
+    let before_in_group = new_jobs.iter().enumerate().map(|(index, job)| {
+        last_of.insert((job.group.as_ref()?, are_local.then_some(&job.queue)), index)
     });
     let before_in_group: Vec<Option<usize>> = before_in_group.collect();
-    let dependencies = |place: usize| {
-        new_jobs[place].depends_on.iter().filter_map(|dependency| places.get(dependency).copied())
+    let dependencies = |index: usize| {
+        new_jobs[index].depends_on.iter().filter_map(|dependency| indexes.get(dependency).copied())
     };
-    let awaited = |place: usize| dependencies(place).chain(before_in_group[place]);
-    let mut unmet: Vec<usize> = (0..new_jobs.len()).map(|place| awaited(place).count()).collect();
+    let awaited = |index: usize| dependencies(index).chain(before_in_group[index]);
+    let mut unmet: Vec<usize> = (0..new_jobs.len()).map(|index| awaited(index).count()).collect();
     let mut waiting = vec![Vec::new(); new_jobs.len()];
-    for place in 0..new_jobs.len() {
-        awaited(place).for_each(|other| waiting[other].push(place));
+    for index in 0..new_jobs.len() {
+        awaited(index).for_each(|other| waiting[other].push(index));
     }
-    let mut ordered: Vec<usize> = (0..new_jobs.len()).filter(|place| unmet[*place] == 0).collect();
-    while let Some(place) = ordered.pop() {
-        for other in &waiting[place] {
+    let mut ordered: Vec<usize> = (0..new_jobs.len()).filter(|index| unmet[*index] == 0).collect();
+    while let Some(index) = ordered.pop() {
+        for other in &waiting[index] {
             unmet[*other] -= 1;
             if unmet[*other] == 0 {
                 ordered.push(*other);
             }
         }
     }
-    let mut place = unmet.iter().position(|unmet| *unmet > 0)?;
+    let mut index = unmet.iter().position(|unmet| *unmet > 0)?;
     let mut walked = BTreeSet::new();
     loop {
-        let dependency = dependencies(place).find(|dependency| unmet[*dependency] > 0);
+        let dependency = dependencies(index).find(|dependency| unmet[*dependency] > 0);
         // Groups alone can't form a cycle, so at least one job in the cycle has a `depends_on` to report.
-        if dependency.is_some() && !walked.insert(place) {
-            return Some(place);
+        if dependency.is_some() && !walked.insert(index) {
+            return Some(index);
         }
-        place = dependency.or(before_in_group[place])?;
+        index = dependency.or(before_in_group[index])?;
     }
 }
 

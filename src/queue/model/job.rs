@@ -341,9 +341,9 @@ impl Job {
     /// Removes one dependency from those that the job waits for.
     pub(crate) fn meet(&mut self, dependency: &JobId) {
         if let Some(relations) = self.relations_mut()
-            && let Ok(place) = relations.unmet.binary_search_by(|unmet| dependency.cmp(unmet))
+            && let Ok(index) = relations.unmet.binary_search_by(|unmet| dependency.cmp(unmet))
         {
-            relations.unmet.remove(place);
+            relations.unmet.remove(index);
         }
     }
 
@@ -438,8 +438,8 @@ impl Job {
         }
         let Some(JobRelations { depends_on, unmet, .. }) = self.relations_mut() else { return };
         for id in depends_on {
-            if let Ok(place) = unmet.binary_search_by(|unmet| JobId::cmp(id, unmet)) {
-                unmet[place] = id.clone();
+            if let Ok(index) = unmet.binary_search_by(|unmet| JobId::cmp(id, unmet)) {
+                unmet[index] = id.clone();
             }
         }
     }

@@ -39,7 +39,7 @@ impl Purge {
 /// The index of the oldest purge that covers a job. The purges are ordered by `below`.
 fn covering(purges: &[Purge], number: JobNumber) -> Option<usize> {
     let first = purges.partition_point(|purge| purge.below <= number);
-    purges[first..].iter().position(|purge| purge.covers(number)).map(|place| first + place)
+    purges[first..].iter().position(|purge| purge.covers(number)).map(|index| first + index)
 }
 
 fn end(job: &mut Job, ending: JobEnd) {
@@ -96,7 +96,7 @@ impl State {
     /// The oldest purge that covers a job.
     #[inline]
     pub(crate) fn purge_over(&self, job: &Job) -> Option<&Purge> {
-        self.purge_of(job).map(|place| &self.queues[&job.attributes.queue].purges[place])
+        self.purge_of(job).map(|index| &self.queues[&job.attributes.queue].purges[index])
     }
 
     /// The index of the oldest purge that covers the job, among the purges of the job's queue.
@@ -132,16 +132,16 @@ impl State {
     /// because the job was already cancelled. Returns `false` if no purge covers the job.
     pub(crate) fn clear(&mut self, number: JobNumber, changes: &mut Vec<Change>) -> bool {
         let job = self.job_numbered(number).clone();
-        let Some(place) = self.purge_of(&job) else { return false };
-        let ending = self.queues[&job.attributes.queue].purges[place].ending;
-        self.indexes.counts.clear(&job, place);
+        let Some(index) = self.purge_of(&job) else { return false };
+        let ending = self.queues[&job.attributes.queue].purges[index].ending;
+        self.indexes.counts.clear(&job, index);
         let queue = job.attributes.queue.clone();
         drop(job); // It is not copied if nobody shares it.
         self.replace(number, changes, |job| end(job, ending));
         self.edit_purges(&queue, |purges, size| {
-            purges[place].left -= 1;
-            if purges[place].left == 0 {
-                *size -= purges.remove(place).weigh();
+            purges[index].left -= 1;
+            if purges[index].left == 0 {
+                *size -= purges.remove(index).weigh();
             }
         });
         true

@@ -274,7 +274,7 @@ fn contains(text: &[u8], part: &str) -> bool {
     let part = part.as_bytes();
     let Some((first, rest)) = part.split_first() else { return true };
     memchr2_iter(first.to_ascii_lowercase(), first.to_ascii_uppercase(), text)
-        .map(|place| &text[place + 1..])
+        .map(|index| &text[index + 1..])
         .any(|after| after.get(..rest.len()).is_some_and(|after| after.eq_ignore_ascii_case(rest)))
 }
 

@@ -205,9 +205,9 @@ async fn a_claim_and_a_list_end_before_their_tags_get_too_long() {
     assert!(listed == ids, "two pages have all messages, not {}", listed.len());
     sqs.site.call("/work/claim_batch", json!({"node_id": "w", "queues": ["q"], "max": 1000})).await;
     // The tags of 130 jobs would exceed 8 MiB.
-    for (place, attempts) in [(128, 1), (129, 0)] {
-        let job = sqs.site.job(ids[place].as_str().unwrap()).await;
-        assert_eq!(job["attempts"].as_array().unwrap().len(), attempts, "{place}");
+    for (index, attempts) in [(128, 1), (129, 0)] {
+        let job = sqs.site.job(ids[index].as_str().unwrap()).await;
+        assert_eq!(job["attempts"].as_array().unwrap().len(), attempts, "{index}");
     }
 }
 

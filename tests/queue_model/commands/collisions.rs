@@ -103,8 +103,8 @@ impl Generator {
 
     /// One of the last few items of a list.
     fn one_of_last<T: Clone>(&mut self, few: u32, list: fn(&Recent) -> &[T]) -> Option<T> {
-        let place = self.below(few) as usize;
-        list(&self.recent).iter().nth_back(place).cloned()
+        let index = self.below(few) as usize;
+        list(&self.recent).iter().nth_back(index).cloned()
     }
 
     fn colliding_job(&mut self) -> Keyed {

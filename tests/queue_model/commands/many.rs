@@ -31,8 +31,8 @@ impl Generator {
 
     /// Mostly under an id of its own; else it is one of the last, for which other jobs may have been found.
     pub(super) fn operate(&mut self, commands: &mut Vec<Command>, action: Action) {
-        let place = self.below(8) as usize;
-        if let Some(known) = self.many.iter().rev().nth(place).filter(|_| place < 2) {
+        let index = self.below(8) as usize;
+        if let Some(known) = self.many.iter().rev().nth(index).filter(|_| index < 2) {
             let mut again = known.clone();
             if let (Action::OnJobs(on), Action::OnJobs(new)) = (&mut again.action, action) {
                 on.jobs = new.jobs;

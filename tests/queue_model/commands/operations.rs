@@ -12,8 +12,8 @@ impl Generator {
     pub(super) fn operation(&mut self) -> Operation {
         if !self.operations.is_empty() && self.one_in(4) {
             let recent = u32::try_from(self.operations.len().min(8)).unwrap();
-            let place = self.operations.len() - 1 - self.below(recent) as usize;
-            let mut operation = self.operations[place].clone();
+            let index = self.operations.len() - 1 - self.below(recent) as usize;
+            let mut operation = self.operations[index].clone();
             if self.one_in(4) {
                 operation.action = self.action();
             }

@@ -86,8 +86,8 @@ impl Generator {
 
     /// Does something with a job that may be waiting, or with any other.
     fn follow_wait(&mut self, commands: &mut Vec<Command>) {
-        let place = self.below(4) as usize;
-        let recent = self.waits.iter().nth_back(place).cloned().filter(|_| self.one_in(2));
+        let index = self.below(4) as usize;
+        let recent = self.waits.iter().nth_back(index).cloned().filter(|_| self.one_in(2));
         let wait = recent.unwrap_or_else(|| {
             let holding = LeaseRef { job: self.id(), ..self.holding() };
             self.new_wait(holding)

@@ -152,8 +152,8 @@ impl Generator {
     /// One of the last jobs with a key.
     fn earlier_keyed(&mut self, reach: usize) -> Keyed {
         let recent = u32::try_from(self.keyed.len().min(reach)).unwrap();
-        let place = self.keyed.len() - 1 - self.below(recent) as usize;
-        self.keyed[place].clone()
+        let index = self.keyed.len() - 1 - self.below(recent) as usize;
+        self.keyed[index].clone()
     }
 
     fn keyed(&mut self) -> Keyed {

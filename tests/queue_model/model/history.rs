@@ -15,10 +15,10 @@ impl Model {
             .iter()
             .position(|it| it.end.as_ref().unwrap().how == AttemptEnd::Released);
         let wait = attempts.iter().position(|it| it.ended_by_wait.is_some());
-        let place =
+        let index =
             release.or(wait).filter(|_| self.follows(Rule::ReleasesAreForgottenFirst)).unwrap_or(0);
 
-        self.jobs[at].attempts.remove(place);
+        self.jobs[at].attempts.remove(index);
     }
 
     /// In a shortage, only a short record of the attempt that has just ended stays.

@@ -10,9 +10,9 @@ use queue::{
 use super::{Model, Rule, conditions::unfit, invalid};
 
 impl Model {
-    fn place_of_schedule(&self, name: &ScheduleName) -> Result<usize, Rejection> {
-        let place = self.schedules.iter().position(|schedule| schedule.name == *name);
-        place.ok_or_else(|| Rejection::ScheduleNotFound { schedule: name.clone() })
+    fn index_of_schedule(&self, name: &ScheduleName) -> Result<usize, Rejection> {
+        let index = self.schedules.iter().position(|schedule| schedule.name == *name);
+        index.ok_or_else(|| Rejection::ScheduleNotFound { schedule: name.clone() })
     }
 
     fn done(&mut self, is_new: bool) -> CommandReply {
@@ -32,7 +32,7 @@ impl Model {
             return Err(invalid(0, "priority", "must be 0 to 100"));
         }
         let before =
-            self.place_of_schedule(&set.schedule).ok().map(|place| self.schedules.remove(place));
+            self.index_of_schedule(&set.schedule).ok().map(|index| self.schedules.remove(index));
         let is_new = before.is_none();
         let was_paused = before.as_ref().is_some_and(|before| before.is_paused);
         let mut next = set.next;
@@ -68,8 +68,8 @@ impl Model {
         is_paused: bool,
         next: Option<WallMs>,
     ) -> Result<CommandReply, Rejection> {
-        let place = self.place_of_schedule(name)?;
-        let schedule = &mut self.schedules[place];
+        let index = self.index_of_schedule(name)?;
+        let schedule = &mut self.schedules[index];
         if schedule.is_paused != is_paused {
             (schedule.is_paused, schedule.next) = (is_paused, next);
         }
@@ -80,8 +80,8 @@ impl Model {
         &mut self,
         name: &ScheduleName,
     ) -> Result<CommandReply, Rejection> {
-        let place = self.place_of_schedule(name)?;
-        self.schedules.remove(place);
+        let index = self.index_of_schedule(name)?;
+        self.schedules.remove(index);
         Ok(self.done(false))
     }
 
@@ -90,43 +90,43 @@ impl Model {
         name: &ScheduleName,
         job: &JobId,
     ) -> Result<CommandReply, Rejection> {
-        let place = self.place_of_schedule(name)?;
-        let job = self.add_of_schedule(place, job)?;
+        let index = self.index_of_schedule(name)?;
+        let job = self.add_of_schedule(index, job)?;
         Ok(CommandReply::OnSchedule { once: CallEffect::First, is_new: false, jobs: vec![job] })
     }
 
     /// Returns the id of the job that counts as the run.
-    fn add_of_schedule(&mut self, place: usize, id: &JobId) -> Result<JobId, Rejection> {
+    fn add_of_schedule(&mut self, index: usize, id: &JobId) -> Result<JobId, Rejection> {
         let mut id = id.clone();
-        let mut added = self.add_run(place, &id);
+        let mut added = self.add_run(index, &id);
         if let Err(Rejection::JobIdConflict { .. }) = added {
             id = JobId::parse(&format!("{id}:{}", self.clock)).unwrap();
-            added = self.add_run(place, &id);
+            added = self.add_run(index, &id);
             self.encounter_if(added.is_ok(), "run under another id");
             let is_taken = matches!(added, Err(Rejection::JobIdConflict { .. }));
             self.encounter_if(is_taken, "both ids of a run taken");
         }
         added?;
-        self.schedules[place].last = Some(id.clone());
+        self.schedules[index].last = Some(id.clone());
         Ok(id)
     }
 
     /// Fails with a conflict only if a different job of another queue has the id, or a merged add.
-    fn add_run(&mut self, place: usize, id: &JobId) -> Result<(), Rejection> {
+    fn add_run(&mut self, index: usize, id: &JobId) -> Result<(), Rejection> {
         if self.merged_add(id).is_some() {
             self.encounter("id of a run taken by a merged add");
             return Err(Rejection::JobIdConflict { job: id.clone(), index: 0 });
         }
         let is_elsewhere = self.version >= 6
             && !self.ignores(Rule::OtherId)
-            && self.queue_of(id).is_some_and(|queue| *queue != self.schedules[place].job.queue);
-        let schedule = &self.schedules[place];
+            && self.queue_of(id).is_some_and(|queue| *queue != self.schedules[index].job.queue);
+        let schedule = &self.schedules[index];
         let (mut job, held_to) = (schedule.job.clone(), schedule.conditions.clone());
         job.id = id.clone();
         job.tags.insert("schedule".into(), schedule.name.to_string());
         match self.add(&[job], &[held_to], &[], &BTreeSet::new()) {
             Ok(CommandReply::Added(added)) => {
-                self.schedules[place].added += u64::from(added[0].once == CallEffect::First);
+                self.schedules[index].added += u64::from(added[0].once == CallEffect::First);
             }
             Err(Rejection::JobIdConflict { .. }) if !is_elsewhere => {
                 self.encounter("time with a job already");
@@ -137,9 +137,9 @@ impl Model {
     }
 
     pub(super) fn fire(&mut self, fire: &FireSchedule) -> Result<CommandReply, Rejection> {
-        let place = self.place_of_schedule(&fire.schedule)?;
-        let is_late = self.schedules[place].next != Some(fire.from);
-        let schedule = &mut self.schedules[place];
+        let index = self.index_of_schedule(&fire.schedule)?;
+        let is_late = self.schedules[index].next != Some(fire.from);
+        let schedule = &mut self.schedules[index];
         if schedule.is_paused || is_late && self.ignored != Some(Rule::EachTimeOnce) {
             self.encounter("time that somebody else had kept");
             let jobs = Vec::new();
@@ -154,7 +154,7 @@ impl Model {
         schedule.skipped += fire.missed;
         let mut jobs = Vec::new();
         for (at, id) in &fire.times {
-            let schedule = &self.schedules[place];
+            let schedule = &self.schedules[index];
             let last = schedule.last.as_ref().and_then(|last| self.position_of(last));
             let last_is = last.is_some_and(|last| self.jobs[last].is_unfinished());
             let is_its = |job: &&super::Job| {
@@ -174,22 +174,22 @@ impl Model {
             if any_is != last_is {
                 self.encounter("earlier job of a schedule under way");
             }
-            let schedule = &self.schedules[place];
+            let schedule = &self.schedules[index];
             if schedule.overlap == OverlapPolicy::Skip && is_under_way {
-                self.schedules[place].skipped += 1;
+                self.schedules[index].skipped += 1;
                 self.encounter("time at which the last job had not ended");
                 continue;
             }
             let stays_late = self.version >= 7 && !self.ignores(Rule::RefusedScheduleStaysLate);
-            match self.add_of_schedule(place, id) {
+            match self.add_of_schedule(index, id) {
                 Ok(id) => jobs.push(id),
                 Err(refusal) if jobs.is_empty() && (*at == fire.from || stays_late) => {
-                    self.schedules[place] = before;
+                    self.schedules[index] = before;
                     self.encounter("time that waits for room");
                     return Err(refusal);
                 }
                 Err(_) => {
-                    self.schedules[place].next = Some(*at);
+                    self.schedules[index].next = Some(*at);
                     break;
                 }
             }

@@ -59,7 +59,7 @@ impl Model {
         let is_it = |item: &Item| matches!(item, Item::Wait(it) if it.name == wait.name);
         self.jobs[at].saved.retain(|item| !(goes_last && is_it(item)));
         match self.jobs[at].saved.iter().position(is_it) {
-            Some(place) => self.jobs[at].saved[place] = Item::Wait(wait),
+            Some(index) => self.jobs[at].saved[index] = Item::Wait(wait),
             None => self.keep(at, Item::Wait(wait)),
         }
     }

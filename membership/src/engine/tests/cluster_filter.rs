@@ -8,24 +8,24 @@ use crate::{Keyring, MemberState, TimingProfile};
 const ORIGINAL: u64 = 7;
 const COPY: u64 = 8;
 
-fn belong(world: &mut SimulatedCluster, place: usize, cluster_id: u64) {
+fn belong(world: &mut SimulatedCluster, index: usize, cluster_id: u64) {
     let cluster_id = NonZeroU64::new(cluster_id).unwrap();
-    world.turn(place, |engine, now| engine.belong_to(cluster_id, now));
+    world.turn(index, |engine, now| engine.belong_to(cluster_id, now));
 }
 
 /// Adds a member that announces itself to the members `seeds`.
 fn add(world: &mut SimulatedCluster, cluster_id: Option<u64>, seeds: &[usize]) -> usize {
-    let place = world.add();
+    let index = world.add();
     if let Some(cluster_id) = cluster_id {
-        belong(world, place, cluster_id);
+        belong(world, index, cluster_id);
     }
-    tell(world, place, seeds);
-    place
+    tell(world, index, seeds);
+    index
 }
 
-fn tell(world: &mut SimulatedCluster, place: usize, seeds: &[usize]) {
+fn tell(world: &mut SimulatedCluster, index: usize, seeds: &[usize]) {
     let seeds = seeds.iter().map(|seed| world.nodes[*seed].address).collect();
-    world.turn(place, |engine, now| engine.set_seeds(seeds, now));
+    world.turn(index, |engine, now| engine.set_seeds(seeds, now));
 }
 
 /// Two servers of the original, and a worker; in clear, and sealed.
@@ -46,8 +46,8 @@ fn a_copy_meets_neither_the_servers_nor_the_workers_of_its_original() {
     for mut world in originals() {
         let copy = add(&mut world, Some(COPY), &[0, 1, 2]);
         world.run_ms(20_000);
-        for place in 0..copy {
-            assert_eq!((world.state(place, copy), world.state(copy, place)), (None, None));
+        for index in 0..copy {
+            assert_eq!((world.state(index, copy), world.state(copy, index)), (None, None));
         }
         assert_eq!(world.downs(), 0);
     }
@@ -57,9 +57,9 @@ fn a_copy_meets_neither_the_servers_nor_the_workers_of_its_original() {
 #[test]
 fn members_that_get_their_mark_one_by_one_lose_nobody() {
     let mut world = SimulatedCluster::of(4, TimingProfile::Lan, 1);
-    for place in 0..3 {
+    for index in 0..3 {
         world.run_ms(2_000);
-        belong(&mut world, place, ORIGINAL);
+        belong(&mut world, index, ORIGINAL);
     }
     world.run_ms(5_000);
     assert!(world.is_whole());
@@ -76,9 +76,9 @@ fn a_new_server_brings_no_member_of_the_original_to_the_copy() {
         tell(&mut world, new, &[0, copy]);
         world.run_ms(20_000);
         assert_eq!(world.state(copy, new), Some(MemberState::Alive));
-        for place in 0..2 {
-            assert_eq!((world.state(place, copy), world.state(copy, place)), (None, None));
-            assert_eq!(world.state(place, new), Some(MemberState::Down));
+        for index in 0..2 {
+            assert_eq!((world.state(index, copy), world.state(copy, index)), (None, None));
+            assert_eq!(world.state(index, new), Some(MemberState::Down));
         }
     }
 }

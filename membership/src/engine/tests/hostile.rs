@@ -19,8 +19,8 @@ fn sealed_world() -> SimulatedCluster {
     world.keyring = Some(keyring(1));
     let first = world.add();
     for _ in 1..5 {
-        let place = world.add();
-        world.join(place, first);
+        let index = world.add();
+        world.join(index, first);
     }
     world.run_until(3_000, SimulatedCluster::is_whole);
     world.run_ms(2_000);
@@ -56,10 +56,10 @@ fn ten_thousand_hostile_datagrams_a_second_change_nothing_and_leave_nothing() {
                 _ => recorded[rng.random_range(0..recorded.len())].clone(),
             };
             if kind == "changed" {
-                let place = rng.random_range(1..datagram.len());
-                datagram[place] ^= 1 << rng.random_range(0..8);
+                let index = rng.random_range(1..datagram.len());
+                datagram[index] ^= 1 << rng.random_range(0..8);
                 if rng.random() {
-                    datagram.truncate(place);
+                    datagram.truncate(index);
                 }
             }
             *sent.get_mut(kind).unwrap() += 1;
@@ -127,15 +127,15 @@ fn a_member_that_keeps_the_old_key_has_nobody_declared_down() {
     let both = Keyring::new(vec![[2; 32], [1; 32]]);
     for seed in 0..50 {
         let mut world = SimulatedCluster::of(6, TimingProfile::Lan, seed);
-        let rekey = |world: &mut SimulatedCluster, place, keyring: &Keyring| {
-            world.turn(place, |engine, _| engine.rekey("main", keyring));
+        let rekey = |world: &mut SimulatedCluster, index, keyring: &Keyring| {
+            world.turn(index, |engine, _| engine.rekey("main", keyring));
         };
-        (0..5).for_each(|place| rekey(&mut world, place, &Keyring::new(vec![[1; 32], [2; 32]])));
+        (0..5).for_each(|index| rekey(&mut world, index, &Keyring::new(vec![[1; 32], [2; 32]])));
         rekey(&mut world, 5, &keyring(1));
         world.run_ms(1_000 + seed);
         // The three servers change at once, and each worker when it next asks for the keys.
         for changed in [0..3, 3..4, 4..5] {
-            changed.for_each(|place| rekey(&mut world, place, &both));
+            changed.for_each(|index| rekey(&mut world, index, &both));
             world.run_ms(2_000 + 7 * seed);
         }
         assert_eq!(world.state(0, 5), Some(MemberState::Down), "seed {seed}");

@@ -146,9 +146,9 @@ fn who_leaves_is_down_at_once_and_knows_that_it_was_understood() {
 #[test]
 fn who_leaves_alone_has_left() {
     let mut world = SimulatedCluster::new(TimingProfile::Lan, 1);
-    let place = world.add();
-    world.turn(place, Engine::leave);
-    assert!(world.engine(place).has_left());
+    let index = world.add();
+    world.turn(index, Engine::leave);
+    assert!(world.engine(index).has_left());
 }
 
 // All members show the later incarnation, even the earlier one itself, and neither incarnation makes the other flap.

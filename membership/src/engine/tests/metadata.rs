@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::world::SimulatedCluster;
 use crate::{Event, METADATA_BYTES_MAX, MemberState, TimingProfile};
 
-fn publish(world: &mut SimulatedCluster, place: usize, bytes: &'static str) {
-    world.turn(place, |engine, now| engine.publish(Bytes::from_static(bytes.as_bytes()), now));
+fn publish(world: &mut SimulatedCluster, index: usize, bytes: &'static str) {
+    world.turn(index, |engine, now| engine.publish(Bytes::from_static(bytes.as_bytes()), now));
 }
 
 fn all_have(world: &SimulatedCluster, of: usize, bytes: &str) -> bool {
@@ -48,8 +48,8 @@ fn who_comes_late_or_comes_back_asks() {
     for loss_percent in [0, 30] {
         let mut world = SimulatedCluster::of(20, TimingProfile::Lan, 1);
         world.loss_percent = loss_percent;
-        for place in 0..20 {
-            publish(&mut world, place, "here");
+        for index in 0..20 {
+            publish(&mut world, index, "here");
         }
         world.run_ms(5_000);
         world.kill(7);
@@ -61,8 +61,8 @@ fn who_comes_late_or_comes_back_asks() {
         publish(&mut world, 7, "back");
         publish(&mut world, late, "late");
         world.run_until(3_000, |world| {
-            let others = (0..20).filter(|place| *place != 7);
-            others.into_iter().all(|place| all_have(world, place, "here"))
+            let others = (0..20).filter(|index| *index != 7);
+            others.into_iter().all(|index| all_have(world, index, "here"))
                 && all_have(world, 7, "back")
                 && all_have(world, late, "late")
         });
@@ -99,13 +99,13 @@ fn a_later_life_does_not_inherit() {
 fn the_longest_metadata_of_the_longest_names_fits_and_spreads() {
     let mut world = SimulatedCluster::new(TimingProfile::Lan, 1);
     let long = Bytes::from(vec![b'm'; METADATA_BYTES_MAX]);
-    for place in 0..5 {
+    for index in 0..5 {
         world.add();
-        world.nodes[place].name = format!("{place:0128}");
-        world.start(place);
-        world.join(place, 0);
+        world.nodes[index].name = format!("{index:0128}");
+        world.start(index);
+        world.join(index, 0);
         let long = long.clone();
-        world.turn(place, |engine, now| engine.publish(long, now));
+        world.turn(index, |engine, now| engine.publish(long, now));
     }
     world.run_until(3_000, |world| {
         let is_long = |viewer, seen| {

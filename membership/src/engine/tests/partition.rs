@@ -116,8 +116,8 @@ fn members_that_start_in_any_order_find_each_other() {
         let first = world.add();
         for pause_ms in [0, 700, 0, 3_000] {
             world.run_ms(pause_ms);
-            let place = world.add();
-            world.join(place, first);
+            let index = world.add();
+            world.join(index, first);
         }
         world.run_until(3_000, SimulatedCluster::is_whole);
     }
@@ -127,8 +127,8 @@ fn members_that_start_in_any_order_find_each_other() {
 #[test]
 fn a_newcomer_to_many_knows_all_soon() {
     let mut world = SimulatedCluster::of(100, TimingProfile::Lan, 1);
-    let place = world.add();
-    world.join(place, 0);
+    let index = world.add();
+    world.join(index, 0);
     world.run_until(5_000, SimulatedCluster::is_whole);
 }
 
@@ -139,8 +139,8 @@ fn a_seed_that_starts_late_is_found() {
     let seed = world.add();
     world.kill(seed);
     for _ in 0..4 {
-        let place = world.add();
-        world.join(place, seed);
+        let index = world.add();
+        world.join(index, seed);
     }
     world.run_ms(60_000);
     world.start(seed);

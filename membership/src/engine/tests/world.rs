@@ -33,7 +33,7 @@ pub(super) struct SimulatedCluster {
     pub(super) loss_percent: u32,
     /// Returns whether datagrams from one node to another get through at all.
     is_open: Box<dyn Fn(usize, usize) -> bool>,
-    places: BTreeMap<SocketAddr, usize>,
+    indexes: BTreeMap<SocketAddr, usize>,
     due: BinaryHeap<Reverse<(u64, u64, usize)>>,
     /// The datagrams under way, keyed by the second number in `due`.
     flights: BTreeMap<u64, Vec<u8>>,
@@ -67,7 +67,7 @@ impl SimulatedCluster {
             keyring: None,
             loss_percent: 0,
             is_open: Box::new(|_, _| true),
-            places: BTreeMap::new(),
+            indexes: BTreeMap::new(),
             due: BinaryHeap::new(),
             flights: BTreeMap::new(),
             sequence: 0,
@@ -81,12 +81,12 @@ impl SimulatedCluster {
         let mut world = Self::new(profile, seed);
         let identities: Vec<Identity> = (0..count)
             .map(|_| {
-                let place = world.add();
-                world.identity(place)
+                let index = world.add();
+                world.identity(index)
             })
             .collect();
-        for place in 0..count {
-            world.turn(place, |engine, now| {
+        for index in 0..count {
+            world.turn(index, |engine, now| {
                 let me = engine.foca.identity().clone();
                 let known = identities.iter().filter(|known| **known != me).cloned();
                 let known = known.map(foca::Member::alive);
@@ -94,20 +94,20 @@ impl SimulatedCluster {
                 engine.foca.apply_many(known, false, &mut engine.effects).unwrap();
                 engine.settle(now);
             });
-            world.nodes[place].events.clear();
+            world.nodes[index].events.clear();
             let seeds = identities.iter().take(3).map(Identity::address).collect();
-            world.turn(place, |engine, now| engine.set_seeds(seeds, now));
+            world.turn(index, |engine, now| engine.set_seeds(seeds, now));
         }
         world
     }
 
     /// Adds a member that knows nobody.
     pub(super) fn add(&mut self) -> usize {
-        let place = self.nodes.len();
-        let [high, low] = u16::try_from(place + 1).unwrap().to_be_bytes();
+        let index = self.nodes.len();
+        let [high, low] = u16::try_from(index + 1).unwrap().to_be_bytes();
         let address = SocketAddr::from(([10, 0, high, low], 8771));
-        let name = format!("n{place}");
-        self.places.insert(address, place);
+        let name = format!("n{index}");
+        self.indexes.insert(address, index);
         self.nodes.push(Node {
             name,
             address,
@@ -118,14 +118,14 @@ impl SimulatedCluster {
             away_us: 0,
             wake_us: u64::MAX,
         });
-        self.start(place);
-        place
+        self.start(index);
+        index
     }
 
     /// Starts a new incarnation of a member. Its wall clock provides the number.
-    pub(super) fn start(&mut self, place: usize) {
-        let now = self.now(place);
-        let node = &self.nodes[place];
+    pub(super) fn start(&mut self, index: usize) {
+        let now = self.now(index);
+        let node = &self.nodes[index];
         let setup = EngineConfig {
             identity: Identity::new(&node.name, node.address, now.wall_ms).unwrap(),
             cluster: "main".into(),
@@ -134,31 +134,31 @@ impl SimulatedCluster {
             seed: self.rng.random(),
         };
         let engine = Engine::new(setup, Arc::new(RwLock::new(Roster::default())), now);
-        self.nodes[place].engine = Some(engine);
-        self.turn(place, |_, _| {});
+        self.nodes[index].engine = Some(engine);
+        self.turn(index, |_, _| {});
     }
 
     /// Moves a member's machine to another address without telling the member.
-    pub(super) fn readdress(&mut self, place: usize, address: SocketAddr) {
-        self.places.remove(&self.nodes[place].address);
-        self.places.insert(address, place);
-        self.nodes[place].address = address;
+    pub(super) fn readdress(&mut self, index: usize, address: SocketAddr) {
+        self.indexes.remove(&self.nodes[index].address);
+        self.indexes.insert(address, index);
+        self.nodes[index].address = address;
     }
 
-    pub(super) fn kill(&mut self, place: usize) {
-        self.nodes[place].engine = None;
-        self.nodes[place].kept = None;
+    pub(super) fn kill(&mut self, index: usize) {
+        self.nodes[index].engine = None;
+        self.nodes[index].kept = None;
     }
 
     /// Pauses a member as SIGSTOP does.
-    pub(super) fn pause(&mut self, place: usize) {
-        self.nodes[place].kept = Some(Vec::new());
+    pub(super) fn pause(&mut self, index: usize) {
+        self.nodes[index].kept = Some(Vec::new());
     }
 
     /// Resumes a member as SIGCONT does. As in the real task, it reads the waiting datagrams first.
-    pub(super) fn resume(&mut self, place: usize) {
-        let kept = self.nodes[place].kept.take().unwrap_or_default();
-        self.turn(place, |engine, now| {
+    pub(super) fn resume(&mut self, index: usize) {
+        let kept = self.nodes[index].kept.take().unwrap_or_default();
+        self.turn(index, |engine, now| {
             for mut datagram in kept {
                 engine.on_datagram(&mut datagram, now);
             }
@@ -167,9 +167,9 @@ impl SimulatedCluster {
     }
 
     /// Gives a member the address of another as its seed.
-    pub(super) fn join(&mut self, place: usize, seed: usize) {
+    pub(super) fn join(&mut self, index: usize, seed: usize) {
         let address = self.nodes[seed].address;
-        self.turn(place, |engine, now| {
+        self.turn(index, |engine, now| {
             engine.set_seeds(vec![address], now);
             engine.on_time(now);
         });
@@ -181,21 +181,21 @@ impl SimulatedCluster {
 
     /// Makes one call to a member, then sends its datagrams, records its events and schedules its next
     /// wake-up.
-    pub(super) fn turn(&mut self, place: usize, call: impl FnOnce(&mut Engine, ClockReading)) {
-        let now = self.now(place);
-        let Some(engine) = &mut self.nodes[place].engine else { return };
+    pub(super) fn turn(&mut self, index: usize, call: impl FnOnce(&mut Engine, ClockReading)) {
+        let now = self.now(index);
+        let Some(engine) = &mut self.nodes[index].engine else { return };
         call(engine, now);
         let (datagrams, events) = (engine.take_datagrams(), engine.take_events());
         let at_us = engine.deadline_us();
-        if self.nodes[place].wake_us != at_us && at_us != u64::MAX {
+        if self.nodes[index].wake_us != at_us && at_us != u64::MAX {
             self.sequence += 1;
-            self.nodes[place].wake_us = at_us;
-            self.due.push(Reverse((at_us.max(self.now_us), self.sequence, place)));
+            self.nodes[index].wake_us = at_us;
+            self.due.push(Reverse((at_us.max(self.now_us), self.sequence, index)));
         }
         let now_ms = self.now_us / 1000;
-        self.nodes[place].events.extend(events.into_iter().map(|event| (now_ms, event)));
+        self.nodes[index].events.extend(events.into_iter().map(|event| (now_ms, event)));
         for (to, datagram) in datagrams {
-            self.send(place, to, datagram.to_vec());
+            self.send(index, to, datagram.to_vec());
         }
     }
 
@@ -203,7 +203,7 @@ impl SimulatedCluster {
         assert!(datagram.len() <= 1400, "one packet");
         self.sent.0 += 1;
         self.sent.1 += datagram.len() as u64;
-        let Some(&to) = self.places.get(&to) else { return };
+        let Some(&to) = self.indexes.get(&to) else { return };
         let is_lost = self.rng.random_range(0..100) < self.loss_percent;
         let mut delay_us = self.rng.random_range(DELAY_US);
         if let away_us @ 1.. = self.nodes[from].away_us.max(self.nodes[to].away_us) {
@@ -219,14 +219,14 @@ impl SimulatedCluster {
 
     pub(super) fn run_ms(&mut self, for_ms: u64) {
         let until_us = self.now_us + 1000 * for_ms;
-        while let Some(&Reverse((at_us, sequence, place))) = self.due.peek()
+        while let Some(&Reverse((at_us, sequence, index))) = self.due.peek()
             && at_us <= until_us
         {
             self.due.pop();
             self.now_us = at_us;
             match self.flights.remove(&sequence) {
-                Some(datagram) => self.arrive(place, datagram),
-                None => self.wake(place),
+                Some(datagram) => self.arrive(index, datagram),
+                None => self.wake(index),
             }
         }
         self.now_us = until_us;
@@ -243,35 +243,35 @@ impl SimulatedCluster {
         (self.now_us - start_us) / 1000
     }
 
-    fn arrive(&mut self, place: usize, mut datagram: Vec<u8>) {
-        match &mut self.nodes[place].kept {
+    fn arrive(&mut self, index: usize, mut datagram: Vec<u8>) {
+        match &mut self.nodes[index].kept {
             Some(kept) if kept.len() < KEPT_MAX => kept.push(datagram),
             Some(_) => {}
-            None => self.turn(place, |engine, now| engine.on_datagram(&mut datagram, now)),
+            None => self.turn(index, |engine, now| engine.on_datagram(&mut datagram, now)),
         }
     }
 
-    fn wake(&mut self, place: usize) {
-        let node = &mut self.nodes[place];
+    fn wake(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
         if node.kept.is_some() || node.wake_us > self.now_us {
             return;
         }
         node.wake_us = u64::MAX;
-        self.turn(place, Engine::on_time);
+        self.turn(index, Engine::on_time);
     }
 
-    pub(super) fn now(&self, place: usize) -> ClockReading {
-        let skew_ms = self.nodes[place].skew_ms;
+    pub(super) fn now(&self, index: usize) -> ClockReading {
+        let skew_ms = self.nodes[index].skew_ms;
         let wall_ms = (WALL_MS + self.now_us / 1000).saturating_add_signed(skew_ms);
         ClockReading { us: self.now_us, wall_ms }
     }
 
-    pub(super) fn identity(&self, place: usize) -> Identity {
-        self.engine(place).foca.identity().clone()
+    pub(super) fn identity(&self, index: usize) -> Identity {
+        self.engine(index).foca.identity().clone()
     }
 
-    pub(super) fn engine(&self, place: usize) -> &Engine {
-        self.nodes[place].engine.as_ref().unwrap()
+    pub(super) fn engine(&self, index: usize) -> &Engine {
+        self.nodes[index].engine.as_ref().unwrap()
     }
 
     /// Returns one member's view of another.
@@ -286,8 +286,8 @@ impl SimulatedCluster {
 
     /// Returns the members that are running.
     pub(super) fn running(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.nodes.len()).filter(|place| {
-            self.nodes[*place].engine.is_some() && self.nodes[*place].kept.is_none()
+        (0..self.nodes.len()).filter(|index| {
+            self.nodes[*index].engine.is_some() && self.nodes[*index].kept.is_none()
         })
     }
 

@@ -228,7 +228,7 @@ mod tests {
 
     #[test]
     fn an_error_names_its_position() {
-        for (text, before, complaint) in [
+        for (text, before, expected) in [
             ("{}\n{\"a\": }\n", 1, "line 2: is not JSON: expected value, at column 7"),
             ("{\n \"a\": 1\n \"b\": 2\n}\n", 0, "line 1: the object that begins here is not JSON"),
             ("{}\n{\"a\": 1\n{}\n", 1, "line 2: the object that begins here is not JSON"),
@@ -243,7 +243,7 @@ mod tests {
             let (found, error) = read(text);
             let error = error.expect("an error");
             assert_eq!(found.len(), before, "{text}: {error}");
-            assert!(error.starts_with(complaint), "{text}: {error}");
+            assert!(error.starts_with(expected), "{text}: {error}");
         }
         let endless = format!("{{\"a\": 1\n{}", "{\"a\": 1}\n".repeat(JOB_BYTES_MAX / 8));
         let (_, error) = read(&endless);

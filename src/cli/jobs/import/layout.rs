@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn what_can_be_read_in_two_ways_is_refused() {
-        for (text, complaint) in [
+        for (text, expected) in [
             ("a;b,c\n1;2,3\n", "line 1: cells could be separated by `,` or `;`"),
             (
                 "mail,anna@example.com\nmail,bo@example.com\n",
@@ -238,7 +238,7 @@ mod tests {
             ("a,b\n1,\"2\n", "line 2: this cell begins with a quote"),
         ] {
             let problem = layout(text).expect_err(text);
-            assert!(problem.starts_with(complaint), "{text}: {problem}");
+            assert!(problem.starts_with(expected), "{text}: {problem}");
         }
     }
 }

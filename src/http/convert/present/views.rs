@@ -73,9 +73,9 @@ pub(crate) fn held_by(state: &State, worker: &WorkerId) -> (usize, Vec<JobAtTime
 /// The first jobs that fit in one response.
 fn fitting(jobs: Vec<JobView>) -> impl Iterator<Item = JobView> {
     let mut bytes = 0;
-    let fits = move |(place, view): &(usize, JobView)| {
+    let fits = move |(index, view): &(usize, JobView)| {
         bytes += bytes_of(view);
-        *place == 0 || bytes <= READ_BYTES
+        *index == 0 || bytes <= READ_BYTES
     };
     jobs.into_iter().enumerate().take_while(fits).map(|(_, view)| view)
 }

@@ -126,7 +126,7 @@ async fn a_leader_hands_over_to_one_that_is_there() {
         let leader = cluster.leader().await;
         let followers = cluster.followers().await;
         submit(cluster.node(leader), add("a")).await;
-        for follower in gone.map(|place| followers[place]) {
+        for follower in gone.map(|index| followers[index]) {
             cluster.crash(follower).await;
         }
         assert!(cluster.node(leader).hand_over(TIMEOUT).await);

@@ -59,21 +59,23 @@ impl PayloadStore {
         };
         self.folder.check()?;
         let mut needed_bytes = vec![0; files.len()];
-        place(image, &files, |place, payload| needed_bytes[place] += u64::from(payload.len))?;
+        locate_payloads(image, &files, |index, payload| {
+            needed_bytes[index] += u64::from(payload.len)
+        })?;
         // The frozen state doesn't know the payloads that came later.
         let is_complete =
             |file: &PayloadFile| Some(file.number()) != last && file.last_rev() <= rev;
         let sizes = files.iter().zip(&needed_bytes).enumerate();
         let sizes = sizes.filter(|(_, (file, _))| is_complete(file));
-        let sizes = sizes.map(|(place, (file, needed))| (place, file.len(), *needed));
+        let sizes = sizes.map(|(index, (file, needed))| (index, file.len(), *needed));
         let mut is_outdated = vec![false; files.len()];
-        for place in choose(sizes.collect(), allowance) {
-            is_outdated[place] = true;
+        for index in choose(sizes.collect(), allowance) {
+            is_outdated[index] = true;
         }
         let mut to_copy = Vec::new();
         if is_outdated.contains(&true) {
-            place(image, &files, |place, payload| {
-                to_copy.extend(is_outdated[place].then_some((place, *payload)));
+            locate_payloads(image, &files, |index, payload| {
+                to_copy.extend(is_outdated[index].then_some((index, *payload)));
             })?;
         }
         to_copy.sort_unstable_by_key(|(_, payload)| payload.rev);
@@ -116,8 +118,8 @@ impl PayloadStore {
         let mut copies = Vec::new();
         if let Err(error) = self.copy(payloads, is_outdated, &mut copies) {
             copies.drain(..).for_each(|copy| self.folder.remove(copy.path()));
-            for (place, _) in payloads {
-                is_outdated[*place] = false;
+            for (index, _) in payloads {
+                is_outdated[*index] = false;
             }
             if error.kind() != io::ErrorKind::StorageFull {
                 return Err(error);
@@ -139,16 +141,16 @@ impl PayloadStore {
     ) -> io::Result<()> {
         loop {
             let (mut batch, mut bytes) = (Vec::new(), 0);
-            while let Some(((place, next), rest)) = payloads.split_first()
+            while let Some(((index, next), rest)) = payloads.split_first()
                 && bytes < COPY_BYTES.min(self.folder.file_bytes_beside(0))
             {
                 payloads = rest;
-                match is_outdated[*place].then(|| self.read_from(&self.files(), next)) {
+                match is_outdated[*index].then(|| self.read_from(&self.files(), next)) {
                     Some(Ok(read)) => {
                         batch.push((next.rev, read));
                         bytes += u64::from(next.len);
                     }
-                    Some(Err(_)) | None => is_outdated[*place] = false,
+                    Some(Err(_)) | None => is_outdated[*index] = false,
                 }
             }
             if batch.is_empty() {
@@ -195,24 +197,24 @@ fn choose(mut files: Vec<(usize, u64, u64)>, allowance: CompactionBudget) -> Vec
         }
         is_chosen
     };
-    files.into_iter().filter(is_chosen).map(|(place, ..)| place).collect()
+    files.into_iter().filter(is_chosen).map(|(index, ..)| index).collect()
 }
 
 /// Finds the file of each payload of a frozen state.
-fn place(
+fn locate_payloads(
     image: &StateImage,
     files: &Files,
     mut on_found: impl FnMut(usize, &StoredPayload),
 ) -> io::Result<()> {
-    let mut place = 0;
+    let mut index = 0;
     for payload in image.stored_payloads() {
         // The payloads of consecutive jobs are usually in the same file.
-        if !files.get(place).is_some_and(|file| file.has(payload)) {
+        if !files.get(index).is_some_and(|file| file.has(payload)) {
             let Rev(rev) = payload.rev;
             let lost = || io::Error::other(format!("the payload of revision {rev} is lost"));
-            place = files.iter().rposition(|file| file.has(payload)).ok_or_else(lost)?;
+            index = files.iter().rposition(|file| file.has(payload)).ok_or_else(lost)?;
         }
-        on_found(place, payload);
+        on_found(index, payload);
     }
     Ok(())
 }
@@ -225,7 +227,7 @@ mod tests {
     fn the_emptiest_files_that_fit_are_chosen() {
         let needed = [900, 0, 400, 100, 990, 700];
         let chosen = |copied_bytes, outdated_bytes| {
-            let files = needed.iter().enumerate().map(|(place, needed)| (place, 1000, *needed));
+            let files = needed.iter().enumerate().map(|(index, needed)| (index, 1000, *needed));
             choose(files.collect(), CompactionBudget { copied_bytes, outdated_bytes })
         };
         assert_eq!(chosen(u64::MAX, u64::MAX), [1, 3, 2]);

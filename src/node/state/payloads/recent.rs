@@ -25,8 +25,8 @@ impl RecentPayloads {
     }
 
     pub(super) fn get(&self, rev: Rev) -> Option<Bytes> {
-        let place = self.payloads.binary_search_by_key(&rev, |recent| recent.0).ok()?;
-        Some(self.payloads[place].1.clone())
+        let index = self.payloads.binary_search_by_key(&rev, |recent| recent.0).ok()?;
+        Some(self.payloads[index].1.clone())
     }
 
     pub(super) fn waiting_bytes(&self) -> usize {

@@ -75,10 +75,10 @@ impl<R: Row> TimeBucket<R> {
         let mut ranks: Vec<_> =
             self.rows.values().map(|row| Reverse(row.size())).zip(0..).collect();
         let first_dropped: (_, usize) = *ranks.select_nth_unstable(most).1;
-        let mut place = 0;
+        let mut index = 0;
         self.rows.retain(|_, row| {
-            place += 1;
-            (Reverse(row.size()), place - 1) < first_dropped
+            index += 1;
+            (Reverse(row.size()), index - 1) < first_dropped
         });
     }
 
