@@ -10,6 +10,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,20 +21,41 @@ if TYPE_CHECKING:
 
 #: How long a server may take to start, s.
 _START_TIMEOUT = 20.0
+#: How many consecutive ports a process reserves at once.
+_BLOCK_SIZE = 32
+#: The reserved ports, by process id: a forked child must not use its parent's.
+_reserved: dict[int, list[int]] = {}
+
+
+def _reserve_block() -> range:
+    """Reserve ports until this process exits, and return the first of each pair. A bound UDP port is the block's lock."""
+    # Outgoing connections get their ports from 32768 on.
+    for first in range(20000, 32768 - _BLOCK_SIZE, _BLOCK_SIZE):
+        with socket.socket(type=socket.SOCK_DGRAM) as lock, suppress(OSError):
+            lock.bind(("127.0.0.1", first + _BLOCK_SIZE - 1))
+            lock.detach()
+            return range(first, first + _BLOCK_SIZE - 2, 2)
+    raise RuntimeError("no port is free")
+
+
+def _is_free(port: int) -> bool:
+    with socket.socket() as probe, suppress(OSError):
+        probe.bind(("127.0.0.1", port))
+        return True
+    return False
 
 
 def free_ports() -> tuple[int, int]:
-    """Return a port below 32768 that is free, and so is the next."""
-    # Processes that test at the same time begin at different ones. Connections get theirs from 32768 on.
-    for port in range(20000 + os.getpid() * 2 % 12000, 32766, 2):
-        try:
-            for one in (port, port + 1):
-                with socket.socket() as probe:
-                    probe.bind(("127.0.0.1", one))
-        except OSError:
-            continue
-        return port, port + 1
-    raise RuntimeError("no port is free")
+    """Return two consecutive free ports below 32768, which no other test process gets while this one runs."""
+    ports = _reserved.setdefault(os.getpid(), [])
+    while True:
+        for port in ports:
+            if _is_free(port) and _is_free(port + 1):
+                # The caller may not have bound it by the next call, so it is reused last.
+                ports.remove(port)
+                ports.append(port)
+                return port, port + 1
+        ports.extend(_reserve_block())
 
 
 @pytest.fixture(scope="session")

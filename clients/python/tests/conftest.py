@@ -39,10 +39,11 @@ def client(server):
         yield client
 
 
-def pytest_terminal_summary(terminalreporter):
-    """Show the table of places, if they were tried."""
-    from test_places import TABLE, WAYS
-
-    if TABLE:
-        rows = [["", *WAYS], ["---"] * (len(WAYS) + 1), *([place, *said.values()] for place, said in TABLE.items())]
-        terminalreporter.write_line("\n".join(f"| {' | '.join(row)} |" for row in rows))
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    """Show the end of the servers' logs with a failure."""
+    report = yield
+    for name, value in (item.funcargs or {}).items():
+        if report.failed and isinstance(value, Server):
+            report.sections.append((f"Log of {name}", (value.folder / "log").read_text(errors="replace")[-4000:]))
+    return report

@@ -1,6 +1,6 @@
 """A program that uses the client in one of many places, named by its first argument, and says what came of each way.
 
-`test_places.py` runs it, and makes the table.
+`test_places.py` runs it.
 """
 
 import asyncio

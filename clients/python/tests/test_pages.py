@@ -1,10 +1,8 @@
 """The Python programs of the manual and of `examples/shop`, run as they stand."""
 
 import json
-import os
 import re
 import shlex
-import socket
 import subprocess
 import sys
 import threading
@@ -79,11 +77,7 @@ def command(program, quorate_server):  # noqa: ARG001
 @pytest.fixture
 def address():
     """Return a free address for a web server."""
-    for port in range(19000 + os.getpid() % 900, 20000):
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.1", port)):
-                return f"127.0.0.1:{port}"
-    raise RuntimeError("no port is free")
+    return f"127.0.0.1:{free_ports()[0]}"
 
 
 def ask(url, **form):

@@ -19,8 +19,6 @@ PROGRAM = Path(__file__).with_name("places.py")
 WAYS = ("Client", "AsyncClient", "Worker.add", "in a plain job", "in an async job")
 #: By then Python starts no threads any more.
 REFUSED = {("interpreter exit", "in a plain job"), ("interpreter exit", "in an async job")}
-#: By place: what came of each way.
-TABLE = {}
 
 PLACES = [
     "main thread",
@@ -88,7 +86,7 @@ def in_process(server, place, log):
 
 @pytest.mark.parametrize("place", PLACES)
 def test_every_way_works_or_raises_at_once(server, place, tmp_path):
-    said = TABLE[place] = dict.fromkeys(WAYS, "waits for ever")
+    said = dict.fromkeys(WAYS, "waits for ever")
     runs = {"gunicorn --preload": in_gunicorn, "Jupyter": in_jupyter}
     with (tmp_path / "said").open("wb") as log:
         try:

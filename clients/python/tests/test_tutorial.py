@@ -12,7 +12,7 @@ from pathlib import Path
 
 from servers import program, until
 
-from pytest_quorate import free_ports
+from pytest_quorate import _reserve_block
 
 PAGE = (Path(__file__).parents[3] / "docs/tutorial.md").read_text()
 ADDRESSES = "127.0.0.1:8770,127.0.0.1:8780,127.0.0.1:8790"
@@ -82,7 +82,8 @@ def test_the_tutorial_works_as_written(tmp_path, monkeypatch):
         with suppress(ValueError):
             return json.loads(described.read_text())
 
-    dev = f"exec {dev.strip()} --port {free_ports()[0]} -o json"
+    # The three servers spread over 22 ports.
+    dev = f"exec {dev.strip()} --port {_reserve_block()[0]} -o json"
     with described.open("w") as file, terminal(dev, environment, file) as servers:
         cluster = until(started, within=60)
         assert ADDRESSES in export
