@@ -3,9 +3,9 @@
 _default:
     @just --list
 
-# Everything that CI checks.
-check:
-    .ci/run
+# Everything that CI checks, or the parts whose names match a pattern.
+check parts=".":
+    .ci/run {{quote(parts)}}
 
 # Builds the documentation site into target/site/html.
 site:

@@ -1,51 +1,9 @@
-//! Checks that CI runs every test: README's command runs the quick ones, `.ci/slow` the slow ones, and `.ci/run` the suites
-//! that have their own tools.
+//! Checks that Cargo finds every Rust test. README's command then runs it, or `.ci/slow` if it is ignored.
 
 use std::{
-    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
-
-/// The reason of an ignored test that `.ci/slow` runs.
-const SLOW: &str = "slow";
-/// The reason of an ignored test that `.ci/nightly` runs.
-const NIGHTLY: &str = "nightly";
-/// The reasons of ignored functions that measure or record something, and are run by hand.
-const MANUAL: [&str; 2] = ["benchmark", "writes the recordings of a release: see main.rs"];
-
-#[test]
-fn ci_runs_every_ignored_test() {
-    let (slow, nightly) = (script(".ci/slow"), script(".ci/nightly"));
-    assert!(script(".ci/run").lines().any(|line| line == ".ci/slow"));
-    assert!(slow.contains("cargo test --locked --workspace --tests -- --ignored --exact"));
-    let skipped = arguments_of("--skip", &slow).filter_map(|path| path.rsplit("::").next());
-    let mut skipped: BTreeSet<&str> = skipped.collect();
-    let ignored = ignored_tests();
-    assert!(ignored.iter().any(|(_, reason)| reason == SLOW), "no slow test was found");
-    for (name, reason) in &ignored {
-        let is_skipped = skipped.remove(name.as_str());
-        assert_eq!(is_skipped, reason != SLOW, ".ci/slow must skip {name} unless it is slow");
-        let is_nightly = reason == NIGHTLY
-            && arguments_of("--ignored", &nightly).any(|filter| name.contains(filter));
-        let is_manual = MANUAL.contains(&reason.as_str());
-        assert!(reason == SLOW || is_nightly || is_manual, "nothing runs {name} ({reason})");
-    }
-    assert!(skipped.is_empty(), ".ci/slow skips tests that aren't ignored: {skipped:?}");
-}
-
-#[test]
-fn ci_runs_the_readme_command_and_waits_for_its_background_checks() {
-    let run = script(".ci/run");
-    for step in [
-        "bash -c \"$test_command\"",
-        " .ci/untimed >",
-        "wait $untimed || status=$?",
-        "exit $status",
-    ] {
-        assert!(run.contains(step), ".ci/run lacks {step}");
-    }
-}
 
 #[test]
 fn ci_runs_the_tests_of_every_crate() {
@@ -59,14 +17,15 @@ fn ci_runs_the_tests_of_every_crate() {
                 let is_set = read(manifest).lines().any(|line| line.starts_with(setting));
                 assert!(!is_set, "with `{setting}`, README's command skips tests of {folder:?}");
             }
-        } else if rust_files(folder).any(|file| has_tests(&read(file))) {
-            let is_ignored = rust_files(folder).any(|file| read(file).contains("#[ignore"));
-            assert!(
-                !is_ignored,
-                ".ci/slow runs only the ignored tests of the workspace, not of {folder}"
-            );
-            let command = format!("/{folder}\"\ncargo test --locked\n");
-            assert!(script(".ci/untimed").contains(&command), "nothing tests {folder}");
+        } else {
+            // Of the other workspaces, CI tests only `sim`, and without ignored tests.
+            let marks: &[&str] =
+                if folder == "sim" { &["#[ignore"] } else { &["#[test]", "#[tokio::test"] };
+            for file in rust_files(folder) {
+                let source = read(&file);
+                let is_missed = marks.iter().any(|mark| source.contains(mark));
+                assert!(!is_missed, "nothing runs a test of {}", file.display());
+            }
         }
     }
 }
@@ -86,49 +45,6 @@ fn every_folder_of_tests_is_a_target() {
             assert!(is_target, "nothing runs {}", file.display());
         }
     }
-}
-
-#[test]
-fn ci_runs_the_tests_of_every_python_and_npm_package() {
-    let (ci, files) = (script(".ci/run"), files(""));
-    for (manifest, command) in [("pyproject.toml", "/pytest\""), ("package.json", " npm test")] {
-        for file in files.iter().filter(|file| file.ends_with(manifest)) {
-            let folder = file.parent().unwrap().display();
-            let after_cd = ci.split(&format!("cd {folder}\n")).nth(1).unwrap_or_default();
-            let subshell = after_cd.split("\n)").next().unwrap();
-            assert!(subshell.contains(command), ".ci/run doesn't test {folder}");
-        }
-    }
-}
-
-fn has_tests(source: &str) -> bool {
-    source.contains("#[test]") || source.contains("#[tokio::test")
-}
-
-/// The name and the reason of each ignored test.
-fn ignored_tests() -> Vec<(String, String)> {
-    let mut tests = Vec::new();
-    for file in rust_files("") {
-        let text = read(&file);
-        let mut lines = text.lines().map(str::trim);
-        while let Some(reason) = lines.find_map(|line| line.strip_prefix("#[ignore")) {
-            let reason = reason.trim_matches([' ', '=', '"', ']']);
-            let name = lines.find_map(|line| line.split_once("fn ")?.1.split_once('('));
-            tests.push((name.expect("a function follows").0.to_owned(), reason.to_owned()));
-        }
-    }
-    tests
-}
-
-/// The word after each occurrence of a flag.
-fn arguments_of<'a>(flag: &'a str, script: &'a str) -> impl Iterator<Item = &'a str> {
-    script.split(flag).skip(1).filter_map(|rest| rest.split_whitespace().next())
-}
-
-/// A shell script without its comment lines.
-fn script(path: &str) -> String {
-    let text = read(path);
-    text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with('#')).collect()
 }
 
 fn rust_files(folder: &str) -> impl Iterator<Item = PathBuf> {

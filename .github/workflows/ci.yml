@@ -24,10 +24,8 @@ jobs:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: rustup component add clippy rustfmt && rustup target add aarch64-apple-darwin
-      # Firefox refuses to run as root in another user's home.
-      - run: chown root "$HOME"
-      # For actionlint and Compose.
+      - run: rustup component add clippy rustfmt
+      # For actionlint, Compose, cargo-deny and cargo-nextest.
       - uses: mamba-org/setup-micromamba@v2
         with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       - run: .ci/run

@@ -47,7 +47,9 @@ jobs:
         with: {persist-credentials: false}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update -q && apt-get install -qy iproute2 iptables jq python3-venv
-      - run: rustup target add x86_64-unknown-linux-musl aarch64-unknown-linux-musl
+      - run: rustup target add x86_64-unknown-linux-musl aarch64-unknown-linux-musl aarch64-apple-darwin
+      # Firefox refuses to run as root in another user's home.
+      - run: chown root "$HOME"
       - uses: actions/setup-node@v5
         with: {node-version: 22}
       # The script fails if no part matches.

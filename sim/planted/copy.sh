@@ -8,13 +8,5 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 copy=${CARGO_TARGET_DIR:-$PWD/target}/planted
-rm -rf "$copy"
-mkdir -p "$copy"
-git ls-files -z --cached --others --exclude-standard |
-  tar --create --null --files-from=- --ignore-failed-read 2>/dev/null | tar --extract --directory "$copy"
-# With fuzz, a patch whose context has changed could plant its bug in another function.
-for bug in sim/planted/*.patch; do
-  patch --directory "$copy" --strip=1 --fuzz=0 --silent --no-backup-if-mismatch <"$bug" ||
-    { echo "$bug no longer fits" >&2; exit 1; }
-done
+.ci/snapshot "$copy" sim/planted/*.patch
 echo "$copy"

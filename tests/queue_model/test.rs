@@ -125,10 +125,10 @@ fn run_each(seeds: impl Iterator<Item = u64>, version: u32, shortens: bool) -> (
         let mut steps: Vec<Step> = Vec::new();
         let run = || generate_and_run(seed, profile, &mut steps, &mut tally);
         let outcome = catch_unwind(AssertUnwindSafe(run));
-        if let Err(complaint) = outcome.unwrap_or_else(|_| Err("a panic, see above".to_owned())) {
+        if let Err(mismatch) = outcome.unwrap_or_else(|_| Err("a panic, see above".to_owned())) {
             let shortest = if shortens { shrink(profile, steps) } else { Vec::new() };
             let again = replay(profile, &shortest);
-            panic!("seed {seed}: {complaint}\nshortest: {shortest:#?}\nwhich says: {again:?}");
+            panic!("seed {seed}: {mismatch}\nshortest: {shortest:#?}\nwhich says: {again:?}");
         }
         commands += steps.iter().map(|step| step.entry.commands.len()).sum::<usize>();
     }
@@ -233,7 +233,7 @@ impl Pair {
         let expected = self.model.apply(&step.entry);
         for (at, (left, right)) in applied.outcomes.iter().zip(&expected.outcomes).enumerate() {
             same("an answer", left, right)
-                .map_err(|complaint| format!("{complaint}\nto {:?}", step.entry.commands[at]))?;
+                .map_err(|mismatch| format!("{mismatch}\nto {:?}", step.entry.commands[at]))?;
         }
         same("the changes", &applied, &expected)?;
         // This takes most of the time, and the traces of a planted bug last for a while.
@@ -327,31 +327,32 @@ fn rules_agree_with_the_model_on_a_sample_of_seeds() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "nightly"]
 fn rules_agree_with_the_model_over_random_commands_in_version_1() {
     run_in_full(1);
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "nightly"]
 fn rules_agree_with_the_model_over_random_commands_in_version_4() {
     run_in_full(4);
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "nightly"]
 fn rules_agree_with_the_model_over_random_commands_in_version_5() {
     run_in_full(5);
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "nightly"]
 fn rules_agree_with_the_model_over_random_commands_in_version_6() {
     run_in_full(6);
 }
 
 #[test]
 #[ignore = "slow"]
-fn rules_agree_with_the_model_over_random_commands_in_version_7() {
-    run_in_full(7);
+fn rules_agree_with_the_model_over_random_commands_in_the_newest_version() {
+    assert_eq!(queue::VERSION, 7, "add a nightly test for the previous version");
+    run_in_full(queue::VERSION);
 }

@@ -17,6 +17,12 @@ export const QUEUE_BIN = process.env["QUEUE_BIN"] ?? "queue";
 for (const name of Object.keys(process.env)) if (/^QUEUE_(?!BIN$)/.test(name)) delete process.env[name];
 const CLEAN_ENV = { ...process.env };
 
+/** The log of each server, by its address. A file whose tests failed prints their ends. */
+const logs = new Map();
+process.on("exit", () => {
+  if (process.exitCode) for (const [url, log] of logs) console.error(`The log of ${url}:\n${log().slice(-4000)}`);
+});
+
 /** Waits until `check` returns something truthy, and returns that. */
 export async function until(what, check, timeoutMs = 30_000) {
   for (const deadline = performance.now() + timeoutMs; performance.now() < deadline; await pause(20)) {
@@ -59,12 +65,13 @@ export async function startClosedServer() {
   const createToken = (name, scopes = "work") => queue("token", "create", name, "--scope", scopes, "-o", "plain");
   const exposed = async () => JSON.parse(await queue("token", "list", "-o", "json")).tokens.filter((token) => token.exposed);
   let [child, exited] = [];
+  let log = "";
+  logs.set(url, () => log);
   const kill = () => child.kill("SIGKILL");
   const start = async () => {
     const where = ["--listen", `127.0.0.1:${port}`, "--peer-listen", `127.0.0.1:${peerPort}`, "--data-dir", join(folder, "data")];
     child = spawn(QUEUE_BIN, ["serve", "--node-id", "test", "--gossip", "off", ...where], { env, stdio: ["ignore", "ignore", "pipe"] });
     exited = once(child, "exit");
-    let log = "";
     child.stderr.on("data", (part) => { log += part; });
     await until("the server is ready", () => {
       assert.equal(child.exitCode, null, log);

@@ -16,6 +16,12 @@ export const QUEUE_BIN = process.env.QUEUE_BIN ?? "queue";
 /** The user's own settings must not lead a test to a real cluster. */
 export const CLEAN_ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(QUEUE|P2P)_/.test(name)));
 
+/** The end of each node's log. A file whose tests failed prints them. */
+const logs = new Map();
+process.on("exit", () => {
+  if (process.exitCode) for (const [{ name, address }, log] of logs) console.error(`The log of ${name} (${address}):\n${log}`);
+});
+
 /** Waits until `check` returns something truthy, and returns that. An exception counts as "not yet". */
 export async function until(what, check, timeoutMs = 30_000) {
   let cause;
@@ -87,7 +93,11 @@ export async function startCluster({
   const ca = isOpen ? undefined : asOperator("ca");
   for (const node of nodes) {
     const own = ["--node-id", node.name, "--data-dir", join(folder, node.name), "--listen", node.address, "--peer-listen", node.peer];
-    node.start = () => Object.assign(node, run(["serve", ...own, ...flags], { env }));
+    node.start = () => {
+      Object.assign(node, run(["serve", ...own, ...flags], { env, stdio: ["ignore", "ignore", "pipe"] }));
+      node.child.stderr.on("data", (part) => logs.set(node, `${logs.get(node) ?? ""}${part}`.slice(-4000)));
+      return node;
+    };
     node.start();
     Object.assign(node, { ca, url: `${isOpen ? "http" : "https"}://${node.address}` });
     node.proxy = isFromDisk ? await startProxy(await freePort(), node, { isFromDisk }) : undefined;
