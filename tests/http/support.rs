@@ -553,6 +553,7 @@ impl Reply {
         assert!(json["error"].as_str().is_some_and(|error| error.len() > 10), "{json}");
         assert!(json["retryable"].is_boolean() && json["applied"].is_string(), "{json}");
         assert_eq!(self.headers["content-type"], "application/json");
+        assert!(status != 503 || self.headers.contains_key("retry-after"), "{json}");
         json["details"].clone()
     }
 }

@@ -101,7 +101,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
             let error = format!(
                 "There is no job {work_id}. Its output may be on servers that don't respond: {servers}."
             );
-            return Err(ApiError::new(Code::NotReady, error).into());
+            return Err(ApiError::new(Code::NotReady, error).with("retry_after_ms", 1000).into());
         }
         return Err(Failure { rev: Some(rev), ..no_job(&work_id).into() });
     }

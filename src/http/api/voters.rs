@@ -197,7 +197,7 @@ fn refusal(refused: &ChangeError) -> ApiError {
     match refused {
         ChangeError::NoSuchVoter { label } => error.with("node_id", label.as_str()),
         ChangeError::InProgress { change } => error.with("change", change.as_str()),
-        _ if code == Code::NoLeader => error.with("retry_after_ms", 500),
+        _ if code.http_status() == 503 => error.with("retry_after_ms", 500),
         _ => error,
     }
 }
@@ -219,6 +219,11 @@ mod tests {
         assert!(hint(&["n1"], "n3", false).contains("n1 is the only voter left"));
         let enough = hint(&["n1", "n2", "n3", "n4"], "n4", false);
         assert_eq!(enough, "stop n4 now, because it no longer gets any data");
+    }
+
+    #[test]
+    fn a_stopping_server_says_when_to_retry() {
+        assert_eq!(refusal(&ChangeError::Stopped).retry_after_ms(), Some(500));
     }
 
     #[test]
