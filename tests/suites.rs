@@ -47,6 +47,16 @@ fn every_folder_of_tests_is_a_target() {
     }
 }
 
+#[test]
+fn ci_knows_every_python_and_npm_package() {
+    for file in files("") {
+        if file.ends_with("pyproject.toml") || file.ends_with("package.json") {
+            let folder = file.parent().unwrap().display();
+            assert!(read(".ci/run").contains(&format!(" {folder}\n")), "nothing tests {folder}");
+        }
+    }
+}
+
 fn rust_files(folder: &str) -> impl Iterator<Item = PathBuf> {
     files(folder).into_iter().filter(|file| file.extension().is_some_and(|it| it == "rs"))
 }

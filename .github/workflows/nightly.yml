@@ -52,6 +52,9 @@ jobs:
       - run: chown root "$HOME"
       - uses: actions/setup-node@v5
         with: {node-version: 22}
+      # For cargo-deny and cargo-nextest.
+      - uses: mamba-org/setup-micromamba@v2
+        with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       # The script fails if no part matches.
       - run: .ci/nightly "$SIMULATED_HOURS" "$RUN_SECONDS" "^$PART\$"
         env:

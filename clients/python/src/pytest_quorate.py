@@ -49,13 +49,13 @@ def free_ports() -> tuple[int, int]:
     """Return two consecutive free ports below 32768, which no other test process gets while this one runs."""
     ports = _reserved.setdefault(os.getpid(), [])
     while True:
-        for port in ports:
+        # The last ones were returned recently, and may not be bound yet.
+        for port in ports[:-8]:
             if _is_free(port) and _is_free(port + 1):
-                # The caller may not have bound it by the next call, so it is reused last.
                 ports.remove(port)
                 ports.append(port)
                 return port, port + 1
-        ports.extend(_reserve_block())
+        ports[:0] = _reserve_block()
 
 
 @pytest.fixture(scope="session")

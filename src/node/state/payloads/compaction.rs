@@ -60,7 +60,7 @@ impl PayloadStore {
         self.folder.check()?;
         let mut needed_bytes = vec![0; files.len()];
         locate_payloads(image, &files, |index, payload| {
-            needed_bytes[index] += u64::from(payload.len)
+            needed_bytes[index] += u64::from(payload.len);
         })?;
         // The frozen state doesn't know the payloads that came later.
         let is_complete =
