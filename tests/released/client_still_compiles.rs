@@ -21,7 +21,7 @@ use quorate::{
 };
 use quorate::{
     client::{Dialer, HeartbeatStatus, Trust},
-    queue::{OnDuplicate, QueuePattern, Scope, TokenName},
+    queue::{OnDuplicate, QueuePattern, Scope, StepName, TokenName, WaitStatus},
 };
 use serde_json::value::RawValue;
 
@@ -711,4 +711,143 @@ fn a_program_of_0_4_replaces_tokens_and_parses_requests() {
     let key = r#"{"access_key_id": "id", "secret_access_key": "secret"}"#;
     read!(serde_json::from_str::<AwsKeyResponse>(key).unwrap() => access_key_id: String, secret_access_key: String);
     let _: usize = BATCH_DEPENDENCIES_MAX;
+}
+
+// From here on: what release 0.5 added.
+
+/// The body of a request about a leased job, with further fields.
+fn leased(work: &GrantedWork, fields: &str) -> String {
+    format!(r#"{{"work_id": "{}", "token": {}, {fields}}}"#, work.work_id, work.token.0)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_of_0_5_saves_waits_and_resumes() {
+    let mut user = User::new();
+    let server = data::start(&mut user).unwrap();
+    let client = client(&server);
+    client.add(job("a")).await.unwrap();
+    let work = grant(&client).await;
+    let [step, approval] = ["reserve", "approval"].map(|name| StepName::parse(name).unwrap());
+
+    let mut save =
+        SaveRequest::parse(leased(&work, r#""step": "reserve", "value": 7"#).as_bytes()).unwrap();
+    read!(save => work_id: JobId, token: Token, target: SaveTarget, value: Box<RawValue>);
+    assert_eq!(save.target, SaveTarget::Step { step: step.clone() });
+    client.save(&save).await.unwrap();
+    save.target = SaveTarget::Checkpoint { number: 1 };
+    let response: SaveResponse = client.save(&save).await.unwrap().value;
+    read!(response => status: String, work_id: JobId, value: Box<RawValue>, number: Option<u64>, duplicate: bool, rev: Rev);
+
+    let wait = WaitRequest::parse(leased(&work, r#""name": "approval""#).as_bytes()).unwrap();
+    read!(wait => work_id: JobId, token: Token, name: StepName, timeout_ms: Option<u64>, sleep: bool, keep_lease: bool);
+    let response: WaitResponse = client.wait(&wait).await.unwrap().value;
+    read!(response => work_id: JobId, value: Box<RawValue>, duplicate: bool, rev: Rev);
+    assert_eq!(response.status, WaitStatus::Waiting);
+    assert!(!client.save(&save).await.is_err_and(|error| error.is_shortage()));
+
+    let shown = client.get(&work.work_id, Duration::ZERO).await.unwrap().value;
+    read!(shown.job => waiting_for: Option<StepName>, dead_letter_of: Option<QueueName>);
+    assert!(!shown.job.has_succeeded());
+    let summary: SavedSummary = shown.saved.unwrap();
+    read!(summary => steps: Vec<StepSummary>, waits: Vec<WaitSummary>, waiting_for: Option<StepName>,
+        checkpoint: Box<RawValue>, number: u64, checkpoint_at_ms: Option<u64>);
+    read!(summary.steps[0] => name: StepName, bytes: usize, saved_at_ms: u64);
+    read!(summary.waits[0] => name: StepName, status: WaitStatus, sleep: bool, until_ms: Option<u64>);
+
+    let signal =
+        SignalRequest::parse(br#"{"work_id": "a", "name": "approval", "value": true}"#).unwrap();
+    read!(signal => work_id: JobId, name: StepName, value: Option<Box<RawValue>>);
+    let response: SignalResponse = client.signal(&signal).await.unwrap().value;
+    read!(response => work_id: JobId, duplicate: bool, rev: Rev);
+    assert_eq!(response.status, WaitStatus::Signalled);
+
+    let mut query = SavedQuery::parse(None).unwrap();
+    read!(query => name: Option<StepName>);
+    query.token = Some(grant(&client).await.token);
+    let values: SavedResponse = client.saved(&work.work_id, &query).await.unwrap().value;
+    read!(values => work_id: JobId, steps: BTreeMap<StepName, Box<RawValue>>, waits: BTreeMap<StepName, SavedWait>,
+        checkpoint: Box<RawValue>, number: u64, read_only: bool, rev: Rev);
+    read!(values.waits[&approval] => value: Box<RawValue>, read: bool);
+    assert_ne!(values.waits[&approval].status, WaitStatus::TimedOut);
+    assert_eq!((values.steps[&step].get(), values.checkpoint.get()), ("7", "7"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_of_0_5_writes_reads_and_deletes_logs() {
+    let mut user = User::new();
+    let server = data::start(&mut user).unwrap();
+    let client = client(&server);
+    client.add(job("a")).await.unwrap();
+    let work = grant(&client).await;
+
+    let item = leased(&work, r#""offset": 5, "text": "hello", "last": true"#);
+    let request = WriteLogsRequest::parse(format!(r#"{{"items": [{item}]}}"#).as_bytes()).unwrap();
+    read!(request => items: Vec<LogItem>);
+    read!(request.items[0] => work_id: JobId, token: Token, offset: u64, text: String, last: bool);
+    let written: WriteLogsResponse = client.write_logs(&request).await.unwrap().value;
+    read!(written => items: Vec<Item<LogReceipt>>, rev: Rev);
+    let Item::Done(receipt) = &written.items[0] else { panic!("{written:?}") };
+    read!(receipt => reason: Option<String>);
+    assert_ne!(receipt.status, LogStatus::Dropped);
+    assert_eq!(receipt.status, LogStatus::Stored);
+
+    let logs: LogsResponse = client.logs(&work.work_id, LogsQuery::default()).await.unwrap().value;
+    read!(logs => work_id: JobId, state: Option<JobState>, attempts: Vec<LogAttempt>, pieces: Vec<LogPiece>,
+        gaps: Vec<LogGap>, unreachable: Vec<String>, next: Option<LogPosition>, rev: Rev);
+    read!(logs.attempts[0] => attempt: u32, token: Token, node_id: WorkerId, claimed_at_ms: u64, end: Option<AttemptEnd>,
+        bytes: u64, live: bool);
+    read!(logs.pieces[0] => token: Token, offset: u64, text: String);
+    read!(logs.gaps[0] => token: Token, offset: u64, bytes: u64);
+    assert_eq!(logs.pieces[0].text, "hello");
+    let deleted: DeleteLogsResponse = client.delete_logs(&work.work_id).await.unwrap().value;
+    read!(deleted => status: String, work_id: JobId, unreachable: Vec<String>, rev: Rev);
+
+    let position: LogPosition = serde_json::from_str(r#"{"token": 1, "offset": 2}"#).unwrap();
+    read!(position => token: Token, offset: u64);
+    let query = LogsQuery::parse(Some("token=1&offset=2")).unwrap();
+    read!(query => token: Option<Token>, offset: Option<u64>, tail_bytes: Option<u64>);
+    assert_eq!(LogsQuery::from(position), query);
+    let _: usize = LOG_WRITE_BYTES_MAX;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_of_0_5_lists_shares_and_uses_the_new_options() {
+    let mut user = User::new();
+    let server = data::start(&mut user).unwrap();
+    let client = client(&server);
+    assert!(!job("a").is_related());
+    let mut request =
+        AddRequest::parse(br#"{"work_id": "a", "queue": "mail", "payload": 1}"#).unwrap();
+    request.share = Some(ShareName::parse("Ann & Co").unwrap());
+    client.add(request).await.unwrap();
+    let work = grant(&client).await;
+    read!(FailRequest::parse(leased(&work, r#""min_backoff_ms": 5"#).as_bytes()).unwrap() => min_backoff_ms: Option<u64>);
+    let release = ReleaseRequest::new(job_id("a"), work.token).unstarted("prefetched");
+    read!(release => reason: Option<String>, unstarted: bool);
+    read!(client.release(&release).await.unwrap().value => last_attempt: bool);
+    let _: fn(Attempt) -> Option<String> = |attempt| attempt.reason;
+
+    let share: ShareName = work.share.unwrap();
+    client.pause_share(&queue(), &share, Duration::from_hours(1)).await.unwrap();
+    let limited: SharesResponse = client.limited_shares(&queue(), None).await.unwrap().value;
+    read!(limited => shares: Vec<LimitedShare>, count: usize, next: Option<ShareName>, rev: Rev);
+    read!(limited.shares[0] => paused_for_ms: Option<u64>, rate_resets_in_ms: Option<u64>, max_leased: Option<u64>);
+    assert_eq!(limited.shares[0].share, share);
+
+    let retry = RetryRequest::parse(br#"{"queue": "mail"}"#).unwrap();
+    read!(retry => ignore_dependencies: bool, fresh: bool, from: Option<StepName>);
+    read!(client.retry(retry).await.unwrap().value => skipped: Option<usize>);
+    let bulk = BulkRequest::parse(
+        br#"{"do": "change", "where": {"queue": "dead"}, "change": {"back": true}}"#,
+    )
+    .unwrap();
+    read!(bulk => ignore_dependencies: bool);
+    read!(bulk.filter.past => share: Option<ShareName>, paused: Option<bool>);
+    assert!(bulk.change.as_ref().unwrap().back);
+    read!(client.bulk(bulk).await.unwrap().value => skipped: Option<u64>);
+
+    read!(BackupQuery::parse(None).unwrap() => freshness: Freshness, skip_damaged: bool);
+    let mut backup: Download =
+        client.backup_skipping_damaged(Freshness::Linearizable).await.unwrap();
+    assert!(!backup.next().await.unwrap().unwrap().is_empty());
 }

@@ -17,6 +17,8 @@ pub(crate) const BETWEEN_SERVERS: &Varying = &[
     "oldest_pending_ms",
     "uptime*",
     "took_ms",
+    "until_ms",
+    "paused_for_ms",
     "gap_ms",
     "retry_after_ms",
     "from_ms",
@@ -24,6 +26,7 @@ pub(crate) const BETWEEN_SERVERS: &Varying = &[
     "run_ms",
     "periods",
     "*Timestamp",
+    "live", // An incomplete job log is live for 3 s after its attempt.
     // How far a log has come, and what is counted by that.
     "rev",
     "*token",
@@ -50,11 +53,22 @@ pub(crate) const BETWEEN_SERVERS: &Varying = &[
     "Message",
     "summary",
     "text",
+    "warnings",
 ];
 
 /// What differs when a node goes on with another one's data, also in another build. A restored cluster begins with a higher revision.
-pub(crate) const AFTER_A_RESTART: &Varying =
-    &["rev", "*_in_ms", "*_ago", "oldest_pending_ms", "times_ms", "text", "version"];
+pub(crate) const AFTER_A_RESTART: &Varying = &[
+    "rev",
+    "*_in_ms",
+    "*_ago",
+    "oldest_pending_ms",
+    "paused_for_ms",
+    "live",
+    "until_ms", // Computed at each read. The stored `run_at_ms` is compared.
+    "times_ms",
+    "text",
+    "version",
+];
 
 /// What the document of the API asks of callers: one more of these breaks them.
 const LIMITS: [&str; 6] =
@@ -74,12 +88,15 @@ fn compare(place: &str, was: &Value, is: &Value, varying: &Varying, found: &mut 
                 |name: &str| format!("{place}.{name}").trim_start_matches('.').to_owned();
             for (name, was) in fields {
                 let place = place_of(name);
-                // That of an API error; a job's own is what its worker said.
-                let is_for_people = name == "error" && fields.contains_key("applied");
+                // A job's own `error` and `reason` come from its worker, and are compared.
+                let is_for_people = (name == "error" && fields.contains_key("applied"))
+                    || (name == "reason" && fields.contains_key("can_stop"));
+                // Other texts are messages, but a piece of a job's log is data.
+                let is_job_output = name == "text" && fields.contains_key("offset");
                 match now.get(name) {
                     None => found.push(format!("`{place}` is missing")),
                     Some(is) if kind(was) == kind(is) && !was.is_object() => {
-                        if !is_for_people && !varies(name, varying) {
+                        if is_job_output || !(is_for_people || varies(name, varying)) {
                             compare(&place, was, is, varying, found);
                         }
                     }
@@ -174,6 +191,15 @@ fn an_argument_may_become_optional_and_not_the_other_way_round() {
     assert_eq!(differ("<>", "[ID]"), [""; 0]);
     assert_eq!(differ("[ID]", "<>").len(), 1);
     assert_eq!(differ("<>", "[ID]...").len(), 1);
+}
+
+#[test]
+fn the_text_of_a_job_log_is_compared_and_that_of_a_message_is_not() {
+    let response = |text| json!({"piece": {"offset": 0, "text": text}, "reason": {"text": text}});
+    for varying in [BETWEEN_SERVERS, AFTER_A_RESTART] {
+        let found = differences(&response("a"), &response("b"), varying);
+        assert_eq!(found, [r#"`piece.text` was "a" and is "b""#]);
+    }
 }
 
 fn job() -> Value {

@@ -41,6 +41,7 @@ pub(crate) fn of_stdout(command: &str, text: &str) -> Value {
             let words = |line: &&str| line.split(' ').take(3).collect::<Vec<_>>().join(" ");
             lines.iter().map(words).collect()
         }
+        (Some("can-stop"), ..) => text.split_whitespace().next().into(),
         (Some("claim"), _, Some(pairs)) => {
             pairs.iter().map(|(job, token)| json!({"work_id": job, "token": token})).collect()
         }

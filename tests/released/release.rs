@@ -9,6 +9,9 @@ use crate::transcript::part;
 /// Where today's build differs from a release and is right.
 const CORRECTED: &str = "corrected.txt";
 
+/// Where today's build differs on purpose, although the release wasn't wrong. The file is optional.
+const CHANGED: &str = "changed.txt";
+
 /// The folder of a release.
 pub(crate) struct Release(pub(crate) PathBuf);
 
@@ -38,32 +41,34 @@ impl Release {
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    /// Fails if there is a difference that is not in this part of the list of corrections, or a correction that is no
-    /// difference.
+    /// Fails if there is a difference that is not in this part of the lists of corrections and changes, or an entry
+    /// that is no difference.
     #[track_caller]
     pub(crate) fn assert_kept(&self, name: &str, differences: &[String]) {
-        let list = fs::read_to_string(self.path(CORRECTED)).unwrap();
-        let corrected = part(&list, name).into_iter().filter(|line| !line.starts_with(' '));
-        let corrected: BTreeSet<_> = corrected.collect();
+        let corrected = fs::read_to_string(self.path(CORRECTED)).unwrap();
+        let changed = fs::read_to_string(self.path(CHANGED)).unwrap_or_default();
+        let listed = part(&corrected, name).into_iter().chain(part(&changed, name));
+        let listed: BTreeSet<_> = listed.filter(|line| !line.starts_with(' ')).collect();
         // What stands below the first line of a difference explains it.
         let found: BTreeSet<_> = differences.iter().filter_map(|it| it.lines().next()).collect();
-        let is_broken = |it: &&String| it.lines().next().is_some_and(|it| !corrected.contains(it));
+        let is_broken = |it: &&String| it.lines().next().is_some_and(|it| !listed.contains(it));
         let mut broken: Vec<_> = differences.iter().filter(is_broken).map(String::as_str).collect();
         if broken.len() > SHOWN_MAX {
             broken.splice(SHOWN_MAX.., ["… and more, which may follow from these."]);
         }
-        let stale: Vec<_> = corrected.difference(&found).copied().collect();
+        let stale: Vec<_> = listed.difference(&found).copied().collect();
         let release = self.0.file_name().unwrap().display();
         let list = format!("tests/released/{release}/{CORRECTED}");
         assert!(
             broken.is_empty(),
             "this build breaks what worked with the release {release}:\n\n{}\n\n{PROMISE}\n\nIf the release was wrong and this build \
-             is right, copy the line into {list}, below `== {name}`, and write the reason below it, indented.\n",
+             is right, copy the line into {list}, below `== {name}`, and write the reason below it, indented. An addition that \
+             breaks no program goes into {CHANGED} in the same folder.\n",
             broken.join("\n"),
         );
         assert!(
             stale.is_empty(),
-            "{list} lists what is no longer a difference:\n{}",
+            "{list} or {CHANGED} lists what is no longer a difference:\n{}",
             stale.join("\n")
         );
     }
