@@ -98,7 +98,7 @@ mod tests {
     fn a_member_is_a_row_for_people_and_a_line_for_scripts() {
         let body = r#"{"node_id":"n1","gossip":true,"count":3,"peers":[
             {"node_id":"n1","state":"alive","kind":"voter","incarnation":9,"gossip_addr":"127.0.0.1:8771",
-             "peer_addr":"127.0.0.1:8771","http_addr":"127.0.0.1:8770","version":"0.5.0","rtt_us":null,
+             "peer_addr":"127.0.0.1:8771","http_addr":"127.0.0.1:8770","version":"0.6.0","rtt_us":null,
              "since_at_ms":5,"since_ms_ago":63000,"self":true},
             {"node_id":"w1","state":"suspect","kind":"worker","incarnation":9,"session":7,
              "gossip_addr":"127.0.0.1:9001","labels":{"gpu":"a100"},"rtt_us":1234,"since_at_ms":5,"since_ms_ago":40},
