@@ -339,9 +339,16 @@ fn an_offline_backup_rescues_what_is_left_and_says_where_it_stopped() {
 
 #[test]
 fn an_offline_backup_reads_the_directories_of_all_releases() {
-    for (version, stored) in
-        [(1, "killed"), (1, "stopped"), (4, "killed"), (5, "closed"), (6, "killed"), (6, "closed")]
-    {
+    for (version, stored) in [
+        (1, "killed"),
+        (1, "stopped"),
+        (4, "killed"),
+        (5, "closed"),
+        (6, "killed"),
+        (6, "closed"),
+        (7, "killed"),
+        (7, "closed"),
+    ] {
         let user = User::new();
         let release =
             format!("{}/tests/released/log-version-{version}", env!("CARGO_MANIFEST_DIR"));
