@@ -28,18 +28,13 @@ fn histories() -> impl Iterator<Item = (u64, Vec<Step>)> {
     (0..).zip(pairs).map(|(seed, pair)| (seed, history::generate(seed, pair)))
 }
 
-/// Shrinks a history that breaks an invariant. Returns its length and its description.
-fn counterexample(
-    version: u32,
-    invariant: Invariant,
-    seed: u64,
-    steps: &[Step],
-) -> (usize, String) {
+/// Shrinks a history that breaks an invariant. Returns its description.
+fn counterexample(version: u32, invariant: Invariant, seed: u64, steps: &[Step]) -> String {
     let steps = history::shrink(steps.to_vec(), |steps| {
         run(version, steps).violations.contains_key(&invariant)
     });
     let what = &run(version, &steps).violations[&invariant];
-    (steps.len(), format!("{}. {invariant:?}, seed {seed}: {what}\n   {steps:?}", invariant as u8))
+    format!("{}. {invariant:?}, seed {seed}: {what}\n   {steps:?}", invariant as u8)
 }
 
 #[test]
@@ -51,7 +46,7 @@ fn every_pair_of_features_keeps_the_invariants() {
             report
                 .violations
                 .into_keys()
-                .map(|it| counterexample(queue::VERSION, it, seed, &steps).1),
+                .map(|it| counterexample(queue::VERSION, it, seed, &steps)),
         );
         if broken.len() >= 10 {
             break;
@@ -83,24 +78,21 @@ fn every_pair_of_features_keeps_the_invariants() {
     assert!(counted.is_empty(), "too rare, or wrongly listed as impossible: {counted:?}");
 }
 
-/// Shows that checks 1 to 9 can fail. With `--nocapture`, prints the shortest of three histories for each invariant.
+/// Shows that checks 1 to 9 can fail. With `--nocapture`, prints the first violation of each invariant.
 #[test]
 fn log_version_6_breaks_every_invariant() {
-    let mut found: BTreeMap<Invariant, Vec<(usize, String)>> = BTreeMap::new();
+    let mut found: BTreeMap<Invariant, String> = BTreeMap::new();
     let invariants = Invariant::AcknowledgedIsFinal as usize;
     for (seed, steps) in histories() {
-        for invariant in run(6, &steps).violations.into_keys() {
-            let examples = found.entry(invariant).or_default();
-            if examples.len() < 3 {
-                examples.push(counterexample(6, invariant, seed, &steps));
-            }
+        for (invariant, what) in run(6, &steps).violations {
+            found.entry(invariant).or_insert_with(|| format!("seed {seed}: {what}"));
         }
-        if found.values().flatten().count() == 3 * invariants {
+        if found.len() >= invariants {
             break;
         }
     }
-    for (_, shortest) in found.values().filter_map(|examples| examples.iter().min()) {
-        println!("{shortest}");
+    for (invariant, violation) in &found {
+        println!("{invariant:?}, {violation}");
     }
     assert_eq!(found.len(), invariants, "only {:?} are broken", found.keys());
 }

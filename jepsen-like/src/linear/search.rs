@@ -279,11 +279,22 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(20_000))]
+        #![proptest_config(ProptestConfig::with_cases(2_000))]
 
         #[test]
         #[ignore = "slow"]
         fn it_finds_an_order_exactly_when_there_is_one(calls in any_calls()) {
+            let found = search(&calls) == SearchResult::Found;
+            prop_assert_eq!(found, by_trying_all(JobState::new(), &calls));
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(20_000))]
+
+        #[test]
+        #[ignore = "nightly"]
+        fn it_agrees_with_an_exhaustive_search_on_many_histories(calls in any_calls()) {
             let found = search(&calls) == SearchResult::Found;
             prop_assert_eq!(found, by_trying_all(JobState::new(), &calls));
         }

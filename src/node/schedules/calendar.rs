@@ -179,9 +179,7 @@ mod tests {
     // by cronsim 2.9, a Python library. The results differ only on days on which the clock changes: this module lets
     // hours with a step follow the clock as it is, even without a `*`, and also hours in zones that change the clock by
     // half an hour.
-    #[test]
-    #[ignore = "slow"]
-    fn a_year_in_ten_time_zones_is_the_same_in_another_implementation() {
+    fn compare_a_year(is_skipped: fn(&str, &str) -> bool) {
         let (begin, end) = (at("2027-01-01T00:00:00Z"), at("2028-01-01T00:00:00Z"));
         let mut different: Vec<(&str, &str)> = Vec::new();
         for line in include_str!("calendar/year.tsv").lines() {
@@ -189,6 +187,9 @@ mod tests {
             else {
                 panic!("{line}")
             };
+            if is_skipped(expression, zone) {
+                continue;
+            }
             let calendar = of_cron(expression, zone).unwrap();
             let next = |at: &WallMs| calendar.next_after(*at);
             let first = next(&WallMs(begin.0 - 1));
@@ -217,6 +218,21 @@ mod tests {
         let mut expected = ["30 * * * *", "0 */2 * * *", "0 */5 * * *"].map(by_half).to_vec();
         expected.extend(changes.map(|zone| (steps, zone)));
         assert_eq!(different, expected);
+    }
+
+    // Two expressions produce most of the times, so the sample checks them in one zone only.
+    #[test]
+    #[ignore = "slow"]
+    fn a_sample_of_a_year_is_the_same_in_another_implementation() {
+        compare_a_year(|expression, zone| {
+            matches!(expression, "*/7 * * * *" | "*/15 * * * *") && zone != "Europe/Berlin"
+        });
+    }
+
+    #[test]
+    #[ignore = "nightly"]
+    fn a_year_in_ten_time_zones_is_the_same_in_another_implementation() {
+        compare_a_year(|_, _| false);
     }
 
     #[test]

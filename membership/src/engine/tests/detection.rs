@@ -129,14 +129,23 @@ fn three_members_know_of_a_death_within_a_second() {
     }
 }
 
+fn a_hundred_members(loss_percent: u32) {
+    let profile = TimingProfile::Lan;
+    Trial { profile, members: 100, loss_percent, seeds: 0..3, quiet_ms: 30_000 }
+        .holds(1_000, 1_500);
+}
+
+#[test]
+#[ignore = "nightly"]
+fn a_hundred_members_know_of_a_death_within_one_and_a_half_seconds() {
+    a_hundred_members(0);
+    a_hundred_members(5);
+}
+
 #[test]
 #[ignore = "slow"]
-fn a_hundred_members_know_of_a_death_within_one_and_a_half_seconds() {
-    for loss_percent in [0, 5, 30] {
-        let seeds = 0..3;
-        Trial { profile: TimingProfile::Lan, members: 100, loss_percent, seeds, quiet_ms: 30_000 }
-            .holds(1_000, 1_500);
-    }
+fn a_hundred_members_know_of_a_death_within_one_and_a_half_seconds_at_thirty_percent_loss() {
+    a_hundred_members(30);
 }
 
 /// Makes one run, because a virtual second of a thousand members takes most of a real one. Each loss rate

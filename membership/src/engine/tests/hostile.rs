@@ -102,11 +102,21 @@ fn recorded(world: &mut SimulatedCluster) -> Vec<Vec<u8>> {
 // For 30 s, the sequence number reveals a repeated datagram; after that, its send time does.
 #[test]
 #[ignore = "slow"]
+fn a_recorded_datagram_is_dropped_minutes_later() {
+    replays_are_dropped(120_000);
+}
+
+#[test]
+#[ignore = "nightly"]
 fn a_recorded_datagram_is_dropped_however_much_later_it_comes() {
+    replays_are_dropped(3_600_000);
+}
+
+fn replays_are_dropped(last_pause_ms: u64) {
     let mut world = sealed_world();
     let recorded = recorded(&mut world);
     let mut metrics = world.engine(0).metrics();
-    for pause_ms in [0, 5_000, 24_000, 10_000, 3_600_000] {
+    for pause_ms in [0, 5_000, 24_000, 10_000, last_pause_ms] {
         world.run_ms(pause_ms);
         let before = world.engine(0).metrics();
         for datagram in &recorded {
