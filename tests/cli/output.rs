@@ -129,21 +129,18 @@ fn is_in_form(format: &str, words: &[&str], said: &str) {
 fn every_format_is_taken_by_every_verb() {
     let (user, server) = user_and_server();
     let mut asked = BTreeSet::new();
-    for format in ["table", "json", "jsonl", "plain"] {
-        let mut ask = |words: &[&str]| {
-            asked.insert(words[0].to_owned());
-            is_in_form(format, words, &user.queue(&[words, &["-o", format]].concat()).with_code(0));
-        };
-        let token = || {
-            let held = user.queue(&["get", format, "-o", "json"]).with_code(0);
-            serde_json::from_str::<Value>(&held).unwrap()["token"].to_string()
-        };
+    let formats = ["table", "json", "jsonl", "plain"];
+    let mut ask = |format: &str, words: &[&str]| {
+        asked.insert(words[0].to_owned());
+        is_in_form(format, words, &user.queue(&[words, &["-o", format]].concat()).with_code(0));
+    };
+    for format in formats {
         let listening =
             user.command(&["events", "--types", "job_added", "--limit", "1", "-o", format]);
         let listening = { listening }.spawn().unwrap();
         let is_heard = until(TIMEOUT, || server.metric("queue_event_listeners", " ") == 1);
         assert!(is_heard, "nobody listens");
-        ask(&["add", format, "--id", format, "--max-attempts", "9"]);
+        ask(format, &["add", format, "--id", format, "--max-attempts", "9"]);
         is_in_form(format, &["events"], &finish(listening).with_code(0));
         for words in [
             &["get", format][..],
@@ -166,27 +163,37 @@ fn every_format_is_taken_by_every_verb() {
             &["pause", format],
             &["resume", format],
             &["set-queue", format, "--max-jobs", "9"],
-            &["claim", format, "--worker", "w"],
+            &["claim", format, "--worker", "w", "--lease", "1h"],
             &["workers"],
             &["drain", "w"],
             &["undrain", "w"],
         ] {
-            ask(words);
+            ask(format, words);
         }
-        for (verb, words) in [
-            ("heartbeat", &["--lease", "1h", "--progress", r#"{"output": "so far"}"#][..]),
-            ("release", &[]),
-            ("fail", &["--retry-in", "1ms"]),
-            ("complete", &[]),
-        ] {
-            ask(&[&[verb, format, "--token", &token()], words].concat());
-            ask(&["logs", format]);
+    }
+    for (verb, words) in [
+        ("heartbeat", &["--lease", "1h", "--progress", r#"{"output": "so far"}"#][..]),
+        ("release", &[]),
+        ("fail", &["--retry-in", "1ms"]),
+        ("complete", &[]),
+    ] {
+        // After an attempt ends, `logs` waits three seconds for late output. The four waits overlap.
+        let readers = formats.map(|format| {
+            let held = user.queue(&["get", format, "-o", "json"]).with_code(0);
+            let token = serde_json::from_str::<Value>(&held).unwrap()["token"].to_string();
+            ask(format, &[&[verb, format, "--token", token.as_str()], words].concat());
+            (format, user.command(&["logs", format, "-o", format]).spawn().unwrap())
+        });
+        for (format, reader) in readers {
+            is_in_form(format, &["logs"], &finish(reader).with_code(0));
             if verb != "heartbeat" && verb != "complete" {
                 user.queue(&["claim", format, "--worker", "w", "--wait", "20s"]).with_code(0);
             }
         }
+    }
+    for format in formats {
         add_failed_job(&user, &format!("dead-{format}"));
-        ask(&["errors"]);
+        ask(format, &["errors"]);
         let refusal = user.queue(&["can-stop", "n1", "-o", format]).with_code(4);
         is_in_form(format, &["can-stop"], &refusal);
         let is_kept = until(TIMEOUT, || !user.queue(&["history"]).with_code(0).is_empty());
@@ -219,11 +226,11 @@ fn every_format_is_taken_by_every_verb() {
             &["restore", &copy, "--data-dir", &restored],
             &["bench", "--duration", "100ms", "--producers", "2", "--consumers", "2"],
         ] {
-            ask(words);
+            ask(format, words);
         }
     }
-    // A node, two that run somebody else's command and print what it prints, text for a shell, and two that are checked above.
-    let others = ["serve", "run", "worker", "completions", "events", "can-stop"];
+    // A node, two that run somebody else's command and print what it prints, text for a shell, and three that are checked above.
+    let others = ["serve", "run", "worker", "completions", "events", "logs", "can-stop"];
     // They need a second node or a cluster key, and print as `remove-voter` and `open` do.
     let of_clusters = ["add-voter", "replace-voter", "close"];
     // They run until they are told to end: `tests/cli/dev.rs`, `tests/cli/dashboard.rs`.
