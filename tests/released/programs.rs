@@ -26,6 +26,13 @@ fn calls_are_answered_as_they_were() {
 #[test]
 #[ignore = "slow"]
 fn commands_end_and_print_as_they_did() {
+    let release = Release::all().into_iter().max_by_key(Release::log_version).unwrap();
+    release.assert_kept("commands", &differences(&release, "commands", built()));
+}
+
+#[test]
+#[ignore = "nightly"]
+fn commands_end_and_print_as_they_did_in_every_release() {
     for release in Release::all() {
         release.assert_kept("commands", &differences(&release, "commands", built()));
     }
