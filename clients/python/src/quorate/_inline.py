@@ -143,7 +143,9 @@ class InlineClient(AsyncClient):
         except Exception as error:
             if isinstance(error, RecursionError) and depth > _DEPTH_MAX // 10:
                 chain.abort(endless)  # From Python 3.12, calls through C have a fixed limit.
-            self._jobs[job.id] = Job.of(raw | {"state": "failed", "error": failure(error, str)["error"]})
+            # An endless chain's traceback grows with each job, and formatting all of them would take seconds.
+            text = f"{type(error).__name__}: {error}" if chain.is_endless else failure(error, str)["error"]
+            self._jobs[job.id] = Job.of(raw | {"state": "failed", "error": text})
             # The outermost job's own error wins, unless it only results from a child's.
             if chain.error is None or not (depth or chain.is_endless or isinstance(error, JobEnded)):
                 chain.error = error
