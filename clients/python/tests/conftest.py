@@ -8,8 +8,9 @@ from servers import Server
 import quorate
 
 
-@pytest.fixture(scope="session", autouse=True)
+@pytest.fixture(scope="module", autouse=True)
 def server(tmp_path_factory):
+    """One server per file, so that a test doesn't depend on which other files its process has run."""
     with pytest.MonkeyPatch.context() as environment:
         for name in [it for it in os.environ if it.startswith("QUEUE_") and it != "QUEUE_BIN"]:
             environment.delenv(name)

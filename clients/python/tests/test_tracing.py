@@ -98,7 +98,8 @@ class Recorder(sentry_sdk.Transport):
     def capture_envelope(self, envelope):
         events.extend(filter(None, [envelope.get_event()]))
     def flush(self, *_, **__):
-        print("flushed")
+        # One write, because two threads may flush at once.
+        print("flushed\\n", end="")
 
 sentry_sdk.init("http://key@127.0.0.1:9/1", transport=Recorder, traces_sample_rate=1.0, auto_enabling_integrations=False)
 sentry_sdk.set_tag("region", "eu")
