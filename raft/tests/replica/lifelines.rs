@@ -115,18 +115,28 @@ async fn a_leader_that_was_started_anew_is_replaced_without_its_timers() {
     write(&wired.nodes, "after").await;
 }
 
-// Situation: for ten minutes, TCP connections between the leader and one follower are refused in both
-// directions. Claim: the leader stays, because the other follower hears it.
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-async fn one_pair_of_voters_that_refuse_each_other_elect_nobody() {
+async fn a_refused_link_causes_no_election_in_a_minute() {
+    refuse_one_link(1).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "nightly"]
+async fn a_refused_link_causes_no_election_in_ten_minutes() {
+    refuse_one_link(10).await;
+}
+
+/// Refuses TCP connections between the leader and one follower, in both directions. The leader must stay, because the other
+/// follower still reaches it.
+async fn refuse_one_link(minutes: u32) {
     let wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
     let at = wired.leader().await;
     let [deaf, other] = others(at);
     let terms = wired.terms();
     wired.set(at, deaf, LinkState::Refused);
     wired.set(deaf, at, LinkState::Refused);
-    for _ in 0..60 {
+    for _ in 0..6 * minutes {
         sleep(Duration::from_secs(10)).await;
         wired.nodes[at].replica().propose("during".into()).await.unwrap();
     }
