@@ -126,11 +126,12 @@ class Leases:
             if len(self._dropped) > 1:
                 return  # They are gathered.
             if has_loop():
-                asyncio.get_running_loop().call_later(_DROP_BATCH_DELAY, self._flush_dropped)
+                asyncio.get_running_loop().call_later(_DROP_BATCH_DELAY, self.flush_dropped)
             else:
-                self._flush_dropped()
+                self.flush_dropped()
 
-    def _flush_dropped(self) -> None:
+    def flush_dropped(self) -> None:
+        """Tell the heartbeat process now which jobs have ended."""
         with self._lock:
             if self._commands is not None and self._dropped:
                 self._send({})

@@ -370,6 +370,8 @@ class _WorkerRun:
             await self._release_ready()
             await self._finish()
         finally:
+            # The timer of the last drops ends with this event loop.
+            self._leases.flush_dropped()
             self._leases.on_refusal.discard(self._forward_refusal)
             self._leases.on_overdue.discard(self._forward_overdue)
             if self._worker._owns_process:
