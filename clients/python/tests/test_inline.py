@@ -1,6 +1,7 @@
 """`inline()` behaves like a server."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime
 
@@ -119,11 +120,17 @@ def test_endless_chains_end_with_an_error(app):
         quorate.current_job().release(1)
 
     @app.task
+    def through_threads():
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(through_threads.add)
+            pool.submit(through_threads.add)
+
+    @app.task
     def count(n):
         return count.add(n - 1).result() + 1 if n else 0
 
     with app.inline():
-        for add in (fork.add, follow.add, snooze.add, after.add, lambda: asyncio.run(poll.add_async())):
+        for add in (fork.add, follow.add, snooze.add, after.add, through_threads.add, lambda: asyncio.run(poll.add_async())):
             with pytest.raises(quorate.QuorateError, match="endless"):
                 add()
         assert count.add(120).result() == 120

@@ -41,6 +41,8 @@ from .saved import Saved
 
 #: A chain of jobs counts as endless at this depth, and a job after this many snoozes.
 _DEPTH_MAX, _SNOOZES_MAX = 200, 1000
+#: A new thread doesn't know the job that started it, so a chain through threads counts as endless at this many of them.
+_THREADS_MAX = 500
 #: Each running job raises Python's recursion limit by this many frames.
 _FRAMES_PER_JOB = 50
 _recursion_lock = threading.Lock()
@@ -74,9 +76,12 @@ class InlineClient(AsyncClient):
         self._saves: dict[str, InlineSaves] = defaultdict(lambda: InlineSaves(signals))
         #: What a repeated add must match, by id.
         self._contents: dict[str, dict[str, Any]] = {}
-        #: The jobs that wait for their dependencies, each with its depth, and the ids of the running jobs.
+        #: The jobs that wait for their dependencies, each with its depth.
         self._blocked: dict[str, tuple[Job, int]] = {}
-        self._running: set[str] = set()
+        #: The running jobs, each with its chain and its thread.
+        self._running: dict[str, tuple[_Chain, int]] = {}
+        #: Whether the running jobs are being stopped, because they have too many threads.
+        self._is_aborting = False
         #: The jobs as they were added.
         self.added: list[Job] = []
 
@@ -132,10 +137,14 @@ class InlineClient(AsyncClient):
             self._jobs[job.id] = Job.of(raw | {"state": "failed", "error": "a job that it depends on didn't complete"})
             return
         endless = f"{job.type} seems to be in an endless chain, {depth} jobs deep"
+        if not depth and self._has_too_many_threads():
+            endless = f"{job.type} seems to be in an endless chain, through {_THREADS_MAX} threads"
+            for other in [chain, *(it for it, _ in list(self._running.values()))]:
+                other.abort(endless)
         if chain.is_endless or depth >= _DEPTH_MAX:
             self._blocked.clear()
             raise chain.abort(endless)
-        self._running.add(job.id)
+        self._running[job.id] = chain, threading.get_ident()
         _change_recursion_limit(_FRAMES_PER_JOB)
         try:
             with _time_stopped():
@@ -150,8 +159,15 @@ class InlineClient(AsyncClient):
             if chain.error is None or not (depth or chain.is_endless or isinstance(error, JobEnded)):
                 chain.error = error
         finally:
-            self._running.discard(job.id)
+            self._running.pop(job.id, None)
             _change_recursion_limit(-_FRAMES_PER_JOB)
+
+    def _has_too_many_threads(self) -> bool:
+        if not self._running:
+            self._is_aborting = False
+        elif not self._is_aborting and threading.active_count() >= _THREADS_MAX:
+            self._is_aborting = len({thread for _, thread in list(self._running.values())}) >= _THREADS_MAX
+        return self._is_aborting
 
     async def add_all(
         self,
