@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use super::{
     ApiError, CLAIM_NAMES_MAX, Capacity, Done, LEASE_MS, TAGS_MAX, WAIT_MS_MAX,
     fields::{Fields, is_empty, missing},
+    hint::near_miss_without,
     jobs::lease,
     needs::capacity,
     query,
@@ -135,7 +136,9 @@ impl ClaimRequest {
             dependencies: fields.value("dependencies", "true or false")?.unwrap_or(false),
             max: if kind == ClaimKind::Batch { max(&mut fields)? } else { None },
         };
-        fields.finish_of::<Self>().map(|()| request)
+        let absent: &[&str] = if kind == ClaimKind::Batch { &[] } else { &["max"] };
+        fields.finish().map_err(|unknown| near_miss_without::<Self>(unknown, absent))?;
+        Ok(request)
     }
 }
 
@@ -269,7 +272,7 @@ pub struct LostWork {
     pub work_id: JobId,
     /// The token that the worker had.
     pub token: Token,
-    /// Always `true`.
+    /// Only in the response to a repeated claim: `true` if the worker no longer holds this job.
     pub lost: bool,
     /// The job's state now.
     pub state: JobState,

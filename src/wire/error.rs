@@ -89,21 +89,21 @@ codes! {
     PayloadTooLarge "payload_too_large" 413 Never No
         "Too large: a payload over 1 MiB, a result over 256 KiB, more than 100 headers or 16 KiB of them, a body over `max_body_bytes` (8 MiB, uncompressed), or a call that needs more than 12 MiB in the log.";
     QueueFull "queue_full" 429 Later No
-        "A queue has reached its limit, or the cluster can't store more finished jobs, operations or workers. `Retry-After` says when to retry.";
+        "A queue has reached its limit, or the cluster can't store more operations, schedules or workers. `Retry-After` says when to retry.";
     RateLimited "rate_limited" 429 Later No
         "The server or the cluster has too many requests at the moment, large requests and responses need too much memory, or the server is already writing a backup. `Retry-After` says when to retry.";
     TooManyWaiters "too_many_waiters" 429 Later No
         "Too many calls are already waiting, or too many clients listen to events. `Retry-After` says when to retry.";
     NoLeader "no_leader" 503 Later No
-        "The cluster had no leader for as long as the request could wait (`X-Queue-Hold-Ms`, else `hold_ms`).";
+        "The cluster had no leader for as long as the request could wait (`X-Queue-Hold-Ms`, else `hold_ms`). `Retry-After` says when to retry.";
     NotReady "not_ready" 503 Later No
-        "This server isn't in a cluster, or has reached `max_connections`. From `GET /ready`: a check fails, and `details.checks` lists all checks.";
+        "This server isn't in a cluster, or has reached `max_connections`. From `GET /ready`: a check fails, and `details.checks` lists all checks. `Retry-After` says when to retry.";
     ShuttingDown "shutting_down" 503 Later No
-        "This server is stopping. Send the request to another server.";
+        "This server is stopping. Send the request to another server, or retry after `Retry-After`.";
     DiskFull "disk_full" 503 Later No
-        "A voter's disk is nearly full, so the cluster accepts no new jobs, and perhaps no long results. Workers can still finish their jobs. `queue status` shows the server.";
+        "The cluster's data nearly fills a voter's disk, or no majority of the voters has free space. The cluster accepts no new jobs, and perhaps no long results. Workers can still finish their jobs. `queue status` shows the server, and `Retry-After` says when to retry.";
     MemoryFull "memory_full" 503 Later No
-        "A voter is short of memory, so the cluster accepts no new jobs. Workers can still finish their jobs; `then` and results above 256 bytes are refused if it gets worse. `details.node_id` names the voter.";
+        "A voter is short of memory, so the cluster accepts no new jobs. Workers can still finish their jobs; `then` and results above 256 bytes are refused if it gets worse. `details.node_id` names the voter, and `Retry-After` says when to retry.";
     OutcomeUnknown "outcome_unknown" 504 Later Unknown
         "The request may or may not have been applied. Retry with the same `work_id`, `request_id` or token.";
 }

@@ -77,15 +77,24 @@ pub fn of_cron(expression: &str) -> Option<String> {
 
 /// Adds a suggestion to the error for an unknown field: a similar field of `T`, or all fields if they are few.
 pub(super) fn near_miss<T: JsonSchema + 'static>(unknown: ApiError) -> ApiError {
+    near_miss_without::<T>(unknown, &[])
+}
+
+/// Like [`near_miss`], for a call that lacks the fields `absent` of its type.
+pub(super) fn near_miss_without<T: JsonSchema + 'static>(
+    unknown: ApiError,
+    absent: &[&str],
+) -> ApiError {
     let name = unknown.details.get("field").and_then(serde_json::Value::as_str);
     let (fields, Some(name)) = (fields_of::<T>(), name) else { return unknown };
     // The call may not support all fields of its type.
     if fields.is_empty() || fields.iter().any(|known| known == name) {
         return unknown;
     }
-    let begins_alike = |known: &&String| {
-        name.len() > 2 && (known.starts_with(name) || name.starts_with(known.as_str()))
-    };
+    let fields: Vec<&str> =
+        fields.iter().map(String::as_str).filter(|known| !absent.contains(known)).collect();
+    let begins_alike =
+        |known: &&&str| name.len() > 2 && (known.starts_with(name) || name.starts_with(**known));
     let near = {
         let is_nearly = nearly(name);
         fields.iter().find(|known| is_nearly(known))

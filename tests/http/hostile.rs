@@ -98,6 +98,7 @@ async fn a_huge_head_is_too_large_and_says_so() {
         );
         let reply = site.raw(request.as_bytes()).await.unwrap();
         assert_eq!(reply.failed(413, "payload_too_large")["field"], "header", "{bytes}");
+        assert!(reply.json()["error"].as_str().unwrap().contains("headers"), "{bytes}");
     }
     let many = "X-Many: 1\r\n".repeat(1000);
     let request = format!("GET /health HTTP/1.1\r\nHost: localhost\r\n{many}\r\n");

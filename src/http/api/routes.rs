@@ -77,6 +77,8 @@ const FILTER_QUERY: &[&str] = &[
     "state",
     "work_type",
     "tag",
+    "share",
+    "paused",
     "node_id",
     "error",
     "error_group",

@@ -272,7 +272,12 @@ fn admitted<B>(
     }
     let bytes = head_bytes(request.uri(), request.headers());
     if bytes > server.limits.header_bytes_max {
-        return Err(ApiError::too_large("header", bytes, server.limits.header_bytes_max));
+        let bytes_max = server.limits.header_bytes_max;
+        let error = format!(
+            "The request's URL and headers are {bytes} bytes; the most is {bytes_max}. Remove large headers, such as cookies."
+        );
+        let error = ApiError::new(Code::PayloadTooLarge, error);
+        return Err(error.with("field", "header").with("bytes_max", bytes_max));
     }
     let host = host(request.uri(), request.headers())?;
     check_host(host, server.bound, &server.host_names)?;

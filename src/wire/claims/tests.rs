@@ -77,3 +77,10 @@ fn responses_have_the_contracts_shape() {
     assert!(matches!(read.items[0], Work::Lost(_)));
     assert_eq!(serde_json::to_string(&read).unwrap(), golden);
 }
+
+#[test]
+fn only_a_batch_claim_suggests_max() {
+    let error = |kind| ClaimRequest::parse(kind, br#"{"node_id":"n","zzz":1}"#, None).unwrap_err();
+    assert!(error(ClaimKind::Batch).error.contains("`max`"));
+    assert!(!error(ClaimKind::One).error.contains("`max`"));
+}
