@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use crate::{
     mutants::MutantsArgs,
     nemesis::NodeOrWorkerFault,
+    network::DnsHealth,
     scenario::{
         GarbageDatagramArgs, KeysAndSharesArgs, PacketLossArgs, RefusePairArgs, RunArgs, SoakArgs,
         UpgradeArgs, VictimRole, WriteGapGoal,
@@ -126,6 +127,9 @@ pub(crate) struct FailoverArgs {
     /// Round trip between the nodes in ms, with up to a fifth of jitter. With `2,80`, only the last node is 80 ms away
     #[arg(long, value_name = "MS[,MS]")]
     pub(crate) round_trip: Option<crate::network::InjectedRoundTrips>,
+    /// State of DNS during a fault of a node, comma-separated: one row for each, and host names for the nodes
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "STATE")]
+    pub(crate) dns: Vec<DnsHealth>,
     /// Number of trials
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub(crate) trials: u16,

@@ -73,6 +73,31 @@ fn a_leader_is_killed_twice_and_both_times_there_is_another() {
 
 #[test]
 #[ignore = "slow"]
+fn a_killed_leader_is_replaced_while_dns_is_slow_or_down() {
+    let folder = tempfile::tempdir().unwrap();
+    let arguments = "failover --fault kill --dns slow,down --trials 1 --gap-goal none";
+    let output = run(folder.path(), &arguments.split(' ').collect::<Vec<_>>());
+    if output.status.code() == Some(254) {
+        let complaint = String::from_utf8_lossy(&output.stderr);
+        assert!(complaint.contains("a network for each node needs"), "{complaint}");
+        return;
+    }
+    let report = report(&output);
+    for (index, dns) in ["slow", "down"].into_iter().enumerate() {
+        let row = &report["rows"][index];
+        assert_eq!(row["dns"], dns, "{report:#}");
+        let trial = &row["trials"][0];
+        assert!(trial["successor"].is_string(), "{trial:#}");
+        assert_ne!(trial["successor"], trial["node"], "{trial:#}");
+        assert_ne!(trial["outcome"]["why"], "no DNS query arrived", "{trial:#}");
+    }
+    // Unknown: the machine was so busy that a trial is void.
+    assert!(matches!(output.status.code(), Some(0 | 2)), "{report:#}");
+    assert_nothing_is_left(folder.path());
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_pair_of_followers_is_refused_and_both_went_on_trying() {
     let folder = tempfile::tempdir().unwrap();
     let output = run(folder.path(), &["refuse-pair", "--pair", "followers", "--minutes", "0.05"]);

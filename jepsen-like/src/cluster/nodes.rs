@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     exit::RunError,
-    network::{InjectedRoundTrips, Network, NetworkMode, Proxies, run_tool},
+    network::{InjectedRoundTrips, Network, NetworkMode, Proxies, host_name, run_tool},
     setup::print_progress,
     sweeper::CleanupProcess,
 };
@@ -61,6 +61,9 @@ pub(crate) struct Node {
     /// The address for its peers, and the one on which it listens.
     pub(crate) peer: SocketAddr,
     pub(super) listen: SocketAddr,
+    /// `peer` and `http` as nodes and command workers get them: with the node's host name, if it has one.
+    pub(crate) peer_addr: String,
+    pub(super) http_addr: String,
     /// The program to run from the next start on, if it isn't the cluster's binary.
     pub(crate) program: Option<PathBuf>,
     pub(crate) process: Option<Process>,
@@ -369,6 +372,25 @@ pub(super) fn place(network: &mut Network, number: u8) -> Result<Node, RunError>
             (address, local(), listen, proxies.add_leg(&label, address, listen)?)
         }
     };
+    let [peer_addr, http_addr] = [peer, http].map(|socket| {
+        if network.dns().is_some() {
+            format!("{}:{}", host_name(number), socket.port())
+        } else {
+            socket.to_string()
+        }
+    });
     let (program, process, lives) = (None, None, Arc::default());
-    Ok(Node { label, address, http, peer, listen, program, process, lives, is_founder: true })
+    Ok(Node {
+        label,
+        address,
+        http,
+        peer,
+        listen,
+        peer_addr,
+        http_addr,
+        program,
+        process,
+        lives,
+        is_founder: true,
+    })
 }

@@ -71,7 +71,7 @@ impl Cluster {
         let orders = self.fault_folder_of(index);
         fs::create_dir_all(&orders).map_err(RunError::harness(orders.display().to_string()))?;
         let founders = if node.is_founder { self.founders } else { 0 };
-        let seeds: Vec<String> = self.nodes.iter().map(|node| node.peer.to_string()).collect();
+        let seeds: Vec<&str> = self.nodes.iter().map(|node| node.peer_addr.as_str()).collect();
         let program = node.program.as_ref().unwrap_or(&self.binary.path);
         let mut command = self.program_at(program, &node.label);
         command
@@ -79,7 +79,7 @@ impl Cluster {
             .arg(data_dir)
             .args(["--listen", &node.http.to_string()])
             .args(["--peer-listen", &node.listen.to_string()])
-            .args(["--peer-advertise", &node.peer.to_string()])
+            .args(["--peer-advertise", &node.peer_addr])
             .args(["--bootstrap-expect", &founders.to_string()])
             // A single node refuses to join itself.
             .args((seeds.len() > 1).then(|| format!("--join={}", seeds.join(","))))

@@ -73,7 +73,7 @@ impl Cluster {
             .open(&log_path)
             .map_err(RunError::harness(log_path.display().to_string()))?;
         let urls: Vec<String> =
-            self.nodes.iter().map(|node| format!("http://{}", node.http)).collect();
+            self.nodes.iter().map(|node| format!("http://{}", node.http_addr)).collect();
         let mut command = self.command_at(&worker.name);
         command
             .args(["worker", worker.config.queue, "--addr", &urls.join(",")])

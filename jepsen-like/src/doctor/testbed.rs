@@ -9,7 +9,9 @@ use std::{
 use crate::{
     cluster::free_port,
     exit::RunError,
-    network::{Impairment, Network, NetworkMode, Proxies, Rule, RuleAction, inside},
+    network::{
+        DnsHealth, DnsServer, Impairment, Network, NetworkMode, Proxies, Rule, RuleAction, inside,
+    },
 };
 
 const LEGS: [&str; 2] = ["here", "there"];
@@ -145,6 +147,16 @@ impl NetworkTestbed {
             }
             Err(error) => Err(format!("nothing came through a delayed link: {error}")),
         })
+    }
+}
+
+/// Tests that a host name resolves, and no longer does while DNS is down.
+pub(super) fn fail_lookup() -> Result<String, String> {
+    let server = DnsServer::start().map_err(|failure| failure.to_string())?;
+    server.set(DnsHealth::Down);
+    match DnsServer::look_up() {
+        Err(_) => Ok("a look-up succeeded, and failed while DNS was down".to_owned()),
+        Ok(()) => Err("a look-up succeeded while DNS was down".to_owned()),
     }
 }
 

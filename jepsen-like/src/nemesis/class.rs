@@ -3,10 +3,10 @@
 use clap::ValueEnum;
 
 use super::{
-    FaultParams, NodeOrWorkerFault, StartedFault, bit_flip, clock, disk, full_disk, gossip,
+    FaultParams, NodeOrWorkerFault, StartedFault, bit_flip, clock, disk, dns, full_disk, gossip,
     impaired, loss, lost_data, nodes, partitions, stale, stall, voters, worker,
 };
-use crate::{cluster::Cluster, doctor::Capability, exit::RunError};
+use crate::{cluster::Cluster, doctor::Capability, exit::RunError, network::DnsHealth};
 
 /// A class of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -49,6 +49,10 @@ pub(crate) enum FaultClass {
     Jumble,
     /// Links carry only 1 Mbit/s.
     Slow,
+    /// DNS responds after 5 s, and the leader is killed meanwhile.
+    DnsSlow,
+    /// DNS responds with errors, and the leader is killed meanwhile.
+    DnsDown,
 
     /// Voters are added, removed or replaced, the leader too.
     Membership,
@@ -133,6 +137,7 @@ impl FaultClass {
             | Self::Flap
             | Self::Stale => Capability::Rules,
             Self::Loss => Capability::PacketLoss,
+            Self::DnsSlow | Self::DnsDown => Capability::Dns,
             Self::Delay | Self::Jumble | Self::Slow | Self::Gossip | Self::LargePacketLoss => {
                 Capability::Switch
             }
@@ -153,6 +158,8 @@ impl FaultClass {
             | Self::BitFlip
             | Self::HungFsync => 1,
             Self::Bridge
+            | Self::DnsSlow
+            | Self::DnsDown
             | Self::Membership
             | Self::Stale
             | Self::LostLogTail
@@ -190,6 +197,8 @@ impl FaultClass {
             Self::Delay => impaired::delay(cluster, params),
             Self::Jumble => impaired::jumble(cluster, params),
             Self::Slow => impaired::slow(cluster, params),
+            Self::DnsSlow => dns::begin(cluster, params, DnsHealth::Slow),
+            Self::DnsDown => dns::begin(cluster, params, DnsHealth::Down),
             Self::Membership => voters::begin(cluster, params),
             Self::Gossip => gossip::begin(cluster, params),
             Self::Worker => worker::begin(cluster, params),

@@ -142,7 +142,7 @@ impl Script<'_> {
     /// Starts B, which must exit, name the remedy, and leave its directory equal to `copy`.
     fn expect_refusal(&mut self, copy: &Path) -> Result<(), RunError> {
         let (cluster, b) = (&mut *self.cluster, self.b);
-        let (label, peer) = (cluster.nodes[b].label.clone(), cluster.nodes[b].peer);
+        let (label, peer) = (cluster.nodes[b].label.clone(), cluster.nodes[b].peer_addr.clone());
         let log = |cluster: &Cluster| fs::read(cluster.log_path(&label)).unwrap_or_default();
         let logged_before = log(cluster).len();
         cluster.start_node(b)?;
@@ -283,7 +283,7 @@ impl Script<'_> {
         self.cluster.lose_directory(node)?;
         self.cluster.start_node(node)?;
         let (cluster, new) = (&*self.cluster, &self.cluster.nodes[node]);
-        let body = json!({"node_id": new.label, "peer_addr": new.peer.to_string()});
+        let body = json!({"node_id": new.label, "peer_addr": new.peer_addr});
         cluster.change("/cluster/replace", &body, asked)?;
         cluster.eventually("the new voter is ready", || is_ready(cluster, node).then_some(()))
     }

@@ -13,6 +13,7 @@ mod clock;
 pub(crate) mod command_workers;
 mod damage;
 mod disk;
+pub(crate) mod dns;
 mod fault;
 mod flood;
 mod forgery;

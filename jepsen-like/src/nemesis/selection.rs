@@ -50,13 +50,13 @@ pub(crate) fn network_mode(
     }
     match network::obstacle() {
         None => Ok(NetworkMode::Namespaces),
-        Some(obstacle) if capability.contains(&Capability::Switch) => {
+        Some(obstacle) if capability.iter().copied().any(Capability::needs_namespaces) => {
             Err(RunError::Unable(obstacle))
         }
         Some(obstacle) => {
             print_progress(&format!(
                 "{obstacle}\nconnecting the nodes through proxies instead: they can cut links and lose datagrams, but not \
-                 delay, duplicate or damage packets"
+                 delay, duplicate or damage packets, and the nodes get no host names"
             ));
             Ok(NetworkMode::Proxies)
         }
@@ -167,6 +167,14 @@ impl EnabledFaultClasses {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn faults_of_dns_are_impossible_behind_proxies() {
+        let mut selector = FaultSelector::new(3, NetworkMode::Proxies, false);
+        for class in [FaultClass::DnsSlow, FaultClass::DnsDown] {
+            assert!(matches!(selector.choose_named(&[class]), Err(RunError::Unable(_))));
+        }
+    }
 
     #[test]
     fn a_short_run_makes_as_many_classes_as_it_has_time_for_and_tells_the_others() {

@@ -103,7 +103,7 @@ impl ActiveFault for ReplaceVoterFault {
 fn add(cluster: &Cluster, index: usize) -> Result<Duration, RunError> {
     let begun = Instant::now();
     let node = &cluster.nodes[index];
-    let body = json!({"node_id": node.label, "peer_addr": node.peer.to_string()});
+    let body = json!({"node_id": node.label, "peer_addr": node.peer_addr});
     cluster.change("/cluster/add", &body, another(cluster, index))?;
     let took = begun.elapsed();
     let address = node.http;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    InjectedRoundTrips,
+    DnsServer, InjectedRoundTrips,
     impairment::{Impairment, PacketStats},
     isolation::run,
     rules::{Rule, packets, script},
@@ -24,11 +24,14 @@ pub(crate) struct HubNamespace {
     /// The links that are long for the whole run, and their switches. Their rules stand behind those of the faults.
     long_links: Vec<Rule>,
     delays: Vec<PacketDelaySwitch>,
+    /// `None` if look-ups can't be redirected on this machine. The nodes then use addresses, and `doctor` has the reason.
+    pub(super) dns: Option<DnsServer>,
 }
 
 impl HubNamespace {
-    pub(crate) const fn new() -> Self {
-        Self { rules: vec![], legs: vec![], switch: None, long_links: vec![], delays: vec![] }
+    pub(crate) fn new() -> Self {
+        let dns = DnsServer::start().ok();
+        Self { rules: vec![], legs: vec![], switch: None, long_links: vec![], delays: vec![], dns }
     }
 
     /// Creates a namespace with this name and one link to the hub. Returns its address. Names and numbers (1–250) must
@@ -141,6 +144,6 @@ impl Drop for HubNamespace {
 }
 
 /// The address at the far end of a leg.
-const fn address_of(number: u8) -> Ipv4Addr {
+pub(super) const fn address_of(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, number, 1)
 }

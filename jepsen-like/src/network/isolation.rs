@@ -7,7 +7,8 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::{exit::RunError, linux};
+use super::dns::{RESOLV_CONF, redirect_lookups};
+use crate::{exit::RunError, linux, setup::print_progress};
 
 /// Set in the program that runs inside.
 const INSIDE: &str = "JEPSEN_LIKE_ISOLATED";
@@ -130,11 +131,15 @@ fn lacks(tool: &str, package: &str) -> Option<String> {
     })
 }
 
-/// The names of namespaces go below a `/run` that only this run sees; the hub forwards.
+/// The names of namespaces go below a `/run` that only this run sees. The hub forwards, and gets all look-ups.
 fn prepare() -> Result<(), RunError> {
+    let resolv_conf = fs::canonicalize(RESOLV_CONF).map_err(RunError::harness(RESOLV_CONF));
     run("mount", &["-t", "tmpfs", "jepsen-like", "/run"])?;
     fs::create_dir_all("/run/netns").map_err(RunError::harness("/run/netns"))?;
     run("ip", &["link", "set", "lo", "up"])?;
+    if let Err(failure) = resolv_conf.and_then(|original| redirect_lookups(&original)) {
+        print_progress(&format!("left out: host names: {failure}"));
+    }
     let forward = Path::new("/proc/sys/net/ipv4/ip_forward");
     fs::write(forward, "1").map_err(RunError::harness(forward.display().to_string()))
 }

@@ -24,6 +24,8 @@
 //! is touched only while something is wrong with it. The price is that what a sender leaves to its network
 //! card has to be done here (`packet.rs`).
 //!
+//! The hub also has a DNS server (`dns.rs`). Nodes and command workers call nodes by host names, which it resolves.
+//!
 //! Without root and without user namespaces, nodes use the loopback interface and proxies in this process
 //! (`proxies.rs`). These can only cut links and lose datagrams.
 //!
@@ -32,6 +34,7 @@
 //! done in a user namespace.
 
 mod datagram;
+mod dns;
 mod hub;
 mod impairment;
 mod isolation;
@@ -45,6 +48,7 @@ mod switch;
 mod tap;
 
 pub(crate) use datagram::Datagram;
+pub(crate) use dns::{DnsHealth, DnsServer, host_name};
 pub(crate) use hub::HubNamespace;
 pub(crate) use impairment::{Impairment, PacketStats};
 pub(crate) use isolation::{

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{HubNamespace, Impairment, PacketStats, Proxies, Rule};
+use super::{DnsServer, HubNamespace, Impairment, PacketStats, Proxies, Rule};
 use crate::exit::RunError;
 
 /// How the nodes of a run are connected.
@@ -35,6 +35,14 @@ impl Network {
     /// Whether every node has its own namespace.
     pub(crate) const fn has_namespaces(&self) -> bool {
         matches!(self, Self::Hub(_))
+    }
+
+    /// The DNS server, if the nodes have host names.
+    pub(crate) const fn dns(&self) -> Option<&DnsServer> {
+        match self {
+            Self::Hub(hub) => hub.dns.as_ref(),
+            Self::Loopback | Self::Proxies(_) => None,
+        }
     }
 
     /// Puts these rules, and no other, in force: all at once. No link is impaired any more.

@@ -3,7 +3,13 @@
 use std::{collections::BTreeMap, fs};
 
 use super::stressors::{Stressor, Stressors};
-use crate::{cluster::Cluster, encryption::encryption, report};
+use crate::{
+    cluster::Cluster,
+    encryption::encryption,
+    nemesis::FaultClass,
+    network::DnsServer,
+    report::{self, Results},
+};
 
 /// Something that a run should meet at least once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,11 +133,12 @@ impl CoverageCounts {
         }
     }
 
-    /// All counts for the report.
+    /// All counts for the report. `results` has the run's faults.
     pub(super) fn report(
         &self,
         cluster: &Cluster,
         stressors: &Stressors,
+        results: &Results,
     ) -> Vec<report::ConditionCount> {
         let row = |condition, name: String, needs: &[Stressor]| {
             let mut needs = [Stressor::Filling].into_iter().chain(needs.iter().copied());
@@ -142,6 +149,48 @@ impl CoverageCounts {
             row(CoverageCondition::Command(kind), format!("{}{kind}", report::COMMAND), &[])
         });
         let others = CONDITIONS.map(|(condition, name, needs)| row(condition, name.into(), needs));
-        others.into_iter().chain(commands).collect()
+        let dns = [dns_queries(cluster)].into_iter().chain(kills_without_dns(results));
+        others.into_iter().chain(dns).chain(commands).collect()
+    }
+}
+
+fn dns_queries(cluster: &Cluster) -> report::ConditionCount {
+    let server = cluster.network.dns().filter(|_| cluster.nodes.len() > 1);
+    report::ConditionCount {
+        name: "DNS queries for the nodes' host names".to_owned(),
+        count: server.map_or(0, DnsServer::queries),
+        left_out: server.is_none().then(|| "needs namespaces, and 2 nodes".to_owned()),
+    }
+}
+
+/// A short run draws only some classes of faults, so a class that it never injected isn't required.
+fn kills_without_dns(results: &Results) -> [report::ConditionCount; 2] {
+    [(FaultClass::DnsSlow, "slow"), (FaultClass::DnsDown, "down")].map(|(class, state)| {
+        let class = class.name();
+        let in_force = results.classes.get(&class).map(|[_, in_force]| *in_force);
+        let why = results.left_out.get(&class).map_or("--faults doesn't name it", String::as_str);
+        report::ConditionCount {
+            name: format!("leader kills while DNS was {state}"),
+            count: in_force.unwrap_or(0),
+            left_out: in_force.is_none().then(|| why.to_owned()),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_of_dns_is_required_only_if_the_run_injected_it() {
+        let results = Results {
+            classes: [("dns-slow".to_owned(), [2, 1])].into(),
+            left_out: [("dns-down".to_owned(), "too short".to_owned())].into(),
+            ..Results::default()
+        };
+        let [slow, down] = kills_without_dns(&results);
+        assert_eq!((slow.count, slow.left_out.as_deref()), (1, None));
+        assert_eq!((down.count, down.left_out.as_deref()), (0, Some("too short")));
+        assert!(kills_without_dns(&Results::default()).iter().all(|it| it.left_out.is_some()));
     }
 }

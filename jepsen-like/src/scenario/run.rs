@@ -150,13 +150,14 @@ impl Run<'_> {
         }
         self.processes.inspect(cluster, recorder)?;
         let Results { faults, steps, terms_begun, seconds, .. } = self.results;
+        let judged = Results::judged_of(recorder, self.choice, faults)?;
         Ok(Results {
             steps,
             terms_begun,
             seconds,
-            conditions: self.conditions.report(cluster, self.stressors),
+            conditions: self.conditions.report(cluster, self.stressors, &judged),
             requires_conditions: self.arguments.require_conditions,
-            ..Results::judged_of(recorder, self.choice, faults)?
+            ..judged
         })
     }
 

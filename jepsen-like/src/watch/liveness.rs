@@ -48,8 +48,8 @@ impl LivenessChecker {
             let those = passed.iter().filter(|passed| is(passed.fault));
             those.filter_map(|passed: &FaultImpact<'_>| passed.gap).collect()
         };
-        let crashes = gaps(&|fault| fault.loses_leader() && fault.class == "kill");
-        let hangs = gaps(&|fault| fault.loses_leader() && fault.class != "kill");
+        let crashes = gaps(&|fault| fault.loses_leader() && fault.is_crash());
+        let hangs = gaps(&|fault| fault.loses_leader() && !fault.is_crash());
         let others = gaps(&|fault| !fault.hits_leader && fault.nodes.len() == 1);
         let recoveries = passed.iter().map(|passed| passed.recovery).collect();
         let whole = gaps::longest(&self.faults, &self.pauses, self.end());
@@ -146,6 +146,18 @@ mod tests {
         let dead = LivenessChecker { pauses: pauses(&[(1_000, 20_000)], 30_000), ..slow };
         let expected = [(Promise::L1, false), (Promise::L6, false), (Promise::L7, false)];
         assert_eq!(verdicts(&dead), expected);
+    }
+
+    #[test]
+    fn a_leader_kill_under_a_fault_of_dns_counts_for_l1() {
+        for class in ["dns-slow", "dns-down"] {
+            let liveness = LivenessChecker {
+                pauses: pauses(&[(1_000, 20_000)], 30_000),
+                faults: vec![Fault { class: class.to_owned(), ..fault(1_000, 20_000, 20_000) }],
+                drained: None,
+            };
+            assert_eq!(verdicts(&liveness)[0], (Promise::L1, false), "{class}");
+        }
     }
 
     #[test]

@@ -128,6 +128,8 @@ pub struct Fault {
     pub took: Option<u64>,
 }
 
+/// Faults that kill one node.
+const CRASHES: [&str; 3] = ["kill", "dns-slow", "dns-down"];
 /// Faults that silence a leader without closing its connections.
 const HANGS: [&str; 5] = ["pause", "partition", "oneway-out", "oneway-in", "tcp-cut"];
 /// The changes of a node in an upgrade. They are listed with the faults, because the node is down meanwhile.
@@ -141,7 +143,12 @@ pub fn is_change(class: &str) -> bool {
 impl Fault {
     /// Whether the leader crashed, hung, or was cut off, and had to be replaced.
     pub(super) fn loses_leader(&self) -> bool {
-        self.hits_leader && (self.class == "kill" || HANGS.contains(&self.class.as_str()))
+        self.hits_leader && (self.is_crash() || HANGS.contains(&self.class.as_str()))
+    }
+
+    /// Whether it killed one node.
+    pub(super) fn is_crash(&self) -> bool {
+        CRASHES.contains(&self.class.as_str())
     }
 }
 

@@ -7,13 +7,18 @@ use serde::{Deserialize, Serialize};
 
 use super::{Outcome, TrialResult, WriteGapGoal, goal::WriteGapLimits, table::target};
 use crate::{
-    client::RequestCounts, measure::Distribution, nemesis::NodeOrWorkerFault, verdict::GoalVerdict,
+    client::RequestCounts, measure::Distribution, nemesis::NodeOrWorkerFault, network::DnsHealth,
+    report::GoalCheck, verdict::GoalVerdict,
 };
 
 /// Above this share of void trials, in percent, the result is unknown.
 pub(super) const VOID_PERCENT_MAX: usize = 10;
 /// The longest gap after healing (L6).
 const AFTER_HEAL_MAX: Duration = Duration::from_secs(1);
+/// The limit for the median gap under a fault of DNS, as a multiple of the median with healthy DNS.
+const DNS_RATIO_MAX: f64 = 1.5;
+/// With fewer trials, medians vary too much for that limit.
+const DNS_TRIALS_MIN: usize = 20;
 
 /// The victim of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -45,6 +50,9 @@ pub(crate) struct TrialSeries {
     pub(crate) target: VictimRole,
     /// Clients of the load; 0: idle.
     pub(crate) load: u16,
+    /// The state of DNS from before each fault until its healing.
+    #[serde(default)]
+    pub(crate) dns: DnsHealth,
     pub(crate) trials: Vec<TrialResult>,
     /// How many jobs of the load were completed twice.
     pub(crate) load_completed_twice: u64,
@@ -62,7 +70,15 @@ impl TrialSeries {
     ) -> Self {
         let goal = goal.of(faults[0], target, load > 0);
         let (faults, trials) = (faults.to_vec(), vec![]);
-        Self { faults, target, load, trials, load_completed_twice: 0, goal }
+        Self {
+            faults,
+            target,
+            load,
+            dns: DnsHealth::Healthy,
+            trials,
+            load_completed_twice: 0,
+            goal,
+        }
     }
 
     /// The fault and its victim.
@@ -70,9 +86,9 @@ impl TrialSeries {
         format!("{} of the {}", self.fault_name(), target(self.target))
     }
 
-    /// The name of the fault on the command line.
-    pub(super) fn fault_name(&self) -> &'static str {
-        match (self.target, &self.faults[..]) {
+    /// The name of the fault on the command line, and that of a fault of DNS.
+    pub(super) fn fault_name(&self) -> String {
+        let fault = match (self.target, &self.faults[..]) {
             (VictimRole::Worker, [NodeOrWorkerFault::Kill]) => "worker-kill",
             (VictimRole::Worker, [NodeOrWorkerFault::Stop]) => "worker-stop",
             (VictimRole::Worker, [NodeOrWorkerFault::Restart]) => "worker-restart",
@@ -80,7 +96,30 @@ impl TrialSeries {
             (VictimRole::Worker, _) => "worker-cut",
             (_, [fault]) => fault.name(),
             _ => "oneway",
+        };
+        match self.dns {
+            DnsHealth::Healthy => fault.to_owned(),
+            DnsHealth::Slow => format!("{fault}+dns-slow"),
+            DnsHealth::Down => format!("{fault}+dns-down"),
         }
+    }
+
+    /// Compares the median gap under a fault of DNS with that of the same row with healthy DNS, if `rows` has one.
+    pub(super) fn compare_with_healthy_dns(&self, rows: &[Self]) -> Option<GoalCheck> {
+        let is_same = |row: &&Self| {
+            (&row.faults, row.target, row.load) == (&self.faults, self.target, self.load)
+        };
+        let healthy = rows.iter().filter(is_same).find(|row| row.dns == DnsHealth::Healthy);
+        let healthy = healthy.filter(|_| self.dns != DnsHealth::Healthy)?;
+        let ratio = self.gaps().median()?.div_duration_f64(healthy.gaps().median()?);
+        let what = format!("median gap of {}, relative to healthy DNS", self.fault_name());
+        let seen = format!("{ratio:.2}");
+        Some(if self.goal.is_some() && self.trials.len() >= DNS_TRIALS_MIN {
+            GoalCheck::must(what, seen, format!("≤ {DNS_RATIO_MAX}"), ratio <= DNS_RATIO_MAX)
+                .valued(ratio)
+        } else {
+            GoalCheck::measurement(what, ratio, seen)
+        })
     }
 
     fn measured(&self) -> impl Iterator<Item = &TrialResult> {
@@ -207,6 +246,19 @@ mod tests {
         assert_eq!(row(trials.clone()).verdict(), GoalVerdict::Met);
         trials[19].calls.count(Some("503 no_leader".to_owned()));
         assert_eq!(row(trials).verdict(), GoalVerdict::Missed);
+    }
+
+    #[test]
+    fn a_fault_of_dns_may_lengthen_the_median_gap_by_half() {
+        let verdict = |gap_ms: f64, trials: usize| {
+            let of = |gap_ms| row(vec![trial(Outcome::Measured, gap_ms); trials]);
+            let rows = [of(20.0), TrialSeries { dns: DnsHealth::Down, ..of(gap_ms) }];
+            assert!(rows[0].compare_with_healthy_dns(&rows).is_none());
+            rows[1].compare_with_healthy_dns(&rows).unwrap().verdict
+        };
+        assert_eq!(verdict(29.0, 20), GoalVerdict::Met);
+        assert_eq!(verdict(31.0, 20), GoalVerdict::Missed);
+        assert_eq!(verdict(31.0, 3), GoalVerdict::Met, "three trials only measure it");
     }
 
     #[test]

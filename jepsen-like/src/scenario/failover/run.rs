@@ -11,6 +11,7 @@ use super::{
 use crate::{
     arguments::{ClusterArgs, FailoverArgs, FailoverMatrixArgs},
     cluster::Cluster,
+    doctor::Capability,
     exit::RunError,
     nemesis::{
         NodeOrWorkerFault::{
@@ -18,8 +19,8 @@ use crate::{
         },
         command_workers,
     },
-    network::{InjectedRoundTrips, NetworkMode},
-    report::Results,
+    network::{DnsHealth, InjectedRoundTrips, NetworkMode},
+    report::{GoalCheck, Results},
     scenario::runner::{ScenarioContext, conclude, measure},
     setup::{RunSetup, print_progress},
 };
@@ -32,7 +33,11 @@ const OF_WORKERS: [NodeOrWorkerFault; 5] = [Kill, Stop, Partition, Restart, Twin
 
 /// `failover`: the exit code.
 pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, RunError> {
-    let FailoverArgs { cluster, fault, target, load, round_trip, trials, gap_goal } = arguments;
+    let FailoverArgs { cluster, fault, target, load, round_trip, dns, trials, gap_goal } =
+        arguments;
+    if !dns.is_empty() && !matches!(fault.faults(), Some((_, false))) {
+        return Err(RunError::Unable("--dns needs a --fault of a node, such as kill".to_owned()));
+    }
     let gap_goal = round_trip.map_or(*gap_goal, |distance| gap_goal.at(distance.longest()));
     let Some((faults, is_of_workers)) = fault.faults() else {
         let load = if *load == 0 { 64 } else { *load };
@@ -46,7 +51,12 @@ pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, RunError> {
         return matrix_apart(&all, *round_trip);
     };
     let target = if is_of_workers { VictimRole::Worker } else { *target };
-    run(cluster, *round_trip, vec![TrialSeries::new(&faults, target, *load, gap_goal)], *trials)
+    let row = TrialSeries::new(&faults, target, *load, gap_goal);
+    if dns.is_empty() {
+        return run(cluster, *round_trip, vec![row], *trials);
+    }
+    let rows = dns.iter().map(|dns| TrialSeries { dns: *dns, ..row.clone() }).collect();
+    run(&ClusterArgs { netns: true, ..cluster.clone() }, *round_trip, rows, *trials)
 }
 
 /// `failover-matrix`: the exit code.
@@ -65,21 +75,31 @@ fn matrix_apart(
     });
     let of_nodes = of_nodes.map(|(faults, target, load)| row(faults, target, load));
     let of_workers = OF_WORKERS.iter().map(|fault| row(&[*fault], VictimRole::Worker, 0));
+    let of_dns = [DnsHealth::Slow, DnsHealth::Down]
+        .map(|dns| TrialSeries { dns, ..row(&[Kill], VictimRole::Leader, 0) });
+    let rows = of_nodes.chain(of_dns).chain(of_workers).collect();
     // All rows use the same network, so that their measurements are comparable.
     let cluster = ClusterArgs { netns: true, ..cluster.clone() };
-    run(&cluster, distance, of_nodes.chain(of_workers).collect(), if *quick { 3 } else { *trials })
+    run(&cluster, distance, rows, if *quick { 3 } else { *trials })
 }
 
 /// Measures each row on a cluster of its own, and reports all rows together.
 fn run(
     arguments: &ClusterArgs,
     distance: Option<InjectedRoundTrips>,
-    rows: Vec<TrialSeries>,
+    mut rows: Vec<TrialSeries>,
     trials: u16,
 ) -> Result<u8, RunError> {
     let needs_hub = rows.iter().flat_map(|row| &row.faults).any(|f| f.is_of_the_network());
     let network_mode = if needs_hub { NetworkMode::Namespaces } else { NetworkMode::Loopback };
     let setup = RunSetup::begin_apart("failover", arguments, network_mode, distance)?;
+    let mut left_out = None;
+    if rows.iter().any(|row| row.dns != DnsHealth::Healthy)
+        && let Err(why) = Capability::Dns.try_out(setup.plan.network_mode)
+    {
+        rows.retain(|row| row.dns == DnsHealth::Healthy);
+        left_out = Some(GoalCheck::evidence("faults of DNS", why, "possible", false));
+    }
     let mut all = Results::default();
     for row in rows {
         let folder = format!("{}-{}-{}", row.fault_name(), target(row.target), row.load);
@@ -92,6 +112,8 @@ fn run(
             all.rows.extend(results.rows);
         }
     }
+    let comparisons = all.rows.iter().filter_map(|row| row.compare_with_healthy_dns(&all.rows));
+    all.checks = comparisons.chain(left_out).collect();
     all.verdict = all.judged();
     Ok(conclude(&all, arguments.output))
 }
@@ -133,7 +155,7 @@ fn run_trials(
         let Some(fault) = next else { break };
         let trial = match row.target {
             VictimRole::Worker => handover::run(cluster, setting, fault, number, &mut random)?,
-            target => trial::run(cluster, setting, (fault, target), number, &mut random)?,
+            target => trial::run(cluster, setting, (fault, target, row.dns), number, &mut random)?,
         };
         if setting.stage.is_verbose {
             print_progress(&line(&trial, asked));

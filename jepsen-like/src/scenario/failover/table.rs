@@ -38,7 +38,7 @@ fn measurements(rows: &[TrialSeries]) -> Table {
         };
         let calls = row.calls();
         table.row(vec![
-            row.fault_name().to_owned(),
+            row.fault_name(),
             target(row.target).to_owned(),
             load(row),
             trials(row),
@@ -66,13 +66,13 @@ fn goals(rows: &[TrialSeries]) -> Table {
         "goal",
         "failed requests of clients on surviving nodes",
     ]);
-    let mut named: Vec<(&str, VictimRole)> = vec![];
+    let mut named: Vec<(String, VictimRole)> = vec![];
     for row in rows {
         let name = (row.fault_name(), row.target);
         if named.contains(&name) {
             continue;
         }
-        named.push(name);
+        named.push(name.clone());
         let pair = [false, true].map(|is_loaded| {
             let is_it = |row: &&TrialSeries| (row.fault_name(), row.target) == name;
             rows.iter().filter(is_it).find(|row| (row.load > 0) == is_loaded)

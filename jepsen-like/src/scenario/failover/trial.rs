@@ -13,7 +13,8 @@ use crate::{
     cluster::{Cluster, FaultTarget},
     exit::RunError,
     measure::in_ms,
-    nemesis::{FaultEvidence, InjectedFault, NodeOrWorkerFault},
+    nemesis::{FaultEvidence, InjectedFault, NodeOrWorkerFault, dns},
+    network::DnsHealth,
     recorder::Recorder,
     scenario::runner::ScenarioContext,
 };
@@ -125,7 +126,7 @@ impl TrialConfig<'_> {
 pub(super) fn run(
     cluster: &mut Cluster,
     setting: &TrialConfig<'_>,
-    (fault, target): (NodeOrWorkerFault, VictimRole),
+    (fault, target, health): (NodeOrWorkerFault, VictimRole, DnsHealth),
     number: u16,
     random: &mut SeededRng,
 ) -> Result<TrialResult, RunError> {
@@ -148,11 +149,12 @@ pub(super) fn run(
         let acknowledged = writer.inspect(|writes| writes.iter().filter(is_ok).count());
         (acknowledged as u128 >= WRITES_BEFORE.as_millis() / every.as_millis()).then_some(())
     })?;
+    dns::degrade(cluster, health)?;
     sleep(Duration::from_millis(random.below(JITTER_MS)));
     let load_rate = load.as_ref().map_or(0.0, LoadGenerator::rate);
 
     let leads = cluster.leader_among(&survivors);
-    let passed = pass(cluster, recorder, &writer, (fault, node), &survivors)?;
+    let passed = pass(cluster, recorder, &writer, (fault, node, health), &survivors)?;
     let (writer_at, written) = (writer.node.clone(), writer.finish());
     let calls = load.map(LoadGenerator::finish).unwrap_or_default();
     let node = cluster.nodes[node].label.clone();
@@ -164,12 +166,12 @@ pub(super) fn run(
     Ok(measured(trial, passed, &written, (hits_leader && is_led_by_it, has_moved)))
 }
 
-/// Injects the fault, observes the cluster, and heals it.
+/// Injects the fault, observes the cluster, and heals it. DNS is healed first: a new process knows no addresses.
 fn pass(
     cluster: &mut Cluster,
     recorder: &Recorder,
     writer: &ProbeWriter,
-    (fault, node): (NodeOrWorkerFault, usize),
+    (fault, node, health): (NodeOrWorkerFault, usize, DnsHealth),
     survivors: &[usize],
 ) -> Result<FaultTimeline, RunError> {
     let injected = fault.inject(cluster, FaultTarget::Node(node), recorder.begun())?;
@@ -179,6 +181,7 @@ fn pass(
     let successor = cluster.leader_among(survivors).map(|index| cluster.nodes[index].label.clone());
     let election = survivors.iter().find_map(|index| cluster.election(*index)).unwrap_or_default();
     let evidence = injected.evidence(cluster)?;
+    let evidence = dns::restore(cluster, health, evidence);
     let healed = recorder.now();
     injected.heal(cluster)?;
     cluster.wait_ready("every node is ready after the fault was healed")?;

@@ -29,12 +29,14 @@ start; 2 unknown, not everything was tested; 254 bad arguments; 255 harness erro
   jepsen-like upgrade --from ./queue-old --to ./queue-new --away          # the same with faults";
 
 /// Faults that would change the data to compare, or that need a cluster in which no node changes.
-const UNFIT: [FaultClass; 5] = [
+const UNFIT: [FaultClass; 7] = [
     FaultClass::Membership,
     FaultClass::Worker,
     FaultClass::BitFlip,
     FaultClass::Stale,
     FaultClass::Gossip,
+    FaultClass::DnsSlow,
+    FaultClass::DnsDown,
 ];
 
 #[derive(Debug, Clone, Args)]
@@ -133,6 +135,7 @@ mod tests {
         assert_eq!(classes("--faults kill-many").unwrap(), [FaultClass::KillMany]);
         assert!(classes("--no-faults").unwrap().is_empty());
         assert!(classes("--faults kill,membership").is_err());
+        assert!(classes("--faults dns-down").is_err());
     }
 
     #[test]
