@@ -30,7 +30,8 @@ use crate::{
     Disk, OpenError, PeerId,
     disk::{DirectoryLock, read_exact_at},
     fence::FENCED_CELL,
-    log::END_FILE,
+    log::{END_FILE, sequence_of},
+    snapshots::number_of,
 };
 
 /// The maximum length of a cell's body, bytes.
@@ -72,8 +73,8 @@ impl DataDirectory {
     /// and must match `expected` in cluster, group and label.
     ///
     /// # Errors
-    /// [`OpenError::Locked`], [`OpenError::WrongDirectory`], [`OpenError::Corrupt`] and [`OpenError::Io`]. At
-    /// most the empty directory and the lock file have been created then.
+    /// [`OpenError::Locked`], [`OpenError::WrongDirectory`], [`OpenError::Corrupt`], [`OpenError::DataLost`] and
+    /// [`OpenError::Io`]. At most the empty directory and the lock file have been created then.
     pub fn open(disk: Arc<dyn Disk>, path: &Path, expected: Identity) -> Result<Self, OpenError> {
         let failed =
             |source| io_error(format!("cannot open data directory {}", path.display()), source);
@@ -204,10 +205,16 @@ impl DataDirectory {
         for dir in [self.log_dir(), self.snapshots_dir()] {
             let failed = |source| io_error(format!("cannot look into {}", dir.display()), source);
             self.disk.create_dir_all(&dir).map_err(failed)?;
-            if !self.disk.list(&dir).map_err(failed)?.is_empty() {
-                let reason =
-                    format!("{} contains files, but its identity file is missing", dir.display());
-                return Err(self.wrong(reason));
+            let files = self.disk.list(&dir).map_err(failed)?;
+            if files.iter().any(|file| sequence_of(file).is_some() || number_of(file).is_some()) {
+                let reason = "its file `identity` is missing".to_owned();
+                return Err(OpenError::DataLost { dir: self.path.clone(), reason });
+            }
+            if !files.is_empty() {
+                let dir = dir.display();
+                return Err(
+                    self.wrong(format!("{dir} contains other files: choose an empty directory"))
+                );
             }
         }
         // These describe the data of an earlier identity, whose other files were deleted.
@@ -395,11 +402,16 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_an_identity_is_nobodys() {
-        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
-        disk.put(Path::new("/data/log/0000000001.log"), vec![1]);
-        let refused = open(&disk, identity(7, "prod", "a"));
-        assert!(matches!(refused, Err(OpenError::WrongDirectory { .. })));
+    fn a_log_without_an_identity_is_lost_data_and_other_files_are_a_wrong_directory() {
+        let refusal = |file: &str| {
+            let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
+            disk.put(&Path::new("/data").join(file), vec![1]);
+            open(&disk, identity(7, "prod", "a")).unwrap_err()
+        };
+        for file in ["log/0000000001.log", "snapshots/00000000000000000001.snapshot"] {
+            assert!(matches!(refusal(file), OpenError::DataLost { .. }), "{file}");
+        }
+        assert!(matches!(refusal("log/syslog"), OpenError::WrongDirectory { .. }));
     }
 
     #[test]

@@ -80,7 +80,8 @@ async fn begin(
     let fresh_id = rng.random_range(1..=PeerId::MAX);
     let newest = machine.newest_version();
     let stored = OpenedStorage::open(&options, disk, blocking, fresh_id, newest).await?;
-    let OpenedStorage { directory, log, recovered, snapshots, log_version } = stored;
+    let is_log_unverified = stored.report_missing_end_file(machine.history_since());
+    let OpenedStorage { directory, log, recovered, snapshots, log_version, .. } = stored;
 
     // After a restart, a replica may apply again the entries that raised the log's version. It announces the
     // stored version from the start.
@@ -149,6 +150,7 @@ async fn begin(
         taken,
         bootstrapper,
         log,
+        is_log_unverified,
         recovery,
         log_store,
         space_manager,
@@ -172,6 +174,7 @@ struct ReplicaParts {
     taken: Arc<Transfers>,
     bootstrapper: Arc<Bootstrapper>,
     log: Log,
+    is_log_unverified: bool,
     recovery: tasks::RestartCatchUpTracker,
     log_store: LogStore,
     space_manager: Arc<SpaceManager>,
@@ -275,6 +278,7 @@ impl ReplicaParts {
             applied,
             lagging,
             log,
+            is_log_unverified: self.is_log_unverified,
             log_store,
             space_manager,
             capacity,
@@ -318,9 +322,21 @@ struct OpenedStorage {
     snapshots: SnapshotStore,
     /// See [`DataDirectory::log_version`].
     log_version: u32,
+    lacked_end_file: bool,
 }
 
 impl OpenedStorage {
+    /// Warns, and returns `true`, if `log-end` was missing or invalid. Builds from before the log version `since` didn't write it.
+    fn report_missing_end_file(&self, since: u32) -> bool {
+        let is_unverified = self.lacked_end_file && self.log_version >= since;
+        if is_unverified {
+            tracing::warn!(
+                "the file `log-end` was missing or invalid, so this server can't tell whether its log has lost the latest changes"
+            );
+        }
+        is_unverified
+    }
+
     async fn open(
         options: &Options,
         disk: Arc<dyn Disk>,
@@ -361,11 +377,12 @@ impl OpenedStorage {
         let (snapshots, log) = tokio::join!(snapshots, log);
         let (snapshots, log) = (snapshots.map_err(cannot_open)??, log.map_err(cannot_open)??);
         check_snapshot(&options.data_dir, &snapshots, log.purged())?;
+        let lacked_end_file = log.lacks_end_file;
         let open = move || Ok(Log::open_checked(disk, &log_dir, log_options, log));
         let (log, recovered) = blocking.run(open).await.map_err(cannot_open)??;
         let store = snapshots.clone();
         blocking.run(move || Ok(store.remove_leftovers())).await.map_err(cannot_open)??;
-        Ok(Self { directory, log, recovered, snapshots, log_version })
+        Ok(Self { directory, log, recovered, snapshots, log_version, lacked_end_file })
     }
 }
 

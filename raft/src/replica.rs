@@ -97,6 +97,8 @@ pub(crate) struct Inner {
     pub(crate) applied: watch::Receiver<LogIndex>,
     pub(crate) lagging: watch::Receiver<Vec<VoterLag>>,
     pub(crate) log: Log,
+    /// See [`Replica::is_log_unverified`].
+    pub(crate) is_log_unverified: bool,
     pub(crate) log_store: LogStore,
     pub(crate) space_manager: Arc<SpaceManager>,
     /// The remaining capacity for proposed entries, KiB. Further proposals wait for it.
@@ -306,6 +308,11 @@ impl<S: StateMachine> Replica<S> {
     /// accepts both.
     pub fn namesake(&self) -> Option<Peer> {
         self.inner.bootstrapper.namesake()
+    }
+
+    /// Whether `log-end` was missing or invalid when this replica was opened, so that a lost tail of its log went unnoticed.
+    pub fn is_log_unverified(&self) -> bool {
+        self.inner.is_log_unverified
     }
 
     /// Returns a node of another cluster with the same name that has taken this node for one of its own in the last seconds.

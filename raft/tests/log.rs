@@ -480,6 +480,76 @@ fn a_missing_or_shortened_segment_is_refused() {
     assert!(matches!(open(&disk), Err(OpenError::Corrupt { .. })));
 }
 
+/// Returns the disk of a closed log that has freed its first segments, and the log's content. The freed segments are back, as they were
+/// after `copied_after` entries.
+fn copied_twice(copied_after: u64, purged: u64) -> (Arc<MemoryDisk>, LogContents) {
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
+    let (log, _) = open(&disk).unwrap();
+    let (mut shown, mut first_copy) = (LogContents::default(), Vec::new());
+    for index in 0..30 {
+        let records = vec![append(index, &"x".repeat(100)), vote(&format!("vote {index}"))];
+        write_now(&log, records.clone()).unwrap();
+        shown.apply_all(&records);
+        if index == copied_after {
+            first_copy = files(&disk);
+        }
+    }
+    write_now(&log, vec![purge(purged)]).unwrap();
+    shown.apply(purge(purged));
+    log.close().unwrap();
+    let second_copy = disk.list(dir()).unwrap();
+    for (path, bytes) in first_copy.into_iter().filter(|(path, _)| !second_copy.contains(path)) {
+        disk.put(&path, bytes);
+    }
+    disk.crash(0);
+    (disk, shown)
+}
+
+// The old segments end before a gap, or directly before the others in a segment that wasn't complete yet.
+#[test]
+fn freed_segments_of_an_earlier_copy_are_ignored_and_removed() {
+    for copied_after in 0..15 {
+        for purged in 8..20 {
+            let (disk, expected) = copied_twice(copied_after, purged);
+            for _ in 0..2 {
+                let (log, recovered) = open(&disk).unwrap();
+                assert_eq!(LogContents::of(&log, &recovered), expected, "{copied_after}, {purged}");
+                log.close().unwrap();
+            }
+        }
+    }
+    let (disk, expected) = copied_twice(1, 20);
+    disk.put(&segment(2), Vec::new());
+    disk.crash(0);
+    let (log, recovered) = open(&disk).unwrap();
+    assert_eq!(LogContents::of(&log, &recovered), expected, "an old segment has no header");
+    assert!(files(&disk).iter().all(|(path, _)| *path > segment(2)));
+}
+
+#[test]
+fn an_earlier_copy_does_not_hide_a_missing_segment() {
+    let count = files(&copied_twice(1, 15).0).len();
+    assert!(count > 3, "{count} segments");
+    for lost in 1..count {
+        let (disk, _) = copied_twice(1, 15);
+        disk.remove(&files(&disk)[lost].0).unwrap();
+        disk.sync_dir(dir()).unwrap();
+        let before = files(&disk);
+        let error = open(&disk).err();
+        let is_refused =
+            matches!(error, Some(OpenError::Corrupt { .. } | OpenError::DataLost { .. }));
+        assert!(is_refused && files(&disk) == before, "segment {lost}: {error:?}");
+    }
+}
+
+#[test]
+fn a_segment_without_a_header_after_a_gap_is_refused() {
+    let (disk, _) = acknowledged_log(12);
+    disk.put(&segment(9), Vec::new());
+    disk.crash(0);
+    assert!(matches!(open(&disk), Err(OpenError::Corrupt { file, .. }) if file == segment(9)));
+}
+
 #[test]
 fn a_segment_of_a_later_version_is_refused_not_removed() {
     let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));

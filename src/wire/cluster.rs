@@ -148,8 +148,8 @@ pub struct Trouble {
     /// `alone_by_mistake`, `no_vote`, `no_leader`, `disk_short`, `memory_short`, `connections_full`, `payload_damaged`,
     /// `voter_lagging`, `disk_slow`, `clock_off`, `leaders_lost`, `gossip_unreadable`, `gossip_blocked`,
     /// `token_expiring`, `settings_unusable`, `certificate_unusable`, `certificate_expiring`, `key_changing`,
-    /// `jobs_failing`, `queue_unattended`, `queue_misconfigured`, `schedule_late`, `dead_letters` or `archive_off`.
-    /// There may be more.
+    /// `log_unverified`, `jobs_failing`, `queue_unattended`, `queue_misconfigured`, `schedule_late`, `dead_letters` or
+    /// `archive_off`. There may be more.
     pub code: String,
     /// `critical` when some requests of clients fail, otherwise `warning`.
     pub severity: String,

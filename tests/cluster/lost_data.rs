@@ -121,7 +121,9 @@ fn a_server_that_lost_synced_records_refuses_to_start_and_changes_nothing() {
         whole.clone().into_iter().filter(|(path, _)| !is_lost(path)).collect()
     };
     let as_of_release_4 = without(&|path| is_segment(path) || path.ends_with("log-end"));
-    for damaged in [short, without(&|path| path == newest), without(&is_segment), as_of_release_4] {
+    let nameless = without(&|path| path.ends_with("identity"));
+    let without_newest = without(&|path| path == newest);
+    for damaged in [short, without_newest, without(&is_segment), as_of_release_4, nameless] {
         put_back(&directory, &damaged);
         let error = refusal(&cluster, 1);
         let remedy = format!("`queue replace-voter n2 --peer-addr {}`", cluster.voters[1].peer);
@@ -136,6 +138,8 @@ fn a_server_that_lost_synced_records_refuses_to_start_and_changes_nothing() {
     cluster.eventually("the log is purged", || (!segments[0].exists()).then_some(()));
     cluster.kill(1);
     fs::remove_dir_all(directory.join("snapshots")).unwrap();
+    // An old segment from an earlier copy is only removed once the snapshot is verified.
+    fs::write(segments[0], &whole[segments[0]][..1000]).unwrap();
     let damaged = files(&directory);
     assert!(refusal(&cluster, 1).contains("snapshot"));
     assert!(files(&directory) == damaged, "a file has changed");
@@ -145,6 +149,27 @@ fn a_server_that_lost_synced_records_refuses_to_start_and_changes_nothing() {
     let replace = ["replace-voter", "n2", "--peer-addr", &cluster.voters[1].peer];
     assert_eq!(queue(&cluster, 0, &replace).0, Some(0));
     await_jobs(&cluster, 1, 6);
+}
+
+#[test]
+fn a_missing_or_invalid_log_end_is_reported_until_the_next_start() {
+    let mut cluster = Cluster::fresh(Path::new(QUEUE), &[], &[], &[&[]]);
+    cluster.voters[0].is_founder = true;
+    cluster.start_all();
+    add(&cluster, 0, "kept", 1);
+    status(&cluster, 0, "it has switched", |it| it["log_version"]["in_force"] == ::queue::VERSION);
+    let file = cluster.data_dir(0).join("log-end");
+    let mut is_reported_after = |damage: &dyn Fn()| {
+        stop(&mut cluster, 0);
+        damage();
+        cluster.start(0);
+        let status = status(&cluster, 0, "it has the job", |it| it["work"]["total_items"] == 1);
+        has_problem(&status, "log_unverified", "n1")
+    };
+    assert!(is_reported_after(&|| fs::remove_file(&file).unwrap()));
+    assert!(!is_reported_after(&|| {}));
+    assert!(is_reported_after(&|| fs::write(&file, "garbled".repeat(1000)).unwrap()));
+    assert!(cluster.log(0).contains("`log-end` was missing or invalid"));
 }
 
 #[test]
@@ -212,6 +237,8 @@ fn roll_back(variant: Rollback) {
     let ready = caller(&cluster, 0).call("GET", "/ready", None);
     assert!(matches!(ready, Reply::Answer { status: 503, .. }), "{ready:?}");
     add(&cluster, 2, "afterwards", 1);
+    let (code, running) = queue(&cluster, 0, &["backup", "--stale", "-"]);
+    assert!(code == Some(0) && running.contains("lost4") && !running.contains("later0"));
     stop(&mut cluster, 0);
     let (directory, file) = (cluster.data_dir(0), cluster.directory.path().join("n1.backup"));
     let mut backup = Command::new(QUEUE);

@@ -48,12 +48,18 @@ pub fn begin_with_copy(
     let dir = &options.data_dir;
     let failed =
         |source| OpenError::Io { action: format!("cannot write to {}", dir.display()), source };
-    let directory = DataDirectory::open(disk.clone(), dir, expected)?;
+    let not_empty = || {
+        let reason = "the directory isn't empty; a new cluster needs an empty directory".to_owned();
+        OpenError::WrongDirectory { dir: dir.clone(), reason }
+    };
+    let directory = match DataDirectory::open(disk.clone(), dir, expected) {
+        Err(OpenError::DataLost { .. }) => return Err(not_empty()),
+        opened => opened?,
+    };
     let snapshots = SnapshotStore::open(disk.clone(), &directory.snapshots_dir())?;
     let has_log = !disk.list(&directory.log_dir()).map_err(failed)?.is_empty();
     if has_log || snapshots.latest().is_some() || directory.read_cell(CELL)?.is_some() {
-        let reason = "the directory isn't empty; a new cluster needs an empty directory".to_owned();
-        return Err(OpenError::WrongDirectory { dir: dir.clone(), reason });
+        return Err(not_empty());
     }
     let id = directory.identity().peer_id;
     let me = Peer { id, label: options.label.clone(), address: options.advertise.clone() };

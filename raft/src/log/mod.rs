@@ -38,6 +38,9 @@
 //! if the disk loses the marks after it *and* the last second of `log-end`. Removing the invalid tail
 //! is made durable before anything new is written; otherwise records of the interrupted batch could
 //! reappear after new ones.
+//!
+//! Damage to a segment, or a gap after it, doesn't matter if the later segments have every entry that wasn't purged
+//! (`recovery.rs`).
 
 mod end;
 mod entry_index;
@@ -56,7 +59,7 @@ pub use handle::{
     BACKLOG_BYTES_MAX, Log, LogMetrics, LogOptions, RECORD_BYTES_MAX, Record, RecoveredState,
     StoredEntry,
 };
-pub(crate) use recovery::check;
 #[cfg(feature = "faults")]
 pub use recovery::notices_damage;
+pub(crate) use recovery::{check, sequence_of};
 pub(crate) use salvage::SalvagedLog;

@@ -1,6 +1,9 @@
 //! Reads the segments at the start, to find out what the log contains and whether the disk has lost
 //! anything. The module's documentation explains the rule. Nothing is changed on disk before every
 //! segment has passed the check. Only one segment at a time is in memory.
+//!
+//! A directory that was copied twice, without deleting, also has segments that the log had freed in between. They end in a gap, or
+//! in a segment that was copied before it was complete. They are ignored if the segments after them are a complete log.
 
 use std::{
     io,
@@ -36,7 +39,11 @@ pub(crate) struct CheckedLog {
     files: Vec<SegmentFile>,
     /// A last segment whose creation was interrupted.
     torn: Option<PathBuf>,
+    /// Old segments that the others don't continue, and don't need.
+    obsolete: Vec<PathBuf>,
     replayed: Option<ReplayState>,
+    /// Whether there are segments, but no valid `log-end` to show that their tail is complete.
+    pub(crate) lacks_end_file: bool,
 }
 
 impl CheckedLog {
@@ -45,15 +52,22 @@ impl CheckedLog {
         self.replayed.as_ref()?.state.extent.purged
     }
 
-    /// Removes what a crash has left incomplete, or creates the log if there is none.
+    /// Removes obsolete segments and what a crash has left incomplete, or creates the log if there is none.
     pub(super) fn open(self, disk: &dyn Disk, dir: &Path) -> Result<OpenedLog, OpenError> {
         if let Some(torn) = self.torn {
             disk.remove(&torn).map_err(|source| cannot_open(dir, source))?;
         }
-        match self.replayed {
-            Some(replayed) => settle(disk, dir, self.files, replayed),
-            None => create(disk, dir).map_err(|source| cannot_open(dir, source)),
+        let Some(replayed) = self.replayed else {
+            return create(disk, dir).map_err(|source| cannot_open(dir, source));
+        };
+        // This comes first, because it makes the purge durable that the removal relies on.
+        let opened = settle(disk, dir, self.files, replayed)?;
+        for path in &self.obsolete {
+            tracing::info!(path = %path.display(), "removing an obsolete log segment");
+            let removed = disk.remove(path).and_then(|()| disk.sync_dir(dir));
+            removed.map_err(|source| cannot_open(dir, source))?;
         }
+        Ok(opened)
     }
 }
 
@@ -75,16 +89,19 @@ pub(crate) fn check(
             files.push(SegmentFile::open(disk, path, sequence)?);
         }
     }
-    check_sequences(&files)?;
     let torn = take_torn_creation(&mut files)?;
-    let replayed = replay(&files)?;
+    let (replayed, last_gap) = replay(&files)?;
+    let (skipped, gap_error) = last_gap.map_or((0, None), |gap| (gap.next, Some(gap.error)));
+    let obsolete = files.drain(..skipped).map(|file| file.path).collect();
     let end = files.last().zip(replayed.as_ref()).map(|(last, it)| last.position(it.end));
-    check_end(dir, end, EndFile::read(disk, dir), must_exist)?;
+    let durable = EndFile::read(disk, dir);
+    check_end(dir, end, durable, must_exist)?;
     // This comes second, because a lost tail may have held the purge that explains the missing entries.
     if let Some((replayed, oldest)) = replayed.as_ref().zip(files.first()) {
-        replayed.check_complete(oldest)?;
+        replayed.check_complete(oldest).map_err(|error| gap_error.unwrap_or(error))?;
     }
-    Ok(CheckedLog { files, torn, replayed })
+    let lacks_end_file = end.is_some() && durable.is_none();
+    Ok(CheckedLog { files, torn, obsolete, replayed, lacks_end_file })
 }
 
 /// Fails if the log ends before the position that was `durable`. `end` is `None` if there is no segment.
@@ -149,7 +166,8 @@ fn create(disk: &dyn Disk, dir: &Path) -> io::Result<OpenedLog> {
     })
 }
 
-fn sequence_of(path: &Path) -> Option<u32> {
+/// Returns the number of the segment at `path`, or `None` for another file.
+pub(crate) fn sequence_of(path: &Path) -> Option<u32> {
     let name = path.file_name()?.to_str()?;
     let digits = name.strip_suffix(".log")?;
     let is_canonical = digits.len() == 10 && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -247,15 +265,6 @@ pub fn notices_damage(segment: &Path, bytes: &[u8], offset: usize) -> bool {
     sequence_of(segment).is_some_and(|it| proof_of_durability(bytes, it, offset).is_some())
 }
 
-fn check_sequences(files: &[SegmentFile]) -> Result<(), OpenError> {
-    for pair in files.windows(2) {
-        if pair[0].sequence + 1 != pair[1].sequence {
-            return Err(pair[1].corrupt(0, "the log segment before this one is missing"));
-        }
-    }
-    Ok(())
-}
-
 /// Removes the last segment from the list if it has no header and none of it was durable, because the
 /// power failed while it was being created. Returns its path, so that the caller can delete it.
 fn take_torn_creation(files: &mut Vec<SegmentFile>) -> Result<Option<PathBuf>, OpenError> {
@@ -269,8 +278,8 @@ fn take_torn_creation(files: &mut Vec<SegmentFile>) -> Result<Option<PathBuf>, O
         return Err(OpenError::Corrupt { file: last.path.clone(), offset: 8, reason });
     }
     held.check_never_durable(0, "segment header")?;
-    if files.len() == 1 && last.sequence > 1 {
-        return Err(last.corrupt(0, "the only log segment has a damaged header"));
+    if last.sequence > 1 && !files.iter().any(|before| before.sequence == last.sequence - 1) {
+        return Err(last.corrupt(0, "the header is damaged, and the segment before it is missing"));
     }
     Ok(files.pop().map(|torn| torn.path))
 }
@@ -289,24 +298,43 @@ struct ReplayState {
     unproven: Vec<u8>,
 }
 
-fn replay(files: &[SegmentFile]) -> Result<Option<ReplayState>, OpenError> {
-    let mut replayed: Option<ReplayState> = None;
-    for file in files {
-        let held = file.read()?;
-        let (header, start) =
-            held.header().ok_or_else(|| file.corrupt(0, "the segment's header is damaged"))?;
-        let mut current = match replayed {
+/// A place where a segment doesn't continue the one before it.
+struct Gap {
+    /// The position in the list of the first segment after the gap.
+    next: usize,
+    /// The reason to refuse the log if it needs the segments before the gap.
+    error: OpenError,
+}
+
+/// Returns the content of the segments after the last gap, and that gap.
+fn replay(files: &[SegmentFile]) -> Result<(Option<ReplayState>, Option<Gap>), OpenError> {
+    let (mut replayed, mut gap) = (None::<ReplayState>, None);
+    for (position, file) in files.iter().enumerate() {
+        let (held, is_last) = (file.read()?, position + 1 == files.len());
+        let Some((header, start)) = held.header() else {
+            let error = file.corrupt(0, "the segment's header is damaged");
+            if is_last {
+                return Err(error);
+            }
+            (replayed, gap) = (None, Some(Gap { next: position + 1, error }));
+            continue;
+        };
+        let mut current = match replayed.map(|it| it.go_on(&files[position - 1], file, &header)) {
             None => ReplayState::new(&header),
-            Some(previous) => previous.go_on(file, &header, files)?,
+            Some(Ok(continued)) => continued,
+            Some(Err(error)) => {
+                gap = Some(Gap { next: position, error });
+                ReplayState::new(&header)
+            }
         };
         current.read_records(&held, start)?;
-        if files.last().is_some_and(|last| last.sequence == file.sequence) {
+        if is_last {
             held.check_never_durable(current.end, "record")?;
             current.unproven = held.bytes[current.durable..current.end].to_vec();
         }
         replayed = Some(current);
     }
-    Ok(replayed)
+    Ok((replayed, gap))
 }
 
 impl ReplayState {
@@ -329,13 +357,15 @@ impl ReplayState {
     /// durable to its end.
     fn go_on(
         mut self,
+        previous: &SegmentFile,
         file: &SegmentFile,
         header: &SegmentHeader,
-        files: &[SegmentFile],
     ) -> Result<Self, OpenError> {
+        if previous.sequence + 1 != file.sequence {
+            return Err(file.corrupt(0, "the log segment before this one is missing"));
+        }
         if self.end as u64 != header.previous_end {
-            let before = files.iter().find(|before| before.sequence + 1 == file.sequence);
-            return Err(before.unwrap_or(file).corrupt(
+            return Err(previous.corrupt(
                 self.end,
                 format!(
                     "the records are damaged from here on, but the next segment says that they end at byte {}",

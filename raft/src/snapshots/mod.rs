@@ -28,5 +28,6 @@ mod writer;
 pub use outgoing::OutgoingSnapshot;
 pub use reader::SnapshotReader;
 pub use receiver::SnapshotReceiver;
+pub(crate) use store::number_of;
 pub use store::{SnapshotFile, SnapshotStore};
 pub use writer::SnapshotWriter;

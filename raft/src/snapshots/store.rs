@@ -301,7 +301,8 @@ fn cannot_open(dir: &Path, source: io::Error) -> OpenError {
     OpenError::Io { action: format!("cannot open the snapshots in {}", dir.display()), source }
 }
 
-fn number_of(path: &Path) -> Option<u64> {
+/// Returns the number of the complete snapshot at `path`, or `None` for another file.
+pub(crate) fn number_of(path: &Path) -> Option<u64> {
     path.file_name()?.to_str()?.strip_suffix(".snapshot")?.parse().ok()
 }
 

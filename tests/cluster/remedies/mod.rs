@@ -46,6 +46,7 @@ remedies!(ProblemCode {
     ProblemCode::NoCluster => "see Obstacle";
     ProblemCode::LogFailed | ProblemCode::DiskSlow | ProblemCode::ArchiveOff => "the disk needs a repair";
     ProblemCode::Stalled | ProblemCode::LeadersLost => "the disk, the network or the machine needs a repair";
+    ProblemCode::LogUnverified => "the disk must be checked, and the server restarted";
     ProblemCode::ClockOff => "the machine's clock must be set";
     ProblemCode::GossipBlocked => "the firewall must be opened";
     ProblemCode::ConnectionsFull | ProblemCode::GossipUnreadable | ProblemCode::SettingsUnusable => "the settings must be edited";
@@ -72,5 +73,6 @@ remedies!(Obstacle {
     Obstacle::HttpPort(_) | Obstacle::Disagrees(_) => "the settings must be edited";
     Obstacle::Distrusted(..) => "the key file must be copied";
     Obstacle::TooFew { .. } | Obstacle::Unconfirmed(_) | Obstacle::ClusterGone => "other servers must be started";
+    Obstacle::Listening => "it ends by itself";
     Obstacle::NotFree(_) => "the other servers report their own obstacles";
 });

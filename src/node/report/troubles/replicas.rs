@@ -1,4 +1,4 @@
-//! Finds problems of the replicas: different data, stalls, and a second cluster.
+//! Finds problems of the replicas: different or unverified data, stalls, and a second cluster.
 
 use raft::Peer;
 
@@ -16,7 +16,20 @@ pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let stalled = seen.stalled.iter().map(|(peer, stage)| stalled(seen, &peer.label, *stage));
     let outvoted = seen.divergence.outvoted.iter().map(|peer| outvoted(seen, peer));
     let clusters = seen.other_cluster.as_ref().map(two_clusters);
-    outvoted.chain(undecided(seen)).chain(clusters).chain(stalled).collect()
+    let unverified = seen.is_log_unverified.then(|| unverified(&seen.me.label));
+    outvoted.chain(undecided(seen)).chain(clusters).chain(stalled).chain(unverified).collect()
+}
+
+fn unverified(me: &str) -> Problem {
+    let text = format!(
+        "The file `log-end` was missing or invalid when {me} started, so {me} can't tell whether its log has lost the latest changes."
+    );
+    let mend = format!(
+        "Check the disk of {me}. Other voters resend what it lacks; without any, check that the latest jobs exist. A restart of {me} \
+         clears this warning."
+    );
+    let headline = format!("{} may have lost its latest changes", short(me));
+    Problem::new(ProblemCode::LogUnverified, Severity::Warning, me, &headline, text, mend)
 }
 
 fn outvoted(seen: &Observations, peer: &Peer) -> Problem {
