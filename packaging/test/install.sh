@@ -176,11 +176,14 @@ eventually n1 "journalctl -u quorate -o cat | tail -n 3" hold_upgrade
 has_letter
 
 section "the key is changed"
+keys_loaded() {
+  for name in n1 n2 n3; do eventually "$name" "journalctl -u quorate -o cat | grep -c 'loaded the changed cluster key'" "$1"; done
+}
 follow n1 "$(security 'keygen --cluster /etc/quorate/new.key')"; copy /etc/quorate/new.key n1 n2 n3
-follow "n1 n2 n3" "$(security 'cat old.key new.key')"
-follow "n1 n2 n3" "$(security 'cat new.key old.key')"
+follow "n1 n2 n3" "$(security 'cat old.key new.key')"; keys_loaded 1
+follow "n1 n2 n3" "$(security 'cat new.key old.key')"; keys_loaded 2
 follow n4 "$mailer; $(security 'token repin')"
-follow "n1 n2 n3" "$(security 'rm old.key new.key')"
+follow "n1 n2 n3" "$(security 'rm old.key new.key')"; keys_loaded 3
 has_letter
 
 section "a reboot"

@@ -129,11 +129,9 @@ impl Credentials {
         let trust = trust.map_err(|reason| Failure::usage(format!("ca_file: {reason}")))?;
         let (token, key_file) = match config {
             ClientConfig { access_token: Some(token), .. } => (token.clone(), None),
-            ClientConfig { access_token_file: Some(file), .. } => {
-                (following(file, token_in)?, None)
-            }
+            ClientConfig { access_token_file: Some(file), .. } => (following(file)?, None),
             ClientConfig { cluster_key_file: Some(file), .. } => {
-                (following(file, operator_token)?, Some(file.clone()))
+                (operator_token_for(file, &config.addresses)?, Some(file.clone()))
             }
             _ => return Ok(Self::of_service(config).unwrap_or(Self { trust, ..Self::default() })),
         };
@@ -145,7 +143,7 @@ impl Credentials {
     fn of_service(config: &ClientConfig) -> Option<Self> {
         let settings = ConfigFile::read(Path::new(SERVICE_SETTINGS)).ok()?;
         let key_file = PathBuf::from(settings.values.get("cluster_key_file")?);
-        let token = following(&key_file, operator_token).ok()?;
+        let token = operator_token_for(&key_file, &config.addresses).ok()?;
         (!config.is_addressed || leads_to_cluster(&config.addresses, &token)).then_some(Self {
             access_token: Some(token),
             trust: Trust::Token,
@@ -204,12 +202,9 @@ pub(super) fn client(
 }
 
 /// Reads a token from a file. Clients read the file again when the token is refused, unless it is a pipe.
-fn following(
-    file: &Path,
-    read: fn(&Path) -> Result<AccessToken, Failure>,
-) -> Result<AccessToken, Failure> {
-    let (token, file) = (read(file)?, file.to_owned());
-    Ok(if file.is_file() { token.with_source(move || read(&file).ok()) } else { token })
+fn following(file: &Path) -> Result<AccessToken, Failure> {
+    let (token, file) = (token_in(file)?, file.to_owned());
+    Ok(if file.is_file() { token.with_source(move || token_in(&file).ok()) } else { token })
 }
 
 fn token_in(file: &Path) -> Result<AccessToken, Failure> {
@@ -227,11 +222,30 @@ fn token_in(file: &Path) -> Result<AccessToken, Failure> {
     })
 }
 
-/// Returns the operator's token of the first cluster key in a file.
-pub(super) fn operator_token(key: &Path) -> Result<AccessToken, Failure> {
-    let keys = cluster_keys_in(key)?;
-    let token = keys.first().expect("a keyring has a key").operator_token();
-    Ok(AccessToken::parse(token).expect("the derived token is valid"))
+/// Returns the operator's token of the first key in a file that the servers accept. During a rotation, they may lack some of its keys.
+/// Like [`following`], it follows changes of the file.
+pub(super) fn operator_token_for(
+    file: &Path,
+    addresses: &[String],
+) -> Result<AccessToken, Failure> {
+    let (tokens, file) = (operator_tokens(file)?, file.to_owned());
+    let is_accepted = |token: &AccessToken| tokens.len() == 1 || leads_to_cluster(addresses, token);
+    let position = tokens.iter().position(is_accepted).unwrap_or(0);
+    let token = tokens[position].clone();
+    if !file.is_file() {
+        return Ok(token);
+    }
+    Ok(token.with_source(move || {
+        let now = operator_tokens(&file).ok()?;
+        now.get(if now == tokens { position } else { 0 }).cloned()
+    }))
+}
+
+/// Returns the operator's token of each cluster key in a file. There is at least one.
+fn operator_tokens(file: &Path) -> Result<Vec<AccessToken>, Failure> {
+    let keys = cluster_keys_in(file)?;
+    let tokens = keys.iter().map(|key| AccessToken::parse(key.operator_token()));
+    Ok(tokens.map(|token| token.expect("the derived token is valid")).collect())
 }
 
 /// Returns the environment variables that let a started command call the same servers.

@@ -55,6 +55,31 @@ fn a_client_gets_the_new_pin_itself_and_status_says_who_has_not() {
     assert_eq!(changing(1), None);
 }
 
+// Situation: the key file changes, and nobody runs `queue reload`. Claims: each step of a rotation is loaded, a skipped step is reported
+// instead, and the operator reaches the server all the time.
+#[test]
+#[ignore = "slow"]
+fn a_changed_key_file_is_loaded_or_reported() {
+    let mut cluster = Cluster::fresh(Path::new(QUEUE), &[], &[], &[&[]]);
+    cluster.voters[0].is_founder = true;
+    let closed = ClosedCluster::of(cluster);
+    let loads = || closed.cluster.log(0).matches("loaded the changed cluster key file").count();
+    let problem = || trouble(&closed, 0, "settings_unusable");
+
+    closed.write_keys(&[SECOND, FIRST]);
+    let reported = closed.cluster.eventually("the skipped step is reported", problem);
+    assert!(reported.contains("begins with a new key") && loads() == 0, "{reported}");
+
+    for (count, keys) in (1..).zip([&[FIRST, SECOND][..], &[SECOND, FIRST], &[SECOND]]) {
+        closed.write_keys(keys);
+        closed.queue(0, None, &["add"]);
+        closed.cluster.eventually("the step is loaded", || (loads() == count).then_some(()));
+    }
+    closed.cluster.eventually("the problem is gone", || problem().is_none().then_some(()));
+    let old = closed.try_queue(0, Some(key(FIRST).operator_token()), &["count", "--timeout", "1s"]);
+    assert!(!old.status.success());
+}
+
 // Situation: n3 is stolen with the key, and the thief makes a token for himself. The operator goes the steps of the manual. Claim:
 // neither the old secrets under the new pin nor the stolen server get in, and no job is lost.
 #[test]

@@ -83,17 +83,18 @@ fn spread_a_new_key(page: &Page, site: &TestNetwork) {
 fn change_the_key(page: &Page, site: &TestNetwork) {
     let mailer = site.client_with_token("mailer", "work");
     mailer.sh("cp mailer.token old.token");
-    let on_every_server = |words| {
+    let on_every_server = |words, step: &str| {
         for server in site.servers() {
             server.run(&page.block(words));
+            server.await_output("grep -c 'loaded the changed cluster key' quorate.log", step);
             mailer.sh(&format!("queue add --addr 10.0.0.{}:8770", server.number));
         }
     };
     spread_a_new_key(page, site);
-    on_every_server("cat old.key new.key");
-    on_every_server("cat new.key old.key");
+    on_every_server("cat old.key new.key", "1");
+    on_every_server("cat new.key old.key", "2");
     mailer.run(&page.block("token repin"));
-    on_every_server("rm old.key new.key");
+    on_every_server("rm old.key new.key", "3");
     mailer.await_output(
         "queue add --access-token-file old.token --timeout 1s 2>&1",
         "isn't in the cluster",

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
+    path::PathBuf,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -10,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use tls::PeerTlsConfigs;
+use tls::{ClusterKey, PeerTlsConfigs};
 use tokio::sync::Notify;
 
 use super::{
@@ -37,6 +38,8 @@ pub(crate) struct ServerControl {
     stop: Notify,
     reread: ConfigReloader,
     served: OnceLock<ReloadableParts>,
+    /// The configuration whose keys and certificates are in use. It is locked while they are replaced.
+    loaded: Mutex<Config>,
     /// The reason why the next start would fail.
     trouble: Mutex<Option<Problem>>,
 }
@@ -75,6 +78,7 @@ impl ServerControl {
             stop: Notify::new(),
             reread,
             served: OnceLock::new(),
+            loaded: Mutex::new(config.clone()),
             trouble: Mutex::default(),
         }
     }
@@ -111,6 +115,24 @@ impl ServerControl {
         self.served.get()?.tls.as_ref().map(|(_, tls)| tls)
     }
 
+    /// The file from which the server has its cluster keys.
+    pub(super) fn cluster_key_file(&self) -> Option<PathBuf> {
+        self.loaded().cluster_key_file.clone()
+    }
+
+    /// Uses other cluster keys, and changes nothing else.
+    pub(super) fn use_cluster_keys(&self, keys: Vec<ClusterKey>) -> Result<(), Failure> {
+        let config = self.loaded();
+        let certificates = credentials::certificates(&self.node_id, &config, &keys)?;
+        // A `gossip_key_file` is only checked against the new keys.
+        let gossip_keys =
+            KeySource::of(&config, keys)?.filter(|_| config.gossip_key_file.is_none());
+        if let Some(served) = self.served.get() {
+            served.reload(None, gossip_keys, certificates);
+        }
+        Ok(())
+    }
+
     /// Reports why the next start would fail, or that it wouldn't.
     pub(super) fn set_problem(&self, trouble: Option<Problem>) {
         *self.trouble.lock().expect("nothing panics while the problem is locked") = trouble;
@@ -133,6 +155,10 @@ impl ServerControl {
             self.hold_upgrade.store(is_held, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    fn loaded(&self) -> MutexGuard<'_, Config> {
+        self.loaded.lock().expect("nothing panics while the keys are replaced")
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<ExplainedSetting>> {
@@ -186,7 +212,7 @@ impl ProcessControl for ServerControl {
         certificate::check(&next, certificates.as_ref().map(|(_, tls)| tls)).map_err(invalid)?;
         let gossip_keys = KeySource::of(&next, keys).map_err(invalid)?;
         let mut settings = self.lock();
-        let mut changed = next.derived.explained;
+        let mut changed = next.derived.explained.clone();
         changed.retain(|now| {
             settings.iter().any(|then| then.key == now.key && then.value != now.value)
         });
@@ -204,8 +230,13 @@ impl ProcessControl for ServerControl {
             }
         }
         drop(settings);
-        let served = self.served.get();
+        let (served, mut loaded) = (self.served.get(), self.loaded());
+        // Keys can't be turned off without a restart.
+        if certificates.is_some() {
+            *loaded = next;
+        }
         let files = served.map(|served| served.reload(access, gossip_keys, certificates));
+        drop(loaded);
         for (key, is_applied) in files.into_iter().flatten() {
             reloaded.restart.retain(|restart| restart != key);
             let list = if is_applied { &mut reloaded.applied } else { &mut reloaded.restart };

@@ -7,6 +7,7 @@ pub(crate) mod credentials;
 pub(crate) mod descriptors;
 pub(crate) mod embedded;
 mod gossip_keys;
+mod key_file;
 mod log_lines;
 pub(crate) mod logging;
 pub(crate) mod naming;

@@ -4,13 +4,14 @@ use std::{fs, io, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::{certificate, control::ServerControl, credentials, gossip_keys::KeySource};
+use super::{certificate, control::ServerControl, credentials, gossip_keys::KeySource, key_file};
 use crate::{
     cli::{
         base::{Failure, files::is_stream},
         input::key_files::unusable,
     },
     config::{Config, ExplainedSetting},
+    http::Tls,
     node::{Handle, Problem, ProblemCode, Severity},
     queue::WallMs,
 };
@@ -26,8 +27,8 @@ pub(super) struct NextStartCheck {
     control: Arc<ServerControl>,
     /// The settings of this start.
     config: Config,
-    /// The last reading that was checked, and whether the cluster was closed then.
-    checked: Option<(ConfigSnapshot, bool)>,
+    /// The last reading that was checked, whether the cluster was closed then, and the pins of the loaded keys.
+    checked: Option<(ConfigSnapshot, bool, Option<Vec<String>>)>,
     error: Option<(ProblemCode, Failure)>,
 }
 
@@ -66,8 +67,8 @@ impl NextStartCheck {
             }
             Ok(next) => {
                 let contents = files(&next).map(|file| fs::read(file).map_err(|it| it.kind()));
-                let reading =
-                    Some(((next.derived.explained.clone(), contents.collect()), is_closed));
+                let snapshot = (next.derived.explained.clone(), contents.collect());
+                let reading = Some((snapshot, is_closed, self.control.tls().map(Tls::pins)));
                 if self.checked != reading {
                     (self.checked, self.error) = (reading, self.check(&next, is_closed).err());
                 }
@@ -82,9 +83,10 @@ impl NextStartCheck {
         let keys = credentials::cluster_keys(next).map_err(of_settings)?;
         match (&next.cluster_key_file, self.control.tls()) {
             (None, _) if is_closed => return Err(of_settings(credentials::lacks_key(next))),
-            (Some(file), Some(tls)) if !tls.has_any_of(&keys) => {
-                let reason = "has none of the keys that the server uses, so the other servers and the clients would refuse it";
-                return Err(of_settings(unusable("cluster_key_file", file, reason)));
+            (Some(file), Some(tls)) => {
+                if let Some(reason) = key_file::objection(&tls.pins(), &keys) {
+                    return Err(of_settings(unusable("cluster_key_file", file, reason)));
+                }
             }
             _ => {}
         }

@@ -17,6 +17,7 @@ use super::{
     credentials::{access, certificates, cluster_keys, lacks_key},
     descriptors,
     gossip_keys::{KeySource, KeyUpdater},
+    key_file,
     next_start::NextStartCheck,
 };
 use crate::{
@@ -31,7 +32,7 @@ use crate::{
     queue::GossipKeys,
 };
 
-/// How long a fresh server with a cluster key and without `join` listens for an existing cluster. Its voters call every second.
+/// How long a fresh server listens for an existing cluster before it founds one. Its voters call every second.
 const FOUNDING_DELAY: Duration = Duration::from_secs(2);
 /// How long to wait for the archive when stopping; it is written a little later than the log.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,7 +50,7 @@ pub(crate) struct Server {
     stop_http: oneshot::Sender<()>,
     leave: Duration,
     has_cluster_key: bool,
-    /// Keeps the certificate and the keys of the gossip current, until it is dropped.
+    /// Keeps the certificate and the keys current, until it is dropped.
     _renewals: JoinSet<()>,
 }
 
@@ -75,7 +76,10 @@ impl Server {
         let mut options = node_options(config, gossip, control);
         let has_cluster_key = tls.is_some();
         options.has_cluster_key = has_cluster_key;
-        if has_cluster_key {
+        // A first try on one machine starts at once.
+        let spans_machines =
+            config.derived.bootstrap != Bootstrap::Alone && !config.peer_listen.ip().is_loopback();
+        if has_cluster_key || spans_machines {
             options.raft.listen_before_founding = FOUNDING_DELAY;
         }
         let is_closed = Arc::clone(&options.is_closed);
@@ -117,6 +121,7 @@ impl Server {
         renewals.extend(certificate_files.map(CertificateWatcher::follow));
         if let Some(control) = control {
             control.serve(access, key_updater, peers.zip(tls));
+            renewals.spawn(key_file::follow(Arc::clone(control)));
             renewals.spawn(NextStartCheck::new(control, config).watch(handle.clone()));
         }
         let (stop_http, stopping) = oneshot::channel();

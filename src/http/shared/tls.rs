@@ -87,9 +87,9 @@ impl Tls {
         self.now().identity.check(certificate)
     }
 
-    /// Whether the server uses one of these cluster keys.
-    pub fn has_any_of(&self, keys: &[ClusterKey]) -> bool {
-        keys.iter().filter_map(operator).any(|operator| self.is_operator(&operator))
+    /// The pins of the cluster keys that the server uses, in their order.
+    pub fn pins(&self) -> Vec<String> {
+        self.now().aws.iter().map(|(pin, _)| pin.clone()).collect()
     }
 
     /// The end of the certificate from elsewhere, ms since the Unix epoch.
