@@ -61,8 +61,8 @@ pub struct Options {
     pub advertise: String,
     /// The way in which a fresh directory becomes part of a cluster. It has no effect on a directory that isn't fresh.
     pub bootstrap: BootstrapMode,
-    /// How long a fresh directory with [`BootstrapMode::Alone`] waits before it founds a cluster. If a cluster calls it by its label
-    /// meanwhile, it is a voter that has lost its data, and founds none.
+    /// How long a fresh directory waits before it founds a cluster, once it knows all founding voters. If a cluster calls it by its
+    /// label before the founding, it is a voter that has lost its data, and founds none.
     pub listen_before_founding: Duration,
     /// The timers for heartbeats and elections.
     pub timing: Timing,

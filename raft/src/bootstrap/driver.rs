@@ -198,7 +198,7 @@ impl Bootstrapper {
     }
 
     /// Notices a cluster that takes this node for one of its own: it calls it by its label or, if the network has `is_proved` that
-    /// they share a key, by any. A node that would found a cluster alone is barred from that.
+    /// they share a key, by any. A fresh node that it calls by its label founds no cluster.
     pub(crate) async fn on_hello(&self, hello: &Hello, is_proved: bool) {
         let LocalIdentity { cluster, me, .. } = &*self.identity;
         let is_named = hello.to_label == me.label;
@@ -212,7 +212,7 @@ impl Bootstrapper {
         if self.identity.cluster_id() != 0 {
             let mut caller = self.other_cluster.lock().expect("no holder of this lock panics");
             *caller = Some((hello.from.clone(), Instant::now()));
-        } else if is_named && self.how == BootstrapMode::Alone {
+        } else if is_named && !self.only_joins() {
             let (me, availability) = (hello.from.clone(), JoinAvailability::InCluster);
             // A failure to write stops this node.
             drop(self.hear(Greeting { me, availability, known: vec![], machine: 0 }).await);
@@ -227,10 +227,11 @@ impl Bootstrapper {
     }
 
     /// Records why this node isn't in a cluster yet, and logs the reason once if it persists.
-    fn note_obstacle(&self, state: &BootstrapState, rpc_client: &RpcClient) {
+    fn note_obstacle(&self, state: &BootstrapState, rpc_client: &RpcClient, is_listening: bool) {
         let is_free = matches!(state, BootstrapState::Free | BootstrapState::Proposing(_));
         let stranger = rpc_client.stranger().filter(|_| is_free);
-        let obstacle = stranger.unwrap_or_else(|| self.obstacle_to(state));
+        let listening = (is_free && is_listening).then_some(Obstacle::Listening);
+        let obstacle = stranger.or(listening).unwrap_or_else(|| self.obstacle_to(state));
         let mut met = self.obstacle.lock().expect("no holder of this lock panics");
         match &mut *met {
             Some(met) if met.obstacle == obstacle => {
@@ -323,7 +324,8 @@ impl Bootstrapper {
         self.directory.clone()
     }
 
-    /// Takes part until this node is in a cluster. A node that would found one alone listens for `listen_first` before.
+    /// Takes part until this node is in a cluster. Once it knows enough candidates, it listens for `listen_first` before it proposes.
+    /// That time doesn't count from the start, because a cluster may find this node no sooner than the other candidates do.
     ///
     /// # Errors
     /// If a promise can't be written. This node must stop then.
@@ -333,17 +335,15 @@ impl Bootstrapper {
         seed: u64,
         listen_first: Duration,
     ) -> io::Result<BootstrapOutcome> {
-        let is_free = self.record.lock().await.state == BootstrapState::Free;
-        if is_free && self.how == BootstrapMode::Alone && !listen_first.is_zero() {
-            sleep(listen_first).await;
-        }
         let mut rng = StdRng::seed_from_u64(seed);
         let mut open_since = Instant::now();
         let mut reminder = StuckPromiseWarning::default();
+        let mut listens_until = None::<Instant>;
         loop {
             let state = self.record.lock().await.state.clone();
             if !matches!(state, BootstrapState::Member { .. }) {
-                self.note_obstacle(&state, rpc_client);
+                let is_listening = listens_until.is_some_and(|until| Instant::now() < until);
+                self.note_obstacle(&state, rpc_client, is_listening);
             }
             match state {
                 BootstrapState::Member { founded: Some(set), .. } => {
@@ -368,7 +368,12 @@ impl Bootstrapper {
                 }
                 BootstrapState::Free => {
                     self.greet(rpc_client).await?;
-                    self.maybe_propose(&mut rng).await?;
+                    if listens_until.is_none() && self.candidates().is_some() {
+                        listens_until = Some(Instant::now() + listen_first);
+                    }
+                    if listens_until.is_some_and(|until| Instant::now() >= until) {
+                        self.maybe_propose(&mut rng).await?;
+                    }
                     open_since = Instant::now();
                     if !matches!(self.record.lock().await.state, BootstrapState::Free) {
                         continue;

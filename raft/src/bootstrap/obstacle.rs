@@ -13,6 +13,8 @@ pub enum Obstacle {
     Distrusted(String, TrustError),
     /// The node waits until a cluster adds it.
     NotAdded,
+    /// The node could found a cluster, and first waits for the call of an existing one.
+    Listening,
     /// Too few of the founding voters are running.
     TooFew {
         /// The names of the founding voters that respond, including this node.
@@ -43,6 +45,7 @@ impl fmt::Display for Obstacle {
             }
             Self::Distrusted(address, reason) => write!(formatter, "{address} runs, but {reason}"),
             Self::NotAdded => write!(formatter, "it waits until you add it to a cluster"),
+            Self::Listening => write!(formatter, "it checks that no existing cluster calls it"),
             Self::TooFew { known, voters } => {
                 let (count, known) = (known.len(), known.join(", "));
                 write!(formatter, "{count} of the {voters} founding voters answer: {known}")

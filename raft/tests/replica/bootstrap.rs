@@ -14,10 +14,17 @@ use std::{
     time::Duration,
 };
 
-use raft::{BootstrapMode, Disk, File, Obstacle, OpenError, Role, Timing};
+use raft::{
+    BootstrapMode, Disk, File, Obstacle, OpenError, Role, Timing,
+    disk::{MemoryDisk, PowerLossMode},
+};
 use tokio::time::sleep;
 
-use crate::cluster::{Node, eventually, fresh, leader, write};
+use crate::{
+    cluster::{Node, eventually, fresh, leader, write},
+    memory_cluster::MemoryCluster,
+    switchboard::MemoryNetwork,
+};
 
 /// Waits until `voters` of the nodes form one cluster, and checks that the others aren't in any.
 async fn one_cluster(nodes: &[Node], voters: usize) {
@@ -194,6 +201,47 @@ async fn a_node_looks_for_a_cluster_before_it_promises_anything() {
         sleep(Duration::from_millis(600)).await;
         assert!(others.iter().all(|node| node.status().role == Role::Fresh));
     }
+}
+
+// Situation: three of five voters lose their disks. Their options expect three voters, and name only each other. Claim: they found
+// nothing, because the other two call them.
+#[tokio::test(start_paused = true)]
+async fn voters_that_lost_their_disks_found_no_cluster_beside_the_others() {
+    let mut cluster = MemoryCluster::start(5, |_| {}).await;
+    let lost = &mut cluster.nodes[..3];
+    let seeds: Vec<_> = lost.iter().map(|node| node.options.advertise.clone()).collect();
+    for node in &mut *lost {
+        node.stop().await;
+    }
+    for (seed, node) in (11..).zip(&mut *lost) {
+        node.disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, seed));
+        node.options.bootstrap =
+            BootstrapMode::Expect { voters: 3, seeds: seeds.clone(), only: None };
+        node.options.listen_before_founding = Duration::from_secs(2);
+        node.start().await;
+    }
+    // Nothing must happen, long after the nodes have stopped listening.
+    sleep(Duration::from_secs(6)).await;
+    for node in &*lost {
+        let obstacle = node.replica().obstacle();
+        assert!(matches!(obstacle, Some(Obstacle::ClusterExists(_))), "{obstacle:?}");
+    }
+}
+
+// Situation: a founder starts long after the others, as if DNS had hidden it. Claim: all listen from then on, and found a cluster.
+#[tokio::test(start_paused = true)]
+async fn founders_listen_for_a_cluster_once_they_have_found_each_other() {
+    let (mut nodes, network) = (fresh(3, 3, 3), MemoryNetwork::default());
+    for (seed, node) in (1..).zip(&mut nodes) {
+        sleep(Duration::from_secs(3)).await;
+        node.disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, seed));
+        node.net = network.net(node.options.listen);
+        node.options.listen_before_founding = Duration::from_secs(2);
+        node.start().await;
+    }
+    let listens = |node: &Node| node.replica().obstacle() == Some(Obstacle::Listening);
+    eventually("all listen", || nodes.iter().all(listens)).await;
+    one_cluster(&nodes, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

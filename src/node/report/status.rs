@@ -132,6 +132,7 @@ pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
         }
         Obstacle::Distrusted(..) => format!("To fix it: {SAME_KEY}."),
         Obstacle::NotAdded => join("a server of the cluster"),
+        Obstacle::Listening => "Wait a few seconds.".to_owned(),
         Obstacle::TooFew { .. } => {
             format!("Start the others, and check that they can reach {address} over TCP and UDP. If they have a cluster key, this server \
                  needs it, too.")
