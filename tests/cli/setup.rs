@@ -49,6 +49,35 @@ fn settings_are_complete_and_replaced_only_on_request() {
 }
 
 #[test]
+fn force_keeps_the_settings_that_were_not_given() {
+    let user = User::new();
+    user.queue(&["setup", "--alone", "--dir", "settings"]).with_code(0);
+    let (file, key) = (user.path("settings/config.toml"), user.write("own.key", &"5e".repeat(32)));
+    let custom = format!(
+        "data_dir = \"/srv/jobs\"\nnode_id = \"blue\"\nhold_ms = 7\nlog = \"debug\"\ncluster_key_file = {key:?}\n"
+    );
+    let alone = ["--alone"];
+    let cluster = ["127.0.0.11", "127.0.0.12", "127.0.0.13", "--own-address", "127.0.0.11"];
+    for (servers, more, listen) in [
+        (&alone[..], "", "127.0.0.1:9000"),
+        (&alone[..], "mistyped = 1\n", "127.0.0.1:9000"),
+        (&cluster[..], "insecure = true\n", "0.0.0.0:8770"),
+    ] {
+        std::fs::write(&file, format!("{custom}listen = \"127.0.0.1:9000\"\n{more}")).unwrap();
+        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
+        let setup = [&["setup", "--dir", "settings"], servers].concat();
+        piped(&user, &[&setup[..], &["--force"]].concat(), b"").with_code(0);
+        let written = std::fs::read_to_string(&file).unwrap();
+        assert!(custom.lines().all(|line| written.contains(line)), "{written}");
+        assert!(written.contains(&format!("listen = {listen:?}")), "{written}");
+        assert!(more.is_empty() || !written.contains(more), "{written}");
+        assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o007, 0);
+        assert!(!user.path("settings/cluster.key").exists(), "the cluster keeps its key");
+        piped(&user, &setup, b"").with_code(0);
+    }
+}
+
+#[test]
 fn piped_keys_are_used_on_every_server_or_refused() {
     let user = User::new();
     let setup = |own: &str, folder: &str, input: &str| {

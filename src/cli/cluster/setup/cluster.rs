@@ -206,7 +206,7 @@ fn addresses(server: &str) -> Result<Vec<IpAddr>, Failure> {
 }
 
 /// Whether an address belongs to this machine. Only then can a socket have it.
-fn is_own(address: IpAddr) -> bool {
+pub(super) fn is_own(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }
 

@@ -3,7 +3,9 @@
 use std::{
     fs,
     io::{self, IsTerminal as _},
+    os::unix::fs::MetadataExt as _,
     path::{self, Path, PathBuf},
+    slice,
 };
 
 use bytes::Bytes;
@@ -13,14 +15,14 @@ use serde_json::json;
 
 use super::{
     cluster::{ClusterHosts, ClusterKeyText, FOLDER, PEER_PORT, PeerPortProbeResult},
-    files::{SERVICE, Settings, cannot_write, check, group, write},
+    files::{SERVICE, Settings, cannot_write, check, group, read_old, write},
     service::{ServiceStatus, has_service, start_service},
 };
 use crate::{
     cli::{
         base::{Exit, Failure},
         output::report::{CommandOutput, Table, print_stderr},
-        session::{Session, operator_token},
+        session::{Session, operator_token_for},
     },
     config::ProcessEnvironment,
 };
@@ -58,7 +60,7 @@ pub(crate) struct SetupArgs {
     /// Write the settings and the key to this folder, and start nothing [default: /etc/quorate].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Replace existing settings without asking. The old file is kept as config.toml.old.
+    /// Replace the addresses in existing settings without asking. Other settings stay; the old file is kept as config.toml.old.
     #[arg(long)]
     force: bool,
 }
@@ -85,7 +87,8 @@ impl SetupArgs {
             servers => Some(ClusterHosts::of(servers, self.own_address.as_deref())?),
         };
         let data = if self.dir.is_none() { DATA.into() } else { folder.join("data") };
-        let settings = Settings { folder: &folder, data: &data, node_id: self.node_id.as_deref() };
+        let (node_id, old) = (self.node_id.as_deref(), read_old(&folder)?);
+        let settings = Settings { folder: &folder, data: &data, node_id, old };
         let text = settings.text(cluster.as_ref());
         check(&settings.file(), &text, cluster.is_some(), environment)?;
         // Asks everything before it writes anything.
@@ -99,23 +102,29 @@ impl SetupArgs {
 
         let group = geteuid().is_root().then(|| group(SERVICE)).flatten();
         fs::create_dir_all(&folder).map_err(|error| cannot_write(&folder, &error))?;
-        if let Some(ClusterKeyText { text, .. }) = &key {
-            write(&settings.key(), text, if group.is_some() { 0o640 } else { 0o600 }, group)?;
+        let private = if group.is_some() { 0o640 } else { 0o600 };
+        // A key file in another folder may be managed by another program.
+        let is_foreign = !settings.key().starts_with(&folder) && settings.key().exists();
+        if let Some(ClusterKeyText { text, .. }) = key.as_ref().filter(|_| !is_foreign) {
+            write(&settings.key(), text, private, group)?;
         }
         if !is_written {
+            let was_private = fs::metadata(settings.file()).is_ok_and(|it| it.mode() & 0o004 == 0);
+            let (mode, group) = if was_private { (private, group) } else { (0o644, None) };
             let old = settings.file().with_extension("toml.old");
             match fs::rename(settings.file(), &old) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(cannot_write(&old, &error));
                 }
-                _ => write(&settings.file(), &text, 0o644, None)?,
+                _ => write(&settings.file(), &text, mode, group)?,
             }
         }
         let service = if self.dir.is_none() && has_service() {
             start_service()?;
-            let token =
-                operator_token(&settings.key()).ok().filter(|_| !settings.are_unencrypted());
-            Some(ServiceStatus::wait(cluster.as_ref(), &others, token).await?)
+            let address = settings.url(cluster.is_none());
+            let token = operator_token_for(&settings.key(), slice::from_ref(&address)).ok();
+            let token = token.filter(|_| !settings.are_unencrypted());
+            Some(ServiceStatus::wait(address, cluster.as_ref(), &others, token).await?)
         } else {
             None
         };
@@ -149,12 +158,13 @@ fn ask(question: &str) -> Result<String, Failure> {
 /// Lets a person decide whether the settings are replaced.
 fn confirm(file: &Path) -> Result<(), Failure> {
     let file = file.display();
-    let question = format!("{file} has other settings. Replace them, and keep a copy? [y/N] ");
+    let question =
+        format!("{file} has other settings. Replace its addresses, and keep a copy? [y/N] ");
     if io::stdin().is_terminal() && ask(&question)?.to_lowercase().starts_with('y') {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "{file} has other settings, and nothing was changed. To replace them, and keep a copy, add --force"
+        "{file} has other settings, and nothing was changed. To replace its addresses, and keep a copy, add --force"
     )))
 }
 

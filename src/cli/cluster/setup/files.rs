@@ -1,65 +1,139 @@
 //! The settings file and the key file.
 
 use std::{
+    borrow::Cow,
+    collections::BTreeMap,
     fmt::Write as _,
     fs, io,
+    net::SocketAddr,
     os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, chown},
     path::{Path, PathBuf},
 };
 
-use super::cluster::{ClusterHosts, peer_address};
+use super::cluster::{ClusterHosts, PEER_PORT, is_own, peer_address};
 use crate::{
     cli::base::{Exit, Failure},
-    config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig},
+    config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig, text_of},
 };
 
 /// The user and the group of the service.
 pub(super) const SERVICE: &str = "quorate";
 
+const SETTINGS_FILE: &str = "config.toml";
+const HTTP_PORT: u16 = 8770;
+/// The settings that this command decides on. All others stay as they were.
+const DECIDED: [&str; 7] =
+    ["data_dir", "node_id", "listen", "peer_listen", "peer_advertise", "bootstrap_expect", "join"];
+
 /// What is written for a server.
 pub(super) struct Settings<'a> {
     pub(super) folder: &'a Path,
+    /// The data directory, unless the old settings name one.
     pub(super) data: &'a Path,
     pub(super) node_id: Option<&'a str>,
+    /// The settings in the existing file.
+    pub(super) old: BTreeMap<&'static str, String>,
 }
 
 impl Settings<'_> {
     pub(super) fn file(&self) -> PathBuf {
-        self.folder.join("config.toml")
+        self.folder.join(SETTINGS_FILE)
     }
 
     pub(super) fn key(&self) -> PathBuf {
-        self.folder.join("cluster.key")
+        let old = self.old.get(self.key_setting()).map(PathBuf::from);
+        old.filter(|file| file.is_absolute()).unwrap_or_else(|| self.folder.join("cluster.key"))
+    }
+
+    fn key_setting(&self) -> &'static str {
+        if self.are_unencrypted() { "gossip_key_file" } else { "cluster_key_file" }
     }
 
     /// Whether the settings here are those of an older release, which didn't encrypt the traffic. They go on as they are,
     /// because the other servers have the same.
     pub(super) fn are_unencrypted(&self) -> bool {
-        fs::read_to_string(self.file()).is_ok_and(|text| text.contains("\ngossip_key_file = "))
+        self.old.contains_key("gossip_key_file") && !self.old.contains_key("cluster_key_file")
     }
 
-    /// The settings file. Its values are paths, and addresses that were looked up.
+    /// Where programs on this machine call the server.
+    pub(super) fn url(&self, is_alone: bool) -> String {
+        match self.kept_address("listen", is_alone) {
+            Some(address) if !address.ip().is_unspecified() => format!("http://{address}"),
+            kept => format!("http://127.0.0.1:{}", kept.map_or(HTTP_PORT, |it| it.port())),
+        }
+    }
+
+    /// The old address to listen on, if it is a custom one that still works: loopback for a single server, and any other address of
+    /// this machine in a cluster.
+    fn kept_address(&self, key: &str, is_alone: bool) -> Option<SocketAddr> {
+        let address: SocketAddr = self.old.get(key)?.parse().ok()?;
+        let is_default = address.ip().is_unspecified() && address.port() == HTTP_PORT;
+        let is_usable = address.ip().is_loopback() == is_alone && is_own(address.ip());
+        (is_usable && !is_default).then_some(address)
+    }
+
+    /// The settings file. Its values are paths, addresses that were looked up, and the old settings.
     pub(super) fn text(&self, cluster: Option<&ClusterHosts>) -> String {
+        let old = |key: &str| self.old.get(key).map(String::as_str);
+        let data = self.data.display().to_string();
         let mut text = format!(
             "# Written by `queue setup`. /usr/share/doc/quorate/example.toml describes every setting.\n\n\
              # The service can write only below /var/lib/quorate. Another folder must belong to the user {SERVICE}, and\n\
              # `systemctl edit {SERVICE}` must have the lines `[Service]` and `ReadWritePaths=FOLDER`.\n\
              data_dir = {:?}\n",
-            self.data.display().to_string()
+            old("data_dir").unwrap_or(&data)
         );
-        if let Some(node_id) = self.node_id {
+        if let Some(node_id) = self.node_id.or_else(|| old("node_id")) {
             _ = writeln!(text, "node_id = {node_id:?}");
         }
-        let Some(cluster) = cluster else {
-            return text + "listen = \"127.0.0.1:8770\"\n";
-        };
+        let mut kept = self.old.clone();
+        kept.retain(|key, _| !DECIDED.contains(key));
+        if let Some(cluster) = cluster {
+            text += &self.cluster_text(cluster);
+            kept.remove(self.key_setting());
+            // `insecure` had no effect on a server that only this machine reached, and must not expose it now.
+            let listen = old("listen").and_then(|it| it.parse::<SocketAddr>().ok());
+            if self.are_unencrypted() || listen.is_none_or(|it| it.ip().is_loopback()) {
+                kept.remove("insecure");
+            }
+        } else {
+            let default = SocketAddr::from(([127, 0, 0, 1], HTTP_PORT));
+            let listen = self.kept_address("listen", true).unwrap_or(default);
+            _ = writeln!(text, "listen = \"{listen}\"");
+            if let Some(address) = self.kept_address("peer_listen", true) {
+                _ = writeln!(text, "peer_listen = \"{address}\"");
+            }
+        }
+        for (key, value) in kept {
+            let is_number = value.parse::<i64>().is_ok_and(|number| number.to_string() == value);
+            _ = if is_number || value == "true" || value == "false" {
+                writeln!(text, "{key} = {value}")
+            } else {
+                writeln!(text, "{key} = {value:?}")
+            };
+        }
+        text
+    }
+
+    /// The lines with a cluster's addresses and key.
+    fn cluster_text(&self, cluster: &ClusterHosts) -> String {
         let servers: Vec<String> =
             cluster.servers.iter().map(|server| peer_address(server)).collect();
         let any = if cluster.own().contains(':') { "[::]" } else { "0.0.0.0" };
+        let listen = self.kept_address("listen", false);
+        let peer_listen =
+            self.kept_address("peer_listen", false).filter(|it| it.port() == PEER_PORT);
+        let shown = |address: Option<SocketAddr>, port: u16| {
+            address.map_or_else(|| format!("{any}:{port}"), |it| it.to_string())
+        };
+        let mut text = format!("listen = {:?}\n", shown(listen, HTTP_PORT));
+        // By default, it follows from `listen`.
+        if listen.is_some() || peer_listen.is_some() {
+            _ = writeln!(text, "peer_listen = {:?}", shown(peer_listen, PEER_PORT));
+        }
         _ = write!(
             text,
-            "listen = \"{any}:8770\"\n\
-             peer_advertise = {:?}\n\
+            "peer_advertise = {:?}\n\
              bootstrap_expect = {}\n\
              join = {servers:?}\n",
             servers[cluster.own],
@@ -84,6 +158,24 @@ impl Settings<'_> {
         };
         text
     }
+}
+
+/// Reads the existing settings in `folder`. Of a file with errors, it returns the lines that are valid.
+pub(super) fn read_old(folder: &Path) -> Result<BTreeMap<&'static str, String>, Failure> {
+    let file = folder.join(SETTINGS_FILE);
+    let bytes = match fs::read(&file) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            return Err(cannot_write(&file, &error));
+        }
+        Err(_) => return Ok(BTreeMap::new()),
+    };
+    let text = text_of(&bytes).map_or_else(|_| String::from_utf8_lossy(&bytes), Cow::Borrowed);
+    let values = |text: &str| ConfigFile::parse(&file, text).ok().map(|parsed| parsed.values);
+    let mut old =
+        values(&text).unwrap_or_else(|| text.lines().filter_map(values).flatten().collect());
+    old.retain(|_, value| !value.is_empty());
+    Ok(old)
 }
 
 /// Checks the settings as the server will.

@@ -19,8 +19,6 @@ use crate::{
     wire::{AccessToken, ApiError, Check, MemberState, PeerMember},
 };
 
-/// Where programs call a server on its own machine.
-const ADDRESS: &str = "http://127.0.0.1:8770";
 /// How long to wait for the cluster when all servers respond.
 const FOUNDED: Duration = Duration::from_secs(15);
 /// How long to wait when some servers don't respond yet.
@@ -68,8 +66,9 @@ pub(super) struct ServiceStatus {
 }
 
 impl ServiceStatus {
-    /// Waits until the server is ready and sees the others, or until the time is up.
+    /// Waits until the server at the URL `address` is ready and sees the others, or until the time is up.
     pub(super) async fn wait(
+        address: String,
         cluster: Option<&ClusterHosts>,
         others: &[(String, PeerPortProbeResult)],
         token: Option<AccessToken>,
@@ -81,8 +80,7 @@ impl ServiceStatus {
         let can_found = cluster.is_none() || running == others.len();
         let until = Instant::now() + if can_found { FOUNDED } else { STARTED };
         let credentials = Credentials { access_token: token, ..Credentials::default() };
-        let client =
-            client(&[ADDRESS.into()], DIAL_TIMEOUT, Options::DEFAULT_PATIENCE, &credentials)?;
+        let client = client(&[address], DIAL_TIMEOUT, Options::DEFAULT_PATIENCE, &credentials)?;
         loop {
             let (is_ready, detail) = match client.ready().await {
                 Ok(ready) => {
