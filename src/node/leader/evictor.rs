@@ -1,5 +1,6 @@
 //! Evicts finished jobs before the end of their retention while a voter is nearly short of memory or disk,
-//! so that the cluster needn't refuse new jobs. If it must refuse them, tells the state machine of the shortage.
+//! so that the cluster needn't refuse new jobs. If it must refuse them, tells the state machine of the shortage. A new server that
+//! can't catch up for lack of disk causes eviction, too, but no refusals.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,9 +10,10 @@ use tokio::time::{Instant, sleep};
 use crate::{
     node::{
         health::{HealthMonitor, Pressure},
+        peers::VoterDiskSpace,
         request::{EncodedCommands, RequestExecutor},
         shared::Shared,
-        state::Machine,
+        state::{DiskFootprint, Machine},
     },
     queue::{Command, CommandReply, EvictFinishedJobs},
 };
@@ -48,7 +50,10 @@ impl FinishedJobEvictor {
         // A new leader doesn't know yet which voters are short.
         let mut short_at = Instant::now();
         loop {
-            let pressure = self.pressure();
+            let pressure = match self.pressure() {
+                Pressure::None => self.pressure_of_learners().await,
+                pressure => pressure,
+            };
             if pressure >= Pressure::NoAdds {
                 short_at = Instant::now();
                 self.set_shortage(true).await;
@@ -78,6 +83,22 @@ impl FinishedJobEvictor {
             self.health.disk_pressure(0)
         };
         disk.max(self.health.memory_pressure())
+    }
+
+    /// Makes the state and its snapshot as small as possible while a learner has no space for them. Otherwise purged jobs would stay
+    /// in both until the end of their retention.
+    async fn pressure_of_learners(&self) -> Pressure {
+        let learners = self.replica.status().borrow().learners.clone();
+        for learner in learners {
+            let space = self.health.ask_disk_space(&learner).await;
+            // Nothing helps a disk that is too small for an empty queue.
+            let least_bytes = |it: &VoterDiskSpace| it.needed_bytes(DiskFootprint::default());
+            if space.is_some_and(|it| it.is_stalled && it.total_bytes >= least_bytes(&it)) {
+                self.replica.reclaim_space();
+                return Pressure::Evicting;
+            }
+        }
+        Pressure::None
     }
 
     /// Removes some jobs if a voter needs that. Returns `false` if nothing was removed.

@@ -142,7 +142,7 @@ pub(super) fn a_voter_without_memory_is_purged_or_removed() {
     }
 }
 
-// Also: `add-voter` names a disk that is too small for the queue.
+// Also: `add-voter` names a disk that is too small for the queue, and succeeds after a purge.
 pub(super) fn a_full_disk_is_purged() {
     if !Command::new("unshare").args(["-rm", "true"]).status().is_ok_and(|it| it.success()) {
         return eprintln!(
@@ -179,4 +179,5 @@ pub(super) fn a_full_disk_is_purged() {
     closed.cluster.eventually("add-voter names the disk", || {
         closed.run(0, &format!("! {add} --wait 2s 2>&1")).contains("The disk of n3").then_some(())
     });
+    closed.run(0, &format!("queue purge default; {add} --wait 60s"));
 }
