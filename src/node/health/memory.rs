@@ -37,9 +37,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const PART: u64 = 70;
 /// A node that uses this much of what it may use refuses long results, too, percent.
 const SEVERE: u64 = 121;
-/// Long results are also refused when less than this is left up to the limit: so much may be on its way into the log.
+/// Long results are also refused when less than this is left up to the limit: so much may be on its way into the log. With a small
+/// limit, they are refused halfway between new jobs and claims instead.
 const IN_FLIGHT_BYTES: u64 = 128 << 20;
-/// Claims are refused when less than this is left up to the limit, or a 16th of the limit if that is more.
+/// Claims are refused when less than this is left up to the limit, but at least a 16th of the limit and at most an 8th.
 const SPENT_BYTES: u64 = 40 << 20;
 /// A process uses about this much more than its jobs weigh.
 const BESIDE_JOBS_BYTES: u64 = 200 << 20;
@@ -224,19 +225,22 @@ impl MemoryMonitor {
         let mut known = self.lock();
         let limit_bytes = known.limit_bytes.unwrap_or(u64::MAX).min(now.machine_bytes);
         let max_bytes = self.set_max_bytes.unwrap_or(limit_bytes / 100 * PART);
-        let spent_bytes = limit_bytes.saturating_sub(SPENT_BYTES.max(limit_bytes / 16));
+        let spent_bytes = limit_bytes - SPENT_BYTES.clamp(limit_bytes / 16, limit_bytes / 8);
         // The process keeps the memory that a purge frees, so its size alone doesn't show whether there is headroom. Requests
-        // can't count on that memory, because it lies in small pieces: close to the limit, it doesn't count as headroom.
+        // can't count on that memory, because it lies in small pieces: the closer the process is to the limit, the less of it
+        // counts, so that every step of backpressure still comes in turn.
         let kept_bytes = known.kept.follow(weight, now.process_bytes);
-        let room_bytes = if now.process_bytes < spent_bytes { kept_bytes } else { 0 };
+        let room_bytes = kept_bytes.min(2 * spent_bytes.saturating_sub(now.process_bytes));
         // Without jobs there is always headroom.
         let beside_jobs = BESIDE_JOBS_BYTES.min(max_bytes - max_bytes / 16);
         let most_bytes = weight + weight / 10 * 3 + beside_jobs;
         let used_bytes = now.process_bytes.saturating_sub(room_bytes).min(most_bytes);
         known.use_now = Some(MemoryUse { used_bytes: used_bytes + reserved_bytes, max_bytes });
         let was_short = known.lack.is_some_and(|lack| lack.degree >= MemorySeverity::Short);
-        let severe_bytes =
-            limit_bytes.saturating_sub(IN_FLIGHT_BYTES).min(max_bytes / 100 * SEVERE);
+        let severe_bytes = limit_bytes
+            .saturating_sub(IN_FLIGHT_BYTES)
+            .max(max_bytes.midpoint(spent_bytes))
+            .min(max_bytes / 100 * SEVERE);
         let is_severe = used_bytes >= severe_bytes;
         // The reservation only keeps new jobs out. It must not hold up the calls that drain the backlog.
         known.lack = lack(used_bytes + reserved_bytes, max_bytes, &now, was_short, is_severe);
@@ -430,6 +434,61 @@ mod tests {
         assert_eq!(degree(&full, 380), Some(Short), "694 MB are too near to the limit");
         assert_eq!(degree(&full, 300), None);
         assert_eq!(degree(&full, 380), Some(Nearly));
+    }
+
+    /// A process whose size a test sets, in a group with this limit.
+    #[derive(Debug)]
+    struct GrowingMemory {
+        process_bytes: AtomicU64,
+        limit_bytes: u64,
+    }
+
+    impl MemoryMeter for GrowingMemory {
+        fn now(&self) -> io::Result<MemorySample> {
+            let process_bytes = self.process_bytes.load(Ordering::Relaxed);
+            Ok(MemorySample { process_bytes, machine_bytes: 1 << 40, available_bytes: 1 << 39 })
+        }
+
+        fn limit_bytes(&self) -> Option<u64> {
+            Some(self.limit_bytes)
+        }
+    }
+
+    /// The steps that a process passes while it grows from `from` percent of its limit. `weight_bytes` has the state's weight at each
+    /// percentage.
+    fn steps(
+        limit_bytes: u64,
+        from: u64,
+        weight_bytes: impl Fn(u64) -> u64,
+    ) -> Vec<(Option<MemorySeverity>, bool)> {
+        let meter = Arc::new(GrowingMemory { process_bytes: AtomicU64::new(0), limit_bytes });
+        let memory = MemoryMonitor::new(meter.clone(), None);
+        memory.read_limit();
+        let step = |percent: u64| {
+            meter.process_bytes.store(limit_bytes / 100 * percent, Ordering::Relaxed);
+            memory.look(weight_bytes(percent), 0).unwrap();
+            (memory.need().map(|lack| lack.degree), memory.is_spent())
+        };
+        let mut steps: Vec<_> = (from..=100).map(step).collect();
+        steps.dedup();
+        steps
+    }
+
+    #[test]
+    fn no_step_is_skipped_at_any_limit_even_after_a_purge() {
+        let all = [
+            (None, false),
+            (Some(Nearly), false),
+            (Some(Short), false),
+            (Some(Severe), false),
+            (Some(Severe), true),
+        ];
+        for limit_bytes in [64, 128, 300, 426, 600, 1000, 64_000].map(|limit_mb| limit_mb * MB) {
+            assert_eq!(steps(limit_bytes, 0, |_| limit_bytes), all, "{limit_bytes}");
+            // The purge at 50 % returns nothing to the system, and the new jobs can't use what it has freed.
+            let purged = |percent| if percent == 50 { 2 * limit_bytes } else { limit_bytes };
+            assert_eq!(steps(limit_bytes, 50, purged), all, "{limit_bytes}");
+        }
     }
 
     #[test]
