@@ -22,7 +22,7 @@ use super::{
     request::RequestExecutor,
     routing::{LeaderChangeTracker, Routing},
     shared::Shared,
-    state::{ArchiveReads, BackupPermits, QueueMonitor},
+    state::{ArchiveReads, Backups, QueueMonitor},
 };
 
 /// A running node, shared by its handles.
@@ -33,8 +33,8 @@ pub struct Node {
     pub(super) archive: ArchiveReads,
     /// The output of jobs.
     pub(super) logs: Arc<JobLogs>,
-    /// The backup that is being written.
-    pub(super) backups: BackupPermits,
+    /// The backup that is being written, and the last one.
+    pub(super) backups: Backups,
     /// Reads and repairs long payloads.
     pub(super) payloads: Arc<PayloadRepair>,
     /// The jobs of each queue at this node's last check, and since when they wait.

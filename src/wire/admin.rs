@@ -28,6 +28,17 @@ pub struct SnapshotResponse {
     pub log_index: u64,
 }
 
+/// The response to `POST /admin/backup/confirm`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ConfirmBackupResponse {
+    /// `confirmed`.
+    pub status: String,
+    /// This server's name.
+    pub node_id: String,
+    /// The voters that didn't respond when the backup asked them for damaged payloads. They may have good copies.
+    pub unreachable: Vec<String>,
+}
+
 /// The response to `GET` and `POST /admin/config`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigResponse {

@@ -109,6 +109,10 @@ pub struct BackupQuery {
     /// unless they have finished. Default: `false`.
     #[schemars(default)]
     pub skip_damaged: bool,
+    /// Whether the caller will call `POST /admin/backup/confirm` after it has stored the copy. Otherwise the backup counts as
+    /// complete once it is sent. Default: `false`.
+    #[schemars(default)]
+    pub confirm: bool,
 }
 
 impl BackupQuery {
@@ -119,7 +123,8 @@ impl BackupQuery {
         let mut fields = Fields::of_parameters(&parameters)?;
         let freshness = freshness(&mut fields)?;
         let skip_damaged = query::flag(&mut fields, "skip_damaged")?;
-        fields.finish_of::<Self>().map(|()| Self { freshness, skip_damaged })
+        let confirm = query::flag(&mut fields, "confirm")?;
+        fields.finish_of::<Self>().map(|()| Self { freshness, skip_damaged, confirm })
     }
 }
 

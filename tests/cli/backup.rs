@@ -120,7 +120,7 @@ fn a_backup_that_is_cut_or_damaged_leaves_no_file() {
         ("it is something else", chunked(b"<html>hello</html>", true), "isn't a backup"),
     ] {
         let stderr = user.queue(&["backup", &name, "--addr", &canned(response)]).stderr(5);
-        assert!(stderr.contains(reason), "{case}: {stderr}");
+        assert!(stderr.contains(reason) && !stderr.contains("no server"), "{case}: {stderr}");
         assert!(!file.exists() && partials(&user) == 0, "{case}");
     }
     // What was there before stays.
@@ -172,6 +172,37 @@ fn a_file_that_cannot_be_written_and_a_server_that_is_not_there_are_told_apart()
     let file = user.path("x.backup").display().to_string();
     user.queue(&["backup", &file, "--addr", "http://127.0.0.1:1"]).stderr(5);
     assert!(!user.path("x.backup").exists() && partials(&user) == 0);
+}
+
+/// The value of the metric for the time of the last backup.
+fn last_backup(server: &Server) -> String {
+    let mut stream = TcpStream::connect(("127.0.0.1", server.port)).unwrap();
+    stream
+        .write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+        .unwrap();
+    let mut metrics = String::new();
+    stream.read_to_string(&mut metrics).unwrap();
+    let mut lines = metrics.lines();
+    lines
+        .find_map(|line| line.strip_prefix("queue_last_backup_timestamp_seconds "))
+        .unwrap()
+        .to_owned()
+}
+
+#[test]
+fn only_a_stored_backup_counts_in_the_metric_which_survives_a_restart() {
+    let mut user = User::new();
+    let server = start(&mut user, "data");
+    let none = last_backup(&server);
+    // The server sends all of this small backup.
+    user.queue(&["backup", "no/such/folder/x.backup"]).stderr(1);
+    assert_eq!(last_backup(&server), none);
+    let written = user.queue(&["backup", "x.backup", "--timeout", "10m"]);
+    assert_eq!((written.code, written.stderr.as_str()), (Some(0), ""));
+    let time = last_backup(&server);
+    assert_ne!(time, none);
+    assert_eq!(server.terminate(), Some(0));
+    assert_eq!(last_backup(&start(&mut user, "data")), time);
 }
 
 /// Runs a command line that must succeed, and returns its JSON output.

@@ -209,9 +209,12 @@ async fn one_backup_at_a_time_and_one_that_nobody_takes_any_more_gives_its_place
     }
     let (stream, head) = begin_backup(&site).await;
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
-    let details = site.get("/admin/backup").await.failed(429, "rate_limited");
+    let refusal = site.get("/admin/backup").await;
+    assert!(refusal.json()["error"].to_string().contains("another backup"), "{refusal:?}");
+    let details = refusal.failed(429, "rate_limited");
     assert!(details["retry_after_ms"].as_u64().unwrap() > 0);
     site.done("/work/add", r#"{"work_id": "meanwhile", "payload": 1}"#).await;
+    assert!(!has_backup(&site).await);
     drop(stream);
     let again = async {
         loop {
@@ -225,6 +228,30 @@ async fn one_backup_at_a_time_and_one_that_nobody_takes_any_more_gives_its_place
     };
     let (backup, is_whole) = timeout(TIMEOUT, again).await.expect("the place is free again");
     assert!(is_whole && judged(&backup).is_ok());
+    assert!(has_backup(&site).await);
+}
+
+/// Whether the metrics report a complete backup.
+async fn has_backup(site: &TestNode) -> bool {
+    let metrics = String::from_utf8(site.get("/metrics").await.body).unwrap();
+    let mut lines = metrics.lines();
+    let value = lines.find_map(|line| line.strip_prefix("queue_last_backup_timestamp_seconds "));
+    value.unwrap().parse::<f64>().unwrap() > 0.0
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_is_to_be_confirmed_counts_only_then() {
+    let site = TestNode::start().await;
+    let mut stream = site.connect().await;
+    let request =
+        "GET /admin/backup?confirm=true HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = Vec::new();
+    timeout(TIMEOUT, stream.read_to_end(&mut response)).await.expect("it ends").unwrap();
+    assert!(response.ends_with(b"BAKENDOK\r\n0\r\n\r\n") && !has_backup(&site).await);
+    let confirmed = site.done("/admin/backup/confirm", "").await;
+    assert_eq!(confirmed, json!({"status": "confirmed", "node_id": "n1", "unreachable": []}));
+    assert!(has_backup(&site).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

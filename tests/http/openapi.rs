@@ -96,6 +96,7 @@ const ROUTES: &[&str] = &[
     "POST /admin/reload",
     "POST /admin/snapshot",
     "GET /admin/backup",
+    "POST /admin/backup/confirm",
 ];
 
 async fn document(site: &TestNode) -> Value {

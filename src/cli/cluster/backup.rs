@@ -5,6 +5,7 @@ use std::{
     future::poll_fn,
     io,
     path::{Path, PathBuf},
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 use tokio::{
     fs::{self, File, OpenOptions},
     io::{AsyncWrite, AsyncWriteExt as _},
+    time::timeout,
 };
 use ulid::Ulid;
 
@@ -21,11 +23,11 @@ use super::restore::{scratch_file, verify};
 use crate::{
     cli::{
         base::{Exit, Failure, files::is_stream, signals::Signals},
-        output::report::{CommandOutput, OutputStyle, Table, cannot_print, print_stderr},
+        output::report::{CommandOutput, OutputStyle, Table, cannot_print, print_stderr, readable},
         server::{SystemInterfaces, running::of_open_error},
         session::Session,
     },
-    client::{ClientError, Download},
+    client::{Client, ClientError, Download},
     node::{Backup, BackupContents, BackupVerifier, DamagedPayloads, OfflineQueue, OpenError},
     queue::{JobId, WallMs},
     wire::{Code, Freshness},
@@ -33,11 +35,15 @@ use crate::{
 
 /// The most jobs that a message names. The JSON output has all.
 const NAMED_JOBS_MAX: usize = 20;
+/// How long the server may take to record that a backup is stored.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
+/// A pause of the output that can have made a server end the backup.
+const LONG_PAUSE: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
 Examples:
   queue backup monday.backup                 write a backup; the file appears once it is complete
-  queue backup - | gzip > a.gz               write to stdout; check the exit code
+  queue backup a && gzip -f a                compress it; a failure leaves the previous a.gz
   queue backup --verify a.gz                 check that a backup can be restored
   queue backup --stale last.backup           rescue a server's data after quorum was lost
   queue backup --data-dir data last.backup   rescue the data of a server that doesn't start";
@@ -50,7 +56,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BackupArgs {
-    /// File to write; `-` for stdout. With `--verify`, the file to read; `-` for stdin.
+    /// File to write; `-` for stdout, whose reader can't tell whether the backup failed. With `--verify`, the file to read; `-` for stdin.
     file: PathBuf,
     /// Back up the data of this server without asking the leader; the latest writes may be missing.
     #[arg(long)]
@@ -78,20 +84,22 @@ impl BackupArgs {
     /// Downloads a backup from a server.
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let freshness = if self.stale { Freshness::Stale } else { Freshness::Linearizable };
-        if self.skip_damaged {
-            let download = session.client.backup_skipping_damaged(freshness).await?;
-            return self.write(Source::Server(download), None, session.style).await;
-        }
-        let download = session.client.backup(freshness).await?;
-        match self.write(Source::Server(download), None, session.style).await {
+        let open = || session.client.backup_to_confirm(freshness, self.skip_damaged);
+        match self.write(Source::Server(open().await?), None, session.style).await {
+            Ok(exit) => {
+                if exit == Exit::OK {
+                    confirm(&session.client).await;
+                }
+                Ok(exit)
+            }
             // A backup that breaks off can't say why. If a payload is damaged, the server now refuses and names the job.
-            Err(failure) => match session.client.backup(freshness).await {
+            Err(failure) if failure.is("unreachable") && !self.skip_damaged => match open().await {
                 Err(ClientError::Api(refusal)) if refusal.code == Code::WrongState => {
                     Err(ClientError::Api(refusal).into())
                 }
                 _ => Err(failure),
             },
-            written => written,
+            Err(failure) => Err(failure),
         }
     }
 
@@ -207,6 +215,29 @@ impl BackupArgs {
     }
 }
 
+/// Tells the server that its backup is stored, and warns if some voters didn't respond during the backup.
+async fn confirm(client: &Client) {
+    let reason = match timeout(CONFIRM_TIMEOUT, client.confirm_backup()).await {
+        Ok(Ok(response)) => {
+            if !response.value.unreachable.is_empty() {
+                print_stderr(&format!(
+                    "warning: no response from {}, which may have good copies of damaged payloads. Back up again when all servers \
+                     respond.\n",
+                    readable(&response.value.unreachable.join(", "))
+                ));
+            }
+            return;
+        }
+        // Servers up to 0.5 record no backups.
+        Ok(Err(ClientError::Api(refusal))) if refusal.code == Code::NotFound => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "it didn't respond in time".to_owned(),
+    };
+    print_stderr(&format!(
+        "warning: the backup is complete, but the server's metrics may not show it: {reason}\n"
+    ));
+}
+
 /// Where a backup comes from.
 enum Source {
     Server(Download),
@@ -216,7 +247,7 @@ enum Source {
 impl Source {
     async fn next(&mut self) -> Option<Result<Bytes, Failure>> {
         Some(match self {
-            Self::Server(download) => download.next().await?.map_err(Failure::from),
+            Self::Server(download) => download.next().await?.map_err(broken_off),
             Self::Directory(backup) => {
                 poll_fn(|context| backup.poll_piece(context)).await?.map_err(|it| cannot_read(&it))
             }
@@ -229,11 +260,13 @@ impl Source {
         to: &mut (impl AsyncWrite + Unpin),
         cannot_write: impl Fn(io::Error) -> Failure,
     ) -> Result<(u64, BackupContents), Failure> {
-        let mut check = BackupVerifier::default();
+        let (mut check, mut longest_pause) = (BackupVerifier::default(), Duration::ZERO);
         while let Some(piece) = self.next().await {
-            let piece = piece?;
+            let piece = piece.map_err(|failure| with_pause(failure, longest_pause))?;
             check.take(&piece);
+            let began = Instant::now();
             to.write_all(&piece).await.map_err(&cannot_write)?;
+            longest_pause = longest_pause.max(began.elapsed());
         }
         to.flush().await.map_err(&cannot_write)?;
         let torn = |error| {
@@ -246,6 +279,27 @@ impl Source {
         let contents = check.contents();
         Ok((check.finish().map_err(torn)?, contents))
     }
+}
+
+/// Describes a download that ended early. Its server was reachable, whatever the client's error says.
+fn broken_off(error: ClientError) -> Failure {
+    let ClientError::Unreachable { addresses, reason } = &error else { return error.into() };
+    let message = format!("the backup from {addresses} is incomplete: {reason}");
+    Failure::from(error).map_message(|_| message)
+}
+
+/// Adds a long pause of the output to the failure of a download, as its likely cause.
+fn with_pause(failure: Failure, pause: Duration) -> Failure {
+    if pause < LONG_PAUSE || !failure.is("unreachable") {
+        return failure;
+    }
+    let seconds = pause.as_secs();
+    failure.map_message(|message| {
+        format!(
+            "{message}. The output accepted no data for {seconds} s, and a server waits for 10 minutes (10 s before release 0.6). \
+             Write the backup to a file, and upload that"
+        )
+    })
 }
 
 /// The file `FILE.ULID.partial`, which no other backup writes to. Dropping this removes it, unless it was
@@ -351,4 +405,19 @@ fn report(
     };
     let (json, table) = (Bytes::from(json.to_string()), Table::of_pairs(rows));
     CommandOutput { json, items: None, plain: vec![plain], table }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_download_that_breaks_off_names_a_long_pause_of_its_output() {
+        let error = ClientError::Unreachable { addresses: "n1".into(), reason: "reset".into() };
+        let failure = broken_off(error);
+        assert_eq!(failure.message(), "the backup from n1 is incomplete: reset");
+        assert_eq!(with_pause(failure.clone(), Duration::from_secs(1)), failure);
+        let explained = with_pause(failure, Duration::from_secs(700));
+        assert!(explained.message().contains("accepted no data for 700 s"), "{explained:?}");
+    }
 }

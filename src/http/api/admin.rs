@@ -1,10 +1,10 @@
 //! Calls with which an operator manages one node: `POST /admin/shutdown`, `GET` and `POST
-//! /admin/config`, `POST /admin/snapshot`, `GET /admin/backup`.
+//! /admin/config`, `POST /admin/snapshot`, `GET /admin/backup`, `POST /admin/backup/confirm`.
 
 use std::{
     io,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -20,12 +20,13 @@ use crate::{
     http::{
         answer::{self, Failure, Reply, Response},
         call::{OperatorCall, consistency},
+        connection::BackupResponse,
     },
-    node::{Backup, DamagedPayloads, RemedyCommand, Unavailable},
+    node::{Backup, DamagedPayloads, Handle, NotAppliedReason, RemedyCommand, Unavailable},
     queue::{JobId, Rev},
     wire::{
-        ApiError, BackupQuery, Code, ConfigChange, ConfigResponse, Freshness, ShutdownResponse,
-        SnapshotResponse,
+        ApiError, BackupQuery, Code, ConfigChange, ConfigResponse, ConfirmBackupResponse,
+        Freshness, ShutdownResponse, SnapshotResponse,
     },
 };
 
@@ -34,6 +35,8 @@ pub(super) const OCTETS: &str = "application/octet-stream";
 /// How long the call waits for a snapshot. After that its outcome is unknown, and the node still
 /// writes the snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(1);
+/// How long a confirmation waits until the time of the backup is on disk.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stops the process. The server sends this response before it stops.
 pub(super) async fn shutdown(call: OperatorCall) -> Result<Reply, Failure> {
@@ -77,7 +80,8 @@ pub(super) async fn snapshot(call: OperatorCall) -> Result<Reply, Failure> {
 
 pub(super) async fn backup(call: OperatorCall) -> Result<Response, Failure> {
     let call = call.0;
-    let BackupQuery { freshness, skip_damaged, .. } = BackupQuery::parse(call.query.as_deref())?;
+    let BackupQuery { freshness, skip_damaged, confirm, .. } =
+        BackupQuery::parse(call.query.as_deref())?;
     if !skip_damaged
         && let (count @ 1.., jobs) = call.server.handle.unrepaired_payloads(1).await
         && let Some(job) = jobs.first().map(JobId::as_str)
@@ -91,14 +95,38 @@ pub(super) async fn backup(call: OperatorCall) -> Result<Response, Failure> {
         return Err(ApiError::new(Code::WrongState, error).with("work_id", job).into());
     }
     let damaged = if skip_damaged { DamagedPayloads::Skip } else { DamagedPayloads::Refuse };
-    let backup = call.server.handle.backup(consistency(freshness), call.hold, damaged).await?;
+    let backup = call.server.handle.backup(consistency(freshness), call.hold, damaged).await;
+    let backup = backup.map_err(refusal_of_backup)?;
     let Rev(rev) = backup.rev();
     let disposition = format!("attachment; filename=\"queue-{rev}.backup\"");
     let disposition = HeaderValue::from_str(&disposition).expect("it is ASCII");
-    let mut response =
-        answer::stream(OCTETS, BackupBody { backup, has_yielded: false }, Some(Rev(rev)));
+    let counts_at = (!confirm).then(|| call.server.handle.clone());
+    let body = BackupBody { backup, counts_at, has_yielded: false, has_ended: false };
+    let mut response = answer::stream(OCTETS, body, Some(Rev(rev)));
     response.headers_mut().insert(CONTENT_DISPOSITION, disposition);
+    response.extensions_mut().insert(BackupResponse);
     Ok(response)
+}
+
+fn refusal_of_backup(reason: Unavailable) -> Failure {
+    let Unavailable::NotApplied(NotAppliedReason::Overloaded { retry_after_ms }) = reason else {
+        return reason.into();
+    };
+    let error = "No backup: this server is still sending another backup, or is overloaded. Try again later, or use another server.";
+    ApiError::new(Code::RateLimited, error).with("retry_after_ms", retry_after_ms).into()
+}
+
+/// Counts a backup as complete. The socket's buffers take all of a small backup, so only the client knows whether it was stored.
+pub(super) async fn confirm_backup(call: OperatorCall) -> Result<Reply, Failure> {
+    call.0.no_query()?;
+    let handle = &call.0.server.handle;
+    _ = timeout(SAVE_TIMEOUT, handle.complete_backup()).await;
+    let body = ConfirmBackupResponse {
+        status: "confirmed".to_owned(),
+        node_id: handle.status().raft.me.label,
+        unreachable: handle.voters_silent_in_backup(),
+    };
+    Ok(Reply::ok(&body).seen(Freshness::Stale))
 }
 
 /// A backup as a response's body of unknown length. An error ends the body early and closes the
@@ -106,7 +134,20 @@ pub(super) async fn backup(call: OperatorCall) -> Result<Response, Failure> {
 #[derive(Debug)]
 struct BackupBody {
     backup: Backup,
+    /// The node at which the backup counts as complete after its last piece; `None` if the client will confirm it.
+    counts_at: Option<Handle>,
     has_yielded: bool,
+    has_ended: bool,
+}
+
+impl Drop for BackupBody {
+    fn drop(&mut self) {
+        if self.has_yielded && !self.has_ended {
+            tracing::warn!(
+                "a backup is incomplete: its client disconnected or paused for too long, or this server is stopping"
+            );
+        }
+    }
 }
 
 impl hyper::body::Body for BackupBody {
@@ -122,7 +163,15 @@ impl hyper::body::Body for BackupBody {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let piece = self.backup.poll_piece(context);
-        piece.map(|piece| piece.map(|piece| piece.map(Frame::data)))
+        let piece = ready!(self.backup.poll_piece(context));
+        if !matches!(piece, Some(Ok(_))) {
+            self.has_ended = true;
+            match (&piece, self.counts_at.take()) {
+                (Some(Err(error)), _) => tracing::warn!(%error, "a backup failed"),
+                (_, Some(handle)) => drop(handle.complete_backup()),
+                (_, None) => {}
+            }
+        }
+        Poll::Ready(piece.map(|piece| piece.map(Frame::data)))
     }
 }

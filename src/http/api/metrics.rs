@@ -137,6 +137,10 @@ fn register_node(registry: &mut Registry, handle: &Handle) {
         let help = "Memory that this node may use before new jobs are refused";
         registry.register_with_unit("memory_max", help, Unit::Bytes, max);
     }
+    let last_backup = FloatGauge::default();
+    last_backup.set(seconds(handle.last_backup_ms()));
+    let help = "Unix time of the last complete backup from this node; 0 if there was none";
+    registry.register_with_unit("last_backup_timestamp", help, Unit::Seconds, last_backup);
     register_job_logs(registry, metrics);
     register_costs(registry, metrics);
     register_changes(registry, &metrics.jobs);

@@ -27,17 +27,17 @@ use crate::{
         AddVoterRequest, ApiError, AuditQuery, AuditResponse, AwsKeyResponse, BackupQuery,
         BulkRequest, BulkResponse, CancelRequest, ChangeRequest, ChangeResponse,
         ClaimBatchResponse, ClaimRequest, ClaimResponse, CloseRequest, Code, CompleteBatchRequest,
-        CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse, CountQuery,
-        CountResponse, CreateTokenRequest, CreateTokenResponse, DeadLettersResponse,
-        DeleteLogsResponse, DiscardRequest, DiscardResponse, ElectionStatus, ErrorsResponse, Event,
-        EventsQuery, FailRequest, ForNodeResponse, GetQuery, GetResponse, GetScheduleQuery,
-        GossipKeysResponse, Health, HeartbeatRequest, HeartbeatResponse, HistoryQuery,
-        HistoryResponse, LeaseQuery, LeaseStatus, ListQuery, ListResponse, LogsQuery, LogsResponse,
-        NamesQuery, NodeStatus, OperationRequest, PageQuery, PauseQueueRequest, PeersResponse,
-        QueueOperated, QueueResponse, QueuesResponse, RatesQuery, RatesResponse, ReadQuery, Ready,
-        ReleaseRequest, ReloadResponse, RemoveVoterRequest, ResumeQueueRequest, RetryRequest,
-        RetryResponse, RevokeTokenResponse, SaveRequest, SaveResponse, SavedQuery, SavedResponse,
-        ScheduleOperated, ScheduleResponse, SchedulesQuery, SchedulesResponse,
+        CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse,
+        ConfirmBackupResponse, CountQuery, CountResponse, CreateTokenRequest, CreateTokenResponse,
+        DeadLettersResponse, DeleteLogsResponse, DiscardRequest, DiscardResponse, ElectionStatus,
+        ErrorsResponse, Event, EventsQuery, FailRequest, ForNodeResponse, GetQuery, GetResponse,
+        GetScheduleQuery, GossipKeysResponse, Health, HeartbeatRequest, HeartbeatResponse,
+        HistoryQuery, HistoryResponse, LeaseQuery, LeaseStatus, ListQuery, ListResponse, LogsQuery,
+        LogsResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery, PauseQueueRequest,
+        PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery, RatesResponse,
+        ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest, ResumeQueueRequest,
+        RetryRequest, RetryResponse, RevokeTokenResponse, SaveRequest, SaveResponse, SavedQuery,
+        SavedResponse, ScheduleOperated, ScheduleResponse, SchedulesQuery, SchedulesResponse,
         SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
         SettleResponse, SharesResponse, ShutdownResponse, SignalRequest, SignalResponse,
         SnapshotResponse, StartRequest, StatusQuery, TokensResponse, TransferRequest,
@@ -735,8 +735,11 @@ fn admin() -> Vec<Route> {
             .audits(&[])
             .fails(&[Code::RateLimited, Code::WrongState])
             .with_summary("Downloads a copy of the whole queue.")
-            .query::<BackupQuery>(&["consistency", "skip_damaged"])
+            .query::<BackupQuery>(&["consistency", "skip_damaged", "confirm"])
             .returns_media(admin::OCTETS),
+        Route::new(Method::POST, "/admin/backup/confirm", ADMIN, admin::confirm_backup)
+            .with_summary("Reports that the last backup of this server is stored.")
+            .returns::<ConfirmBackupResponse>(),
     ]
 }
 

@@ -46,6 +46,7 @@ pub(crate) struct Activity {
     header_timeout: Duration,
     idle_timeout: Duration,
     write_timeout: Duration,
+    backup_pause_max: Duration,
     answer_bytes_per_second_min: u32,
     /// The bytes that the responses of all connections take, beyond [`OWN_BYTES`] for each connection.
     shared_bytes: Arc<SharedLimit>,
@@ -85,6 +86,9 @@ struct ActivityState {
     unflushed: Vec<UndeliveredJobs>,
     /// Whether the socket still needs TCP keepalive to be enabled.
     is_vital: bool,
+    /// The number of backups in flight. It stays `Some(0)` until the next request, because the client may pause while the
+    /// kernel still holds the end of a backup.
+    backups: Option<usize>,
     end: EofMode,
 }
 
@@ -103,6 +107,7 @@ impl Activity {
             header_timeout: limits.header_timeout,
             idle_timeout: limits.idle_timeout,
             write_timeout: limits.write_timeout,
+            backup_pause_max: limits.backup_pause_max,
             answer_bytes_per_second_min: limits.answer_bytes_per_second_min,
             shared_bytes: Arc::clone(shared_bytes),
             now: Mutex::new(ActivityState {
@@ -118,6 +123,7 @@ impl Activity {
                 write_blocked: None,
                 unflushed: Vec::new(),
                 is_vital: false,
+                backups: None,
                 end: EofMode::Passed,
             }),
             ended_by: Arc::default(),
@@ -188,6 +194,11 @@ impl Activity {
         Arc::clone(&self.ended_by)
     }
 
+    /// How long the client may pause, if the connection carries a backup. Its other responses keep their own deadlines.
+    pub(crate) fn backup_pause(&self) -> Option<Duration> {
+        self.state().backups.map(|_| self.backup_pause_max)
+    }
+
     /// Notes why the connection is about to end. The first reason counts.
     pub(crate) fn on_end(&self, reason: DisconnectReason) {
         _ = self.ended_by.set(reason);
@@ -217,6 +228,7 @@ impl Activity {
     pub(crate) fn begin(self: &Arc<Self>, version: hyper::Version) -> InFlightRequest {
         let mut state = self.state();
         state.in_flight += 1;
+        state.backups = state.backups.filter(|backups| *backups > 0);
         state.is_http2 = version == hyper::Version::HTTP_2;
         drop(state);
         InFlightRequest {
@@ -284,12 +296,14 @@ impl Activity {
 
     fn deadline(&self) -> Option<(Instant, MissedDeadline)> {
         let state = self.state();
-        let write =
-            state.write_blocked.map(|since| (since + self.write_timeout, MissedDeadline::Write));
+        let pause = state.backups.map_or(Duration::ZERO, |_| self.backup_pause_max);
+        let write = state
+            .write_blocked
+            .map(|since| (since + self.write_timeout.max(pause), MissedDeadline::Write));
         let read = match (state.in_flight, state.is_receiving && !state.is_http2) {
             (1.., _) => None,
             (0, true) => Some((state.since + self.header_timeout, MissedDeadline::Header)),
-            (0, false) => Some((state.since + self.idle_timeout, MissedDeadline::Idle)),
+            (0, false) => Some((state.since + self.idle_timeout.max(pause), MissedDeadline::Idle)),
         };
         let response =
             state.answers.first().map(|(deadline, _)| (*deadline, MissedDeadline::Answer));
@@ -316,6 +330,7 @@ struct UnreadResponse {
     shared_bytes: Option<Allowance>,
     /// The pieces of a stream that hyper hasn't finished with.
     pieces: usize,
+    is_backup: bool,
 }
 
 impl InFlightRequest {
@@ -335,6 +350,14 @@ impl InFlightRequest {
         let rest = bytes - due.bytes;
         due.shared_bytes = (rest > 0).then(|| self.activity.shared_bytes.force(caller, rest));
         if rest > 0 { self.activity.check_capacity(caller) } else { Ok(()) }
+    }
+
+    /// Notes that the response is a backup, so that its client may pause for [`Limits::backup_pause_max`].
+    pub(crate) fn mark_backup(&self) {
+        let (mut due, mut state) = (self.due(), self.activity.state());
+        due.is_backup = true;
+        state.backups = Some(state.backups.unwrap_or(0) + 1);
+        self.set_deadline(&mut due, &mut state, 0);
     }
 
     /// Notes that another piece of the response, of this many bytes, is ready and must be read in time.
@@ -372,7 +395,12 @@ impl InFlightRequest {
     }
 
     fn set_deadline(&self, due: &mut UnreadResponse, state: &mut ActivityState, bytes: u64) {
-        let allowed = self.activity.write_timeout + self.activity.time_for(state.unwritten + bytes);
+        let pause = if due.is_backup {
+            self.activity.backup_pause_max
+        } else {
+            self.activity.write_timeout
+        };
+        let allowed = pause + self.activity.time_for(state.unwritten + bytes);
         let mut deadline = Instant::now() + allowed;
         // A client that is behind gets time for the new bytes, but no second time for the bytes that it hasn't read
         // yet.
@@ -399,6 +427,7 @@ impl Drop for InFlightRequest {
             }
         }
         state.answers_bytes -= due.bytes;
+        state.backups = state.backups.map(|backups| backups - usize::from(due.is_backup));
         state.in_flight -= 1;
         if state.in_flight == 0 {
             state.is_receiving = false;
@@ -496,6 +525,22 @@ mod tests {
         }
         stream.add_piece(16 << 10);
         assert_eq!(seconds_until_overdue(&activity).await, (11, MissedDeadline::Answer));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backup_extends_no_deadline_of_another_response() {
+        let activity = activity();
+        let backup = answered(&activity, hyper::Version::HTTP_2, 0);
+        backup.mark_backup();
+        activity.on_write_blocked();
+        let other = answered(&activity, hyper::Version::HTTP_2, 0);
+        assert_eq!(seconds_until_overdue(&activity).await, (10, MissedDeadline::Answer));
+        drop((other, backup));
+        activity.on_write_progress(1);
+        assert_eq!(seconds_until_overdue(&activity).await, (600, MissedDeadline::Idle));
+        let _next = activity.begin(hyper::Version::HTTP_2);
+        activity.on_write_blocked();
+        assert_eq!(seconds_until_overdue(&activity).await, (10, MissedDeadline::Write));
     }
 
     // Situation: a server shuts down. Claim: it closes an HTTP/1 connection after that has been quiet for long

@@ -30,6 +30,8 @@ pub struct Limits {
     pub body_bytes_per_second_min: u32,
     /// The longest time that a write may be blocked; 10 s.
     pub write_timeout: Duration,
+    /// The same for a backup, whose reader may be an upload that retries; 10 min.
+    pub backup_pause_max: Duration,
     /// The minimum average rate at which a client must read a response, bytes per second; 16 KiB. The server
     /// disconnects slower clients after [`Limits::write_timeout`].
     pub answer_bytes_per_second_min: u32,
@@ -69,6 +71,7 @@ impl Default for Limits {
             body_idle_timeout: Duration::from_secs(10),
             body_bytes_per_second_min: 1024,
             write_timeout: Duration::from_secs(10),
+            backup_pause_max: Duration::from_mins(10),
             answer_bytes_per_second_min: 16 << 10,
             idle_timeout: Duration::from_mins(2),
             connections_max: 8192,

@@ -15,4 +15,4 @@ pub(crate) use peer::{
     ConnectionAddresses, PROXY_NEEDS_TLS, host, is_address_or_localhost, is_loopback_host,
     is_passed_on, without_port,
 };
-pub(crate) use sending::{Body, FullBody, TrackedBody};
+pub(crate) use sending::{BackupResponse, Body, FullBody, TrackedBody};

@@ -71,6 +71,10 @@ impl hyper::body::Body for FullBody {
     }
 }
 
+/// The extension of a response that is a backup. Its client may pause for minutes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct BackupResponse;
+
 /// Any response's body. Its request counts as in flight until the last piece is written.
 #[derive(Debug)]
 pub(crate) struct TrackedBody {
@@ -81,9 +85,16 @@ pub(crate) struct TrackedBody {
 }
 
 impl TrackedBody {
-    pub(crate) fn new(body: Body, in_flight: InFlightRequest) -> Self {
-        let is_stream = body.size_hint().exact().is_none();
-        Self { body, is_stream, in_flight: Arc::new(in_flight) }
+    /// Wraps the body of a response.
+    pub(crate) fn wrap(
+        response: hyper::Response<Body>,
+        in_flight: InFlightRequest,
+    ) -> hyper::Response<Self> {
+        let is_stream = response.body().size_hint().exact().is_none();
+        if is_stream && response.extensions().get::<BackupResponse>().is_some() {
+            in_flight.mark_backup();
+        }
+        response.map(|body| Self { body, is_stream, in_flight: Arc::new(in_flight) })
     }
 }
 

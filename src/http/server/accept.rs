@@ -24,8 +24,9 @@ use tokio::{
 use super::{
     dispatch::Dispatcher,
     options::{HttpOptions, ServeError},
+    ping_timer::PingTimer,
     slots::{Slot, SlotKind, Slots},
-    socket::ClientSocket,
+    socket::{ClientSocket, set_user_timeout},
     stream::Stream,
 };
 use crate::{
@@ -49,11 +50,6 @@ const RESETS_MAX: usize = 32;
 const OWN_RESETS_MAX: usize = 1024;
 /// The time between HTTP/2 pings, and the time that a client has to respond to a ping before it is disconnected.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
-
-/// How long a client's machine may leave sent data unacknowledged before the kernel ends the connection. Nothing
-/// else reports a pulled cable. Twice the time between heartbeats in a stream of events.
-#[cfg(target_os = "linux")]
-const USER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running server.
 #[derive(Debug)]
@@ -135,9 +131,7 @@ pub fn serve_on(
         audit: Arc::default(),
         token_use: TokenUseReporter::default(),
     };
-    let builder = builder(&server.limits);
     let context = Arc::new(ConnectionContext {
-        builder,
         answers_bytes: SharedLimit::new(server.limits.answers_bytes_max),
         dispatcher: Dispatcher::new(server),
     });
@@ -153,7 +147,8 @@ fn check_exposure(options: &HttpOptions, address: SocketAddr) -> Result<(), Serv
     Ok(())
 }
 
-fn builder(limits: &Limits) -> Builder<TokioExecutor> {
+/// hyper's settings for the connection with this activity.
+fn builder(limits: &Limits, activity: &Arc<Activity>) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -163,7 +158,7 @@ fn builder(limits: &Limits) -> Builder<TokioExecutor> {
         .max_buf_size(HEAD_BUFFER_BYTES as usize);
     builder
         .http2()
-        .timer(TokioTimer::new())
+        .timer(PingTimer(Arc::clone(activity)))
         .max_concurrent_streams(limits.streams_max)
         .max_pending_accept_reset_streams(RESETS_MAX)
         .max_local_error_reset_streams(OWN_RESETS_MAX)
@@ -177,7 +172,6 @@ fn builder(limits: &Limits) -> Builder<TokioExecutor> {
 #[derive(Debug)]
 struct ConnectionContext {
     dispatcher: Dispatcher,
-    builder: Builder<TokioExecutor>,
     /// The bytes that the responses of all connections take; see [`Activity::new`].
     answers_bytes: Arc<SharedLimit>,
 }
@@ -282,7 +276,7 @@ impl ConnectionContext {
                 Ok::<_, Infallible>(response)
             }
         });
-        let connection = self.builder.serve_connection(stream, service).into_owned();
+        let connection = builder(limits, &activity).serve_connection(stream, service).into_owned();
         tokio::pin!(connection);
         let may_close = async {
             // An error means that the server has ended, and the connection with it.
@@ -387,11 +381,7 @@ impl Connections {
 fn prepare(stream: &TcpStream) {
     // Responses are small and written at once, so Nagle's algorithm would only delay them.
     _ = stream.set_nodelay(true);
-    #[cfg(target_os = "linux")]
-    {
-        let timeout_ms = u32::try_from(USER_TIMEOUT.as_millis()).expect("it is half a minute");
-        _ = rustix::net::sockopt::set_tcp_user_timeout(stream, timeout_ms);
-    }
+    set_user_timeout(stream, None);
 }
 
 /// Returns the next connection and its slot. Further connections stay in the listener's backlog meanwhile. Safe to drop
@@ -438,11 +428,11 @@ async fn accept(listener: &TcpListener) -> TcpStream {
 
 #[cfg(test)]
 mod tests {
-    use http_body_util::Either;
+    use http_body_util::{BodyExt as _, Either};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
-    use crate::http::connection::{FullBody, TrackedBody};
+    use crate::http::connection::{BackupResponse, FullBody, TrackedBody};
 
     // Situation: over HTTP/1 a client reads a large response at little more than the minimum rate, for much longer
     // than a connection may be idle. Claim: it gets the whole response.
@@ -455,10 +445,10 @@ mod tests {
             let in_flight = activity.begin(request.version());
             in_flight.answered(crate::node::CallerId::ANONYMOUS, RESPONSE_BYTES).unwrap();
             let body = Either::Left(FullBody::new(vec![b' '; RESPONSE_BYTES].into(), None));
-            async { Ok::<_, Infallible>(hyper::Response::new(TrackedBody::new(body, in_flight))) }
+            async { Ok::<_, Infallible>(TrackedBody::wrap(hyper::Response::new(body), in_flight)) }
         });
         let (mut client, server) = tokio::io::duplex(20 << 10);
-        let builder = builder(&limits);
+        let builder = builder(&limits, &activity);
         let stream = TokioIo::new(Stream::new(server, Arc::clone(&activity)));
         let connection = builder.serve_connection(stream, service);
         let taking = async {
@@ -475,6 +465,59 @@ mod tests {
         tokio::select! {
             (_, taken) = async { tokio::join!(connection, taking) } => assert!(taken > RESPONSE_BYTES),
             overdue = activity.overdue() => panic!("{overdue:?}"),
+        }
+    }
+
+    /// Whether a client gets all of a stream if it sends `request`, and then reads nothing for `pause`.
+    async fn survives(request: &[u8], pause: Duration, is_backup: bool) -> bool {
+        const STREAM_BYTES: usize = 1 << 20;
+        let limits = Limits::default();
+        let activity = Activity::new(&limits, &SharedLimit::new(usize::MAX));
+        let own_activity = Arc::clone(&activity);
+        let service = service_fn(move |request: hyper::Request<Incoming>| {
+            let in_flight = own_activity.begin(request.version());
+            in_flight.answered(crate::node::CallerId::ANONYMOUS, 0).unwrap();
+            // A mapped body has no known length.
+            let body =
+                FullBody::new(vec![b' '; STREAM_BYTES].into(), None).map_frame(|frame| frame);
+            let body = body.map_err(io::Error::other).boxed_unsync();
+            let mut response = hyper::Response::new(Either::Right(body));
+            if is_backup {
+                response.extensions_mut().insert(BackupResponse);
+            }
+            std::future::ready(Ok::<_, Infallible>(TrackedBody::wrap(response, in_flight)))
+        });
+        let (mut client, server) = tokio::io::duplex(20 << 10);
+        let stream = TokioIo::new(Stream::new(server, Arc::clone(&activity)));
+        let connection = builder(&limits, &activity).serve_connection(stream, service).into_owned();
+        let serving = async {
+            tokio::select! {
+                _ = connection => {}
+                _ = activity.overdue() => {}
+            }
+        };
+        let reading = async {
+            client.write_all(request).await.unwrap();
+            sleep(pause).await;
+            client.read_to_end(&mut Vec::new()).await.unwrap()
+        };
+        let ((), bytes) = tokio::join!(Box::pin(serving), reading);
+        bytes > STREAM_BYTES
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_reader_of_a_backup_may_pause_for_minutes() {
+        // The preface, windows of 1 GiB, and `GET /`. This client responds to no ping.
+        const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\
+            \x00\x00\x06\x04\x00\x00\x00\x00\x00\x00\x04\x40\x00\x00\x00\
+            \x00\x00\x04\x08\x00\x00\x00\x00\x00\x40\x00\x00\x00\
+            \x00\x00\x03\x01\x05\x00\x00\x00\x01\x82\x86\x84";
+        const HTTP1: &[u8] = b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n";
+        for request in [HTTP1, HTTP2] {
+            assert!(survives(request, Duration::from_mins(9), true).await);
+            assert!(!survives(request, Duration::from_mins(11), true).await);
+            assert!(survives(request, Duration::from_secs(9), false).await);
+            assert!(!survives(request, Duration::from_secs(11), false).await);
         }
     }
 

@@ -180,7 +180,7 @@ impl Dispatcher {
             response.headers_mut().insert(X_AMZN_REQUEST_ID, id.clone());
         }
         self.stamp(response.headers_mut(), id);
-        response.map(|body| TrackedBody::new(body, in_flight))
+        TrackedBody::wrap(response, in_flight)
     }
 
     /// The route of a request. A call in the XML protocol of SQS may have no header that shows it.

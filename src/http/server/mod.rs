@@ -5,6 +5,7 @@ mod audit_guard;
 mod auth;
 mod dispatch;
 mod options;
+mod ping_timer;
 mod signature;
 mod slots;
 mod socket;

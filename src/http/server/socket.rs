@@ -1,11 +1,10 @@
 //! A client's socket, with or without TLS. One port speaks both.
 
-#[cfg(target_os = "linux")]
-use std::time::Duration;
 use std::{
     io,
     pin::Pin,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use tokio::{
@@ -18,6 +17,10 @@ use crate::http::shared::Tls;
 
 /// The first byte of every TLS connection. No HTTP request begins with it.
 const HANDSHAKE: u8 = 0x16;
+
+/// How long a client's machine may leave sent data unacknowledged, or its window shut, before the kernel ends the connection.
+/// Nothing else reports a pulled cable. Twice the time between heartbeats in a stream of events.
+const USER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The kernel probes a vital connection after this much silence, and repeats the probe at this interval. The connection
 /// ends when the client's machine hasn't responded for [`GONE_AFTER`].
@@ -32,6 +35,22 @@ const GONE_AFTER: Duration = Duration::from_secs(5);
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin {
     /// Makes the connection end soon after the client's machine is gone, even if neither side sends data.
     fn enable_keepalive(&self) {}
+
+    /// Lets the client accept no data for this long; `None` restores the default.
+    fn allow_pause(&self, _pause: Option<Duration>) {}
+}
+
+/// Sets the kernel's timeout for sent data; `None` is [`USER_TIMEOUT`]. Ignores errors: they mean that the socket is already closed.
+pub(super) fn set_user_timeout(socket: &TcpStream, timeout: Option<Duration>) {
+    let timeout_ms = u32::try_from(timeout.unwrap_or(USER_TIMEOUT).as_millis()).unwrap_or(u32::MAX);
+    #[cfg(target_os = "linux")]
+    {
+        _ = rustix::net::sockopt::set_tcp_user_timeout(socket, timeout_ms);
+    }
+    #[cfg(not(target_os = "linux"))]
+    {
+        _ = (socket, timeout_ms);
+    }
 }
 
 /// An accepted connection.
@@ -53,6 +72,13 @@ impl ClientSocket {
         let socket = TlsAcceptor::from(tls.config()).accept(socket).await?;
         Ok(Self::Tls(Box::new(socket)))
     }
+
+    pub(super) fn tcp(&self) -> &TcpStream {
+        match self {
+            Self::Clear(socket) => socket,
+            Self::Tls(socket) => socket.get_ref().0,
+        }
+    }
 }
 
 impl Socket for ClientSocket {
@@ -60,16 +86,17 @@ impl Socket for ClientSocket {
     fn enable_keepalive(&self) {
         use rustix::net::sockopt;
 
-        let socket = match self {
-            Self::Clear(socket) => socket,
-            Self::Tls(socket) => socket.get_ref().0,
-        };
+        let socket = self.tcp();
         // Ignores errors: they mean that the socket is already closed.
         _ = sockopt::set_tcp_keepidle(socket, PROBE_AFTER);
         _ = sockopt::set_tcp_keepintvl(socket, PROBE_EVERY);
         let gone_after_ms = u32::try_from(GONE_AFTER.as_millis()).expect("it is a few seconds");
         _ = sockopt::set_tcp_user_timeout(socket, gone_after_ms);
         _ = sockopt::set_socket_keepalive(socket, true);
+    }
+
+    fn allow_pause(&self, pause: Option<Duration>) {
+        set_user_timeout(self.tcp(), pause);
     }
 }
 

@@ -34,11 +34,13 @@ pub(super) struct Stream<S> {
     /// A response that replaces hyper's own.
     substitute: Option<bytes::Bytes>,
     linger: Option<Pin<Box<Sleep>>>,
+    /// The value of [`Activity::backup_pause`] that the kernel knows.
+    backup_pause: Option<Duration>,
 }
 
 impl<S> Stream<S> {
     pub(super) fn new(inner: S, activity: Arc<Activity>) -> Self {
-        Self { inner, activity, substitute: None, linger: None }
+        Self { inner, activity, substitute: None, linger: None, backup_pause: None }
     }
 }
 
@@ -63,7 +65,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> Stream<S> {
+impl<S: Socket> Stream<S> {
+    /// Adapts the kernel's timeout when a backup has begun or ended. Every write is followed by a flush or a blocked write.
+    fn update_backup_pause(&mut self) {
+        let pause = self.activity.backup_pause();
+        if std::mem::replace(&mut self.backup_pause, pause) != pause {
+            self.inner.allow_pause(pause);
+        }
+    }
+
     fn poll_write_some(
         &mut self,
         context: &mut Context<'_>,
@@ -71,7 +81,10 @@ impl<S: AsyncWrite + Unpin> Stream<S> {
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write(context, bytes);
         match written {
-            Poll::Pending => self.activity.on_write_blocked(),
+            Poll::Pending => {
+                self.activity.on_write_blocked();
+                self.update_backup_pause();
+            }
             Poll::Ready(Ok(bytes)) => self.activity.on_write_progress(bytes as u64),
             Poll::Ready(Err(_)) => self.activity.on_write_progress(0),
         }
@@ -106,6 +119,7 @@ impl<S: Socket> AsyncWrite for Stream<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.update_backup_pause();
         ready!(Pin::new(&mut self.inner).poll_flush(context))?;
         if self.activity.on_flushed() {
             self.inner.enable_keepalive();
@@ -117,7 +131,9 @@ impl<S: Socket> AsyncWrite for Stream<S> {
         if self.linger.is_none() {
             ready!(Pin::new(&mut self.inner).poll_shutdown(context))?;
         }
-        let linger = self.linger.get_or_insert_with(|| Box::pin(tokio::time::sleep(LINGER)));
+        // The kernel soon discards the unsent end of a backup once the socket is closed.
+        let time = self.backup_pause.unwrap_or(LINGER);
+        let linger = self.linger.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
         if linger.as_mut().poll(context).is_ready() {
             return Poll::Ready(Ok(()));
         }
@@ -179,5 +195,33 @@ mod tests {
         assert!(substitute(ours).is_none());
         assert!(substitute(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").is_none());
         assert!(substitute(b"").is_none());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_kernel_waits_longer_from_a_backup_until_the_next_request() {
+        use tokio::{
+            io::AsyncWriteExt as _,
+            net::{TcpListener, TcpStream},
+        };
+
+        use crate::{
+            http::{connection::Limits, server::socket::ClientSocket},
+            node::SharedLimit,
+        };
+
+        async fn timeout_ms(stream: &mut Stream<ClientSocket>) -> u32 {
+            stream.flush().await.unwrap();
+            rustix::net::sockopt::tcp_user_timeout(stream.inner.tcp()).unwrap()
+        }
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let activity = Activity::new(&Limits::default(), &SharedLimit::new(usize::MAX));
+        let mut stream = Stream::new(ClientSocket::Clear(socket), Arc::clone(&activity));
+        activity.begin(hyper::Version::HTTP_11).mark_backup();
+        assert_eq!(timeout_ms(&mut stream).await, 600_000);
+        drop(activity.begin(hyper::Version::HTTP_11));
+        assert_eq!(timeout_ms(&mut stream).await, 30_000);
     }
 }

@@ -2,6 +2,8 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use tokio::task::JoinHandle;
+
 use super::{Consistency, Handle, ValueAtRevision};
 use crate::{
     node::{
@@ -113,7 +115,8 @@ impl Handle {
 
     /// Copies the queue from this replica. The copy contains every write acknowledged before the call, unless the
     /// caller chooses [`Consistency::Stale`], which needs no leader. The state is frozen for the copy, which costs
-    /// memory only for jobs that change meanwhile. Only one backup can run at a time.
+    /// memory only for jobs that change meanwhile. Only one backup can run at a time. If a payload is damaged, silent voters get
+    /// half of `hold` to send a copy, so that the caller's own timeout doesn't end the backup.
     ///
     /// # Errors
     /// Like [`Handle::read`]; [`NotAppliedReason::Overloaded`] while another backup runs.
@@ -129,8 +132,36 @@ impl Handle {
         let runtime = self.shared().lifecycle.runtime();
         let (payloads, mending) = (Arc::clone(&self.node().payloads), runtime.clone());
         let (store, damaged) = (payloads.store(), payloads.store());
-        let repair =
-            move |payload: &StoredPayload| mending.block_on(payloads.read(&damaged, *payload)).ok();
+        let last = Arc::clone(&self.node().backups.last);
+        last.silent_voters().clear();
+        let repair = move |payload: &StoredPayload| {
+            let mut silent = last.silent_voters().clone();
+            let bytes =
+                mending.block_on(payloads.read_retrying(&damaged, *payload, hold / 2, &mut silent));
+            *last.silent_voters() = silent;
+            bytes
+        };
         Ok(Backup::of(frozen.value, store, repair, on_damage, slot, runtime))
+    }
+
+    /// Notes that a backup of this node is complete. The returned task saves the time, and needn't be awaited.
+    pub(crate) fn complete_backup(&self) -> JoinHandle<()> {
+        let last = Arc::clone(&self.node().backups.last);
+        last.complete(self.agreed_wall_ms());
+        self.shared().lifecycle.runtime().spawn_blocking(move || {
+            if let Err(error) = last.save() {
+                tracing::warn!(%error, "could not save the time of the last backup");
+            }
+        })
+    }
+
+    /// The time of this node's last complete backup, ms since the Unix epoch; 0 if there was none.
+    pub(crate) fn last_backup_ms(&self) -> u64 {
+        self.node().backups.last.completed_at_ms()
+    }
+
+    /// The labels of the voters that didn't respond when this node's last backup asked for damaged payloads.
+    pub(crate) fn voters_silent_in_backup(&self) -> Vec<String> {
+        self.node().backups.last.silent_voters().clone()
     }
 }

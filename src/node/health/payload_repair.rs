@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raft::Replica;
+use raft::{Peer, Replica};
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep, timeout},
@@ -20,6 +20,8 @@ use crate::{
 
 /// How long another voter may take to send its copy.
 const COPY_WITHIN: Duration = Duration::from_secs(1);
+/// The pause before a backup asks a silent voter again.
+const ASK_AGAIN: Duration = Duration::from_millis(200);
 /// How many jobs are looked at under the state's lock at a time, and how many bytes of their payloads are read at once.
 const STEP_JOBS: usize = 1_000;
 const STEP_BYTES: u64 = 1 << 20;
@@ -114,6 +116,50 @@ impl PayloadRepair {
         store: &Arc<PayloadStore>,
         payload: StoredPayload,
     ) -> Result<Bytes, FetchError> {
+        self.read_asking(store, payload, self.peers.voters(), &mut Vec::new()).await
+    }
+
+    /// Like [`PayloadRepair::read`], but asks silent voters again for `retry_for`. Then adds their labels to `given_up`. Those voters
+    /// aren't asked, because a dead voter would delay every further payload.
+    pub(crate) async fn read_retrying(
+        &self,
+        store: &Arc<PayloadStore>,
+        payload: StoredPayload,
+        retry_for: Duration,
+        given_up: &mut Vec<String>,
+    ) -> Option<Bytes> {
+        let deadline = Instant::now() + retry_for;
+        let mut voters = self.peers.voters();
+        voters.retain(|voter| !given_up.contains(&voter.label));
+        loop {
+            let mut silent = Vec::new();
+            let bytes = self.read_asking(store, payload, voters, &mut silent).await.ok();
+            if bytes.is_some() || silent.is_empty() {
+                return bytes;
+            }
+            if Instant::now() >= deadline {
+                for voter in silent {
+                    tracing::warn!(
+                        voter = voter.label.as_str(),
+                        "a backup continues without a voter that doesn't respond, and may have copies of damaged payloads"
+                    );
+                    given_up.push(voter.label);
+                }
+                return None;
+            }
+            voters = silent;
+            sleep(ASK_AGAIN).await;
+        }
+    }
+
+    /// Like [`PayloadRepair::read`], but asks only `voters`. Adds those that didn't respond or couldn't check to `silent`.
+    async fn read_asking(
+        &self,
+        store: &Arc<PayloadStore>,
+        payload: StoredPayload,
+        voters: Vec<Peer>,
+        silent: &mut Vec<Peer>,
+    ) -> Result<Bytes, FetchError> {
         let error = match store.on_thread(move |store| store.read(&payload)).await {
             Ok(bytes) => {
                 store.forget_damage(payload.rev);
@@ -126,7 +172,7 @@ impl PayloadRepair {
         };
         let copy = match store.spare(payload.rev) {
             Some(spare) => Ok(spare),
-            None => self.fetch(payload).await,
+            None => self.fetch(payload, voters, silent).await,
         };
         let is_certain = error.kind() == io::ErrorKind::InvalidData;
         let bytes = copy.map_err(|reason| if is_certain { reason } else { FetchError::Unknown })?;
@@ -138,20 +184,28 @@ impl PayloadRepair {
         Ok(bytes)
     }
 
-    /// Asks the other voters, and returns the first good copy.
-    async fn fetch(&self, payload: StoredPayload) -> Result<Bytes, FetchError> {
+    /// Asks these voters, and returns the first good copy.
+    async fn fetch(
+        &self,
+        payload: StoredPayload,
+        voters: Vec<Peer>,
+        silent: &mut Vec<Peer>,
+    ) -> Result<Bytes, FetchError> {
         let request = Request::Payload(payload).encode();
-        let mut asked = self.peers.ask_each(self.peers.voters(), &request, COPY_WITHIN);
+        let mut asked = self.peers.ask_each(voters, &request, COPY_WITHIN);
         let mut reason = FetchError::Lost;
         while let Some(answered) = asked.join_next().await {
-            match answered.map(|(_, response)| response) {
-                Ok(Ok(Response::Payload(PayloadFetchResult::Here(bytes))))
+            match answered {
+                Ok((_, Ok(Response::Payload(PayloadFetchResult::Here(bytes)))))
                     if payload.is_of(&bytes) =>
                 {
                     return Ok(bytes);
                 }
-                Ok(Ok(Response::Payload(PayloadFetchResult::Lacking))) => {}
-                _ => reason = FetchError::Unknown,
+                Ok((_, Ok(Response::Payload(PayloadFetchResult::Lacking)))) => {}
+                other => {
+                    silent.extend(other.ok().map(|(voter, _)| voter));
+                    reason = FetchError::Unknown;
+                }
             }
         }
         Err(reason)

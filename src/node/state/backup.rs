@@ -12,6 +12,7 @@ use std::{
     cell::LazyCell,
     collections::BTreeSet,
     io::{self, Write},
+    path::Path,
     sync::Arc,
     task::{Context, Poll},
 };
@@ -23,7 +24,7 @@ use tokio::{
 };
 
 use super::{
-    PayloadStore, Statistics,
+    LastBackup, PayloadStore, Statistics,
     snapshot::{self, BackupContents, PayloadSource, Scanner},
 };
 use crate::{
@@ -104,20 +105,21 @@ impl Backup {
     }
 }
 
-/// Permits for backups. There is only one, so one backup runs at a time.
+/// The backups of a node. Only one runs at a time.
 #[derive(Debug)]
-pub(crate) struct BackupPermits(Arc<Semaphore>);
-
-impl Default for BackupPermits {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(1)))
-    }
+pub(crate) struct Backups {
+    slot: Arc<Semaphore>,
+    pub(crate) last: Arc<LastBackup>,
 }
 
-impl BackupPermits {
+impl Backups {
+    pub(crate) fn new(data_dir: &Path) -> Self {
+        Self { slot: Arc::new(Semaphore::new(1)), last: Arc::new(LastBackup::read(data_dir)) }
+    }
+
     /// Takes the only slot, which [`Backup::of`] gives up when the copy is complete.
     pub(crate) fn enter(&self) -> Result<OwnedSemaphorePermit, NotAppliedReason> {
-        let slot = Arc::clone(&self.0).try_acquire_owned();
+        let slot = Arc::clone(&self.slot).try_acquire_owned();
         slot.map_err(|_| NotAppliedReason::Overloaded { retry_after_ms: RETRY_AFTER_MS })
     }
 }

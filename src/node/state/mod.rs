@@ -6,6 +6,7 @@ mod backup;
 mod failures;
 mod job_counters;
 mod job_ends;
+mod last_backup;
 mod lease_losses;
 mod machine;
 mod observers;
@@ -21,10 +22,11 @@ pub(crate) use archive::ArchiveReads;
 pub use archive::{
     Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, NoArchive, RemovedJob,
 };
-pub(crate) use backup::BackupPermits;
+pub(crate) use backup::Backups;
 pub use backup::{Backup, BackupError, BackupVerifier, DamagedPayloads};
 pub(crate) use failures::QueueAttemptFailureStreak;
 pub use job_counters::{JobEventCounts, JobMetrics};
+pub(crate) use last_backup::LastBackup;
 pub(crate) use lease_losses::{LeaseLossNotifier, LeaseLossWatch, WORKER_GONE};
 pub(crate) use machine::Machine;
 pub(crate) use observers::{DiskFootprint, EventListeners, Observers, WaitingClaimNotifier};

@@ -6,7 +6,7 @@ use std::{
 use super::{super::*, cluster::*};
 use crate::{
     node::{
-        Environment, restore,
+        Backup, BackupVerifier, DamagedPayloads, Environment, restore,
         samples::{self, claim},
     },
     queue::{
@@ -98,8 +98,7 @@ async fn a_search_finds_text_in_long_payloads() {
 async fn a_backup_has_the_payloads() {
     let mut cluster = Cluster::of(1).await;
     add_jobs(&cluster).await;
-    let backup =
-        cluster.node(0).backup(Consistency::Stale, HOLD, crate::node::DamagedPayloads::Refuse);
+    let backup = cluster.node(0).backup(Consistency::Stale, HOLD, DamagedPayloads::Refuse);
     let mut backup = backup.await.unwrap();
     let mut bytes = Vec::new();
     while let Some(piece) = future::poll_fn(|context| backup.poll_piece(context)).await {
@@ -149,6 +148,48 @@ async fn forgetful(voters: usize) -> Cluster {
     .await;
     add_jobs(&cluster).await;
     cluster
+}
+
+// Situation: two payloads are damaged on the only voter that runs. Claim: a backup continues without the other voters, and names them.
+// If one of them returns in time, the backup has all payloads.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_retries_silent_voters_before_it_skips_a_payload() {
+    async fn skipped(mut backup: Backup) -> usize {
+        let mut check = BackupVerifier::default();
+        while let Some(piece) = future::poll_fn(|context| backup.poll_piece(context)).await {
+            check.take(&piece.unwrap());
+        }
+        check.contents().without_payload.len()
+    }
+
+    let mut cluster = forgetful(3).await;
+    for node in cluster.running() {
+        has_all(node).await;
+    }
+    cluster.node(0).snapshot().await.unwrap();
+    // Otherwise its restart would need a leader to apply its log.
+    cluster.node(1).snapshot().await.unwrap();
+    cluster.crash(1).await;
+    cluster.crash(2).await;
+    damage_unread(&cluster, 0, 0).await;
+    damage_unread(&cluster, 0, 1).await;
+    let node = cluster.node(0).clone();
+    let backup = async |hold: Duration| {
+        // The previous backup gives up its slot a moment after its last piece.
+        let begin =
+            async || node.backup(Consistency::Stale, hold, DamagedPayloads::Skip).await.ok();
+        test_support::wait_for_async("a backup begins", TIMEOUT, begin).await
+    };
+    assert_eq!(skipped(backup(Duration::from_millis(200)).await).await, 2);
+    let mut silent = node.voters_silent_in_backup();
+    silent.sort();
+    assert_eq!(silent, ["n1", "n2"]);
+
+    let waiting = backup(2 * TIMEOUT).await;
+    cluster.start(1).await;
+    assert_eq!(skipped(waiting).await, 0);
+    assert!(node.voters_silent_in_backup().is_empty());
+    cluster.end().await;
 }
 
 // Situation: each voter has another damaged payload, and one has lost all its files. Claim: readers and workers get the right bytes,
