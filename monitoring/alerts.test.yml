@@ -95,3 +95,45 @@ tests:
         exp_samples:
           - {labels: '{alertname="QuorateProblem", severity="warning", code="clock_off"}', value: 1}
           - {labels: '{alertname="QuorateProblem", severity="warning", code="of_a_later_release"}', value: 1}
+  - name: one server's backup counts for its cluster even after that server is gone, and a cluster without backups gets 26 hours
+    interval: 5m
+    input_series:
+      - {series: 'queue_last_backup_timestamp_seconds{job="stopped", instance="n1"}', values: 0x11 3600x6 stale}
+      - {series: 'queue_last_backup_timestamp_seconds{job="stopped", instance="n2"}', values: 0x340}
+      - {series: 'queue_last_backup_timestamp_seconds{job="stopped", instance="n3"}', values: 60x340}
+      - {series: 'queue_last_backup_timestamp_seconds{job="daily", instance="n1"}', values: 0x299 90000x40}
+      - {series: 'queue_last_backup_timestamp_seconds{job="daily", instance="n2"}', values: 0x340}
+      - {series: 'queue_last_backup_timestamp_seconds{job="never", instance="n1"}', values: 0x340}
+      - {series: 'queue_last_backup_timestamp_seconds{job="new", instance="n1"}', values: _x200 0x140}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="QuorateBackupOld"})
+        eval_time: 25h
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="QuorateBackupOld"})
+        eval_time: 26h30m
+        exp_samples:
+          - {labels: '{job="never"}', value: 1}
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="QuorateBackupOld"})
+        eval_time: 27h30m
+        exp_samples:
+          - {labels: '{job="never"}', value: 1}
+          - {labels: '{job="stopped"}', value: 1}
+  - name: dropped failed jobs fire for an hour, and restarts and new servers don't
+    interval: 5m
+    input_series:
+      - {series: 'queue_dead_letters_dropped{job="a", instance="n1"}', values: 5x23 9x36}
+      - {series: 'queue_dead_letters_dropped{job="a", instance="n2"}', values: 5x23 9x36}
+      - {series: 'queue_dead_letters_dropped{job="b", instance="n1"}', values: 7x12 0 7x47}
+      - {series: 'queue_dead_letters_dropped{job="c", instance="n1"}', values: 7x60}
+      - {series: 'queue_dead_letters_dropped{job="c", instance="n2"}', values: _x14 0 7x45}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="QuorateFailedJobsDropped"})
+        eval_time: 1h50m
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="QuorateFailedJobsDropped"})
+        eval_time: 2h7m
+        exp_samples:
+          - {labels: '{job="a"}', value: 1}
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="QuorateFailedJobsDropped"})
+        eval_time: 3h30m
+        exp_samples: []

@@ -149,6 +149,34 @@ groups:
           summary: The server {{ $labels.instance }} can't use its settings, keys or certificate as they are now.
           description: >-
             Don't restart it yet. `queue status --addr {{ $labels.instance }}` names the file and its fault.
+      - alert: QuorateBackupOld
+        # Only the server that sent a backup knows it, and that server may be gone by now. A cluster without any backup gets the
+        # same 26 hours from its first scrape.
+        expr: >-
+          time() - max by (job) (max_over_time(queue_last_backup_timestamp_seconds[26h])) > 26 * 3600
+          and on (job) (
+          max_over_time(queue_last_backup_timestamp_seconds[26h]) > 0
+          or max_over_time(queue_last_backup_timestamp_seconds[1d] offset 26h)
+          )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The queue has had no complete backup for 26 hours.
+          description: >-
+            Check the job that runs `queue backup`. If you back up less often than daily, raise the times in this rule.
+      - alert: QuorateFailedJobsDropped
+        # The value is replicated, and a restarted server counts up to it again. So `increase` would report every restart.
+        expr: >-
+          max by (job) (queue_dead_letters_dropped)
+          > max by (job) (max_over_time(queue_dead_letters_dropped[1h] offset 1h))
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The queue has deleted failed jobs in the last hour, because it retains too many. They can't be retried.
+          description: >-
+            `queue errors` shows why jobs fail. Retry or discard them, or raise the limits with `queue dead-letters`.
       - alert: QuorateProblem
         # Every code that no rule above selects, including those of later releases.
         expr: >-
