@@ -40,10 +40,16 @@ const WRITE_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long a store may take to read or delete files.
 const FILES_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How many more voters than copies a piece is offered to. Two of five voters may be down, and more tries would
+/// multiply the traffic when all are at their limit.
+const SPARE_VOTERS: usize = 2;
+
 /// The reason why a piece of output wasn't stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DropReason {
-    #[error("this server stores no output, because its logs_max_bytes is 0")]
+    #[error(
+        "this server stores no output, because its logs_max_bytes is 0, and no other server took it"
+    )]
     Off,
     #[error("the cluster is short of memory")]
     Memory,
@@ -122,8 +128,14 @@ impl JobLogs {
     }
 
     fn is_needed(&self, header: &LogHeader) -> bool {
-        let job =
-            self.shared.replica.look(|it| it.state().attempt_origin(&header.job, header.token));
+        let (job, is_behind) = self.shared.replica.look(|machine| {
+            let state = machine.state();
+            (state.attempt_origin(&header.job, header.token), state.rev().0 < header.token.0)
+        });
+        // A copy can arrive before this replica has applied its job's claim.
+        if is_behind {
+            return true;
+        }
         job.is_some_and(|job| {
             (job.added_at, job.number) == header.generation()
                 && (job.state == JobState::Failed || !job.state.is_terminal())
@@ -140,7 +152,8 @@ impl JobLogs {
         self.dropped_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// Stores pieces here and on one other voter. A piece counts as stored if one of the two has it.
+    /// Stores pieces here and on one other voter, or on two others if this node stores nothing. A piece counts as stored if
+    /// one of the two has it.
     pub(crate) async fn write(
         self: &Arc<Self>,
         writes: Vec<LogWrite>,
@@ -149,20 +162,16 @@ impl JobLogs {
         let (admissions, writes) = self.admit(writes);
         let mut is_stored = vec![false; writes.len()];
         if !writes.is_empty() {
-            let (report, mut reports) = mpsc::channel(2);
+            let (report, mut reports) = mpsc::channel(2 + SPARE_VOTERS);
             // These tasks outlive the call, so that a slow copy is still made.
-            for is_copy in [false, true] {
+            if !self.store.is_off() {
                 let (this, writes, report) = (Arc::clone(self), writes.clone(), report.clone());
                 self.shared.lifecycle.spawn(async move {
-                    let stored = if is_copy {
-                        this.copy(writes).await
-                    } else {
-                        this.write_at(None, writes).await
-                    };
-                    drop(report.try_send(stored));
+                    drop(report.try_send(this.write_at(None, writes).await));
                 });
             }
-            drop(report);
+            let this = Arc::clone(self);
+            self.shared.lifecycle.spawn(async move { this.copy(writes, &report).await });
             let mut deadline = began + WRITE_TIMEOUT;
             while let Ok(Some(stored)) = timeout_at(deadline, reports.recv()).await {
                 is_stored.iter_mut().zip(stored).for_each(|(is_stored, also)| *is_stored |= also);
@@ -171,9 +180,9 @@ impl JobLogs {
                 }
             }
         }
+        let reason = if self.store.is_off() { DropReason::Off } else { DropReason::Disk };
         let mut is_stored = is_stored.into_iter();
-        let mut stored =
-            |()| if is_stored.next() == Some(true) { Ok(()) } else { Err(DropReason::Disk) };
+        let mut stored = |()| if is_stored.next() == Some(true) { Ok(()) } else { Err(reason) };
         admissions.into_iter().map(|admission| admission.and_then(&mut stored)).collect()
     }
 
@@ -183,11 +192,12 @@ impl JobLogs {
         let mut intake = self.intake.lock().unwrap_or_else(PoisonError::into_inner);
         let mut admissions = Vec::with_capacity(writes.len());
         writes.retain(|write| {
-            let admission = match (self.store.is_off(), is_short) {
-                (true, _) => Err(DropReason::Off),
-                (_, true) => Err(DropReason::Memory),
-                _ if intake.take(&write.header.queue, write.cost_bytes()) => Ok(()),
-                _ => Err(DropReason::Rate),
+            let admission = if is_short {
+                Err(DropReason::Memory)
+            } else if intake.take(&write.header.queue, write.cost_bytes()) {
+                Ok(())
+            } else {
+                Err(DropReason::Rate)
             };
             admissions.push(admission);
             admission.is_ok()
@@ -195,28 +205,28 @@ impl JobLogs {
         (admissions, writes)
     }
 
-    /// Offers pieces to one voter after another, until each piece is stored. Returns whether each is.
-    async fn copy(&self, writes: Vec<LogWrite>) -> Vec<bool> {
+    /// Offers pieces to one voter after another, until each piece has its copies. After each voter, reports which pieces are stored.
+    async fn copy(&self, writes: Vec<LogWrite>, report: &mpsc::Sender<Vec<bool>>) {
         let (me, mut voters) = self.shared.peers.me_and_voters();
         voters.retain(|voter| voter.id != me);
         let is_silent = |voter: &Peer| self.health.of(voter.id).is_some_and(|it| it.is_silent());
         let partner = self.partner.load(Relaxed);
         voters.sort_by_cached_key(|it| (is_silent(it), it.id != partner, it.id.wrapping_sub(me)));
-        let mut is_stored = vec![false; writes.len()];
-        // Two of five voters may be down. More tries would multiply the traffic when all are at their limit.
-        for voter in voters.iter().take(3) {
+        let wanted = if self.store.is_off() { 2 } else { 1 };
+        let mut copies = vec![0_usize; writes.len()];
+        for voter in voters.iter().take(wanted + SPARE_VOTERS) {
             let missing: Vec<usize> =
-                (0..writes.len()).filter(|index| !is_stored[*index]).collect();
+                (0..writes.len()).filter(|index| copies[*index] < wanted).collect();
             let rest = missing.iter().map(|index| writes[*index].clone()).collect();
             for (index, stored) in missing.iter().zip(self.write_at(Some(voter), rest).await) {
-                is_stored[*index] = stored;
+                copies[*index] += usize::from(stored);
             }
-            if !is_stored.contains(&false) {
+            drop(report.try_send(copies.iter().map(|copies| *copies > 0).collect()));
+            if copies.iter().all(|copies| *copies == wanted) {
                 self.partner.store(voter.id, Relaxed);
                 break;
             }
         }
-        is_stored
     }
 
     /// Returns whether each piece is stored; nothing if the store didn't respond.
@@ -297,6 +307,20 @@ impl JobLogs {
     pub(crate) async fn delete(self: &Arc<Self>, job: &JobId) -> Vec<String> {
         let requests = self.holders().map(|holder| (holder, LogRequest::Delete(job.clone())));
         self.call_each(requests, FILES_TIMEOUT).await.1
+    }
+
+    /// Like [`JobLogs::delete`], but only on the nodes that have listed some of these copies. Any other node may have output of this
+    /// id that the caller may not delete.
+    pub(crate) async fn delete_listed(self: &Arc<Self>, copies: LogCopies) -> Vec<String> {
+        let LogCopies { job, mut holders, mut unreachable } = copies;
+        holders.retain(|(_, logs)| !logs.is_empty());
+        let requests: Vec<_> = holders
+            .into_iter()
+            .map(|(holder, _)| (holder, LogRequest::Delete(job.clone())))
+            .collect();
+        unreachable.extend(self.call_each(requests.into_iter(), FILES_TIMEOUT).await.1);
+        unreachable.sort();
+        unreachable
     }
 
     fn holders(&self) -> impl Iterator<Item = Holder> + use<> {

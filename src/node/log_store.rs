@@ -171,6 +171,9 @@ impl LogStore {
         let permit = match &request {
             LogRequest::List(_) if self.is_off() => return Some(LogResponse::Listed(Vec::new())),
             LogRequest::Delete(_) if self.is_off() => return Some(LogResponse::Deleted),
+            LogRequest::Write(writes) if self.is_off() => {
+                return Some(LogResponse::Written(vec![false; writes.len()]));
+            }
             LogRequest::Write(writes) => {
                 let bytes = writes.iter().map(LogWrite::cost_bytes).sum::<u64>().try_into().ok()?;
                 Arc::clone(&self.queued_bytes).try_acquire_many_owned(bytes).ok()?

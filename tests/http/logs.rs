@@ -57,11 +57,12 @@ fn files(site: &TestNode) -> Vec<PathBuf> {
     inside(site.directory.path().join("node/logs")).flat_map(inside).collect()
 }
 
-/// Replaces a file with a pipe. Opening a pipe without a reader blocks the store's thread for good.
-async fn hang_next_append(site: &TestNode) {
+/// Replaces a file with a pipe. Opening a pipe without a reader blocks the store's thread. Returns the pipe's path.
+async fn hang_next_append(site: &TestNode) -> PathBuf {
     let file = eventually("the file exists", async || files(site).pop()).await;
     fs::remove_file(&file).unwrap();
     assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
+    file
 }
 
 async fn single(setup: Setup) -> TestNode {
@@ -234,6 +235,43 @@ async fn a_hung_store_holds_up_no_job_and_its_server_uses_another() {
         texts(&page) == ["ab"] && page["unreachable"] == json!(["n1"])
     };
     eventually("the copies are read", is_read).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_without_a_store_passes_output_to_two_others() {
+    let mut setups = Setup::three();
+    setups[0].logs_max_bytes = 0;
+    let sites = cluster(setups).await;
+    let work = held(&sites[0], "j").await;
+    store(&sites[0], &work, 0, "a").await;
+    let has_copies = async || sites[1..].iter().all(|site| files(site).len() == 1);
+    eventually("both others have a copy", has_copies).await;
+    assert_eq!(texts(&read(&sites[0], "j").await), ["a"]);
+    assert!(files(&sites[0]).is_empty());
+}
+
+// Situation: a server misses the listing before a delete, so nobody has checked whose output it has. Claim: a token for some queues
+// deletes nothing there, and is told to repeat the call.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_for_some_queues_deletes_only_output_that_was_listed() {
+    let sites = cluster(Setup::three()).await;
+    let site = &sites[0];
+    let token = json!({"name": "t", "scopes": ["manage"], "queues": ["default"]});
+    let token = format!("Bearer {}", site.call("/tokens", token).await["secret"].as_str().unwrap());
+    let delete = async || send(site, "DELETE /work/logs/j", &token, json!({})).await.json();
+    let (other, work) = (held(site, "other").await, held(site, "j").await);
+    store(site, &other, 0, "x").await;
+    // The store handles requests in order, so it has then closed the file.
+    read(site, "other").await;
+    let pipe = hang_next_append(site).await;
+    store(site, &work, 0, "a").await;
+    store(site, &other, 1, "x").await;
+    let response = delete().await;
+    assert_eq!(response["unreachable"][0], "n1", "{response}");
+    let _reader = fs::File::options().read(true).write(true).open(pipe).unwrap();
+    assert_eq!(texts(&read(site, "j").await), ["a"]);
+    eventually("all servers delete", async || delete().await["unreachable"] == json!([])).await;
+    assert!(texts(&read(site, "j").await).is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]

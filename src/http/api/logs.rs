@@ -135,11 +135,10 @@ pub(super) async fn delete(call: Call) -> Result<Reply, Failure> {
             return Err(Failure { rev: Some(rev), ..no_job(&work_id).into() });
         }
         copies.unreachable
-    } else if copies.merged().is_empty() && !call.sees(None) {
-        // Output of this id may belong to another queue.
-        copies.unreachable
-    } else if is_whole {
+    } else if call.sees(None) {
         call.server.handle.logs().delete(&work_id).await
+    } else if is_whole || copies.merged().is_empty() {
+        call.server.handle.logs().delete_listed(copies).await
     } else {
         let error = "The job has moved to a queue that your access token isn't for.";
         return Err(ApiError::new(Code::Forbidden, error).with("field", "queue").into());

@@ -10,6 +10,9 @@ use crate::queue::{JobId, QueueName};
 /// The unit in which file systems allocate space, bytes.
 pub(super) const BLOCK_BYTES: u64 = 4 << 10;
 
+/// How many jobs may be checked again for each needed job that is evicted.
+const CHECKS_PER_EVICTION: usize = 32;
+
 /// An amount of disk space and of files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Usage {
@@ -48,13 +51,17 @@ pub(super) struct Account {
     pub(super) usage: Usage,
 }
 
-/// The order of eviction: the largest queue first, and there the job that has been silent longest.
+/// The order of eviction: jobs that aren't needed come first. Within both kinds, the largest queue comes first, and there the job that
+/// has been silent longest.
 #[derive(Debug, Default)]
 pub(super) struct EvictionOrder {
     pub(super) total: Usage,
     queues: BTreeMap<QueueName, QueueAccounts>,
-    by_bytes: BTreeSet<(u64, QueueName)>,
-    by_files: BTreeSet<(u64, QueueName)>,
+    /// The queues by whether they have unchecked jobs, and then by size.
+    by_bytes: BTreeSet<(bool, u64, QueueName)>,
+    by_files: BTreeSet<(bool, u64, QueueName)>,
+    /// How many more needed jobs may be evicted before all are checked again.
+    evictions_until_recheck: usize,
 }
 
 #[derive(Debug, Default)]
@@ -85,35 +92,74 @@ impl EvictionOrder {
 
     fn edit(&mut self, queue: &QueueName, edit: impl FnOnce(&mut QueueAccounts)) {
         let mut accounts = self.queues.remove(queue).unwrap_or_default();
-        self.by_bytes.remove(&(accounts.usage.bytes, queue.clone()));
-        self.by_files.remove(&(accounts.usage.files, queue.clone()));
+        let had_unchecked = !accounts.unchecked.is_empty();
+        self.by_bytes.remove(&(had_unchecked, accounts.usage.bytes, queue.clone()));
+        self.by_files.remove(&(had_unchecked, accounts.usage.files, queue.clone()));
         edit(&mut accounts);
-        if !(accounts.unchecked.is_empty() && accounts.needed.is_empty()) {
-            self.by_bytes.insert((accounts.usage.bytes, queue.clone()));
-            self.by_files.insert((accounts.usage.files, queue.clone()));
+        let has_unchecked = !accounts.unchecked.is_empty();
+        if has_unchecked || !accounts.needed.is_empty() {
+            self.by_bytes.insert((has_unchecked, accounts.usage.bytes, queue.clone()));
+            self.by_files.insert((has_unchecked, accounts.usage.files, queue.clone()));
             self.queues.insert(queue.clone(), accounts);
         }
     }
 
-    /// The job to evict next. `None` if the total is within the limit. Jobs that are needed come last in their queue.
+    /// The job to evict next. `None` if the total is within the limit.
     pub(super) fn next(
         &mut self,
         limit: Usage,
         is_needed: impl Fn(&JobId) -> bool,
     ) -> Option<JobId> {
-        let ranking = if self.total.bytes > limit.bytes { &self.by_bytes } else { &self.by_files };
-        let (_, queue) = ranking.last().filter(|_| self.total.exceeds(limit))?;
-        let QueueAccounts { unchecked, needed, .. } = self.queues.get_mut(queue)?;
-        while unchecked.first().is_some_and(|(_, job)| is_needed(job)) {
-            needed.extend(unchecked.pop_first());
+        if !self.total.exceeds(limit) {
+            return None;
         }
-        unchecked.first().or(needed.first()).map(|(_, job)| job.clone())
+        if let Some(job) = self.next_unneeded(limit, &is_needed) {
+            return Some(job);
+        }
+        // Jobs may have completed since their check.
+        if self.evictions_until_recheck == 0 {
+            self.recheck_needs();
+            if let Some(job) = self.next_unneeded(limit, &is_needed) {
+                return Some(job);
+            }
+            let needed: usize = self.queues.values().map(|accounts| accounts.needed.len()).sum();
+            self.evictions_until_recheck = needed / CHECKS_PER_EVICTION;
+        } else {
+            self.evictions_until_recheck -= 1;
+        }
+        let (_, _, queue) = self.first_queue(limit)?;
+        self.queues.get(queue)?.needed.first().map(|(_, job)| job.clone())
+    }
+
+    fn next_unneeded(
+        &mut self,
+        limit: Usage,
+        is_needed: &impl Fn(&JobId) -> bool,
+    ) -> Option<JobId> {
+        while let Some((true, _, queue)) = self.first_queue(limit).cloned() {
+            let mut found = None;
+            self.edit(&queue, |QueueAccounts { unchecked, needed, .. }| {
+                while unchecked.first().is_some_and(|(_, job)| is_needed(job)) {
+                    needed.extend(unchecked.pop_first());
+                }
+                found = unchecked.first().map(|(_, job)| job.clone());
+            });
+            if found.is_some() {
+                return found;
+            }
+        }
+        None
+    }
+
+    fn first_queue(&self, limit: Usage) -> Option<&(bool, u64, QueueName)> {
+        if self.total.bytes > limit.bytes { self.by_bytes.last() } else { self.by_files.last() }
     }
 
     /// Forgets which jobs are needed, because they may have completed since.
     pub(super) fn recheck_needs(&mut self) {
-        for QueueAccounts { unchecked, needed, .. } in self.queues.values_mut() {
-            unchecked.append(needed);
+        let queues: Vec<QueueName> = self.queues.keys().cloned().collect();
+        for queue in queues {
+            self.edit(&queue, |QueueAccounts { unchecked, needed, .. }| unchecked.append(needed));
         }
     }
 }

@@ -114,7 +114,7 @@ fn a_later_job_with_the_same_id_replaces_the_output() {
 }
 
 #[test]
-fn eviction_takes_the_silent_and_unneeded_jobs_of_the_largest_queue() {
+fn eviction_takes_unneeded_jobs_of_all_queues_first_beginning_with_the_largest() {
     let home = tempfile::tempdir().unwrap();
     let mut files = LogFiles::open(home.path().into());
     let jobs = [
@@ -138,8 +138,24 @@ fn eviction_takes_the_silent_and_unneeded_jobs_of_the_largest_queue() {
         let job = jobs.map(|it| it.0).into_iter().find(is_new);
         evicted.push(job.unwrap());
     }
-    assert_eq!(evicted, ["silent", "recent", "failed", "quiet"]);
+    assert_eq!(evicted, ["silent", "recent", "quiet", "failed"]);
     assert_eq!(fs::read_dir(home.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn a_job_that_has_just_completed_is_evicted_before_a_running_job() {
+    let home = tempfile::tempdir().unwrap();
+    let mut files = LogFiles::open(home.path().into());
+    for (job, queue, bytes) in [("first", "a", 50_000), ("running", "a", 50_000), ("done", "b", 1)]
+    {
+        write(&mut files, piece(job, queue, 0, &"x".repeat(bytes)));
+    }
+    let jobs = ["first", "running", "done"];
+    files.evict(Usage { bytes: files.usage().bytes - 1, ..UNLIMITED }, &|_| true);
+    assert_eq!(jobs.map(|job| ranges(&mut files, job).len()), [0, 1, 1]);
+    let limit = Usage { bytes: files.usage().bytes - 1, ..UNLIMITED };
+    files.evict(limit, &|header| header.job != id("done"));
+    assert_eq!(jobs.map(|job| ranges(&mut files, job).len()), [0, 1, 0]);
 }
 
 #[test]
