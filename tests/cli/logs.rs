@@ -1,6 +1,6 @@
 //! The output of commands: `queue worker` sends it, and `queue logs` shows it.
 
-use std::{fmt::Write as _, fs, process::Stdio, thread};
+use std::{fmt::Write as _, fs, io::Read as _, process::Stdio, thread};
 
 use quorate::{
     client::{Client, Options},
@@ -96,6 +96,44 @@ fn all_attempts_are_followed_whole_and_only_the_output_goes_to_stdout() {
     queue(&user, "logs j --delete").with_code(0);
     assert!(!queue(&user, "logs j").stdout.starts_with("1\n"));
     queue(&user, "logs none").stderr(3);
+}
+
+#[test]
+fn a_follower_exits_when_its_reader_does_although_the_job_is_silent() {
+    let (user, server) = user_and_server();
+    queue(&user, "add --id j").with_code(0);
+    let mut write = writer(&user, &server);
+    write("first\n");
+    let mut follower = user.command(&["logs", "j", "-f"]).spawn().unwrap();
+    follower.stdout.take().unwrap().read_exact(&mut [0; 6]).unwrap();
+    assert_eq!(finish(follower).code, Some(0));
+    let mut listener = user.command(&["events", "--types", "job_failed"]).spawn().unwrap();
+    drop(listener.stdout.take());
+    assert_eq!(finish(listener).code, Some(0));
+}
+
+#[test]
+fn waiting_commands_say_once_that_the_job_is_a_dead_letter() {
+    let (user, _server) = user_and_server();
+    queue(&user, "set-queue q --dead-letters-to dead --dead-letters-after 1").with_code(0);
+    queue(&user, "add q --id j").with_code(0);
+    let start = |name: &str, words: &[&str]| {
+        user.command(words).stderr(fs::File::create(user.path(name)).unwrap()).spawn().unwrap()
+    };
+    let waiting = [start("get", &["get", "j", "--wait"]), start("logs", &["logs", "j", "-f"])];
+    let _worker = worker(&user, &["q"], "echo cause; exit 1");
+    let warnings = || {
+        ["get", "logs"].map(|name| {
+            fs::read_to_string(user.path(name))
+                .unwrap()
+                .matches("from q to the dead-letter queue dead")
+                .count()
+        })
+    };
+    assert!(until(TIMEOUT, || warnings() == [1, 1]), "{:?}", warnings());
+    queue(&user, "cancel j").with_code(0);
+    assert_eq!(waiting.map(|child| finish(child).code), [Some(7); 2]);
+    assert_eq!(warnings(), [1, 1]);
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! The client's calls, with one method for each route.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use hyper::{Method, Request, Response, body::Incoming};
@@ -39,6 +42,8 @@ const NEWS_PAUSE: Duration = Duration::from_millis(100);
 const NO_NEWS_PAUSE: Duration = Duration::from_mins(1);
 /// The pause after a call for news whose token was refused, or that a proxy responded. Both can change soon.
 const RETRY_NEWS_PAUSE: Duration = Duration::from_secs(1);
+/// The length of the first long poll for the end of a job.
+const FIRST_JOB_POLL: Duration = Duration::from_secs(1);
 /// The pause between two long polls of one call.
 const POLL_PAUSE: Duration = Duration::from_millis(20);
 
@@ -254,6 +259,29 @@ impl Client {
         self.transport.open(&path).await
     }
 
+    /// Opens a backup that counts in the server's metrics only after [`Client::confirm_backup`]. Servers up to 0.5 count nothing.
+    pub async fn backup_to_confirm(
+        &self,
+        freshness: Freshness,
+        skips_damaged: bool,
+    ) -> Result<Download, ClientError> {
+        let skip = if skips_damaged { "&skip_damaged=true" } else { "" };
+        let path = format!("/admin/backup?consistency={}{skip}", freshness.as_str());
+        match self.transport.open(&format!("{path}&confirm=true")).await {
+            Err(ClientError::Api(refusal)) if refusal.code == wire::Code::InvalidArgument => {
+                self.transport.open(&path).await
+            }
+            opened => opened,
+        }
+    }
+
+    /// Reports that the last backup is stored. Servers up to 0.5 respond with `not_found`.
+    pub async fn confirm_backup(&self) -> Result<Answer<wire::ConfirmBackupResponse>, ClientError> {
+        let render =
+            |_| PreparedRequest { path: "/admin/backup/confirm".into(), body: Bytes::new() };
+        self.once(Method::POST, Duration::ZERO, RetryPolicy::OneRound, &render).await
+    }
+
     /// Releases a job to its queue. Its attempt doesn't count. Treats `pause_share_ms` like [`Client::fail`].
     pub async fn release(
         &self,
@@ -279,21 +307,42 @@ impl Client {
         self.post("/work/cancel", &CancelRequest { work_id }).await
     }
 
-    /// The whole job. With a `wait`, returns when the job has ended or the time is up.
+    /// The whole job. With a `wait`, returns when the job has ended or the time is up. If the job is in a dead-letter queue, the call
+    /// [warns](Client::on_warning) once, and keeps waiting.
     pub async fn get(
         &self,
         work_id: &JobId,
         wait: Duration,
     ) -> Result<Answer<GetResponse>, ClientError> {
+        let (begun, has_warned) = (Instant::now(), AtomicBool::new(wait.is_zero()));
+        // A move ends no long poll. So the first polls are short, and each is as long as all earlier ones together.
         let render = |wait: Duration| PreparedRequest {
-            path: match milliseconds(wait) {
+            path: match milliseconds(wait.min(begun.elapsed().max(FIRST_JOB_POLL))) {
                 0 => format!("/work/get/{work_id}"),
                 wait_ms => format!("/work/get/{work_id}?wait_ms={wait_ms}"),
             },
             body: Bytes::new(),
         };
-        let has_ended = |response: &GetResponse| is_terminal(response.job.state);
-        self.poll(Method::GET, wait, &render, has_ended).await
+        let has_ended = |GetResponse { job, .. }: &GetResponse| {
+            if !is_terminal(job.state)
+                && let (Some(source), Some(queue)) = (&job.dead_letter_of, &job.queue)
+                && !has_warned.swap(true, Ordering::Relaxed)
+            {
+                self.warn(&format!(
+                    "job {work_id} has moved from {source} to the dead-letter queue {queue}; still waiting for it to end"
+                ));
+            }
+            is_terminal(job.state)
+        };
+        let mut response = self.poll(Method::GET, wait, &render, has_ended).await;
+        if let Err(ClientError::Api(error)) = &mut response
+            && error.code == wire::Code::NotFound
+            && !wait.is_zero()
+            && self.access_token().is_some()
+        {
+            error.error.push_str(" If it has moved to a dead-letter queue, your access token must include that queue.");
+        }
+        response
     }
 
     /// Finished jobs in these states, the last finished job first. Empty `states`: in any state.

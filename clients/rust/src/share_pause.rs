@@ -54,12 +54,17 @@ impl fmt::Debug for WarnOnce {
 }
 
 impl Client {
-    /// Passes the client's warning to `warn` instead of `tracing`. A client and its clones warn once, when a cluster that
-    /// isn't upgraded yet refuses `pause_share_ms`. `warn` runs inside the call, so it shouldn't block.
+    /// Passes the client's warnings to `warn` instead of `tracing`. A client and its clones warn once when a cluster that isn't
+    /// upgraded yet refuses `pause_share_ms`, and [`Client::get`] warns when it waits for a dead letter. `warn` runs inside the call,
+    /// so it shouldn't block.
     #[must_use]
     pub fn on_warning(mut self, warn: impl Fn(&str) + Send + Sync + 'static) -> Self {
         self.warning.warn = Arc::new(warn);
         self
+    }
+
+    pub(super) fn warn(&self, text: &str) {
+        (self.warning.warn)(text);
     }
 
     /// Sends a request. If the cluster can't pause shares, sends it again without the pause.
@@ -82,7 +87,7 @@ impl Client {
         }
         let response = send(plain).await?;
         if !self.warning.is_given.swap(true, Ordering::Relaxed) {
-            (self.warning.warn)(
+            self.warn(
                 "the share wasn't paused, because that requires release 0.4 on all servers (log version 6; see `queue \
                  status`). Until then, jobs are failed and released without the pause",
             );

@@ -7,6 +7,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         output::{
+            reader::while_stdout_is_read,
             report::{StdoutState, cannot_print, print_stderr, print_to_reader, serde_name},
             times::in_utc,
         },
@@ -46,6 +47,10 @@ pub(crate) struct EventsArgs {
 
 impl EventsArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        while_stdout_is_read(Box::pin(self.follow(session))).await
+    }
+
+    async fn follow(self, session: &Session) -> Result<Exit, Failure> {
         let Self { types, queues, after, limit } = self;
         let mut events = session.client.events(EventsRequest { types, queues, after });
         let mut has_lost = false;

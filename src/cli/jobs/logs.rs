@@ -4,7 +4,7 @@ mod printer;
 mod progress;
 mod reader;
 
-use std::time::Duration;
+use std::{sync::Once, time::Duration};
 
 use clap::Args;
 use serde_json::json;
@@ -14,7 +14,10 @@ use self::{printer::LogPrinter, progress::ProgressOutput, reader::LogReader};
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::{CommandOutput, Table, print_stderr, readable},
+        output::{
+            reader::while_stdout_is_read,
+            report::{CommandOutput, Table, print_stderr, readable},
+        },
         session::Session,
     },
     client::{ClientError, is_terminal},
@@ -25,6 +28,8 @@ use crate::{
 /// The pause between two reads while a job runs, and while the output of an ended attempt is arriving.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 const ARRIVAL_INTERVAL: Duration = Duration::from_millis(100);
+/// A read of the job with this wait returns at once, but warns of a dead letter.
+const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 /// How long `--follow` goes on trying after a call has failed.
 const OUTAGE_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long output that needs no leader waits for the job's error, which needs one.
@@ -65,16 +70,25 @@ impl LogsArgs {
         if self.delete {
             return self.delete(session).await;
         }
-        let (client, id) = (&session.client, &self.work_id);
+        let shown = Box::pin(self.show(session));
+        if self.follow { while_stdout_is_read(shown).await } else { shown.await }
+    }
+
+    async fn show(&self, session: &Session) -> Result<Exit, Failure> {
+        // Each wait for a dead letter warns of it.
+        let once = Once::new();
+        let warn = move |text: &str| once.call_once(|| print_stderr(&format!("warning: {text}\n")));
+        let (client, id) = (&session.client.clone().on_warning(warn), &self.work_id);
         let mut printer = LogPrinter::new(session.style.is_json());
         let mut progress = ProgressOutput::new(self.tail);
-        let mut reader = match LogReader::open(client, &self).await {
+        let mut reader = match LogReader::open(client, self).await {
             Ok(reader) => Some(reader),
             Err(error) if has_no_logs(&error) => None,
             Err(error) => return Err(error.into()),
         };
         // The job is read before the output, so that no output from before its end is missed.
         let mut job = None;
+        let mut checked_stage = None;
         loop {
             let is_arriving = match &mut reader {
                 Some(reader) => reader.read(&mut printer).await?,
@@ -100,10 +114,21 @@ impl LogsArgs {
                 if !self.follow {
                     break;
                 }
+                // The output doesn't name the job's queue, which can change between attempts.
+                let stage = reader.as_ref().map(LogReader::stage);
+                if stage != checked_stage
+                    && let Ok(Ok(_)) = timeout(FOLLOW_INTERVAL, client.get(id, SHORTEST_WAIT)).await
+                {
+                    checked_stage = stage;
+                }
                 sleep(FOLLOW_INTERVAL).await;
                 continue;
             }
-            let wait = if self.follow && job.is_some() { FOLLOW_INTERVAL } else { Duration::ZERO };
+            let wait = match (self.follow, &job) {
+                (false, _) => Duration::ZERO,
+                (true, None) => SHORTEST_WAIT,
+                (true, Some(_)) => FOLLOW_INTERVAL,
+            };
             let get = outlasting_outages(self.follow, || client.get(id, wait));
             let is_optional = reader.is_some() && !self.follow;
             let response =

@@ -2,6 +2,7 @@
 
 pub(crate) mod job_table;
 pub(crate) mod pages;
+pub(crate) mod reader;
 pub(crate) mod report;
 pub(crate) mod screen;
 pub(crate) mod settled;

@@ -450,13 +450,32 @@ async fn get_waits_in_the_query() {
         "attempt": 1, "max_attempts": 3, "attempts": [], "added_at_ms": 1, "rev": 3});
     let server = Server::start(vec![Reply::Json(job)]).await;
     let client = client_of(&[&server.address], 5000);
-    let before = Instant::now();
     let job = client.get(&JobId::parse("a").unwrap(), Duration::from_secs(90)).await.unwrap();
     assert_eq!(job.value.job.work_type, WorkType::parse("t").ok());
-    let least = 60_000 - milliseconds(before.elapsed());
     let asked = server.asked();
     let wait_ms: u64 = asked[0].0.strip_prefix("/work/get/a?wait_ms=").unwrap().parse().unwrap();
-    assert!((least..=60_000).contains(&wait_ms), "at most one long poll's wait: {asked:?}");
+    assert!((1000..=60_000).contains(&wait_ms), "at most one long poll's wait: {asked:?}");
+}
+
+#[tokio::test]
+async fn a_wait_for_a_dead_letter_continues_and_warns_once() {
+    let job = |state: &str| {
+        Reply::Json(
+            json!({"work_id": "a", "queue": "dead", "dead_letter_of": "q", "state": state, "rev": 3}),
+        )
+    };
+    let server =
+        Server::start(vec![job("pending"), job("claimed"), job("pending"), job("completed")]).await;
+    let (sender, warnings) = std::sync::mpsc::channel();
+    let client = client_of(&[&server.address], 30_000)
+        .on_warning(move |text| sender.send(text.to_owned()).unwrap());
+    let ended = client.get(&JobId::parse("a").unwrap(), Duration::from_secs(90)).await.unwrap();
+    assert!(is_terminal(ended.value.job.state));
+    let warnings: Vec<String> = warnings.try_iter().collect();
+    assert_eq!(
+        warnings,
+        ["job a has moved from q to the dead-letter queue dead; still waiting for it to end"]
+    );
 }
 
 // Situation: the first response is lost, and then the server says "not now". Claim: all three requests of a call have

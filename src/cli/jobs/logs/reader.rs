@@ -12,7 +12,7 @@ use super::{ARRIVAL_INTERVAL, LogsArgs, outlasting_outages, printer::LogPrinter}
 use crate::{
     cli::base::Failure,
     client::{Client, ClientError, is_terminal},
-    queue::{JobId, Token},
+    queue::{JobId, JobState, Token},
     wire::{LogAttempt, LogGap, LogPiece, LogPosition, LogsQuery, LogsResponse},
 };
 
@@ -89,6 +89,11 @@ impl<'a> LogReader<'a> {
 
     pub(super) fn is_unfinished(&self) -> bool {
         self.page.state.is_some_and(|state| !is_terminal(state))
+    }
+
+    /// The job's state and its latest claim.
+    pub(super) fn stage(&self) -> (Option<JobState>, Option<Token>) {
+        (self.page.state, self.page.attempts.last().map(|attempt| attempt.token))
     }
 
     /// Prints the output that is there now. Returns whether it stopped for output that should arrive in a moment.
