@@ -62,6 +62,21 @@ fn a_line_that_the_server_refuses_is_named_too() {
 }
 
 #[test]
+fn a_fenced_table_is_imported_into_a_private_queue() {
+    let (user, _server) = user_and_server();
+    let file = user.write("jobs.csv", "```csv\nn,to\n1,ann\n2,bo\n```\n");
+    let ids = user
+        .queue(&["add", "mail", "--private", "--file", &file, "--import-id", "imp"])
+        .with_code(0);
+    assert_eq!(ids, "imp-3\nimp-4");
+    let claim = |words: &[&str]| {
+        user.queue(&[&["claim", "--worker", "w", "-o", "json"], words].concat()).stdout
+    };
+    assert!(!claim(&[]).contains("imp-"));
+    assert!(claim(&["mail"]).contains(r#""n":1"#), "the fence doesn't make the column text");
+}
+
+#[test]
 fn stdin_is_a_file_too() {
     let (user, _server) = user_and_server();
     let mut command = user.command(&["add", "--file", "-", "-o", "table"]);

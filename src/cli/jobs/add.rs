@@ -105,7 +105,7 @@ pub(crate) struct AddArgs {
     /// With `--after`: start after this many of those jobs have completed [default: all].
     #[arg(long, value_name = "N", requires = "after")]
     after_min: Option<u32>,
-    /// If this creates the queue, give its jobs only to workers that name it.
+    /// If this creates a queue, give its jobs only to workers that name it.
     #[arg(long)]
     private: bool,
     /// Wait until the job has ended, and show it; `--wait=DURATION` limits the wait. Exit code 7 if the job
@@ -117,7 +117,7 @@ pub(crate) struct AddArgs {
     /// with a header (CSV, TSV).
     #[arg(long, value_name = "FILE", conflicts_with_all =
           ["payload", "work_type", "id", "priority", "delay", "lease", "max_attempts",
-           "expires_in", "after", "group", "tag", "need", "after_min", "run_max", "share", "private",
+           "expires_in", "after", "group", "tag", "need", "after_min", "run_max", "share",
            "unique", "on_duplicate", "wait"])]
     file: Option<PathBuf>,
     /// With `--file`: give jobs without a `work_id` the id `IMPORT-LINE`. To continue an interrupted import
@@ -141,8 +141,11 @@ fn unique_key(text: &str) -> Result<String, String> {
 impl AddArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         if let Some(file) = self.file {
-            let queue = self.queue.or(self.named_queue);
-            let import = import::Import::new(self.import_id, queue, usize::from(self.in_flight));
+            let defaults = import::JobDefaults {
+                queue: self.queue.or(self.named_queue),
+                is_private: self.private,
+            };
+            let import = import::Import::new(self.import_id, defaults, usize::from(self.in_flight));
             return import.run(session, &file).await;
         }
         if let Some(note) = self.missing_flag_note() {

@@ -11,6 +11,7 @@ mod amounts;
 mod batches;
 mod cells;
 mod error;
+mod fence;
 mod format;
 mod json;
 mod layout;
@@ -74,11 +75,18 @@ pub(super) fn import_id(text: &str) -> Result<String, String> {
 /// How many lines of a file get a hint, and how many columns a note.
 const HINTS_MAX: usize = 10;
 
+/// The values for jobs that don't have their own.
+#[derive(Clone, Default)]
+pub(super) struct JobDefaults {
+    pub(super) queue: Option<QueueName>,
+    /// Whether a queue that a job creates is private.
+    pub(super) is_private: bool,
+}
+
 /// One import.
 pub(super) struct Import {
     id: String,
-    /// The queue of jobs that name none.
-    queue: Option<QueueName>,
+    defaults: JobDefaults,
     in_flight_max: usize,
     /// The number of batches that the server has accepted, in any order.
     successes: Arc<AtomicU64>,
@@ -118,11 +126,11 @@ async fn oldest_response(under_way: &mut VecDeque<SentBatch>) -> Option<Finished
 }
 
 impl Import {
-    pub(super) fn new(id: Option<String>, queue: Option<QueueName>, in_flight_max: usize) -> Self {
+    pub(super) fn new(id: Option<String>, defaults: JobDefaults, in_flight_max: usize) -> Self {
         let id = id.unwrap_or_else(|| Ulid::generate().to_string());
         Self {
             id,
-            queue,
+            defaults,
             in_flight_max,
             successes: Arc::default(),
             started: Instant::now(),
@@ -139,7 +147,7 @@ impl Import {
         let (source, length) = open(file)?;
         let progress = progress_bar(length);
         let source = CountingReader { source, read: Arc::clone(&self.read) };
-        let batches = read_ahead(source, file, &self.id, self.queue.clone(), progress.clone());
+        let batches = read_ahead(source, file, &self.id, self.defaults.clone(), progress.clone());
         let ended = tokio::select! {
             ended = self.send_all(session, batches, &progress) => ended,
             _ = tokio::signal::ctrl_c() => Err(Failure::new(Exit::INTERRUPTED, "interrupted", "interrupted")),
@@ -301,8 +309,11 @@ impl Import {
     /// Adds to a failure how many jobs were added, and how to continue.
     fn explained(&self, failure: Failure, file: &Path) -> Failure {
         let acknowledged = self.acknowledged;
-        let queue = self.queue.as_ref().map(|queue| format!(" {queue}")).unwrap_or_default();
-        let go_on = format!("queue add{queue} --file {} --import-id {}", file.display(), self.id);
+        let queue =
+            self.defaults.queue.as_ref().map(|queue| format!(" {queue}")).unwrap_or_default();
+        let private = if self.defaults.is_private { " --private" } else { "" };
+        let go_on =
+            format!("queue add{queue}{private} --file {} --import-id {}", file.display(), self.id);
         failure
             .map_message(|message| {
                 let added = jobs(acknowledged);
@@ -398,7 +409,7 @@ fn read_ahead(
     source: impl io::Read + Send + 'static,
     file: &Path,
     import_id: &str,
-    queue: Option<QueueName>,
+    defaults: JobDefaults,
     progress: ProgressBar,
 ) -> mpsc::Receiver<(Batch, Option<ImportError>)> {
     let (sender, receiver) = mpsc::channel(BATCHES_READ_AHEAD);
@@ -426,8 +437,9 @@ fn read_ahead(
         }
         let mut is_first = true;
         while let Some((mut batch, mut error)) = batches.next() {
-            for job in batch.jobs.iter_mut().filter(|job| job.queue.is_none()) {
-                job.queue.clone_from(&queue);
+            for job in &mut batch.jobs {
+                job.queue = job.queue.take().or_else(|| defaults.queue.clone());
+                job.private = job.private.or(defaults.is_private.then_some(true));
             }
             let has_failed = error.is_some();
             // A file of one batch is added atomically. A pipe isn't read ahead to find out, because its writer may pause.
@@ -506,7 +518,10 @@ mod tests {
 
     #[test]
     fn a_failed_import_says_how_far_it_came_and_how_to_go_on() {
-        let import = Import { acknowledged: 1500, ..Import::new(Some("imp".into()), None, 4) };
+        let import = Import {
+            acknowledged: 1500,
+            ..Import::new(Some("imp".into()), JobDefaults::default(), 4)
+        };
         let failure = Failure::new(Exit::FAILED, "bad_line", "line 1501: no");
         let failure = import.explained(failure, Path::new("jobs.ndjson"));
         let text = failure.render(false);

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    error::ImportError, json::ObjectReader, layout::CsvLayout, parsed_job::ParsedJob,
+    error::ImportError, fence::Fence, json::ObjectReader, layout::CsvLayout, parsed_job::ParsedJob,
     sheet::CsvJobReader,
 };
 
@@ -39,16 +39,25 @@ impl JobReader {
             let beginning = String::from_utf8_lossy(beginning);
             beginning.chars().find(|letter| !matches!(letter, '\u{feff}' | '\0'..=' '))
         };
-        let name = name(file);
-        if name == FormatHint::Json || matches!(first, None | Some('{' | '[')) {
+        if matches!(first, None | Some('{' | '[')) {
             return Ok(Self::Json(ObjectReader::new(text)));
         }
-        let mut beginning = Vec::new();
-        let read = (&mut text).take(BEGINNING_BYTES).read_to_end(&mut beginning);
+        let mut bytes = Vec::new();
+        let read = (&mut text).take(BEGINNING_BYTES).read_to_end(&mut bytes);
         let length = read.map_err(|error| ImportError::of_io(1, error))?;
         let is_whole = (length as u64) < BEGINNING_BYTES;
-        let layout = CsvLayout::of(&String::from_utf8_lossy(&beginning), is_whole);
-        let text: TextReader = Box::new(Cursor::new(beginning).chain(text));
+        let beginning = String::from_utf8_lossy(&bytes).into_owned();
+        let text: TextReader = Box::new(Cursor::new(bytes).chain(text));
+        let (name, fence) = (name(file), Fence::opening(&beginning));
+        let json = |text| {
+            Self::Json(ObjectReader::new(text).after_line(fence.map_or(0, |fence| fence.line)))
+        };
+        let has_objects =
+            |fence: Fence| beginning[fence.end..].trim_start().starts_with(['{', '[']);
+        if name == FormatHint::Json || fence.is_some_and(has_objects) {
+            return Ok(json(text));
+        }
+        let layout = CsvLayout::of(&beginning, is_whole);
         match layout {
             Ok(layout) if name == FormatHint::Table || layout.is_evident() => {
                 Ok(Self::Sheet(CsvJobReader::new(text, layout)))
@@ -60,7 +69,7 @@ impl JobReader {
                 Err(ImportError::Bad { line: layout.header, reason: reason.to_owned() })
             }
             // Neither format fits, so the JSON reader reports the error.
-            Ok(_) | Err(_) => Ok(Self::Json(ObjectReader::new(text))),
+            Ok(_) | Err(_) => Ok(json(text)),
         }
     }
 
@@ -88,5 +97,64 @@ fn name(file: &Path) -> FormatHint {
         Some("json" | "ndjson" | "jsonl") => FormatHint::Json,
         Some("csv" | "tsv" | "tab") => FormatHint::Table,
         _ => FormatHint::Neither,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The line and the payload of each job, or the error.
+    fn read(name: &str, text: &str) -> Result<Vec<String>, String> {
+        let read = || -> Result<Vec<String>, ImportError> {
+            let mut jobs = JobReader::of(Box::new(Cursor::new(text.to_owned())), Path::new(name))?;
+            let mut found = Vec::new();
+            while let Some(ParsedJob { line, job, .. }) = jobs.next()? {
+                found.push(format!("{line} {}", job.payload.unwrap().get()));
+            }
+            Ok(found)
+        };
+        read().map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_code_fence_is_skipped_in_every_format() {
+        let (wide, narrow) = (r#"3 {"a":"x","b":1}"#, r#"3 {"a":"x"}"#);
+        for (name, text, job) in [
+            ("-", "```csv\na,b\nx,1\n```", wide),
+            ("j.csv", "```\r\na;b\r\nx;1\r\n```\r\n\r\n \r\n", wide),
+            ("j.tsv", "~~~ tsv\na\tb\nx\t1\n  ~~~~  \n\n", wide),
+            ("j.csv", "```csv\na\nx\n```\n", narrow),
+            ("j.csv", "```csv\na,b\nx,1\n", wide),
+            ("-", "```\nsep=;\na;b\nx;1\n```\n", r#"4 {"a":"x","b":1}"#),
+            ("-", "Jobs of May\n```\na,b\nx,1\n```\n", r#"4 {"a":"x","b":1}"#),
+            ("j.csv", "Sure, here they are:\n\n```\na\nx\n```\n", r#"5 {"a":"x"}"#),
+            ("-", "```json\n[\n{\"a\":\"x\"}\n]\n```\n", narrow),
+            ("j.jsonl", "The jobs:\r\n~~~\r\n{\"a\":\"x\"}\r\n~~~\r\n\r\n", narrow),
+        ] {
+            assert_eq!(read(name, text), Ok(vec![job.to_owned()]), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn cells_that_resemble_a_fence_stay_jobs() {
+        for (text, jobs) in [
+            ("a\n```\nx\n```\n", 3),
+            ("a,b\n```\nx,1\n```\n", 3),
+            ("```\na,b\n```,x\n\"```\"\n~~~\n``\n```\n", 4),
+            ("````\na,b\n```\n````\n", 1),
+            ("```\na,b\n\"x\n```\ny\",1\n```\n", 1),
+        ] {
+            assert_eq!(read("j.csv", text).map(|jobs| jobs.len()), Ok(jobs), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn text_after_the_closing_fence_is_an_error() {
+        let error = read("-", "```\na,b\nx,1\n```\n\ny,2\n").unwrap_err();
+        assert!(
+            error.starts_with("line 6: follows the end of the code fence in line 4"),
+            "{error}"
+        );
     }
 }

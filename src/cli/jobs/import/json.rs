@@ -6,6 +6,7 @@ use serde::de::IgnoredAny;
 
 use super::{
     error::ImportError,
+    fence::is_fence,
     parsed_job::{JOB_BYTES_MAX, ParsedJob},
 };
 use crate::wire::{AddRequest, ApiError, Code};
@@ -14,8 +15,8 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// Begins each text of a sequence (RFC 7464).
 const RECORD_SEPARATOR: u8 = 0x1e;
 
-/// Reads the JSON objects of a text, one after the other. Skips commas, line breaks and the brackets of a list
-/// between them.
+/// Reads the JSON objects of a text, one after the other. Skips commas, line breaks, the brackets of a list
+/// and code fences between them.
 pub(super) struct ObjectReader<R> {
     source: R,
     /// The text read so far; everything before `taken` is processed.
@@ -27,6 +28,8 @@ pub(super) struct ObjectReader<R> {
     in_line: u64,
     /// The line in which the surrounding list begins.
     list: Option<u64>,
+    /// The number of lines before the jobs.
+    skipped_lines: u64,
 }
 
 /// Finds the end of a value.
@@ -41,7 +44,20 @@ struct ValueScanner {
 
 impl<R: BufRead> ObjectReader<R> {
     pub(super) fn new(source: R) -> Self {
-        Self { source, text: Vec::new(), taken: 0, line: 1, in_line: 0, list: None }
+        Self {
+            source,
+            text: Vec::new(),
+            taken: 0,
+            line: 1,
+            in_line: 0,
+            list: None,
+            skipped_lines: 0,
+        }
+    }
+
+    /// Skips this many lines at the beginning.
+    pub(super) fn after_line(self, skipped_lines: u64) -> Self {
+        Self { skipped_lines, ..self }
     }
 
     /// Returns the next job; `None` at the end.
@@ -74,6 +90,7 @@ impl<R: BufRead> ObjectReader<R> {
             }
             let passed = match &self.text[self.taken..] {
                 [] => return Ok(false),
+                _ if self.line <= self.skipped_lines => 1,
                 // Joined files can have a byte order mark in the middle.
                 rest if rest.starts_with(BYTE_ORDER_MARK) => BYTE_ORDER_MARK.len(),
                 [b' ' | b'\t' | b'\r' | b'\n' | b',' | RECORD_SEPARATOR, ..] => 1,
@@ -82,6 +99,13 @@ impl<R: BufRead> ObjectReader<R> {
                     1
                 }
                 [b']', ..] if self.list.take().is_some() => 1,
+                [b'`' | b'~', ..] => {
+                    let end = self.end_of_value()?;
+                    if !is_fence(&String::from_utf8_lossy(&self.text[self.taken..end])) {
+                        return Ok(true);
+                    }
+                    end - self.taken
+                }
                 _ => return Ok(true),
             };
             self.take(passed);

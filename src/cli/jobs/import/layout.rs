@@ -8,6 +8,7 @@ use std::io::BufRead;
 use super::{
     cells::{Column, TypeCounts},
     error::ImportError,
+    fence::Fence,
     rows::{Row, RowReader},
 };
 
@@ -21,6 +22,8 @@ const ROWS_MAX: usize = 1000;
 pub(super) struct CsvLayout {
     /// The byte between cells.
     pub(super) delimiter: u8,
+    /// The code fence around the table.
+    pub(super) fence: Option<Fence>,
     /// The line of the header, from 1.
     pub(super) header: u64,
     /// The columns, in order.
@@ -32,13 +35,12 @@ pub(super) struct CsvLayout {
 impl CsvLayout {
     /// Finds the layout of a table with this beginning; `is_whole` if that is the whole table.
     pub(super) fn of(beginning: &str, is_whole: bool) -> Result<Self, ImportError> {
-        let (named, skipped) = match named_delimiter(beginning) {
-            Some(delimiter) => (Some(delimiter), 1),
-            None => (None, 0),
-        };
+        let fence = Fence::opening(beginning);
+        let named = named_delimiter(&beginning[fence.map_or(0, |fence| fence.end)..]);
+        let skipped = fence.map_or(0, |fence| fence.line) + u64::from(named.is_some());
         let (delimiter, rows) = match named {
-            Some(delimiter) => (delimiter, first_rows(beginning, delimiter, is_whole)?),
-            None => delimiter_of(beginning, is_whole)?,
+            Some(delimiter) => (delimiter, first_rows(beginning, delimiter, fence, is_whole)?),
+            None => delimiter_of(beginning, fence, is_whole)?,
         };
         let rows: Vec<Row> = rows.into_iter().filter(|row| row.line > skipped).collect();
         let (header, rows) = header_of(&rows)?;
@@ -54,7 +56,7 @@ impl CsvLayout {
         if let Some(reason) = problem {
             return Err(ImportError::Bad { line: header.line, reason });
         }
-        Ok(Self { delimiter, header: header.line, columns, has_rows: !rows.is_empty() })
+        Ok(Self { delimiter, fence, header: header.line, columns, has_rows: !rows.is_empty() })
     }
 
     /// Whether it has several columns and rows below the header, which no other text has.
@@ -64,7 +66,7 @@ impl CsvLayout {
 
     /// Reads the whole table to find the types of its columns.
     pub(super) fn scan_all(&mut self, table: impl BufRead) -> Result<(), ImportError> {
-        let mut rows = RowReader::new(table, self.delimiter);
+        let mut rows = RowReader::new(table, self.delimiter, self.fence);
         let mut columns = vec![TypeCounts::default(); self.columns.len()];
         while let Some(row) = rows.next()? {
             if row.line > self.header {
@@ -74,7 +76,7 @@ impl CsvLayout {
         }
         let columns = self.columns.iter_mut().zip(columns);
         columns.for_each(|(column, cells)| column.set_kind(&cells));
-        Ok(())
+        rows.check_end()
     }
 }
 
@@ -88,11 +90,15 @@ fn named_delimiter(beginning: &str) -> Option<u8> {
 }
 
 /// Finds the delimiter that splits the most rows into the same number of cells.
-fn delimiter_of(beginning: &str, is_whole: bool) -> Result<(u8, Vec<Row>), ImportError> {
+fn delimiter_of(
+    beginning: &str,
+    fence: Option<Fence>,
+    is_whole: bool,
+) -> Result<(u8, Vec<Row>), ImportError> {
     let mut problem = None;
     let mut found: Vec<(usize, u8, Vec<Row>)> = Vec::new();
     for delimiter in DELIMITERS {
-        match first_rows(beginning, *delimiter, is_whole) {
+        match first_rows(beginning, *delimiter, fence, is_whole) {
             Ok(rows) => found.push((alike(&rows), *delimiter, rows)),
             Err(error) => problem = problem.or(Some(error)),
         }
@@ -132,8 +138,13 @@ fn alike(rows: &[Row]) -> usize {
 }
 
 /// Returns the first rows, without the last one if it may be cut off.
-fn first_rows(beginning: &str, delimiter: u8, is_whole: bool) -> Result<Vec<Row>, ImportError> {
-    let mut rows = RowReader::new(beginning.as_bytes(), delimiter);
+fn first_rows(
+    beginning: &str,
+    delimiter: u8,
+    fence: Option<Fence>,
+    is_whole: bool,
+) -> Result<Vec<Row>, ImportError> {
+    let mut rows = RowReader::new(beginning.as_bytes(), delimiter, fence);
     let mut read = Vec::new();
     while read.len() < ROWS_MAX {
         match rows.next() {

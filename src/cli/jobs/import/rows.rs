@@ -5,7 +5,7 @@
 
 use std::{io::BufRead, mem};
 
-use super::{error::ImportError, parsed_job::JOB_BYTES_MAX};
+use super::{error::ImportError, fence::Fence, parsed_job::JOB_BYTES_MAX};
 
 /// A row that isn't empty.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -26,6 +26,11 @@ pub(super) struct RowReader<R> {
     line: u64,
     /// Whether the previous byte was a carriage return: a line feed after it doesn't end another line.
     is_after_return: bool,
+    /// The code fence around the table, and the line that has closed it.
+    fence: Option<Fence>,
+    closed_in: Option<u64>,
+    /// Whether the last row has a cell in quotes.
+    has_quotes: bool,
 }
 
 /// The position within a cell.
@@ -39,22 +44,54 @@ enum CellParseState {
 }
 
 impl<R: BufRead> RowReader<R> {
-    pub(super) fn new(source: R, delimiter: u8) -> Self {
-        Self { source, delimiter, line: 1, is_after_return: false }
+    pub(super) fn new(source: R, delimiter: u8, fence: Option<Fence>) -> Self {
+        Self {
+            source,
+            delimiter,
+            line: 1,
+            is_after_return: false,
+            fence,
+            closed_in: None,
+            has_quotes: false,
+        }
     }
 
+    /// Returns the next row; `None` at the end of the text, or of its fence.
     pub(super) fn next(&mut self) -> Result<Option<Row>, ImportError> {
-        loop {
-            let Some(row) = self.any_row()? else { return Ok(None) };
+        while let Some(row) = self.any_row()? {
+            if let Some(fence) = self.fence {
+                if row.line <= fence.line {
+                    continue;
+                }
+                if !self.has_quotes && matches!(&row.cells[..], [cell] if fence.is_closed_by(cell))
+                {
+                    self.closed_in = Some(row.line);
+                    break;
+                }
+            }
             if row.cells.iter().any(|cell| !cell.is_empty()) {
                 return Ok(Some(row));
             }
         }
+        Ok(None)
+    }
+
+    /// Fails if text follows the fence. It may be prose or further rows.
+    pub(super) fn check_end(&mut self) -> Result<(), ImportError> {
+        let Some(closed_in) = self.closed_in.take() else { return Ok(()) };
+        self.fence = None;
+        let Some(row) = self.next()? else { return Ok(()) };
+        let reason = format!(
+            "follows the end of the code fence in line {closed_in}: remove this text, or the fence. If line {closed_in} is a cell, \
+             put it in quotes"
+        );
+        Err(ImportError::Bad { line: row.line, reason })
     }
 
     fn any_row(&mut self) -> Result<Option<Row>, ImportError> {
         let mut row = Row { line: self.line, ..Row::default() };
         let (mut cell, mut at, mut quoted_since) = (Vec::new(), CellParseState::Start, 0);
+        self.has_quotes = false;
         while let Some(byte) = self.byte()? {
             if mem::take(&mut self.is_after_return) && byte == b'\n' && row.bytes == 0 {
                 continue;
@@ -89,6 +126,7 @@ impl<R: BufRead> RowReader<R> {
                 (CellParseState::Start | CellParseState::Quote, b' ' | b'\t') => {}
                 (CellParseState::Start, b'"') => {
                     (at, quoted_since) = (CellParseState::Quoted, self.line);
+                    self.has_quotes = true;
                 }
                 (CellParseState::Quote, _) => {
                     let reason = "a quote in the middle of a cell: write it twice, `\"\"`, and put the \
@@ -128,7 +166,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Vec<(u64, Vec<String>)>, String> {
-        let mut rows = RowReader::new(text.as_bytes(), b',');
+        let mut rows = RowReader::new(text.as_bytes(), b',', None);
         let mut read = Vec::new();
         while let Some(row) = rows.next().map_err(|error| error.to_string())? {
             read.push((row.line, row.cells));

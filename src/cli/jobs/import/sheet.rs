@@ -23,7 +23,7 @@ pub(super) struct CsvJobReader<R> {
 impl<R: BufRead> CsvJobReader<R> {
     pub(super) fn new(source: R, layout: CsvLayout) -> Self {
         Self {
-            rows: RowReader::new(source, layout.delimiter),
+            rows: RowReader::new(source, layout.delimiter, layout.fence),
             layout,
             total: TotalDetector::default(),
         }
@@ -41,7 +41,7 @@ impl<R: BufRead> CsvJobReader<R> {
     /// Returns the next job; `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<ParsedJob>, ImportError> {
         loop {
-            let Some(row) = self.rows.next()? else { return Ok(None) };
+            let Some(row) = self.rows.next()? else { return self.rows.check_end().map(|()| None) };
             if row.line > self.layout.header {
                 let job = self.job(&row);
                 let job = job.map_err(|reason| ImportError::Bad { line: row.line, reason })?;
