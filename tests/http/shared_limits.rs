@@ -1,7 +1,15 @@
 //! One caller can't use up a limit that all callers share.
 
-use std::time::Duration;
+use std::{
+    convert::Infallible,
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
 
+use bytes::Bytes;
+use hyper::{body::Frame, client::conn::http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use quorate::{http::Limits, node};
 use serde_json::json;
 use tokio::{
@@ -72,6 +80,82 @@ async fn unfinished_bodies_make_way_for_smaller_ones_of_any_caller() {
             let job = json!({"payload": "x".repeat(bytes)}).to_string();
             assert_eq!(call(&site, token, "POST /work/add", &job).await, 201);
         }
+    }
+}
+
+/// A body that has one frame per byte, and ends only if it `is_complete`.
+struct SplitBody {
+    rest: Bytes,
+    is_complete: bool,
+}
+
+impl hyper::body::Body for SplitBody {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        match (self.rest.is_empty(), self.is_complete) {
+            (false, _) => Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(1))))),
+            (true, true) => Poll::Ready(None),
+            (true, false) => Poll::Pending,
+        }
+    }
+}
+
+async fn connect_http2(site: &TestNode) -> http2::SendRequest<SplitBody> {
+    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(site.connect().await));
+    let (sender, connection) = handshake.await.unwrap();
+    tokio::spawn(connection);
+    sender
+}
+
+/// Adds a job over HTTP/2, and returns the status.
+async fn add_over(
+    sender: &mut http2::SendRequest<SplitBody>,
+    token: &str,
+    is_complete: bool,
+) -> u16 {
+    let request = hyper::Request::post("http://localhost/work/add").header("Authorization", token);
+    let request = request.body(SplitBody { rest: Bytes::from_static(b"{}"), is_complete }).unwrap();
+    timeout(TIMEOUT, sender.send_request(request)).await.unwrap().unwrap().status().as_u16()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_memory_for_bodies_a_small_http2_body_passes_unless_it_stalls() {
+    let limits =
+        Limits { bodies_bytes_max: 0, body_idle_timeout: 10 * TIMEOUT, ..Limits::default() };
+    let site = TestNode::with(limits).await;
+    let mut sender = connect_http2(&site).await;
+    assert_eq!(add_over(&mut sender, "Basic none", false).await, 408);
+    assert_eq!(add_over(&mut sender, "Basic none", true).await, 201);
+}
+
+// Situation: a proxy sends the requests of two tokens over one connection, and one token has all connections that it may have. Claim:
+// the requests of both are served, because they need no further connection.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_http2_connection_serves_a_token_at_its_connection_limit() {
+    let site = TestNode::with(Limits { connections_max: 48, ..Limits::default() }).await;
+    let [greedy, other] = two_tokens(&site).await;
+    let mut proxy = connect_http2(&site).await;
+    assert_eq!(add_over(&mut proxy, &other, true).await, 201);
+    let mut open = Vec::new();
+    loop {
+        let mut stream = send(&site, &greedy, "GET /queues", "", 0).await;
+        if read_reply(&mut stream).await.unwrap().status != 200 {
+            break;
+        }
+        open.push(stream);
+    }
+    for token in [&greedy, &other] {
+        assert_eq!(
+            add_over(&mut proxy, token, true).await,
+            201,
+            "beside {} connections",
+            open.len()
+        );
     }
 }
 

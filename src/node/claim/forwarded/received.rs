@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use raft::{Peer, PeerId};
 use tokio::{
     sync::{Notify, oneshot},
@@ -181,7 +182,7 @@ impl ReceivedClaims {
         let request = settle.encode();
         let give_up_at = Instant::now() + REACH_TIMEOUT;
         while Instant::now() < give_up_at {
-            match self.peers.ask(peer, request.clone(), CALL_TIMEOUT).await {
+            match self.send_outcome(peer, request.clone()).await {
                 Ok(Response::Settled { is_wanted: false } | Response::Declined) => return false,
                 Ok(_) => return true,
                 Err(NoResponse::Lost | NoResponse::Unreadable(_)) => {
@@ -196,12 +197,22 @@ impl ReceivedClaims {
         self.register.give_up(peer.id);
         false
     }
+
+    async fn send_outcome(&self, peer: &Peer, request: Bytes) -> Result<Response, NoResponse> {
+        #[cfg(test)]
+        if self.register.loses_next_outcome.swap(false, Ordering::Relaxed) {
+            return Err(NoResponse::Lost);
+        }
+        self.peers.ask(peer, request, CALL_TIMEOUT).await
+    }
 }
 
 /// The claims that are here, by the peer that sent them.
 #[derive(Debug, Default)]
 struct ClaimRegistry {
     known: Mutex<RegistryState>,
+    #[cfg(test)]
+    loses_next_outcome: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -336,6 +347,11 @@ impl SendingNode {
 
 #[cfg(test)]
 impl ReceivedClaims {
+    /// Loses the next `Settle` on its way, as a connection does that breaks.
+    pub(crate) fn lose_next_outcome(&self) {
+        self.register.loses_next_outcome.store(true, Ordering::Relaxed);
+    }
+
     /// Cancels all claims of a peer.
     pub(crate) fn cancel_all_of(&self, peer: PeerId) {
         let known = self.register.lock();

@@ -123,6 +123,24 @@ async fn a_returning_follower_resends_the_claims_that_were_given_up() {
     cluster.end().await;
 }
 
+// Situation: the leader grants a job to a follower's claim, and its `Settle` is lost. Claim: the worker gets that job long before its
+// wait or the lease ends.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_asks_again_for_an_outcome_that_was_lost() {
+    let cluster = Cluster::steady(3).await;
+    let leader = cluster.node(cluster.leader().await);
+    let follower = cluster.node(cluster.followers().await[0]).clone();
+    let polling =
+        tokio::spawn(async move { follower.claim(claim("w", "r"), TIMEOUT * 10, HOLD).await });
+    wait_for_claims(&cluster, 1).await;
+    leader.node().claims.received().lose_next_outcome();
+    submit(leader, add("a")).await;
+    let granted = timeout(TIMEOUT, polling).await.expect("soon").unwrap().unwrap();
+    assert_eq!(grant_of(&granted).unwrap().job, id("a"));
+    assert_eq!(job(leader, "a").await.unwrap().attempts.len(), 1);
+    cluster.end().await;
+}
+
 // Situation: a command worker's claim waits at a follower, which sends it to the leader, and again to the next leader.
 // Claim: only the follower counts it as a request of the command worker, because a repeated claim is no sign that the
 // command worker lives.
