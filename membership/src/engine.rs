@@ -78,6 +78,8 @@ pub(crate) struct Engine {
     /// The members that this member's own probes suspect, and when to warn them next, µs.
     suspects: Vec<Identity>,
     warning_due_us: u64,
+    /// The members that any member suspects, as last reported.
+    doubted: Vec<Identity>,
     /// The number of times that this member has published, and the metadata it published last.
     published: Option<(u64, Bytes)>,
     repeat_due_us: u64,
@@ -128,6 +130,7 @@ impl Engine {
             probe: None,
             suspects: Vec::new(),
             warning_due_us: u64::MAX,
+            doubted: Vec::new(),
             published: None,
             repeat_due_us: u64::MAX,
             renewal: (0, 0),
@@ -442,11 +445,22 @@ impl Engine {
             }
         }
         self.on_records();
+        self.report_doubts();
         self.seeds.on_company(self.is_alone(), now.us);
         self.fit_timers();
         for datagram in std::mem::take(&mut self.effects.datagrams) {
             self.send(datagram, now);
         }
+    }
+
+    /// Reports each new suspicion, including those of other members, for which foca has no notification.
+    fn report_doubts(&mut self) {
+        let suspected = self.foca.iter_members().filter(|member| member.state() == State::Suspect);
+        let doubted: Vec<Identity> = suspected.map(|member| member.id().clone()).collect();
+        for identity in doubted.iter().filter(|identity| !self.doubted.contains(identity)) {
+            write(&self.roster).on_doubted(identity);
+        }
+        self.doubted = doubted;
     }
 
     /// Seals and queues a datagram of foca's, except false death notices. foca 2.0.0 sends a death notice at the end of

@@ -59,6 +59,9 @@ pub enum Event {
     Up(Member),
     /// A member didn't answer this member's own probe.
     Suspect(Member),
+    /// A member didn't answer the probe of some member, possibly this one. Its state doesn't change. It will soon be
+    /// declared down, unless it refutes the suspicion.
+    Doubted(Member),
     /// A member that this one suspected has proved that it is alive.
     Refuted(Member),
     /// A member is down: another member declared it down, or it left.
@@ -76,6 +79,7 @@ impl Event {
         match self {
             Self::Up(member)
             | Self::Suspect(member)
+            | Self::Doubted(member)
             | Self::Refuted(member)
             | Self::Down(member)
             | Self::Rejoined(member)

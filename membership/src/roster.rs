@@ -71,6 +71,13 @@ impl Roster {
         true
     }
 
+    /// Reports that some member suspects this incarnation.
+    pub(crate) fn on_doubted(&mut self, identity: &Identity) {
+        let Some(member) = self.living(identity) else { return };
+        let event = Event::Doubted(member.clone());
+        self.events.push(event);
+    }
+
     /// Marks this incarnation as alive again if it was suspected.
     pub(crate) fn on_refuted(&mut self, identity: &Identity, wall_ms: u64) {
         let Some(member) = self.living(identity) else { return };

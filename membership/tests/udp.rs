@@ -156,7 +156,8 @@ async fn who_has_another_key_is_not_heard_and_garbage_changes_nothing() {
     assert_eq!(n1.members().len(), 2, "{:?}", n1.members());
     assert_eq!(stranger.members().len(), 1);
     while let Ok(event) = events.try_recv() {
-        let is_harmless = matches!(event, Event::Suspect(_) | Event::Refuted(_));
+        let is_harmless =
+            matches!(event, Event::Suspect(_) | Event::Doubted(_) | Event::Refuted(_));
         assert!(is_harmless, "a busy machine may be slow, and no more: {event:?}");
     }
 }

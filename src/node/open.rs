@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, atomic::Ordering},
+    sync::{Arc, Mutex, OnceLock, atomic::Ordering},
 };
 
 use raft::{BootstrapMode, Replica};
@@ -133,6 +133,7 @@ impl Node {
             suspect_workers: Arc::new(SuspectWorkers::new(&shared, claims.workers())),
             voter_changes: VoterChanger::new(&shared, &routing, &hand_over),
             founders,
+            process: OnceLock::new(),
             open_callers: Arc::new(InsecureCallers::new(options.has_cluster_key, is_founding)),
             started_ms: shared.clock.monotonic_ms(),
             rng: Mutex::new(rng),
@@ -185,6 +186,8 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
         let members =
             events::follow(members, events::of_member, Arc::clone(events), shared.clone());
         life.spawn_until_stopped(members);
+        let (suspects, sessions) = (Arc::clone(&node.suspect_workers), Arc::clone(&node.sessions));
+        life.spawn_until_stopped(suspects.check_suspected(gossip.clone(), sessions));
     }
     life.spawn_until_stopped(Arc::clone(&node.queues).run());
     health.start(shared);

@@ -11,7 +11,7 @@ use super::{
     parts::Node,
     peers::{
         AttemptError, CommandBatch, ForwardedClaimWithCapacity, QuorumContact, Request,
-        RequestHandler, Response,
+        RequestHandler, Response, ServerFitness,
     },
 };
 use crate::queue::Outcome;
@@ -50,7 +50,7 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
         }
         Request::Cause { term } => Response::Cause(node.leader_changes.cause_of(term)),
         Request::WorkerDown { worker, session } => {
-            Response::WorkerDown(node.sessions.verdict_on(&worker, session))
+            Response::WorkerDown(node.suspect_workers.vote_on(&node.sessions, &worker, session))
         }
         Request::ChangeVoters { change, wait_ms } => {
             let wait = Duration::from_millis(wait_ms).min(remaining);
@@ -88,6 +88,7 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
         Request::JobLogs(request) => {
             node.logs.on_request(request).await.map_or(Response::Declined, Response::JobLogs)
         }
+        Request::Fitness => Response::Fitness(ServerFitness::of(node)),
         Request::Contact => Response::Contact(QuorumContact::of(node)),
         Request::WallClock => Response::WallClock { wall_ms: node.shared.clock.wall_ms() },
     }

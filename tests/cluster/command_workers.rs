@@ -2,16 +2,19 @@
 
 use std::{
     fs,
+    net::UdpSocket,
     path::PathBuf,
     process::{Child, Command, Stdio},
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
     time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
-use test_support::free_port;
+use test_support::{free_address, free_port};
 
-use crate::support::{Caller, Cluster, PATIENT_GOSSIP, Timers};
+use crate::support::{Caller, Cluster, PATIENT_GOSSIP, SetOnFailure, Timers};
 
 /// Longer than any test, so no job is handed on because its lease ended.
 const LEASE_MS: u64 = 3_600_000;
@@ -142,6 +145,44 @@ fn a_killed_workers_job_goes_to_the_next_worker_without_waiting_for_its_lease() 
         .collect();
     assert_eq!(ends, ["worker_down", "completed"], "{job}");
     assert_eq!(job["result"], "next");
+}
+
+// Situation: the datagrams for a worker pass through a relay, which stops while the worker runs a job.
+#[test]
+fn a_worker_keeps_its_job_when_udp_is_blocked() {
+    let cluster = Cluster::steady();
+    add(&cluster, "a");
+    let (own, advertised) = (free_address(), free_address());
+    let relay = UdpSocket::bind(advertised).expect("its port is free");
+    relay.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout");
+    let go = cluster.directory.path().join("go");
+    let script = format!("until [ -e {} ]; do sleep 0.05; done; echo 7", go.display());
+    let (port, advertised) = (own.port().to_string(), advertised.to_string());
+    let flags = ["--gossip-port", &port, "--gossip-advertise", &advertised];
+    let _worker = WorkerProcess::with(&cluster, "w", &flags, &script);
+    let is_blocked = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _end = SetOnFailure(&is_blocked);
+        scope.spawn(|| {
+            let mut datagram = [0; 2_048];
+            while !is_blocked.load(Ordering::Relaxed) {
+                if let Ok(length) = relay.recv(&mut datagram) {
+                    let _ = relay.send_to(&datagram[..length], own);
+                }
+            }
+        });
+        until(&cluster, "a", "running");
+        is_seen(&cluster, "w", "alive");
+        is_blocked.store(true, Ordering::Relaxed);
+    });
+    is_seen(&cluster, "w", "down");
+    // Several times as long as the servers need to check a worker.
+    let claim = json!({"node_id": "next", "wait_ms": 2_000});
+    let next = Caller::to(&cluster.addresses()).insist("POST", "/work/claim", Some(&claim)).1;
+    assert_eq!(next["work"], Value::Null, "{next}");
+    fs::write(go, "").expect("a mark");
+    let job = until(&cluster, "a", "completed");
+    assert_eq!(job["attempts"][0]["end"], "completed", "{job}");
 }
 
 // Situation: a worker is suspended until it is declared dead, and then continues. Claim: its job went to another worker

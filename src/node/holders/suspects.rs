@@ -11,7 +11,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    mem,
+    mem, slice,
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering},
@@ -24,6 +24,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
+use super::session_votes::SessionCheck;
 use crate::{
     node::{
         claim::WaitingWorkers,
@@ -44,6 +45,10 @@ use crate::{
 const GATHER: Duration = Duration::from_millis(50);
 /// How long to listen for a worker.
 const SILENCE: Duration = Duration::from_millis(450);
+/// The same for a command worker, which calls again 100 ms after a response.
+const SILENCE_OF_COMMAND_WORKER: Duration = Duration::from_millis(350);
+/// The least time that a worker gets for its next call, if a node was late with its response.
+const NEXT_CALL_WITHIN: Duration = Duration::from_millis(200);
 /// How long to listen for workers that were cut off: until all workers that were cut off with them are known.
 const SILENCE_OF_MANY: Duration = Duration::from_secs(4);
 /// A node that wakes up this much too late was stalled itself.
@@ -77,17 +82,29 @@ pub(in crate::node) enum SuspicionReason {
     Gossip,
 }
 
+/// A worker that this node listens for.
+#[derive(Debug, Clone, Copy)]
+struct AwaitedWorker {
+    /// When this node was last asked to listen.
+    since: Instant,
+    /// Whether the worker has made contact since then.
+    is_heard: bool,
+    /// When this node last responded to a waiting heartbeat of the worker.
+    responded_at: Option<Instant>,
+}
+
 /// The workers that may be gone, and those that this node listens for.
 #[derive(Debug)]
 pub(in crate::node) struct SuspectWorkers {
-    shared: Shared,
+    pub(super) shared: Shared,
     claims: Arc<WaitingWorkers>,
     suspects: Mutex<BTreeMap<WorkerId, SuspicionReason>>,
     is_suspicious: Notify,
-    /// For each worker, whether it has made contact, and since when this node listens for it.
-    awaited: Mutex<BTreeMap<WorkerId, (bool, Instant)>>,
+    /// The workers that this node listens for.
+    awaited: Mutex<BTreeMap<WorkerId, AwaitedWorker>>,
     /// The number of these workers. Readable without the lock, because every request checks it.
     count: AtomicUsize,
+    session_checks: Mutex<BTreeMap<(WorkerId, u64), SessionCheck>>,
 }
 
 impl SuspectWorkers {
@@ -99,6 +116,7 @@ impl SuspectWorkers {
             is_suspicious: Notify::new(),
             awaited: Mutex::default(),
             count: AtomicUsize::new(0),
+            session_checks: Mutex::default(),
         }
     }
 
@@ -111,15 +129,12 @@ impl SuspectWorkers {
         }
     }
 
-    /// Suspects the workers of this name, because gossip sees it down. Command workers' sessions are judged elsewhere.
+    /// Suspects the workers of this name, because gossip sees it down. The voters decide on command workers' sessions.
     pub(in crate::node) fn on_down(&self, name: &str) {
         let Ok(name) = WorkerId::parse(name) else { return };
         let without_session: Vec<WorkerId> = self.shared.replica.look(|machine| {
             let state = machine.state();
-            let has_no_session = |worker: &&WorkerId| {
-                let holding = state.for_worker(worker, 1).jobs.first().and_then(holding_of);
-                holding.is_some_and(|holding| state.session_under(&holding).is_none())
-            };
+            let has_no_session = |worker: &&WorkerId| has_session(state, worker) == Some(false);
             state.holders_named(&name).filter(has_no_session).cloned().collect()
         });
         for worker in &without_session {
@@ -127,12 +142,26 @@ impl SuspectWorkers {
         }
     }
 
+    /// Whether this worker holds jobs, and has claimed them in a session.
+    pub(super) fn holds_jobs_in_session(&self, worker: &WorkerId) -> bool {
+        self.shared.replica.look(|machine| has_session(machine.state(), worker) == Some(true))
+    }
+
     /// Notes a request of this worker.
     pub(in crate::node) fn note(&self, worker: &WorkerId) {
         if self.count.load(Ordering::Relaxed) > 0
-            && let Some((is_heard, _)) = self.awaited().get_mut(worker)
+            && let Some(awaited) = self.awaited().get_mut(worker)
         {
-            *is_heard = true;
+            awaited.is_heard = true;
+        }
+    }
+
+    /// Notes that a waiting heartbeat of this worker gets its response.
+    pub(super) fn note_response(&self, worker: &WorkerId) {
+        if self.count.load(Ordering::Relaxed) > 0
+            && let Some(awaited) = self.awaited().get_mut(worker)
+        {
+            awaited.responded_at = Some(Instant::now());
         }
     }
 
@@ -143,7 +172,7 @@ impl SuspectWorkers {
         }
         if self.shared.replica.look(|machine| machine.whole().is_none()) {
             // Nobody knows who holds the tokens, so no worker may be called missing.
-            self.awaited().values_mut().for_each(|(is_heard, _)| *is_heard = true);
+            self.awaited().values_mut().for_each(|awaited| awaited.is_heard = true);
             return;
         }
         let holders: BTreeSet<WorkerId> = self.shared.replica.look(|machine| {
@@ -165,7 +194,11 @@ impl SuspectWorkers {
         let now = Instant::now();
         let mut awaited = self.awaited();
         for worker in workers.iter().take(SUSPECTS_MAX) {
-            awaited.insert(worker.clone(), (false, now));
+            let responded_at = awaited.get(worker).and_then(|earlier| earlier.responded_at);
+            awaited.insert(
+                worker.clone(),
+                AwaitedWorker { since: now, is_heard: false, responded_at },
+            );
             self.shared.observers.losses().respond(worker);
         }
         self.count.store(awaited.len(), Ordering::Relaxed);
@@ -174,25 +207,29 @@ impl SuspectWorkers {
         self.shared.lifecycle.spawn_until_stopped(async move {
             sleep(TOGETHER).await;
             let mut awaited = this.awaited();
-            awaited.retain(|_, (_, since)| *since > now);
+            awaited.retain(|_, it| it.since > now);
             this.count.store(awaited.len(), Ordering::Relaxed);
         });
     }
 
     /// The signs of life from these workers since this node listens for them.
     pub(in crate::node) fn liveness_of(&self, workers: &[WorkerId]) -> WorkerLivenessReport {
-        let awaited = self.awaited();
+        let (awaited, calls) = (self.awaited(), self.shared.observers.losses());
+        // A worker can't call again before it has its response, which a slow commit delays. And if two nodes check one
+        // worker, the later check erases the sign of life that the earlier check has got.
+        let had_no_time = |worker: &WorkerId, it: &AwaitedWorker| {
+            calls.has_call_of(worker)
+                || it.responded_at.is_some_and(|at| at.elapsed() < NEXT_CALL_WITHIN)
+        };
         let heard = workers.iter().map(|worker| match awaited.get(worker) {
-            None | Some((true, _)) => WorkerLiveness::Something,
+            None => WorkerLiveness::Something,
+            Some(it) if it.is_heard || had_no_time(worker, it) => WorkerLiveness::Something,
             Some(_) if self.claims.seen_at(worker, WallMs(u64::MAX)) == WallMs(u64::MAX) => {
                 WorkerLiveness::Waits
             }
             Some(_) => WorkerLiveness::Nothing,
         });
-        WorkerLivenessReport {
-            heard: heard.collect(),
-            present: self.shared.observers.losses().count_workers(),
-        }
+        WorkerLivenessReport { heard: heard.collect(), present: calls.count_workers() }
     }
 
     /// Finds out which suspects are gone, and hands their jobs on.
@@ -241,7 +278,7 @@ impl SuspectWorkers {
                     }
                 }
             }
-            let missed = self.awaited().values().filter(|(is_heard, _)| !is_heard).count();
+            let missed = self.awaited().values().filter(|it| !it.is_heard).count();
             if is_storm(missed, liveness.present) {
                 tracing::warn!(
                     missed,
@@ -263,12 +300,7 @@ impl SuspectWorkers {
         workers: &[WorkerId],
         silence: Duration,
     ) -> Option<(WorkerLivenessReport, Rev)> {
-        let (began, peers) = (Instant::now(), &self.shared.peers);
-        self.listen_for(workers);
-        let request = Request::ListenFor { workers: workers.to_vec() }.encode();
-        let told = peers.ask_each(peers.all(), &request, ASK_TIMEOUT);
-        wait_out(began, silence).await;
-        drop(told);
+        wait_out(self.listen_everywhere(workers), silence).await;
         let rev = self.shared.replica.look(|machine| machine.state().rev());
         let mut liveness = self.liveness_of_all(workers).await;
         if liveness.is_none() {
@@ -276,6 +308,39 @@ impl SuspectWorkers {
             liveness = self.liveness_of_all(workers).await;
         }
         Some((liveness?, rev))
+    }
+
+    /// Lets every node listen for a command worker, and waits until it must have called. Returns since when they listen.
+    ///
+    /// If some node has recently asked them to listen, that request counts. So the checks of all voters end together,
+    /// and none erases a sign of life before the others have read it.
+    pub(super) async fn listen_for_command_worker(self: &Arc<Self>, worker: &WorkerId) -> Instant {
+        let earlier = self.awaited().get(worker).map(|it| it.since);
+        let since = earlier
+            .filter(|since| since.elapsed() < SILENCE_OF_COMMAND_WORKER * 2)
+            .unwrap_or_else(|| self.listen_everywhere(slice::from_ref(worker)));
+        wait_out(Instant::now(), SILENCE_OF_COMMAND_WORKER.saturating_sub(since.elapsed())).await;
+        since
+    }
+
+    /// Whether any node has heard from a worker that they listen for; `None` if no majority responded.
+    pub(super) async fn is_heard(&self, worker: &WorkerId) -> Option<bool> {
+        let liveness = self.liveness_of_all(slice::from_ref(worker)).await?;
+        let is_heard = liveness.heard.contains(&WorkerLiveness::Something);
+        if is_heard {
+            // Otherwise the worker would count towards a storm here.
+            self.note(worker);
+        }
+        Some(is_heard)
+    }
+
+    /// Asks every node to listen for these workers. Returns the current time.
+    fn listen_everywhere(self: &Arc<Self>, workers: &[WorkerId]) -> Instant {
+        let (began, peers) = (Instant::now(), &self.shared.peers);
+        self.listen_for(workers);
+        let request = Request::ListenFor { workers: workers.to_vec() }.encode();
+        peers.ask_each(peers.all(), &request, ASK_TIMEOUT).detach_all();
+        began
     }
 
     /// The reports of all nodes about these workers; `None` if no majority responded.
@@ -323,8 +388,12 @@ impl SuspectWorkers {
         self.suspects.lock().expect("nothing panics while the suspects are locked")
     }
 
-    fn awaited(&self) -> MutexGuard<'_, BTreeMap<WorkerId, (bool, Instant)>> {
+    fn awaited(&self) -> MutexGuard<'_, BTreeMap<WorkerId, AwaitedWorker>> {
         self.awaited.lock().expect("nothing panics while the awaited are locked")
+    }
+
+    pub(super) fn session_checks(&self) -> MutexGuard<'_, BTreeMap<(WorkerId, u64), SessionCheck>> {
+        self.session_checks.lock().expect("nothing panics while the checks are locked")
     }
 }
 
@@ -371,6 +440,12 @@ fn ends_of(state: &State, held: &[JobView], until: Rev) -> Vec<Command> {
     let down = |(worker, session)| Command::WorkerDown(WorkerDown { worker, session });
     commands.extend(sessions.into_iter().map(down));
     commands
+}
+
+/// Whether a worker has claimed its first job in a session; `None` if it holds no job.
+fn has_session(state: &State, worker: &WorkerId) -> Option<bool> {
+    let holding = state.for_worker(worker, 1).jobs.first().and_then(holding_of)?;
+    Some(state.session_under(&holding).is_some())
 }
 
 fn holding_of(job: &JobView) -> Option<LeaseRef> {

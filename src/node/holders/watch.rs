@@ -75,7 +75,9 @@ impl LeaseWatch {
 
     /// Ends the watch, because the worker gets its response.
     pub fn end(mut self) {
-        self.missed = None;
+        if let Some(missed) = self.missed.take() {
+            missed.note_response(self.slot.worker());
+        }
     }
 
     /// The news so far.

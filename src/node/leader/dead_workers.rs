@@ -4,11 +4,12 @@
 //!   gossip: w is down ─▶ does its session hold jobs? ─▶ many down at once? ── yes ─▶ leases decide
 //!                                                            │ no
 //!                        every voter: is it down for you, ◀──┘
-//!                        and has it asked nothing since? ── a majority, and no objection ─▶ the log
+//!                        and silent over TCP? ── a majority, and no objection ─▶ the log
 //! ```
 //!
-//! Gossip is only advice. A command like any other ends the leases, and only those of that session.
-//! After a false alarm the job runs a second time, but its token keeps it from being completed twice.
+//! Gossip is only advice: a voter objects unless it has found the worker silent (`holders/session_votes.rs`). A command like
+//! any other ends the leases, and only those of that session. After a false alarm the job runs a second time, but its token
+//! keeps it from being completed twice.
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,7 +37,7 @@ const TOGETHER_MS: u64 = 5_000;
 /// How long a voter may take to give its verdict on a command worker.
 const ASK_TIMEOUT: Duration = Duration::from_millis(250);
 /// The pause before the next check: while the end of a session isn't agreed on, and otherwise.
-const AGAIN: Duration = Duration::from_millis(50);
+const AGAIN: Duration = Duration::from_millis(25);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the command may take. The next check proposes it again.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -84,8 +85,8 @@ impl DeadWorkerReaper {
         }
     }
 
-    /// Checks every command worker that is down and holds jobs. Returns `false` if the end of any session isn't
-    /// agreed on.
+    /// Checks every command worker that is down and holds jobs. Returns `false` if any session is still
+    /// undecided.
     async fn decide(self: &Arc<Self>) -> bool {
         let workers = self.gossip.workers();
         let fallen = fallen(&workers);
@@ -106,7 +107,8 @@ impl DeadWorkerReaper {
             let this = Arc::clone(self);
             deciding.spawn(async move {
                 if !this.is_agreed_down(&worker, session).await {
-                    return false;
+                    return this.sessions.verdict_on(&worker, session)
+                        == Some(SessionDownVote::Asked);
                 }
                 tracing::info!(%worker, session, "a worker is down: its jobs go to other workers");
                 let down =
@@ -118,25 +120,33 @@ impl DeadWorkerReaper {
         deciding.join_all().await.into_iter().all(|is_decided| is_decided)
     }
 
-    /// Whether a majority of voters sees the session as down, and no voter has heard from it since.
+    /// Whether a majority of voters sees the session as down and silent, before any voter objects.
     async fn is_agreed_down(&self, worker: &WorkerId, session: u64) -> bool {
         let voters = self.replica.status().borrow().voters.len();
         let request = Request::WorkerDown { worker: worker.clone(), session }.encode();
         let mut asked = self.peers.ask_each(self.peers.voters(), &request, ASK_TIMEOUT);
-        let mut verdicts = vec![self.sessions.verdict_on(worker, session)];
-        while let Some(Ok((_, response))) = asked.join_next().await {
-            if let Ok(Response::WorkerDown(verdict)) = response {
-                verdicts.push(verdict);
+        let mut votes = vec![self.missed.vote_on(&self.sessions, worker, session)];
+        // A voter that has died together with the worker must not delay the result.
+        while result_of(&votes, voters).is_none()
+            && let Some(Ok((_, response))) = asked.join_next().await
+        {
+            if let Ok(Response::WorkerDown(vote)) = response {
+                votes.push(vote);
             }
         }
-        is_agreed(&verdicts, voters)
+        // The request also makes a voter check the worker, and remember that it lives.
+        asked.detach_all();
+        result_of(&votes, voters) == Some(true)
     }
 }
 
-/// Whether these verdicts end a session in a cluster with this many voters.
-fn is_agreed(verdicts: &[SessionDownVote], voters: usize) -> bool {
-    let count = |wanted| verdicts.iter().filter(|verdict| **verdict == wanted).count();
-    count(SessionDownVote::Asked) == 0 && count(SessionDownVote::Down) > voters / 2
+/// Whether these votes end a session in a cluster with this many voters; `None` while more votes are needed.
+fn result_of(votes: &[SessionDownVote], voters: usize) -> Option<bool> {
+    if votes.contains(&SessionDownVote::Asked) {
+        return Some(false);
+    }
+    let down = votes.iter().filter(|vote| **vote == SessionDownVote::Down).count();
+    (down > voters / 2).then_some(true)
 }
 
 /// The command workers that are down and didn't fail in a storm. In a storm, more than a quarter of the command workers,
@@ -171,13 +181,13 @@ mod tests {
     #[test]
     fn a_majority_must_see_a_worker_down_and_nobody_object() {
         use SessionDownVote::{Asked, Down, NotDown};
-        assert!(is_agreed(&[Down], 1));
-        assert!(is_agreed(&[Down, Down], 3), "the third did not answer");
-        assert!(is_agreed(&[Down, Down, NotDown], 3));
-        assert!(!is_agreed(&[Down], 3));
-        assert!(!is_agreed(&[Down, NotDown, NotDown], 3));
-        assert!(!is_agreed(&[Down, Down, Asked], 3));
-        assert!(!is_agreed(&[Down, Down], 4), "half is no majority");
+        assert_eq!(result_of(&[Down], 1), Some(true));
+        assert_eq!(result_of(&[Down, Down], 3), Some(true), "the third did not answer");
+        assert_eq!(result_of(&[Down, NotDown, Down], 3), Some(true));
+        assert_eq!(result_of(&[Down], 3), None);
+        assert_eq!(result_of(&[Down, NotDown, NotDown], 3), None);
+        assert_eq!(result_of(&[Down, Down, Asked], 3), Some(false));
+        assert_eq!(result_of(&[Down, Down], 4), None, "half is no majority");
     }
 
     #[test]

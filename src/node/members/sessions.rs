@@ -4,11 +4,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use raft::Replica;
 
-use super::{Gossip, MemberState, WorkerMember};
+use super::{Gossip, MemberState};
 use crate::{
     node::{basics::Clock, peers::SessionDownVote, state::Machine},
     queue::{Claim, Command, LeaseRef, State, WorkerId},
@@ -61,23 +62,23 @@ impl WorkerSessions {
         }
     }
 
-    /// This node's view of a worker's session.
-    pub(crate) fn verdict_on(&self, worker: &WorkerId, session: u64) -> SessionDownVote {
-        let Some(gossip) = &self.gossip else { return SessionDownVote::NotDown };
-        let found = gossip
-            .workers()
-            .into_iter()
-            .find(|member| member.name == worker.as_str() && member.session == session);
-        match found {
-            Some(WorkerMember { state: MemberState::Down, since_wall_ms, .. }) => {
-                if self.last_requests.has_asked_since(worker, session, since_wall_ms) {
-                    SessionDownVote::Asked
-                } else {
-                    SessionDownVote::Down
-                }
-            }
-            Some(_) | None => SessionDownVote::NotDown,
-        }
+    /// Notes that this session has called some node within the last `within`.
+    pub(crate) fn note_heard(&self, worker: &WorkerId, session: u64, within: Duration) {
+        let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
+        self.last_requests.note(worker, session, self.clock.wall_ms().saturating_sub(within_ms));
+    }
+
+    /// This node's view of a worker's session; `None` if its gossip doesn't know the session.
+    pub(crate) fn verdict_on(&self, worker: &WorkerId, session: u64) -> Option<SessionDownVote> {
+        let mut members = self.gossip.as_ref()?.workers().into_iter();
+        let member = members.find(|it| it.name == worker.as_str() && it.session == session)?;
+        Some(if member.state != MemberState::Down {
+            SessionDownVote::NotDown
+        } else if self.last_requests.has_asked_since(worker, session, member.since_wall_ms) {
+            SessionDownVote::Asked
+        } else {
+            SessionDownVote::Down
+        })
     }
 }
 
@@ -129,10 +130,9 @@ fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
     one.into_iter().chain(beats.iter().map(|beat| &beat.holding))
 }
 
-/// The time at which each worker's session last requested something from this node, by this node's wall
-/// clock. Requests that another node forwards don't count: that node has noted them itself, and may
-/// repeat them to a new leader long after the worker has died. Every voter is asked before a session
-/// ends.
+/// The time at which each worker's session last requested something from this node, or responded to a check, by this
+/// node's wall clock. Requests that another node forwards don't count: that node has noted them itself, and may
+/// repeat them to a new leader long after the worker has died.
 #[derive(Debug, Default)]
 struct SessionLastSeenTimes(Mutex<BTreeMap<WorkerId, (u64, u64)>>);
 
@@ -141,7 +141,7 @@ impl SessionLastSeenTimes {
     fn note(&self, worker: &WorkerId, session: u64, now_ms: u64) {
         let mut requests = self.0.lock().expect("nothing panics while the requests are locked");
         if let Some(last) = requests.get_mut(worker) {
-            *last = (session, now_ms);
+            *last = (session, if last.0 == session { last.1.max(now_ms) } else { now_ms });
             return;
         }
         if requests.len() >= WORKERS_MAX {
@@ -193,6 +193,7 @@ mod tests {
     fn only_a_later_request_of_the_same_session_objects() {
         let requests = SessionLastSeenTimes::default();
         requests.note(&worker("w"), 7, 1_000);
+        requests.note(&worker("w"), 7, 500);
         assert!(requests.has_asked_since(&worker("w"), 7, 999));
         assert!(!requests.has_asked_since(&worker("w"), 7, 1_000));
         assert!(!requests.has_asked_since(&worker("w"), 8, 0));

@@ -14,8 +14,9 @@ use tokio::{
 };
 
 use super::{
-    Member, MemberMetadata, MemberRole, MemberState, gossip::GossipState,
-    workers::WorkerSessionEvent,
+    Member, MemberMetadata, MemberRole, MemberState,
+    gossip::GossipState,
+    workers::{WorkerMember, WorkerSessionEvent},
 };
 
 /// How often to check for news of this node.
@@ -97,6 +98,15 @@ impl GossipState {
                 tracing::info!(name = member.identity.name(), "a member doesn't answer");
                 self.delegate.on_suspect(member.identity.name());
                 self.report(self.seen(member));
+            }
+            Event::Doubted(member) => {
+                if let Some(WorkerMember { name, session, .. }) =
+                    WorkerMember::of(self.seen(member))
+                {
+                    // Ignores errors, because there may be no listener.
+                    let _ =
+                        self.worker_events.send(WorkerSessionEvent::Suspected { name, session });
+                }
             }
             Event::Metadata(member) => {
                 if let Some(Err(error)) =

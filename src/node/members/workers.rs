@@ -16,12 +16,19 @@ pub struct WorkerMember {
     pub since_wall_ms: u64,
 }
 
-/// A command worker's session went up or down. Only a hint: a slow receiver misses events, and must then read
+/// A command worker's session went up or down, or is suspected. Only a hint: a slow receiver misses events, and must then read
 /// [`Gossip::workers`](super::Gossip::workers).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WorkerSessionEvent {
     /// The command worker is alive: it is new, or was reported down by mistake.
     Up {
+        /// The command worker's name, as in [`WorkerMember::name`].
+        name: String,
+        /// The command worker's session, as in [`WorkerMember::session`].
+        session: u64,
+    },
+    /// Some member suspects the command worker, which may soon be declared down.
+    Suspected {
         /// The command worker's name, as in [`WorkerMember::name`].
         name: String,
         /// The command worker's session, as in [`WorkerMember::session`].

@@ -121,6 +121,11 @@ impl LeaseLossNotifier {
         self.lock().of(worker).for_each(|waiting| waiting.is_due.notify_one());
     }
 
+    /// Whether a call of this worker hasn't got its response yet.
+    pub(crate) fn has_call_of(&self, worker: &WorkerId) -> bool {
+        self.lock().of(worker).next().is_some()
+    }
+
     /// The number of workers that wait.
     pub(crate) fn count_workers(&self) -> usize {
         let calls = self.lock();

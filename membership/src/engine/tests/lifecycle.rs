@@ -13,21 +13,39 @@ fn is_down_to_all(world: &SimulatedCluster, seen: usize) -> bool {
         .all(|viewer| world.state(viewer, seen) == Some(MemberState::Down))
 }
 
-/// Returns the names of the events that one member saw of another.
+/// Returns the names of the events that one member saw of another, without doubts.
 fn seen(world: &SimulatedCluster, viewer: usize, name: &str) -> Vec<&'static str> {
     let of_it = |event: &&Event| event.member().identity.name() == name;
     let events = world.nodes[viewer].events.iter().map(|(_, event)| event);
     events
         .filter(of_it)
-        .map(|event| match event {
-            Event::Up(_) => "up",
-            Event::Suspect(_) => "suspect",
-            Event::Refuted(_) => "refuted",
-            Event::Down(_) => "down",
-            Event::Rejoined(_) => "rejoined",
-            Event::Metadata(_) => "metadata",
+        .filter_map(|event| match event {
+            Event::Up(_) => Some("up"),
+            Event::Suspect(_) => Some("suspect"),
+            Event::Doubted(_) => None,
+            Event::Refuted(_) => Some("refuted"),
+            Event::Down(_) => Some("down"),
+            Event::Rejoined(_) => Some("rejoined"),
+            Event::Metadata(_) => Some("metadata"),
         })
         .collect()
+}
+
+// Most of 20 members don't probe the dead member before it is declared down.
+#[test]
+fn members_learn_of_a_suspicion_before_the_verdict() {
+    let mut world = SimulatedCluster::of(20, TimingProfile::Lan, 1);
+    world.run_ms(1_000);
+    world.kill(19);
+    world.run_until(3_000, |world| is_down_to_all(world, 19));
+    let is_forewarned = |viewer: &usize| {
+        let events = &world.nodes[*viewer].events;
+        let doubt = events.iter().find(|(_, event)| matches!(event, Event::Doubted(_)));
+        let verdict = events.iter().find(|(_, event)| matches!(event, Event::Down(_)));
+        doubt.zip(verdict).is_some_and(|(doubt, verdict)| doubt.0 + 100 <= verdict.0)
+    };
+    let forewarned = (0..19).filter(is_forewarned).count();
+    assert!(forewarned >= 15, "{forewarned} of 19");
 }
 
 #[test]
