@@ -64,6 +64,7 @@ pub use members::{
 };
 pub use options::{Environment, NodeOptions};
 pub use parts::Node;
+pub(crate) use peers::{FitnessReporter, ServerFitness};
 pub use peers::{
     InsecureCaller, LeaderChangeCause, PeerProgress, PollingWorker, QuorumContact,
     SHORTAGE_RETRY_AFTER_MS, TlsNet,

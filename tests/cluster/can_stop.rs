@@ -1,8 +1,8 @@
 //! `queue can-stop` during a rolling restart.
 
-use std::process::Command;
+use std::{fs, path::Path, process::Command};
 
-use crate::support::Cluster;
+use crate::support::{Cluster, Timers};
 
 /// Asks one server until it responds, and returns the exit code and the output.
 fn can_stop(cluster: &Cluster, at: usize, name: &str, flags: &[&str]) -> (i32, String) {
@@ -35,4 +35,22 @@ fn a_second_server_can_only_be_stopped_when_the_first_is_back() {
 
     cluster.start(stopped);
     assert_eq!(can_stop(&cluster, follower, &leader_name, &wait).0, 0);
+}
+
+// Situation: the settings file of all servers gets a typo. Only another server is in `--addr`.
+#[test]
+#[ignore = "slow"]
+fn a_server_whose_next_start_would_fail_cannot_be_stopped() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("config.toml");
+    fs::write(&file, "").expect("a file");
+    let variables = [("QUEUE_CONFIG", file.display().to_string())];
+    let binary = Path::new(env!("CARGO_BIN_EXE_queue"));
+    let mut cluster = Cluster::stopped(binary, &variables, &[]).on(Timers::Steady);
+    cluster.start_all();
+    fs::write(&file, "lisen = 1\n").expect("a file");
+    cluster.eventually("the typo is noticed", || {
+        let (code, text) = can_stop(&cluster, 0, "n3", &[]);
+        (code == 4 && text.contains("n3 wouldn't start again")).then_some(())
+    });
 }

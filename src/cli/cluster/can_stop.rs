@@ -1,10 +1,13 @@
 //! `queue can-stop`: says whether the cluster keeps working if a server is stopped now.
 //!
 //! Problems such as `voter_lagging` have a grace period, so their absence proves nothing. A voter only counts if it has
-//! acknowledged a request that the leader sent after the check began. The check uses only routes that release 0.3 has,
-//! because it runs during upgrades.
+//! acknowledged a request that the leader sent after the check began. Each server also reports its own fitness. The check
+//! runs during upgrades, so it judges a server of releases 0.3 to 0.5 by its problems instead.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use clap::Args;
@@ -24,7 +27,7 @@ use crate::{
     client::{Client, ClientError},
     config,
     node::ProblemCode,
-    wire::{Follower, LeaseStatus, Trouble},
+    wire::{Code, Follower, LeaseStatus, ServerFitness, Trouble},
 };
 
 /// How long the voters may take to acknowledge a new request of the leader, and to copy the committed entries.
@@ -37,18 +40,22 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// A voter with one of these problems can't be relied on.
-const DISQUALIFYING: [ProblemCode; 5] = [
+/// The requests for the leader's contact with its voters, without and with their fitness.
+const CONTACT: &str = "/lease/status?of=leader";
+const CONTACT_AND_FITNESS: &str = "/lease/status?of=leader&fitness=true";
+
+/// A voter that doesn't report its fitness can't be relied on with one of these problems.
+const DISQUALIFYING: [ProblemCode; 4] = [
     ProblemCode::ConnectionsFull,
     ProblemCode::LogFailed,
-    ProblemCode::ReplicasDiffer,
     ProblemCode::Stalled,
     ProblemCode::DiskShort,
 ];
 
 const NOTES: &str = "\
-The answer is yes if there is a leader, and the other voters that are healthy right now form a
-majority. Exit codes: 0 yes, 4 no, 3 no such server, 5 no server responds.
+The answer is yes if there is a leader, the other voters that are healthy right now form a
+majority, and the server would start again.
+Exit codes: 0 yes, 4 no, 3 no such server, 5 no server responds.
 
 Example:
   queue can-stop n2 --wait 10m && ssh n2 'sudo systemctl stop quorate && sudo reboot'";
@@ -113,16 +120,20 @@ struct ServerView {
     members: Vec<String>,
     problems: Vec<Trouble>,
     is_ready: bool,
+    /// The reports of the servers that this server has asked, by their names.
+    fitness: BTreeMap<String, ServerFitness>,
 }
 
 impl ServerView {
-    async fn of(client: &Client) -> Result<Self, ClientError> {
+    async fn of(client: &Client, contact: &LeaseStatus) -> Result<Self, ClientError> {
+        let reported = |it: &Follower| Some((it.node_id.clone(), it.fitness.clone()?));
         let status = client.status().await?.value;
         Ok(Self {
             name: status.node_id,
             members: [status.voters, status.learners].concat(),
             problems: status.troubles.unwrap_or_default(),
             is_ready: client.ready().await.is_ok(),
+            fitness: contact.followers.iter().filter_map(reported).collect(),
         })
     }
 }
@@ -130,8 +141,14 @@ impl ServerView {
 async fn check(session: &Session, name: &str) -> Result<Verdict, Failure> {
     let start = Instant::now();
     let responses = ask_each(session, |client| async move {
-        let contact = contact_of_leader(&client).await?;
-        let view = ServerView::of(&client).await?;
+        let contact = match contact_of_leader(&client, CONTACT_AND_FITNESS).await {
+            // An older release doesn't know the parameter.
+            Err(ClientError::Api(error)) if error.code == Code::InvalidArgument => {
+                contact_of_leader(&client, CONTACT).await?
+            }
+            contact => contact?,
+        };
+        let view = ServerView::of(&client, &contact).await?;
         Ok((view, (client, contact)))
     });
     let (responses, failures) = responses.await?;
@@ -147,7 +164,7 @@ async fn check(session: &Session, name: &str) -> Result<Verdict, Failure> {
     loop {
         let required =
             Required { commit_index: first.commit_index, within_ms: milliseconds(start.elapsed()) };
-        let contact = contact_of_leader(&client).await?;
+        let contact = contact_of_leader(&client, CONTACT).await?;
         let verdict = judge(name, &contact, required, &views);
         if !matches!(verdict, Verdict::NotNow(_)) || Instant::now() >= deadline {
             return Ok(verdict);
@@ -173,14 +190,18 @@ fn unreachable(
         members: vec![],
         problems: vec![],
         is_ready: false,
+        fitness: BTreeMap::new(),
     };
     needed.into_iter().filter(|_| failed > others.len()).map(view).collect()
 }
 
 /// Asks for the leader's contact with its voters. Without a leader, `is_leader` is false in the response.
-async fn contact_of_leader(client: &Client) -> Result<LeaseStatus, ClientError> {
+async fn contact_of_leader(
+    client: &Client,
+    path: &'static str,
+) -> Result<LeaseStatus, ClientError> {
     let mut request = Request::new(Bytes::new());
-    *request.uri_mut() = Uri::from_static("/lease/status?of=leader");
+    *request.uri_mut() = Uri::from_static(path);
     let response = client.forward(&request).await?;
     let status = response.status();
     let body = timeout(BODY_TIMEOUT, Limited::new(response.into_body(), BODY_BYTES_MAX).collect());
@@ -246,6 +267,11 @@ fn judge(name: &str, contact: &LeaseStatus, required: Required, views: &[ServerV
             "{name} is {role}, so the queue is unavailable while {name} is stopped. It takes three voters to avoid that."
         ));
     }
+    if let Some(error) = start_error(name, views) {
+        return Verdict::NotNow(format!(
+            "{name} wouldn't start again: {error}. `queue status` on {name} says more."
+        ));
+    }
     let stays_in_contact = |view: &ServerView| {
         voters.iter().any(|it| it.node_id == view.name && required.responds(it))
     };
@@ -275,6 +301,21 @@ fn judge(name: &str, contact: &LeaseStatus, required: Required, views: &[ServerV
     Verdict::Yes(format!("A majority remains without {name}: {}.{note}", healthy.join(", ")))
 }
 
+/// The reason why a server's next start would fail.
+fn start_error(name: &str, views: &[ServerView]) -> Option<String> {
+    if let Some(fitness) = fitness_of(name, views) {
+        return fitness.start_error.clone();
+    }
+    let code = ProblemCode::SettingsUnusable.as_str();
+    let mut problems = views.iter().flat_map(|view| &view.problems);
+    let is_unusable = problems.any(|problem| problem.code == code && problem.subject == name);
+    is_unusable.then(|| format!("it has the problem `{code}`"))
+}
+
+fn fitness_of<'views>(name: &str, views: &'views [ServerView]) -> Option<&'views ServerFitness> {
+    views.iter().find_map(|view| view.fitness.get(name))
+}
+
 /// The reason why a voter doesn't count, as the rest of a sentence after its name.
 fn obstacle(
     voter: &Follower,
@@ -290,14 +331,19 @@ fn obstacle(
         let entries = required.commit_index - voter.match_index;
         return Some(format!("is still catching up (log entries missing: {entries})"));
     }
+    let fitness = fitness_of(name, views);
+    if let Some(obstacle) = fitness.and_then(|fitness| fitness.obstacle.clone()) {
+        return Some(obstacle);
+    }
     let problem = views.iter().find_map(|view| {
         view.problems.iter().find(|Trouble { code, subject, .. }| {
             let is = |known: ProblemCode| code == known.as_str();
             // The remaining voters must also reach each other, and agree. A server that is cut off can't judge that.
             let is_between_voters = (is(ProblemCode::VoterLagging) && subject == name)
                 || (is(ProblemCode::ReplicasDiffer) && subject.is_empty());
-            (DISQUALIFYING.into_iter().any(is) && subject == name)
-                || (is_between_voters && stays_in_contact(view))
+            let is_own = is(ProblemCode::ReplicasDiffer)
+                || (fitness.is_none() && DISQUALIFYING.into_iter().any(is));
+            (is_own && subject == name) || (is_between_voters && stays_in_contact(view))
         })
     });
     if let Some(problem) = problem {
@@ -320,6 +366,7 @@ mod tests {
             is_voter: true,
             match_index: 10,
             acknowledged_ms_ago: Some(99),
+            fitness: None,
         };
         LeaseStatus {
             node_id: "n1".to_owned(),
@@ -340,7 +387,13 @@ mod tests {
             serde_json::from_value(json).unwrap()
         });
         let problems = problems.into_iter().collect();
-        ServerView { name: name.to_owned(), members: vec![], problems, is_ready: true }
+        ServerView {
+            name: name.to_owned(),
+            members: vec![],
+            problems,
+            is_ready: true,
+            fitness: BTreeMap::new(),
+        }
     }
 
     fn said(name: &str, contact: &LeaseStatus, views: &[ServerView]) -> String {
@@ -396,6 +449,35 @@ mod tests {
         assert_is(&said("n2", &three, &cut_off), "Yes", "n1, n3");
         let replaying = [ServerView { is_ready: false, ..view("n3", None) }];
         assert_is(&said("n1", &three, &replaying), "NotNow", "n3 isn't ready");
+    }
+
+    /// The view of `n1`, which has the problem `disk_short` for `n3`, and this report from it.
+    fn reported(obstacle: Option<&str>, start_error: Option<&str>) -> [ServerView; 1] {
+        let fitness = ServerFitness {
+            obstacle: obstacle.map(str::to_owned),
+            start_error: start_error.map(str::to_owned),
+        };
+        let fitness = [("n3".to_owned(), fitness)].into();
+        [ServerView { fitness, ..view("n1", Some(("disk_short", "n3"))) }]
+    }
+
+    #[test]
+    fn the_report_of_a_voter_counts_instead_of_its_problems() {
+        let three = cluster(3);
+        assert_is(&said("n2", &three, &reported(None, None)), "Yes", "n1, n3");
+        let unready = reported(Some("isn't ready"), None);
+        assert_is(&said("n2", &three, &unready), "NotNow", "n3 isn't ready");
+        assert_is(&said("n3", &three, &unready), "Yes", "n1, n2");
+    }
+
+    #[test]
+    fn a_server_that_would_not_start_again_cannot_be_stopped() {
+        let three = cluster(3);
+        let of_older_release = [view("n3", Some(("settings_unusable", "n3")))];
+        for views in [reported(None, Some("a file is missing")), of_older_release] {
+            assert_is(&said("n3", &three, &views), "NotNow", "n3 wouldn't start again");
+            assert_is(&said("n2", &three, &views), "Yes", "n1, n3");
+        }
     }
 
     #[test]

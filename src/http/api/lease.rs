@@ -1,20 +1,29 @@
 //! `GET /lease/status`: the leader's contact with its quorum.
 
+use std::collections::BTreeMap;
+
 use crate::{
     http::{
         answer::{Failure, Reply},
         call::Call,
     },
-    wire::{Follower, Freshness, LeaseOf, LeaseQuery, LeaseStatus, Reads},
+    wire::{Follower, Freshness, LeaseOf, LeaseQuery, LeaseStatus, Reads, ServerFitness},
 };
 
 pub(super) async fn status(call: Call) -> Result<Reply, Failure> {
     let handle = &call.server.handle;
-    let contact = match LeaseQuery::parse(call.query.as_deref())?.of {
+    let query = LeaseQuery::parse(call.query.as_deref())?;
+    // First, because it may wait for a dead server, and the ages in the contact must be current.
+    let mut fitness =
+        if query.fitness { handle.fitness_of_servers().await } else { BTreeMap::new() };
+    let contact = match query.of {
         Some(LeaseOf::Leader) => handle.contact_of_leader().await,
         _ => handle.contact(),
     };
     let followers = contact.peers.into_iter().map(|progress| Follower {
+        fitness: fitness
+            .remove(&progress.label)
+            .map(|it| ServerFitness { obstacle: it.obstacle, start_error: it.start_error }),
         node_id: progress.label,
         is_voter: progress.is_voter,
         match_index: progress.match_index,

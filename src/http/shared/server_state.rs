@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     http::connection::{ConnectionAddresses, Exposure, Limits},
-    node::{Handle, Overview},
+    node::{FitnessReporter, Handle, Overview, ProblemCode, ServerFitness},
     queue::{TokenRecord, WallMs},
 };
 
@@ -34,7 +34,30 @@ pub(crate) struct ServerState {
     pub(crate) token_use: TokenUseReporter,
 }
 
+impl FitnessReporter for ServerState {
+    fn fitness(&self) -> ServerFitness {
+        use ProblemCode::{CertificateUnusable, SettingsUnusable};
+        // The clients of a stopped server move to the others.
+        let at_limit = self.connection_limit.problem(String::new, WallMs(0));
+        let mut of_files = self.operator.iter().flat_map(|operator| operator.troubles());
+        let of_start =
+            of_files.find(|it| matches!(it.code, SettingsUnusable | CertificateUnusable));
+        ServerFitness {
+            obstacle: at_limit.map(|it| format!("has the problem `{}`", it.code.as_str())),
+            start_error: of_start.map(|it| format!("it has the problem `{}`", it.code.as_str())),
+        }
+    }
+}
+
 impl ServerState {
+    /// Shares the state, and lets the node ask it for the server's fitness.
+    pub(crate) fn into_shared(self) -> Arc<Self> {
+        let server = Arc::new(self);
+        let reporter = Arc::downgrade(&server);
+        server.handle.set_fitness_reporter(reporter);
+        server
+    }
+
     /// The node's overview, with the problems of its certificates, settings and connections.
     pub(crate) fn overview(&self) -> Overview {
         let of_tls = self.tls.iter().flat_map(|tls| tls.troubles(&self.handle));

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -13,7 +13,7 @@ use crate::{
         events::{EventId, Listener},
         health::Pressure,
         holders::{DisconnectReason, LeaseWatch},
-        peers::{QuorumContact, Request, Response},
+        peers::{FitnessReporter, QuorumContact, Request, Response, ServerFitness},
         report::{
             DiskShortage, JobAndWorkerAges, MemoryShortage, Metrics, Overview, Problem, Status,
         },
@@ -24,6 +24,8 @@ use crate::{
 
 /// How long the leader may take to report its contact with the voters.
 const CONTACT_WITHIN: Duration = Duration::from_secs(1);
+/// How long a server may take to report its fitness.
+const FITNESS_WITHIN: Duration = Duration::from_millis(500);
 
 impl Handle {
     /// The status of this node.
@@ -104,6 +106,26 @@ impl Handle {
             }
         }
         self.contact()
+    }
+
+    /// The fitness of this server and of the others, by their names. Leaves out servers that don't respond, or whose version is
+    /// too old for the question.
+    pub(crate) async fn fitness_of_servers(&self) -> BTreeMap<String, ServerFitness> {
+        let peers = &self.shared().peers;
+        let mut asked = peers.ask_each(peers.all(), &Request::Fitness.encode(), FITNESS_WITHIN);
+        let me = self.shared().replica.status().borrow().me.label.clone();
+        let mut all = BTreeMap::from([(me, ServerFitness::of(self.node()))]);
+        while let Some(Ok((peer, response))) = asked.join_next().await {
+            if let Ok(Response::Fitness(fitness)) = response {
+                all.insert(peer.label, fitness);
+            }
+        }
+        all
+    }
+
+    /// Names the process that serves this node's clients. Only the first call counts.
+    pub(crate) fn set_fitness_reporter(&self, process: Weak<dyn FitnessReporter>) {
+        drop(self.node().process.set(process));
     }
 
     /// Listens to events from now on. With `after`, continues after that event, or reports a gap and continues with

@@ -156,7 +156,7 @@ pub(crate) enum SessionDownVote {
     Down,
     /// The session isn't down or isn't known, or the voter knows another session of the worker.
     NotDown,
-    /// The session is down, but has requested something since.
+    /// An objection: the session has requested something since it went down, or the voter still listens for it.
     Asked,
 }
 
@@ -406,6 +406,21 @@ pub struct PeerProgress {
     pub match_index: u64,
     /// The age of the newest request that the peer has acknowledged, ms; `None` if there is none in this term.
     pub acknowledged_ms_ago: Option<u64>,
+}
+
+/// What matters about a server before it, or another server, is stopped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ServerFitness {
+    /// Why the cluster can't rely on the server, as the rest of a sentence after the server's name.
+    pub(crate) obstacle: Option<String>,
+    /// Why the server's next start would fail.
+    pub(crate) start_error: Option<String>,
+}
+
+/// The process around a node, which knows its settings and its clients' connections.
+pub(crate) trait FitnessReporter: fmt::Debug + Send + Sync {
+    /// The part of the server's fitness that the node can't see. Must not block.
+    fn fitness(&self) -> ServerFitness;
 }
 
 #[cfg(test)]

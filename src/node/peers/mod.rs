@@ -10,10 +10,10 @@ pub(crate) use calls::{CommandBatch, Request, Response};
 pub(crate) use client::{NoResponse, PeerClient};
 pub(crate) use inbox::{Inbox, RequestHandler};
 pub(crate) use messages::{
-    AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedClaimWithCapacity,
-    InodesOrDescriptors, InsecureAccess, LowMemory, MemorySeverity, PayloadFetchResult,
-    ReplicaCondition, SessionDownVote, Stage, UpgradeReadiness, VoterDiskAndClock,
-    VoterDiskAndMemory, VoterDiskSpace, WorkerLiveness, WorkerLivenessReport,
+    AttemptError, ClaimCancellation, ClaimResult, FitnessReporter, ForwardedClaim,
+    ForwardedClaimWithCapacity, InodesOrDescriptors, InsecureAccess, LowMemory, MemorySeverity,
+    PayloadFetchResult, ReplicaCondition, ServerFitness, SessionDownVote, Stage, UpgradeReadiness,
+    VoterDiskAndClock, VoterDiskAndMemory, VoterDiskSpace, WorkerLiveness, WorkerLivenessReport,
 };
 pub use messages::{
     InsecureCaller, LeaderChangeCause, PeerProgress, PollingWorker, QuorumContact,

@@ -3,6 +3,7 @@
 
 mod ages;
 mod contact;
+mod fitness;
 mod metrics;
 mod status;
 mod troubles;
