@@ -51,7 +51,8 @@ fn the_pods_have_certificates_for_all_their_names_and_workers_do_a_job() {
     let scaled = part_of(WORKERS, "ScaledObject");
     let trigger = &scaled["spec"]["triggers"][0]["metadata"];
     let url = text(&trigger["url"]).replace(".default.", ".shop.");
-    client.write("scaler.token", &operator.sh("queue token create scaler --scope read"));
+    client
+        .write("scaler.token", &operator.sh("queue token create scaler --scope read --queue mail"));
     let count = format!(
         "curl -fsS --cacert cluster.pem --oauth2-bearer \"$(cat scaler.token)\" --connect-to ::10.0.0.2: '{url}' | jq .{}",
         text(&trigger["valueLocation"])

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Whether a token for some queues allows this route at all. All other routes concern jobs of all queues.
-pub(crate) fn is_about_single_jobs(path: &str) -> bool {
+pub(crate) fn allows_restricted_tokens(path: &str) -> bool {
     // The SQS API checks the queues of its calls itself.
     path.starts_with("/sqs/")
         || [
@@ -30,6 +30,7 @@ pub(crate) fn is_about_single_jobs(path: &str) -> bool {
             "/work/claim_batch",
             "/work/complete",
             "/work/complete_batch",
+            "/work/count",
             "/work/fail",
             "/work/get/{work_id}",
             "/work/heartbeat",
@@ -148,6 +149,14 @@ impl Call {
                 .into());
         }
         named.into_iter().find(is_foreign).map_or(Ok(()), |foreign| Err(no_job(foreign).into()))
+    }
+
+    /// Fails if a filter for this queue, or with `None` for all queues, could match jobs that the caller may not see.
+    pub(crate) fn filters_within(&self, queue: Option<&QueueName>) -> Result<(), ApiError> {
+        if self.sees(queue) {
+            return Ok(());
+        }
+        Err(queue.map_or_else(all_queues_needed, |queue| foreign_queue(queue.as_str())))
     }
 
     /// Fails if a claim could bring jobs of queues that the caller's token isn't for.
