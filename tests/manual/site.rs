@@ -197,6 +197,7 @@ impl Machine<'_> {
             ("10.0.0.", network.clone()),
             ("127.0.0.1:877", format!("{}:877", self.address)),
             ("0.0.0.0:877", format!("{}:877", self.address)),
+            ("[::]:877", format!("{}:877", self.address)),
             ("listen 443", format!("listen {proxy}")),
             ("https://queue.example.org", format!("https://{proxy}")),
             ("queue.example.org:443", proxy),
