@@ -252,3 +252,15 @@ fn the_requests_of_an_import_share_a_rate_limit_without_timing_out() {
         .write("jobs.ndjson", &format!("{{\"payload\": \"{}\"}}\n", "x".repeat(4000)).repeat(2100));
     assert_eq!(user.queue(&["add", "--file", &file]).with_code(0).lines().count(), 2100);
 }
+
+#[test]
+fn messages_about_a_closed_server_show_https() {
+    let (user, closed) = ClosedServer::start();
+    let server = closed.server.as_ref().unwrap();
+    let greeting = format!("serves https://127.0.0.1:{}", closed.port);
+    let log = || server.log(&closed.operator);
+    assert!(until(TIMEOUT, || log().contains(&greeting)), "{}", log());
+    let nobody = format!("127.0.0.1:{}", two_ports());
+    let said = user.queue(&["count", "--addr", &nobody, "--timeout", "200ms"]).stderr(5);
+    assert!(said.contains(&format!("https://{nobody}")) && !said.contains("http://"), "{said}");
+}

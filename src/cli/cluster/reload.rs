@@ -38,7 +38,11 @@ impl ReloadArgs {
         for (address, client) in session.addresses.iter().zip(&session.each) {
             match client.reload().await {
                 Ok(response) => {
-                    warn_of_restart(session, address, &response.value);
+                    warn_of_restart(
+                        session,
+                        &session.credentials.with_scheme(address),
+                        &response.value,
+                    );
                     done.push((address.as_str(), response.value));
                 }
                 Err(error) => failures.push((address, Failure::from(error))),
@@ -48,11 +52,16 @@ impl ReloadArgs {
             return session.end(&report(&done), Exit::OK);
         };
         let reloaded: Vec<&str> = done.iter().map(|(address, _)| *address).collect();
-        let lines =
-            failures.iter().map(|(address, failure)| format!("{address}: {}", failure.message()));
+        let shown = |addresses: &str| session.credentials.with_scheme(addresses);
+        let lines = failures
+            .iter()
+            .map(|(address, failure)| format!("{}: {}", shown(address), failure.message()));
         let rest = match reloaded.as_slice() {
             [] => "no server has confirmed the reload".to_owned(),
-            some => format!("only these servers have read their files again: {}", some.join(", ")),
+            some => format!(
+                "only these servers have read their files again: {}",
+                shown(&some.join(", "))
+            ),
         };
         let message = lines.chain([rest]).collect::<Vec<_>>().join("\n");
         Err(first.clone().map_message(|_| message).with("reloaded", reloaded))

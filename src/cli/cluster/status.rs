@@ -100,6 +100,7 @@ where
             Ok(response) => responses.push(response),
             Err(error @ ClientError::Unreachable { .. }) => failures.push(Failure::from(error)),
             Err(error) => {
+                let address = session.credentials.with_scheme(address);
                 failures
                     .push(Failure::from(error).map_message(|text| format!("{address}: {text}")));
             }
