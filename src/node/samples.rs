@@ -158,6 +158,7 @@ fn name(command: &Command) -> &'static str {
             Action::RetryIgnoringDependencies(_) => "retry_ignoring_dependencies",
             Action::MoveBack { .. } => "move_back",
             Action::RetryFrom { .. } => "retry_from",
+            Action::CreateProvisionalQueue(_) => "create_provisional_queue",
         },
     }
 }
@@ -433,6 +434,7 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
     let commands = commands.chain(since_4).chain(actions_since_5().map(operate));
     let commands = commands.chain(commands_since_6()).chain(actions_since_6().map(operate));
     let commands = commands.chain(commands_since_7());
+    let commands = commands.chain([operate(Action::CreateProvisionalQueue(queue("q")))]);
     commands.map(|command| (name(&command), command)).collect()
 }
 

@@ -10,9 +10,9 @@ use crate::{
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
 /// earlier versions. `tests/queue_model/golden.rs` checks a long history against each version.
-pub const VERSION: u32 = 7;
+pub const VERSION: u32 = 8;
 /// The released versions before the newest.
-const RELEASED: [u32; 4] = [1, 4, 5, 6];
+const RELEASED: [u32; 5] = [1, 4, 5, 6, 7];
 
 /// A version of the rules. A state starts with the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -33,6 +33,9 @@ impl Version {
     /// restart when jobs become due, moved dead letters have a mark, unstarted jobs use no rate, `replace` supersedes older
     /// jobs, failures take no space in a shortage, keys may be any text, repeats ignore trace tags, and jobs can resume.
     pub const SEVENTH: Self = Self(7);
+    /// Queues can be provisional. A retry keeps a job's delay, a bulk retry can unblock retried jobs, a move can't deadlock a
+    /// group, and a job records when it became pending.
+    pub const EIGHTH: Self = Self(8);
 
     /// Checks that this build can follow this version.
     ///
@@ -170,6 +173,7 @@ impl Command {
 impl Action {
     fn since(&self) -> u32 {
         match self {
+            Self::CreateProvisionalQueue(_) => 8,
             Self::RetryIgnoringDependencies(_) | Self::MoveBack { .. } | Self::RetryFrom { .. } => {
                 7
             }

@@ -229,7 +229,8 @@ pub struct BulkRequest {
     /// With `"do": "change"`: the changes, with the fields of `POST /work/change`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<JobChanges>,
-    /// With `"do": "retry"`: runs the jobs without waiting for their dependencies. Default: `false`.
+    /// With `"do": "retry"`: runs the jobs without waiting for their dependencies, also those that an earlier retry left
+    /// `blocked`. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_dependencies: bool,
     /// The maximum number of jobs in this call; values above 300 count as 300. Default: 300.
@@ -355,7 +356,9 @@ impl BulkRequest {
             change,
         };
         fields.finish_of::<Self>()?;
-        if let Some(state) = request.filter.states.iter().find(|state| !deed.is_for(**state)) {
+        let is_allowed =
+            |state| deed.is_for(state) || request.ignore_dependencies && state == JobState::Blocked;
+        if let Some(state) = request.filter.states.iter().find(|state| !is_allowed(**state)) {
             let reason = format!("can't be `{}` for this action", state.as_str());
             return Err(ApiError::invalid("where.state", reason));
         }

@@ -44,7 +44,10 @@ pub(crate) fn apply(
 
 /// The time of the leader's next tick, if that is before `end`.
 pub(crate) fn next_tick(state: &State, end: u64) -> u64 {
-    state.deadlines().clock.map_or(end, |at| at.0.clamp(state.clock().0 + 1, end))
+    // Both clocks show the same time here.
+    let Deadlines { clock, wall, .. } = state.deadlines();
+    let next = clock.map(|at| at.0).into_iter().chain(wall.map(|at| at.0)).min();
+    next.map_or(end, |at| at.clamp(state.clock().0 + 1, end))
 }
 
 pub(crate) fn restored(state: &State) -> State {

@@ -28,7 +28,11 @@ pub(crate) enum Invariant {
     RepeatsAreHarmless,
     AcknowledgedIsFinal,
     /// S32: only a completion or a retry that forgets undoes a save or a signal, only the holder saves, and a signalled job runs.
-    SavedWorkStays = 32,
+    SavedWorkStays,
+    /// S9: no retry lets a job run before the end of its delay.
+    DelaysHold,
+    /// No job waits for a dependency that is behind it in its group.
+    GroupsNeverDeadlock,
 }
 
 /// The earliest time at which the work of an add may expire.
@@ -86,6 +90,8 @@ pub(crate) struct Job {
     pub(crate) attempts: u32,
     /// When it last became due at a user's request.
     pub(crate) due_at: u64,
+    /// The end of the delay that a user gave it before its first attempt.
+    pub(crate) delayed_until: u64,
     /// The end of a `Retry-After`.
     pub(crate) not_before: u64,
     /// In the order of the job's code.
@@ -97,7 +103,7 @@ pub(crate) struct Job {
     is_replacement: bool,
     /// The dependencies that a user has overridden.
     overridden: BTreeSet<usize>,
-    parents: BTreeSet<usize>,
+    pub(crate) parents: BTreeSet<usize>,
 }
 
 impl Job {
@@ -259,6 +265,7 @@ impl Expectations {
                     .then(|| add.job.max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT)),
                 attempts: 0,
                 due_at,
+                delayed_until: due_at,
                 not_before: 0,
                 saved: vec![],
                 waiting_for: None,
@@ -287,6 +294,7 @@ impl Expectations {
             let job = &mut self.jobs[position];
             (job.serial, job.is_replacement, job.due_at, job.not_before) =
                 (serial, true, due_at, not_before);
+            job.delayed_until = due_at;
             let holds = job.saved.is_empty();
             self.require_of(
                 position,
@@ -349,6 +357,8 @@ impl Expectations {
         self.require(Invariant::AcknowledgedIsFinal, !is_final, || {
             format!("{} was delivered again", grant.job)
         });
+        let is_due = now >= self.jobs[position].delayed_until;
+        self.require_of(position, Invariant::DelaysHold, is_due, "was claimed during its delay");
         if !is_dead_letter {
             self.require_of(
                 position,
@@ -551,7 +561,18 @@ impl Expectations {
             let holds = job.state.is_terminal()
                 || job.parents.iter().any(is_unmet)
                 || self.jobs[..position].iter().any(is_behind);
+            let is_deadlocked = job.state == JobState::Blocked
+                && job
+                    .parents
+                    .iter()
+                    .any(|it| *it > position && share_a_group(job, &self.jobs[*it]));
             self.require_of(position, Invariant::NoSilentLoss, holds, "never runs");
+            self.require_of(
+                position,
+                Invariant::GroupsNeverDeadlock,
+                !is_deadlocked,
+                "is deadlocked",
+            );
         }
     }
 

@@ -100,9 +100,10 @@ fn of_action(action: &Action) -> Vec<Feature> {
         | Action::RetryIgnoringDependencies(_) => Feature::Retry,
         Action::MoveBack { .. } => Feature::DeadLetters,
         Action::ChangeJob(_) => Feature::Change,
-        Action::PauseQueue { .. } | Action::PauseShare { .. } | Action::DrainWorker { .. } => {
-            Feature::Pauses
-        }
+        Action::CreateProvisionalQueue(_)
+        | Action::PauseQueue { .. }
+        | Action::PauseShare { .. }
+        | Action::DrainWorker { .. } => Feature::Pauses,
         Action::PurgeQueue(_)
         | Action::DeleteQueue(_)
         | Action::DiscardJob(_)

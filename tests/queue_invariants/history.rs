@@ -16,6 +16,8 @@ pub(crate) enum Queue {
 pub(crate) enum Step {
     Set(Queue, Setting),
     Add(Queue, Vec<JobOption>),
+    /// Adds two local jobs of one group in one batch, to the queues `A` and `B`. The first depends on the second.
+    AddCrossed,
     /// Claims a job and calls its handler.
     Run(Queue),
     /// The same on a worker without a GPU.

@@ -10,7 +10,7 @@ use crate::{
     calls::{self, AddCall},
     expectations::{Expectations, Fact, Invariant},
     features::{self, Feature, Pair},
-    history::{End, JobAction, Queue, Setting, Step},
+    history::{End, JobAction, JobOption, Queue, Setting, Step},
 };
 
 /// How long calls may be repeated, ms. Jobs and then tombstones stay twice as long, so that histories outlast them.
@@ -93,6 +93,7 @@ impl Run {
                     self.users.jobs.iter().map(|job| job.add.job.id.clone()).collect();
                 self.add(&AddCall::new(self.adds, queue, options, &earlier));
             }
+            Step::AddCrossed => self.add_crossed(),
             Step::Run(queue) => self.claim(queue, true, true),
             Step::RunWithoutGpu(queue) => self.claim(queue, false, true),
             Step::Prefetch(queue) => self.claim(queue, true, false),
@@ -255,6 +256,18 @@ impl Run {
         let job = self.users.on_add(add, &id);
         let token = (add.by_token && !add.by_schedule).then_some(Feature::Tokens);
         self.users.jobs[job].effects.extend(route.into_iter().chain(token));
+    }
+
+    fn add_crossed(&mut self) {
+        let [first, second] = [Queue::A, Queue::B].map(|queue| {
+            self.adds += 1;
+            AddCall::new(self.adds, queue, &[JobOption::Group, JobOption::ByToken], &[])
+        });
+        let waiting = NewJob { depends_on: vec![second.job.id.clone()], ..first.job.clone() };
+        let add = Command::Add(Add { jobs: vec![waiting, second.job.clone()] });
+        assert!(self.call(vec![calls::by_token(add)], vec![]).is_some());
+        let [first, second] = [first, second].map(|add| self.users.on_add(&add, &add.job.id));
+        self.users.jobs[first].parents.insert(second);
     }
 
     /// Adds a job through a schedule that has missed a time.
@@ -489,7 +502,8 @@ impl Run {
             }
             JobAction::Delay(ms) => {
                 job.effects.insert(Feature::Change);
-                job.not_before = 0;
+                let is_untried = job.attempts == 0 && source.is_none();
+                (job.not_before, job.delayed_until) = (0, if is_untried { now + ms } else { 0 });
                 job.make_due(now + ms, now);
             }
             JobAction::Move(_) | JobAction::Priority(_) => {}

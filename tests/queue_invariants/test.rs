@@ -1,4 +1,4 @@
-//! Checks invariants 1 to 9 and S32 of `docs/guarantees.md` for every pair of features.
+//! Checks invariants 1 to 9, S9 and S32 of `docs/guarantees.md` for every pair of features.
 //!
 //! The test sees only commands, their outcomes and public reads. Unlike `tests/queue_model`, it doesn't restate the rules: it
 //! knows what users expect. `QUEUE_INVARIANTS_ROUNDS` sets the number of histories per pair.
@@ -15,7 +15,7 @@ mod run;
 use std::collections::BTreeMap;
 
 use expectations::Invariant;
-use history::Step;
+use history::{End, JobAction, JobOption, Queue, Step};
 use run::run;
 
 const ROUNDS: usize = 40;
@@ -34,7 +34,7 @@ fn counterexample(version: u32, invariant: Invariant, seed: u64, steps: &[Step])
         run(version, steps).violations.contains_key(&invariant)
     });
     let what = &run(version, &steps).violations[&invariant];
-    format!("{}. {invariant:?}, seed {seed}: {what}\n   {steps:?}", invariant as u8)
+    format!("{invariant:?}, seed {seed}: {what}\n   {steps:?}")
 }
 
 #[test]
@@ -87,6 +87,7 @@ fn log_version_6_breaks_every_invariant() {
         for (invariant, what) in run(6, &steps).violations {
             found.entry(invariant).or_insert_with(|| format!("seed {seed}: {what}"));
         }
+        found.retain(|invariant, _| *invariant <= Invariant::AcknowledgedIsFinal);
         if found.len() >= invariants {
             break;
         }
@@ -95,4 +96,36 @@ fn log_version_6_breaks_every_invariant() {
         println!("{invariant:?}, {violation}");
     }
     assert_eq!(found.len(), invariants, "only {:?} are broken", found.keys());
+}
+
+/// Asserts that a history breaks only this invariant on log version 7, and none on the newest version.
+#[track_caller]
+fn assert_fixed_by_version_8(invariant: Invariant, steps: &[Step]) {
+    assert_eq!(run(7, steps).violations.into_keys().collect::<Vec<_>>(), [invariant], "{steps:?}");
+    assert_eq!(run(queue::VERSION, steps).violations, BTreeMap::new(), "{steps:?}");
+}
+
+#[test]
+fn a_retry_keeps_the_delay_however_the_job_ended() {
+    let (delay, retry) = (JobOption::Delay(2000), |job| Step::OnJob(job, JobAction::Retry));
+    let add = |options: &[JobOption]| Step::Add(Queue::A, options.to_vec());
+    let child = || add(&[delay, JobOption::After(0)]);
+    let (claim, give_up) = (|| Step::Run(Queue::A), || Step::End(0, End::FailForGood));
+    for steps in [
+        vec![add(&[delay]), Step::Purge(Queue::A), Step::Restore, retry(0)],
+        vec![add(&[delay]), Step::OnJob(0, JobAction::Cancel), retry(0)],
+        vec![add(&[delay, JobOption::ExpiresIn(400)]), Step::Wait(500), retry(0)],
+        vec![add(&[]), child(), claim(), give_up(), retry(1), Step::Restore, retry(0)],
+        vec![add(&[]), claim(), give_up(), child(), retry(0), retry(1)],
+    ] {
+        assert_fixed_by_version_8(Invariant::DelaysHold, &steps);
+    }
+}
+
+#[test]
+fn no_move_deadlocks_a_group() {
+    for (job, queue) in [(0, Queue::B), (1, Queue::A)] {
+        let steps = [Step::AddCrossed, Step::OnJob(job, JobAction::Move(queue))];
+        assert_fixed_by_version_8(Invariant::GroupsNeverDeadlock, &steps);
+    }
 }

@@ -9,6 +9,7 @@ mod many;
 mod operations;
 mod saves;
 mod schedules;
+mod second_thoughts;
 mod share_limits;
 mod teams;
 mod tokens;
@@ -202,6 +203,9 @@ impl Generator {
         }
         if self.has_teams() {
             self.add_teams(&mut commands);
+        }
+        if self.has_marks() && self.profile.version >= 8 {
+            self.add_second_thoughts(&mut commands);
         }
         self.entries += 1;
         Entry { stamp, commands }

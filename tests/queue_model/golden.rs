@@ -456,6 +456,36 @@ fn bytes_of_marks_holds_and_periods_are_those_of_version_7() {
     assert_eq!((all.len(), xxh3_64(&all)), (669, 930_285_876_300_680_266), "{FORMAT}");
 }
 
+/// A provisional queue, and retried and cancelled jobs in the phases of this version.
+#[test]
+fn bytes_of_kept_delays_and_provisional_queues_are_those_of_version_8() {
+    let delayed =
+        |name| NewJob { delay: Delay::For(9), depends_on: vec![id("parent")], ..job(name) };
+    let commands = vec![
+        Command::Switch(Version(8)),
+        operate(1, Action::CreateProvisionalQueue(QueueName::parse("paused").unwrap())),
+        Command::Add(Add { jobs: vec![job("parent"), delayed("retried"), delayed("cancelled")] }),
+        operate(2, Action::PurgeQueue(job("parent").queue)),
+        operate(3, Action::RetryJob(id("parent"))),
+        operate(4, Action::RetryJob(id("retried"))),
+    ];
+    let mut state = State::default();
+    let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1_000_000) };
+    for outcome in state.apply(Entry { stamp, commands }).outcomes {
+        outcome.result.expect("every command of the history is in order");
+    }
+    let records: Vec<Record> = state.freeze().records().collect();
+    for part in ["ProvisionalQueue", "KeptDelay", "PendingSince", "PutBackUntil"] {
+        assert!(format!("{records:?}").contains(part), "{part}");
+    }
+    let encoded: Vec<Vec<u8>> =
+        records.iter().map(|record| options().serialize(record).unwrap()).collect();
+    let all = encoded.concat();
+    let decoded = encoded.iter().map(|bytes| options().deserialize::<Record>(bytes));
+    assert_eq!(State::restore(decoded).unwrap(), state);
+    assert_eq!((all.len(), xxh3_64(&all)), (0, 0), "{FORMAT}");
+}
+
 /// What the rules make of a long history that follows one version of them.
 fn made_of_a_history(version: u32, has_tokens: bool) -> (usize, u64) {
     let mut chains = Vec::new();
@@ -514,9 +544,10 @@ fn rules_make_of_a_history_what_each_version_made() {
         (132_359, 3_489_496_879_461_647_986),
         "version 7: {CHANGED}"
     );
+    assert_eq!(made_of_a_history(8, true), (0, 0), "version 8: {CHANGED}");
     assert_eq!(
         (queue::VERSION, queue::SNAPSHOT_VERSION),
-        (7, 11),
+        (8, 12),
         "a new version has its history here"
     );
 }

@@ -229,7 +229,9 @@ pub(crate) fn count_the_views(state: &State) -> Result<(), String> {
             *bytes.entry(job.queue.clone()).or_default() += job.payload.bytes.len() as u64;
         }
         if job.state == JobState::Pending {
-            queue.oldest_pending.get_or_insert(WallMs(job.added_at.0));
+            // From version 8 on it is the time when the job became pending, which only the model knows.
+            let since = kept.queues[&job.queue].oldest_pending.filter(|_| state.version() >= 8);
+            queue.oldest_pending.get_or_insert(since.unwrap_or(job.added_at));
         }
         if let Some(lease) = &job.lease {
             *held.entry(lease.holder.clone()).or_default() += 1;

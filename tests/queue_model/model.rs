@@ -9,12 +9,14 @@ mod bulk;
 mod changes;
 mod claim;
 mod conditions;
+mod deadlock;
 mod encounters;
 mod eviction;
 mod giving_up;
 mod groups;
 mod history;
 mod holder;
+mod kept_delays;
 mod letters;
 mod lost_dependencies;
 mod marks;
@@ -137,8 +139,10 @@ pub(crate) struct Job {
     pub(crate) phase: JobState,
     /// Purged and not cleared yet.
     pub(crate) purge: Option<Purge>,
-    /// While scheduled, and while blocked and delayed.
+    /// While scheduled, and while blocked and delayed. Once ended: the delay that a retry keeps.
     pub(crate) wake: Option<Wake>,
+    /// While pending, from version 8 on.
+    pending_since: Option<u64>,
     /// While leased.
     pub(crate) deadline: u64,
     pub(crate) lease_ms: u64,
@@ -347,6 +351,11 @@ impl Model {
         self.version >= 7 && !self.ignores(rule)
     }
 
+    /// Whether a rule of version 8 applies.
+    fn follows_8(&self, rule: Rule) -> bool {
+        self.version >= 8 && !self.ignores(rule)
+    }
+
     /// Whether a blocked job waits for this one.
     fn is_awaited(&self, id: &JobId) -> bool {
         self.jobs.iter().any(|it| it.phase == JobState::Blocked && it.unmet.contains(id))
@@ -444,6 +453,10 @@ impl Model {
         let had_capacity = leased(self.jobs[at].phase) && !self.jobs[at].held_to.needs.is_empty();
         let (before, was_purged) = (self.jobs[at].phase, self.jobs[at].purge.is_some());
         edit(&mut self.jobs[at]);
+        self.jobs[at].pending_since = self.follows_8(Rule::PendingSince).then_some(self.wall);
+        if self.jobs[at].phase.is_terminal() && !before.is_terminal() {
+            self.keep_delay(at, before, was_purged);
+        }
         let job = &self.jobs[at];
         if job.phase.is_terminal() {
             self.changes.push(Change::Ended { job: job.new.id.clone(), state: job.phase });

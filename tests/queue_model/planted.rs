@@ -154,6 +154,14 @@ pub(crate) enum Rule {
     ShortageLimitsSignals,
     AgeAfterSignal,
     WhyNamesSignals,
+    FirstAddDecides,
+    RetriesKeepDelays,
+    OnlyDelaysAreKept,
+    BulkRetriesUnblock,
+    MovesDontDeadlock,
+    DeadlocksSpanGroups,
+    PendingSince,
+    ViewsHavePresentLimit,
 }
 
 const RULES: [Rule; 39] = [
@@ -227,7 +235,8 @@ const RULES_OF_GIVING_UP: [Rule; 14] = [
 ];
 
 /// The rules of version 7 that runs with collisions notice. `large.rs` has the others.
-const RULES_OF_COLLISIONS: [Rule; 57] = [
+const RULES_OF_COLLISIONS: [Rule; 58] = [
+    Rule::ViewsHavePresentLimit,
     Rule::RepeatsIgnoreTraces,
     Rule::BlockedJobsDontAge,
     Rule::LettersAge,
@@ -316,6 +325,17 @@ const RULES_OF_RESUMING: [Rule; 25] = [
     Rule::WhyNamesSignals,
 ];
 
+/// The rules of version 8.
+const RULES_SINCE_8: [Rule; 7] = [
+    Rule::FirstAddDecides,
+    Rule::RetriesKeepDelays,
+    Rule::OnlyDelaysAreKept,
+    Rule::BulkRetriesUnblock,
+    Rule::MovesDontDeadlock,
+    Rule::DeadlocksSpanGroups,
+    Rule::PendingSince,
+];
+
 /// Within so many seeds each has to be noticed.
 const SEEDS: u64 = 100;
 
@@ -327,6 +347,7 @@ fn a_rule_that_is_ignored_is_noticed() {
         &RULES_OF_GIVING_UP,
         &RULES_OF_COLLISIONS,
         &RULES_OF_RESUMING,
+        &RULES_SINCE_8,
     ]
     .concat();
     missed.retain(|rule| !(5_001..5_001 + SEEDS).any(|seed| is_noticed(seed, *rule)));

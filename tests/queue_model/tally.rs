@@ -498,6 +498,23 @@ const RESUMING: &[&str] = &[
     "age from a signal",
 ];
 
+/// What came with the eighth version of the rules.
+const SINCE_8: &[&str] = &[
+    "provisional queue created",
+    "provisional queue stays public",
+    "provisional queue becomes private",
+    "dead letters for a provisional queue",
+    "delay kept by a purge",
+    "delay kept by a failed dependency",
+    "backoff or wait not kept",
+    "retry keeps a delay",
+    "retry keeps a delay behind a dependency",
+    "retried job stops waiting in bulk",
+    "move before a dependency refused",
+    "move behind a dependent refused",
+    "move refused because of another group",
+];
+
 /// What only happens while a number bounds the tombstones.
 const BEFORE_5: &[&str] = &["full"];
 
@@ -507,7 +524,8 @@ const BEFORE_5: &[&str] = &["full"];
 pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
     if version >= 6 {
         let since_7 = if version >= 7 { [SINCE_7, RESUMING].concat() } else { Vec::new() };
-        let names = [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP, &since_7].concat();
+        let since_8 = if version >= 8 { SINCE_8 } else { &[] };
+        let names = [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP, &since_7, since_8].concat();
         let seen = names.into_iter().map(|name| (name, tally.get(name).copied().unwrap_or(0)));
         let rare: Vec<_> = seen.filter(|(_, seen)| *seen < 20).collect();
         assert!(rare.is_empty(), "these cases were seen too seldom: {rare:?}");

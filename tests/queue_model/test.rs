@@ -74,7 +74,7 @@ const SEEDS: u64 = 300;
 /// The environment variable that sets how many seeds of each version the sample has. With it, a failure isn't shrunk.
 const SEEDS_VARIABLE: &str = "QUORATE_MODEL_SEEDS";
 /// The released log versions, and the newest. Versions 2 and 3 were in no release.
-const VERSIONS: [u32; 5] = [1, 4, 5, 6, 7];
+const VERSIONS: [u32; 6] = [1, 4, 5, 6, 7, 8];
 
 /// The seeds of a version's full run. Versions 4 and 5 have more rules that apply only rarely.
 fn seeds_of(version: u32) -> Range<u64> {
@@ -84,6 +84,7 @@ fn seeds_of(version: u32) -> Range<u64> {
         5 => (11_000, 3 * SEEDS),
         6 => (16_000, 4 * SEEDS / 5),
         7 => (21_000, 4 * SEEDS / 5),
+        8 => (26_000, 4 * SEEDS / 5),
         _ => panic!("choose seeds for version {version}"),
     };
     first..first + count
@@ -351,8 +352,14 @@ fn rules_agree_with_the_model_over_random_commands_in_version_6() {
 }
 
 #[test]
+#[ignore = "nightly"]
+fn rules_agree_with_the_model_over_random_commands_in_version_7() {
+    run_in_full(7);
+}
+
+#[test]
 #[ignore = "slow"]
 fn rules_agree_with_the_model_over_random_commands_in_the_newest_version() {
-    assert_eq!(queue::VERSION, 7, "add a nightly test for the previous version");
+    assert_eq!(queue::VERSION, 8, "add a nightly test for the previous version");
     run_in_full(queue::VERSION);
 }

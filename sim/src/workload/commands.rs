@@ -19,7 +19,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 52] = [
+pub const COMMANDS: [&str; 53] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -72,6 +72,7 @@ pub const COMMANDS: [&str; 52] = [
     "`wait`",
     "`signal`",
     "`retry --from`",
+    "a provisional queue",
 ];
 
 /// The response to one attempt.
@@ -211,6 +212,7 @@ fn kind_of_action(action: &Action) -> &'static str {
         Action::SetQueue(_) => "`set-queue`",
         Action::PlaceQueue { .. } => "`set-queue` with placement",
         Action::PauseQueue { .. } => "`pause`",
+        Action::CreateProvisionalQueue(_) => "a provisional queue",
         Action::ConfigureQueue(_) => "`set-queue` with limits of shares",
         Action::PauseShare { .. } => "`pause` of a share",
         Action::PurgeQueue(_) => "`purge`",

@@ -86,6 +86,7 @@ impl Client {
     /// Pauses the queue for a while. When this host dies meanwhile, another resumes it.
     async fn interrupt(&mut self) {
         let queue = self.queue();
+        self.act("provisional queues", Action::CreateProvisionalQueue(queue.clone())).await;
         self.act("pauses", Action::PauseQueue { queue: queue.clone(), is_paused: true }).await;
         self.pause(50, 500).await;
         self.act("resumes", Action::PauseQueue { queue, is_paused: false }).await;

@@ -19,7 +19,7 @@ use crate::{
     node::{Consistency, ValueAtRevision},
     queue::{
         self, Action, BulkAction, BulkCommand, ChangeJob, ErrorGroups, Filter, JOBS_AT_ONCE,
-        JobChange, JobId, JobNumber, JobState, Rev, State,
+        JobChange, JobId, JobNumber, JobState, Rev, State, Version,
     },
     wire::{
         BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, ChangeRequest, ChangeResponse,
@@ -67,11 +67,14 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
     let mut filter = Filter {
         ids: work_ids.unwrap_or_default(),
         only_dead_letters: action == BulkAction::MoveBack,
+        only_retried_if_blocked: request.ignore_dependencies,
         ..command::filter_of(request.filter)
     };
+    let unblocks = filter.only_retried_if_blocked && selects_blocked(&call, &filter).await?;
     if filter.states.is_empty() {
         filter.states = request.deed.states(request.change.as_ref());
     }
+    filter.states.extend(unblocks.then_some(JobState::Blocked));
     let after = request.after.map(|Cursor(number)| number);
     let limit = request.limit.min(JOBS_AT_ONCE) as usize;
     let mut found = find(&call, &mut filter, after, limit).await?;
@@ -131,6 +134,18 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
         rev,
     };
     Ok(Reply::ok(&body).at(rev))
+}
+
+/// Whether a retry that ignores dependencies also applies to the jobs that an earlier retry left blocked. It does unless the
+/// caller has narrowed the states. With several ids, the command line names all finished states.
+async fn selects_blocked(call: &Call, filter: &Filter) -> Result<bool, Failure> {
+    if filter.states.contains(&JobState::Blocked) {
+        return call.must_follow(Version::EIGHTH.0).await.map(|()| true);
+    }
+    let mut finished = JobState::ALL.into_iter().filter(|state| state.is_terminal());
+    let is_any_state = filter.states.is_empty()
+        || !filter.ids.is_empty() && finished.all(|state| filter.states.contains(&state));
+    Ok(is_any_state && call.server.handle.log_version().in_force >= Version::EIGHTH.0)
 }
 
 /// Divides an action among the jobs that were found.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use tokio::task::yield_now;
+
 use crate::{
     http::{
         answer::{Failure, Reply, refused},
@@ -11,9 +13,11 @@ use crate::{
         },
         convert::{command, present::OperationResult},
     },
-    node::{Consistency, ValueAtRevision},
-    queue::{Action, Dependencies, JobId, Rejection, RequestId, RetryJobs, Rev, State},
-    wire::{Done, Retried, RetriedJobs, RetryRequest, RetryResponse},
+    node::{Consistency, Unavailable, ValueAtRevision},
+    queue::{
+        Action, Dependencies, JobId, Rejection, RequestId, RetryJobs, RetrySearch, Rev, State,
+    },
+    wire::{Done, Retried, RetryRequest, RetryResponse},
 };
 
 pub(super) async fn retry(mut call: Call) -> Result<Reply, Failure> {
@@ -58,8 +62,8 @@ async fn retry_now(
     })
 }
 
-/// Retries jobs of a queue. If they have very many dependencies, the call goes in steps. These name their jobs, because a job
-/// of the first step may have failed again before the second.
+/// Retries jobs of a queue. If they, or the jobs that it skips, have very many dependencies, the call goes in steps. These name
+/// their jobs, because a job of the first step may have failed again before the second.
 async fn retry_jobs(
     call: &Call,
     retry: RetryJobs,
@@ -72,21 +76,18 @@ async fn retry_jobs(
         &format!("retry {queue} {} {limit}", state.as_str()),
     )?;
     loop {
+        let found = find(call, &retry).await.map_err(|error| steps.failed(error.into()))?;
         let done: BTreeSet<&JobId> = steps.done().flat_map(|done| &done.jobs).collect();
-        let looked = |state: &State| {
-            let left = state.retriable(&retry).into_iter().filter(|job| !done.contains(job));
-            // Before version 4, the log lacks the operation that ends a call in steps.
-            let count =
-                |job: &JobId| if state.version() < 4 { 0 } else { state.dependency_count(job) };
-            let left = left.take((*limit as usize).saturating_sub(done.len())).map(|job| {
-                let cost = JobActionCost { bytes: 0, dependencies: count(&job) };
-                (Action::RetryJob(job), cost)
-            });
-            steps::cut(left)
-        };
-        let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
-        let view = view.map_err(|error| steps.failed(error.into()))?;
-        let plan = StepPlan { whole: Action::RetryJobs(retry.clone()), steps: view.value };
+        let left = found.jobs.into_iter().filter(|(job, _)| !done.contains(job));
+        let left = left.take((*limit as usize).saturating_sub(done.len()));
+        let mut cut = steps::cut(left.map(|(job, dependencies)| {
+            (Action::RetryJob(job), JobActionCost { bytes: 0, dependencies })
+        }));
+        // A plan of one step would be proposed as a whole, and the rules would stop at the skipped jobs.
+        if found.has_skipped_many && !cut[0].is_empty() {
+            cut.push(Vec::new());
+        }
+        let plan = StepPlan { whole: Action::RetryJobs(retry.clone()), steps: cut };
         if let Some(done) = steps.carry_out(plan).await? {
             return Ok(done);
         }
@@ -97,20 +98,57 @@ async fn retry_jobs(
 /// because the retry is already done.
 async fn left_after(call: &Call, which: Retried) -> (bool, Option<usize>) {
     let Retried::Jobs(jobs) = which else { return (false, None) };
-    let looked = |state: &State| {
-        let left = how_many(state, &jobs);
-        let more = left > 0 && state.has_retriable(&command::retry_jobs(jobs));
-        (more, (left > 0 && !more).then_some(left))
-    };
-    let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
-    view.map(|view| view.value).unwrap_or_default()
+    let first = RetryJobs { limit: 1, ..command::retry_jobs(jobs) };
+    let Ok(found) = find(call, &first).await else { return (false, None) };
+    let more = found.is_full || !found.jobs.is_empty();
+    (more, found.in_state.filter(|left| *left > 0 && !more))
 }
 
-/// The number of the queue's jobs in the requested state.
-fn how_many(state: &State, jobs: &RetriedJobs) -> usize {
-    let counts = state.queue(&jobs.queue).map(|queue| queue.totals.by_status);
-    let count = counts.and_then(|counts| counts.get(&jobs.state).copied()).unwrap_or(0);
-    usize::try_from(count).unwrap_or(usize::MAX)
+/// The jobs that a retry of a queue would put back.
+struct RetriableJobs {
+    /// Each with the number of its dependencies.
+    jobs: Vec<(JobId, usize)>,
+    /// Whether the queue has no capacity for the next job.
+    is_full: bool,
+    /// Whether the search took more than one step.
+    has_skipped_many: bool,
+    /// The number of the queue's jobs in the requested state; `None` if the queue doesn't exist.
+    in_state: Option<usize>,
+    rev: Rev,
+}
+
+/// Searches in short reads, each of which begins after the last, until it has enough jobs or none is left.
+async fn find(call: &Call, retry: &RetryJobs) -> Result<RetriableJobs, Unavailable> {
+    let (mut search, mut has_skipped_many) = (RetrySearch::default(), false);
+    loop {
+        let consistency =
+            if has_skipped_many { Consistency::Stale } else { Consistency::Linearizable };
+        let looked = |state: &State| {
+            state.search_retriable(retry, &mut search);
+            search.next.is_none().then(|| (named(state, &search), how_many(state, retry)))
+        };
+        let ValueAtRevision { value, rev } =
+            call.server.handle.read(consistency, call.hold, looked).await?;
+        if let Some((jobs, in_state)) = value {
+            let is_full = search.is_full;
+            return Ok(RetriableJobs { jobs, is_full, has_skipped_many, in_state, rev });
+        }
+        has_skipped_many = true;
+        yield_now().await;
+    }
+}
+
+/// The ids of the jobs that were found, each with the number of its dependencies.
+fn named(state: &State, search: &RetrySearch) -> Vec<(JobId, usize)> {
+    // Before version 4, the log lacks the operation that ends a call in steps.
+    let count = |job: &JobId| if state.version() < 4 { 0 } else { state.dependency_count(job) };
+    let ids = search.jobs.iter().filter_map(|number| state.id_of(*number));
+    ids.map(|job| (job.clone(), count(job))).collect()
+}
+
+fn how_many(state: &State, retry: &RetryJobs) -> Option<usize> {
+    let count = state.queue(&retry.queue)?.totals.by_status.get(&retry.state).copied().unwrap_or(0);
+    Some(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
 /// The response to a dry run. Proposes nothing.
@@ -119,10 +157,27 @@ async fn dry_run_of(
     request: &RetryRequest,
     dependencies: Dependencies,
 ) -> Result<RetryResponse, Failure> {
-    let looked = |state: &State| jobs_to_retry(state, request, dependencies);
-    let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
-    let ValueAtRevision { value, rev } = view;
-    let (work_ids, more) = value.map_err(|rejection| refused(rejection, rev))?;
+    let (work_ids, more, rev) = match &request.which {
+        Retried::Job { work_id } => {
+            let looked = |state: &State| {
+                state.can_retry(work_id, dependencies)?;
+                state.can_forget(work_id, request.from.as_ref())
+            };
+            let ValueAtRevision { value, rev } =
+                call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
+            value.map_err(|rejection| refused(rejection, rev))?;
+            (vec![work_id.clone()], false, rev)
+        }
+        Retried::Jobs(jobs) => {
+            let retry = command::retry_jobs(jobs.clone());
+            let RetriableJobs { jobs, in_state, rev, .. } = find(call, &retry).await?;
+            let Some(in_state) = in_state else {
+                return Err(refused(Rejection::QueueNotFound { queue: retry.queue }, rev));
+            };
+            let more = in_state > jobs.len();
+            (jobs.into_iter().map(|(job, _)| job).collect(), more, rev)
+        }
+    };
     Ok(RetryResponse {
         status: Done::Retried,
         count: work_ids.len(),
@@ -133,27 +188,4 @@ async fn dry_run_of(
         duplicate: false,
         rev,
     })
-}
-
-/// The jobs that a retry would affect, and whether the queue has more jobs in the same state.
-fn jobs_to_retry(
-    state: &State,
-    request: &RetryRequest,
-    dependencies: Dependencies,
-) -> Result<(Vec<JobId>, bool), Rejection> {
-    match &request.which {
-        Retried::Job { work_id } => {
-            state.can_retry(work_id, dependencies)?;
-            state.can_forget(work_id, request.from.as_ref())?;
-            Ok((vec![work_id.clone()], false))
-        }
-        Retried::Jobs(jobs) => {
-            if state.queue(&jobs.queue).is_none() {
-                return Err(Rejection::QueueNotFound { queue: jobs.queue.clone() });
-            }
-            let found = state.retriable(&command::retry_jobs(jobs.clone()));
-            let is_more = how_many(state, jobs) > found.len();
-            Ok((found, is_more))
-        }
-    }
 }

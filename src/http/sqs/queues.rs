@@ -43,7 +43,8 @@ pub(super) async fn create(sqs: &SqsCall, request: RawJsonFields) -> Result<Repl
     }
     let name = sqs.name_in(&given).map_err(|_| foreign_queue(&given))?;
     let mut change = AttributeChange::of(sqs, &name, &request)?;
-    let mut queue = sqs.read(Linearizable, |state| state.queue(&name)).await?;
+    let existing = |state: &State| state.queue(&name).filter(|_| !state.is_provisional(&name));
+    let mut queue = sqs.read(Linearizable, existing).await?;
     if queue.is_none() {
         sqs.call.caller.must_have(&[ADD, MANAGE].concat())?;
         let configure = &mut change.configure;

@@ -92,6 +92,7 @@ fn action_refused_from(action: &Action) -> Pressure {
         | Action::RetryFrom { .. }
         | Action::SetQueue(_)
         | Action::PlaceQueue { .. }
+        | Action::CreateProvisionalQueue(_)
         | Action::ConfigureQueue(_)
         | Action::PauseShare { ms: 1.., .. }
         | Action::DrainWorker { .. } => Pressure::NoResults,
@@ -193,6 +194,7 @@ fn action_extra_cost(action: &Action) -> ExtraCommandCost<'_> {
         | Action::DiscardJobs(_)
         | Action::SetQueue(_)
         | Action::PlaceQueue { .. }
+        | Action::CreateProvisionalQueue(_)
         | Action::ConfigureQueue(_)
         | Action::PauseQueue { .. }
         | Action::PurgeQueue(_)
@@ -321,6 +323,7 @@ mod tests {
             | Action::RetryFrom { .. }
             | Action::SetQueue(_)
             | Action::PlaceQueue { .. }
+            | Action::CreateProvisionalQueue(_)
             | Action::ConfigureQueue(_)
             | Action::PauseShare { .. }
             | Action::DrainWorker { .. } => Pressure::NoResults,

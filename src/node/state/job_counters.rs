@@ -111,7 +111,8 @@ pub(crate) struct JobCounters {
 struct CounterState {
     queues: BTreeMap<QueueName, JobEventCounts>,
     others: JobEventCounts,
-    /// The pending jobs that weren't ready when they were added, and since when they are.
+    /// The pending jobs that weren't ready when they were added, and since when they are. From log version 8 on, the state
+    /// knows that time too, even after a restart.
     ready: BTreeMap<JobId, WallMs>,
     recent: RecentTraffic,
 }
@@ -145,7 +146,11 @@ impl JobCounters {
             let waited_ms = claim.and_then(|attempt| {
                 let grant = grants.find(|grant| grant.token == attempt.token);
                 let added = grant.filter(|grant| grant.attempt == 1).map(|grant| grant.added_at);
-                ready.or(added).map(|ready| at.0.saturating_sub(ready.0))
+                transition
+                    .pending_since
+                    .or(ready)
+                    .or(added)
+                    .map(|ready| at.0.saturating_sub(ready.0))
             });
             if counts {
                 inner.counts(&transition.queue).note(transition);
@@ -229,7 +234,7 @@ mod tests {
     use super::*;
     use crate::{
         node::samples::{add, claim, complete, entry, holding, queue},
-        queue::{Command, Fail, Retry, State},
+        queue::{Add, Command, Delay, Fail, NewJob, Retry, State, Version},
     };
 
     /// A replica whose node started at 1,000 by the leader's wall clock.
@@ -299,6 +304,22 @@ mod tests {
         let (counts, _, ran) = bench.metrics();
         assert_eq!((counts.added, counts.completed), (0, 1));
         assert_eq!(ran.sum, Duration::from_millis(500), "the log knows when it began");
+    }
+
+    #[test]
+    fn the_wait_after_a_restart_excludes_the_delay() {
+        let mut bench = Fixture::new();
+        bench.at(1_000, Command::Switch(Version::EIGHTH));
+        let delayed = NewJob { delay: Delay::For(60_000), ..NewJob::plain("a".parse().unwrap()) };
+        bench.at(1_000, Command::Add(Add { jobs: vec![delayed] }));
+        bench.at(61_000, add("b"));
+        let image = bench.state.freeze();
+        let state = State::restore(image.records().map(Ok::<_, std::convert::Infallible>)).unwrap();
+        let mut bench = Fixture { state, ..Fixture::new() };
+        let totals = bench.state.queue(&queue("default")).unwrap().totals;
+        assert_eq!(totals.oldest_pending, Some(WallMs(61_000)));
+        bench.claim(61_050, "r1");
+        assert_eq!(bench.metrics().1.sum, Duration::from_millis(50));
     }
 
     #[test]

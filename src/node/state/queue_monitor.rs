@@ -1,9 +1,9 @@
 //! Remembers since when jobs could run and since when queues stand still. The replicated state doesn't contain
 //! these times.
 //!
-//! The state has the time when a job was added, but not when it could first run. Comparing two checks of a queue
-//! narrows that down. Say the oldest pending job at noon was added at 11:58. Then a job that is pending now and
-//! was added before 11:58 wasn't pending at noon: it became due, was released or was retried later.
+//! Before log version 8, the state has the time when a job was added, but not when it could first run. Comparing two
+//! checks of a queue narrows that down. Say the oldest pending job at noon was added at 11:58. Then a job that is
+//! pending now and was added before 11:58 wasn't pending at noon: it became due, was released or was retried later.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::{Machine, Observers, job_counters::RecentTraffic};
 use crate::{
     node::basics::Clock,
-    queue::{FailureTimes, JobState, QueueName, QueueView, State, WallMs},
+    queue::{FailureTimes, JobState, QueueName, QueueView, State, Version, WallMs},
 };
 
 /// The pause between two checks of the queues. A check may take at most one part in `LOOK_SHARE` of the time.
@@ -75,9 +75,9 @@ impl QueueMonitor {
             let seen = self.replica.look(|machine| {
                 let state = machine.whole()?;
                 let views = state.queues_after(after.as_ref(), QUEUES_PER_CHECK);
-                Some((self.failure_times(state, &views), views, state.wall()))
+                Some((self.failure_times(state, &views), views, state.wall(), state.version()))
             });
-            let Some((failures, views, wall)) = seen else { return };
+            let Some((failures, views, wall, version)) = seen else { return };
             let now = wall.max(WallMs(self.clock.wall_ms()));
             let mut queues = self.lock();
             for (view, failures) in views.iter().zip(failures) {
@@ -88,7 +88,9 @@ impl QueueMonitor {
                     QueueActivity { failures, ..seen.work.next(view, &recent, oldest, at, now) };
                 // If no job is pending, all jobs that are added from now on have a later time than this.
                 let added = view.totals.oldest_pending.unwrap_or(WallMs(wall.0 + 1));
-                seen.marks.note(PendingJobAgeSample { at: now, added });
+                if Version(version) < Version::EIGHTH {
+                    seen.marks.note(PendingJobAgeSample { at: now, added });
+                }
             }
             names.extend(views.iter().map(|view| view.name.clone()));
             if views.len() < QUEUES_PER_CHECK {

@@ -8,7 +8,7 @@ use std::{
 use crate::{
     JobNumber, JobState, QueueName, WorkType,
     index::{bit_set::SparseBitSet, by_name::NameMap},
-    model::job::{Job, Phase},
+    model::job::Job,
 };
 
 /// The number of jobs by state, type and queue. Derived from the jobs; rebuilt at load.
@@ -288,7 +288,7 @@ impl UnfinishedJobs {
     }
 
     fn contains(&self, job: &Job) -> bool {
-        let part = if job.phase == Phase::Pending { &self.pending } else { &self.others };
+        let part = if job.phase.is_pending() { &self.pending } else { &self.others };
         part.contains(job.number.0)
     }
 

@@ -80,7 +80,7 @@ pub(crate) struct Indexes {
 
 /// The attributes with which a job was indexed before a change, except its dependencies and its group.
 pub(crate) struct PreviousIndexedFields {
-    phase: Phase,
+    pub(crate) phase: Phase,
     times: JobDeadlines,
     size: StateFootprint,
     stage: StartStatus,
@@ -246,7 +246,7 @@ impl Indexes {
             self.distinct_needs.leave(job);
             self.unfinished_runs.leave(job);
         }
-        if job.phase == Phase::Pending {
+        if job.phase.is_pending() {
             self.ready.remove(job);
         }
     }
@@ -263,7 +263,7 @@ impl Indexes {
             self.distinct_needs.enter(job);
             self.unfinished_runs.enter(job);
         }
-        if job.phase == Phase::Pending && self.groups.allows_claim(job) {
+        if job.phase.is_pending() && self.groups.allows_claim(job) {
             self.ready.insert(job);
         }
     }
@@ -308,7 +308,7 @@ impl Indexes {
                 self.add_lease(job, lease);
             }
         }
-        if before.phase == Phase::Pending {
+        if before.phase.is_pending() {
             self.ready.remove(job);
         }
         if self.is_ready(job) {
@@ -349,7 +349,7 @@ impl Indexes {
 
     /// Whether a worker can claim the job now.
     pub(crate) fn is_ready(&self, job: &Job) -> bool {
-        job.phase == Phase::Pending && self.groups.allows_claim(job) && !self.is_purged(job)
+        job.phase.is_pending() && self.groups.allows_claim(job) && !self.is_purged(job)
     }
 
     /// Whether a purge covers this unfinished job.

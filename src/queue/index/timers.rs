@@ -69,11 +69,17 @@ impl JobDeadlines {
                 Some(PhaseDeadline::ReapFailed(ending.reap_at))
             }
             Phase::Ended(ending) => Some(PhaseDeadline::Reap(ending.reap_at)),
-            Phase::Blocked(_) | Phase::Pending | Phase::PutBack => None,
+            Phase::Blocked(_)
+            | Phase::Pending
+            | Phase::PendingSince(_)
+            | Phase::PutBack
+            | Phase::PutBackUntil(_) => None,
         };
         // A job that was put back doesn't expire.
-        let is_waiting =
-            matches!(job.phase, Phase::Scheduled(_) | Phase::Blocked(_) | Phase::Pending);
+        let is_waiting = matches!(
+            job.phase,
+            Phase::Scheduled(_) | Phase::Blocked(_) | Phase::Pending | Phase::PendingSince(_)
+        );
         let expiry = job.deadline().filter(|_| is_waiting);
         Self { next, expiry }
     }

@@ -56,10 +56,12 @@ impl State {
     /// When a job is due, but not earlier than now. `None` while it is blocked, and after its end.
     pub(crate) fn due_at(&self, job: &Job) -> Option<ClockMs> {
         match job.phase {
-            Phase::Pending | Phase::Leased(_) => Some(self.promised_clock()),
+            Phase::Pending | Phase::PendingSince(_) | Phase::Leased(_) => {
+                Some(self.promised_clock())
+            }
             Phase::Scheduled(WakeTime::Clock { at, .. }) => Some(at.max(self.promised_clock())),
             Phase::Scheduled(WakeTime::Wall(at)) => Some(self.end_of_delay(Delay::Until(at))),
-            Phase::Blocked(_) | Phase::PutBack | Phase::Ended(_) => None,
+            Phase::Blocked(_) | Phase::PutBack | Phase::PutBackUntil(_) | Phase::Ended(_) => None,
         }
     }
 

@@ -35,8 +35,8 @@ impl State {
     fn job_to_act_on(&self, on: &BulkCommand, number: JobNumber) -> Option<JobId> {
         let job = self.jobs.get(number)?;
         let state = self.state_now(job);
-        let is_valid =
-            can_apply(&on.action, state) && (on.states.is_empty() || on.states.contains(&state));
+        let is_valid = can_apply(&on.action, state, self.version)
+            && (on.states.is_empty() || on.states.contains(&state));
         is_valid.then(|| job.id.clone())
     }
 

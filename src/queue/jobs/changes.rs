@@ -120,7 +120,7 @@ impl State {
     fn check_change(&self, job: &Job, change: &JobChange) -> Result<(), Rejection> {
         let (state, id) = (job.state(), &job.id);
         let is_held = job.lease().is_some();
-        let has_no_delay = state.is_terminal() || job.phase == Phase::PutBack;
+        let has_no_delay = state.is_terminal() || job.phase.is_put_back();
         if is_held || change.delay.is_some() && has_no_delay {
             return Err(Rejection::WrongState { job: id.clone(), state });
         }
@@ -138,6 +138,9 @@ impl State {
         }
         let size = change.payload.as_ref().map_or(job.size(), |it| it.bytes.len() as u64);
         let moves_to = change.queue.as_ref().filter(|queue| **queue != job.attributes.queue);
+        if let Some(queue) = moves_to {
+            self.check_deadlock(job.number, queue, "queue")?;
+        }
         if state.is_terminal() {
             return Ok(());
         }
@@ -302,9 +305,12 @@ impl Job {
 }
 
 /// Whether an action can apply to a job in this state.
-pub(crate) fn can_apply(action: &BulkAction, state: JobState) -> bool {
+pub(crate) fn can_apply(action: &BulkAction, state: JobState, version: Version) -> bool {
     match action {
-        BulkAction::Retry | BulkAction::RetryIgnoringDependencies => state.is_terminal(),
+        BulkAction::Retry => state.is_terminal(),
+        BulkAction::RetryIgnoringDependencies => {
+            state.is_terminal() || state == JobState::Blocked && version >= Version::EIGHTH
+        }
         BulkAction::MoveBack => can_move_back(state),
         BulkAction::Cancel => !state.is_terminal(),
         BulkAction::Discard => state == JobState::Failed,

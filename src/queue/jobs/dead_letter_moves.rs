@@ -164,6 +164,7 @@ impl State {
         }
         // A move would create the queue again, public and without its settings.
         self.existing(&source)?;
+        self.check_deadlock(number, &source, "back")?;
         self.room(&source).take(job.size())?;
         self.check_needs(&job, &source)?;
         drop(job);

@@ -51,7 +51,7 @@ impl Dependents {
     pub(crate) fn enter(&mut self, job: &Job) {
         match job.phase {
             Phase::Blocked(_) => self.blocked.enter(job),
-            Phase::PutBack => self.put_back.enter(job),
+            Phase::PutBack | Phase::PutBackUntil(_) => self.put_back.enter(job),
             Phase::Ended(_) => self.on_end(job),
             _ => {}
         }
@@ -60,7 +60,7 @@ impl Dependents {
     pub(crate) fn leave(&mut self, job: &Job) {
         match job.phase {
             Phase::Blocked(_) => self.blocked.leave(job),
-            Phase::PutBack => self.put_back.leave(job),
+            Phase::PutBack | Phase::PutBackUntil(_) => self.put_back.leave(job),
             // The dependency is retried: jobs that weren't updated yet keep waiting for it.
             Phase::Ended(_) => {
                 self.blocked.ended.remove(&job.id);
@@ -293,7 +293,10 @@ impl State {
 
     /// Returns the new phase of a job whose dependencies are met: the job may still have to wait for its delay.
     fn phase_after_dependencies(&self, job: &Job) -> Phase {
-        let Phase::Blocked(wake) = job.phase else { return Phase::Pending };
+        let wake = match job.phase {
+            Phase::Blocked(wake) => wake,
+            _ => job.phase.run_at().map(WakeTime::Wall),
+        };
         let still_waits = wake.filter(|wake| match *wake {
             WakeTime::Clock { at, .. } => at > self.promised_clock(),
             WakeTime::Wall(at) => at > self.wall,

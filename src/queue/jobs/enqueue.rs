@@ -434,7 +434,11 @@ impl State {
             InitialDependencyStatus::Failed(reason) => {
                 let report =
                     WorkerOutput { failure: Some(reason.into()), ..WorkerOutput::default() };
-                (self.ending(EndState::Failed), Some(relations), Some(Box::new(report)))
+                let mut failed = self.ending(EndState::Failed);
+                if let Some(run_at) = delayed.run_at().filter(|_| self.version >= Version::EIGHTH) {
+                    failed.keep_delay(run_at);
+                }
+                (failed, Some(relations), Some(Box::new(report)))
             }
         }
     }

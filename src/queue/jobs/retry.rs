@@ -1,7 +1,7 @@
 //! Retries of finished jobs. Only an explicit retry puts a finished job back.
 //!
 //! The job keeps its number, and so its position in the order of claims and in its group. It also keeps its id and its history of
-//! attempts, but the count of its attempts starts again.
+//! attempts, but the count of its attempts starts again. Since version 8, a job that ended during its delay waits for the rest.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::{
     CallEffect, Change, CommandReply, Delay, Job, JobId, JobMarks, JobNumber, JobState,
     OnDependencyFailure, RETRY_MAX, Rejection, RetryJobs, State, Version,
     jobs::dependency,
-    model::job::{JobRelations, Phase},
+    model::job::{JobRelations, Phase, WakeTime},
     state::FoundJobOrTombstone,
 };
 
@@ -59,7 +59,7 @@ impl State {
         let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
-        if job.phase == Phase::PutBack && dependencies == Dependencies::Ignore {
+        if job.phase.is_put_back() && dependencies == Dependencies::Ignore {
             return Ok(job.number);
         }
         if !job.state().is_terminal() {
@@ -120,13 +120,19 @@ impl State {
             Dependencies::Await => self.retried_dependencies(job),
             Dependencies::Ignore => RetriedDependencies::default(),
         };
-        let blocked =
-            if self.waits_for_failed(job) { Phase::PutBack } else { Phase::Blocked(None) };
+        let run_at = job.phase.kept_delay().or(job.phase.run_at()).filter(|at| *at > self.wall);
+        let phase = if unmet.is_empty() {
+            run_at.map(WakeTime::Wall).map_or(Phase::Pending, Phase::Scheduled)
+        } else if self.waits_for_failed(job) {
+            run_at.map_or(Phase::PutBack, Phase::PutBackUntil)
+        } else {
+            Phase::Blocked(run_at.map(WakeTime::Wall))
+        };
         let too_old_at = self.too_old_at(self.queues.get(&job.attributes.queue), Delay::None);
         self.transition(number, changes, |job| {
             job.reset_attempts();
             job.expire_at(too_old_at);
-            job.phase = if unmet.is_empty() { Phase::Pending } else { blocked };
+            job.phase = phase;
             if let Some(relations) = job.relations_mut() {
                 relations.wait_for(unmet);
             }

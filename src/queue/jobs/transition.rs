@@ -3,8 +3,8 @@
 
 use crate::{
     ApplyResult, AttemptEnd, Entry, JobId, JobState, QueueName, Rev, ShareName, State, Token,
-    WorkType, WorkerId,
-    model::job::{Attempt, Job},
+    WallMs, WorkType, WorkerId,
+    model::job::{Attempt, Job, Phase},
 };
 
 /// An event in the life of a job.
@@ -27,6 +27,9 @@ pub struct Transition {
     pub rev: Rev,
     /// The attempt that began, started or ended with the event. `None` if the event isn't about an attempt.
     pub attempt: Option<TransitionAttempt>,
+    /// Since when the job had been pending before the event. `None` if it wasn't, or had been since its add. Since log
+    /// version 8.
+    pub pending_since: Option<WallMs>,
 }
 
 /// The attempt that a [`Transition`] is about.
@@ -104,11 +107,14 @@ impl Transition {
     }
 
     /// The event of a job that had another state before.
-    pub(crate) fn of_change(before: JobState, job: &Job, rev: Rev) -> Self {
-        let was_leased = matches!(before, JobState::Claimed | JobState::Running);
+    pub(crate) fn of_change(before: &Phase, job: &Job, rev: Rev) -> Self {
+        let was_leased = before.lease().is_some();
         let is_leased = job.lease().is_some();
         let attempt = job.attempts.last().filter(|_| was_leased || is_leased);
-        Self::new(kind_of(before, job.state(), attempt), job, rev, attempt)
+        let mut transition =
+            Self::new(kind_of(before.state(), job.state(), attempt), job, rev, attempt);
+        transition.pending_since = before.pending_since();
+        transition
     }
 
     fn new(kind: TransitionKind, job: &Job, rev: Rev, attempt: Option<&Attempt>) -> Self {
@@ -120,6 +126,7 @@ impl Transition {
             share: job.share().cloned(),
             state: job.state(),
             rev,
+            pending_since: None,
             attempt: attempt.map(|attempt| TransitionAttempt {
                 number: attempt.number,
                 token: attempt.token,

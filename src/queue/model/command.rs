@@ -613,6 +613,9 @@ pub enum Action {
         /// What to do about dependencies that haven't completed.
         dependencies: Dependencies,
     },
+    /// Creates a queue unless it exists, so that it can be paused before its first job. The next command that would have
+    /// created the queue decides whether it is private.
+    CreateProvisionalQueue(QueueName),
 }
 
 /// Changes to all settings of a queue.
@@ -710,7 +713,7 @@ pub enum BulkAction {
     Discard,
     /// Changes jobs that no worker holds.
     Change(JobChange),
-    /// Retries finished jobs without waiting for their dependencies.
+    /// Retries finished jobs without waiting for their dependencies. Since version 8, also unblocks retried jobs.
     RetryIgnoringDependencies,
     /// Returns moved dead letters to their source queues.
     MoveBack,

@@ -80,6 +80,10 @@ pub(crate) enum Phase {
     Ended(JobEnd),
     /// Retried and waiting for dependencies. Unlike in [`Phase::Blocked`], a failed dependency keeps the job waiting.
     PutBack,
+    /// Like [`Phase::Pending`], for a job that became pending after its add, at this time. Since log version 8.
+    PendingSince(WallMs),
+    /// Like [`Phase::PutBack`], and afterwards the job waits until this time. Since log version 8.
+    PutBackUntil(WallMs),
 }
 
 /// A job's group and dependencies.
@@ -146,6 +150,10 @@ pub(crate) struct JobEnd {
     /// The time at which a tombstone may replace the job. The bit [`PAST_RETENTION`] marks a dead letter that stays after
     /// that time.
     pub(crate) reap_at: ClockMs,
+    /// See [`Phase::kept_delay`]; 0 if there is none, because an `Option` would make every job larger. A snapshot stores it
+    /// after the job.
+    #[serde(skip)]
+    pub(crate) run_at: WallMs,
 }
 
 /// A bit that no time uses.
@@ -444,6 +452,21 @@ impl Job {
         }
     }
 
+    /// After a change from the phase `before`: records when the job became pending, or the delay that its end cut short. A
+    /// backoff isn't kept, because a retry restarts the attempts. Nor is a wait, which the retried job repeats by itself.
+    #[inline]
+    pub(crate) fn record_times(&mut self, before: &Phase, now: WallMs) {
+        if matches!(self.phase, Phase::Pending) {
+            self.phase = Phase::PendingSince(now);
+        } else if let Some(run_at) = before.run_at().filter(|run_at| *run_at > now) {
+            let retry_at = self.attempts.last().and_then(|it| it.ended.as_ref()?.run_at);
+            let is_backoff = self.attempts_used > 0 && retry_at == Some(run_at);
+            if !is_backoff && self.saved().is_none_or(|saved| saved.waiting.is_none()) {
+                self.phase.keep_delay(run_at);
+            }
+        }
+    }
+
     /// Resets the job for a retry. Saved values stay. So do earlier replies, because their calls may be repeated.
     pub(crate) fn reset_attempts(&mut self) {
         self.attempts_used = 0;
@@ -496,11 +519,54 @@ impl Phase {
     pub(crate) fn state(&self) -> JobState {
         match self {
             Self::Scheduled(_) => JobState::Scheduled,
-            Self::Blocked(_) | Self::PutBack => JobState::Blocked,
-            Self::Pending => JobState::Pending,
+            Self::Blocked(_) | Self::PutBack | Self::PutBackUntil(_) => JobState::Blocked,
+            Self::Pending | Self::PendingSince(_) => JobState::Pending,
             Self::Leased(lease) if lease.is_running => JobState::Running,
             Self::Leased(_) => JobState::Claimed,
             Self::Ended(ending) => ending.how.state(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_pending(&self) -> bool {
+        matches!(self, Self::Pending | Self::PendingSince(_))
+    }
+
+    pub(crate) fn is_put_back(&self) -> bool {
+        matches!(self, Self::PutBack | Self::PutBackUntil(_))
+    }
+
+    /// When a job became pending, if that was after its add and is recorded.
+    pub(crate) fn pending_since(&self) -> Option<WallMs> {
+        match self {
+            Self::PendingSince(since) => Some(*since),
+            _ => None,
+        }
+    }
+
+    /// The end of the delay or backoff of a scheduled or blocked job.
+    #[inline]
+    pub(crate) fn run_at(&self) -> Option<WallMs> {
+        match self {
+            Self::Scheduled(wake) | Self::Blocked(Some(wake)) => Some(wake.run_at()),
+            Self::PutBackUntil(run_at) => Some(*run_at),
+            _ => None,
+        }
+    }
+
+    /// The end of the delay of a job that ended before it was due. A retry waits for it. Since log version 8.
+    #[inline]
+    pub(crate) fn kept_delay(&self) -> Option<WallMs> {
+        match self {
+            Self::Ended(ending) if ending.run_at.0 > 0 => Some(ending.run_at),
+            _ => None,
+        }
+    }
+
+    /// Sets [`Phase::kept_delay`], if the job has ended.
+    pub(crate) fn keep_delay(&mut self, run_at: WallMs) {
+        if let Self::Ended(ending) = self {
+            ending.run_at = run_at;
         }
     }
 }

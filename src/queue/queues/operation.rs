@@ -145,6 +145,7 @@ impl State {
             Action::RetryJobs(retry) => self.retry_jobs(retry, changes),
             Action::SetQueue(set) => self.set_queue(&set.clone().into(), changes),
             Action::PauseQueue { queue, is_paused } => self.pause_queue(queue, *is_paused, changes),
+            Action::CreateProvisionalQueue(queue) => Ok(self.create_provisional_queue(queue)),
             Action::PurgeQueue(queue) => self.purge_queue(queue, changes),
             Action::DeleteQueue(queue) => self.delete_queue(queue),
             Action::DrainWorker { worker, is_draining } => self.drain_worker(worker, *is_draining),

@@ -33,6 +33,9 @@ pub struct QueueRecord {
     pub(crate) retry_policy: RetryPolicy,
     #[serde(skip)]
     pub(crate) notes: Notes,
+    /// See [`State::is_provisional`]. A snapshot stores it in a separate record.
+    #[serde(skip)]
+    pub(crate) is_provisional: bool,
 }
 
 /// The settings of a queue. `None` means no limit, or the default of all queues.
@@ -88,6 +91,7 @@ impl QueueRecord {
             share_limits: ShareLimits::default(),
             retry_policy: RetryPolicy::default(),
             notes: Notes::default(),
+            is_provisional: false,
         }
     }
 
@@ -186,7 +190,7 @@ impl State {
         let ConfigureQueue { set, placement, shares, retries, notes, only_if } = configure;
         let queue = &set.queue;
         match (only_if, self.existing(queue)) {
-            (Some(QueuePrecondition::IsNew), Ok(_)) => {
+            (Some(QueuePrecondition::IsNew), Ok(record)) if !record.is_provisional => {
                 return Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false });
             }
             (Some(QueuePrecondition::Exists), Err(missing)) => return Err(missing),
@@ -221,6 +225,21 @@ impl State {
             changes.push(Change::Opened { queue: queue.clone() });
         }
         Ok(CommandReply::QueueSet { once: CallEffect::First, is_new })
+    }
+
+    pub(crate) fn create_provisional_queue(&mut self, queue: &QueueName) -> CommandReply {
+        let is_new = self.record_of(queue).is_none();
+        if is_new {
+            self.make_queue(queue);
+            self.edit_queue(queue, |record| record.is_provisional = true);
+            self.rev.0 += 1;
+        }
+        CommandReply::QueueSet { once: CallEffect::First, is_new }
+    }
+
+    /// Whether a queue exists only because it was paused before its first job. It isn't decided yet whether it is private.
+    pub fn is_provisional(&self, queue: &QueueName) -> bool {
+        self.record_of(queue).is_some_and(|record| record.is_provisional)
     }
 
     pub(crate) fn pause_queue(
@@ -270,28 +289,30 @@ impl State {
         self.queues.get(queue).filter(|record| record.exists)
     }
 
-    /// Creates a queue, also if it was deleted before. Returns `false` if the queue already exists.
+    /// Creates a queue, also if it was deleted before. Returns `false` if the queue already exists. If it is provisional, it
+    /// becomes an ordinary queue.
     pub(crate) fn make_queue(&mut self, queue: &QueueName) -> bool {
-        if self.record_of(queue).is_some() {
-            return false;
-        }
-        if self.queues.contains_key(queue) {
-            self.edit_queue(queue, |record| record.exists = true);
-        } else {
+        let Some(record) = self.queues.get(queue) else {
             let record = QueueRecord::new(queue.clone());
             self.indexes.size += record.weigh();
             self.queues.insert(queue.clone(), record);
-        }
-        true
-    }
-
-    /// Like [`State::make_queue`]; a new queue is private.
-    pub(crate) fn make_private_queue(&mut self, queue: &QueueName) -> bool {
-        let is_new = self.make_queue(queue);
-        if is_new {
-            self.edit_queue(queue, |record| record.placement.is_private = true);
+            return true;
+        };
+        let is_new = !record.exists;
+        if is_new || record.is_provisional {
+            self.edit_queue(queue, |it| (it.exists, it.is_provisional) = (true, false));
         }
         is_new
+    }
+
+    /// Like [`State::make_queue`], but a new or provisional queue becomes private. Returns whether it did.
+    pub(crate) fn make_private_queue(&mut self, queue: &QueueName) -> bool {
+        let was_provisional = self.is_provisional(queue);
+        let becomes_private = self.make_queue(queue) || was_provisional;
+        if becomes_private {
+            self.edit_queue(queue, |record| record.placement.is_private = true);
+        }
+        becomes_private
     }
 
     /// Like [`State::edit_queue`], for an edit that may change the record's size.

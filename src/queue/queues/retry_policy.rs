@@ -91,7 +91,7 @@ impl State {
                 format!("must lead to an end within {TARGETS_MAX} other queues, not in a circle");
             return Err(invalid("dead_letters_to", &reason));
         }
-        if self.existing(target).is_ok_and(|target| !target.placement.is_private) {
+        if self.existing(target).is_ok_and(|it| !it.placement.is_private && !it.is_provisional) {
             let reason = format!(
                 "must be private, or any worker would run its jobs again: `queue set-queue {target} --private true`"
             );
@@ -155,6 +155,18 @@ impl State {
         match job.attributes.max_attempts {
             _ if has_deadline && queue.retry_policy.max_age_ms.is_some() => ATTEMPTS_UNLIMITED,
             ATTEMPTS_UNLIMITED => queue.settings.max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT),
+            own => own,
+        }
+    }
+
+    /// The attempt limit that reads show: the job's own, if it has one. A job gets its deadline only when it becomes due, so
+    /// until then the queue's maximum age decides.
+    pub(crate) fn shown_attempt_limit(&self, job: &Job) -> u32 {
+        let has_max_age = || self.queues[&job.attributes.queue].retry_policy.max_age_ms.is_some();
+        match job.attributes.max_attempts {
+            ATTEMPTS_UNLIMITED if self.due_at(job).is_some() || !has_max_age() => {
+                self.attempt_limit(job)
+            }
             own => own,
         }
     }

@@ -36,6 +36,8 @@ pub struct Filter {
     pub is_paused: Option<bool>,
     /// Whether the job must be a moved dead letter.
     pub only_dead_letters: bool,
+    /// Whether a blocked job must be one that a retry has left blocked. Only those can stop waiting for their dependencies.
+    pub only_retried_if_blocked: bool,
     /// Tags with their values. The job must have all of them.
     pub tags: Vec<(String, String)>,
     /// The worker that holds the job or held it last.
@@ -223,6 +225,9 @@ impl Filter {
             && (self.states.is_empty() || self.states.contains(&state.state_now(job)))
             && self.share.as_ref().is_none_or(|share| job.share() == Some(share))
             && self.is_paused.is_none_or(|is_paused| state.is_paused(job) == is_paused)
+            && (!self.only_retried_if_blocked
+                || job.phase.is_put_back()
+                || state.state_now(job) != JobState::Blocked)
             && (!self.only_dead_letters || job.dead_letter_of().is_some())
             && self
                 .work_type

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::{
     AttemptEnd, ClockMs, ConditionState, Conditions, Edit, Filter, GroupName, Job, JobId,
     JobNumber, JobState, Notes, Payload, Placement, QueueName, QueueRecord, QueueSettings,
-    RETRY_MAX, RetryJobs, RetryPolicy, ShareLimits, State, Tags, Token, WallMs, WorkType, WorkerId,
+    RetryPolicy, ShareLimits, State, Tags, Token, WallMs, WorkType, WorkerId,
     index::counts::StateCounts,
     jobs::dispatch::TAG_BYTES_MAX,
     model::{
@@ -187,7 +187,7 @@ pub struct QueueTotals {
     pub by_status: BTreeMap<JobState, u64>,
     /// The number of unfinished jobs.
     pub unfinished: u64,
-    /// When the oldest pending job was added.
+    /// When the first-added pending job became pending. Before log version 8: when it was added.
     pub oldest_pending: Option<WallMs>,
     /// Whether the queue is paused.
     pub is_paused: bool,
@@ -298,9 +298,6 @@ pub struct Page {
     /// The job to continue after. `None` at the end of the list.
     pub next: Option<JobNumber>,
 }
-
-/// A bulk retry ends when the jobs that it has skipped have this many dependencies in all.
-const SKIPPED_DEPENDENCIES_MAX: usize = 10_000;
 
 /// How many finished jobs [`State::history`] searches at most.
 const HISTORY_MAX: usize = 10_000;
@@ -530,45 +527,6 @@ impl State {
         existing.take(limit).map(|record| self.queue_view(record)).collect()
     }
 
-    /// The dry run of a bulk retry: the finished jobs that the retry would put back now.
-    pub fn retriable(&self, retry: &RetryJobs) -> Vec<JobId> {
-        if self.queues.get(&retry.queue).is_none_or(|record| !record.exists) {
-            return Vec::new();
-        }
-        let chosen = self.chosen(retry).into_iter();
-        chosen.map(|number| self.job_numbered(number).id.clone()).collect()
-    }
-
-    /// Whether a bulk retry would put back a job if the queue had capacity for it.
-    pub fn has_retriable(&self, retry: &RetryJobs) -> bool {
-        self.candidates_for_retry(retry).next().is_some()
-    }
-
-    /// The finished jobs that a bulk retry puts back now, in the order in which they were added. The list ends before the first
-    /// job that the queue has no capacity for.
-    pub(crate) fn chosen(&self, retry: &RetryJobs) -> Vec<JobNumber> {
-        let mut room = self.room(&retry.queue);
-        let has_room = |number: &JobNumber| room.take(self.job_numbered(*number).size()).is_ok();
-        self.candidates_for_retry(retry)
-            .take(retry.limit.min(RETRY_MAX) as usize)
-            .take_while(has_room)
-            .collect()
-    }
-
-    /// The jobs in the state of a bulk retry, except those whose retry would be refused because of a dependency.
-    fn candidates_for_retry(&self, retry: &RetryJobs) -> impl Iterator<Item = JobNumber> {
-        let counts = self.indexes.counts.queues.get(&retry.queue);
-        let finished = counts.into_iter().flat_map(|counts| counts.in_terminal_state(retry.state));
-        let mut lookups = 0;
-        let accepted = finished.map_while(move |number| {
-            let job = self.job_numbered(number);
-            let is_refused = self.gone_dependency(job).is_some();
-            lookups += if is_refused { job.depends_on().len() } else { 0 };
-            (lookups <= SKIPPED_DEPENDENCIES_MAX).then_some((!is_refused).then_some(number))
-        });
-        accepted.flatten()
-    }
-
     fn queue_view(&self, record: &QueueRecord) -> QueueView {
         QueueView {
             name: record.name.clone(),
@@ -587,16 +545,17 @@ impl State {
     fn counted(&self, record: &QueueRecord) -> QueueCountsView {
         let counts = self.indexes.counts.queues.get(&record.name);
         let oldest = counts.and_then(|counts| counts.unfinished.first_pending());
+        let oldest = oldest.map(|number| self.job_numbered(number));
         QueueCountsView {
             by_state: counts.map_or_else(StateCounts::default, |counts| counts.by_state),
-            oldest_pending: oldest.map(|number| self.job_numbered(number).added_at),
+            oldest_pending: oldest.map(|job| job.phase.pending_since().unwrap_or(job.added_at)),
             is_paused: record.settings.is_paused,
         }
     }
 
     /// Shows a job as it is stored. If a purge covers the job, the caller must pass [`State::current`].
     fn view(&self, job: &Job) -> JobView {
-        Self::view_at(self.clock, job)
+        JobView { max_attempts: self.shown_attempt_limit(job), ..Self::view_at(self.clock, job) }
     }
 
     /// Shows a job at this cluster clock, which affects only the lease.
@@ -629,10 +588,7 @@ impl State {
             error: error_of(job),
             progress: report.and_then(|report| report.progress.clone()),
             added_at: job.added_at,
-            run_at: match &job.phase {
-                Phase::Scheduled(wake) | Phase::Blocked(Some(wake)) => Some(wake.run_at()),
-                _ => None,
-            },
+            run_at: job.phase.run_at(),
             lease,
             finished_at: finished_at(job),
             conditions: job.conditional().map(ConditionState::conditions).unwrap_or_default(),

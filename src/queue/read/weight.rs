@@ -48,6 +48,7 @@ const SINGLE_RECORDS: StateFootprint = size(0, 512);
 
 /// A lease is longer than other phases, but its attempt has no end yet.
 const JOB: StateFootprint = size(280, 94);
+const KEPT_DELAY: StateFootprint = size(0, 24);
 const STORED_PAYLOAD: StateFootprint = size(0, 28);
 const ATTEMPT: StateFootprint = size(240, 76);
 /// An attempt that ended in a shortage, with the longest error. It isn't in the index of claims, and shares its names.
@@ -238,6 +239,9 @@ impl EstimateFootprint for Job {
     fn weigh(&self) -> StateFootprint {
         let payload = self.payload.here().map_or(STORED_PAYLOAD, |bytes| text(bytes.len()));
         let mut size = JOB + text(self.id.as_str().len()) + payload;
+        if self.phase.kept_delay().is_some() {
+            size += KEPT_DELAY;
+        }
         for attempt in &self.attempts {
             size += attempt.weigh();
         }
@@ -372,7 +376,8 @@ impl EstimateFootprint for RetainedResult {
 
 impl EstimateFootprint for QueueRecord {
     fn weigh(&self) -> StateFootprint {
-        // The records of the queue's placement, of its rate and of the limits of its shares have the name, too.
+        // The records of the queue's placement, of its rate and of the limits of its shares have the name, too. A provisional
+        // queue has no placement, whose record is longer than its own.
         let name = self.name.as_str().len();
         let has_policy =
             self.retry_policy != RetryPolicy::default() || self.notes != Notes::default();

@@ -177,7 +177,7 @@ impl State {
             return None;
         }
         last_of(&job).or_else(|| {
-            (job.phase == Phase::Pending && (!is_open || counts.of(queue).leased() == 0))
+            (job.phase.is_pending() && (!is_open || counts.of(queue).leased() == 0))
                 .then_some(())?;
             let others = counts
                 .queues
@@ -222,13 +222,10 @@ impl State {
                     is_sleep: wait.is_sleep,
                 },
             }),
-            Phase::Blocked(wake) => {
+            Phase::Blocked(_) | Phase::PutBack | Phase::PutBackUntil(_) => {
                 obstacles.push(self.dependencies_of(job));
-                let delayed =
-                    wake.as_ref().map(|wake| WaitReason::Delayed { run_at: wake.run_at() });
-                obstacles.extend(delayed);
+                obstacles.extend(job.phase.run_at().map(|run_at| WaitReason::Delayed { run_at }));
             }
-            Phase::PutBack => obstacles.push(self.dependencies_of(job)),
             _ => {}
         }
         obstacles.extend(self.group_of(job));

@@ -405,8 +405,91 @@ async fn a_pause_creates_a_queue_only_if_a_worker_asks_for_it() {
     it.add("a", json!({})).await;
     assert_eq!(it.take("q").await, Value::Null);
     it.site.call("/queues/q/resume", json!({})).await;
-    assert_eq!(it.site.claim().await, Value::Null, "the queue is private");
+    assert_eq!(it.site.claim().await["work_id"], "a", "the queue is public");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_before_the_first_job_does_not_decide_whether_a_queue_is_private() {
+    let it = SqsServer::start().await;
+    let queues =
+        [("public", false), ("limited", false), ("private", true), ("dead", true), ("sqs", true)];
+    for (queue, _) in queues {
+        it.take(queue).await;
+        let pause = json!({"share": "s", "for_ms": "1h"});
+        let pause = if queue == "public" { pause } else { json!({}) };
+        it.site.call(&format!("/queues/{queue}/pause"), pause).await;
+    }
+    it.add("a", json!({"queue": "public"})).await;
+    it.set("limited", json!({"max_leased": 1})).await;
+    for queue in ["public", "limited", "private"] {
+        it.add(queue, json!({"queue": queue, "private": true})).await;
+    }
+    it.set("q", json!({"dead_letters_to": "dead"})).await;
+    it.create("sqs", json!({})).await;
+    for (queue, is_private) in queues {
+        let shown = it.site.get(&format!("/queues/{queue}")).await.json();
+        assert_eq!(shown["private"] == true, is_private, "{queue}");
+        assert_eq!(shown["paused"], queue != "public", "{queue}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_after_a_purge_keeps_the_due_time() {
+    let it = SqsServer::of(json!({})).await;
+    it.add("a", json!({"delay_ms": "30m"})).await;
+    let run_at_ms = it.site.job("a").await["run_at_ms"].take();
+    it.site.call("/queues/q/purge", json!({})).await;
+    it.site.call("/work/retry", json!({"queue": "q", "state": "cancelled"})).await;
+    let job = it.site.job("a").await;
+    assert_eq!((&job["state"], &job["run_at_ms"]), (&json!("scheduled"), &run_at_ms));
+    it.skip(HOUR).await;
     assert_eq!(it.take("q").await["work_id"], "a");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_shows_the_attempt_limit_that_applies_without_the_maximum_age() {
+    let it = SqsServer::of(json!({"max_age_ms": "1d"})).await;
+    it.add("parent", json!({})).await;
+    it.add("child", after_parent()).await;
+    for (settings, limit) in
+        [(json!({}), u32::MAX), (json!({"max_age_ms": null, "max_attempts": 5}), 5)]
+    {
+        it.set("q", settings).await;
+        for job in ["parent", "child"] {
+            assert_eq!(it.site.job(job).await["max_attempts"], limit, "{job}");
+        }
+    }
+}
+
+// Job `gone` expires and fails 16 jobs that name it 1,000 times. Two later jobs fail by themselves.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_of_a_queue_reaches_the_jobs_behind_many_skipped_ones() {
+    let it = SqsServer::of(json!({})).await;
+    it.add("gone", json!({"expires_in_ms": "1m"})).await;
+    for child in 0..16 {
+        it.add(&format!("child-{child}"), json!({"depends_on": vec!["gone"; 1000]})).await;
+    }
+    it.skip(61).await;
+    eventually("the children have failed", async || it.site.state_of("child-15").await == "failed")
+        .await;
+    for job in ["a", "b"] {
+        it.add(job, json!({})).await;
+        it.give_up("q").await;
+    }
+    eventually("the expired job has left the state", async || {
+        it.forget().await;
+        it.site.get("/work/count?state=expired").await.json()["count"] == 0
+    })
+    .await;
+    let retry = async |more: Value| {
+        let done = it.site.call("/work/retry", with(json!({"queue": "q"}), more)).await;
+        json!([done["work_ids"], done["more"] == true, done["skipped"]])
+    };
+    assert_eq!(retry(json!({"dry_run": true})).await[0], json!(["a", "b"]));
+    for _ in 0..2 {
+        assert_eq!(retry(json!({"limit": 1, "request_id": "r"})).await, json!([["a"], true, null]));
+    }
+    assert_eq!(retry(json!({})).await, json!([["b"], false, 16]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -248,9 +248,10 @@ impl Model {
         held_to: &Conditions,
         private: &BTreeSet<QueueName>,
     ) -> usize {
-        if self.ensure(&new.queue) && private.contains(&new.queue) {
-            self.make_private(&new.queue);
+        if private.contains(&new.queue) {
+            self.ensure_private(&new.queue);
         }
+        self.ensure(&new.queue);
         if let Some(share) = &held_to.share {
             self.meet_empty_share(&(new.queue.clone(), share.clone()));
         }
@@ -350,6 +351,7 @@ impl Model {
                 Delay::Until(run_at) if run_at.0 > self.wall => Some(Wake::Wall(run_at.0)),
                 _ => None,
             },
+            pending_since: None,
             deadline: 0,
             lease_ms: 0,
             finished_at: 0,

@@ -122,6 +122,16 @@ impl Model {
         self.jobs[at].set_deadline(deadline, before.and(age_ms));
     }
 
+    /// The attempt limit in a job's view. A job that isn't due gets a deadline later, if its queue has a maximum age.
+    pub(super) fn shown_attempts(&self, job: &Job) -> u32 {
+        let gets_deadline = (!job.is_unfinished() || job.phase == JobState::Blocked)
+            && self.policy(&job.new.queue).max_age_ms.is_some();
+        let shows_own = job.max_attempts != NO_LIMIT
+            || gets_deadline
+            || self.ignores(Rule::ViewsHavePresentLimit);
+        if shows_own { job.max_attempts } else { self.attempts_of(job) }
+    }
+
     /// The attempt limit that applies now. Without a maximum age or a deadline, it is the job's own, or else its queue's.
     pub(super) fn attempts_of(&self, job: &Job) -> u32 {
         let has_deadline =

@@ -13,7 +13,11 @@ impl Model {
             let Some(job) = self.jobs.iter().find(|job| job.number == number.0) else { continue };
             let (id, state) = (job.new.id.clone(), job.state_seen());
             let is_for_it = match on.action {
-                BulkAction::Retry | BulkAction::RetryIgnoringDependencies => state.is_terminal(),
+                BulkAction::Retry => state.is_terminal(),
+                BulkAction::RetryIgnoringDependencies => {
+                    state.is_terminal()
+                        || state == JobState::Blocked && self.follows_8(Rule::BulkRetriesUnblock)
+                }
                 BulkAction::MoveBack => can_move_back(state),
                 BulkAction::Cancel => !state.is_terminal(),
                 BulkAction::Discard => state == JobState::Failed,
@@ -35,6 +39,10 @@ impl Model {
             match done {
                 Ok(_) => {
                     self.encounter_if(on.action == BulkAction::MoveBack, "moved back in bulk");
+                    self.encounter_if(
+                        on.action == BulkAction::RetryIgnoringDependencies && !state.is_terminal(),
+                        "retried job stops waiting in bulk",
+                    );
                     count += 1;
                 }
                 Err(Rejection::Full { reason, .. }) => {

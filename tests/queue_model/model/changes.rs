@@ -37,6 +37,9 @@ impl Model {
         let new = changed(&job.new, change);
         let new_size = new.payload.bytes.len() as u64;
         let moves = new.queue != job.new.queue;
+        if moves {
+            self.may_move(at, &new.queue, "queue")?;
+        }
         if !state.is_terminal() && moves {
             self.room(&new.queue, 1, new_size)?;
         } else if !state.is_terminal() && new_size > size {

@@ -110,6 +110,7 @@ impl Model {
             Action::DeleteQueue(queue) => (is_purged_in(queue), "purged met by delete"),
             Action::SetQueue(_)
             | Action::PauseQueue { .. }
+            | Action::CreateProvisionalQueue(_)
             | Action::DrainWorker { .. }
             | Action::DiscardJob(_)
             | Action::DiscardJobs(_)

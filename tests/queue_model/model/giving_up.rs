@@ -56,7 +56,9 @@ impl Model {
             }
             next = self.policy(&queue).dead_letters_to;
         }
-        if self.existing(target).is_ok() && !self.is_private(target) {
+        if self.is_provisional(target) {
+            self.encounter("dead letters for a provisional queue");
+        } else if self.existing(target).is_ok() && !self.is_private(target) {
             self.encounter("public target refused");
             let reason = format!(
                 "must be private, or any worker would run its jobs again: `queue set-queue {target} --private true`"

@@ -154,6 +154,7 @@ impl Model {
         }
         self.encounter_if(self.existing(&source).is_err(), "no move back to a deleted queue");
         self.existing(&source)?;
+        self.may_move(at, &source, "back")?;
         self.room(&source, 1, self.jobs[at].new.payload.bytes.len() as u64)?;
         self.make_change(at, &JobChange { queue: Some(source), ..JobChange::default() }, by);
         self.encounter(if state.is_terminal() { "moved back and retried" } else { "moved back" });

@@ -44,6 +44,7 @@ impl Model {
             Action::RetryJobs(retry) => self.retry_jobs(retry),
             Action::SetQueue(set) => self.set_queue(&set.clone().into()),
             Action::PauseQueue { queue, is_paused } => self.pause(queue, *is_paused),
+            Action::CreateProvisionalQueue(queue) => Ok(self.create_provisional(queue)),
             Action::PurgeQueue(queue) => self.purge(queue),
             Action::DeleteQueue(queue) => self.delete(queue),
             Action::DrainWorker { worker, is_draining } => self.drain(worker, *is_draining),

@@ -22,6 +22,8 @@ pub(crate) struct Queue {
     pub(crate) share_limits: ShareLimits,
     pub(crate) retry_policy: RetryPolicy,
     pub(crate) notes: BTreeMap<String, String>,
+    /// Whether only a pause has asked for it so far.
+    pub(super) is_provisional: bool,
 }
 
 const COUNT_MAX: u64 = (1 << 53) - 1;
@@ -57,6 +59,9 @@ impl Model {
     /// Makes or revives it if need be, and says whether.
     pub(super) fn ensure(&mut self, name: &QueueName) -> bool {
         if self.existing(name).is_ok() {
+            let was_provisional = std::mem::take(&mut self.record_mut(name).is_provisional);
+            let stays_public = was_provisional && !self.is_private(name);
+            self.encounter_if(stays_public, "provisional queue stays public");
             return false;
         }
         self.queues.retain(|queue| queue.name != *name);
@@ -70,8 +75,36 @@ impl Model {
             share_limits: ShareLimits::default(),
             retry_policy: RetryPolicy::default(),
             notes: BTreeMap::new(),
+            is_provisional: false,
         });
         true
+    }
+
+    /// The same for a private queue. A provisional queue counts as new.
+    pub(super) fn ensure_private(&mut self, name: &QueueName) -> bool {
+        let is_provisional = self.is_provisional(name);
+        if !is_provisional && !self.ensure(name) {
+            return false;
+        }
+        self.encounter_if(is_provisional, "provisional queue becomes private");
+        let queue = self.record_mut(name);
+        (queue.placement.is_private, queue.is_provisional) = (true, false);
+        true
+    }
+
+    pub(super) fn is_provisional(&self, name: &QueueName) -> bool {
+        self.existing(name).is_ok_and(|queue| queue.is_provisional)
+    }
+
+    pub(super) fn create_provisional(&mut self, name: &QueueName) -> CommandReply {
+        let is_new = self.existing(name).is_err();
+        if is_new {
+            self.encounter("provisional queue created");
+            self.ensure(name);
+            self.record_mut(name).is_provisional = self.follows_8(Rule::FirstAddDecides);
+            self.rev += 1;
+        }
+        CommandReply::QueueSet { once: CallEffect::First, is_new }
     }
 
     pub(super) fn unfinished_in(&self, name: &QueueName) -> impl Iterator<Item = &Job> {
@@ -209,7 +242,8 @@ impl Model {
         let ConfigureQueue { set, placement: set_placement, shares, only_if, .. } = configure;
         if *only_if == Some(QueuePrecondition::Exists) {
             self.existing(&set.queue)?;
-        } else if only_if.is_some() && self.existing(&set.queue).is_ok() {
+        } else if only_if.is_some() && self.existing(&set.queue).is_ok_and(|it| !it.is_provisional)
+        {
             self.encounter("queue that exists left alone");
             return Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false });
         }
@@ -227,11 +261,8 @@ impl Model {
         let notes = self.notes_after(configure)?;
         let mut is_other = policy != self.policy(&set.queue)
             || self.record(&set.queue).is_some_and(|it| it.notes != notes);
-        if let Patch::Set(target) = &configure.retries.dead_letters_to
-            && self.ensure(target)
-        {
-            self.make_private(target);
-            is_other = true;
+        if let Patch::Set(target) = &configure.retries.dead_letters_to {
+            is_other |= self.ensure_private(target);
         }
         let is_new = self.ensure(&set.queue);
         let before = self.settings(&set.queue);
@@ -304,10 +335,6 @@ impl Model {
 
     pub(super) fn is_private(&self, name: &QueueName) -> bool {
         self.record(name).is_some_and(|queue| queue.placement.is_private)
-    }
-
-    pub(super) fn make_private(&mut self, name: &QueueName) {
-        self.record_mut(name).placement.is_private = true;
     }
 
     pub(super) fn delete(&mut self, name: &QueueName) -> Result<CommandReply, Rejection> {

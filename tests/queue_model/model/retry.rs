@@ -134,12 +134,21 @@ impl Model {
         }
         let expires_at = self.too_old_anew(at, &self.jobs[at].new.queue);
         self.encounter_if(expires_at.is_some(), "age anew after a retry");
+        let wake = self.jobs[at].wake.filter(|wake| wake.run_at() > self.wall);
+        let (phase, what) = match wake {
+            _ if !unmet.is_empty() => {
+                (JobState::Blocked, "retry keeps a delay behind a dependency")
+            }
+            Some(_) => (JobState::Scheduled, "retry keeps a delay"),
+            None => (JobState::Pending, ""),
+        };
+        self.encounter_if(wake.is_some(), what);
         self.transition(at, |job| {
             job.is_patient = is_patient;
             job.stays = false;
-            job.phase = if unmet.is_empty() { JobState::Pending } else { JobState::Blocked };
+            job.phase = phase;
             job.unmet = unmet;
-            job.wake = None;
+            job.wake = wake;
             job.begin_anew();
             job.expires_at = expires_at;
         });

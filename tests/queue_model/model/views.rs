@@ -88,7 +88,7 @@ impl Model {
             payload: job.payload(),
             tags: job.new.tags.clone(),
             lease_ms: job.lease_default_ms,
-            max_attempts: job.max_attempts,
+            max_attempts: self.shown_attempts(job),
             attempts_used: job.used,
             attempts_lost: job.lost,
             attempts: job.attempts.iter().map(attempt_view).collect(),
@@ -162,7 +162,7 @@ impl Model {
             *totals.by_status.entry(job.state_seen()).or_default() += 1;
             totals.unfinished += u64::from(job.is_unfinished());
             if job.state_seen() == JobState::Pending && totals.oldest_pending.is_none() {
-                totals.oldest_pending = Some(WallMs(job.added_at));
+                totals.oldest_pending = Some(WallMs(job.pending_since.unwrap_or(job.added_at)));
             }
         }
         totals

@@ -606,3 +606,28 @@ fn a_discard_stops_at_a_number_of_dependencies() {
         assert_eq!(reply, Ok(CommandReply::Discarded { once: CallEffect::First, count }));
     }
 }
+
+#[test]
+fn a_retry_keeps_a_delay_but_no_backoff() {
+    let mut bench = Fixture::new();
+    bench.run(Command::Switch(Version::EIGHTH)).unwrap();
+    for id in ["failing", "snoozed"] {
+        bench.add(job(id)).unwrap();
+    }
+    let (failing, snoozed) = (bench.claim(), bench.claim());
+    bench.fail(&failing, Retry::After(5_000)).unwrap();
+    let release = crate::Release { holding: held(&snoozed), delay_ms: 5_000 };
+    bench.run(Command::Release(release)).unwrap();
+    bench.act(Action::PurgeQueue(failing.queue)).unwrap();
+    retry_all(&mut bench, JobState::Cancelled, 10).unwrap();
+    assert_eq!(bench.state_of("failing"), JobState::Pending);
+    for (ms, state) in [(4_999, JobState::Scheduled), (1, JobState::Pending)] {
+        bench.pass(ms);
+        assert_eq!(bench.state_of("snoozed"), state);
+    }
+}
+
+#[test]
+fn a_kept_delay_makes_no_job_larger() {
+    assert_eq!(size_of::<Phase>(), size_of::<crate::model::lease::Lease>());
+}

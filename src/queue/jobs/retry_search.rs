@@ -1,0 +1,67 @@
+//! Finds the jobs that a retry of a queue puts back.
+
+use crate::{JobId, JobNumber, RETRY_MAX, RetryJobs, State};
+
+/// A step of a search ends when the jobs that it has skipped have this many dependencies in all.
+const SKIPPED_DEPENDENCIES_MAX: usize = 10_000;
+
+/// A search for the jobs of a bulk retry. The rules take only its first step, so a node that needs more steps must name the
+/// jobs.
+#[derive(Debug, Default)]
+pub struct RetrySearch {
+    /// The jobs that were found, in add order.
+    pub jobs: Vec<JobNumber>,
+    /// Whether the search ended at a job for which the queue has no capacity.
+    pub is_full: bool,
+    /// Where the next step begins. `None` before the first step and after the last.
+    pub next: Option<JobNumber>,
+    /// The payload bytes of `jobs`.
+    bytes: u64,
+}
+
+impl State {
+    /// Takes one step of a search. It skips the jobs whose retry would be refused because of a dependency.
+    pub fn search_retriable(&self, retry: &RetryJobs, search: &mut RetrySearch) {
+        let first = search.next.take().unwrap_or_default();
+        let counts = self.indexes.counts.queues.get(&retry.queue);
+        let Some(counts) = counts.filter(|_| self.existing(&retry.queue).is_ok()) else { return };
+        let mut room = self.room(&retry.queue);
+        if !search.jobs.is_empty() && room.take_all(search.jobs.len() as u64, search.bytes).is_err()
+        {
+            search.is_full = true;
+            return;
+        }
+        let mut skipped_dependencies = 0;
+        for number in counts.in_terminal_state(retry.state).skip_while(|number| *number < first) {
+            if search.jobs.len() >= retry.limit.min(RETRY_MAX) as usize {
+                return;
+            }
+            let job = self.job_numbered(number);
+            if self.gone_dependency(job).is_some() {
+                skipped_dependencies += job.depends_on().len();
+                if skipped_dependencies > SKIPPED_DEPENDENCIES_MAX {
+                    search.next = Some(JobNumber(number.0 + 1));
+                    return;
+                }
+            } else if room.take(job.size()).is_ok() {
+                search.jobs.push(number);
+                search.bytes += job.size();
+            } else {
+                search.is_full = true;
+                return;
+            }
+        }
+    }
+
+    /// The dry run of [`crate::Action::RetryJobs`]: the finished jobs that it would put back now.
+    pub fn retriable(&self, retry: &RetryJobs) -> Vec<JobId> {
+        self.chosen(retry).into_iter().map(|number| self.job_numbered(number).id.clone()).collect()
+    }
+
+    /// The numbers of the same jobs.
+    pub(crate) fn chosen(&self, retry: &RetryJobs) -> Vec<JobNumber> {
+        let mut search = RetrySearch::default();
+        self.search_retriable(retry, &mut search);
+        search.jobs
+    }
+}
