@@ -1,8 +1,14 @@
 //! Resolves the addresses of the seeds repeatedly.
 
-use std::{net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    future::{pending, poll_fn},
+    net::SocketAddr,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 
-use tokio::time::{Instant, Timeout, sleep_until, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use crate::{DatagramNet, ResolveFuture};
 
@@ -12,77 +18,85 @@ pub(crate) const SEEDS_MAX: usize = 64;
 /// The most addresses that are used per seed.
 const ADDRESSES_MAX: usize = 8;
 
-/// The timeout for looking up one seed.
-const TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The pause between two rounds, while this member is alone and otherwise.
+/// The time between the starts of two rounds, while this member is alone and otherwise.
 const ALONE_EVERY: Duration = Duration::from_secs(2);
 const COMPANY_EVERY: Duration = Duration::from_mins(1);
 
-/// Looks up the seeds, one after the other, round after round. If a look-up fails, the seed keeps its
-/// previous addresses.
+/// Looks up all seeds at once, round after round. A look-up has no timeout, so a slow resolver still succeeds, and a
+/// seed has one look-up at a time. If a look-up fails, the seed keeps its previous addresses.
 pub(crate) struct SeedResolver {
     net: Arc<dyn DatagramNet>,
-    seeds: Vec<(String, Vec<SocketAddr>)>,
-    /// When the last round ended. `None` while a round is under way or about to begin.
-    ended: Option<Instant>,
-    /// The index of the seed to look up next.
-    next: usize,
-    /// The look-up of that seed, if it has started.
-    begun: Option<Pin<Box<Timeout<ResolveFuture>>>>,
+    seeds: Vec<Seed>,
+    /// When the last round began. `None` if the next one is due at once.
+    began: Option<Instant>,
+}
+
+struct Seed {
+    name: String,
+    addresses: Vec<SocketAddr>,
+    look_up: Option<ResolveFuture>,
 }
 
 impl SeedResolver {
     pub(crate) fn new(net: Arc<dyn DatagramNet>, seeds: Vec<String>) -> Self {
-        let mut lookup = Self { net, seeds: Vec::new(), ended: None, next: 0, begun: None };
+        let mut lookup = Self { net, seeds: Vec::new(), began: None };
         lookup.add(seeds);
         lookup
     }
 
     /// Adds seeds and starts a new round at once.
     pub(crate) fn add(&mut self, seeds: Vec<String>) {
-        for seed in seeds {
-            let is_known = self.seeds.iter().any(|(known, _)| *known == seed);
+        for name in seeds {
+            let is_known = self.seeds.iter().any(|known| known.name == name);
             if !is_known && self.seeds.len() < SEEDS_MAX {
-                self.seeds.push((seed, Vec::new()));
-                self.ended = None;
+                self.seeds.push(Seed { name, addresses: Vec::new(), look_up: None });
+                self.began = None;
             }
         }
     }
 
     /// Returns the addresses that the last look-up of a seed found.
     pub(crate) fn found(&self, seed: &str) -> &[SocketAddr] {
-        let known = self.seeds.iter().find(|(known, _)| known == seed);
-        known.map_or(&[], |(_, addresses)| addresses)
+        let known = self.seeds.iter().find(|known| known.name == seed);
+        known.map_or(&[], |known| &known.addresses)
     }
 
-    /// Looks up the next seed, then returns all known addresses. If the future is dropped while it waits,
-    /// the next call continues the same look-up.
+    /// Waits until a look-up ends, then returns all known addresses. If the future is dropped while it waits,
+    /// the next call continues the same look-ups.
     pub(crate) async fn next(&mut self, is_alone: bool) -> Vec<SocketAddr> {
         if self.seeds.is_empty() {
-            return std::future::pending().await;
+            return pending().await;
         }
-        if let Some(ended) = self.ended {
-            sleep_until(ended + if is_alone { ALONE_EVERY } else { COMPANY_EVERY }).await;
-            self.ended = None;
-        }
-        let (seed, addresses) = &mut self.seeds[self.next];
-        let begin = || Box::pin(timeout(TIMEOUT, self.net.resolve(seed.clone())));
-        let looked_up = self.begun.get_or_insert_with(begin).await;
-        self.begun = None;
-        match looked_up {
-            Ok(Ok(mut found)) => {
-                found.truncate(ADDRESSES_MAX);
-                *addresses = found;
+        let interval = if is_alone { ALONE_EVERY } else { COMPANY_EVERY };
+        loop {
+            let current = self.began.filter(|began| began.elapsed() < interval);
+            let due = current.unwrap_or_else(|| self.begin_round()) + interval;
+            if timeout_at(due, poll_fn(|context| self.poll_seeds(context))).await.is_ok() {
+                return self.seeds.iter().flat_map(|seed| &seed.addresses).copied().collect();
             }
-            Ok(Err(error)) => tracing::debug!(%seed, %error, "cannot resolve a seed"),
-            Err(_) => tracing::debug!(%seed, "resolving a seed takes too long"),
         }
-        self.next = (self.next + 1) % self.seeds.len();
-        if self.next == 0 {
-            self.ended = Some(Instant::now());
+    }
+
+    fn begin_round(&mut self) -> Instant {
+        for seed in self.seeds.iter_mut().filter(|seed| seed.look_up.is_none()) {
+            seed.look_up = Some(self.net.resolve(seed.name.clone()));
         }
-        self.seeds.iter().flat_map(|(_, addresses)| addresses.iter().copied()).collect()
+        *self.began.insert(Instant::now())
+    }
+
+    /// Takes the results of the look-ups that have ended. Ready if there was one.
+    fn poll_seeds(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let mut ended = Poll::Pending;
+        for seed in &mut self.seeds {
+            let Some(look_up) = &mut seed.look_up else { continue };
+            let Poll::Ready(found) = look_up.as_mut().poll(context) else { continue };
+            (seed.look_up, ended) = (None, Poll::Ready(()));
+            match found {
+                Ok(found) => seed.addresses = found.into_iter().take(ADDRESSES_MAX).collect(),
+                Err(error) => tracing::debug!(seed = seed.name, %error, "cannot resolve a seed"),
+            }
+        }
+        ended
     }
 }
 
@@ -90,7 +104,7 @@ impl SeedResolver {
 mod tests {
     use std::{io, sync::Mutex};
 
-    use tokio::time::sleep;
+    use tokio::time::{sleep, timeout};
 
     use super::*;
     use crate::DatagramSocket;
@@ -140,6 +154,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_look_up_that_takes_several_rounds_runs_once_and_succeeds() {
+        let (mut lookup, net) = lookup(&["9000:1"]);
+        assert_eq!(ports(&lookup.next(true).await), [1]);
+        assert_eq!(net.asked.lock().unwrap().len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn one_dead_resolver_or_unknown_name_does_not_keep_the_others_out() {
         let (mut lookup, _net) = lookup(&["999999:1", "nowhere:2", "5:3"]);
         let start = Instant::now();
@@ -162,7 +183,6 @@ mod tests {
         }
         let start = Instant::now();
         lookup.add(vec!["1:2".into(), "1:1".into()]);
-        lookup.next(false).await;
         let addresses = lookup.next(false).await;
         assert_eq!(ports(&addresses), [1, 2]);
         assert!(start.elapsed() < ALONE_EVERY);

@@ -80,4 +80,7 @@ pub use progress::{Progress, StageProgress};
 pub use replica::{ENTRY_BYTES_MAX, Replica};
 pub use salvage::{Salvage, SalvageReport};
 pub use status::{EarlyElection, PeerProgress, ReplicationStatus, Role, Status, SuspicionReason};
-pub use transport::os_net::OsNet;
+pub use transport::{
+    address_cache::{AddressCache, LookupStatus},
+    os_net::OsNet,
+};

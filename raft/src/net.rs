@@ -5,7 +5,7 @@ use std::{
     fmt,
     future::Future,
     io,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     pin::Pin,
     sync::{Arc, OnceLock},
 };
@@ -32,11 +32,14 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Opens and accepts connections.
 pub trait Net: fmt::Debug + Send + Sync + 'static {
-    /// Resolves `name` (`host:port`) to addresses for [`Net::connect`], best first. It is called before every attempt,
-    /// so that a peer is found that has the same name at a new address. It has no timeout of its own; the caller sets
-    /// one. By default, a name is its own address.
+    /// Resolves `name` (`host:port`) to addresses for [`Net::connect`], best first. It may be slow, because
+    /// [`crate::AddressCache`] calls it in the background, but it must end. By default, a name is its own address.
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
         Box::pin(async move { Ok(vec![name.to_owned()]) })
+    }
+    /// Returns this machine's IP address on the route to `address`, without sending anything. `None` by default.
+    fn source_ip(&self, _address: &str) -> Option<IpAddr> {
+        None
     }
     /// Connects to `address` (`host:port`). It has no timeout of its own; the caller sets one.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;

@@ -39,6 +39,8 @@ use crate::{
 const SNAPSHOTS_MAX: u32 = 3;
 /// The timeout for committing a configuration.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the look-up of a new node's name.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for connecting to a new node.
 const MEET_TIMEOUT: Duration = Duration::from_secs(3);
 /// A new node is given up if it hasn't answered any append within this time.
@@ -307,6 +309,8 @@ impl ChangeRunner {
     /// Asks the node at `address` for its identity. The node must be fresh or already in this cluster.
     async fn identify(&self, label: &str, address: &str) -> Result<Peer, ChangeError> {
         let wanted = Peer { id: 0, label: label.to_owned(), address: address.to_owned() };
+        // The name may be unknown, or lead to the machine that is being replaced.
+        _ = timeout(LOOK_UP_TIMEOUT, self.dialer.names.look_up(address)).await;
         let deadline = Instant::now() + MEET_TIMEOUT;
         let unreachable = |error: &DialError| ChangeError::Unreachable {
             label: label.to_owned(),

@@ -24,15 +24,11 @@ pub(crate) struct ConnectRace<'a> {
 }
 
 impl<'a> ConnectRace<'a> {
-    /// Looks up the addresses of a name.
-    ///
-    /// # Errors
-    /// If the name can't be resolved.
-    pub(crate) async fn to(net: &'a dyn Net, name: &str) -> io::Result<Self> {
-        let mut addresses = net.resolve(name).await?;
+    /// Prepares to try these addresses.
+    pub(crate) fn to(net: &'a dyn Net, mut addresses: Vec<String>) -> Self {
         addresses.truncate(ADDRESSES_MAX);
         let (untried, under_way) = (addresses.into_iter(), FuturesUnordered::new());
-        Ok(Self { net, untried, under_way, failure: None })
+        Self { net, untried, under_way, failure: None }
     }
 
     /// Returns whether there may be another connection to this name.

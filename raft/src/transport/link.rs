@@ -20,6 +20,7 @@ use crate::{
     net::TrustError,
     rtt::RoundTripTimes,
     transport::{
+        address_cache::AddressCache,
         connect_attempts::ConnectRace,
         frame::{FrameError, FrameKind, FrameReader, FrameWriter},
         hello::{
@@ -83,12 +84,23 @@ impl DialError {
         let (Self::Io(error) | Self::Frame(FrameError::Io(error))) = self else { return None };
         error.get_ref()?.downcast_ref().cloned()
     }
+
+    /// Whether a node responded that isn't the dialled one.
+    fn is_wrong_node(&self) -> bool {
+        use RefusalReason::{AnotherNode, Cluster, ClusterId};
+        matches!(
+            self,
+            Self::AnotherNode(_)
+                | Self::Refused(AnotherNode { .. } | Cluster { .. } | ClusterId { .. })
+        )
+    }
 }
 
 /// Opens connections on behalf of one replica.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     pub(crate) net: Arc<dyn Net>,
+    pub(crate) names: AddressCache,
     pub(crate) identity: Arc<LocalIdentity>,
     /// The timeout for a connection attempt.
     pub(crate) deadline: Duration,
@@ -121,7 +133,8 @@ impl Dialer {
     /// Creates a dialer whose connection attempts time out after `deadline`.
     pub(crate) fn new(net: Arc<dyn Net>, identity: Arc<LocalIdentity>, deadline: Duration) -> Self {
         let (distance, spares, moved, fence, slow_sends) = Default::default();
-        Self { net, identity, deadline, distance, spares, moved, fence, slow_sends }
+        let names = AddressCache::new(net.clone());
+        Self { net, names, identity, deadline, distance, spares, moved, fence, slow_sends }
     }
 
     /// Connects to `peer` for one purpose. If the peer's id is 0, it is identified only by its address, and by its
@@ -182,7 +195,7 @@ impl Dialer {
         let began = Instant::now();
         let address = self.address_of(peer);
         let reach = async {
-            let mut ways = ConnectRace::to(&*self.net, &address).await?;
+            let mut ways = ConnectRace::to(&*self.net, self.names.resolve(&address).await?);
             let connection = ways.next().await?;
             Ok::<_, io::Error>((ways, connection))
         };
@@ -206,6 +219,9 @@ impl Dialer {
                     timeout_at(greeted_by, again).await.map_err(|_| DialError::Timeout)??;
                 continue;
             }
+            if peer.id != 0 && failure.is_wrong_node() {
+                self.names.note_wrong_node(&address);
+            }
             match timeout_at(greeted_by, ways.next()).await {
                 Ok(Ok(next)) => connection = next,
                 Ok(Err(_)) | Err(_) => return Err(failure),
@@ -226,10 +242,12 @@ impl Dialer {
 
     /// Connects to the machine of `peer` without sending anything. The caller sets the deadline.
     pub(crate) async fn connect(&self, peer: &Peer) -> io::Result<Box<dyn Connection>> {
-        ConnectRace::to(&*self.net, &self.address_of(peer)).await?.next().await
+        let addresses = self.names.resolve(&self.address_of(peer)).await?;
+        ConnectRace::to(&*self.net, addresses).next().await
     }
 
-    fn address_of(&self, peer: &Peer) -> String {
+    /// Returns the address at which `peer` is dialled.
+    pub(crate) fn address_of(&self, peer: &Peer) -> String {
         self.moved.address_of(peer).unwrap_or_else(|| peer.address.clone())
     }
 

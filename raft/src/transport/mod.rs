@@ -14,10 +14,12 @@
 //!
 //! Lifelines open separate connections (`lifeline`). `redial` decides when to dial a peer again, `connect_attempts` tries the
 //! addresses of a name, `spares` keeps connections that were opened ahead, and `moved_peers` finds voters at new addresses.
+//! `address_cache` has the last known addresses of names, and `stored_addresses` keeps them across a restart.
 //!
 //! Heartbeats never wait for log entries, votes never wait for proxied requests, and nothing waits for a snapshot.
 //! Every wait has a timeout, and every received length is checked before it is used.
 
+pub(crate) mod address_cache;
 pub(crate) mod append_client;
 pub(crate) mod append_server;
 pub(crate) mod connect_attempts;
@@ -34,3 +36,4 @@ pub(crate) mod server;
 pub(crate) mod snapshot_client;
 pub(crate) mod snapshot_server;
 pub(crate) mod spares;
+pub(crate) mod stored_addresses;

@@ -14,6 +14,7 @@
 //! learns the addresses of other nodes. It asks them, over the peers' connections, whether they are
 //! candidates or in a cluster, and the promise to one set decides (guarantees, rule 7).
 
+mod cached_names;
 mod delegate;
 mod gossip;
 mod member;
@@ -28,6 +29,7 @@ mod tests;
 mod watcher;
 mod workers;
 
+pub(crate) use cached_names::CachedNamesNet;
 pub use gossip::Gossip;
 pub use member::Member;
 pub use membership::MemberState;

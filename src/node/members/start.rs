@@ -13,8 +13,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{MemberEnvironment, MemberOptions, gossip::GossipState, watcher};
 
-/// How long one look-up of the node's own name may take, and the pause between two look-ups.
-const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a start waits for the look-up of the node's own name. Raft already runs meanwhile, but the node serves nothing.
+const START_TIMEOUT: Duration = Duration::from_millis(250);
+/// The pause between two look-ups.
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(1);
 
 /// Starts gossip. If the advertised name can't be resolved yet, keeps trying in the background.
@@ -25,11 +26,12 @@ pub(super) async fn begin(
     environment: MemberEnvironment,
 ) -> Result<(), membership::OpenError> {
     let start = StartParams { options, environment };
-    match start.resolve().await {
+    let resolved = timeout(START_TIMEOUT, start.resolve()).await;
+    match resolved.unwrap_or_else(|_| Err(io::Error::other("the look-up is slow"))) {
         Ok(address) => start.run(&inner, address).await,
         Err(error) => {
             let name = &start.options.advertise;
-            tracing::warn!(name, %error, "gossip hasn't started, because the advertised name can't be resolved");
+            tracing::warn!(name, %error, "gossip hasn't started, because the advertised name isn't resolved yet");
             tokio::spawn(start.run_when_resolved(Arc::downgrade(&inner)));
             Ok(())
         }
@@ -66,9 +68,7 @@ impl StartParams {
         if let Ok(address) = self.options.advertise.parse() {
             return Ok(address);
         }
-        let looked_up = self.environment.datagrams.resolve(self.options.advertise.clone());
-        let found = timeout(LOOK_UP_TIMEOUT, looked_up).await;
-        let found = found.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        let found = self.environment.datagrams.resolve(self.options.advertise.clone()).await?;
         let is_ipv4 = self.options.listen.is_ipv4();
         let found = found.into_iter().find(|address| address.is_ipv4() == is_ipv4);
         found.ok_or_else(|| {

@@ -21,7 +21,7 @@ use std::{
     fmt,
     future::Future,
     io, mem,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     pin::Pin,
     sync::{
         Arc, Mutex, OnceLock, RwLock,
@@ -99,6 +99,10 @@ impl TlsNet {
 impl Net for TlsNet {
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
         self.0.inner.resolve(name)
+    }
+
+    fn source_ip(&self, address: &str) -> Option<IpAddr> {
+        self.0.inner.source_ip(address)
     }
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
