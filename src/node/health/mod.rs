@@ -1,9 +1,10 @@
-//! The health of this node and of the other voters: their disks, payloads, memory, gossip and wall clocks, whether they keep up and have the same data, the
+//! The health of this node and of the other voters: their disks, payloads, memory, gossip, DNS and wall clocks, whether they keep up and have the same data, the
 //! log versions that their builds support, and the clients that call without a token or TLS. This module never changes the queue:
 //! the leader acts on it.
 
 mod budget;
 mod disk;
+mod dns;
 mod gossip;
 mod insecure_callers;
 mod lag_remedies;

@@ -21,6 +21,7 @@ use tokio::{
 use super::{
     budget::{DiskBudget, Pressure},
     disk::{self, DiskMonitor},
+    dns::{self, DnsMonitor},
     memory::{self, MemoryMonitor},
     replicas::{self, ReplicaMonitor},
     slow_disk,
@@ -137,6 +138,7 @@ pub(crate) struct HealthMonitor {
     observers: Arc<Observers>,
     disk: Arc<DiskMonitor>,
     replicas: ReplicaMonitor,
+    dns: DnsMonitor,
     /// The disks that limit the queue, as of the last measurements and reports.
     budget: Mutex<DiskBudget>,
     memory: MemoryMonitor,
@@ -161,6 +163,7 @@ impl HealthMonitor {
             observers: Arc::clone(&shared.observers),
             disk,
             replicas: ReplicaMonitor::new(shared),
+            dns: DnsMonitor::default(),
             budget: Mutex::default(),
             memory,
             is_memory_spent: AtomicBool::default(),
@@ -182,6 +185,8 @@ impl HealthMonitor {
         lifecycle.spawn_until_stopped(watch(Arc::clone(self)));
         lifecycle.spawn_until_stopped(replicas::watch(Arc::clone(self)));
         lifecycle.spawn_until_stopped(replicas::watch_progress(Arc::clone(self)));
+        let (me, cache) = (shared.replica.status_now().me, shared.replica.address_cache());
+        lifecycle.spawn_until_stopped(dns::watch(Arc::clone(self), me, cache));
         let replica = shared.replica.clone();
         lifecycle.spawn_until_stopped(slow_disk::watch(Arc::clone(self), replica));
         lifecycle.spawn_until_stopped(memory::watch(Arc::clone(self), shared.replica.clone()));
@@ -190,6 +195,11 @@ impl HealthMonitor {
     /// This node's disk.
     pub(crate) fn disk(&self) -> &Arc<DiskMonitor> {
         &self.disk
+    }
+
+    /// The DNS problems of this node and of the others.
+    pub(crate) fn dns(&self) -> &DnsMonitor {
+        &self.dns
     }
 
     /// The condition of this replica and of the others.

@@ -123,6 +123,8 @@ pub(crate) enum Request {
     ClaimOf(CallerId, ForwardedClaimWithCapacity),
     /// A request to the receiver's store of jobs' output. Since version 7 of the log.
     JobLogs(LogRequest),
+    /// Asks whether the receiver's DNS resolver is slow or fails.
+    Dns,
 }
 
 /// The commands of one caller.
@@ -199,6 +201,8 @@ pub(crate) enum Response {
     Condition(ReplicaCondition),
     /// The response to [`Request::JobLogs`].
     JobLogs(LogResponse),
+    /// The response to [`Request::Dns`]: a look-up that shows the problem, if there is one.
+    Dns(Option<raft::LookupStatus>),
 }
 
 #[derive(Serialize, Deserialize)]

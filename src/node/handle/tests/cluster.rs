@@ -128,9 +128,15 @@ impl Cluster {
 
     /// Opens a node, even if it ran before.
     pub(super) async fn start(&mut self, number: usize) {
+        self.start_with(number, |_| ()).await;
+    }
+
+    /// Like [`Cluster::start`], in a changed environment.
+    pub(super) async fn start_with(&mut self, number: usize, change: impl Fn(&mut Environment)) {
         let options = self.options[number].clone();
-        let environment =
+        let mut environment =
             Environment { clock: self.clocks[number].clone(), ..Environment::of_machine() };
+        change(&mut environment);
         let opened = Node::open(options, environment, RaftRuntimeChoice::Current).await;
         self.nodes[number] = Some(opened.unwrap());
     }

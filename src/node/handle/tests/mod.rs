@@ -6,6 +6,7 @@ mod founding;
 mod gossip;
 mod leases;
 mod long_polls;
+mod outside;
 mod payloads;
 mod requests;
 mod schedules;

@@ -1,9 +1,9 @@
-//! Finds problems of the machines: disks, memory, clocks and the archive.
+//! Finds problems of the machines: disks, memory, clocks, DNS and the archive.
 
 use super::{
     observations::{Observations, VoterStatus},
     problem::{MemoryShortage, Problem, ProblemCode, Severity},
-    text::{bytes, names, short, span},
+    text::{bytes, names, quoted, short, span},
     voters::stale_backup,
 };
 use crate::{
@@ -24,6 +24,7 @@ pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
         .chain(slow_disks(seen))
         .chain(archive(seen))
         .chain(apart)
+        .chain(dns(seen))
         .chain(damaged_payloads(seen));
     let memory = seen.voters.iter().filter_map(|voter| memory(seen, voter));
     disks.chain(memory).chain(clocks).chain(alone).collect()
@@ -177,6 +178,31 @@ fn apart(ms: u64) -> String {
     span(std::time::Duration::from_millis(ms))
 }
 
+/// Reports the servers together, because they usually share a resolver.
+fn dns(seen: &Observations) -> Option<Problem> {
+    let (first, lookup) = seen.dns.first()?;
+    let labels = names(seen.dns.iter().map(|(label, _)| label.as_str()));
+    let host = lookup.name.rsplit_once(':').map_or(lookup.name.as_str(), |(host, _)| host);
+    let example = match &lookup.error {
+        Some(error) => format!("{first} can't resolve {host} ({})", quoted(error)),
+        None => format!("{first} needs {} ms to resolve {host}", lookup.took_ms),
+    };
+    let text = format!(
+        "DNS is slow or fails on {labels}: {example}. Servers use the last known addresses, so a changed address is \
+         followed late or not at all."
+    );
+    let mend = format!(
+        "Check the DNS servers in /etc/resolv.conf of {labels}, and the record of {host}. Until then, don't move a server to \
+         another IP address."
+    );
+    let (subject, place) = match seen.dns.len() {
+        1 => (first.as_str(), short(first)),
+        servers => ("", format!("{servers} servers")),
+    };
+    let headline = format!("DNS is slow or fails on {place}");
+    Some(Problem::new(ProblemCode::DnsFailing, Severity::Warning, subject, &headline, text, mend))
+}
+
 /// Reports the archive only after an error, not when it is turned off or still being opened.
 fn archive(seen: &Observations) -> Option<Problem> {
     let status = &seen.archive;
@@ -302,6 +328,21 @@ mod tests {
         two.voters[1].clock_ms = Some(-9_000);
         let [(_, text)] = &texts(&two)[..] else { panic!("one") };
         assert!(text.starts_with("The wall clocks of n1 and n2 differ by 9 s"), "{text}");
+    }
+
+    #[test]
+    fn slow_and_failing_resolvers_are_one_warning() {
+        let of = |label: &str, error: Option<&str>| {
+            let (name, error) = ("n1.example:8771".to_owned(), error.map(str::to_owned));
+            (label.to_owned(), raft::LookupStatus { name, took_ms: 600, error })
+        };
+        let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
+        seen.dns = vec![of("n3", None)];
+        let [(Severity::Warning, text)] = &texts(&seen)[..] else { panic!("one warning") };
+        assert!(text.contains("on n3: n3 needs 600 ms to resolve n1.example. "), "{text}");
+        seen.dns.insert(0, of("n2", Some("try again")));
+        let [(Severity::Warning, text)] = &texts(&seen)[..] else { panic!("one warning") };
+        assert!(text.contains("on n2 and n3: n2 can't resolve n1.example (try again)"), "{text}");
     }
 
     #[test]

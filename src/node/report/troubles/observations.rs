@@ -1,6 +1,6 @@
 //! A snapshot of a node's knowledge about itself, the other voters and the queues.
 
-use raft::{Divergence, Obstacle, Peer, Role};
+use raft::{Divergence, LookupStatus, Obstacle, Peer, Role};
 
 use super::{TokenExpiry, problem::DiskShortage};
 use crate::{
@@ -52,6 +52,8 @@ pub(super) struct Observations {
     pub(super) to_spare: Option<usize>,
     /// The problems of this node's gossip.
     pub(super) gossip: GossipProblems,
+    /// The servers whose DNS look-ups fail or are slow, by name, each with one such look-up.
+    pub(super) dns: Vec<(String, LookupStatus)>,
     /// The last changes of leader, latest first.
     pub(super) changes: Vec<LeaderChange>,
     /// The queues, by name.
@@ -147,6 +149,11 @@ impl Observations {
             let now = state.wall().max(here);
             (now, state.dead_letters(), late(state, now))
         });
+        let others = shared.peers.all().into_iter();
+        let others = others.filter_map(|peer| Some((peer.label, health.dns().of(peer.id)?)));
+        let own = health.dns().own().map(|lookup| (status.me.label.clone(), lookup));
+        let mut dns: Vec<_> = others.chain(own).collect();
+        dns.sort_by(|one, other| one.0.cmp(&other.0));
         Self {
             role: status.role,
             obstacle: shared.replica.obstacle(),
@@ -162,6 +169,7 @@ impl Observations {
             other_cluster: health.replicas().other_cluster(),
             to_spare: lagging.to_spare(),
             gossip: node.gossip_watch.as_deref().map(GossipMonitor::problems).unwrap_or_default(),
+            dns,
             changes: node.leader_changes.last(),
             queues: node.queues.work(),
             dead_letters: Some(dead_letters),

@@ -84,6 +84,7 @@ codes! {
     DiskSlow "disk_slow" "A voter's disk syncs the log slowly.";
     ClockOff "clock_off" "The wall clocks of the voters differ, or that of a worker is far off.";
     LeadersLost "leaders_lost" "The leader was lost more than twice in ten minutes.";
+    DnsFailing "dns_failing" "A server's DNS look-ups of the other servers' names fail or are slow.";
     GossipUnreadable "gossip_unreadable" "Gossip arrives that this server can't open.";
     GossipBlocked "gossip_blocked" "Voters answer over TCP, but not over UDP.";
     TokenExpiring "token_expiring" "An access token that is in use expires soon.";
