@@ -1,25 +1,26 @@
 //! Connections for programs that write their requests themselves.
 
-use std::time::Duration;
+use std::{slice, time::Duration};
 
 use hyper::{
     Uri,
     rt::{Read, Write},
 };
 use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::connect::HttpConnector;
 use tower_service::Service as _;
 
-use super::{Options, Trust, tls_error::tls_error, transport::innermost};
+use super::{
+    Options, Trust, connector::TcpConnector, names, tls_error::tls_error, transport::innermost,
+};
 
-/// An address that accepts no connection within this time is skipped.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for the first look-up of a name.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Opens connections to servers as a [`Client`](super::Client) does: with TLS if the address or the access token says
 /// so, and only to servers that it trusts.
 #[derive(Debug, Clone)]
 pub struct Dialer {
-    connector: HttpsConnector<HttpConnector>,
+    connector: HttpsConnector<TcpConnector>,
     /// Whether the access token must never be sent in plaintext.
     is_closed: bool,
     /// The pin that decides which servers are trusted.
@@ -31,7 +32,7 @@ impl Dialer {
     pub fn new(options: &Options, trust: &Trust) -> Self {
         let pin = options.access_token.as_ref().and_then(|token| token.pin());
         Self {
-            connector: connector(options, trust),
+            connector: trust.connector(options),
             is_closed: pin.is_some(),
             pin: trust.pinned(pin).map(str::to_owned),
         }
@@ -49,18 +50,10 @@ impl Dialer {
         let authority = server.authority().map_or("", |authority| authority.as_str());
         let server = format!("{scheme}://{authority}/").parse::<Uri>();
         let server = server.map_err(|problem| format!("{authority}: {problem}"))?;
+        names::resolve_names(slice::from_ref(&server), LOOK_UP_TIMEOUT).await?;
         let dialled = self.connector.clone().call(server).await;
         dialled.map_err(|error| {
             tls_error(&*error, self.pin.as_deref()).unwrap_or_else(|| innermost(&*error))
         })
     }
-}
-
-/// The connector of all clients.
-pub(super) fn connector(options: &Options, trust: &Trust) -> HttpsConnector<HttpConnector> {
-    let mut connector = HttpConnector::new();
-    connector.set_nodelay(true);
-    connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    connector.enforce_http(false);
-    trust.connector(options, connector)
 }

@@ -85,7 +85,7 @@ fn token_in(name: &str) -> Result<AccessToken, String> {
     match read(&file) {
         // A pipe has its token only once.
         Ok(token) if !file.is_file() => Ok(token),
-        Ok(token) => Ok(token.with_source(move || read(&file).ok())),
+        Ok(token) => Ok(token.with_source(crate::nonblocking_source(move || read(&file).ok()))),
         Err(_) if AccessToken::may_be(name) && !file.exists() => {
             Err("names no file, and looks like a token: put a token itself into QUEUE_ACCESS_TOKEN"
                 .to_owned())

@@ -7,17 +7,19 @@ use std::{
 
 use hyper_rustls::HttpsConnector;
 use hyper_util::{
-    client::legacy::{Client as HttpClient, connect::HttpConnector},
+    client::legacy::Client as HttpClient,
     rt::{TokioExecutor, TokioTimer},
 };
 
-use crate::{Options, Trust, dialer::connector, request_body::RequestBody, wire::AccessToken};
+use crate::{
+    Options, Trust, connector::TcpConnector, request_body::RequestBody, wire::AccessToken,
+};
 
 /// A token, and connections to the servers that may see it.
 #[derive(Debug)]
 pub(super) struct TokenConnections {
     pub(super) token: Option<AccessToken>,
-    pub(super) http: HttpClient<HttpsConnector<HttpConnector>, RequestBody>,
+    pub(super) http: HttpClient<HttpsConnector<TcpConnector>, RequestBody>,
 }
 
 impl TokenConnections {
@@ -26,7 +28,7 @@ impl TokenConnections {
         let http = HttpClient::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(Duration::from_secs(30))
-            .build(connector(options, trust));
+            .build(trust.connector(options));
         Self { token: options.access_token.clone(), http }
     }
 

@@ -9,7 +9,7 @@
 
 use std::{
     future::pending,
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, RwLock,
         atomic::{AtomicUsize, Ordering},
@@ -18,10 +18,9 @@ use std::{
 };
 
 use hyper::Uri;
-use tokio::{
-    net::lookup_host,
-    time::{Instant, sleep_until, timeout},
-};
+use tokio::time::{Instant, sleep_until};
+
+use crate::names;
 
 /// How long a server is avoided after a failure while there are other servers: about as long as a restart takes.
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
@@ -29,11 +28,6 @@ const AVOIDED_FOR: Duration = Duration::from_secs(5);
 const FIRST_PROBE_AFTER: Duration = Duration::from_millis(150);
 /// How long the server may then take to report that it is healthy. After that the next server gets the request, too.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(150);
-
-/// How long the first call waits for the addresses of names. Without them, each connection looks up its own name.
-const LOOK_UP_TIMEOUT: Duration = Duration::from_millis(300);
-/// The time after which names are looked up again, without delaying calls.
-const LOOK_UP_PAUSE: Duration = Duration::from_secs(30);
 
 /// The servers of one client, in the order that the user gave.
 #[derive(Debug)]
@@ -51,8 +45,8 @@ struct ServerList {
     all: Vec<Arc<Server>>,
     /// For each name, the indexes of its current servers.
     by_name: Vec<Vec<usize>>,
-    /// The time at which names were last looked up.
-    looked_up: Option<Instant>,
+    /// For each name, the addresses from which its servers were made.
+    found: Vec<Vec<SocketAddr>>,
 }
 
 #[derive(Debug)]
@@ -84,49 +78,28 @@ impl Servers {
         assert!(!addresses.is_empty(), "a client has an address to call");
         let all = addresses.iter().map(|address| Server::new(address, None)).collect();
         let by_name = (0..addresses.len()).map(|server_index| vec![server_index]).collect();
-        let known = RwLock::new(ServerList { all, by_name, looked_up: None });
+        let found = vec![Vec::new(); addresses.len()];
+        let known = RwLock::new(ServerList { all, by_name, found });
         Self { named: addresses, known, preferred: AtomicUsize::new(0) }
     }
 
-    /// Looks up the addresses of names, and repeats that from time to time, because they may change.
-    pub(super) async fn look_up(self: &Arc<Self>) {
-        let names =
-            self.named.iter().enumerate().filter_map(|(name, uri)| Some((name, host(uri)?)));
-        let names: Vec<(usize, String)> = names.collect();
-        if names.is_empty() {
-            return;
-        }
-        let before = {
-            let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-            if known.looked_up.is_some_and(|at| at.elapsed() < LOOK_UP_PAUSE) {
-                return;
+    /// Updates the servers from the last known addresses of their names.
+    pub(super) fn follow_names(&self) {
+        for (name, address) in self.named.iter().enumerate() {
+            let Some(host) = names::host_of(address) else { continue };
+            let found = names::addresses_of(host);
+            if found != self.known.read().unwrap_or_else(PoisonError::into_inner).found[name] {
+                self.lead_to(name, found);
             }
-            known.looked_up.replace(Instant::now())
-        };
-        let look_up = |(name, host): (usize, String)| {
-            let servers = Arc::clone(self);
-            tokio::spawn(async move {
-                if let Ok(found) = lookup_host(host).await {
-                    servers.lead_to(name, found.collect());
-                }
-            })
-        };
-        let under_way: Vec<_> = names.into_iter().map(look_up).collect();
-        if before.is_none() {
-            let all = async {
-                for one in under_way {
-                    drop(one.await);
-                }
-            };
-            let _ = timeout(LOOK_UP_TIMEOUT, all).await;
         }
     }
 
-    /// Sets the addresses of a name. A single address needs no server of its own, because each connection looks up
-    /// the name.
-    pub(super) fn lead_to(&self, name: usize, found: Vec<SocketAddr>) {
+    /// Sets the addresses of a name. A single address needs no server of its own, because each connection uses the
+    /// name's last known address.
+    fn lead_to(&self, name: usize, found: Vec<SocketAddr>) {
         let mut sockets: Vec<Option<SocketAddr>> = Vec::new();
-        for socket in found {
+        for mut socket in found.iter().copied() {
+            socket.set_port(port(&self.named[name]));
             if !sockets.contains(&Some(socket)) {
                 sockets.push(Some(socket));
             }
@@ -147,6 +120,7 @@ impl Servers {
             server_indexes.push(server_index);
         }
         known.by_name[name] = server_indexes;
+        known.found[name] = found;
     }
 
     pub(super) fn server(&self, server_index: usize) -> Arc<Server> {
@@ -209,9 +183,13 @@ impl Servers {
         self.preferred.store(server_index, Ordering::Relaxed);
     }
 
-    /// Notes that a server did not respond, or said that it is about to stop.
+    /// Notes that a server did not respond, or said that it is about to stop. Its name may have moved.
     pub(super) fn note_failure(&self, server_index: usize) {
-        self.server(server_index).liveness().failed = Some(Instant::now());
+        let server = self.server(server_index);
+        server.liveness().failed = Some(Instant::now());
+        if let Some(host) = names::host_of(&server.address) {
+            names::refresh(host);
+        }
     }
 
     pub(super) fn has_responded(&self, server_index: usize) -> bool {
@@ -306,17 +284,21 @@ impl Server {
         Arc::new(Self { address: address.clone(), socket, liveness, asking })
     }
 
+    /// The server's `host:port`, with its own IP address if its name has several.
+    pub(super) fn authority(&self) -> String {
+        match self.socket {
+            Some(socket) => socket.to_string(),
+            None => self.address.authority().map(ToString::to_string).unwrap_or_default(),
+        }
+    }
+
     fn liveness(&self) -> MutexGuard<'_, Liveness> {
         self.liveness.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The host and port of an address; `None` if the host is an IP address.
-fn host(address: &Uri) -> Option<String> {
-    let host = address.host()?;
-    let is_number = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    let default_port = if address.scheme_str() == Some("https") { 443 } else { 80 };
-    (!is_number).then(|| format!("{host}:{}", address.port_u16().unwrap_or(default_port)))
+fn port(address: &Uri) -> u16 {
+    address.port_u16().unwrap_or(if address.scheme_str() == Some("https") { 443 } else { 80 })
 }
 
 impl Liveness {

@@ -26,6 +26,7 @@ use super::{
     ClientError, Download, Options,
     hedge::{AttemptFuture, HedgedRequest},
     link::{CurrentConnections, TokenConnections},
+    names,
     request_body::{RequestBody, UploadProgress},
     servers::Servers,
     tls_error::tls_error,
@@ -38,6 +39,8 @@ const HOLD_OF_ONE: Duration = Duration::from_secs(5);
 /// How long a server may hold a request while there is no leader, if there are other servers. Ten failovers fit
 /// into this time (guarantees L2: 500 ms).
 const HOLD_OF_MANY: Duration = Duration::from_secs(2);
+/// The longest hold that servers accept.
+const HOLD_MAX: Duration = Duration::from_mins(1);
 /// How long a response may take after the request is sent, in addition to the time that the server was asked to
 /// wait.
 const GRACE: Duration = Duration::from_secs(1);
@@ -162,12 +165,13 @@ impl Transport {
     /// Makes a call at any address that responds, before the call's deadline.
     pub(super) async fn call(&self, call: &Call<'_>) -> Result<RawResponse, ClientError> {
         let start = Instant::now();
-        self.servers.look_up().await;
         let deadline = start + self.options.timeout + call.wait;
+        self.look_up(deadline - start).await?;
         let mut history = CallHistory::default();
         let mut pause = PAUSE_MIN;
         loop {
             let used = self.link.get();
+            let was_resolving = names::is_resolving(&self.options.addresses);
             let ended = self.round(call, start, deadline, &mut history).await;
             let may_be_token =
                 ended.as_ref().is_none_or(|ended| ended.as_ref().is_err_and(may_be_token));
@@ -191,13 +195,24 @@ impl Transport {
                     !history.has_responded() && start.elapsed() >= self.options.patience
                 }
             };
+            // A server whose name was still being looked up may not have been tried.
+            let is_timed_out = is_timed_out && (history.has_responded() || !was_resolving);
             let rest = jittered(pause).max(history.retry_after);
             if is_timed_out || Instant::now() + rest >= deadline {
                 return Err(self.end(history));
             }
             sleep(rest).await;
             pause = (pause * 2).min(PAUSE_MAX);
+            self.servers.follow_names();
         }
+    }
+
+    /// Refreshes the addresses of all servers in the background. Waits only while none of them is known.
+    async fn look_up(&self, time_limit: Duration) -> Result<(), ClientError> {
+        let resolved = names::resolve_names(&self.options.addresses, time_limit).await;
+        self.servers.follow_names();
+        resolved
+            .map_err(|reason| ClientError::Unreachable { addresses: self.servers.listed(), reason })
     }
 
     /// Tries each address once, beginning with the server that responded last. Servers that failed recently come
@@ -370,7 +385,7 @@ impl Transport {
     }
 
     async fn open_once(&self, path: &str) -> Result<Download, ClientError> {
-        self.servers.look_up().await;
+        self.look_up(self.options.timeout).await?;
         let mut history = CallHistory::default();
         let mut denial = None;
         let hedge_signal = Notify::new();
@@ -442,7 +457,7 @@ impl Transport {
             (HOLD_OF_ONE, self.options.timeout.max(HOLD_OF_ONE + GRACE))
         };
         let path = given.uri().path_and_query().map_or("/", |path| path.as_str());
-        self.servers.look_up().await;
+        self.look_up(self.options.timeout).await?;
         let mut history = CallHistory::default();
         for server_index in self.servers.by_preference() {
             let rendered = PreparedRequest { path: path.to_owned(), body: given.body().clone() };
@@ -519,14 +534,18 @@ impl Transport {
         let scheme =
             if link.pin().is_some() { "https" } else { address.scheme_str().unwrap_or("http") };
         let authority = match server.socket {
-            Some(socket) => socket.to_string(),
-            None => address.authority().map(ToString::to_string).unwrap_or_default(),
+            // The connector dials the IP address before the `@`.
+            Some(socket) => {
+                format!("{}@{}:{}", socket.ip(), address.host().unwrap_or_default(), socket.port())
+            }
+            None => server.authority(),
         };
+        let hold_ms = u64::try_from(hold.min(HOLD_MAX).as_millis()).unwrap_or(u64::MAX);
         let base = format!("{scheme}://{authority}{}", address.path().trim_end_matches('/'));
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{base}{}", rendered.path))
-            .header("X-Queue-Hold-Ms", u64::try_from(hold.as_millis()).unwrap_or(u64::MAX))
+            .header("X-Queue-Hold-Ms", hold_ms)
             .header(header::ACCEPT, "application/json")
             .header(header::USER_AGENT, concat!("quorate-rust/", env!("CARGO_PKG_VERSION")));
         // The server is called by the name that the user gave, whichever of its addresses is used.
@@ -574,12 +593,11 @@ impl Transport {
     ) -> Result<Response<Incoming>, AttemptOutcome> {
         let link: Arc<TokenConnections> =
             request.extensions_mut().remove().expect("`request` has added it");
-        let address = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         link.http.request(request).await.map_err(|error| {
             let problem =
                 tls_error(&error, self.trust.pinned(link.pin())).filter(|_| error.is_connect());
             let cause = problem.unwrap_or_else(|| innermost(&error));
-            let reason = format!("{address}: {cause}");
+            let reason = format!("{}: {cause}", self.servers.server(server_index).authority());
             if error.is_connect() {
                 AttemptOutcome::NotSent(reason)
             } else if is_no_http(&error) && !self.servers.has_responded(server_index) {
@@ -625,7 +643,13 @@ impl Transport {
             {
                 ClientError::Api(error)
             }
-            CallHistory { may_be_applied: true, last_reason: reason, .. } => {
+            CallHistory { may_be_applied: true, last_reason, last_refusal, .. } => {
+                // The text of a refusal says that nothing was applied, which is true only of that attempt.
+                let refusal = last_refusal.filter(|error| error.error == last_reason);
+                let reason = refusal.map_or(last_reason, |error| {
+                    let code = error.code.as_str();
+                    format!("an attempt may have been applied, and its retry was refused ({code})")
+                });
                 ClientError::Unknown { reason }
             }
             CallHistory { last_reason: reason, .. } => {

@@ -8,12 +8,11 @@ use std::{
     fmt,
     fs::File,
     io::{self, Read as _},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use data_encoding::BASE32_NOPAD_NOCASE;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::connect::HttpConnector;
 use rustls::{
     ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
@@ -24,7 +23,7 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _},
 };
 
-use crate::{Options, wire::AccessToken};
+use crate::{Options, connector::TcpConnector, wire::AccessToken};
 
 /// The size limit of a file with CAs. Those of operating systems have about 250 KB.
 const CA_FILE_BYTES_MAX: u64 = 4 << 20;
@@ -97,11 +96,7 @@ impl Trust {
     }
 
     /// Creates a connector for HTTP and HTTPS.
-    pub(super) fn connector(
-        &self,
-        options: &Options,
-        http: HttpConnector,
-    ) -> HttpsConnector<HttpConnector> {
+    pub(super) fn connector(&self, options: &Options) -> HttpsConnector<TcpConnector> {
         let pin = options.access_token.as_ref().and_then(AccessToken::pin);
         let is_https = |address: &hyper::Uri| address.scheme_str() == Some("https");
         let provider = provider();
@@ -121,11 +116,10 @@ impl Trust {
                 builder.with_root_certificates(roots)
             }
             (Self::Token | Self::System, _) => {
-                let mut roots = RootCertStore::empty();
                 // Reading them takes some milliseconds, which a client without TLS saves.
-                if pin.is_some() || options.addresses.iter().any(is_https) {
-                    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-                }
+                let uses_tls = pin.is_some() || options.addresses.iter().any(is_https);
+                let roots =
+                    if uses_tls { system_roots() } else { Arc::new(RootCertStore::empty()) };
                 builder.with_root_certificates(roots)
             }
         };
@@ -137,8 +131,21 @@ impl Trust {
             None => https,
         }
         .enable_http1()
-        .wrap_connector(http)
+        .wrap_connector(TcpConnector)
     }
+}
+
+/// The CAs that the operating system trusts. They are read once, so that no reconnect waits for their files.
+fn system_roots() -> Arc<RootCertStore> {
+    static ROOTS: OnceLock<Arc<RootCertStore>> = OnceLock::new();
+    if let Some(roots) = ROOTS.get() {
+        return Arc::clone(roots);
+    }
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let roots = Arc::new(roots);
+    // A read that found nothing may succeed later.
+    if roots.is_empty() { roots } else { Arc::clone(ROOTS.get_or_init(|| roots)) }
 }
 
 #[expect(deprecated, reason = "aws-lc-rs makes the build much larger")]
@@ -241,5 +248,16 @@ impl ServerCertVerifier for PinVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cas_of_the_system_are_read_once() {
+        let roots = system_roots();
+        assert!(roots.is_empty() || Arc::ptr_eq(&roots, &system_roots()));
     }
 }

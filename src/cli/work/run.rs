@@ -26,7 +26,7 @@ use crate::{
         server::embedded::EmbeddedServer,
         session::{self, Credentials},
     },
-    client::{Answer, Client, ClientError, Options, fresh_job_id},
+    client::{Answer, Client, ClientError, Options, fresh_job_id, resolve_names},
     config::{self, ClientConfig, ProcessEnvironment},
     queue::{JobId, QueueName, WorkType, WorkerId},
     wire::{
@@ -113,6 +113,15 @@ impl RunArgs {
         let (plain, pinned) = (probe(&without_token)?, probe(access)?);
         // At an `https://` address, only the token's pin may vouch for the server.
         let has_pin = access.access_token.as_ref().is_some_and(|token| token.pin().is_some());
+        if self.data_dir.is_none() {
+            // A slow resolver must not look like a missing server.
+            let urls: Vec<_> = config.addresses.iter().filter_map(|url| url.parse().ok()).collect();
+            tokio::select! {
+                biased;
+                _ = resolve_names(&urls, config.timeout) => {}
+                () = signals.next() => return Err(interrupted("interrupted")),
+            }
+        }
         if self.data_dir.is_none()
             && (plain.health().await.is_ok() || (has_pin && pinned.health().await.is_ok()))
         {

@@ -4,7 +4,11 @@ use serde_json::json;
 use tokio::{io::AsyncWriteExt as _, net::TcpListener};
 
 use super::*;
-use crate::scripted::{Reply, Server, client_of};
+use crate::{
+    names::tests::FakeName,
+    scripted::{Reply, Server, client_of},
+    wire::AddRequest,
+};
 
 // Situation: a name has two addresses. At the first address a process hangs: it accepts connections and never responds.
 // Claim: the second address serves the call, and is called by the name that the user gave.
@@ -16,11 +20,9 @@ async fn a_name_is_called_at_each_of_its_addresses() {
     let status = json!({"status": "ok", "node_id": "n1", "version": "0"});
     let alive = TcpListener::bind(("127.0.0.2", port)).await.unwrap();
     let alive = Server::start_on(alive, vec![Reply::Json(status)]);
-    let client = client_of(&[&format!("http://queue.invalid:{port}").parse().unwrap()], 600_000);
-    let servers = &client.transport.servers;
-    // This name has no address. The next line gives it two.
-    servers.look_up().await;
-    servers.lead_to(0, [1, 2].map(|host| ([127, 0, 0, host], port).into()).to_vec());
+    let name = FakeName::new("queue.invalid");
+    name.set(Some(vec![1, 2]));
+    let client = client_of(&[&name.url(port)], 600_000);
     let calling = client.health();
     timeout(Duration::from_secs(30), calling).await.expect("in time").unwrap();
     assert_eq!(alive.calls().len(), 1);
@@ -55,6 +57,30 @@ async fn a_port_that_speaks_no_http_is_named_at_once() {
             assert!(named == address.to_string() && reason.contains("speaks no HTTP"), "{reason}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_long_timeout_asks_for_no_longer_hold_than_servers_accept() {
+    let client = client_of(&[&"http://127.0.0.1:1".parse().unwrap()], 600_000);
+    for (seconds, header) in [(5, "5000"), (599, "60000")] {
+        let rendered = PreparedRequest { path: "/events".to_owned(), body: Bytes::new() };
+        let hold = Duration::from_secs(seconds);
+        let request = client.transport.request(&Method::GET, 0, rendered, hold).unwrap();
+        assert_eq!(request.headers()["x-queue-hold-ms"], header);
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_outcome_does_not_say_that_nothing_was_applied() {
+    // The requested pause ends the call.
+    let refusal = ApiError::new(Code::NoLeader, "Not applied.").with("retry_after_ms", 60_000);
+    let server = Server::start(vec![Reply::Drop, Reply::Refuse(Box::new(refusal))]).await;
+    let client = client_of(&[&server.address], 30_000);
+    let error = client.add(AddRequest::default()).await.unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "the outcome is unknown: an attempt may have been applied, and its retry was refused (no_leader)"
+    );
 }
 
 #[test]
