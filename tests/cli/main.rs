@@ -19,6 +19,7 @@ mod events;
 mod flow;
 mod harness;
 mod history;
+mod hung_files;
 mod import;
 mod isolation;
 mod logging;

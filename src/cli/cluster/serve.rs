@@ -1,11 +1,12 @@
 //! `queue serve`: runs a server.
 
-use std::{path::Path, sync::Arc};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use clap::Args;
 use sd_notify::NotifyState;
 use serde_json::json;
+use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::{
     cli::{
@@ -22,6 +23,9 @@ use crate::{
     },
     config::{Audience, Config, ExplainedSetting, LogFormat, ProcessEnvironment, RawConfig},
 };
+
+/// How long to wait until systemd accepts a notification.
+const NOTIFY_TIMEOUT: Duration = Duration::from_millis(250);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -115,7 +119,7 @@ async fn serve(
         () = signals.next() => return Ok(Exit::INTERRUPTED),
     };
     greet(config);
-    tell_systemd(NotifyState::Ready);
+    tell_systemd(NotifyState::Ready).await;
     tokio::select! {
         () = signals.next() => {}
         () = control.stop_requested() => {}
@@ -129,11 +133,11 @@ async fn serve(
         }
     }
     tracing::info!("stopping; a second signal stops at once");
-    tell_systemd(NotifyState::Stopping);
+    tell_systemd(NotifyState::Stopping).await;
     // The unit gives every server the same time to stop. More is needed when these two are long.
     let needed_ms = config.leave_ms + config.drain_ms + STOP_MARGIN_MS;
     let needed = u32::try_from(needed_ms * 1000).unwrap_or(u32::MAX);
-    tell_systemd(NotifyState::ExtendTimeoutUsec(needed));
+    tell_systemd(NotifyState::ExtendTimeoutUsec(needed)).await;
     tokio::select! {
         biased;
         () = signals.next() => Ok(Exit::INTERRUPTED),
@@ -141,11 +145,14 @@ async fn serve(
     }
 }
 
-/// Reports the state of the process to systemd (`Type=notify`).
-fn tell_systemd(state: NotifyState<'_>) {
-    if let Err(error) = sd_notify::notify(&[state]) {
-        tracing::warn!(%error, "cannot report the node's state to systemd");
-    }
+/// Reports the state of the process to systemd (`Type=notify`). If its socket is full, that continues in the background.
+async fn tell_systemd(state: NotifyState<'static>) {
+    let sending = spawn_blocking(move || {
+        if let Err(error) = sd_notify::notify(&[state]) {
+            tracing::warn!(%error, "cannot report the node's state to systemd");
+        }
+    });
+    drop(timeout(NOTIFY_TIMEOUT, sending).await);
 }
 
 /// Prints the addresses, name and data directory of the node, and logs where its name was set.

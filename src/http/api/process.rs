@@ -1,7 +1,10 @@
 //! The metrics that every exporter has about its process. Their names are those of Prometheus' own client libraries, so
 //! that general dashboards show this program, too.
 
-use std::{fs, sync::atomic::AtomicU64};
+use std::{
+    fs,
+    sync::{LazyLock, atomic::AtomicU64},
+};
 
 use prometheus_client::{
     encoding::text::encode_registry,
@@ -12,6 +15,23 @@ use rustix::process::{Resource, getrlimit};
 
 /// The unit of the times in `/proc`: Linux's `USER_HZ`, which is independent of the kernel's own tick.
 const TICKS_PER_SECOND: f64 = 100.0;
+
+/// The machine's boot time, in seconds since the Unix epoch. `/proc/stat` has it, too, but in some containers that file is on
+/// a FUSE mount, which can hang.
+static BOOTED_S: LazyLock<Option<u64>> = LazyLock::new(booted_s);
+
+#[cfg(target_os = "linux")]
+fn booted_s() -> Option<u64> {
+    use rustix::time::{ClockId, clock_gettime};
+
+    let booted = clock_gettime(ClockId::Realtime).checked_sub(clock_gettime(ClockId::Boottime))?;
+    u64::try_from(booted.tv_sec).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn booted_s() -> Option<u64> {
+    None
+}
 
 /// The metrics as `OpenMetrics` text, without the final `# EOF`. Empty on systems without `/proc`.
 pub(super) fn metrics() -> String {
@@ -45,8 +65,7 @@ fn register(registry: &mut Registry) {
         cpu.inc_by(cpu_s);
         let help = "Processor time of the process, in user mode and in the kernel";
         registry.register_with_unit("process_cpu", help, Unit::Seconds, cpu);
-        let booted = fs::read_to_string("/proc/stat").ok();
-        if let Some(booted_s) = booted.as_deref().and_then(|stat| number_after(stat, "btime")) {
+        if let Some(booted_s) = *BOOTED_S {
             let started = Gauge::<f64, AtomicU64>::default();
             started.set(seconds(booted_s) + started_s);
             let help = "Start time of the process since the Unix epoch";

@@ -12,6 +12,10 @@ use jiff::{
     Timestamp, ZonedDateTime,
     tz::{self, TimeZone, TimeZoneDatabase},
 };
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    task::block_in_place,
+};
 
 use crate::queue::{JobId, Recurrence, ScheduleName, WallMs};
 
@@ -57,7 +61,7 @@ impl Calendar {
             );
             invalid("cron", reason)
         })?;
-        let zone = zone(tz::db(), time_zone).ok_or_else(|| {
+        let zone = zone_of_machine(time_zone).ok_or_else(|| {
             let reason = "must be the name of a time zone, such as `Europe/Berlin` or `UTC`";
             invalid("time_zone", reason.to_owned())
         })?;
@@ -91,6 +95,15 @@ impl Calendar {
 /// `tzdata-legacy`.
 fn zone(of_machine: &TimeZoneDatabase, name: &str) -> Option<TimeZone> {
     of_machine.get(name).or_else(|_| TimeZoneDatabase::bundled().get(name)).ok()
+}
+
+/// Reads a zone's file, which may be on a hung mount. The runtime's other tasks continue on another thread meanwhile.
+fn zone_of_machine(name: &str) -> Option<TimeZone> {
+    let read = || zone(tz::db(), name);
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => block_in_place(read),
+        _ => read(),
+    }
 }
 
 fn zoned(at: WallMs, zone: &TimeZone) -> Option<ZonedDateTime> {
