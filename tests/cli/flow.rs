@@ -218,3 +218,36 @@ fn a_dead_letter_moves_back_and_deleting_it_is_no_success() {
     run(&user, "retry b --ignore-dependencies");
     assert_eq!(run(&user, "get b"), "b pending");
 }
+
+#[test]
+fn ignoring_dependencies_unblocks_retried_jobs_however_they_are_selected() {
+    let (user, _server) = with_server(User::new());
+    run(&user, "add first --id parent");
+    for job in ["a", "b", "c", "d", "e", "never-retried"] {
+        run(&user, &format!("add mail --id {job} --type {job} --after parent"));
+    }
+    run(&user, "cancel a b c d e");
+    run(&user, "retry a b c d");
+    for (selection, count) in [
+        ("a b", "2"),
+        ("--type c --state failed", "0"),
+        ("--type c --state blocked", "1"),
+        ("--queue mail --all --dry-run", "1"),
+        ("--queue mail --all", "1"),
+    ] {
+        assert_eq!(run(&user, &format!("retry --ignore-dependencies {selection}")), count);
+    }
+    assert_eq!(run(&user, "list mail --state pending"), "a\nb\nc\nd");
+    assert_eq!(run(&user, "list mail --state blocked"), "never-retried");
+}
+
+#[test]
+fn bulk_commands_report_a_mistyped_queue() {
+    let (user, _server) = with_server(User::new());
+    run(&user, "set-queue mail --dead-letters-to dead");
+    for verb in ["move --back", "move --to mail", "cancel", "cancel --dry-run", "retry --type t"] {
+        assert_eq!(run(&user, &format!("{verb} --queue dead --all")), "0");
+        let error = user.queue(&words(&format!("{verb} --queue daed --all"))).stderr(3);
+        assert!(error.contains("daed"), "{verb}: {error}");
+    }
+}

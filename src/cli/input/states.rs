@@ -26,6 +26,11 @@ pub(crate) fn terminal() -> impl TypedValueParser<Value = JobState> {
     one_of(is_terminal)
 }
 
+/// Accepts the states of jobs that a retry may apply to.
+pub(crate) fn retriable() -> impl TypedValueParser<Value = JobState> {
+    one_of(|state| is_terminal(state) || state == JobState::Blocked)
+}
+
 /// Accepts the states of unfinished jobs.
 pub(crate) fn unfinished() -> impl TypedValueParser<Value = JobState> {
     one_of(|state| !is_terminal(state))

@@ -15,10 +15,10 @@ use crate::{
         },
         session::Session,
     },
-    client::ListRequest,
+    client::{ClientError, ListRequest},
     queue::{JOBS_AT_ONCE, JobId, JobState, MADE_BYTES_MAX},
     wire::{
-        BATCH_ITEMS_MAX, BulkAmong, BulkDeed, BulkRequest, BulkResponse, Cursor, JobChanges,
+        BATCH_ITEMS_MAX, BulkAmong, BulkDeed, BulkRequest, BulkResponse, Code, Cursor, JobChanges,
         JobFilter,
     },
 };
@@ -98,6 +98,9 @@ impl BulkOperation {
             BulkDeed::Change if self.change.as_ref().is_some_and(|it| it.back) => {
                 "the source queue was deleted (use --to QUEUE), or the job was claimed or has ended"
             }
+            BulkDeed::Change if self.change.as_ref().is_some_and(|it| it.queue.is_some()) => {
+                "the state changed meanwhile, or the move would deadlock the job's group"
+            }
             _ => "the state changed meanwhile, or doesn't allow this",
         };
         format!("skipped {}: {why}\n", jobs(count))
@@ -168,7 +171,7 @@ impl BulkOperation {
         let count = Cell::new(0);
         let ended = tokio::select! {
             biased;
-            ended = self.rounds(session, most, &count) => ended,
+            ended = self.rounds(session, most, false, &count) => ended,
             _ = tokio::signal::ctrl_c() => {
                 let so_far = self.so_far(count.get());
                 print_stderr(&format!(
@@ -178,6 +181,9 @@ impl BulkOperation {
             }
         };
         let last = ended.map_err(|failure| self.after(failure, count.get()))?;
+        if count.get() == 0 {
+            self.check_queue(session).await?;
+        }
         let exit = match &last.stopped {
             Some(why) => {
                 print_stderr(&format!("stopped: {why}\n"));
@@ -188,14 +194,26 @@ impl BulkOperation {
         self.end(session, &BulkResponse { count: count.get(), ..last }, exit)
     }
 
-    /// Processes at most `most` jobs, and counts them in `count`.
-    pub(super) async fn rounds(
+    /// Fails if the filter names a queue that doesn't exist. Other errors don't count, because a token may lack the scope `read`.
+    async fn check_queue(&self, session: &Session) -> Result<(), Failure> {
+        let Some(queue) = &self.filter.queue else { return Ok(()) };
+        match session.client.queue(queue).await {
+            Err(ClientError::Api(error)) if error.code == Code::NotFound => {
+                Err(ClientError::Api(error).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Processes at most `most` jobs, unless `is_dry`, and counts them in `count`.
+    async fn rounds(
         &self,
         session: &Session,
         most: u64,
+        is_dry: bool,
         count: &Cell<u64>,
     ) -> Result<BulkResponse, Failure> {
-        let mut request = self.request(false);
+        let mut request = self.request(is_dry);
         let (mut bar, mut skipped) = (None, 0);
         loop {
             request.limit = page_size(most - count.get()).min(self.round_max());
@@ -206,7 +224,7 @@ impl BulkOperation {
             if is_over {
                 return Ok(BulkResponse { skipped: (skipped > 0).then_some(skipped), ..round });
             }
-            if bar.is_none() && std::io::stderr().is_terminal() {
+            if bar.is_none() && !is_dry && std::io::stderr().is_terminal() {
                 let left = session.client.count(&self.which()).await?.value.count;
                 bar = Some(progress_bar(left.saturating_add(count.get()).min(most)));
             }
@@ -220,8 +238,16 @@ impl BulkOperation {
     async fn run_dry(self, session: &Session, most: u64) -> Result<Exit, Failure> {
         let request = BulkRequest { limit: page_size(most), ..self.request(true) };
         let mut found = session.client.bulk(request).await?.value;
-        if found.next.is_some() && found.count < most {
+        let has_more = found.next.is_some() && found.count < most;
+        if has_more && self.ignore_dependencies {
+            // A count would include the blocked jobs that were never retried.
+            let count = Cell::new(0);
+            self.rounds(session, most, true, &count).await?;
+            found.count = count.get();
+        } else if has_more {
             found.count = session.client.count(&self.which()).await?.value.count.min(most);
+        } else if found.count == 0 {
+            self.check_queue(session).await?;
         }
         self.end(session, &found, Exit::OK)
     }
@@ -251,6 +277,8 @@ impl BulkOperation {
     fn which(&self) -> ListRequest {
         let JobFilter { queue, states, work_type, tags, past } = self.filter.clone();
         let tags = tags.into_iter().collect();
+        let states =
+            if states.is_empty() { self.deed.states(self.change.as_ref()) } else { states };
         ListRequest { queue, states, work_type, tags, past, limit: 1, after: None }
     }
 

@@ -19,7 +19,7 @@ use crate::{
     },
     client::{Answer, ClientError},
     queue::{JobId, JobState, QueueName, StepName},
-    wire::{BulkDeed, JobFilter, PAGE_MAX, Retried, RetriedJobs, RetryRequest, RetryResponse},
+    wire::{BulkDeed, PAGE_MAX, Retried, RetriedJobs, RetryRequest, RetryResponse},
 };
 
 const EXAMPLES: &str = "\
@@ -54,7 +54,7 @@ pub(crate) struct RetryArgs {
     /// Only print which jobs match; change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Run the jobs without waiting for their dependencies.
+    /// Run the jobs without waiting for their dependencies, also those that an earlier retry left blocked.
     #[arg(long)]
     ignore_dependencies: bool,
     /// Forget the job's steps, checkpoint, waits and signals, so that it starts over.
@@ -66,10 +66,10 @@ pub(crate) struct RetryArgs {
     from: Option<StepName>,
     #[command(flatten)]
     which: FilterArgs,
-    /// Select jobs in this state.
-    #[arg(long, value_name = "STATE", requires = "filter", default_value = "failed",
-          value_parser = states::terminal())]
-    state: JobState,
+    /// Select jobs in this state [default: failed; with --ignore-dependencies, also blocked].
+    #[arg(long, value_name = "STATE", requires = "filter", value_parser = states::retriable(),
+          requires_if("blocked", "ignore_dependencies"))]
+    state: Option<JobState>,
 }
 
 impl RetryArgs {
@@ -95,19 +95,22 @@ impl RetryArgs {
             return bulk.run_among(session, ids, self.dry_run).await;
         }
         let JobLimitArgs { all, limit } = self.amount;
+        let state = self.state.unwrap_or(JobState::Failed);
         match (self.work_id, self.which.queue_alone().filter(|_| !ignore_dependencies).cloned()) {
             (Some(work_id), _) => once(Retried::Job { work_id }).await,
             (None, Some(queue)) if self.dry_run => {
                 let limit = if all { PAGE_MAX } else { page_size(limit) };
-                let which = Retried::Jobs(RetriedJobs { queue, state: self.state, limit });
+                let which = Retried::Jobs(RetriedJobs { queue, state, limit });
                 once(which).await
             }
             (None, Some(queue)) => {
                 let limit = if all { None } else { Some(limit) };
-                retry_many(session, &queue, self.state, limit).await
+                retry_many(session, &queue, state, limit).await
             }
             (None, None) => {
-                let filter = self.which.filter(vec![self.state]);
+                // Without a state, the servers choose: older ones can't unblock jobs.
+                let states = self.state.or((!ignore_dependencies).then_some(state));
+                let filter = self.which.filter(states.into_iter().collect());
                 let bulk = BulkOperation { filter, ..bulk };
                 bulk.run(session, self.amount.maximum(), self.dry_run).await
             }
@@ -158,10 +161,9 @@ async fn retry_many(
         count += round.count;
         left = left.saturating_sub(round.count as u64);
         if left == 0 || round.count < limit as usize {
-            if round.skipped.is_some() && left > 0 {
-                count += retry_behind_skipped(session, queue, state, left)
-                    .await
-                    .map_err(|it| after(it, count))?;
+            if let Some(skipped) = round.skipped.filter(|_| left > 0) {
+                let bulk = BulkOperation::of_any_state(BulkDeed::Retry);
+                print_stderr(&bulk.skipped(skipped as u64));
             }
             let rest = json!({"status": round.status, "count": count, "dry_run": false,
                               "more": round.more, "rev": round.rev});
@@ -171,23 +173,6 @@ async fn retry_many(
         // Continue even if the reader closed the pipe: the user still wants the jobs retried.
         pages.print(&without_table(&response))?;
     }
-}
-
-/// Retries the jobs that come after those that the servers refuse. A retry of a queue skips only a limited number of these,
-/// but a bulk action has a cursor.
-async fn retry_behind_skipped(
-    session: &Session,
-    queue: &QueueName,
-    state: JobState,
-    most: u64,
-) -> Result<usize, Failure> {
-    let filter =
-        JobFilter { queue: Some(queue.clone()), states: vec![state], ..JobFilter::default() };
-    let (bulk, count) = (BulkOperation::new(BulkDeed::Retry, filter), std::cell::Cell::new(0));
-    if let Some(skipped) = bulk.rounds(session, most, &count).await?.skipped {
-        print_stderr(&bulk.skipped(skipped));
-    }
-    Ok(usize::try_from(count.get()).unwrap_or(usize::MAX))
 }
 
 /// Counts the jobs of a queue in a state.
@@ -291,6 +276,7 @@ mod tests {
             (&["a", "--limit", "3"], "--limit"),
             (&["--queue", "q", "--all", "--limit", "3"], "cannot be used"),
             (&["--queue", "q", "--state", "pending"], "expired"),
+            (&["--queue", "q", "--state", "blocked"], "--ignore-dependencies"),
         ] {
             let error = parse(bad).unwrap_err();
             assert!(error.contains(hint), "{bad:?}: {error}");

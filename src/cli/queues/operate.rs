@@ -72,9 +72,10 @@ impl ResumeArgs {
 
 const PURGE_NOTES: &str = "\
 Workers that run one of the jobs are notified at their next heartbeat. Jobs added later are not
-affected. To requeue the jobs, run `queue retry --queue QUEUE --state cancelled --all`. That also
-requeues jobs that were cancelled earlier, and makes delayed jobs due immediately. While the
-cluster is short of disk or memory, cancelled jobs are removed at once, and that can't be undone.";
+affected. To undo it, run `queue retry --queue QUEUE --state cancelled --all`. Delayed jobs keep
+their due times. That also requeues jobs that were cancelled earlier, unless you add
+`--ended-since TIME`. While the cluster is short of disk or memory, cancelled jobs are removed at
+once, and that can't be undone.";
 
 /// Cancel all unfinished jobs of a queue, without asking for confirmation; prints how many.
 #[derive(Debug, Args)]
