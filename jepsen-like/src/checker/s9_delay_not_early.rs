@@ -5,8 +5,8 @@
 //! a release, this applies to grants with a newer token.
 //!
 //! If a job has several adds, any of them may have created it, also an indeterminate one. So the job has the least
-//! delay of all adds that weren't refused, from the earliest invocation. A job that was requeued by a `retry` is due at
-//! once and left out. A job with `run_at_ms` is left out, too, because no client knows the cluster's wall clock.
+//! delay of all adds that weren't refused, from the earliest invocation. A job with `run_at_ms` is left out, because no
+//! client knows the cluster's wall clock. So is a job that a `retry` requeued: it waits for that clock, too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -64,8 +64,10 @@ impl RecordingClient {
 
     async fn pause(&mut self, existing: &BTreeSet<String>) {
         let pause = self.on_some_queue(OperationKind::Pause);
-        // A pause would create a missing queue as private, but S11 expects claims without `queues` to get its jobs.
-        let Some(queue) = pause.queue.as_ref().filter(|it| existing.contains(*it)) else { return };
+        let queue = pause.queue.as_ref().expect("it is of a queue");
+        if !existing.contains(queue) && self.has_log_before_version_8().await {
+            return;
+        }
         self.ask(&pause).await;
         sleep(Duration::from_millis(self.random.below(PAUSED_MS))).await;
         for _ in 0..RESUME_ATTEMPTS {
@@ -74,6 +76,15 @@ impl RecordingClient {
                 return;
             }
         }
+    }
+
+    /// Whether the cluster may follow older rules, as during an upgrade. These make a queue private if it is paused
+    /// before its first job, which S11 would report.
+    async fn has_log_before_version_8(&mut self) -> bool {
+        let call = Call { path: "/status".to_owned(), ..Call::status("") };
+        let Ok(response) = self.send(&call).await else { return true };
+        let status: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        status["log_version"]["in_force"].as_u64() < Some(8)
     }
 
     fn on_some_queue(&mut self, f: OperationKind) -> Call {

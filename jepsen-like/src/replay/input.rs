@@ -109,6 +109,13 @@ impl ReplayChecker {
                     None => self.early.push((job.clone(), invoke.f)),
                 }
             }
+            (OperationKind::Release, _, Some(job))
+                if invoke.args["delay_ms"].as_u64() > Some(0) =>
+            {
+                if let Some(number) = self.names.known(job) {
+                    self.jobs[number as usize].on_snooze();
+                }
+            }
             _ => {}
         }
     }

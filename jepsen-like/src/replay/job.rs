@@ -39,6 +39,7 @@ pub(super) struct NameTables {
 
 /// What the history says about one job.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is learnt independently of the others")]
 pub(super) struct JobFacts {
     content: JobSpec,
     /// Whether this is the final content, and not just the first requested one.
@@ -50,6 +51,8 @@ pub(super) struct JobFacts {
     asked_t: u64,
     /// Whether the id may have been forgotten and the job created again.
     is_made_anew: bool,
+    /// Whether a release asked for a delay.
+    is_snoozed: bool,
     /// How many calls may have created it.
     makers: u64,
     /// Adds, cancels and retries without a response that says at which revision they took effect.
@@ -103,6 +106,7 @@ impl JobFacts {
             asked_after: latest,
             asked_t: invoke.t,
             is_made_anew: false,
+            is_snoozed: false,
             makers: 1,
             unobserved_cancels: 0,
             unobserved_retries: 0,
@@ -144,6 +148,11 @@ impl JobFacts {
             OperationKind::Retry => self.unobserved_retries += 1,
             _ => {}
         }
+    }
+
+    /// Notes a release with a delay, whatever its outcome.
+    pub(super) fn on_snooze(&mut self) {
+        self.is_snoozed = true;
     }
 
     /// A call about this job returned: `Ok` or `Fail`.
@@ -205,13 +214,16 @@ impl JobFacts {
         self.marks.extend(completion.rev.map(|rev| Observation { rev, what }));
     }
 
-    /// The state after a retry.
+    /// The state after a retry. Since log version 8, a job that ended during a delay waits for the rest.
     fn put_back(&self) -> PossibleJobStates {
+        let mut states = PossibleJobStates::PENDING;
         if self.content.is_dependent {
-            PossibleJobStates::PENDING.or(PossibleJobStates::BLOCKED)
-        } else {
-            PossibleJobStates::PENDING
+            states = states.or(PossibleJobStates::BLOCKED);
         }
+        if self.is_snoozed || self.content.made.may_be(PossibleJobStates::SCHEDULED) {
+            states = states.or(PossibleJobStates::SCHEDULED);
+        }
+        states
     }
 
     /// When it was added, as far as is known.
