@@ -31,7 +31,8 @@ fn keep_the_way_back(page: &Page, site: &TestNetwork) {
     assert_eq!(admin.sh(is_held), "false");
 }
 
-// Claim: the unfinished jobs arrive with their fields, in their order, and depend only on jobs that came along.
+// Claim: the unfinished jobs arrive with their fields, in their order, and depend only on jobs that came along. A dead
+// letter leaves its group, which it would otherwise hold up.
 fn take_the_jobs_along(page: &Page, old: &TestNetwork) {
     let before = old.client_with_token("mover", "work");
     before.sh(
@@ -42,6 +43,11 @@ fn take_the_jobs_along(page: &Page, old: &TestNetwork) {
          queue add pay --id declined; job=$(queue claim pay --worker w); queue fail declined --token ${job#* } --no-retry
          queue add --id retried --after declined; queue retry retried; queue add --id behind --after retried",
     );
+    old.machine(1).sh("sudo queue set-queue orders --dead-letters-to dead");
+    before.sh(
+        "queue add orders --id letter --group account; queue add orders --id next --group account
+         job=$(queue claim orders --worker w); queue fail letter --token ${job#* } --no-retry",
+    );
     before.run(&page.block("queue list"));
     before.run(&page.block("jq -cs"));
     assert_eq!(before.sh("jq -r .work_id set-aside.ndjson"), "retried\nbehind");
@@ -50,9 +56,13 @@ fn take_the_jobs_along(page: &Page, old: &TestNetwork) {
     let after = new.client_with_token("mover", "work");
     before.copy("jobs.ndjson", &after);
     after.run(&page.block("queue add"));
+    assert!(after.sh("queue claim orders --worker w").starts_with("next "));
+    for client in [&before, &after] {
+        client.sh("queue cancel letter");
+    }
     let fields = "queue list --state scheduled,blocked,pending,claimed -o jsonl \
                   | jq -c '{work_id, queue, work_type, payload, priority, tags, group, share, needs, run_max_ms}'";
     assert_eq!(after.sh(fields), before.sh(fields));
     let states = after.sh("queue get held; queue get later; queue get blocked; queue count");
-    assert_eq!(states, "held pending\nlater scheduled\nblocked blocked\n3");
+    assert_eq!(states, "held pending\nlater scheduled\nblocked blocked\n5");
 }
