@@ -75,7 +75,9 @@ async fn respond(
             let now = why::ClockReadings { clock, wall_ms: handle.agreed_wall_ms() };
             let shortage = handle.shortage_for_claims();
             let mut reasons = why::reasons(&waits, error.as_deref(), &pollers, shortage, now);
-            reasons.extend(attempt.map(|attempt| why::last_attempt(&attempt, &waits.job, now)));
+            if let Some(attempt) = attempt {
+                why::add_last_attempt(&mut reasons, &attempt, &waits.job, now);
+            }
             (Some(waits.queue), Some((waits.job, waits.state)), reasons)
         }
     };

@@ -11,6 +11,8 @@ use crate::{
 
 /// The most workers that an explanation names.
 const WORKERS_NAMED: usize = 3;
+/// An attempt that ended this recently shows that a worker exists, ms.
+const RECENT_MS: u64 = 30_000;
 
 /// The current time on the clocks that durations refer to.
 #[derive(Debug, Clone, Copy)]
@@ -55,28 +57,32 @@ pub(crate) fn reasons(
     reasons.extend(waits.dead_letter_of.iter().map(|from| {
         let text = format!(
             "it is a dead letter of queue {from}; move it back with {}",
-            RemedyCommand::on("move", &waits.job).option("--to", from)
+            RemedyCommand::on("move", &waits.job).flag("--back")
         );
         other("dead_letter", text)
     }));
     reasons
 }
 
-/// Quotes what a worker last reported about this job, or about another one of its queue.
-pub(crate) fn last_attempt(
+/// Adds what a worker last reported about this job, or about another one of its queue. A recent report goes before `nobody_asks`,
+/// because it is probably the reason why that worker isn't asking.
+pub(crate) fn add_last_attempt(
+    reasons: &mut Vec<Reason>,
     attempt: &UnsuccessfulAttempt,
     job: &JobId,
     now: ClockReadings,
-) -> Reason {
+) {
     let whose = if attempt.job == *job {
         "its last attempt".to_owned()
     } else {
         format!("an attempt of job {}", attempt.job)
     };
     let how = if attempt.how == AttemptEnd::Released { "was released" } else { "failed" };
-    let ago = for_people(now.wall_ms.saturating_sub(attempt.at.0));
+    let ago_ms = now.wall_ms.saturating_sub(attempt.at.0);
     let text = attempt.text.trim().lines().next().unwrap_or_default();
-    other("last_attempt", format!("{whose} {how} {ago} ago: {text:.600}"))
+    let text = format!("{whose} {how} {} ago: {text:.600}", for_people(ago_ms));
+    let effect = reasons.iter().position(|it| it.code == WhyCode::NobodyAsks && ago_ms < RECENT_MS);
+    reasons.insert(effect.unwrap_or(reasons.len()), other("last_attempt", text));
 }
 
 /// The reason for a queue without unfinished jobs.
