@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     attempt_dir::AttemptDir,
-    breaker::{Admitted, CircuitBreaker, HeldBack, PROBE_INTERVAL},
+    breaker::CircuitBreaker,
     child::{Child, StdioMode},
     command_worker::{JobHandler, Observer, WorkerEvent, WorkerOptions},
     live_output,
@@ -54,6 +54,8 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 const SETTLE_TIMEOUT: Duration = Duration::from_hours(1);
 /// How long a job that this machine could not run is held back after it was returned. Other machines may then run it.
 const RELEASE_DELAY: Duration = Duration::from_secs(5);
+/// The same if the endpoint can't be reached, and the longest pause before the worker tries another job.
+pub(super) const UNREACHABLE_DELAY: Duration = Duration::from_secs(4);
 /// When a job that was posted is reported as running. Most requests end sooner, and save the servers a write.
 const RUNNING_AFTER: Duration = Duration::from_millis(500);
 /// How long the servers may take to say how the attempt of a lost job has ended.
@@ -65,7 +67,7 @@ pub(super) struct SharedBreaker(Arc<Mutex<CircuitBreaker>>);
 
 impl SharedBreaker {
     pub(super) fn new(options: &WorkerOptions) -> Self {
-        Self(Arc::new(Mutex::new(CircuitBreaker::new(options.queues.clone()))))
+        Self(Arc::new(Mutex::new(CircuitBreaker::new(options.queues.clone(), options.slots))))
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, CircuitBreaker> {
@@ -108,52 +110,29 @@ pub(super) enum HostHealthVerdict {
 impl AttemptContext {
     /// Has the job done until it ends or must end, and reports the result. Returns when nothing runs any more, and the
     /// result was accepted or can't be reported.
-    pub(super) async fn run(self, admitted: Result<Admitted, HeldBack>) -> HostHealthVerdict {
-        let admitted = match admitted {
-            Ok(admitted) => admitted,
-            Err(held_back) => return self.hold_back(held_back).await,
-        };
+    pub(super) async fn run(self) -> HostHealthVerdict {
         self.observe(&WorkerEvent::Started { work: Arc::clone(&self.work) });
         match &self.options.handler {
             JobHandler::Command { program, arguments } => {
                 self.run_command(program, arguments).await
             }
-            JobHandler::Post(endpoint) => self.post(endpoint, admitted).await,
+            JobHandler::Post(endpoint) => self.post(endpoint).await,
         }
     }
 
-    async fn hold_back(&self, HeldBack { why, pause_share }: HeldBack) -> HostHealthVerdict {
-        let release = match pause_share {
-            Some(delay) => Settlement::Postpone { delay, why, is_unstarted: true },
-            None => Settlement::Release { delay: Duration::ZERO, why, is_unstarted: true },
-        };
-        self.settle(release, None, SETTLE_TIMEOUT).await;
-        HostHealthVerdict::Nothing
-    }
-
     /// Tells the circuit breaker how a request has ended.
-    fn settlement_of(&self, outcome: PostOutcome, admitted: Admitted) -> Settlement {
+    fn settlement_of(&self, outcome: PostOutcome, sent: Instant) -> Settlement {
         let mut breaker = self.breaker.lock();
         let was_open = breaker.is_open();
-        let settlement = match outcome {
-            PostOutcome::AboutJob(settlement) => {
-                breaker.on_response(&self.work, admitted);
-                settlement
-            }
-            PostOutcome::Unclear(error) if !admitted.is_probe => Settlement::fail(error),
-            PostOutcome::ReceiverFailed(error) | PostOutcome::Unclear(error) => {
-                let delays = breaker.on_failure(&self.work, admitted, &error, Instant::now());
-                Settlement::Fail(error, delays)
-            }
-        };
+        let settlement = breaker.settlement(&self.work, outcome, (sent, Instant::now()));
         if breaker.is_open() != was_open {
             self.observe(&WorkerEvent::CircuitBreaker { is_open: !was_open });
         }
         settlement
     }
 
-    async fn post(&self, endpoint: &Endpoint, admitted: Admitted) -> HostHealthVerdict {
-        let request = endpoint.request(&self.work);
+    async fn post(&self, endpoint: &Endpoint) -> HostHealthVerdict {
+        let (request, sent) = (endpoint.request(&self.work), Instant::now());
         let body = request.body().clone();
         let say_so = async {
             sleep(RUNNING_AFTER).await;
@@ -172,7 +151,7 @@ impl AttemptContext {
             () = say_so => unreachable!("it never returns"),
         };
         match ended {
-            Ok(Ok(outcome)) => self.settle_and_claim(self.settlement_of(outcome, admitted)).await,
+            Ok(Ok(outcome)) => self.settle_and_claim(self.settlement_of(outcome, sent)).await,
             Ok(Err(local_failure)) => self.release(local_failure, true).await,
             Err(why) => self.on_stopped(why, body.take().is_some()).await,
         }
@@ -339,7 +318,7 @@ impl AttemptContext {
         let release = Settlement::Release {
             delay: match self.options.handler {
                 JobHandler::Command { .. } => RELEASE_DELAY,
-                JobHandler::Post(_) => PROBE_INTERVAL,
+                JobHandler::Post(_) => UNREACHABLE_DELAY,
             },
             why: local_failure.to_string(),
             is_unstarted,

@@ -1,10 +1,10 @@
-//! The circuit breaker of a worker that posts its jobs. It keeps an outage of the receiver from using up a backlog's attempts.
+//! The circuit breaker of a worker that posts its jobs. Pure: time is an argument.
 //!
-//! There is a circuit for each queue and each share that fails. It opens after failures in a row, and then lets single jobs through
-//! as probes, until one shows that the receiver works. Pure: time is an argument.
+//! A worker can't distinguish an outage of the receiver from a run of jobs that the receiver rejects, so it treats both alike. It
+//! releases rejected jobs without using an attempt, and continues through the backlog at a limited rate. Released jobs keep their
+//! rank, so their retries are spaced out to leave most requests to the jobs behind them.
 //!
-//! Failures of a few shares may be their own. So the open circuit of a queue holds back only the shares that have failed, by pausing
-//! them. It *stops claims* once very many shares have failed, or jobs without a share, which can't be paused.
+//! Each rejection counts in two circuits. That of the queue throttles the worker's claims, and that of the share pauses the share.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,196 +13,225 @@ use std::{
 
 use tokio::time::Instant;
 
+use super::{
+    reply::PostOutcome,
+    settlement::{FailureDelays, Settlement},
+};
 use crate::{
     queue::{JobId, QueueName, ShareName},
-    wire::GrantedWork,
+    wire::{CLAIM_NAMES_MAX, GrantedWork},
 };
 
-/// A circuit opens when this many jobs or shares have failed in a row.
-const SOURCES_MAX: usize = 5;
-/// It opens after this many failures if the last was a retry, because a small backlog runs out of attempts sooner.
-const FAILURES_WITH_RETRY: usize = 3;
-/// An open circuit stops claims when this many shares have failed in a row.
-const OUTAGE_SHARES: usize = 64;
-/// How long a response shows that the receiver works, so that a single failure is the fault of its job.
-const HEALTHY_FOR: Duration = Duration::from_secs(5);
-/// The pause before the first probe, and between further ones.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(4);
-/// How long a share's other jobs are held back at a time while its probe is under way.
-const PROBE_WAIT: Duration = Duration::from_millis(500);
-/// How long a job waits after it has failed as a probe.
-const PROBE_DELAY: Duration = Duration::from_mins(5);
-/// The most shares with a circuit. Beyond that, one is forgotten.
+/// A circuit opens after this many rejections in a row. A lost job, which had a single attempt and may have run, counts for more.
+const REJECTIONS_MAX: usize = 100;
+const LOST_JOB_WEIGHT: usize = 20;
+/// The time between the requests of an open circuit, and the same after a lost job.
+const INTERVAL: Duration = Duration::from_millis(100);
+const LOST_JOB_INTERVAL: Duration = Duration::from_secs(4);
+/// The longest pause after a batch of requests.
+const PAUSE_MAX: Duration = Duration::from_secs(20);
+/// A job's retry delay grows within this range. Only the spacing of retries makes it longer.
+const DELAY_MIN: Duration = Duration::from_secs(1);
+const DELAY_MAX: Duration = Duration::from_secs(10);
+/// The longest outage that uses no attempts.
+const OUTAGE_MAX: Duration = Duration::from_mins(15);
+/// How long a job's rejections are free although the receiver accepts other jobs.
+const GRACE: Duration = Duration::from_secs(5);
+/// How long the acceptance of a job that was rejected before shows that rejections are transient.
+const FLAKY_FOR: Duration = Duration::from_mins(1);
+/// An overdue job is forgotten after this time, because it has probably ended at another worker.
+const FORGET_AFTER: Duration = Duration::from_mins(10);
+const SWEEP_INTERVAL: Duration = Duration::from_mins(1);
+const JOBS_MAX: usize = 100_000;
 const SHARES_MAX: usize = 10_000;
 
-type Share = (QueueName, ShareName);
+/// The jobs without a share count as one share of their queue.
+type Share = (QueueName, Option<ShareName>);
 
 /// The circuits of one worker.
 #[derive(Debug, Default)]
 pub(super) struct CircuitBreaker {
+    slots: u32,
     /// The queues that the worker names.
     named: Vec<QueueName>,
     /// A worker that names no queue can't leave one out of its claims, so it has a single circuit, for `None`.
     queues: BTreeMap<Option<QueueName>, Circuit>,
-    responded_at: Option<Instant>,
-    shares: BTreeMap<Share, Circuit>,
+    /// While that circuit pauses, the worker claims from these queues, whose last job was accepted.
+    healthy: BTreeSet<QueueName>,
+    shares: BTreeMap<Share, ShareRecord>,
+    jobs: BTreeMap<JobId, JobRecord>,
+    swept_at: Option<Instant>,
+    is_throttled: bool,
 }
 
-/// Failures in a row.
+/// Rejections in a row. An accepted job ends it.
 #[derive(Debug)]
 struct Circuit {
-    /// When the first failed request was sent. A response to an earlier one doesn't show a recovery.
     since: Instant,
-    failures: usize,
-    sources: BTreeSet<Source>,
-    /// The time of the next probe. `None` while the circuit is closed.
-    probe_at: Option<Instant>,
-    is_probing: bool,
-    /// The first line of the last error.
-    cause: String,
+    /// The circuit is open at 0.
+    rejections_left: usize,
+    /// The job that got all these rejections, if it was a single one.
+    only_job: Option<JobId>,
+    interval: Duration,
+    next_post: Instant,
+    last_retry: Instant,
 }
 
-/// A job or share whose failures count once, because they may be its own fault.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Source {
-    Job(JobId),
-    Share(Share),
-}
-
-/// A request that the breaker has let through.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Admitted {
-    at: Instant,
-    pub(super) is_probe: bool,
-}
-
-/// A job that must be released without a request.
+/// A share with a job that was rejected recently.
 #[derive(Debug)]
-pub(super) struct HeldBack {
-    pub(super) why: String,
-    pub(super) pause_share: Option<Duration>,
+struct ShareRecord {
+    circuit: Option<Circuit>,
+    /// When the last accepted request was sent, and when it ended.
+    accepted: Option<(Instant, Instant)>,
+    /// When the receiver last accepted a job that it had rejected.
+    recovered_at: Option<Instant>,
+    forget_at: Instant,
 }
 
-/// What follows a failure, apart from the attempt that it uses.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct FailureDelays {
-    pub(super) min_backoff: Option<Duration>,
-    /// Replaces `min_backoff` for servers up to 0.4.
-    pub(super) retry_in: Option<Duration>,
-    pub(super) pause_share: Option<Duration>,
+#[derive(Debug)]
+struct JobRecord {
+    first_rejected: Instant,
+    /// The first rejection, or the last one that used an attempt.
+    counted_at: Instant,
+    forget_at: Instant,
 }
 
-/// The queues whose claims no circuit stops.
+/// The queues whose claims no circuit pauses.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ClaimLimits {
     /// The queues to claim from. `None` if the worker must wait.
     pub(super) queues: Option<Vec<QueueName>>,
-    /// When the next probe is due, which changes these limits.
+    /// When the first pause ends, which changes these limits.
     pub(super) until: Option<Instant>,
 }
 
 impl CircuitBreaker {
-    /// For a worker that names these queues.
-    pub(super) fn new(named: Vec<QueueName>) -> Self {
-        Self { named, ..Self::default() }
+    /// For a worker that names these queues, and sends this many requests at once.
+    pub(super) fn new(named: Vec<QueueName>, slots: usize) -> Self {
+        Self { named, slots: u32::try_from(slots).unwrap_or(u32::MAX), ..Self::default() }
     }
 
     /// Whether the circuit of any queue is open.
     pub(super) fn is_open(&self) -> bool {
-        self.queues.values().any(|circuit| circuit.probe_at.is_some())
+        self.queues.values().any(Circuit::is_open)
+    }
+
+    /// Whether to claim single jobs, because the last response was a rejection in an open circuit.
+    pub(super) fn is_throttled(&self) -> bool {
+        self.is_throttled
     }
 
     pub(super) fn claim_limits(&self, now: Instant) -> ClaimLimits {
-        let stopped_until =
-            |circuit: &Circuit| circuit.probe_at.filter(|at| *at > now && circuit.stops_claims());
-        let until = self.queues.values().filter_map(stopped_until).min();
+        let paused_until = |circuit: &Circuit| Some(circuit.next_post).filter(|at| *at > now);
+        let until = self.queues.values().filter_map(paused_until).min();
         let mut queues = self.named.clone();
-        queues.retain(|queue| {
-            self.queues.get(&Some(queue.clone())).and_then(stopped_until).is_none()
-        });
+        queues.retain(|it| self.queues.get(&Some(it.clone())).and_then(paused_until).is_none());
+        if until.is_some() {
+            queues.extend(self.healthy.iter().cloned());
+        }
         ClaimLimits { queues: (until.is_none() || !queues.is_empty()).then_some(queues), until }
     }
 
-    /// Whether the next claim may get a probe. Further jobs would only be released.
-    pub(super) fn is_probe_due(&self, now: Instant) -> bool {
-        self.queues.values().any(|circuit| circuit.stops_claims() && circuit.pause(now).is_none())
-    }
-
-    /// Decides whether to post a job now.
-    pub(super) fn admit(&mut self, work: &GrantedWork, now: Instant) -> Result<Admitted, HeldBack> {
-        let queue = self.queue_of(work);
-        let share = share_of(work).and_then(|share| self.shares.get_mut(&share));
-        let has_failed = share.is_some();
-        let queue = self.queues.get_mut(&queue).filter(|it| has_failed || it.stops_claims());
-        let open: Vec<_> =
-            share.into_iter().chain(queue).filter(|it| it.probe_at.is_some()).collect();
-        if let Some((pause, circuit)) = open.iter().find_map(|it| Some((it.pause(now)?, it))) {
-            let why = format!("the circuit breaker is open after {}", circuit.cause);
-            return Err(HeldBack { why, pause_share: has_failed.then_some(pause) });
-        }
-        let is_probe = !open.is_empty();
-        for circuit in open {
-            (circuit.probe_at, circuit.is_probing) = (Some(now + PROBE_INTERVAL), true);
-        }
-        Ok(Admitted { at: now, is_probe })
-    }
-
-    /// Notes a response that is about the job, and so shows that the receiver works.
-    pub(super) fn on_response(&mut self, work: &GrantedWork, request: Admitted) {
-        let is_over = |circuit: &Circuit| circuit.since <= request.at;
-        self.responded_at = self.responded_at.max(Some(request.at));
-        let queue = self.queue_of(work);
-        if self.queues.get(&queue).is_some_and(is_over) {
-            self.queues.remove(&queue);
-        }
-        if let Some(share) = share_of(work).filter(|it| self.shares.get(it).is_some_and(is_over)) {
-            self.shares.remove(&share);
+    /// Notes that a job is about to be posted.
+    pub(super) fn on_claimed(&mut self, work: &GrantedWork, now: Instant) {
+        for circuit in self.open_circuits(work) {
+            circuit.next_post =
+                (circuit.next_post.max(now) + circuit.interval).min(now + PAUSE_MAX);
         }
     }
 
-    /// Notes a failure of the receiver.
-    pub(super) fn on_failure(
+    /// Notes how a request has ended, and decides what becomes of its job.
+    pub(super) fn settlement(
         &mut self,
         work: &GrantedWork,
-        request: Admitted,
-        error: &str,
-        now: Instant,
-    ) -> FailureDelays {
-        let job = || Source::Job(work.work_id.clone());
-        let count = |circuit: &mut Circuit, source| {
-            error.lines().next().unwrap_or_default().clone_into(&mut circuit.cause);
-            circuit.count(source, work.attempt > 1, request, now);
+        outcome: PostOutcome,
+        (sent, now): (Instant, Instant),
+    ) -> Settlement {
+        let is_open = self.open_circuits(work).next().is_some();
+        let got_no_response = matches!(outcome, PostOutcome::NoResponse(_));
+        let (error, may_have_run) = match outcome {
+            PostOutcome::AboutJob(settlement) => {
+                self.on_accepted(work, sent, now);
+                return settlement;
+            }
+            PostOutcome::RetryAfter(settlement) => return settlement,
+            PostOutcome::Unclear(error) if !is_open => return Settlement::fail(error),
+            PostOutcome::Unclear(error) | PostOutcome::NoResponse(error) => (error, true),
+            PostOutcome::Rejected { error, may_have_run } => (error, may_have_run),
         };
+        self.make_space(now);
+        self.healthy.remove(&work.queue);
+        let is_lost = may_have_run && work.max_attempts == 1;
+        let has_space = self.jobs.len() < JOBS_MAX;
+        let job = JobRecord { first_rejected: now, counted_at: now, forget_at: now };
         let queue = self.queue_of(work);
-        let queue = self.queues.entry(queue).or_insert_with(|| Circuit::new(request.at));
-        let (mut pause_share, mut has_others) = (None, false);
-        if let Some(share) = share_of(work) {
-            if self.shares.len() >= SHARES_MAX && !self.shares.contains_key(&share) {
-                self.shares.pop_first();
+        let queue = self.queues.entry(queue).or_insert_with(|| {
+            // Shares take turns, so a healthy one may come after all that fail.
+            let failing = self.shares.values().filter(|it| it.circuit.is_some()).count();
+            Circuit::new(work, REJECTIONS_MAX + failing.min(10 * REJECTIONS_MAX), now)
+        });
+        let job = self.jobs.entry(work.work_id.clone()).or_insert(job);
+        let share =
+            ShareRecord { circuit: None, accepted: None, recovered_at: None, forget_at: now };
+        let share = self.shares.entry(share_of(work)).or_insert(share);
+        let is_own_fault = share.blames(job, now);
+        let circuit = share.circuit.get_or_insert_with(|| Circuit::new(work, REJECTIONS_MAX, now));
+        let (age, busy) = (now - job.first_rejected, (now - sent) / self.slots.max(1));
+        let mut delay = Duration::ZERO;
+        for each in [&mut *queue, &mut *circuit] {
+            each.count(work, is_lost, now);
+            if !is_lost {
+                delay = delay.max(each.retry_delay(busy, age, has_space, now));
             }
-            let circuit =
-                self.shares.entry(share.clone()).or_insert_with(|| Circuit::new(request.at));
-            // A share that is known to fail says nothing about the others.
-            if circuit.probe_at.is_none() {
-                count(queue, Source::Share(share));
-            }
-            queue.is_probing &= !request.is_probe;
-            count(circuit, job());
-            circuit.probe_at = circuit.probe_at.or(queue.probe_at);
-            (pause_share, has_others) = (circuit.pause(now), circuit.sources.len() > 1);
-        } else {
-            count(queue, job());
         }
-        // The job's last attempt must not follow within the same outage. Other workers may have seen its earlier ones.
-        let is_healthy = queue.failures <= 1
-            && !has_others
-            && self.responded_at.is_some_and(|at| now < at + HEALTHY_FOR);
-        let may_be_outage =
-            pause_share.is_some() || queue.probe_at.is_some() || work.attempt > 1 && !is_healthy;
-        let waits = request.is_probe
-            || may_be_outage && work.max_attempts.saturating_sub(work.attempt) == 1;
-        FailureDelays { min_backoff: waits.then_some(PROBE_DELAY), retry_in: None, pause_share }
+        let pause = work.share.as_ref().map(|_| circuit.next_post - now);
+        self.is_throttled = queue.is_open();
+        // Other workers may get its next few retries.
+        job.forget_at = now + delay * 4 + FORGET_AFTER;
+        share.forget_at = share.forget_at.max(job.forget_at);
+        if is_lost || is_own_fault || got_no_response && queue.only_job.is_some() {
+            job.counted_at = now;
+            let delays =
+                FailureDelays { min_backoff: Some(delay), retry_in: None, pause_share: pause };
+            return Settlement::Fail(error, delays);
+        }
+        Settlement::Postpone { delay, pause_share: pause, why: error }
+    }
+
+    fn on_accepted(&mut self, work: &GrantedWork, sent: Instant, now: Instant) {
+        self.is_throttled = false;
+        let queue = self.queue_of(work);
+        self.queues.remove(&queue);
+        if queue.is_none() && self.healthy.len() < CLAIM_NAMES_MAX {
+            self.healthy.insert(work.queue.clone());
+        }
+        let was_rejected = self.jobs.remove(&work.work_id).is_some();
+        if let Some(share) = self.shares.get_mut(&share_of(work)) {
+            share.circuit = None;
+            share.accepted = Some((sent, now));
+            share.recovered_at = was_rejected.then_some(now).or(share.recovered_at);
+        }
+    }
+
+    fn make_space(&mut self, now: Instant) {
+        if self.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL) {
+            self.swept_at = Some(now);
+            self.jobs.retain(|_, it| now < it.forget_at);
+            self.shares.retain(|_, it| now < it.forget_at);
+            self.queues.retain(|_, it| now < it.last_retry.max(it.next_post) + FORGET_AFTER);
+        }
+        if self.jobs.len() > JOBS_MAX {
+            self.jobs.pop_last();
+        }
+        if self.shares.len() > SHARES_MAX {
+            self.shares.pop_last();
+        }
+    }
+
+    fn open_circuits(&mut self, work: &GrantedWork) -> impl Iterator<Item = &mut Circuit> {
+        let queue = self.queue_of(work);
+        let share = self.shares.get_mut(&share_of(work)).and_then(|it| it.circuit.as_mut());
+        self.queues.get_mut(&queue).into_iter().chain(share).filter(|it| it.is_open())
     }
 
     fn queue_of(&self, work: &GrantedWork) -> Option<QueueName> {
@@ -211,46 +240,64 @@ impl CircuitBreaker {
 }
 
 impl Circuit {
-    fn new(since: Instant) -> Self {
-        Self {
-            since,
-            failures: 0,
-            sources: BTreeSet::new(),
-            probe_at: None,
-            is_probing: false,
-            cause: String::new(),
+    fn new(work: &GrantedWork, rejections_left: usize, now: Instant) -> Self {
+        let (only_job, interval) = (Some(work.work_id.clone()), INTERVAL);
+        Self { since: now, rejections_left, only_job, interval, next_post: now, last_retry: now }
+    }
+
+    fn is_open(&self) -> bool {
+        self.rejections_left == 0
+    }
+
+    fn count(&mut self, work: &GrantedWork, is_lost: bool, now: Instant) {
+        let was_open = self.is_open();
+        let (weight, interval) =
+            if is_lost { (LOST_JOB_WEIGHT, LOST_JOB_INTERVAL) } else { (1, INTERVAL) };
+        self.rejections_left = self.rejections_left.saturating_sub(weight);
+        self.interval = interval;
+        self.only_job.take_if(|job| *job != work.work_id);
+        if self.is_open() && (is_lost || !was_open) {
+            self.next_post = self.next_post.max(now + interval);
         }
     }
 
-    fn count(&mut self, source: Source, is_retry: bool, request: Admitted, now: Instant) {
-        if self.sources.len() < OUTAGE_SHARES {
-            self.sources.insert(source);
+    /// Schedules a retry after the last one, so that some job is always due soon, and retries take a third of the requests. `busy` is
+    /// the worker's time per request. If the rejections last, a rate limit may be hiding other jobs, so retries become much rarer.
+    fn retry_delay(
+        &mut self,
+        busy: Duration,
+        age: Duration,
+        has_space: bool,
+        now: Instant,
+    ) -> Duration {
+        // The limit grows with the time since the job's first rejection, which is unknown without space for its record.
+        let max = if has_space { age.max(OUTAGE_MAX) } else { Duration::MAX };
+        let (usual, longest) = (busy.max(INTERVAL) * 3, busy + DELAY_MAX);
+        let is_lasting = age.max(now - self.since) >= OUTAGE_MAX;
+        let gap = if is_lasting { longest } else { usual.min(longest) };
+        let delay = (self.last_retry + gap - now).max(age.clamp(DELAY_MIN, DELAY_MAX));
+        if delay <= max {
+            self.last_retry = now + delay;
         }
-        if self.probe_at.is_none() {
-            self.failures += 1;
-            let is_urgent =
-                is_retry && self.failures >= FAILURES_WITH_RETRY && self.sources.len() > 1;
-            self.probe_at =
-                (is_urgent || self.sources.len() >= SOURCES_MAX).then(|| now + FIRST_PAUSE);
-        } else if request.is_probe {
-            (self.probe_at, self.is_probing) = (Some(now + PROBE_INTERVAL), false);
-        }
-    }
-
-    /// How long jobs must stay away.
-    fn pause(&self, now: Instant) -> Option<Duration> {
-        let left = self.probe_at.filter(|at| *at > now)? - now;
-        Some(if self.is_probing { left.min(PROBE_WAIT) } else { left })
-    }
-
-    fn stops_claims(&self) -> bool {
-        let mut jobs = self.sources.iter().filter(|it| matches!(it, Source::Job(_)));
-        self.probe_at.is_some() && (self.sources.len() >= OUTAGE_SHARES || jobs.nth(1).is_some())
+        delay.min(max)
     }
 }
 
-fn share_of(work: &GrantedWork) -> Option<Share> {
-    work.share.clone().map(|share| (work.queue.clone(), share))
+impl ShareRecord {
+    /// Whether a job that was just rejected must use an attempt: the receiver accepts other jobs, or no outage explains it any more.
+    fn blames(&self, job: &JobRecord, now: Instant) -> bool {
+        let accepts_others = self
+            .accepted
+            .is_some_and(|(sent, ended)| sent > job.counted_at && now <= ended + DELAY_MAX);
+        let is_flaky = self.recovered_at.is_some_and(|at| now < at + FLAKY_FOR);
+        let grace = if is_flaky { OUTAGE_MAX } else { GRACE };
+        let outage_began = job.first_rejected.max(self.recovered_at.unwrap_or(job.first_rejected));
+        accepts_others && now >= job.first_rejected + grace || now >= outage_began + OUTAGE_MAX
+    }
+}
+
+fn share_of(work: &GrantedWork) -> Share {
+    (work.queue.clone(), work.share.clone())
 }
 
 #[cfg(test)]

@@ -16,9 +16,11 @@ use tokio::{
 
 use super::{
     access::{self, AccessRefusalPeriod, is_transient},
-    attempt::{AttemptContext, HostHealthVerdict, SHUTDOWN_GRACE, SharedBreaker},
+    attempt::{
+        AttemptContext, HostHealthVerdict, SHUTDOWN_GRACE, SharedBreaker, UNREACHABLE_DELAY,
+    },
     backoff::LocalFailureBackoff,
-    breaker::{ClaimLimits, PROBE_INTERVAL},
+    breaker::ClaimLimits,
     local_failure::{LocalFailure, ReleasedJobHistory},
     logs::{JobLogs, LogSender},
     output::SharedStdoutStderr,
@@ -33,7 +35,7 @@ use crate::{
 
 /// How long one claim waits for jobs.
 const CLAIM_WAIT_MS: u64 = 20_000;
-/// The same while the circuit breaker leaves out a queue, which may soon need a probe or have recovered.
+/// The longest wait while the circuit breaker leaves out a queue, which may recover at any time.
 const PARTIAL_CLAIM_WAIT_MS: u64 = 400;
 /// The pause after a claim that no server responded.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
@@ -183,7 +185,7 @@ pub enum WorkerEvent {
     },
     /// The circuit breaker of the queues has opened or closed.
     CircuitBreaker {
-        /// Whether the worker now posts only single jobs.
+        /// Whether the worker now throttles its requests.
         is_open: bool,
     },
     /// A claim or a heartbeat got no response. The worker tries again.
@@ -429,11 +431,13 @@ impl CommandWorker {
         let (claim, breaker) = (self.options.claim(*self.session.borrow()), self.breaker.lock());
         let ClaimLimits { queues, until } = breaker.claim_limits(now);
         // The results of dependencies have a limit for each claim.
-        let max =
-            if claim.dependencies || breaker.is_probe_due(now) { 1 } else { self.free_slots() };
+        let max = if claim.dependencies || breaker.is_throttled() { 1 } else { self.free_slots() };
+        let ms_until = |at: Instant| u64::try_from((at - now).as_millis() + 1).unwrap_or(u64::MAX);
         Some(ClaimRequest {
             queues: queues?,
-            wait_ms: Some(if until.is_some() { PARTIAL_CLAIM_WAIT_MS } else { CLAIM_WAIT_MS }),
+            wait_ms: Some(
+                until.map_or(CLAIM_WAIT_MS, |at| ms_until(at).min(PARTIAL_CLAIM_WAIT_MS)),
+            ),
             max: Some(u32::try_from(max).unwrap_or(u32::MAX).min(1000)),
             ..claim
         })
@@ -465,7 +469,7 @@ impl CommandWorker {
                 if is_command && self.backoff.is_permanent() && self.attempts.is_empty() {
                     return Err(WorkerError::LocalFailure(why));
                 }
-                let pause = if is_command { pause } else { pause.min(PROBE_INTERVAL) };
+                let pause = if is_command { pause } else { pause.min(UNREACHABLE_DELAY) };
                 self.claim_at = now + pause;
                 self.observer.observe(&WorkerEvent::LocalFailure { why, pause });
             }
@@ -518,7 +522,7 @@ impl CommandWorker {
         let now = Instant::now();
         self.accepted_at = self.accepted_at.min(now);
         self.backoff.begin(now);
-        let admitted = self.breaker.lock().admit(&work, now);
+        self.breaker.lock().on_claimed(&work, now);
         let attempt = AttemptContext {
             breaker: self.breaker.clone(),
             client: self.client.clone(),
@@ -534,9 +538,8 @@ impl CommandWorker {
             stop_by: self.stop_by.subscribe(),
             settle_by: self.settle_by.subscribe(),
         };
-        self.attempts.spawn(async move {
-            FinishedAttempt { began: now, verdict: attempt.run(admitted).await }
-        });
+        self.attempts
+            .spawn(async move { FinishedAttempt { began: now, verdict: attempt.run().await } });
     }
 
     /// Notes a failed heartbeat, and whether the servers let the worker claim more jobs.

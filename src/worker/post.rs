@@ -20,7 +20,10 @@ use hyper::{
 };
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
+    client::legacy::{
+        Client,
+        connect::{HttpConnector, proxy::Tunnel},
+    },
     rt::{TokioExecutor, TokioTimer},
 };
 use tokio::{
@@ -31,6 +34,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
 use super::{
     local_failure::LocalFailure,
+    proxy::Proxy,
     reply::{EndpointReply, PostOutcome},
     secrets::Secrets,
     signature::Signer,
@@ -86,6 +90,17 @@ impl Url {
         host.eq_ignore_ascii_case("localhost")
             || host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
     }
+
+    /// Spells out port 80, because a tunnel assumes 443.
+    fn with_http_port(self) -> Self {
+        if self.uri.scheme_str() != Some("http") || self.uri.port().is_some() {
+            return self;
+        }
+        let (host, path) = (self.uri.host().unwrap_or_default(), self.uri.path());
+        let query = self.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let uri = format!("http://{host}:80{path}{query}").parse().unwrap_or(self.uri);
+        Self { uri, origin: self.origin }
+    }
 }
 
 impl fmt::Display for Url {
@@ -113,6 +128,8 @@ pub struct PostOptions {
     pub breaker_statuses: Vec<u16>,
     /// Whether requests have the ids and results of the job's dependencies.
     pub has_dependencies: bool,
+    /// The proxy that all requests go through.
+    pub proxy: Option<Proxy>,
 }
 
 /// A web application that does jobs. Clones share their connections. It knows neither the access token nor the
@@ -121,7 +138,13 @@ pub struct PostOptions {
 pub struct Endpoint {
     url: Url,
     pub(super) options: PostOptions,
-    http: Client<HttpsConnector<HttpConnector>, TakeOnceBody>,
+    http: HttpClient,
+}
+
+#[derive(Debug, Clone)]
+enum HttpClient {
+    Direct(Box<Client<HttpsConnector<HttpConnector>, TakeOnceBody>>),
+    Proxied(Box<Client<HttpsConnector<Tunnel<HttpConnector>>, TakeOnceBody>>),
 }
 
 impl Endpoint {
@@ -144,11 +167,16 @@ impl Endpoint {
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT_MAX));
         tcp.enforce_http(false);
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls(roots)).https_or_http();
-        let http = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .build(connector.enable_http1().wrap_connector(tcp));
+        let https =
+            HttpsConnectorBuilder::new().with_tls_config(tls(roots)).https_or_http().enable_http1();
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
+        let (url, http) = if let Some(proxy) = &options.proxy {
+            let client = builder.build(https.wrap_connector(proxy.tunnel(tcp)));
+            (url.with_http_port(), HttpClient::Proxied(Box::new(client)))
+        } else {
+            (url, HttpClient::Direct(Box::new(builder.build(https.wrap_connector(tcp)))))
+        };
         Ok(Self { url, options, http })
     }
 
@@ -174,7 +202,13 @@ impl Endpoint {
         };
         match (reply, problem) {
             (None, Some(problem)) if parcel.take().is_some() => {
-                Err(LocalFailure::of_endpoint(format!("cannot reach {}: {problem}", self.url)))
+                let proxy =
+                    self.options.proxy.as_ref().map(|it| format!(" through the proxy {it}"));
+                let (url, proxy) = (&self.url, proxy.unwrap_or_default());
+                Err(LocalFailure::of_endpoint(format!("cannot reach {url}{proxy}: {problem}")))
+            }
+            (None, Some(problem)) if !self.options.breaker_statuses.is_empty() => {
+                Ok(PostOutcome::NoResponse(problem))
             }
             // A success counts only when it is whole, or else the job would lose its result.
             (Some(reply), problem) if problem.is_none() || !reply.is_success() => {
@@ -214,7 +248,11 @@ impl Endpoint {
         request: Request<TakeOnceBody>,
         reply: &mut Option<EndpointReply>,
     ) -> Result<(), String> {
-        let response = self.http.request(request).await.map_err(|error| problem(&error))?;
+        let response = match &self.http {
+            HttpClient::Direct(client) => client.request(request),
+            HttpClient::Proxied(client) => client.request(request),
+        };
+        let response = response.await.map_err(|error| problem(&error))?;
         let (head, mut body) = response.into_parts();
         let reply = reply.insert(EndpointReply::new(head.status, head.headers));
         while reply.has_space()
@@ -255,6 +293,10 @@ fn problem(error: &(dyn Error + 'static)) -> String {
         "its certificate isn't from a trusted CA; set SSL_CERT_FILE to a file with the CA's certificate".to_owned()
     } else if cause.contains("InvalidContentType") {
         "it doesn't speak HTTPS".to_owned()
+    } else if cause.contains("proxy authorization required") {
+        "the proxy requires a valid user and password in --post-proxy".to_owned()
+    } else if cause == "tunnel error: unsuccessful" {
+        "the proxy can't reach it, or doesn't allow CONNECT to its host and port".to_owned()
     } else {
         cause
     }
@@ -298,6 +340,18 @@ impl Body for TakeOnceBody {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tunnel_to_an_http_url_goes_to_port_80() {
+        for (given, sent) in [
+            ("http://localhost/jobs?key=1", "http://localhost:80/jobs?key=1"),
+            ("http://[::1]", "http://[::1]:80/"),
+            ("http://localhost:3000/jobs", "http://localhost:3000/jobs"),
+            ("https://localhost/jobs", "https://localhost/jobs"),
+        ] {
+            assert_eq!(Url::parse(given).unwrap().with_http_port().uri.to_string(), sent);
+        }
+    }
 
     #[test]
     fn only_localhost_and_loopback_addresses_are_this_machine() {

@@ -9,7 +9,9 @@ use hyper::{
 use serde_json::value::RawValue;
 
 use super::{
-    breaker::FailureDelays, result::ScanResult, secrets::Secrets, settlement::Settlement,
+    result::ScanResult,
+    secrets::Secrets,
+    settlement::{FailureDelays, Settlement},
     terminal::OutputTail,
 };
 use crate::wire::RESULT_BYTES_MAX;
@@ -26,9 +28,13 @@ const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
 pub(super) enum PostOutcome {
     /// The response says what becomes of the job.
     AboutJob(Settlement),
-    /// The status describes the receiver rather than the job.
-    ReceiverFailed(String),
-    /// Another server error, a timeout, or a broken connection. That may be the fault of either.
+    /// The receiver is busy or down, and says when to try again.
+    RetryAfter(Settlement),
+    /// A status of the circuit breaker, which may describe the receiver rather than the job.
+    Rejected { error: String, may_have_run: bool },
+    /// A timeout or a broken connection before any status, while the circuit breaker is on.
+    NoResponse(String),
+    /// Any other server error or incomplete response. That may be the fault of either.
     Unclear(String),
 }
 
@@ -71,23 +77,28 @@ impl EndpointReply {
         breaker_statuses: &[u16],
         secrets: &Secrets,
     ) -> PostOutcome {
-        PostOutcome::AboutJob(match (self.status.as_u16(), self.retry_after(now)) {
-            (200..=299, _) => Settlement::of_result(self.result()),
+        match (self.status.as_u16(), self.retry_after(now)) {
+            (200..=299, _) => PostOutcome::AboutJob(Settlement::of_result(self.result())),
             (429 | 503, Some(delay)) => {
                 let why = format!("{}, retry after {} s", self.status_line(), delay.as_secs());
-                Settlement::Postpone { delay, why, is_unstarted: false }
+                PostOutcome::RetryAfter(Settlement::Postpone {
+                    delay,
+                    pause_share: Some(delay),
+                    why,
+                })
             }
-            (status, None) if breaker_statuses.contains(&status) => {
-                return PostOutcome::ReceiverFailed(self.error(secrets));
+            (status, None) if breaker_statuses.contains(&status) => PostOutcome::Rejected {
+                error: self.error(secrets),
+                may_have_run: !self.status.is_client_error(),
+            },
+            (status, min_backoff) if breaker_statuses.contains(&status) => {
+                let delays = FailureDelays { min_backoff, ..FailureDelays::default() };
+                PostOutcome::RetryAfter(Settlement::Fail(self.error(secrets), delays))
             }
-            (status, min_backoff) if breaker_statuses.contains(&status) => Settlement::Fail(
-                self.error(secrets),
-                FailureDelays { min_backoff, ..FailureDelays::default() },
-            ),
-            (500.., None) => return PostOutcome::Unclear(self.error(secrets)),
-            (410 | 422, _) => Settlement::FailForGood(self.error(secrets)),
-            _ => Settlement::fail(self.error(secrets)),
-        })
+            (500.., _) => PostOutcome::Unclear(self.error(secrets)),
+            (410 | 422, _) => PostOutcome::AboutJob(Settlement::FailForGood(self.error(secrets))),
+            _ => PostOutcome::AboutJob(Settlement::fail(self.error(secrets))),
+        }
     }
 
     /// With the standard reason phrase, because groups of errors ignore numbers.

@@ -7,7 +7,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     access::is_transient,
-    breaker::FailureDelays,
     error_text,
     live_output::{LOG_BYTES_MAX, is_free},
     output::end_of,
@@ -44,12 +43,21 @@ pub(super) enum Settlement {
         /// Whether the command never started, or the request was never sent.
         is_unstarted: bool,
     },
-    /// Releases the job, and pauses its share for the same time.
+    /// Releases a job that the receiver didn't take.
     Postpone {
         delay: Duration,
+        pause_share: Option<Duration>,
         why: String,
-        is_unstarted: bool,
     },
+}
+
+/// What follows a failure, apart from the attempt that it uses.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct FailureDelays {
+    pub(super) min_backoff: Option<Duration>,
+    /// Replaces `min_backoff` for servers up to 0.4.
+    pub(super) retry_in: Option<Duration>,
+    pub(super) pause_share: Option<Duration>,
 }
 
 /// Notes and output of a command that aren't its result.
@@ -209,11 +217,13 @@ impl Settlement {
                     None => client.fail(&request).await.map(|_| None),
                 }
             }
-            Self::Release { delay, why, is_unstarted }
-            | Self::Postpone { delay, why, is_unstarted } => {
-                let delay_ms = milliseconds(*delay);
-                let pause_share_ms = delay_ms.filter(|_| matches!(self, Self::Postpone { .. }));
-                let (reason, unstarted) = (Some(why.clone()), *is_unstarted);
+            Self::Release { delay, why, .. } | Self::Postpone { delay, why, .. } => {
+                let (delay_ms, reason) = (milliseconds(*delay), Some(why.clone()));
+                let unstarted = matches!(self, Self::Release { is_unstarted: true, .. });
+                let pause_share_ms = match self {
+                    Self::Postpone { pause_share, .. } => pause_share.and_then(milliseconds),
+                    _ => None,
+                };
                 let request =
                     ReleaseRequest { work_id, token, delay_ms, pause_share_ms, reason, unstarted };
                 client.release(&request).await.map(|_| None)

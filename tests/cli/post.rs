@@ -4,11 +4,13 @@ mod receiver;
 
 use std::{
     fs,
-    net::TcpListener,
+    io::{self, BufRead as _, BufReader, Write as _},
+    net::{TcpListener, TcpStream},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    thread,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -71,6 +73,16 @@ fn standing(job: &Value) -> (&str, u64) {
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+/// Adds the jobs of these lines, repeated, to a queue.
+fn add_many(user: &User, queue: &str, lines: &str, times: usize) {
+    let file = user.write("jobs.ndjson", &format!("{lines}\n").repeat(times));
+    user.queue(&["add", queue, "--file", &file]).with_code(0);
+}
+
+fn count(user: &User, state: &str) -> String {
+    user.queue(&["count", "--state", state]).with_code(0)
 }
 
 /// A user, an open server that must be kept, a receiver, and a worker with these flags.
@@ -445,6 +457,10 @@ fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
         ("--post-header", "Content-Length: 1", "can't be replaced"),
         ("--post-header", "A: @missing", "cannot read missing"),
         ("--post-breaker", "401,200", "not `200`"),
+        ("--post-proxy", "https://ann:hidden@127.0.0.1:1", "--post-proxy must be http://"),
+        ("--post-proxy", "http://ann:hidden", "--post-proxy must be http://"),
+        ("--post-proxy", "http://ann:hidden%@127.0.0.1:1", "write `%` as `%25`"),
+        ("--post-proxy", "@missing", "cannot read missing"),
     ] {
         refuses(&["--post", &url, flag, value], fault);
     }
@@ -465,36 +481,119 @@ fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
 }
 
 #[test]
-fn an_outage_fails_no_job_and_work_resumes_after_it() {
+fn an_outage_uses_no_attempt_and_work_resumes_after_it() {
     static IS_UP: AtomicBool = AtomicBool::new(false);
     let (user, _server, receiver, _worker) =
         site(|_| Reply::of(if IS_UP.load(Ordering::Relaxed) { 200 } else { 401 }, "", ""), &[]);
-    user.queue(&["add", "--file", &user.write("jobs.ndjson", &"{\"payload\": 1}\n".repeat(40))])
-        .with_code(0);
-    says(&user, "the circuit breaker is open");
-    let is_parked =
-        |request: &Request| get(&user, request.id())["ready_in_ms"].as_u64() > Some(200_000);
-    assert!(until(TIMEOUT, || receiver.requests().iter().any(is_parked)));
+    add(&user, "once", &["--max-attempts", "1"]);
+    add(&user, "other", &[]);
+    assert!(until(TIMEOUT, || receiver.requests_for("once").len() >= 2));
     let why = || user.queue(&["why", "--queue", "default"]).with_code(0);
     assert!(until(TIMEOUT, || why().contains("HTTP 401 Unauthorized")), "{}", why());
     IS_UP.store(true, Ordering::Relaxed);
-    says(&user, "the circuit breaker is closed");
-    let count = |state| user.queue(&["count", "--state", state]).with_code(0);
-    assert!(until(TIMEOUT, || count("pending") == "0"));
-    assert_eq!(count("failed"), "0");
+    for id in ["once", "other"] {
+        assert_eq!(standing(&settled(&user, id, "completed")), ("completed", 1));
+    }
 }
 
 #[test]
-fn the_failures_of_a_share_hold_back_only_that_share() {
+fn jobs_behind_many_rejected_ones_are_delivered() {
+    let (user, _server, _receiver, _worker) = site(
+        |request| Reply::of(if request.work["payload"] == 404 { 404 } else { 200 }, "", ""),
+        &["--slots", "4"],
+    );
+    user.queue(&["set-queue", "default", "--max-age", "4d"]).with_code(0);
+    add_many(&user, "default", r#"{"payload": 404}"#, 115);
+    add(&user, "good", &[]);
+    settled(&user, "good", "completed");
+    says(&user, "the circuit breaker is open");
+    says(&user, "the circuit breaker is closed");
+}
+
+#[test]
+fn a_single_attempt_job_fails_after_a_response_that_may_mean_it_ran() {
     let (user, _server, receiver, _worker) = site(
+        |request| match request.id() {
+            "closed" => Reply::SayAndClose(vec![]),
+            status => Reply::of(status.parse().unwrap(), "", ""),
+        },
+        &[],
+    );
+    for id in ["303", "502", "503", "closed"] {
+        add(&user, id, &["--max-attempts", "1"]);
+        assert_eq!(standing(&settled(&user, id, "failed")), ("failed", 1));
+        assert_eq!(receiver.requests_for(id).len(), 1);
+    }
+}
+
+#[test]
+fn the_failures_of_a_share_pause_only_that_share() {
+    let (user, _server, _receiver, _worker) = site(
         |request| Reply::of(if request.work["share"] == "gone" { 404 } else { 200 }, "", ""),
         &["--slots", "4"],
     );
-    let pair = "{\"payload\": 1, \"share\": \"gone\"}\n{\"payload\": 1, \"share\": \"well\"}\n";
-    user.queue(&["add", "--file", &user.write("jobs.ndjson", &pair.repeat(50))]).with_code(0);
-    assert!(until(TIMEOUT, || user.queue(&["count", "--state", "completed"]).with_code(0) == "50"));
-    assert!(receiver.requests().len() < 50 + 25);
-    assert!(!says(&user, "HTTP 404").contains("the receiver keeps failing"));
+    let pair = "{\"payload\": 1, \"share\": \"gone\"}\n{\"payload\": 1, \"share\": \"well\"}";
+    add_many(&user, "default", pair, 150);
+    assert!(until(TIMEOUT, || user.queue(&["shares", "default"]).with_code(0) == "gone"));
+    assert!(until(TIMEOUT, || count(&user, "completed") == "150"));
+    assert_eq!(count(&user, "failed"), "0");
+}
+
+#[test]
+fn why_names_a_recent_release_first_and_advises_moving_back() {
+    let (user, _server, _receiver, worker) = site(|_| Reply::of(502, "", ""), &[]);
+    user.queue(&["set-queue", "default", "--dead-letters-to", "dead"]).with_code(0);
+    add(&user, "lost", &["--max-attempts", "1"]);
+    add(&user, "kept", &[]);
+    says(&user, "job kept released");
+    worker.terminate().with_code(0);
+    assert!(until(TIMEOUT, || get(&user, "kept")["state"] == "pending"));
+    add(&user, "unseen", &["--priority", "90"]);
+    let why = |id| user.queue(&["why", id]).with_code(0);
+    assert!(until(TIMEOUT, || why("unseen").contains("nobody_asks")), "{}", why("unseen"));
+    assert!(why("unseen").starts_with("unseen pending last_attempt "), "{}", why("unseen"));
+    assert!(why("lost").contains("`queue move lost --back`"), "{}", why("lost"));
+}
+
+// Situation: the proxy refuses the first tunnel, and opens the second.
+#[test]
+fn requests_go_through_the_proxy_and_its_password_is_not_shown() {
+    let ((mut user, _server), port, (config, ca)) = (user_and_server(), two_ports(), tls());
+    let _receiver = Receiver::start(port, Some(config), |request| {
+        Reply::of(200, "", request.headers.contains_key("proxy-authorization").to_string())
+    });
+    let listener = TcpListener::bind(("127.0.0.1", port + 1)).unwrap();
+    let proxy = thread::spawn(move || {
+        let accept = |response: &[u8]| {
+            let mut client = listener.accept().unwrap().0;
+            let lines = BufReader::new(&client).lines().map(Result::unwrap);
+            let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+            client.write_all(response).unwrap();
+            (client, head)
+        };
+        accept(b"HTTP/1.1 407 X\r\n\r\n");
+        let (client, head) = accept(b"HTTP/1.1 200 X\r\n\r\n");
+        let target = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        let back = (target.try_clone().unwrap(), client.try_clone().unwrap());
+        for (mut from, mut to) in [(client, target), back] {
+            thread::spawn(move || io::copy(&mut from, &mut to));
+        }
+        head
+    });
+    user.set("SSL_CERT_FILE", &user.write("ca.pem", &ca));
+    let address = format!("127.0.0.1:{}", port + 1);
+    let file = format!("@{}", user.write("proxy", &format!("http://ann:hidden%21@{address}\n")));
+    let _worker = worker(&user, &format!("https://127.0.0.1:{port}"), &["--post-proxy", &file]);
+    add(&user, "a", &[]);
+    says(&user, &format!("through the proxy http://{address}: the proxy requires a valid user"));
+    add(&user, "b", &["--priority", "90"]);
+    assert_eq!(settled(&user, "b", "completed")["result"], false);
+    let head = proxy.join().unwrap();
+    assert_eq!(head[0], format!("CONNECT 127.0.0.1:{port} HTTP/1.1"));
+    assert!(
+        head.contains(&format!("Proxy-Authorization: Basic {}", BASE64.encode(b"ann:hidden!")))
+    );
+    assert!(!says(&user, "cannot reach").contains("hidden"));
 }
 
 #[test]
@@ -530,17 +629,11 @@ fn the_failures_of_a_queue_hold_back_only_that_queue() {
         |request| Reply::of(if request.work["queue"] == "gone" { 404 } else { 200 }, "", ""),
         &["gone", "well"],
     );
-    user.queue(&[
-        "add",
-        "gone",
-        "--file",
-        &user.write("jobs.ndjson", &"{\"payload\": 1}\n".repeat(100)),
-    ])
-    .with_code(0);
+    add_many(&user, "gone", r#"{"payload": 1}"#, 1000);
     says(&user, "the circuit breaker is open");
     add(&user, "a", &["well"]);
     settled(&user, "a", "completed");
-    assert!(receiver.requests().len() < 25);
+    assert!(receiver.requests().len() < 1000);
 }
 
 #[test]

@@ -48,5 +48,6 @@ def test_the_receiver_accepts_only_jobs_that_its_secret_has_signed(server, clien
             assert client.add(mail, queue="webhook-both", id="webhook.1").result(30) == {"sent": "zoë@example.org"}
             with pytest.raises(quorate.JobEnded, match="HTTP 422"):
                 client.add({"to": "nobody"}, queue="webhook-both").result(30)
-            with pytest.raises(quorate.JobEnded, match="HTTP 401"):
-                client.add(mail, queue="webhook-new", max_attempts=1).result(30)
+            client.add(mail, queue="webhook-new", id="webhook.2")
+            why = [program(), "why", "webhook.2", "--addr", server.address]
+            until(lambda: "HTTP 401" in subprocess.check_output(why, text=True), 30)

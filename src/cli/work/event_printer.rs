@@ -93,10 +93,10 @@ impl Observer for EventPrinter {
                 )
             }
             WorkerEvent::CircuitBreaker { is_open: true } => {
-                "the circuit breaker is open: the receiver keeps failing, so it gets only single jobs until it recovers\n".to_owned()
+                "the circuit breaker is open: the receiver keeps failing, so requests are throttled until it accepts a job\n".to_owned()
             }
             WorkerEvent::CircuitBreaker { is_open: false } => {
-                "the circuit breaker is closed: the receiver has recovered\n".to_owned()
+                "the circuit breaker is closed: requests are no longer throttled\n".to_owned()
             }
             WorkerEvent::NotSettled { work, how, error } => {
                 format!("job {} could not be {how}: {error}\n", work.work_id)

@@ -8,7 +8,7 @@ use hyper::header::{HeaderName, HeaderValue};
 use crate::{
     cli::{base::Failure, server::descriptors},
     config::{self, secret_file, text_of},
-    worker::{Endpoint, PostOptions, SECRET_PREFIX, Secrets, Signer, Url},
+    worker::{Endpoint, PostOptions, Proxy, SECRET_PREFIX, Secrets, Signer, Url},
 };
 
 /// The size limit of a file of secrets. Their signatures must fit into one header.
@@ -52,7 +52,7 @@ pub(super) struct PostArgs {
         conflicts_with = "command"
     )]
     headers: Vec<String>,
-    /// Open the circuit breaker when these statuses come in a row, or `none`.
+    /// The statuses that may mean an outage, and open the circuit breaker when they come in a row; or `none`.
     #[arg(
         long = "post-breaker",
         value_name = "STATUS,…",
@@ -61,6 +61,9 @@ pub(super) struct PostArgs {
         conflicts_with = "command"
     )]
     breaker: String,
+    /// Send requests through this HTTP proxy, `http://[USER:PASSWORD@]HOST:PORT`. `@FILE` reads the URL from a file.
+    #[arg(long = "post-proxy", value_name = "URL", requires = "post", conflicts_with = "command")]
+    proxy: Option<String>,
     /// Post the ids and results of each job's dependencies, too.
     #[arg(long, requires = "post", conflicts_with = "command")]
     dependencies: bool,
@@ -92,6 +95,7 @@ impl PostArgs {
         descriptors::raise_limit();
         let headers =
             self.headers.iter().map(|given| header(given, secrets)).collect::<Result<_, _>>();
+        let proxy = self.proxy.as_deref().map(proxy).transpose()?;
         let options = PostOptions {
             signer,
             timeout: self.timeout,
@@ -99,9 +103,18 @@ impl PostArgs {
                 .map_err(|problem| Failure::usage(format!("--post-header: {problem}")))?,
             breaker_statuses: statuses(&self.breaker)?,
             has_dependencies: self.dependencies,
+            proxy,
         };
         Endpoint::new(url, options).map(Some).map_err(invalid)
     }
+}
+
+/// Reads `URL` or `@FILE`. An error doesn't show the URL.
+fn proxy(given: &str) -> Result<Proxy, Failure> {
+    let of_file = given.strip_prefix('@').map(read_secret).transpose();
+    let of_file = of_file.map_err(|problem| Failure::usage(format!("--post-proxy: {problem}")))?;
+    Proxy::parse(of_file.as_deref().map_or(given, str::trim))
+        .map_err(|problem| Failure::usage(format!("--post-proxy {problem}")))
 }
 
 /// Reads a list such as `3xx,401`.

@@ -62,9 +62,9 @@ A script can resume: see `queue step`, `queue checkpoint`, `queue sleep` and `qu
 
 With --post, the URL gets each job as JSON. A status of 2xx completes the job, with a JSON body as
 its result. 429 or 503 with Retry-After delays the job for that long and pauses its share. 410 and
-422 fail it permanently, and any other response fails the attempt. While the URL is unreachable,
-jobs are released, and their attempts aren't counted. After statuses of --post-breaker in a row,
-the worker posts only single jobs until the receiver recovers.
+422 fail it permanently. While the URL is unreachable or responds with a status of --post-breaker,
+jobs are released without using an attempt, and requests are throttled. Such a status uses an
+attempt if other jobs succeed, or after 15 minutes. Any other response fails the attempt.
 
 After SIGTERM or Ctrl-C, the worker takes no new jobs and finishes the running ones; a second
 signal releases them. Exit codes: 0 after a signal, 4 if a newer worker took over the name, 6

@@ -1,101 +1,348 @@
+use std::collections::VecDeque;
+
+use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde_json::json;
 
 use super::*;
+use crate::{queue::ATTEMPTS_UNLIMITED, worker::result::ScanResult};
 
-fn work(id: usize, share: Option<usize>, attempt: u32) -> GrantedWork {
+const TICK: Duration = Duration::from_millis(50);
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_mins(1);
+
+fn work(id: usize, queue: &str, share: Option<usize>) -> GrantedWork {
     let work = json!({
-        "work_id": id.to_string(), "queue": "q", "work_type": "t", "payload": 1, "priority": 50, "attempt": attempt,
+        "work_id": id.to_string(), "queue": queue, "work_type": "t", "payload": 1, "priority": 50, "attempt": 1,
         "max_attempts": 3, "token": 1, "lease_ms": 1, "lease_expires_in_ms": 1, "added_at_ms": 1, "tags": {},
         "share": share.map(|it| it.to_string()),
     });
     serde_json::from_str(&work.to_string()).unwrap()
 }
 
-fn fail(breaker: &mut CircuitBreaker, work: &GrantedWork, now: Instant) -> Option<FailureDelays> {
-    let request = breaker.admit(work, now).ok()?;
-    Some(breaker.on_failure(work, request, "HTTP 502", now))
+fn accepted() -> PostOutcome {
+    PostOutcome::AboutJob(Settlement::of_result(ScanResult::default()))
+}
+
+fn not_found() -> PostOutcome {
+    PostOutcome::Rejected { error: String::new(), may_have_run: false }
+}
+
+fn unavailable() -> PostOutcome {
+    PostOutcome::Rejected { error: String::new(), may_have_run: true }
+}
+
+fn no_response() -> PostOutcome {
+    PostOutcome::NoResponse(String::new())
+}
+
+/// A queue with `bad` jobs that the receiver always rejects, followed by `good` ones that it rejects only during the outage.
+#[derive(Debug, Clone, Copy)]
+struct Scenario {
+    bad: usize,
+    good: usize,
+    /// The time between the adds of the good jobs.
+    good_every: Duration,
+    outage: Duration,
+    rejection: fn() -> PostOutcome,
+    latency: Duration,
+    slots: usize,
+    shares: usize,
+    groups: Option<usize>,
+    max_attempts: u32,
+    dead_letters_after: u32,
+    /// The queue's rate limit.
+    start_every: Duration,
+}
+
+const PLAIN: Scenario = Scenario {
+    bad: 0,
+    good: 0,
+    good_every: Duration::ZERO,
+    outage: Duration::ZERO,
+    rejection: not_found,
+    latency: TICK,
+    slots: 8,
+    shares: 0,
+    groups: None,
+    max_attempts: 3,
+    dead_letters_after: u32::MAX,
+    start_every: Duration::ZERO,
+};
+
+struct Job {
+    work: GrantedWork,
+    posts: Vec<Duration>,
+    completed_at: Option<Duration>,
+    failed_at: Option<Duration>,
+}
+
+/// Real breakers, with a model of the servers and the receiver. Times count from `start`.
+struct Simulation {
+    scenario: Scenario,
+    start: Instant,
+    jobs: Vec<Job>,
+    scheduled: BTreeSet<(Duration, usize)>,
+    /// Each share's ready jobs, and the end of its pause.
+    shares: Vec<(BTreeSet<usize>, Duration)>,
+    turn: usize,
+    next_start: Duration,
+    breakers: Vec<CircuitBreaker>,
+    /// When each request was sent, by which worker, and for which job.
+    requests: VecDeque<(Duration, usize, usize)>,
+}
+
+impl Simulation {
+    /// Runs for an hour, or until the jobs from `first_awaited` on have ended. Returns those jobs.
+    fn run(scenario: Scenario, workers: usize, first_awaited: usize) -> Vec<Job> {
+        let Scenario { bad, good, good_every, shares, groups, max_attempts, slots, .. } = scenario;
+        let job = |id: usize| Job {
+            work: GrantedWork { max_attempts, ..work(id, "q", id.checked_rem(shares)) },
+            posts: vec![],
+            completed_at: None,
+            failed_at: None,
+        };
+        let added = |id: usize| (good_every * u32::try_from(id.saturating_sub(bad)).unwrap(), id);
+        let mut it = Self {
+            scenario,
+            start: Instant::now(),
+            jobs: (0..bad + good).map(job).collect(),
+            scheduled: (0..bad + good).take(groups.unwrap_or(usize::MAX)).map(added).collect(),
+            shares: vec![(BTreeSet::new(), Duration::ZERO); shares.max(1)],
+            turn: 0,
+            next_start: Duration::ZERO,
+            breakers: (0..workers).map(|_| CircuitBreaker::new(vec![], slots)).collect(),
+            requests: VecDeque::new(),
+        };
+        let (mut rng, mut order) = (StdRng::seed_from_u64(1), (0..workers).collect::<Vec<_>>());
+        let (mut now, mut awaited) = (Duration::ZERO, first_awaited);
+        while now < MINUTE * 60 && awaited < it.jobs.len() {
+            while it.requests.front().is_some_and(|request| request.0 + scenario.latency <= now) {
+                it.respond(now);
+            }
+            while it.scheduled.first().is_some_and(|job| job.0 <= now) {
+                let id = it.scheduled.pop_first().unwrap().1;
+                it.shares[id % shares.max(1)].0.insert(id);
+            }
+            if it.shares.iter().any(|share| !share.0.is_empty()) {
+                order.shuffle(&mut rng);
+                for worker in &order {
+                    it.claim(*worker, now);
+                }
+            }
+            while it.jobs.get(awaited).and_then(|job| job.completed_at.or(job.failed_at)).is_some()
+            {
+                awaited += 1;
+            }
+            now += TICK;
+        }
+        it.jobs.split_off(first_awaited)
+    }
+
+    fn claim(&mut self, worker: usize, now: Duration) {
+        let breaker = &mut self.breakers[worker];
+        if breaker.claim_limits(self.start + now).queues.is_none() {
+            return;
+        }
+        let free = self.scenario.slots - self.requests.iter().filter(|it| it.1 == worker).count();
+        let shares = self.shares.len();
+        let max = if breaker.is_throttled() { free.min(1) } else { free };
+        for _ in 0..max {
+            let share = (1..=shares)
+                .map(|step| (self.turn + step) % shares)
+                .find(|it| !self.shares[*it].0.is_empty() && self.shares[*it].1 <= now);
+            let Some(share) = share.filter(|_| self.next_start <= now) else { return };
+            (self.turn, self.next_start) = (share, now + self.scenario.start_every);
+            let id = self.shares[share].0.pop_first().unwrap();
+            breaker.on_claimed(&self.jobs[id].work, self.start + now);
+            self.jobs[id].posts.push(now);
+            self.requests.push_back((now, worker, id));
+        }
+    }
+
+    fn respond(&mut self, now: Duration) {
+        let Scenario { bad, outage, rejection, shares, groups, dead_letters_after, .. } =
+            self.scenario;
+        let (sent, worker, id) = self.requests.pop_front().unwrap();
+        let (job, times) = (&mut self.jobs[id], (self.start + sent, self.start + now));
+        let outcome = if id < bad || sent < outage { rejection() } else { accepted() };
+        let (delay, pause) = match self.breakers[worker].settlement(&job.work, outcome, times) {
+            Settlement::Postpone { delay, pause_share, .. } => (Some(delay), pause_share),
+            Settlement::Fail(_, delays) => {
+                let backoff = SECOND * 2_u32.pow((job.work.attempt - 1).min(8));
+                job.work.attempt += 1;
+                let retries = job.work.attempt <= job.work.max_attempts.min(dead_letters_after);
+                job.failed_at = (!retries).then_some(now);
+                let delay = backoff.max(delays.min_backoff.unwrap_or_default());
+                (retries.then_some(delay), delays.pause_share)
+            }
+            _ => {
+                job.completed_at = Some(now);
+                (None, None)
+            }
+        };
+        let paused_until = &mut self.shares[id % shares.max(1)].1;
+        *paused_until = (now + pause.unwrap_or_default()).max(*paused_until);
+        let next_of_group = groups.map(|it| id + it).filter(|it| *it < self.jobs.len());
+        self.scheduled.extend(delay.map(|it| (now + it, id)).or(next_of_group.map(|it| (now, it))));
+    }
 }
 
 #[test]
-fn four_minutes_of_failures_leave_each_job_of_a_backlog_an_attempt() {
-    for (jobs, shares, workers) in [
-        (1, 0, 1),
-        (2, 0, 1),
-        (20, 0, 1),
-        (20, 0, 16),
-        (2, 1, 1),
-        (20, 1, 4),
-        (20, 3, 1),
-        (100, 100, 1),
+fn accepted_jobs_are_delivered_behind_rejected_ones() {
+    let few = Scenario { bad: 100, good: 50, ..PLAIN };
+    let (some, many) = (Scenario { bad: 200, ..few }, Scenario { bad: 2000, ..few });
+    for (scenario, within) in [
+        (few, SECOND * 3),
+        (many, MINUTE * 5),
+        (Scenario { max_attempts: ATTEMPTS_UNLIMITED, shares: 3, ..many }, MINUTE * 5),
+        (Scenario { dead_letters_after: 1, ..some }, MINUTE),
+        (Scenario { slots: 1, latency: TICK * 8, ..some }, MINUTE * 5),
+        (
+            Scenario { good: 1, start_every: SECOND, max_attempts: ATTEMPTS_UNLIMITED, ..some },
+            MINUTE * 30,
+        ),
+        (Scenario { bad: 20, groups: Some(20), ..few }, MINUTE * 30),
     ] {
-        let mut breakers: Vec<_> = (0..workers).map(|_| CircuitBreaker::default()).collect();
-        let (start, mut turns) = (Instant::now(), (0..workers).cycle());
-        let mut backlog = vec![(0, start); jobs];
-        for now in (0..960).map(|step| start + Duration::from_millis(step * 250)) {
-            for (id, (attempts, due)) in backlog.iter_mut().enumerate().filter(|it| it.1.1 <= now) {
-                if let Some(delays) = fail(
-                    &mut breakers[turns.next().unwrap()],
-                    &work(id, id.checked_rem(shares), *attempts + 1),
-                    now,
-                ) {
-                    *attempts += 1;
-                    *due = now + delays.min_backoff.unwrap_or(Duration::from_secs(1));
-                    assert!(*attempts < 3, "{jobs} jobs of {shares} shares");
-                }
-            }
+        for workers in [1, 4] {
+            let good = Simulation::run(scenario, workers, scenario.bad);
+            let is_in_time = |job: &Job| job.completed_at.is_some_and(|at| at <= within);
+            assert!(good.iter().all(is_in_time), "{workers} workers, {scenario:?}");
         }
     }
 }
 
 #[test]
-fn one_job_opens_no_circuit_and_one_share_only_its_own() {
-    let (mut breaker, now) = (CircuitBreaker::default(), Instant::now());
-    for attempt in 3..20 {
-        assert_eq!(
-            fail(&mut breaker, &work(0, Some(0), attempt), now),
-            Some(FailureDelays::default())
-        );
+fn an_outage_fails_no_job_is_not_flooded_and_ends_within_seconds() {
+    let outage = SECOND * 890;
+    let small = Scenario { good: 20, outage, rejection: unavailable, ..PLAIN };
+    for scenario in [
+        small,
+        Scenario { good: 1, ..small },
+        Scenario { good: 1000, dead_letters_after: 1, ..small },
+        Scenario { good: 1000, shares: 3, max_attempts: ATTEMPTS_UNLIMITED, ..small },
+        Scenario { groups: Some(3), ..small },
+        Scenario { max_attempts: 1, rejection: not_found, ..small },
+        Scenario { slots: 1, rejection: no_response, ..small },
+    ] {
+        for workers in [1, 4] {
+            let jobs = Simulation::run(scenario, workers, 0);
+            let case = format!("{workers} workers, {scenario:?}");
+            let ends: BTreeSet<_> = jobs.iter().map(|job| job.completed_at.expect(&case)).collect();
+            assert!(ends.first().is_some_and(|at| *at <= outage + SECOND * 11), "{case}");
+            assert!(ends.last().is_some_and(|at| *at <= outage + MINUTE * 6), "{case}");
+            let posts_before = |end: Duration| {
+                jobs.iter().flat_map(|it| &it.posts).filter(|at| **at < end).count()
+            };
+            assert!(posts_before(MINUTE) <= workers * (120 + 60 * 10), "{case}");
+            assert!(posts_before(outage) <= workers * 890 * 5, "{case}");
+        }
     }
-    assert_eq!((1..20).filter_map(|id| fail(&mut breaker, &work(id, Some(0), 1), now)).count(), 4);
-    assert!(!breaker.is_open());
-    assert!(!breaker.admit(&work(30, Some(1), 1), now).unwrap().is_probe);
 }
 
 #[test]
-fn only_a_response_to_a_request_since_the_failures_closes_the_circuit() {
-    let (mut breaker, start, job) = (CircuitBreaker::default(), Instant::now(), work(9, None, 1));
-    let early = breaker.admit(&job, start).unwrap();
-    for id in 0..5 {
-        fail(&mut breaker, &work(id, None, 1), start + FIRST_PAUSE).unwrap();
+fn a_job_that_is_always_rejected_fails() {
+    for (scenario, from, to) in [
+        (Scenario { bad: 5, good: 300, good_every: SECOND, ..PLAIN }, GRACE, MINUTE * 5),
+        (Scenario { bad: 1, ..PLAIN }, OUTAGE_MAX, MINUTE * 20),
+        (Scenario { bad: 100, good: 50, ..PLAIN }, GRACE, MINUTE * 60),
+    ] {
+        for workers in [1, 4] {
+            let jobs = Simulation::run(scenario, workers, 0);
+            let has_failed = |job: &Job| job.failed_at.is_some_and(|at| (from..to).contains(&at));
+            assert!(jobs[..scenario.bad].iter().all(has_failed), "{workers} workers, {scenario:?}");
+        }
     }
-    breaker.on_response(&job, early);
-    let now = breaker.claim_limits(start).until.unwrap();
-    let probe = breaker.admit(&job, now).unwrap();
-    assert!(probe.is_probe && breaker.admit(&job, now).is_err());
-    breaker.on_response(&job, probe);
-    assert!(!breaker.is_open());
 }
 
 #[test]
-fn many_failing_shares_do_not_hold_back_another_until_it_looks_like_an_outage() {
-    let (mut breaker, now) = (CircuitBreaker::default(), Instant::now());
-    for share in 0..OUTAGE_SHARES {
-        assert!(breaker.claim_limits(now).queues.is_some());
-        assert!(!breaker.admit(&work(0, Some(1000), 1), now).unwrap().is_probe);
-        fail(&mut breaker, &work(share, Some(share), 1), now).unwrap();
+fn a_single_attempt_job_that_may_have_run_is_posted_once() {
+    let single = Scenario { good: 400, max_attempts: 1, outage: MINUTE * 2, ..PLAIN };
+    for scenario in [
+        Scenario { rejection: unavailable, ..single },
+        Scenario { rejection: no_response, ..single },
+    ] {
+        for workers in [1, 4] {
+            let jobs = Simulation::run(scenario, workers, 0);
+            assert!(jobs.iter().all(|job| job.posts.len() == 1));
+            let failed = jobs.iter().filter(|job| job.completed_at.is_none()).count();
+            assert!((1..=workers * 45).contains(&failed), "{failed} with {workers} workers");
+        }
     }
-    assert!(breaker.claim_limits(now).queues.is_none());
+}
+
+/// Posts a job that gets its response at once. Returns whether it used an attempt.
+fn post(
+    breaker: &mut CircuitBreaker,
+    job: &GrantedWork,
+    outcome: PostOutcome,
+    at: Instant,
+) -> bool {
+    breaker.on_claimed(job, at);
+    matches!(breaker.settlement(job, outcome, (at, at)), Settlement::Fail(..))
 }
 
 #[test]
-fn a_last_attempt_is_delayed_unless_only_its_job_fails() {
-    for (failed_before, waits) in [(0, false), (1, true)] {
-        let (mut breaker, now, other) =
-            (CircuitBreaker::default(), Instant::now(), work(9, Some(1), 1));
-        fail(&mut breaker, &work(failed_before, Some(0), 1), now).unwrap();
-        let request = breaker.admit(&other, now).unwrap();
-        breaker.on_response(&other, request);
-        let delays = fail(&mut breaker, &work(0, Some(0), 2), now).unwrap();
-        assert_eq!(delays.min_backoff.is_some(), waits);
+fn a_throttled_queue_does_not_stop_the_claims_of_another() {
+    let [gone, well] = ["gone", "well"].map(|name| QueueName::parse(name).unwrap());
+    for named in [vec![gone, well.clone()], vec![]] {
+        let (mut breaker, now) = (CircuitBreaker::new(named.clone(), 1), Instant::now());
+        post(&mut breaker, &work(1000, "gone", None), accepted(), now);
+        post(&mut breaker, &work(1001, "well", None), accepted(), now);
+        for id in 0..REJECTIONS_MAX {
+            assert_eq!(breaker.claim_limits(now).queues.as_ref(), Some(&named));
+            post(&mut breaker, &work(id, "gone", None), not_found(), now);
+        }
+        assert_eq!(breaker.claim_limits(now).queues, Some(vec![well.clone()]));
+        assert_eq!(breaker.claim_limits(now + INTERVAL).queues, Some(named));
     }
+}
+
+#[test]
+fn many_failing_shares_do_not_throttle_a_healthy_one() {
+    let (mut breaker, now) = (CircuitBreaker::new(vec![], 1), Instant::now());
+    for is_first_round in [true, false] {
+        for share in 0..200 {
+            post(&mut breaker, &work(share, "q", Some(share)), not_found(), now);
+        }
+        assert_eq!(breaker.is_open(), is_first_round);
+        post(&mut breaker, &work(200, "q", Some(200)), accepted(), now);
+    }
+}
+
+#[test]
+fn only_a_steady_receiver_of_the_same_share_makes_a_rejection_count() {
+    let (job, flaky) = (work(0, "q", Some(0)), work(1, "q", Some(0)));
+    for (other, counts) in
+        [(work(2, "q", Some(0)), true), (work(2, "q", Some(1)), false), (flaky.clone(), false)]
+    {
+        let (mut breaker, now) = (CircuitBreaker::new(vec![], 1), Instant::now());
+        assert!(!post(&mut breaker, &job, not_found(), now));
+        post(&mut breaker, &flaky, not_found(), now);
+        post(&mut breaker, &other, accepted(), now + SECOND);
+        assert_eq!(post(&mut breaker, &job, not_found(), now + GRACE), counts);
+        assert!(!post(&mut breaker, &job, not_found(), now + GRACE + SECOND));
+    }
+}
+
+#[test]
+fn timeouts_use_attempts_until_a_second_job_fails_and_other_errors_until_the_circuit_opens() {
+    let (mut breaker, now) = (CircuitBreaker::new(vec![], 1), Instant::now());
+    let counts =
+        [0, 0, 1, 0].map(|id| post(&mut breaker, &work(id, "q", None), no_response(), now));
+    assert_eq!(counts, [true, true, false, false]);
+    for id in 0..REJECTIONS_MAX {
+        let (job, is_open) = (work(id, "q", None), breaker.is_open());
+        assert_eq!(post(&mut breaker, &job, PostOutcome::Unclear(String::new()), now), !is_open);
+        post(&mut breaker, &job, not_found(), now);
+    }
+    assert!(breaker.is_open());
+}
+
+#[test]
+fn an_old_rejection_does_not_count_in_a_later_outage() {
+    let (mut breaker, now) = (CircuitBreaker::new(vec![], 1), Instant::now());
+    post(&mut breaker, &work(0, "q", Some(0)), not_found(), now);
+    post(&mut breaker, &work(1, "q", Some(1)), not_found(), now);
+    assert!(!post(&mut breaker, &work(0, "q", Some(0)), not_found(), now + OUTAGE_MAX));
+    assert_eq!((breaker.jobs.len(), breaker.shares.len()), (1, 1));
 }
