@@ -152,8 +152,8 @@ AUTHORITY = Authority()
 class ScriptedServer(ThreadingHTTPServer):
     """A server that speaks only TLS, by default as one of the cluster that `AUTHORITY.token` belongs to."""
 
-    def __init__(self, handler, certificate=None):
-        super().__init__(("127.0.0.1", 0), handler)
+    def __init__(self, handler, certificate=None, address=("127.0.0.1", 0)):
+        super().__init__(address, handler)
         self.address = f"http://127.0.0.1:{self.server_port}"
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         (certificate or AUTHORITY.ca.issue_cert(AUTHORITY.name, "127.0.0.1")).configure_cert(self.tls)

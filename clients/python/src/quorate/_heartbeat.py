@@ -5,6 +5,7 @@ is blocked or dead: it requeues jobs that haven't begun (see `_shared_memory`), 
 sources that `_leases` names, without the rest of the package.
 
     in:   {"access": {"servers": ["http://…"], …}, "node_id": "w1", "parent": 4711, "shared": 5}    first; see `main`
+          {"addresses": {"name": […], …}}      what the client has resolved; also in the first line
           {"hold": [["job", 17, 30.0, 5.2, …], …]}    the first fields of `_Lease`
           {"drop": [17, …]}    {"progress": [17, {"any": "JSON"}]}
           {"saves": 17}                        the job saves steps or checkpoints
@@ -36,10 +37,12 @@ from functools import partial
 from typing import IO, Any
 from urllib.parse import quote
 
+from ._background import BackgroundCall
 from ._clock import monotonic
 from ._heartbeat_connection import ConnectionSettings, HeartbeatConnection
 from ._output_sender import OutputSender
 from ._pins import TrustStore
+from ._resolver import Resolver, adopt_addresses
 from ._shared_memory import MARGIN, SharedRunStates
 from ._token import AccessToken
 
@@ -53,6 +56,8 @@ _WAIT_FRACTION, _WAIT_MAX = 1 / 4, 20.0
 _UNSUPPORTED_RETRY_DELAY = 60.0
 #: The most leases of one request.
 _ITEMS_MAX = 1000
+#: Refusals repeat, so they are dropped while this many events wait for the client.
+_REFUSALS_MAX = 1000
 #: How long a dead worker's last heartbeat has to reach a server, s. If it doesn't, the leases just expire.
 _LAST_HEARTBEAT_DELAY = 0.2
 
@@ -66,6 +71,8 @@ _GRACE, _FREE_SLOT_TIMEOUT = 1.0, 3.0
 _REQUEST_THREADS_MAX = 16
 #: How long a job's end is sent again while no server responds, and how long after the last response once the worker is gone, s.
 _RETRY_TIMEOUT, _SHUTDOWN_TIMEOUT = 30.0, 5.0
+#: How long a message may take before the worker is killed without it: nobody may read stderr, s.
+_STDERR_TIMEOUT = 1.0
 
 _DIED = "the worker's process ended before the job did: it was killed, crashed, or ran out of memory"
 _KILLED = "the worker's process was ended, because another job blocked it beyond its time limit"
@@ -130,7 +137,11 @@ class Heartbeater:
         )
         self._may_kill = self._has_killed = False
         self._gives_up_at = _NEVER
-        self._emit_lock = threading.Lock()
+        #: Events that wait for the pipe. Apart from refusals, each is for a job or a command of the client.
+        self._unwritten: queue.SimpleQueue[Message] = queue.SimpleQueue()
+        self._gossip: Any = None
+        # The program may be on a hung mount.
+        self._gossip_start = BackgroundCall(self._start_gossip)
         self._leases: dict[int, _Lease] = {}
         #: Jobs that were lost while their functions ran.
         self._lost: dict[int, _Lease] = {}
@@ -139,11 +150,15 @@ class Heartbeater:
         self._output = OutputSender(access, lambda token: token in self._leases or token in self._lost)
         #: Guards all of these, and signals changes.
         self._changed = threading.Condition()
-        for loop in (self._long_poll_loop, self._monitor_loop):
+        for loop in (self._long_poll_loop, self._monitor_loop, self._write_events):
             threading.Thread(target=loop, daemon=True).start()
 
     def submit(self, command: Message | None) -> None:
         """Queue a command for `run`; `None` ends it. Any thread may call this."""
+        if command and "addresses" in command:
+            adopt_addresses(command.pop("addresses"))
+            if not command:
+                return
         # Output must not pile up behind a slow heartbeat.
         if command and "output" in command:
             self._output.write(*command.pop("output"))
@@ -327,8 +342,7 @@ class Heartbeater:
         elif now > lease.notified_at + _FREE_SLOT_TIMEOUT and self._is_running(lease):
             lease.slot = None
             then = f"process {self._parent} is killed" if self._may_kill else "no other job runs until it returns"
-            with suppress(OSError):
-                os.write(2, f"quorate: ERROR: job {lease.job} blocks its worker beyond its run_max: {then}\n".encode())
+            _print(f"quorate: ERROR: job {lease.job} blocks its worker beyond its run_max: {then}\n")
             if self._may_kill and self._gives_up_at == _NEVER:
                 self._has_killed = True
                 with suppress(OSError):
@@ -346,18 +360,26 @@ class Heartbeater:
         return bool(events)
 
     def _emit(self, *events: Message) -> None:
-        # The client may have ended just now.
-        with self._emit_lock, suppress(BrokenPipeError):
-            for event in events:
+        for event in events:
+            self._unwritten.put(event)
+
+    def _write_events(self) -> None:
+        """Write the events in this thread: a client that computes doesn't read them, and a full pipe blocks."""
+        while True:
+            event = self._unwritten.get()
+            # The client may have ended just now.
+            with suppress(BrokenPipeError):
                 self._events.write(json.dumps(event).encode() + b"\n")
                 self._events.flush()
+
+    def _start_gossip(self) -> None:
+        self._gossip = self._gossip or _gossip(self._access, self._node_id)
 
     def _long_poll_loop(self) -> None:
         """While there is a job that isn't short, have a call wait at a server: it says at once what becomes of the job.
 
         The open connection also tells the servers that the worker lives.
         """
-        gossip: Any = None
         while True:
             with self._changed:
                 while not self._leases or self._is_beating:
@@ -369,7 +391,8 @@ class Heartbeater:
                 held = list(self._leases.values())[:_ITEMS_MAX]
                 for lease in held:
                     lease.postpone_heartbeat(monotonic())
-            gossip = gossip or _gossip(self._access, self._node_id)
+            if self._gossip is None:
+                self._gossip_start.start()
             waits = min(_WAIT_MAX, *(lease.seconds * _WAIT_FRACTION for lease in held))
             knows = self._extend(self._long_polls, held, {"wait_ms": round(waits * 1000)}, waits)
             with self._changed:
@@ -414,7 +437,7 @@ class Heartbeater:
                         lost.append((lease.token, item.get("status", "lost")))
                 lost += [(item["token"], item["status"]) for item in response[1].get("lost", ())]
         self._lose(lost)
-        if response is not None and response[0] == 401:
+        if response is not None and response[0] == 401 and self._unwritten.qsize() < _REFUSALS_MAX:
             self._emit({"refused": response[1]})
         return True
 
@@ -453,6 +476,18 @@ class _RequestPool:
                 sys.excepthook(*sys.exc_info())
             finally:
                 self._waiting.task_done()
+
+
+def _print(text: str) -> None:
+    """Write to stderr, but don't wait for a full pipe."""
+
+    def write() -> None:
+        with suppress(OSError):
+            os.write(2, text.encode())
+
+    writing = BackgroundCall(write)
+    writing.start()
+    writing.wait(_STDERR_TIMEOUT)
 
 
 def _gossip(access: ConnectionSettings, node_id: str) -> Any:
@@ -494,6 +529,8 @@ def main(commands: IO[bytes], events: IO[bytes], shared: SharedRunStates | None 
     first = json.loads(commands.readline())
     parent, given = first["parent"], first["access"]
     access = ConnectionSettings(given["servers"], AccessToken(*given["token"]), TrustStore(*given["trust"]))
+    adopt_addresses(first["addresses"])
+    Resolver(access.servers).refresh()
     heartbeater = Heartbeater(access, first["node_id"], events, shared or SharedRunStates(first["shared"]), parent)
 
     def read() -> None:

@@ -1,16 +1,18 @@
-"""The heartbeat process's connections to the servers. This file imports only `_token`, `_pins` and `_version`."""
+"""The heartbeat process's connections to the servers. This file imports only `_token`, `_pins`, `_resolver` and `_version`."""
 
 from __future__ import annotations
 
 import http.client
 import json
+import socket
 import ssl
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
 from ._pins import PATH, TrustStore, name_of, unverified
+from ._resolver import WAIT_MAX, Resolver, host_named
 from ._token import REFUSALS, AccessToken
 from ._version import USER_AGENT
 
@@ -37,8 +39,7 @@ class HeartbeatConnection:
         #: The token that the connection was made for.
         self._token = access.token.current
         self._connection: http.client.HTTPConnection | None = None
-        #: By pin.
-        self._contexts: dict[str, ssl.SSLContext] = {}
+        self._resolver = Resolver(access.servers)
 
     def call(self, path: str, body: dict[str, Any] | None = None, waits: float = 0) -> tuple[int, dict[str, Any]] | None:
         """Ask each server once, again if the token was replaced, and return a status with its response; `None` for none.
@@ -46,8 +47,10 @@ class HeartbeatConnection:
         With a body the method is POST, else GET.
         """
         text = "" if body is None else json.dumps(body)
+        self._resolver.refresh()
         response = self._try_each(path, text, waits)
-        if (response is None or response[0] in REFUSALS) and self._access.token.renew(self._token):
+        is_refused = response is not None and response[0] in REFUSALS
+        if (response is None or is_refused) and self._access.token.renew(self._token, is_refused=is_refused):
             return self._try_each(path, text, waits)
         return response
 
@@ -59,6 +62,7 @@ class HeartbeatConnection:
                 if response.status < 500 and isinstance(parsed, dict):
                     return response.status, parsed
             self._close()
+            self._resolver.refresh(has_failed=True)
             self._servers.append(self._servers.pop(0))
         return None
 
@@ -68,7 +72,7 @@ class HeartbeatConnection:
             with suppress(ConnectionError, ssl.SSLError):
                 return self._send(self._connection, path, body, waits)
             # A server cuts the calls of a revoked token.
-            self._access.token.renew(self._token)
+            self._access.token.renew(self._token, is_refused=False)
         self._close()
         self._token = self._access.token.current
         self._connection = self._connect(self._servers[0])
@@ -90,9 +94,7 @@ class HeartbeatConnection:
                 connection.request("GET", server.path + PATH, headers={"User-Agent": USER_AGENT})
                 if not trust.learn(pin, connection.getresponse().read()):
                     raise ConnectionError("the server doesn't have the CA that the access token names")
-        if pin not in self._contexts:
-            self._contexts[pin] = trust.context(pin)
-        return _open(server, self._contexts[pin], pin)
+        return _open(server, trust.context(pin), pin)
 
     def _close(self) -> None:
         if self._connection is not None:
@@ -102,12 +104,27 @@ class HeartbeatConnection:
 
 def _open(server: SplitResult, tls: ssl.SSLContext | None, pin: str) -> http.client.HTTPConnection:
     port = server.port or (443 if server.scheme == "https" else 80)
-    connection = http.client.HTTPConnection(server.hostname or "", port, timeout=_RESPONSE_TIMEOUT)
+    connection = http.client.HTTPConnection(server.hostname or "", port)
     # The header `Host` leaves this port out, as the client's own calls do.
     connection.default_port = 443 if server.scheme == "https" else 80
     # If it connected again by itself, that would be without TLS.
     connection.auto_open = 0
-    connection.connect()
+    connection.sock = _dial(connection.host, port, has_tls=tls is not None)
     if tls is not None:
         connection.sock = tls.wrap_socket(connection.sock, server_hostname=name_of(pin) if pin else server.hostname)
     return connection
+
+
+def _dial(name: str, port: int, *, has_tls: bool) -> socket.socket:
+    host = host_named(name)
+    if host.prepare(has_tls=has_tls):
+        host.look_up.wait(WAIT_MAX)
+    for address in host.at(port):
+        with suppress(OSError), ExitStack() as unless_connected:
+            sock = unless_connected.enter_context(socket.socket(address.family, socket.SOCK_STREAM))
+            sock.settimeout(_RESPONSE_TIMEOUT)
+            sock.connect(address.sockaddr)
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            unless_connected.pop_all()
+            return sock
+    raise ConnectionError(f"no address of {name} accepts a connection")

@@ -1,8 +1,7 @@
 """How a client waits: `BlockingIO` in its thread, `EventLoopIO` on the event loop that runs.
 
 Everything else of the client is written once, as coroutines. A blocking client runs them with `run`, and none of them ever
-waits for an event loop: so it needs no thread of its own, and works after a `fork`, under gevent, inside `async` functions
-and while the interpreter ends.
+waits for an event loop: so it works after a `fork`, under gevent, inside `async` functions and while the interpreter ends.
 """
 
 from __future__ import annotations
@@ -11,7 +10,6 @@ import asyncio
 import select
 import socket
 import ssl
-import sys
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -21,6 +19,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 from ._clock import is_frozen, monotonic
 from ._gevent import isolate_event_loops
 from ._http import HandshakeError, Response, ResponseParser
+from ._resolver import Address
 
 T = TypeVar("T")
 
@@ -28,13 +27,6 @@ T = TypeVar("T")
 _SEND_TIMEOUT = 30.0
 #: A timeout that fires this late shows that the event loop was blocked, s. Connecting is then repeated that many times.
 _BLOCKED_AFTER, _BLOCKED_RETRIES = 0.5, 3
-
-
-class Address(NamedTuple):
-    """An address that a server's name leads to."""
-
-    family: int
-    sockaddr: Any
 
 
 class TlsOptions(NamedTuple):
@@ -69,9 +61,6 @@ class IOBackend(Protocol):
 
     #: Whether each event loop needs connections of its own.
     by_loop: bool
-
-    async def look_up(self, host: str, port: int) -> list[Address]:
-        """Return the addresses of a name. Raises `OSError`."""
 
     async def connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
         """Connect within that many seconds. Raises `OSError`, such as `TimeoutError`, `HandshakeError` and `ssl.SSLError`."""
@@ -128,10 +117,6 @@ def in_a_loop(begin: Callable[[], Coroutine[Any, Any, T]]) -> T:
             raise
 
 
-def _addresses(found: list[Any]) -> list[Address]:
-    return list(dict.fromkeys(Address(family, sockaddr) for family, _, _, _, sockaddr in found))
-
-
 @contextmanager
 def _handshake() -> Iterator[None]:
     """Tell a handshake that may succeed next time from one that never will: a balancer ends it while its server restarts."""
@@ -147,10 +132,6 @@ class BlockingIO:
     """Waits in the thread of the caller."""
 
     by_loop = False
-
-    async def look_up(self, host: str, port: int) -> list[Address]:
-        """Return the addresses of a name."""
-        return _addresses(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
 
     async def connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
         """Connect, and agree on encryption."""
@@ -231,17 +212,6 @@ class EventLoopIO:
     """Waits on the event loop that runs."""
 
     by_loop = True
-
-    async def look_up(self, host: str, port: int) -> list[Address]:
-        """Return the addresses of a name."""
-        with suppress(socket.gaierror):
-            # An address in digits needs no name server, and no thread that waits for one.
-            return _addresses(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST))
-        if not sys.is_finalizing():
-            with suppress(RuntimeError):
-                return _addresses(await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM))
-        # The interpreter is ending, and gives loops no more threads.
-        return _addresses(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
 
     async def connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
         """Connect, and agree on encryption."""

@@ -20,6 +20,7 @@ from ._clock import monotonic
 from ._ids import new_id
 from ._io import has_loop
 from ._output_sender import FLUSH_TIMEOUT
+from ._resolver import KnownAddresses, known_addresses
 from ._servers import Settings
 from ._shared_memory import PendingClaim, SharedRunStates
 from .errors import ApiError, api_error
@@ -39,6 +40,8 @@ _MODULES = {
     f"heartbeat.{it}": f"{it}.py"
     for it in (
         "_clock",
+        "_background",
+        "_resolver",
         "_token",
         "_pins",
         "_version",
@@ -71,6 +74,8 @@ class Leases:
         self._held: dict[int, tuple[LeaseFields, LeaseLostCallback]] = {}
         # Jobs that have ended, which the heartbeat process doesn't know yet.
         self._dropped: list[int] = []
+        # What the heartbeat process has of this one's look-ups. DNS may be down when it starts.
+        self._addresses: KnownAddresses = {}
         self._started_at, self._uses_thread = 0.0, False
         #: Each is called when a server refuses the heartbeat process's access token, in a thread of its own.
         self.on_refusal: set[Callable[[ApiError], object]] = set()
@@ -198,6 +203,8 @@ class Leases:
         if self._commands is None:
             self._start()
             command |= {"hold": [fields for fields, _ in self._held.values()], "may_kill": self._may_kill}
+        if (addresses := known_addresses()) != self._addresses:
+            self._addresses = command["addresses"] = addresses
         dropped, self._dropped = self._dropped, []
         self._write(command | ({"drop": dropped} if dropped else {}))
 
@@ -232,7 +239,9 @@ class Leases:
             threading.Thread(target=process.wait, name="quorate-heartbeat", daemon=True).start()
         urls, token, trust = self._settings.urls, self._settings.token, self._settings.trust
         access = {"servers": urls, "token": [token.current, token.file], "trust": [trust.ca_file, trust.authorities.copy()]}
-        self._write({"access": access, "node_id": self.node_id, "parent": os.getpid(), "shared": self.shared.source})
+        self._addresses = known_addresses()
+        first = {"access": access, "addresses": self._addresses, "node_id": self.node_id, "parent": os.getpid()}
+        self._write(first | {"shared": self.shared.source})
         threading.Thread(target=self._read_events, args=[events, self._commands], name="quorate-leases", daemon=True).start()
 
     def _read_events(self, events: IO[bytes], commands: IO[bytes]) -> None:

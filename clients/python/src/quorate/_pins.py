@@ -18,8 +18,9 @@ import re
 import ssl
 import time
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from ._token import Secret, shown_name
 
@@ -43,6 +44,11 @@ class TrustStore:
     ca_file: str | None
     #: Certificates (PEM) by their pin, once a server has sent them. Those of `ca_file` have the empty pin.
     authorities: dict[str, str]
+    #: By pin. All servers share them, so that a failover doesn't wait for the system's CA file.
+    _contexts: dict[str, ssl.SSLContext] = field(default_factory=dict, repr=False)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return TrustStore, (self.ca_file, self.authorities)
 
     @classmethod
     def of(cls, ca_file: str | None) -> TrustStore:
@@ -66,7 +72,9 @@ class TrustStore:
 
     def context(self, pin: str) -> ssl.SSLContext:
         """Return what verifies a server, for a pin from `pin_for` whose certificate is known."""
-        return ssl.create_default_context(cadata=self.authorities[pin] if pin else self.authorities.get(""))
+        if pin not in self._contexts:
+            self._contexts[pin] = ssl.create_default_context(cadata=self.authorities[pin] if pin else self.authorities.get(""))
+        return self._contexts[pin]
 
     def explain_failure(self, error: ssl.SSLError, token: Secret) -> str:
         """Say why a server isn't trusted, and what to do about it."""

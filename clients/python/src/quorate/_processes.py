@@ -19,6 +19,7 @@ from typing import Any, Protocol
 from ._clock import monotonic
 from ._io import with_real_clock
 from ._logs import log, log_to_terminal
+from ._resolver import KnownAddresses, adopt_addresses, known_addresses
 from ._signals import SignalHandler
 from .errors import NotPermitted
 from .jobs import milliseconds
@@ -109,6 +110,7 @@ class Supervisor:
                 child.kill(0)
             code = child.process.exitcode
             child.listen()
+            adopt_addresses(child.addresses)
             if child.has_app and child.is_spawned:
                 self._outline = None
             if code is not None:
@@ -175,11 +177,13 @@ class _WorkerProcess:
         #: What it has said: whether it has found the app, why it hasn't, and the refusal that it has ended with.
         self.has_app, self.problem = False, ""
         self.refusal: NotPermitted | None = None
+        #: What it has resolved. Later processes start with that, because DNS may be down by then.
+        self.addresses: KnownAddresses = {}
         #: Once it has done all the jobs that it may: when it is killed, because a leaked thread can keep it from ending.
         self.ends_by: float | None = None
         context: Any = multiprocessing.get_context("spawn" if self.is_spawned else "fork")
         self._status_pipe, status_pipe = context.Pipe(duplex=False)
-        arguments = app, outline, options, jobs_max, number, status_pipe, multiprocessing.get_start_method()
+        arguments = app, outline, options, jobs_max, number, status_pipe, multiprocessing.get_start_method(), known_addresses()
         self.process = context.Process(target=_work, args=arguments)
         with status_pipe:
             self.process.start()
@@ -231,12 +235,14 @@ def _work(
     number: int,
     status_pipe: Any,
     start_method: str,
+    addresses: KnownAddresses,
 ) -> None:
     """Work in a process of its own, which `number` others came before."""
     if hasattr(os, "setpgrp"):
         os.setpgrp()
     # The pools of tasks start their processes as they would in the parent.
     multiprocessing.set_start_method(start_method, force=True)
+    adopt_addresses(addresses)
     try:
         found: App = pickle.loads(app) if isinstance(app, bytes) else app
         worker = found.worker(**options)
@@ -254,10 +260,18 @@ def _work(
     # If all processes began with the same queue, those that do a single job would never get to the others.
     worker._turn(number)
 
+    def report_addresses() -> None:
+        nonlocal addresses
+        if (known := known_addresses()) != addresses:
+            addresses = known
+            with suppress(OSError):  # The parent may have died.
+                status_pipe.send(("addresses", known))
+
     def watch() -> None:
         parent, parent_id = multiprocessing.parent_process(), os.getppid()
         while parent is not None and parent.is_alive() and os.getppid() == parent_id:
             time.sleep(1)
+            report_addresses()
         os.kill(os.getpid(), signal.SIGTERM)
 
     threading.Thread(target=watch, name="quorate-watch", daemon=True).start()
@@ -270,5 +284,6 @@ def _work(
             status_pipe.send(("refusal", refusal))
             sys.exit(1)
     if not run.jobs_left:
+        report_addresses()
         with suppress(OSError):  # The parent may have died.
             status_pipe.send(("ends_by", monotonic() + _EXIT_TIMEOUT))

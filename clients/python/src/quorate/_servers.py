@@ -18,11 +18,13 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from . import _pins, _testing
+from ._background import POLL_INTERVAL
 from ._clock import monotonic
 from ._http import HandshakeError, Request, Response, WrongServerError
 from ._io import Connection, IOBackend, TlsOptions
 from ._logs import log
 from ._pins import TrustStore
+from ._resolver import WAIT_MAX, Resolver, host_named
 from ._token import HIDDEN, REFUSALS, AccessToken, Secret, without_tokens
 from ._version import USER_AGENT
 from .errors import ApiError, OutcomeUnknown, QuorateError, Unreachable, api_error
@@ -112,8 +114,8 @@ class _Server:
         self.prefix = parts.path
         self._trust, self._is_https = trust, parts.scheme == "https"
         self.port = parts.port or (443 if self._is_https else 80)
-        # Both by the pin of the token. A new token must not use a connection in clear, or one that another CA verified.
-        self._contexts: dict[str, ssl.SSLContext] = {}
+        self._host = host_named(self.host)
+        # By the pin of the token. A new token must not use a connection in clear, or one that another CA verified.
         self._idle: dict[str, list[Connection]] = {}
         self.responded_at = self.failed_at = float("-inf")
         #: When a connection last failed, for which pin, and why.
@@ -188,9 +190,7 @@ class _Server:
         if not (self._is_https or token.pin):
             return None
         pin = self._trust.pin_for(token)
-        if pin not in self._contexts:
-            self._contexts[pin] = self._trust.context(pin)
-        return TlsOptions(self._contexts[pin], _pins.name_of(pin) if pin else self.host, timeout)
+        return TlsOptions(self._trust.context(pin), _pins.name_of(pin) if pin else self.host, timeout)
 
     async def _fetch_authority(self, io: IOBackend, pin: str, timeout: float) -> None:
         """Fetch the certificate of the cluster that the access token belongs to."""
@@ -219,7 +219,10 @@ class _Server:
         )
 
     async def _open(self, io: IOBackend, tls: TlsOptions | None) -> Connection:
-        addresses = await io.look_up(self.host, self.port)
+        if self._host.prepare(has_tls=tls is not None):
+            while self._host.look_up.is_running(WAIT_MAX):
+                await io.sleep(POLL_INTERVAL)
+        addresses = self._host.at(self.port)
         error: OSError = ConnectionError(f"{self.host} has no address")
         for timeout in (_FIRST_CONNECT_TIMEOUT, _CONNECT_TIMEOUT) if len(addresses) > 1 else (_CONNECT_TIMEOUT,):
             for address in addresses:
@@ -240,6 +243,7 @@ class ServerPool:
     def __init__(self, settings: Settings, io: IOBackend) -> None:
         self._servers = [_Server(url, settings.trust, by_loop=io.by_loop) for url in settings.urls]
         self._settings, self._io = settings, io
+        self._resolver = Resolver(settings.urls)
         self._preferred = 0
 
     def close(self) -> None:
@@ -266,7 +270,8 @@ class ServerPool:
             raise ValueError(f"{method} {path!r} isn't a call of the API: quote what isn't part of the path itself")
         if not self._servers:
             raise QuorateError(f"{method} {path} needs a server, and `app.inline()` has none: use the fixture `quorate_server`")
-        begun = monotonic()
+        begun = resolved_at = monotonic()
+        self._resolver.refresh()
         deadline = begun + (self._settings.timeout if timeout is None else timeout) + waits
         was_sent, was_reached, backoff = False, False, _BACKOFF_MIN
         access = self._settings.token
@@ -293,7 +298,7 @@ class ServerPool:
                     response = await self._request(
                         server, connection, token, server.request(method, path, token, body), deadline
                     )
-                    if response.status in REFUSALS and monotonic() < deadline and access.renew(token):
+                    if response.status in REFUSALS and monotonic() < deadline and access.renew(token, is_refused=True):
                         continue
                     parsed = _parse(response, server, access)
                 except WrongServerError as error:
@@ -320,12 +325,19 @@ class ServerPool:
                     if is_unavailable:
                         server.failed_at = monotonic()
                     backoff = max(backoff, float(refusal.details.get("retry_after_ms", 0)) / 1000)
-            # A server cuts the calls of a revoked token, and the new token may name another CA.
-            if isinstance(last, OSError) and access.renew(token):
+            if isinstance(last, OSError):
+                self._resolver.refresh(has_failed=True)
+                # A server cuts the calls of a revoked token, and the new token may name another CA.
+                if access.renew(token, is_refused=len(wrong) == len(self._servers)):
+                    wrong.clear()
+            # The servers aren't unreachable while DNS may still return other addresses, or before those were tried.
+            is_resolving = self._resolver.is_resolving(begun)
+            if self._resolver.changed_at > resolved_at:
+                is_resolving, resolved_at, backoff = True, monotonic(), _BACKOFF_MIN if isinstance(last, OSError) else backoff
                 wrong.clear()
-            limit = deadline if was_reached else min(deadline, begun + self._settings.patience)
+            limit = deadline if was_reached or is_resolving else min(deadline, resolved_at + self._settings.patience)
             pause = 0 if is_unavailable and self._has_another(server) else backoff
-            if monotonic() + max(pause, _BACKOFF_MIN) > limit or len(wrong) == len(self._servers):
+            if monotonic() + max(pause, _BACKOFF_MIN) > limit or (len(wrong) == len(self._servers) and not is_resolving):
                 raise self._failure(last, was_sent)
             # A long poll retries for most of a minute before it raises.
             if waits and monotonic() > (warns_at := warns_at or monotonic() + self._settings.patience):

@@ -1,6 +1,6 @@
 """A client's access token: where it comes from, how it is replaced, and how it stays out of texts.
 
-The heartbeat process runs this file, too: it imports nothing of the package.
+The heartbeat process runs this file, too: it imports nothing of the package but `_background`.
 """
 
 from __future__ import annotations
@@ -10,6 +10,9 @@ import re
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
+from typing import Any
+
+from ._background import BackgroundCall
 
 #: The statuses after which another token may help. A cluster that was closed returns 403 to a token without a pin.
 REFUSALS = (401, 403)
@@ -18,6 +21,8 @@ HIDDEN = "[hidden]"
 
 #: How much of a token's file is read, characters.
 _FILE_MAX = 1 << 16
+#: How long a refused call waits for the file, which may be on a hung mount, s.
+_READ_TIMEOUT = 2.0
 #: The shortest token that a server accepts.
 _LENGTH_MIN = 16
 
@@ -48,6 +53,10 @@ class AccessToken:
         self.current = Secret(text)
         #: The absolute path of the file that `renew` reads.
         self.file = file
+        self._reload = BackgroundCall(self._read_file)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return AccessToken, (self.current, self.file)
 
     @classmethod
     def of(cls, text: str | None, file: str | os.PathLike[str] | None) -> AccessToken:
@@ -72,13 +81,22 @@ class AccessToken:
         # Outside `except`, or the first error would come along, with the name.
         raise unreadable
 
-    def renew(self, used: Secret) -> bool:
-        """Read the file again after a call with `used` has failed. Returns whether there is another token now."""
+    def renew(self, used: Secret, *, is_refused: bool) -> bool:
+        """Read the file again after a call with `used` has failed. Returns whether there is another token now.
+
+        Only a refused call waits for the file: a reconnect must not.
+        """
         if self.file and self.current == used:
-            # While the file is being replaced, it may be missing or empty.
-            with suppress(OSError, ValueError):
-                self.current = Secret(_checked(_read(Path(self.file)), self.file)) or self.current
+            self._reload.start(is_awaited=is_refused)
+            if is_refused:
+                self._reload.wait(_READ_TIMEOUT)
         return self.current != used
+
+    def _read_file(self) -> None:
+        assert self.file
+        # While the file is being replaced, it may be missing or empty.
+        with suppress(OSError, ValueError):
+            self.current = Secret(_checked(_read(Path(self.file)), self.file)) or self.current
 
     def advice(self) -> str:
         """Say what to do about a refused token."""

@@ -290,7 +290,7 @@ class _WorkerRun:
     def _on_refusal(self, refusal: ApiError) -> None:
         """End the run unless another token may come: without one it can neither keep a job nor report it."""
         token = self._client._servers.token
-        token.renew(token.current)
+        token.renew(token.current, is_refused=True)
         if self._refused is None or self._refused[0] != token.current:
             self._refused = token.current, monotonic()
             if token.file:
