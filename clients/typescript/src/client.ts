@@ -32,6 +32,8 @@ import { tracedSend, type Tracer } from "./tracer.js";
 
 /** How long one request waits for a job, or for the end of one, ms: the servers' longest. */
 const WAIT_MAX = 60_000;
+/** How long the first request waits for the end of a job, ms. Only a response shows that it has moved to a dead-letter queue. */
+const FIRST_WAIT = 5000;
 /** How long ends of jobs are gathered before the heartbeater is notified, ms. */
 const DROP_BATCH_DELAY = 50;
 /** How many jobs `waitAll` asks for at a time. */
@@ -59,7 +61,7 @@ export interface ClientOptions {
   patienceMs?: number;
   /** Its name as a worker. */
   nodeId?: string;
-  /** Receives warnings about merged adds and jobs that it holds; by default `console.warn`. */
+  /** Receives warnings about merged adds, jobs that it holds, and awaited jobs that become dead letters; by default `console.warn`. */
   onWarning?: WarningHandler;
   /** The default `onError` of its workers. */
   onError?: ErrorHandler;
@@ -204,12 +206,18 @@ export class Client {
   /** A job once it has ended. Throws when it has not within `timeoutMs`. */
   async wait(id: string, { timeoutMs = Infinity, signal }: WaitOptions = {}): Promise<Job> {
     const until = now() + checkedNumber("timeoutMs", timeoutMs);
-    for (;;) {
-      const longest = Math.min(WAIT_MAX, Math.max(until - now(), 0));
+    let hasWarned = false;
+    for (let turn = FIRST_WAIT; ; turn = Math.min(turn * 2, WAIT_MAX)) {
+      const longest = Math.min(turn, Math.max(until - now(), 0));
       const raw = (await WAIT_LIMITER.take(longest, (waitsMs) =>
         this.call("GET", `${jobPath("get", id)}?wait_ms=${waitsMs}`, undefined, { waitsMs, signal }),
       )) as RawJob;
-      if (hasEnded(raw.state)) return jobOf(raw);
+      const job = jobOf(raw);
+      if (hasEnded(raw.state)) return job;
+      if (job.deadLetterOf !== undefined && !hasWarned) {
+        hasWarned = true;
+        this.warn(`job ${id} failed in queue ${job.deadLetterOf} and moved to the dead-letter queue ${job.queue}: still waiting for it to end there`);
+      }
       if (now() >= until) throw new Error(`job ${id} is ${raw.state ?? "there"} yet`);
     }
   }

@@ -6,10 +6,10 @@ import { platform } from "#platform";
 
 import { ApiError, isShortage, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
 import { checkedNumber } from "./options.js";
-import { isToken, WrongServerError, NotSentError, type AccessSettings, type HttpResponse } from "./platform/platform.js";
+import { isToken, WrongServerError, NotSentError, type AccessSettings, type HttpResponse, type Resolver } from "./platform/platform.js";
 import { noteRounded } from "./rounded-integers.js";
 import { hasSecret, masked } from "./secrets.js";
-import { Stopwatch } from "./stopwatch.js";
+import { now, Stopwatch } from "./stopwatch.js";
 import type { Tracer } from "./tracer.js";
 
 /** A server that failed is asked last for so long, ms. */
@@ -57,6 +57,7 @@ export class ServerPool {
   /** Suppresses the spans of HTTP requests. */
   tracer: Tracer | undefined;
   #servers: Server[];
+  #resolver: Resolver;
   readonly #timeoutMs: number;
   readonly #patienceMs: number;
   #preferred = 0;
@@ -66,6 +67,7 @@ export class ServerPool {
     const listed = (typeof named === "string" ? named.split(",") : named).map((address) => address.trim()).filter(Boolean);
     if (listed.length === 0) throw new TypeError("a client needs the address of a server: in `addresses`, or in QUEUE_ADDR");
     this.#servers = listed.map(serverAt);
+    this.#resolver = platform.resolverFor(this.urls);
     const token = given.accessToken == null ? platform.token() : { accessToken: given.accessToken.trim() };
     if (!isToken(token.accessToken ?? "-")) throw new TypeError("the access token is empty, or has a space or a line break, or is damaged");
     this.access = { ...token, authorities: platform.authorities(given.caFile), caFile: given.caFile };
@@ -86,6 +88,7 @@ export class ServerPool {
     const test = platform.testServer(this.access);
     if (test === undefined || (this.isForTests && this.#servers[0]?.url === test.url)) return false;
     [this.#servers, this.#preferred, this.access, this.isForTests] = [[serverAt(test.url)], 0, test.access, true];
+    this.#resolver = platform.resolverFor(this.urls);
     return true;
   }
 
@@ -94,7 +97,9 @@ export class ServerPool {
     const { waitsMs = 0, signal, onOutage, throwsShortage = false } = options;
     // With `@` at its beginning it would name another server.
     if (!/^\/[!-~]*$/.test(path)) throw new TypeError(`${JSON.stringify(path)} is no path of the HTTP API, such as /work/count`);
-    const stopwatch = new Stopwatch();
+    const [stopwatch, begun] = [new Stopwatch(), now()];
+    let [resolvedAt, unreachableAt] = [begun, this.#patienceMs];
+    this.#resolver.refresh();
     const deadline = this.#timeoutMs + waitsMs;
     let [wasSent, wasReached, wait] = [false, false, BACKOFF_MIN];
     const wrongServers = new Set<Server>();
@@ -133,11 +138,19 @@ export class ServerPool {
         if (error instanceof QuorateError || signal?.aborted) throw error;
         last = error;
         server.failedAt = performance.now();
+        this.#resolver.refresh(true);
         if (error instanceof WrongServerError) wrongServers.add(server);
         else if (!(error instanceof NotSentError)) wasSent = wasReached = true;
       }
-      const limit = wasReached ? deadline : Math.min(deadline, this.#patienceMs);
-      const isHopeless = wrongServers.size === this.#servers.length;
+      // The servers aren't unreachable while DNS may still return other addresses, or before those were tried.
+      let isResolving = this.#resolver.isResolving(begun);
+      if (this.#resolver.changedAt() > resolvedAt) {
+        [isResolving, resolvedAt, unreachableAt] = [true, now(), stopwatch.elapsedMs + this.#patienceMs];
+        if (!(last instanceof ApiError)) wait = BACKOFF_MIN;
+        wrongServers.clear();
+      }
+      const limit = wasReached || isResolving ? deadline : Math.min(deadline, unreachableAt);
+      const isHopeless = wrongServers.size === this.#servers.length && !isResolving;
       const movesOn = isUnavailable && this.#hasAnother(server);
       const isLate = stopwatch.elapsedMs + (movesOn ? BACKOFF_MIN : wait) > limit;
       if (isHopeless || isLate) throw this.#failure(wasSent ? last : ([...causes.values()].at(-1) ?? last), wasSent);

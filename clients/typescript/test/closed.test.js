@@ -1,13 +1,13 @@
 // A cluster whose tokens say which servers to trust.
 
 import assert from "node:assert/strict";
-import dns from "node:dns";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { after, before, test } from "node:test";
 
 import { Client, Worker } from "quorate";
 
+import { fakeDns } from "./fake-dns.cjs";
 import { startClosedServer, startHeartbeater } from "./server.js";
 
 let [server, token, folder, caFile] = [];
@@ -83,14 +83,11 @@ test("the client for browsers sends a token with a pin only over HTTPS", async (
   assert.deepEqual(asked.mock.calls.map((call) => new URL(call.arguments[0]).protocol), ["https:", "http:"]);
 });
 
-test("a certificate that isn't accepted is explained", async (context) => {
+test("a certificate that isn't accepted is explained", async () => {
   const addresses = server.url.replace("http:", "https:");
   const unknown = new Client({ addresses });
   await assert.rejects(unknown.add(1), /Set caFile \(QUEUE_CA_FILE\) to a file with the CA's certificate/);
-  context.mock.method(dns, "lookup", (_, options, tell) => {
-    if (options.all) tell(null, [{ address: "127.0.0.1", family: 4 }]);
-    else tell(null, "127.0.0.1", 4);
-  });
+  fakeDns().set("queue.invalid", "127.0.0.1");
   const misnamed = new Client({ addresses: addresses.replace("127.0.0.1", "queue.invalid"), caFile });
   await assert.rejects(misnamed.add(1), /queue\.invalid:\d+: its certificate isn't accepted: .*altnames/);
   await Promise.all([unknown.close(), misnamed.close()]);

@@ -1,15 +1,22 @@
 // The heartbeat thread extends leases, so that a CPU-bound function keeps its job while it blocks the event loop.
 
 import { spawn, type ChildProcess } from "node:child_process";
+import { existsSync } from "node:fs";
 import { parentPort, workerData } from "node:worker_threads";
 
 import { Heartbeater, type Lease } from "../heartbeat.js";
 import type { LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
-import { sendRequest } from "./http.js";
+import { senderTo } from "./http.js";
 import { OverdueWatchdog } from "./overdue.js";
 import type { HeartbeatSettings } from "./platform.js";
+import { adoptAddresses, type KnownAddresses } from "./resolver.js";
 
-const { settings, asked } = workerData as { settings: HeartbeatSettings; asked: Int32Array };
+/** A command, and what only this thread needs. */
+type Message = HeartbeatCommand & { left?: Int32Array; read?: Int32Array; addresses?: KnownAddresses };
+
+const ENV_PROGRAM = "/usr/bin/env";
+
+const { settings, asked, addresses } = workerData as { settings: HeartbeatSettings; asked: Int32Array; addresses?: KnownAddresses };
 let askedAt = 0;
 let gossip: ChildProcess | undefined;
 
@@ -20,8 +27,10 @@ function beginGossip(): void {
   const { accessToken = "", tokenFile = "", caFile = process.env["QUEUE_CA_FILE"] } = settings.access;
   const access = { QUEUE_ACCESS_TOKEN: tokenFile === "" ? accessToken : "", QUEUE_ACCESS_TOKEN_FILE: tokenFile, QUEUE_CA_FILE: caFile };
   const env = { ...process.env, ...access, QUEUE_ADDR: settings.servers.join(",") };
+  // `spawn` blocks until it has found its program, and `queue` or a folder of PATH may be on a hung mount.
+  const [program, ...words] = existsSync(ENV_PROGRAM) ? ([ENV_PROGRAM, "queue"] as const) : (["queue"] as const);
   // It ends when its standard input does. If it can't run, the job waits for the end of its lease then.
-  gossip = spawn("queue", ["gossip", `--worker=${settings.nodeId}`], { stdio: ["pipe", "ignore", "ignore"], env });
+  gossip = spawn(program, [...words, "gossip", `--worker=${settings.nodeId}`], { stdio: ["pipe", "ignore", "ignore"], env });
   gossip.on("error", () => undefined);
   gossip.stdin?.on("error", () => undefined);
 }
@@ -48,10 +57,12 @@ function wake(waiting: Int32Array): void {
   Atomics.notify(waiting, 0);
 }
 
-const heartbeater = new Heartbeater(settings, sendRequest, { onLost, onOverdue, onWatch: beginGossip, blockedMs });
+adoptAddresses(addresses);
+const heartbeater = new Heartbeater(settings, senderTo(settings.servers), { onLost, onOverdue, onWatch: beginGossip, blockedMs });
 const overdue = new OverdueWatchdog(blockedMs, () => heartbeater.hasRunningJobs);
-parentPort?.on("message", ({ left, read, ...command }: HeartbeatCommand & { left?: Int32Array; read?: Int32Array }) => {
-  if (left === undefined) heartbeater.send(command);
+parentPort?.on("message", ({ left, read, addresses, ...command }: Message) => {
+  if (addresses !== undefined) adoptAddresses(addresses);
+  else if (left === undefined) heartbeater.send(command);
   else void heartbeater.leave().finally(() => { wake(left); });
   if (read !== undefined) wake(read);
 });

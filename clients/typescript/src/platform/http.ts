@@ -6,6 +6,7 @@ import type { TLSSocket } from "node:tls";
 
 import { whenConnected } from "./connect-timeouts.js";
 import { USER_AGENT, WrongServerError, pinIn, type HttpResponse, type Platform } from "./platform.js";
+import { lookupFor, resolverFor } from "./resolver.js";
 import { reload } from "./token.js";
 import { agentPinning, agentTrusting, connectionFailure, certificateError } from "./trust.js";
 
@@ -14,20 +15,34 @@ const agents = { http: new http.Agent({ keepAlive: true }), https: new https.Age
 /** Sends a request. If the token is refused or names another CA, and its file has a new one, it sends the request again. */
 export const sendRequest: Platform["sendRequest"] = async (url, method, body, access, signal) => {
   const { accessToken } = access;
-  const hasNewToken = (): boolean => {
-    reload(access);
+  const hasNewToken = async (isRefused: boolean): Promise<boolean> => {
+    await reload(access, isRefused);
     return access.accessToken !== accessToken;
   };
   try {
     const response = await send(url, method, body, access, signal);
     // A cluster that was closed returns 403 to a token without a pin.
-    if (![401, 403].includes(response.status) || !hasNewToken()) return response;
+    if (![401, 403].includes(response.status) || !(await hasNewToken(true))) return response;
   } catch (error) {
     // A server cuts the calls of a revoked token. The caller repeats them, because it must know that they may have been applied.
-    if (!hasNewToken() || !(error instanceof WrongServerError)) throw error;
+    const isWrongServer = error instanceof WrongServerError;
+    if (!(await hasNewToken(isWrongServer)) || !isWrongServer) throw error;
   }
   return send(url, method, body, access, signal);
 };
+
+/** Returns `sendRequest` for a heartbeater, which also keeps the names of its servers resolved from now on. */
+export function senderTo(servers: string[]): Platform["sendRequest"] {
+  const resolver = resolverFor(servers);
+  resolver.refresh();
+  return (...request) => {
+    resolver.refresh();
+    return sendRequest(...request).catch((error: unknown) => {
+      resolver.refresh(true);
+      throw error;
+    });
+  };
+}
 
 const send: Platform["sendRequest"] = async (address, method, body, { accessToken, authorities }, signal) => {
   const pinOfToken = pinIn(accessToken);
@@ -42,7 +57,7 @@ const send: Platform["sendRequest"] = async (address, method, body, { accessToke
   if (accessToken !== undefined) headers["Authorization"] = `Bearer ${accessToken}`;
   return new Promise<HttpResponse>((resolve, reject) => {
     let isConnected = false;
-    const request = (isSecure ? https : http).request(url, { method, headers, signal, agent }, (incoming) => {
+    const request = (isSecure ? https : http).request(url, { method, headers, signal, agent, lookup: lookupFor(isSecure) }, (incoming) => {
       const parts: Buffer[] = [];
       incoming.on("data", (part: Buffer) => parts.push(part));
       incoming.on("error", reject);

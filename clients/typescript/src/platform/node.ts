@@ -10,10 +10,11 @@ import { Heartbeater } from "../heartbeat.js";
 import type { LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
 import { authoritiesIn } from "./authorities.js";
 import { captureOutput } from "./capture.js";
-import { sendRequest } from "./http.js";
+import { senderTo, sendRequest } from "./http.js";
 import { originOf } from "./origin.js";
 import type { Platform } from "./platform.js";
 import { registerWorker, currentJob, runFor } from "./process.js";
+import { addressUpdates, resolverFor } from "./resolver.js";
 import { isForeign, tokenOfEnvironment } from "./token.js";
 
 /** `heartbeat-thread.ts` as one script: it comes along into bundles, and is found wherever this file is. */
@@ -61,6 +62,7 @@ export const platform: Platform = {
   host: () => `${hostname().replace(/[^\w.-]/g, "-").slice(0, 64)}-${process.pid}`,
 
   sendRequest,
+  resolverFor,
 
   // A timer of Node lasts a millisecond at least: as long as the call itself.
   soon: (callback) => { setImmediate(callback); },
@@ -69,7 +71,11 @@ export const platform: Platform = {
 
   startHeartbeater(settings, onLost, held) {
     let unread = 0;
+    // The thread gets what this one has resolved, because DNS may be down when it needs that.
+    const newAddresses = addressUpdates();
     let send = (command: HeartbeatCommand): void => {
+      const addresses = newAddresses();
+      if (addresses !== undefined) thread?.postMessage({ addresses });
       // Messages have no bound, so a function that prints in a loop must not outrun the thread.
       unread += command.output === undefined ? 0 : command.output[2].length + MESSAGE_OVERHEAD;
       const read = unread > UNREAD_MAX ? new Int32Array(new SharedArrayBuffer(4)) : undefined;
@@ -88,7 +94,7 @@ export const platform: Platform = {
     const useMainThread = (error: unknown): void => {
       // A function that computes for longer than its lease loses its job then.
       process.emitWarning(`no thread for the leases of jobs: ${String(error)}. They are kept between other work.`);
-      const heartbeater = new Heartbeater(settings, sendRequest, { onLost });
+      const heartbeater = new Heartbeater(settings, senderTo(settings.servers), { onLost });
       thread = undefined;
       send = (command) => { heartbeater.send(command); };
       close = () => { heartbeater.close(); return Promise.resolve(); };
@@ -101,7 +107,7 @@ export const platform: Platform = {
       // An SDK in `NODE_OPTIONS` is also loaded in the thread, and would trace each heartbeat.
       const env = { ...process.env, OTEL_SDK_DISABLED: "true" };
       // Without `execArgv` it would inherit `--input-type=module`, and whatever else is meant for the program.
-      thread = new Worker(HEARTBEAT_THREAD, { eval: true, execArgv: [], env, workerData: { settings, asked } });
+      thread = new Worker(HEARTBEAT_THREAD, { eval: true, execArgv: [], env, workerData: { settings, asked, addresses: newAddresses() } });
       thread.on("message", (lost: LostLease | null) => {
         if (lost === null) Atomics.store(asked, 0, 0);
         else onLost(lost);

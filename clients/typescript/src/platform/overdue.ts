@@ -1,6 +1,6 @@
 // Ends the process when a function blocks it beyond its job's time limit: nothing else can stop that function.
 
-import { writeSync } from "node:fs";
+import { write } from "node:fs";
 
 import type { Lease } from "../heartbeat.js";
 import { RunState, runStateAt } from "../heartbeat-messages.js";
@@ -12,6 +12,8 @@ const GRACE = 3000;
 const POLL_INTERVAL = 250;
 /** How long the blocked thread has to say which job it runs, ms. */
 const RESPONSE_TIMEOUT = 1000;
+/** How long the last message may take: nobody may read stderr, ms. */
+const STDERR_TIMEOUT = 1000;
 /** How many jobs are watched. Promises that never settle would pile up. */
 const WATCHED_MAX = 1000;
 
@@ -41,11 +43,11 @@ export class OverdueWatchdog {
       if (blocker === undefined) continue;
       // `console` would need the blocked thread.
       const advice = "This process ends, so that it can be started again. Raise `runMaxMs`, or compute in a thread or a child process";
-      try {
-        writeSync(2, `job ${blocker.id} still blocks the event loop ${GRACE / 1000} s after its time limit. ${advice}.\n`);
-      } finally {
-        process.kill(process.pid, "SIGKILL");
-      }
+      await new Promise((resolve) => {
+        write(2, `job ${blocker.id} still blocks the event loop ${GRACE / 1000} s after its time limit. ${advice}.\n`, resolve);
+        setTimeout(resolve, STDERR_TIMEOUT);
+      });
+      process.kill(process.pid, "SIGKILL");
     }
     this.#jobs.length = 0;
     this.#isWatching = false;

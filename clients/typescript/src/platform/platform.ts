@@ -49,6 +49,16 @@ export class NotSentError extends Error {}
 /** Something else than a server responds there. */
 export class WrongServerError extends Error {}
 
+/** Keeps the host names of a client's servers resolved. Times are those of the monotonic clock. */
+export interface Resolver {
+  /** Starts the look-ups that are due. After a failed connection all are: servers often move together. */
+  refresh: (hasFailed?: boolean) => void;
+  /** Whether a name that wasn't looked up since that time is being looked up. */
+  isResolving: (since: number) => boolean;
+  /** When a name last got other addresses. */
+  changedAt: () => number;
+}
+
 /** The settings that a heartbeater starts with. */
 export interface HeartbeatSettings {
   servers: string[];
@@ -119,6 +129,8 @@ export interface Platform {
   host: () => string;
   /** Sends a request. Rejects with `NotSentError` when no connection came about, and with `WrongServerError` when this is no server. */
   sendRequest: (url: string, method: string, body: string, access: AccessSettings, signal: AbortSignal) => Promise<HttpResponse>;
+  /** The resolver for these servers. It does nothing in a browser. */
+  resolverFor: (urls: string[]) => Resolver;
   /** Calls back once those who are about to ask have asked. */
   soon: (callback: () => void) => void;
   /** How many requests may wait for ends of jobs at the same time, how many for new jobs, and how long one of them may, ms. */

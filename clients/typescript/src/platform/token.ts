@@ -1,10 +1,17 @@
 // The access token in the environment, or in the file that it names.
 
 import { readFileSync, statSync } from "node:fs";
+import { readFile } from "node:fs/promises";
 import { resolve } from "node:path";
 
 import { hasSecret } from "../secrets.js";
+import { BackgroundCall } from "./background.js";
 import { isToken, type AccessSettings, type Token } from "./platform.js";
+
+/** How long a refused call waits for the token's file, which may be on a hung mount, ms. */
+const READ_TIMEOUT = 2000;
+
+const reloads = new WeakMap<AccessSettings, BackgroundCall>();
 
 /** Reads `QUEUE_ACCESS_TOKEN`, or else the file `QUEUE_ACCESS_TOKEN_FILE`. Throws a `TypeError` if that file has no token. */
 export function tokenOfEnvironment(): Token {
@@ -31,13 +38,16 @@ export function isForeign({ accessToken = "" }: Token): boolean {
   return /^q[01]_/.test(accessToken) && !process.env["QUEUE_CLUSTER_KEY_FILE"];
 }
 
-/** Reads the token's file again. The token stays if the file has none, because it may be in the middle of being replaced. */
-export function reload(access: AccessSettings): void {
-  if (access.tokenFile === undefined) return;
-  try {
-    const accessToken = readFileSync(access.tokenFile, "utf8").trim();
+/** Reads the token's file again in the background. Only a refused call waits for that: a reconnect must not. */
+export async function reload(access: AccessSettings, isRefused: boolean): Promise<void> {
+  const { tokenFile } = access;
+  if (tokenFile === undefined) return;
+  const reading = reloads.get(access) ?? new BackgroundCall(async () => {
+    // The token stays if the file has none, because it may be in the middle of being replaced.
+    const accessToken = (await readFile(tokenFile, "utf8").catch(() => "")).trim();
     if (isToken(accessToken)) access.accessToken = accessToken;
-  } catch {
-    // The next failed call tries again.
-  }
+  });
+  reloads.set(access, reading);
+  reading.start();
+  if (isRefused) await reading.wait(READ_TIMEOUT);
 }

@@ -10,6 +10,7 @@ import { connect, createSecureContext, type DetailedPeerCertificate } from "node
 
 import { hostOf, whenConnected } from "./connect-timeouts.js";
 import { WrongServerError, NotSentError } from "./platform.js";
+import { lookupFor } from "./resolver.js";
 
 /** The subject of every cluster's CA. */
 const CLUSTER_CA = "CN=Quorate cluster";
@@ -75,7 +76,7 @@ function chainOf(url: URL, name: string): Promise<X509Certificate[]> {
   return new Promise((resolve, reject) => {
     const where = { host: hostOf(url), port: Number(url.port || 443), ...(isIP(name) === 0 && { servername: name }) };
     // Without `ca`, Node would read all CAs that it knows.
-    const socket = connect({ ...where, ca: [], rejectUnauthorized: false }).on("error", reject);
+    const socket = connect({ ...where, lookup: lookupFor(true), ca: [], rejectUnauthorized: false }).on("error", reject);
     whenConnected(socket, url, () => {
       const chain = new Set<DetailedPeerCertificate>();
       // A certificate that signs itself is its own issuer.

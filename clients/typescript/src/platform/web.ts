@@ -29,6 +29,8 @@ export const platform: Platform = {
     return { status: response.status, body: await response.text() };
   },
 
+  resolverFor: () => ({ refresh: () => undefined, isResolving: () => false, changedAt: () => -Infinity }),
+
   soon: (callback) => { setTimeout(callback, 0); },
 
   // Browsers open six connections to a host, for all of its pages together, and one waits for cancelled jobs.
