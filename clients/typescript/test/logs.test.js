@@ -95,3 +95,24 @@ test("a function that logs in a loop doesn't fill the memory", async (t) => {
   await program.prints(" KB");
   assert.ok(Number(/grew by (\d+)/.exec(program.output)[1]) < 300_000, `800 MB were logged: ${program.output}`);
 });
+
+test("a token is masked when a tick splits it in a progress bar, or when it is written as hex", async (t) => {
+  const job = await client.add(null, { queue: "split", type: "print" });
+  start(t, `
+    const app = new App({ logs: true });
+    const token = process.env.QUEUE_ACCESS_TOKEN;
+    app.task("print", async (_, job) => {
+      for (const [name, colour] of [["plain", ""], ["green", "\\x1b[32m"]]) {
+        // One write, so the tick that sends the first line also finds the unfinished one.
+        process.stdout.write(name + "\\n\\r50% " + colour + token.slice(0, -24));
+        while (!(await app.client.logs(job.id)).includes(name)) await new Promise((resolve) => setTimeout(resolve, 20));
+        process.stdout.write(token.slice(-24) + "\\n");
+      }
+      process.stdout.write(Buffer.from(token + "\\nend\\n").toString("hex"), "hex");
+    }, { queue: "split" });
+    app.worker().run();`);
+  await job.result({ timeoutMs: 30_000 });
+  const hidden = `${server.token.slice(0, 56)}***`;
+  await until("the output is stored", async () => /end\n|656e640a/.test(await client.logs(job.id)));
+  assert.equal((await client.logs(job.id)).replace(/50% \n?/g, ""), `plain\n${hidden}\ngreen\n${hidden}\n${hidden}\nend\n`);
+});
