@@ -5,6 +5,7 @@
 //!              identity    a cell: the peer and the cluster that the directory belongs to
 //!              machine     a cell: the version that the log has reached
 //!              fenced      a cell that exists if a majority has outvoted the machine's hash
+//!              addresses   a cell: the last known addresses of the peers' names
 //!              log-end     how far the log is durable
 //!              log/        see [`crate::log`]
 //!              snapshots/  see [`crate::snapshots`]

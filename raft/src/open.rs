@@ -45,6 +45,7 @@ use crate::{
         rpc_client::RpcClient,
         server::{self, Server},
         snapshot_server::SnapshotServer,
+        stored_addresses,
     },
 };
 
@@ -261,6 +262,7 @@ impl ReplicaParts {
         let (lagging, looking) =
             lagging::watch(raft.clone(), rpc_client.clone(), dialer.clone(), heard.latest(), seeds);
         tasks.push(looking);
+        tasks.push(stored_addresses::keep(&raft, &dialer, &directory, blocking));
         let applied = machine.applied();
         let capacity = Arc::new(Semaphore::new(in_flight_kib(options)));
         let running = Mutex::new(Some(BackgroundTasks { server, stop, tasks }));

@@ -297,6 +297,11 @@ impl<S: StateMachine> Replica<S> {
         observe::quorum(&self.inner.raft.metrics().borrow_watched(), &self.inner.me)
     }
 
+    /// Returns the last known addresses of the names that this replica dials.
+    pub fn address_cache(&self) -> crate::AddressCache {
+        self.inner.dialer.names.clone()
+    }
+
     /// Subscribes to the list of voters that haven't followed for some seconds, which may include this replica.
     /// Each replica finds that out by itself, whether it leads or not. The list is empty while this replica has
     /// no vote.

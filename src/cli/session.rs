@@ -18,7 +18,9 @@ use crate::{
         },
         output::report::{CommandOutput, OutputStyle, cannot_print, print_stderr},
     },
-    client::{Answer, Client, ClientError, Dialer, Options, Trust},
+    client::{
+        Answer, Client, ClientError, Dialer, Options, Trust, nonblocking_source, resolve_names,
+    },
     config::{ClientConfig, Color, ConfigFile, Format, ProcessEnvironment},
     wire::AccessToken,
     worker::Secrets,
@@ -28,6 +30,8 @@ use crate::{
 const TOKEN_FILE_BYTES_MAX: usize = 4096;
 /// How long a server may take to show that it belongs to the cluster of this machine's service.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to wait for DNS before that.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The settings of the service that the package installs.
 pub(super) const SERVICE_SETTINGS: &str = "/etc/quorate/config.toml";
 
@@ -122,6 +126,16 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
+    /// Addresses for a message, with the scheme in use: a token with a pin always uses TLS. Output for programs keeps the
+    /// addresses as they were given.
+    pub(super) fn with_scheme(&self, addresses: &str) -> String {
+        if self.access_token.as_ref().is_some_and(|token| token.pin().is_some()) {
+            addresses.replace("http://", "https://")
+        } else {
+            addresses.to_owned()
+        }
+    }
+
     /// Reads the files that the configuration names. Without a token, the cluster key gives the operator's token to whoever can
     /// read it.
     pub(super) fn of(config: &ClientConfig) -> Result<Self, Failure> {
@@ -176,10 +190,8 @@ fn leads_to_cluster(addresses: &[String], token: &AccessToken) -> bool {
     };
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        let found = runtime.block_on(async { timeout(HANDSHAKE_TIMEOUT, any).await });
-        // The look-up of a name may still run.
-        runtime.shutdown_background();
-        found.ok()
+        runtime.block_on(resolve_names(&options.addresses, LOOK_UP_TIMEOUT)).ok()?;
+        runtime.block_on(async { timeout(HANDSHAKE_TIMEOUT, any).await }).ok()
     };
     // A thread of its own, because the caller may be in a runtime.
     thread::scope(|scope| matches!(scope.spawn(run).join(), Ok(Some(true))))
@@ -204,7 +216,10 @@ pub(super) fn client(
 /// Reads a token from a file. Clients read the file again when the token is refused, unless it is a pipe.
 fn following(file: &Path) -> Result<AccessToken, Failure> {
     let (token, file) = (token_in(file)?, file.to_owned());
-    Ok(if file.is_file() { token.with_source(move || token_in(&file).ok()) } else { token })
+    if !file.is_file() {
+        return Ok(token);
+    }
+    Ok(token.with_source(nonblocking_source(move || token_in(&file).ok())))
 }
 
 fn token_in(file: &Path) -> Result<AccessToken, Failure> {
@@ -235,10 +250,10 @@ pub(super) fn operator_token_for(
     if !file.is_file() {
         return Ok(token);
     }
-    Ok(token.with_source(move || {
+    Ok(token.with_source(nonblocking_source(move || {
         let now = operator_tokens(&file).ok()?;
         now.get(if now == tokens { position } else { 0 }).cloned()
-    }))
+    })))
 }
 
 /// Returns the operator's token of each cluster key in a file. There is at least one.

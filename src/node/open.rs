@@ -25,7 +25,8 @@ use super::{
     },
     log_store::LogStore,
     members::{
-        Gossip, GossipOptions, MemberEnvironment, MemberOptions, ReplicaDelegate, WorkerSessions,
+        CachedNamesNet, Gossip, GossipOptions, MemberEnvironment, MemberOptions, ReplicaDelegate,
+        WorkerSessions,
     },
     parts::Node,
     peers::{Inbox, PeerClient, RequestHandler},
@@ -34,7 +35,7 @@ use super::{
     schedules::{ScheduleClock, Scheduler},
     shared::Shared,
     state::{
-        ArchiveReads, BackupPermits, Machine, Observers, PayloadFolder, PayloadStore, QueueMonitor,
+        ArchiveReads, Backups, Machine, Observers, PayloadFolder, PayloadStore, QueueMonitor,
         leave_unused_cluster,
     },
 };
@@ -68,6 +69,7 @@ impl Node {
         let (directory, reserve_bytes) = (&options.raft.data_dir, options.disk_reserve_bytes);
         let files = (stands_on.disk, space);
         let logs = Arc::new(LogStore::new(directory.join("logs"), options.logs_max_bytes));
+        let backups = Backups::new(directory);
         let disk;
         (disk, stands_on.disk) = DiskMonitor::new(
             files,
@@ -124,7 +126,7 @@ impl Node {
             gossip_watch: gossip.clone().map(gossip_watch),
             archive: ArchiveReads::of(archive),
             logs: JobLogs::start(&shared, &health, logs),
-            backups: BackupPermits::default(),
+            backups,
             payloads: Arc::new(PayloadRepair::new(&shared)),
             queues: Arc::new(QueueMonitor::new(clock(), replica(), Arc::clone(&shared.observers))),
             sessions: Arc::new(WorkerSessions::new(clock(), replica(), gossip.clone())),
@@ -244,6 +246,8 @@ async fn open_gossip(
         member.seeds.clear();
     }
     let subject = Arc::new(ReplicaDelegate::new(replica.clone(), options));
+    let net = CachedNamesNet { inner: environment.datagrams, cache: replica.address_cache() };
+    let environment = MemberEnvironment { datagrams: Arc::new(net), ..environment };
     let opened = Gossip::open(member, subject, environment).await;
     if opened.is_err() {
         replica.stop().await;

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock, Weak},
 };
 
 use rand::rngs::StdRng;
@@ -19,6 +19,7 @@ use super::{
     job_logs::JobLogs,
     leader::{LeaderTransfer, VoterChanger},
     members::{Gossip, WorkerSessions},
+    peers::FitnessReporter,
     request::RequestExecutor,
     routing::{LeaderChangeTracker, Routing},
     shared::Shared,
@@ -71,6 +72,8 @@ pub struct Node {
     pub(super) voter_changes: VoterChanger,
     /// The number of voters that the node's options name for a new cluster.
     pub(super) founders: usize,
+    /// The process around the node, while it serves clients.
+    pub(super) process: OnceLock<Weak<dyn FitnessReporter>>,
     /// The machines that a closed cluster would refuse.
     pub(super) open_callers: Arc<InsecureCallers>,
     /// The time at which the node started, by its monotonic clock, ms.

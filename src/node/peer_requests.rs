@@ -89,6 +89,7 @@ async fn respond(node: &Node, from: PeerId, request: Request, remaining: Duratio
             node.logs.on_request(request).await.map_or(Response::Declined, Response::JobLogs)
         }
         Request::Fitness => Response::Fitness(ServerFitness::of(node)),
+        Request::Dns => Response::Dns(node.health.dns().own()),
         Request::Contact => Response::Contact(QuorumContact::of(node)),
         Request::WallClock => Response::WallClock { wall_ms: node.shared.clock.wall_ms() },
     }

@@ -146,7 +146,8 @@ pub struct LogVersion {
 pub struct Trouble {
     /// The kind of problem: `log_failed`, `replicas_differ`, `two_clusters`, `stalled`, `no_cluster`,
     /// `alone_by_mistake`, `no_vote`, `no_leader`, `disk_short`, `memory_short`, `connections_full`, `payload_damaged`,
-    /// `voter_lagging`, `disk_slow`, `clock_off`, `leaders_lost`, `gossip_unreadable`, `gossip_blocked`,
+    /// `voter_lagging`, `disk_slow`, `clock_off`, `leaders_lost`, `dns_failing`,
+    /// `gossip_unreadable`, `gossip_blocked`,
     /// `token_expiring`, `settings_unusable`, `certificate_unusable`, `certificate_expiring`, `key_changing`,
     /// `log_unverified`, `jobs_failing`, `queue_unattended`, `queue_misconfigured`, `schedule_late`, `dead_letters` or
     /// `archive_off`. There may be more.
@@ -251,6 +252,9 @@ pub struct LeaseQuery {
     /// With `leader`, any server returns the leader's response. If no leader responds, the server returns its own, in
     /// which `is_leader` is `false`.
     pub of: Option<LeaseOf>,
+    /// Whether to ask each server for its `fitness`. Default: `false`.
+    #[schemars(default)]
+    pub fitness: bool,
 }
 
 impl LeaseQuery {
@@ -260,7 +264,8 @@ impl LeaseQuery {
             query::parameters(query.unwrap_or_default(), NonStringParameters::default())?;
         let mut fields = Fields::of_parameters(&parameters)?;
         let of = fields.value("of", "`leader`")?;
-        fields.finish_of::<Self>().map(|()| Self { of })
+        let fitness = query::flag(&mut fields, "fitness")?;
+        fields.finish_of::<Self>().map(|()| Self { of, fitness })
     }
 }
 
@@ -298,6 +303,20 @@ pub struct Follower {
     /// The age of the newest request that the server has acknowledged, in ms. 0 for the leader itself; `null` if the server
     /// has acknowledged none in this term.
     pub acknowledged_ms_ago: Option<u64>,
+    /// With `fitness=true`: the server's own report. Absent if the server doesn't respond, or runs an older release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fitness: Option<ServerFitness>,
+}
+
+/// What matters about a server before it, or another server, is stopped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ServerFitness {
+    /// Why the cluster can't rely on the server while another voter is stopped; absent if it can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
+    /// Why the server's next start would fail; absent if no reason is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_error: Option<String>,
 }
 
 /// How reads are linearizable.

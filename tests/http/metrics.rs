@@ -36,7 +36,6 @@ impl Scrape {
                 let [kind, name, rest] = [(); 3].map(|()| words.next().expect("three words"));
                 match (kind, rest) {
                     ("TYPE", "counter") => _ = metrics.insert(format!("{name}_total")),
-                    ("TYPE", "info") => _ = metrics.insert(format!("{name}_info")),
                     ("TYPE", "gauge" | "histogram") => _ = metrics.insert(name.to_owned()),
                     ("HELP", help) => assert!(help.ends_with('.'), "{line}"),
                     ("UNIT", unit) => assert!(name.ends_with(unit), "{line}"),

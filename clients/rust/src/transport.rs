@@ -151,6 +151,23 @@ impl Transport {
         Self { link, options: Arc::new(options), trust, servers }
     }
 
+    /// A server's address for messages, with the scheme in use: a token with a pin always uses TLS.
+    fn address(&self, server_index: usize) -> Uri {
+        let address = self.servers.address(server_index);
+        if self.link.get().pin().is_none() {
+            return address;
+        }
+        let mut parts = address.clone().into_parts();
+        parts.scheme = "https".parse().ok();
+        Uri::from_parts(parts).unwrap_or(address)
+    }
+
+    /// All given addresses, like [`Transport::address`].
+    fn listed(&self) -> String {
+        let listed = self.servers.listed();
+        if self.link.get().pin().is_some() { listed.replace("http://", "https://") } else { listed }
+    }
+
     /// The options, with the token that is now in use.
     pub(super) fn options(&self) -> Options {
         Options { access_token: self.link.get().token.clone(), ..Options::clone(&self.options) }
@@ -211,8 +228,7 @@ impl Transport {
     async fn look_up(&self, time_limit: Duration) -> Result<(), ClientError> {
         let resolved = names::resolve_names(&self.options.addresses, time_limit).await;
         self.servers.follow_names();
-        resolved
-            .map_err(|reason| ClientError::Unreachable { addresses: self.servers.listed(), reason })
+        resolved.map_err(|reason| ClientError::Unreachable { addresses: self.listed(), reason })
     }
 
     /// Tries each address once, beginning with the server that responded last. Servers that failed recently come
@@ -236,7 +252,7 @@ impl Transport {
             })
         };
         while let Some(ended) = race.next(begin).await {
-            let address = self.servers.address(ended.server_index);
+            let address = self.address(ended.server_index);
             history.cause.take_if(|(server_index, _)| *server_index == ended.server_index);
             if matches!(ended.outcome, AttemptOutcome::Answered(_) | AttemptOutcome::Refused(_)) {
                 ended
@@ -291,7 +307,7 @@ impl Transport {
         deadline: Instant,
         hedge_signal: &Notify,
     ) -> AttemptOutcome {
-        let (address, now) = (self.servers.address(server_index), Instant::now());
+        let (address, now) = (self.address(server_index), Instant::now());
         let remaining = deadline.saturating_duration_since(now);
         let wait = call.wait.saturating_sub(start.elapsed());
         let hold = if self.servers.is_one() { HOLD_OF_ONE } else { HOLD_OF_MANY };
@@ -359,7 +375,7 @@ impl Transport {
         let asked = async {
             match self.begin(server_index, request).await {
                 // Reads the response to its end, so that the connection can be used again.
-                Ok(response) => match read(&self.servers.address(server_index), response).await {
+                Ok(response) => match read(&self.address(server_index), response).await {
                     AttemptOutcome::Lost(_) => false,
                     AttemptOutcome::Answered(_) => {
                         self.servers.note_healthy(server_index);
@@ -419,7 +435,7 @@ impl Transport {
                     history.last_reason = reason;
                 }
                 Err(AttemptOutcome::Malformed(reason)) => {
-                    let address = self.servers.address(ended.server_index).to_string();
+                    let address = self.address(ended.server_index).to_string();
                     return Err(ClientError::BadAnswer { address, reason });
                 }
                 Err(AttemptOutcome::Answered(_)) => unreachable!("a success is a download"),
@@ -484,7 +500,7 @@ impl Transport {
                     | AttemptOutcome::Lost(why)
                     | AttemptOutcome::Malformed(why),
                 )) => why,
-                _ => format!("{} did not answer in time", self.servers.address(server_index)),
+                _ => format!("{} did not answer in time", self.address(server_index)),
             };
             self.servers.note_failure(server_index);
             if !is_read && !is_unsent {
@@ -501,7 +517,7 @@ impl Transport {
         path: &str,
         hedge_signal: &Notify,
     ) -> Result<Download, AttemptOutcome> {
-        let (address, now) = (self.servers.address(server_index), Instant::now());
+        let (address, now) = (self.address(server_index), Instant::now());
         let time_limit = self.options.timeout;
         let rendered = PreparedRequest { path: path.to_owned(), body: Bytes::new() };
         let request =
@@ -582,7 +598,7 @@ impl Transport {
             let source = DownloadSource { transport: self.clone(), server_index };
             return Ok(Download::new(source, response.into_body(), self.options.timeout));
         }
-        Err(read(&self.servers.address(server_index), response).await)
+        Err(read(&self.address(server_index), response).await)
     }
 
     /// Sends a request and returns the head of its response.
@@ -613,7 +629,7 @@ impl Transport {
         let (attempt, is_leaving) = match self.begin(server_index, request).await {
             Ok(response) => {
                 let is_leaving = is_closing(&response);
-                (read(&self.servers.address(server_index), response).await, is_leaving)
+                (read(&self.address(server_index), response).await, is_leaving)
             }
             Err(attempt) => (attempt, false),
         };
@@ -653,7 +669,7 @@ impl Transport {
                 ClientError::Unknown { reason }
             }
             CallHistory { last_reason: reason, .. } => {
-                ClientError::Unreachable { addresses: self.servers.listed(), reason }
+                ClientError::Unreachable { addresses: self.listed(), reason }
             }
         }
     }

@@ -6,7 +6,7 @@ import { platform } from "#platform";
 
 import { ApiError, isShortage, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
 import { checkedNumber } from "./options.js";
-import { isToken, WrongServerError, NotSentError, type AccessSettings, type HttpResponse, type Resolver } from "./platform/platform.js";
+import { isToken, pinIn, WrongServerError, NotSentError, type AccessSettings, type HttpResponse, type Resolver } from "./platform/platform.js";
 import { noteRounded } from "./rounded-integers.js";
 import { hasSecret, masked } from "./secrets.js";
 import { now, Stopwatch } from "./stopwatch.js";
@@ -168,7 +168,9 @@ export class ServerPool {
     const message = last instanceof Error ? last.message : "the servers are silent";
     if (wasSent) return new OutcomeUnknown(`no answer came in time: ${message}`);
     if (last instanceof ApiError) return last;
-    return new Unreachable(`no server answers at ${this.urls.join(", ")}: ${message}`);
+    const text = `no server answers at ${this.urls.join(", ")}: ${message}`;
+    // A token with a pin always uses TLS.
+    return new Unreachable(pinIn(this.access.accessToken) === undefined ? text : text.replaceAll("http://", "https://"));
   }
 
   /** The one that responded last, or the next one that did not fail of late. */

@@ -58,10 +58,12 @@ impl EventsArgs {
         loop {
             match events.next().await? {
                 Told::Listening { address } if has_lost => {
+                    let address = session.credentials.with_scheme(&address);
                     print_stderr(&format!("note: now listening to {address}\n"));
                 }
                 Told::Listening { .. } => {}
                 Told::Lost { address, reason } => {
+                    let address = session.credentials.with_scheme(&address);
                     print_stderr(&format!("note: lost the connection to {address}: {reason}\n"));
                     has_lost = true;
                 }

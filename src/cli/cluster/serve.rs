@@ -1,6 +1,11 @@
 //! `queue serve`: runs a server.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use clap::Args;
@@ -74,7 +79,10 @@ impl ServeArgs {
             }
             Err(failure) => return Err(failure),
         };
-        let config = Config::resolve(&raw, environment)?;
+        let mut config = Config::resolve(&raw, environment)?;
+        for address in [&mut config.listen, &mut config.peer_listen] {
+            *address = supported(*address, || UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok());
+        }
         if is_only_asked {
             let printed = explain(&config.derived.explained).print(style);
             return printed.map(|()| Exit::OK).map_err(|error| cannot_print(&error));
@@ -106,6 +114,14 @@ impl ServeArgs {
     }
 }
 
+/// The address to listen on. `[::]` means every address, also on a kernel without IPv6.
+fn supported(address: SocketAddr, has_ipv6: impl FnOnce() -> bool) -> SocketAddr {
+    if address.ip() == Ipv6Addr::UNSPECIFIED && !has_ipv6() {
+        return (Ipv4Addr::UNSPECIFIED, address.port()).into();
+    }
+    address
+}
+
 /// Serves until a signal, an operator or a failure of the node ends it.
 async fn serve(
     config: &Config,
@@ -118,7 +134,7 @@ async fn serve(
         server = Server::start(config, Some(control), platform) => server?,
         () = signals.next() => return Ok(Exit::INTERRUPTED),
     };
-    greet(config);
+    greet(config, server.is_closed());
     tell_systemd(NotifyState::Ready).await;
     tokio::select! {
         () = signals.next() => {}
@@ -156,13 +172,16 @@ async fn tell_systemd(state: NotifyState<'static>) {
 }
 
 /// Prints the addresses, name and data directory of the node, and logs where its name was set.
-fn greet(config: &Config) {
+fn greet(config: &Config, is_closed: bool) {
+    // A new cluster with a key is closed only a moment later.
+    let has_tls = is_closed || (config.cluster_key_file.is_some() && !config.insecure);
+    let scheme = if has_tls { "https" } else { "http" };
     let Config { node_id, listen, peer_listen, data_dir, derived, .. } = config;
     tracing::info!(%node_id, by = %derived.named_by, "the node's name was set");
     let data_dir = data_dir.display();
     match config.log_format {
         LogFormat::Text => logging::greet(&format!(
-            "queue {}: node {node_id} serves http://{listen}, peers {peer_listen}, data {data_dir}\n",
+            "queue {}: node {node_id} serves {scheme}://{listen}, peers {peer_listen}, data {data_dir}\n",
             env!("CARGO_PKG_VERSION"),
         )),
         LogFormat::Json => {
@@ -215,6 +234,14 @@ mod tests {
             };
             assert_eq!(args.settings.flags[0].0, setting.key, "--{flag} reaches its setting");
         }
+    }
+
+    #[test]
+    fn every_address_means_ipv4_on_a_kernel_without_ipv6() {
+        let at = |text: &str| text.parse::<SocketAddr>().unwrap();
+        assert_eq!(supported(at("[::]:1"), || false), at("0.0.0.0:1"));
+        assert_eq!(supported(at("[::]:1"), || true), at("[::]:1"));
+        assert_eq!(supported(at("[::1]:1"), || false), at("[::1]:1"));
     }
 
     #[test]

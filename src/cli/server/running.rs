@@ -150,6 +150,11 @@ impl Server {
         }
     }
 
+    /// Whether the server knows its cluster to be closed.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.handle.is_closed()
+    }
+
     /// Waits until the node fails, and returns the reason.
     pub(crate) async fn failed(&self) -> String {
         self.handle.failed().await

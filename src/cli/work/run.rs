@@ -136,7 +136,7 @@ impl RunArgs {
                 .await;
         }
         if config.is_addressed && self.data_dir.is_none() {
-            let addresses = config.addresses.join(", ");
+            let addresses = access.with_scheme(&config.addresses.join(", "));
             print_stderr(&format!("no server answers at {addresses}: starting a temporary one\n"));
         }
         let embedded = EmbeddedServer::start(self.data_dir.as_deref(), environment).await?;

@@ -161,8 +161,9 @@ impl WorkerArgs {
             options.session = options.session.max(earlier.session.unwrap_or(0).saturating_add(1));
             printer.print(take_over(&earlier));
         }
+        let addresses = session.credentials.with_scheme(&config.addresses.join(","));
         let (worker, session) = (options.worker.clone(), options.session);
-        let (labels, addresses) = (options.labels.clone(), config.addresses.join(","));
+        let labels = options.labels.clone();
         let (watching, is_watched) = watch::channel(false);
         let command_worker =
             CommandWorker::new(client.clone(), options, Arc::new(printer.clone()), is_watched);

@@ -14,7 +14,7 @@ use hyper::{
     body::Frame,
     header::{CONTENT_DISPOSITION, HeaderValue},
 };
-use tokio::time::timeout;
+use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::{
     http::{
@@ -32,6 +32,8 @@ use crate::{
 
 /// The media type of a backup.
 pub(super) const OCTETS: &str = "application/octet-stream";
+/// How long the call waits for the files of a reload, which may be on a hung mount.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the call waits for a snapshot. After that its outcome is unknown, and the node still
 /// writes the snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -65,7 +67,10 @@ pub(super) async fn change_config(mut call: OperatorCall) -> Result<Reply, Failu
 
 pub(super) async fn reload(call: OperatorCall) -> Result<Reply, Failure> {
     call.0.no_query()?;
-    Ok(Reply::ok(&call.operator()?.reload()?).seen(Freshness::Stale))
+    let control = std::sync::Arc::clone(call.operator()?);
+    let reloading = timeout(RELOAD_TIMEOUT, spawn_blocking(move || control.reload()));
+    let Ok(Ok(reloaded)) = reloading.await else { return Err(Unavailable::OutcomeUnknown.into()) };
+    Ok(Reply::ok(&reloaded?).seen(Freshness::Stale))
 }
 
 pub(super) async fn snapshot(call: OperatorCall) -> Result<Reply, Failure> {

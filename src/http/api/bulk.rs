@@ -265,6 +265,7 @@ async fn scan_all(
 
 pub(super) async fn count(call: Call) -> Result<Reply, Failure> {
     let CountQuery { list: query, by, .. } = CountQuery::parse(call.query.as_deref())?;
+    call.filters_within(query.queue.as_ref())?;
     let (freshness, mut states) = (query.freshness, StateCounts::new());
     let rev =
         scan_all(&call, query, |state, filter, after| state.count(filter, after, &mut states));
@@ -320,5 +321,41 @@ fn error_group(group: queue::ErrorGroup) -> ErrorGroup {
         last_at_ms: group.last_at.0,
         work_id: group.job,
         example: in_full(group.error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        queue::{Add, ClockMs, Command, Entry, QueueName, Stamp, WallMs},
+        wire::AddRequest,
+    };
+
+    // One step of a search checks 10,000 jobs.
+    #[test]
+    fn a_count_by_queue_and_state_needs_no_search() {
+        let mut state = State::default();
+        for batch in 0..11 {
+            let jobs = (0..1_000).map(|number| {
+                let request = AddRequest::parse(br#"{"queue":"mail"}"#).unwrap();
+                command::new_job(JobId::parse(&format!("j{batch}-{number}")).unwrap(), request)
+            });
+            let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1) };
+            state
+                .apply(Entry { stamp, commands: vec![Command::Add(Add { jobs: jobs.collect() })] });
+        }
+        let count = |queue: &str, states: &[JobState], is_paused| {
+            let (queue, states) = (Some(QueueName::parse(queue).unwrap()), states.to_vec());
+            let filter = Filter { queue, states, is_paused, ..Filter::default() };
+            let mut counts = StateCounts::new();
+            assert_eq!(state.count(&filter, None, &mut counts), None, "one step is enough");
+            counts.values().sum::<u64>()
+        };
+        assert_eq!(count("mail", &[], None), 11_000);
+        assert_eq!(count("mail", &[JobState::Pending, JobState::Running], Some(false)), 11_000);
+        assert_eq!(count("mail", &[JobState::Pending], Some(true)), 0);
+        assert_eq!(count("mail", &[JobState::Failed], None), 0);
+        assert_eq!(count("other", &[], Some(false)), 0);
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, sync::atomic::AtomicU64};
 
 use prometheus_client::{
     encoding::{EncodeMetric, MetricEncoder, NoLabelSet, text::encode},
-    metrics::{MetricType, counter::Counter, family::Family, gauge::Gauge, info::Info},
+    metrics::{MetricType, counter::Counter, family::Family, gauge::Gauge},
     registry::{Registry, Unit},
 };
 
@@ -117,8 +117,10 @@ fn register_job_logs(registry: &mut Registry, metrics: &Metrics) {
 
 fn register_node(registry: &mut Registry, handle: &Handle) {
     let (status, metrics) = (&handle.status(), &handle.metrics());
-    let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
-    registry.register("build", "The version of the running binary", build);
+    // A gauge, because the parser of Prometheus's own text format rejects the type `info`.
+    let build = Family::<Vec<(&str, &str)>, Gauge>::default();
+    build.get_or_create(&vec![("version", env!("CARGO_PKG_VERSION"))]).set(1);
+    registry.register("build_info", "The version of the running binary", build);
     let uptime = FloatGauge::default();
     uptime.set(seconds(status.uptime_ms));
     registry.register_with_unit("uptime", "Time since the node started", Unit::Seconds, uptime);

@@ -574,7 +574,7 @@ fn node() -> Vec<Route> {
             .returns::<ElectionStatus>(),
         Route::new(Method::GET, "/lease/status", READ, lease::status)
             .with_summary("Shows when a quorum of the voters last acknowledged the leader.")
-            .query::<LeaseQuery>(&["of"])
+            .query::<LeaseQuery>(&["of", "fitness"])
             .returns::<LeaseStatus>(),
         // Workers find the gossip with it.
         Route::new(Method::GET, "/peers", &[Scope::Read, Scope::Claim], peers::peers)

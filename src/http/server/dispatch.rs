@@ -57,7 +57,7 @@ impl Dispatcher {
     pub(super) fn new(server: ServerState) -> Self {
         let node = text(&server.handle.status().raft.me.label);
         Self {
-            server: Arc::new(server),
+            server: server.into_shared(),
             node,
             router: Router::new(),
             sqs_router: SqsRouter::new(),

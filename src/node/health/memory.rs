@@ -15,7 +15,9 @@ use std::{
 
 use raft::Replica;
 use tokio::{
+    runtime::{Handle, RuntimeFlavor},
     sync::Notify,
+    task::spawn_blocking,
     time::{Instant, timeout},
 };
 
@@ -60,10 +62,10 @@ pub struct MemorySample {
 
 /// Measures the memory.
 pub trait MemoryMeter: fmt::Debug + Send + Sync {
-    /// The current use of memory. Must not block.
+    /// The current use of memory. May block.
     fn now(&self) -> io::Result<MemorySample>;
 
-    /// The least memory limit of the groups that contain this process; `None` without a limit. Must not block.
+    /// The least memory limit of the groups that contain this process; `None` without a limit. May block.
     fn limit_bytes(&self) -> Option<u64>;
 }
 
@@ -283,6 +285,23 @@ fn lack(
     Some(LowMemory { used_bytes, max_bytes, available_bytes, degree })
 }
 
+/// Runs `read` on a blocking thread, because in some containers the files are on a FUSE mount, which can hang. The simulation has
+/// only one thread.
+async fn read_aside<T: Send + 'static>(
+    health: &Arc<HealthMonitor>,
+    read: impl FnOnce(&MemoryMonitor) -> T + Send + 'static,
+) -> T {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return read(health.memory());
+    }
+    let health = Arc::clone(health);
+    match spawn_blocking(move || read(health.memory())).await {
+        Ok(result) => result,
+        // The runtime is shutting down, or the panic was already logged.
+        Err(_) => std::future::pending().await,
+    }
+}
+
 /// Checks the memory repeatedly until the future is dropped. Logs each change once, and reports it to the other nodes.
 pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>) {
     let memory = health.memory();
@@ -293,12 +312,12 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
     let mut was_readable = true;
     loop {
         if limit_read_at.is_none_or(|at| at.elapsed() >= READ_LIMIT_EVERY) {
-            memory.read_limit();
+            read_aside(&health, MemoryMonitor::read_limit).await;
             limit_read_at = Some(Instant::now());
         }
         let (weight, reserved_bytes) =
             replica.look(|it| (it.state().weight(), it.state().reserved_weight()));
-        match memory.look(weight, reserved_bytes) {
+        match read_aside(&health, move |memory| memory.look(weight, reserved_bytes)).await {
             Ok(()) => was_readable = true,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 tracing::warn!("the memory guard is off: it needs the /proc of Linux");

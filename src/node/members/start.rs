@@ -62,16 +62,13 @@ impl StartParams {
         }
     }
 
-    /// The address to which other members should send. If there are several, picks one of the family
-    /// that this member listens on.
+    /// The address to which other members should send.
     async fn resolve(&self) -> io::Result<SocketAddr> {
         if let Ok(address) = self.options.advertise.parse() {
             return Ok(address);
         }
         let found = self.environment.datagrams.resolve(self.options.advertise.clone()).await?;
-        let is_ipv4 = self.options.listen.is_ipv4();
-        let found = found.into_iter().find(|address| address.is_ipv4() == is_ipv4);
-        found.ok_or_else(|| {
+        reachable(&found, self.options.listen).ok_or_else(|| {
             io::Error::other(
                 "it has no address of the same family (IPv4 or IPv6) as the listening address",
             )
@@ -112,5 +109,27 @@ impl StartParams {
         let _ = inner.membership.set(membership.clone());
         tokio::spawn(watcher::follow(Arc::downgrade(inner), membership, events));
         Ok(())
+    }
+}
+
+/// The first address of the family of `listen`. A socket on `[::]` also receives IPv4, so it accepts any address otherwise.
+fn reachable(addresses: &[SocketAddr], listen: SocketAddr) -> Option<SocketAddr> {
+    let is_dual_stack = listen.is_ipv6() && listen.ip().is_unspecified();
+    let of_family = addresses.iter().find(|address| address.is_ipv4() == listen.is_ipv4());
+    of_family.or(addresses.first().filter(|_| is_dual_stack)).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_on_every_ipv6_address_may_advertise_ipv4() {
+        let at = |text: &str| text.parse::<SocketAddr>().unwrap();
+        let (v4, v6) = (at("127.0.0.1:1"), at("[::1]:1"));
+        assert_eq!(reachable(&[v4], at("[::]:1")), Some(v4));
+        assert_eq!(reachable(&[v4, v6], at("[::]:1")), Some(v6));
+        assert_eq!(reachable(&[v4], v6), None);
+        assert_eq!(reachable(&[v6], at("0.0.0.0:1")), None);
     }
 }

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::{
     AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedClaimWithCapacity,
     InsecureAccess, LeaderChangeCause, LowMemory, PayloadFetchResult, PollingWorker, QuorumContact,
-    ReplicaCondition, SessionDownVote, UpgradeReadiness, VoterDiskAndClock, VoterDiskAndMemory,
-    WorkerLivenessReport,
+    ReplicaCondition, ServerFitness, SessionDownVote, UpgradeReadiness, VoterDiskAndClock,
+    VoterDiskAndMemory, WorkerLivenessReport,
 };
 use crate::{
     node::{
@@ -125,6 +125,8 @@ pub(crate) enum Request {
     JobLogs(LogRequest),
     /// Asks whether the receiver's DNS resolver is slow or fails.
     Dns,
+    /// Asks whether the cluster can rely on the receiver, and whether it would start again.
+    Fitness,
 }
 
 /// The commands of one caller.
@@ -203,6 +205,8 @@ pub(crate) enum Response {
     JobLogs(LogResponse),
     /// The response to [`Request::Dns`]: a look-up that shows the problem, if there is one.
     Dns(Option<raft::LookupStatus>),
+    /// The response to [`Request::Fitness`].
+    Fitness(ServerFitness),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -252,6 +252,13 @@ impl State {
         })
     }
 
+    /// Whether a share of this queue may be paused. Checks at most `limit` shares.
+    pub(crate) fn may_have_paused_share(&self, queue: &QueueName, limit: usize) -> bool {
+        let shares = self.share_times.range((shares_after(queue, None), Bound::Unbounded));
+        let mut of_queue = shares.take_while(|(share, _)| share.0 == *queue).enumerate();
+        of_queue.any(|(checked, (_, times))| checked >= limit || times.paused_until.is_some())
+    }
+
     /// Whether the job's queue or share is paused.
     pub(crate) fn is_paused(&self, job: &Job) -> bool {
         self.queues[&job.attributes.queue].settings.is_paused

@@ -11,7 +11,7 @@ use memchr::memchr2_iter;
 use crate::{
     JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, ShareName, State, StoredPayload,
     WallMs, WorkType, WorkerId,
-    index::bit_set::SparseBitSet,
+    index::{bit_set::SparseBitSet, counts::StateCounts},
     model::job::{Job, Phase},
     read::errors,
     state::FoundJobOrTombstone,
@@ -148,9 +148,36 @@ impl State {
         after: Option<JobNumber>,
         counts: &mut BTreeMap<JobState, u64>,
     ) -> Option<JobNumber> {
+        if after.is_none()
+            && let Some(known) = self.known_counts(filter)
+        {
+            let is_wanted =
+                |state: &JobState| filter.states.is_empty() || filter.states.contains(state);
+            counts.extend(known.present().into_iter().filter(|(state, _)| is_wanted(state)));
+            return None;
+        }
         self.look_through(filter, after, usize::MAX, |job| {
             *counts.entry(self.state_now(job)).or_default() += 1;
         })
+    }
+
+    /// The counts of the jobs that match all of the filter except its states; `None` if they require a search.
+    fn known_counts(&self, filter: &Filter) -> Option<StateCounts> {
+        let (queue, states) = (filter.queue.clone(), filter.states.clone());
+        if *filter != (Filter { queue, states, is_paused: filter.is_paused, ..Filter::default() }) {
+            return None;
+        }
+        let counts = &self.indexes.counts;
+        let Some(name) = &filter.queue else {
+            return filter.is_paused.is_none().then_some(counts.by_state);
+        };
+        let Some(of_queue) = counts.queues.get(name) else { return Some(StateCounts::default()) };
+        let Some(wants_paused) = filter.is_paused else { return Some(of_queue.by_state) };
+        let is_paused = self.queues.get(name)?.settings.is_paused;
+        if !is_paused && self.may_have_paused_share(name, SCAN_MAX) {
+            return None;
+        }
+        Some(if is_paused == wants_paused { of_queue.by_state } else { StateCounts::default() })
     }
 
     /// The jobs that a search must check after the job `after`, in the filter's order.

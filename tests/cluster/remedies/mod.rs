@@ -48,6 +48,7 @@ remedies!(ProblemCode {
     ProblemCode::Stalled | ProblemCode::LeadersLost => "the disk, the network or the machine needs a repair";
     ProblemCode::LogUnverified => "the disk must be checked, and the server restarted";
     ProblemCode::ClockOff => "the machine's clock must be set";
+    ProblemCode::DnsFailing => "the DNS server needs a repair";
     ProblemCode::GossipBlocked => "the firewall must be opened";
     ProblemCode::ConnectionsFull | ProblemCode::GossipUnreadable | ProblemCode::SettingsUnusable => "the settings must be edited";
     ProblemCode::CertificateUnusable | ProblemCode::CertificateExpiring => "a CA must issue another certificate";

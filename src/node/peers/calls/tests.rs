@@ -321,7 +321,7 @@ fn requests_keep_the_bytes_of_their_format() {
     let requests: Vec<_> = requests
         .into_iter()
         .chain(log_requests().map(|it| ("job_logs", Request::JobLogs(it))))
-        .chain([("dns", Request::Dns)])
+        .chain([("dns", Request::Dns), ("fitness", Request::Fitness)])
         .collect();
     let encoded: Vec<_> =
         requests.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();
@@ -491,9 +491,12 @@ fn responses_keep_the_bytes_of_their_format() {
 
     let responses = responses.into_iter().chain(causes).chain(ended).chain(responses_since_2());
     let logs = log_responses().map(|it| ("job_logs", Response::JobLogs(it)));
+    let fitness = ServerFitness { obstacle: Some("o".into()), start_error: None };
     let lookup = raft::LookupStatus { name: "n".into(), took_ms: 2, error: Some("e".into()) };
-    let responses: Vec<_> =
-        responses.chain(logs).chain([("dns", Response::Dns(Some(lookup)))]).collect();
+    let responses: Vec<_> = responses
+        .chain(logs)
+        .chain([("dns", Response::Dns(Some(lookup))), ("fitness", Response::Fitness(fitness))])
+        .collect();
     let encoded: Vec<_> =
         responses.iter().map(|(name, it)| ((*name).to_owned(), it.encode())).collect();
     assert_golden("peers/calls/golden_responses.txt", &encoded);

@@ -46,6 +46,8 @@ pub(super) struct Observations {
     pub(super) divergence: Divergence,
     /// The nodes that are stalled, and the stage of each.
     pub(super) stalled: Vec<(Peer, Stage)>,
+    /// Whether this node started without a valid `log-end`.
+    pub(super) is_log_unverified: bool,
     /// A node of a second cluster.
     pub(super) other_cluster: Option<Peer>,
     /// How many more voters may fail before writes stop; `None` if there is no majority now.
@@ -166,6 +168,7 @@ impl Observations {
             waiting: shared.replica.waiting_nodes(),
             divergence: shared.replica.divergence(),
             stalled: health.replicas().stalled(),
+            is_log_unverified: shared.replica.is_log_unverified(),
             other_cluster: health.replicas().other_cluster(),
             to_spare: lagging.to_spare(),
             gossip: node.gossip_watch.as_deref().map(GossipMonitor::problems).unwrap_or_default(),

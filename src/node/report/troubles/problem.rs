@@ -92,6 +92,7 @@ codes! {
     CertificateUnusable "certificate_unusable" "The files of `tls_cert_file` and `tls_key_file` can't be used, or not yet.";
     CertificateExpiring "certificate_expiring" "The certificate in `tls_cert_file` expires soon, or has expired.";
     KeyChanging "key_changing" "This server has several cluster keys.";
+    LogUnverified "log_unverified" "This server started without a valid `log-end` file, so it can't tell whether its log is complete.";
     JobsFailing "jobs_failing" "The jobs of a queue keep failing.";
     QueueUnattended "queue_unattended" "No worker takes the jobs of a queue.";
     QueueMisconfigured "queue_misconfigured" "The settings of a queue keep its jobs from their workers or their dead-letter queue.";
