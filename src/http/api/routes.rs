@@ -738,6 +738,7 @@ fn admin() -> Vec<Route> {
             .query::<BackupQuery>(&["consistency", "skip_damaged", "confirm"])
             .returns_media(admin::OCTETS),
         Route::new(Method::POST, "/admin/backup/confirm", ADMIN, admin::confirm_backup)
+            .audits(&[])
             .with_summary("Reports that the last backup of this server is stored.")
             .returns::<ConfirmBackupResponse>(),
     ]
