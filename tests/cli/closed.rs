@@ -264,3 +264,26 @@ fn messages_about_a_closed_server_show_https() {
     let said = user.queue(&["count", "--addr", &nobody, "--timeout", "200ms"]).stderr(5);
     assert!(said.contains(&format!("https://{nobody}")) && !said.contains("http://"), "{said}");
 }
+
+#[test]
+fn a_broken_stream_of_a_closed_server_shows_https() {
+    let (user, mut closed) = ClosedServer::start();
+    let mut reader = User::new();
+    reader.set("QUEUE_ADDR", &closed.address());
+    reader.set("QUEUE_ACCESS_TOKEN", &closed.create("reader", "read"));
+    let log = fs::File::create(reader.path("log")).unwrap();
+    let mut events = reader.command(&["events"]);
+    events.stdout(log.try_clone().unwrap()).stderr(log);
+    let _events = WorkerProcess { child: Some(events.spawn().unwrap()) };
+    let said = || fs::read_to_string(reader.path("log")).unwrap();
+    let is_listening = || {
+        user.queue(&["add", "mail"]).with_code(0);
+        !said().is_empty()
+    };
+    assert!(until(TIMEOUT, is_listening), "{}", said());
+    // Kills the server, so that it can't end the stream.
+    drop(closed.server.take());
+    assert!(until(TIMEOUT, || said().contains("broke off")), "{}", said());
+    assert!(!said().contains("http://"), "{}", said());
+    closed.restart();
+}

@@ -31,6 +31,11 @@ impl Download {
         self.source.address()
     }
 
+    /// That server's address for messages, with the scheme in use.
+    pub(super) fn shown_address(&self) -> String {
+        self.source.shown_address()
+    }
+
     /// Changes the longest pause between two pieces.
     pub(super) fn with_idle_timeout(self, idle_timeout: Duration) -> Self {
         Self { idle_timeout, ..self }
@@ -63,7 +68,7 @@ impl Download {
     }
 
     fn broken_off(&self, reason: &str) -> ClientError {
-        let addresses = self.address().to_string();
+        let addresses = self.shown_address();
         ClientError::Unreachable { addresses, reason: format!("the answer broke off: {reason}") }
     }
 }

@@ -122,12 +122,12 @@ impl Events {
                         self.wanted.after = id;
                     }
                     if let Some(json) = data {
-                        return self.told(json);
+                        return open.told(json);
                     }
                 }
                 Err(StreamError::Gone(reason)) => return Ok(self.lose(reason)),
                 Err(StreamError::Malformed(reason)) => {
-                    let address = open.download.address().to_string();
+                    let address = open.download.shown_address();
                     return Err(ClientError::BadAnswer { address, reason });
                 }
             }
@@ -137,16 +137,6 @@ impl Events {
     /// The id of the last event, to continue after it.
     pub fn last_id(&self) -> Option<&str> {
         self.wanted.after.as_deref()
-    }
-
-    fn told(&self, json: String) -> Result<Told, ClientError> {
-        match serde_json::from_str(&json) {
-            Ok(event) => Ok(Told::Event { event: Box::new(event), json }),
-            Err(error) => {
-                let address = self.options.addresses[0].to_string();
-                Err(ClientError::BadAnswer { address, reason: error.to_string() })
-            }
-        }
     }
 
     async fn listen(&mut self) -> Result<Told, ClientError> {
@@ -213,6 +203,16 @@ enum StreamError {
 }
 
 impl OpenStream {
+    fn told(&self, json: String) -> Result<Told, ClientError> {
+        match serde_json::from_str(&json) {
+            Ok(event) => Ok(Told::Event { event: Box::new(event), json }),
+            Err(error) => {
+                let address = self.download.shown_address();
+                Err(ClientError::BadAnswer { address, reason: error.to_string() })
+            }
+        }
+    }
+
     async fn block(&mut self) -> Result<SseBlock, StreamError> {
         loop {
             if let Some(block) = self.blocks.pop_front() {

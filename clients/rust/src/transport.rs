@@ -680,6 +680,11 @@ impl DownloadSource {
         self.transport.servers.address(self.server_index)
     }
 
+    /// The address for messages; see [`Transport::address`].
+    pub(super) fn shown_address(&self) -> String {
+        self.transport.address(self.server_index).to_string()
+    }
+
     /// Notes that more of the response has arrived.
     pub(super) fn note_sign_of_life(&self) {
         self.transport.servers.note_sign_of_life(self.server_index);

@@ -168,9 +168,7 @@ export class ServerPool {
     const message = last instanceof Error ? last.message : "the servers are silent";
     if (wasSent) return new OutcomeUnknown(`no answer came in time: ${message}`);
     if (last instanceof ApiError) return last;
-    const text = `no server answers at ${this.urls.join(", ")}: ${message}`;
-    // A token with a pin always uses TLS.
-    return new Unreachable(pinIn(this.access.accessToken) === undefined ? text : text.replaceAll("http://", "https://"));
+    return new Unreachable(`no server answers at ${this.#servers.map((server) => shownUrl(server, this.access)).join(", ")}: ${message}`);
   }
 
   /** The one that responded last, or the next one that did not fail of late. */
@@ -207,7 +205,7 @@ export class ServerPool {
           void this.#isAlive(server, quiet).then((isAlive) => {
             if (isOver) return;
             if (isAlive) check(HEALTH_CHECK_INTERVAL);
-            else end(new Error(`${server.url} says nothing any more`));
+            else end(new Error(`${shownUrl(server, this.access)} says nothing any more`));
           });
         }
       });
@@ -241,6 +239,11 @@ function serverAt(address: string): Server {
   return { url: baseUrl(address), failedAt: -Infinity, respondedAt: -Infinity };
 }
 
+/** A server's address for messages, with the scheme in use: a token with a pin always uses TLS. */
+function shownUrl({ url }: Server, { accessToken }: AccessSettings): string {
+  return pinIn(accessToken) === undefined ? url : url.replace(/^http:/, "https:");
+}
+
 function baseUrl(address: string): string {
   const full = address.includes("://") ? address : `http://${address}`;
   const url = URL.canParse(full) ? new URL(full) : undefined;
@@ -253,7 +256,7 @@ function baseUrl(address: string): string {
   return url.href.replace(/\/+$/, "");
 }
 
-function parse({ status, body }: HttpResponse, server: Server, { accessToken }: AccessSettings): Record<string, unknown> {
+function parse({ status, body }: HttpResponse, server: Server, access: AccessSettings): Record<string, unknown> {
   let parsed: unknown;
   try {
     parsed = JSON.parse(body);
@@ -262,7 +265,8 @@ function parse({ status, body }: HttpResponse, server: Server, { accessToken }: 
   }
   if (typeof parsed === "object" && parsed !== null && (status < 300 || "code" in parsed)) return parsed as Record<string, unknown>;
   // A proxy's page may repeat the request's headers.
-  const message = `${server.url} answers ${status} with something that is no answer: ${masked(body, accessToken).slice(0, 200)}`;
+  const start = masked(body, access.accessToken).slice(0, 200);
+  const message = `${shownUrl(server, access)} answers ${status} with something that is no answer: ${start}`;
   // A proxy says so of a server that it does not reach.
   if ([502, 503, 504].includes(status)) throw new Error(message);
   throw new ApiError({ error: message });

@@ -35,6 +35,12 @@ test("an address and a token are enough", async () => {
   await client.close();
 });
 
+test("an error shows the scheme in use", async () => {
+  const client = new Client({ addresses: server.url, accessToken: await server.createToken("scheme", "read") });
+  await assert.rejects(client.call("GET", "/metrics"), /https:\/\/127\.0\.0\.1:\d+ answers 200/);
+  await client.close();
+});
+
 test("another cluster gets no token", async () => {
   const accessToken = `q1_${"a".repeat(52)}_secret-of-another-cluster`;
   const client = new Client({ addresses: server.url, accessToken, patienceMs: 500 });
