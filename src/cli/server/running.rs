@@ -76,12 +76,6 @@ impl Server {
         let mut options = node_options(config, gossip, control);
         let has_cluster_key = tls.is_some();
         options.has_cluster_key = has_cluster_key;
-        // A first try on one machine starts at once.
-        let spans_machines =
-            config.derived.bootstrap != Bootstrap::Alone && !config.peer_listen.ip().is_loopback();
-        if has_cluster_key || spans_machines {
-            options.raft.listen_before_founding = FOUNDING_DELAY;
-        }
         let is_closed = Arc::clone(&options.is_closed);
         options.limits.lane_bytes = platform.in_flight_bytes(options.limits.lane_bytes);
         options.raft.in_flight_bytes = platform.in_flight_bytes(options.raft.in_flight_bytes);
@@ -313,8 +307,21 @@ pub(crate) fn raft_options(config: &Config) -> raft::Options {
         kept_entries: config.kept_entries,
         in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
         allows_log_reversion: true,
-        listen_before_founding: Duration::ZERO,
+        listen_before_founding: founding_delay(config),
     }
+}
+
+/// Returns how long a fresh server listens for an existing cluster. A single server without a key, and a cluster on
+/// loopback addresses, start at once.
+fn founding_delay(config: &Config) -> Duration {
+    let advertised = &config.peer_advertise;
+    let is_loopback = advertised.starts_with("localhost:")
+        || advertised.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
+    let listens = match config.derived.bootstrap {
+        Bootstrap::Alone => config.cluster_key_file.is_some(),
+        Bootstrap::Join | Bootstrap::Expect { .. } => !is_loopback,
+    };
+    if listens { FOUNDING_DELAY } else { Duration::ZERO }
 }
 
 /// Returns the gossip options, if gossip is on.
@@ -502,6 +509,25 @@ mod tests {
         assert_eq!(keyring("127.0.0.1:9000"), None);
         let derived = Keyring::new(vec![key().gossip_key(0)]);
         assert_eq!(keyring("10.1.2.3:9000"), Some(derived));
+    }
+
+    #[test]
+    fn a_loopback_cluster_and_a_single_server_without_a_key_are_founded_at_once() {
+        let waits = |flags: &[(&'static str, &str)]| {
+            let flags = flags.iter().chain(&[("data_dir", "/d")]);
+            let flags: Vec<_> = flags.map(|(key, value)| (*key, (*value).to_owned())).collect();
+            let environment = ProcessEnvironment::default();
+            let raw =
+                RawConfig::layered(Audience::Server, &flags, ConfigFile::default(), &environment);
+            let config = Config::resolve(&raw, &environment).unwrap();
+            !raft_options(&config).listen_before_founding.is_zero()
+        };
+        let key = ("cluster_key_file", "/k");
+        let (three, join) = (("bootstrap_expect", "3"), ("join", "127.0.0.1:9001"));
+        assert!(!waits(&[]) && waits(&[key]));
+        assert!(!waits(&[three, join]) && !waits(&[three, join, key]));
+        assert!(!waits(&[three, join, key, ("peer_advertise", "localhost:8771")]));
+        assert!(waits(&[three, join, ("peer_advertise", "n1.example:8771")]));
     }
 
     #[test]
