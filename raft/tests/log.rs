@@ -542,6 +542,19 @@ fn an_earlier_copy_does_not_hide_a_missing_segment() {
     }
 }
 
+// Situation: a replaced server's log is copied over a copy of its predecessor's, whose segments have higher numbers.
+#[test]
+fn leftover_segments_after_the_end_of_the_log_are_refused() {
+    let (disk, _) = acknowledged_log(12);
+    for (path, bytes) in files(&copied_twice(1, 20).0).into_iter().skip(1) {
+        disk.put(&path, bytes);
+    }
+    disk.crash(0);
+    let before = files(&disk);
+    assert!(matches!(open(&disk), Err(OpenError::Corrupt { .. })));
+    assert_eq!(files(&disk), before);
+}
+
 #[test]
 fn a_segment_without_a_header_after_a_gap_is_refused() {
     let (disk, _) = acknowledged_log(12);

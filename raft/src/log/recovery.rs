@@ -3,7 +3,8 @@
 //! segment has passed the check. Only one segment at a time is in memory.
 //!
 //! A directory that was copied twice, without deleting, also has segments that the log had freed in between. They end in a gap, or
-//! in a segment that was copied before it was complete. They are ignored if the segments after them are a complete log.
+//! in a segment that was copied before it was complete. They are ignored if the segments after them are a complete log, and
+//! `log-end` doesn't point into them.
 
 use std::{
     io,
@@ -98,7 +99,13 @@ pub(crate) fn check(
     check_end(dir, end, durable, must_exist)?;
     // This comes second, because a lost tail may have held the purge that explains the missing entries.
     if let Some((replayed, oldest)) = replayed.as_ref().zip(files.first()) {
-        replayed.check_complete(oldest).map_err(|error| gap_error.unwrap_or(error))?;
+        // If `log-end` points before the gap, the later segments are the leftovers, from an earlier server.
+        let ends_before_gap = durable.is_some_and(|it| it.segment < oldest.sequence);
+        let complete = replayed.check_complete(oldest);
+        if let Some(error) = gap_error.filter(|_| ends_before_gap || complete.is_err()) {
+            return Err(error);
+        }
+        complete?;
     }
     let lacks_end_file = end.is_some() && durable.is_none();
     Ok(CheckedLog { files, torn, obsolete, replayed, lacks_end_file })
