@@ -2,7 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::{harness::User, secrets::piped};
+use crate::{
+    harness::{Server, User, two_ports},
+    secrets::piped,
+};
 
 #[test]
 fn each_mistake_in_the_list_of_servers_is_told_with_the_way_out() {
@@ -75,6 +78,17 @@ fn force_keeps_the_settings_that_were_not_given() {
         assert!(!user.path("settings/cluster.key").exists(), "the cluster keeps its key");
         piped(&user, &setup, b"").with_code(0);
     }
+}
+
+#[test]
+fn force_keeps_a_default_data_directory_that_is_in_use() {
+    let (user, port) = (User::new(), two_ports());
+    let file = user.write("config.toml", &format!("listen = \"127.0.0.1:{port}\"\n"));
+    let server = Server::spawn(&user, port, &["serve", "--config", &file]);
+    server.await_leader(&user);
+    user.queue(&["setup", "--alone", "--dir", ".", "--force"]).with_code(0);
+    let written = std::fs::read_to_string(&file).unwrap();
+    assert!(written.contains("/.local/share/quorate/"), "{written}");
 }
 
 #[test]

@@ -40,6 +40,8 @@ Examples:
 
 /// Where the service has its data.
 const DATA: &str = "/var/lib/quorate/node";
+/// The home of the service's user.
+const SERVICE_HOME: &str = "/var/lib/quorate";
 
 /// Set up this server: write its settings and the cluster's key, and start it.
 #[derive(Debug, Args)]
@@ -87,7 +89,11 @@ impl SetupArgs {
             servers => Some(ClusterHosts::of(servers, self.own_address.as_deref())?),
         };
         let data = if self.dir.is_none() { DATA.into() } else { folder.join("data") };
-        let (node_id, old) = (self.node_id.as_deref(), read_old(&folder)?);
+        let mut of_server = environment.clone();
+        if self.dir.is_none() {
+            of_server.variables = [("HOME".to_owned(), SERVICE_HOME.to_owned())].into();
+        }
+        let (node_id, old) = (self.node_id.as_deref(), read_old(&folder, &of_server)?);
         let settings = Settings { folder: &folder, data: &data, node_id, old };
         let text = settings.text(cluster.as_ref());
         check(&settings.file(), &text, cluster.is_some(), environment)?;

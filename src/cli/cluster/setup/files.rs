@@ -10,9 +10,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use raft::disk::OsDisk;
+
 use super::cluster::{ClusterHosts, PEER_PORT, is_own, peer_address};
 use crate::{
-    cli::base::{Exit, Failure},
+    cli::{
+        base::{Exit, Failure},
+        server::naming,
+    },
     config::{Audience, Config, ConfigFile, ProcessEnvironment, RawConfig, text_of},
 };
 
@@ -161,7 +166,11 @@ impl Settings<'_> {
 }
 
 /// Reads the existing settings in `folder`. Of a file with errors, it returns the lines that are valid.
-pub(super) fn read_old(folder: &Path) -> Result<BTreeMap<&'static str, String>, Failure> {
+/// `environment` is that of the server.
+pub(super) fn read_old(
+    folder: &Path,
+    environment: &ProcessEnvironment,
+) -> Result<BTreeMap<&'static str, String>, Failure> {
     let file = folder.join(SETTINGS_FILE);
     let bytes = match fs::read(&file) {
         Ok(bytes) => bytes,
@@ -175,7 +184,22 @@ pub(super) fn read_old(folder: &Path) -> Result<BTreeMap<&'static str, String>, 
     let mut old =
         values(&text).unwrap_or_else(|| text.lines().filter_map(values).flatten().collect());
     old.retain(|_, value| !value.is_empty());
+    if let Some(data) = used_default_directory(old.get("node_id").cloned(), environment) {
+        old.entry("data_dir").or_insert_with(|| data.display().to_string());
+    }
     Ok(old)
+}
+
+/// The data directory of a server whose settings name none, if it has data.
+fn used_default_directory(
+    node_id: Option<String>,
+    environment: &ProcessEnvironment,
+) -> Option<PathBuf> {
+    let flags: Vec<_> = node_id.into_iter().map(|name| ("node_id", name)).collect();
+    let raw = RawConfig::layered(Audience::Server, &flags, ConfigFile::default(), environment);
+    let raw = naming::named(&raw, environment, &OsDisk).ok()?;
+    let data = Config::resolve(&raw, environment).ok()?.data_dir;
+    raft::is_in_cluster(&OsDisk, &data).then_some(data)
 }
 
 /// Checks the settings as the server will.
