@@ -32,8 +32,6 @@ import { tracedSend, type Tracer } from "./tracer.js";
 
 /** How long one request waits for a job, or for the end of one, ms: the servers' longest. */
 const WAIT_MAX = 60_000;
-/** How long the first request waits for the end of a job, ms. Only a response shows that it has moved to a dead-letter queue. */
-const FIRST_WAIT = 5000;
 /** How long ends of jobs are gathered before the heartbeater is notified, ms. */
 const DROP_BATCH_DELAY = 50;
 /** How many jobs `waitAll` asks for at a time. */
@@ -207,8 +205,8 @@ export class Client {
   async wait(id: string, { timeoutMs = Infinity, signal }: WaitOptions = {}): Promise<Job> {
     const until = now() + checkedNumber("timeoutMs", timeoutMs);
     let hasWarned = false;
-    for (let turn = FIRST_WAIT; ; turn = Math.min(turn * 2, WAIT_MAX)) {
-      const longest = Math.min(turn, Math.max(until - now(), 0));
+    for (;;) {
+      const longest = Math.min(WAIT_MAX, Math.max(until - now(), 0));
       const raw = (await WAIT_LIMITER.take(longest, (waitsMs) =>
         this.call("GET", `${jobPath("get", id)}?wait_ms=${waitsMs}`, undefined, { waitsMs, signal }),
       )) as RawJob;

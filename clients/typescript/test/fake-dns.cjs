@@ -6,28 +6,25 @@ const { appendFileSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFile
 const { tmpdir } = require("node:os");
 const { join } = require("node:path");
 
-/** Stands in for `getent`. It ends when the folder is gone. */
-const GETENT = `while [ "$(cat "$1")" = hangs ]; do sleep 0.05; done; grep '^1' "$1"`;
-
-/** Resolves the names that end with `.invalid`. Like a real one, a `dns.lookup` that hangs keeps the process alive. */
+/** Resolves the names that end with `.invalid`. Unlike a real look-up, one that hangs lets the process exit. */
 function install(folder) {
   const [{ spawn }, { lookup }] = [childProcess, dns];
   childProcess.spawn = (program, words, options) => {
+    if (!words?.includes("gossip")) return spawn(program, words, options);
     // `queue gossip` would ask the real resolver. A search in PATH hangs, as on a hung mount.
-    if (words?.includes("gossip")) {
-      if (!program.startsWith("/")) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60_000);
-      return spawn("/bin/sh", ["-c", ":"], options);
-    }
-    if (!program.endsWith("getent")) return spawn(program, words, options);
-    appendFileSync(join(folder, "asked"), `${words[1]}\n`);
-    return spawn("/bin/sh", ["-c", GETENT, "getent", join(folder, words[1])], options);
+    if (!program.startsWith("/")) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60_000);
+    return spawn("/bin/sh", ["-c", ":"], options);
+  };
+  const respond = (name, options, callback) => {
+    const address = readFileSync(join(folder, name), "utf8");
+    if (address === "hangs") return setTimeout(respond, 50, name, options, callback).unref();
+    if (address === "fails") return setImmediate(callback, new Error(`getaddrinfo EAI_AGAIN ${name}`));
+    return lookup(address, options, callback);
   };
   dns.lookup = (name, options, callback) => {
     if (!name.endsWith(".invalid")) return lookup(name, options, callback);
-    const address = readFileSync(join(folder, name), "utf8");
-    if (address === "hangs") return setTimeout(dns.lookup, 50, name, options, callback);
-    if (address === "fails") return setImmediate(callback, new Error(`getaddrinfo EAI_AGAIN ${name}`));
-    return lookup(address, options, callback);
+    appendFileSync(join(folder, "asked"), `${name}\n`);
+    return respond(name, options, callback);
   };
 }
 

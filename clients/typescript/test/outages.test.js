@@ -119,11 +119,20 @@ describe("outages", { concurrency: true }, () => {
     assert.deepEqual([before.calls.length, after.calls.length], [1, 3]);
   });
 
-  test("a look-up that hangs doesn't delay the exit", async (context) => {
+  test("a look-up starts no process, and leaves no timer", async (context) => {
     const servers = [await scripted(context), await scripted(context)];
     dns.set(servers[1].name, "hangs");
-    const program = start(context, servers, "await client.count();");
+    const program = start(context, servers, `require("node:child_process").spawn = () => process.exit(3); await client.count();`);
     assert.deepEqual([await program.ended, dns.count(servers[1].name)], [[0, null], 1], program.output);
+  });
+
+  test("Bun resolves the names itself", async (context) => {
+    const server = await scripted(context, { hasTls: false });
+    const program = startProgram(context, `process.versions.bun = "1.3.10";
+      const client = new (require("quorate").Client)({ addresses: "${server.address}" });
+      client.count().then(() => client.count());`, dns.env);
+    assert.deepEqual(await program.ended, [0, null], program.output);
+    assert.ok(dns.count(server.name) >= 2, "each connection has its own look-up");
   });
 
   test("a heartbeat thread that starts without DNS fails over", async (context) => {
@@ -208,5 +217,6 @@ describe("outages", { concurrency: true }, () => {
     const [server, warnings] = [await scripted(context, { respond: () => [200, states.shift()] }), []];
     assert.equal((await clientOf([server], { onWarning: (warning) => warnings.push(warning) }).wait("a")).result, 1);
     assert.deepEqual(warnings, ["job a failed in queue mail and moved to the dead-letter queue dead: still waiting for it to end there"]);
+    assert.ok(server.calls.every(({ line }) => line.includes("wait_ms=60000")), "the warning costs no extra request");
   });
 });

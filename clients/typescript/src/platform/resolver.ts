@@ -1,10 +1,8 @@
 // The last known addresses of the servers' host names, so that a reconnect doesn't wait for DNS. All clients of a thread share
 // them, and pass them on to their heartbeat threads.
 
-import { spawn } from "node:child_process";
 import dns, { type LookupAddress } from "node:dns";
-import { once } from "node:events";
-import { isIP, type LookupFunction, type Socket } from "node:net";
+import { isIP, type LookupFunction } from "node:net";
 
 import { now } from "../stopwatch.js";
 import { BackgroundCall } from "./background.js";
@@ -18,8 +16,8 @@ const LOOK_UP_INTERVAL = 1000;
 const STALE_AFTER = 30_000;
 /** For how long after its start connections wait for a look-up that they need, ms. The call then tries the other servers. */
 const WAIT_MAX = 1000;
-/** DNS is slow if a look-up takes longer than this, ms. */
-const SLOW_AFTER = 250;
+/** With the option `lookup`, Bun 1.3.10 fails to verify certificates. So Bun resolves the names itself. */
+const IS_BUN = "bun" in process.versions;
 
 /** Host names, each with the age of its addresses, ms. */
 export type KnownAddresses = [name: string, ageMs: number, addresses: LookupAddress[]][];
@@ -86,7 +84,8 @@ function hostNamed(name: string): Host {
 }
 
 /** The option `lookup` of a connection. */
-export function lookupFor(hasTls: boolean): LookupFunction {
+export function lookupFor(hasTls: boolean): LookupFunction | undefined {
+  if (IS_BUN) return undefined;
   // The socket's listeners must be there before it calls back.
   return (name, { all }, callback) => {
     hostNamed(name).forConnection(hasTls).then(
@@ -98,7 +97,7 @@ export function lookupFor(hasTls: boolean): LookupFunction {
 
 /** Keeps the host names of these servers resolved, so that they are known before a failover. */
 export function resolverFor(urls: string[]): Resolver {
-  const own = urls.map((url) => hostOf(new URL(url))).filter((name) => isIP(name) === 0).map(hostNamed);
+  const own = urls.map((url) => hostOf(new URL(url))).filter((name) => !IS_BUN && isIP(name) === 0).map(hostNamed);
   return {
     refresh(hasFailed = false) {
       for (const host of own) host.refresh(hasFailed ? LOOK_UP_INTERVAL : REFRESH_INTERVAL);
@@ -123,36 +122,12 @@ export function adoptAddresses(known: KnownAddresses = []): void {
   for (const [name, ageMs, addresses] of known) hostNamed(name).update(now() - ageMs, addresses);
 }
 
-/**
- * Looks a name up. `dns.lookup` can't be cancelled: it occupies one of the two threads that Node has for all look-ups, and even
- * `process.exit` waits for it. So `getent` asks first, where the system has it. While DNS is fast, `dns.lookup` still decides,
- * because a program may have configured or replaced it.
- */
-async function resolve(name: string): Promise<LookupAddress[]> {
-  const begun = now();
-  const found = await getent(name).catch(() => undefined);
-  if (found !== undefined && now() - begun > SLOW_AFTER) {
-    if (found.length > 0) return found;
-    throw new Error(`DNS didn't resolve ${name} in ${Math.round(now() - begun)} ms`);
-  }
+/** Looks a name up as `net.connect` does. */
+function resolve(name: string): Promise<LookupAddress[]> {
   return new Promise((resolve, reject) => {
     dns.lookup(name, { all: true, hints: process.platform === "win32" ? 0 : dns.ADDRCONFIG }, (error, addresses) => {
       if (error) reject(error);
       else resolve(addresses);
     });
   });
-}
-
-/** Calls `getaddrinfo` in a process that nothing waits for. Rejects if that can't start. */
-async function getent(name: string): Promise<LookupAddress[]> {
-  if (process.platform !== "linux" || name.startsWith("-")) throw new Error("no getent");
-  const child = spawn("/usr/bin/getent", ["ahosts", name], { stdio: ["ignore", "pipe", "ignore"] });
-  const closed = once(child, "close");
-  let output = "";
-  child.unref();
-  // Without free file descriptors there is no pipe.
-  (child.stdout as Socket | undefined)?.on("data", (part: Buffer) => { output += part.toString(); }).unref();
-  await closed;
-  const addresses = new Set(output.split("\n").map((line) => line.split(/\s/)[0] ?? ""));
-  return Array.from(addresses, (address) => ({ address, family: isIP(address) })).filter(({ family }) => family > 0);
 }
