@@ -152,6 +152,27 @@ def test_a_changed_address_is_followed(dns, scripted, count, old, monkeypatch):
     assert (len(before.calls), len(after.calls)) == (1, 1)
 
 
+def test_a_changed_address_is_followed_when_no_thread_can_start(dns, scripted, monkeypatch):
+    def refuse(*_):
+        raise RuntimeError("can't create new thread at interpreter shutdown")
+
+    monkeypatch.setattr("_thread.start_new_thread", refuse)
+    monkeypatch.setattr(_resolver, "_LOOK_UP_INTERVAL", 0)
+    before = scripted()
+    after = scripted("127.0.0.2", before.server_port)
+    [name], address = named(dns, before)
+    quorate.Client(address).count()
+    before.is_down = True
+    dns.set("127.0.0.2", name)
+    quorate.Client(address).count()
+    assert (len(before.calls), len(after.calls)) == (1, 1)
+
+
+def test_any_error_of_a_replaced_resolver_is_reported(dns, count):
+    with pytest.raises(quorate.Unreachable, match=r"can't resolve .*TypeError"):
+        count(dns.new(["no address"]), patience=0)
+
+
 def test_without_tls_an_old_address_is_checked_first(dns, scripted, count, monkeypatch):
     for setting in ("_STALE_AFTER", "_LOOK_UP_INTERVAL"):
         monkeypatch.setattr(_resolver, setting, 0)
@@ -208,6 +229,27 @@ def test_a_look_up_that_hangs_delays_neither_a_fork_nor_the_exit(dns, scripted, 
     [name], addresses = named(dns, scripted())
     program = PROGRAM.format(kind=kind, addresses=[*addresses, dns.new("hangs")], record=str(dns.folder / name))
     subprocess.run([sys.executable, "-c", f"{dns.source}{patch}{program}"], check=True, timeout=60)
+
+
+#: Forks during a look-up, which can end only once the fork has begun.
+FORKS = """
+import os, quorate
+quorate._resolver._FORK_WAIT_MAX = 600
+quorate.Client({addresses}).count()
+os.register_at_fork(before=lambda: os.replace({healthy!r}, {record!r}))
+if os.fork():
+    assert os.wait()[1] == 0
+assert {name!r} in quorate._resolver.known_addresses()
+"""
+
+
+def test_a_fork_waits_for_a_look_up_that_has_just_begun(dns, scripted):
+    server = scripted()
+    [name], addresses = named(dns, server)
+    dns.set("hangs", name)
+    files = {"record": str(dns.folder / name), "healthy": str(dns.folder / dns.new("127.0.0.1"))}
+    program = FORKS.format(addresses=[server.address, *addresses], name=name, **files)
+    subprocess.run([sys.executable, "-c", dns.source + program], check=True, timeout=60)
 
 
 #: Its first process lets DNS fail, so the second one depends on the addresses that it is given.
@@ -306,14 +348,14 @@ def test_the_heartbeat_process_does_not_wait_for_stderr():
 
 
 def test_a_wait_says_once_that_its_job_is_a_dead_letter(client, caplog, monkeypatch):
-    monkeypatch.setattr("quorate.aio._FIRST_WAIT", 0.01)
+    monkeypatch.setattr("quorate.aio._WAIT_MAX", 0.05)
     client.set_queue("mail", dead_letters_to="dead")
     job = client.add(queue="mail", max_attempts=1)
     with ThreadPoolExecutor() as pool:
         result = pool.submit(job.result, 30)
         client.claim("mail")[0].fail("no")
         until(lambda: caplog.messages)
-        client.claim("dead", wait=20)[0].complete("rescued")
+        until(lambda: client.claim("dead"))[0].complete("rescued")
         assert result.result() == "rescued"
     [warning] = caplog.messages
     assert warning.startswith(f"job {job.id} failed in queue mail and moved to the dead-letter queue dead: still waiting")

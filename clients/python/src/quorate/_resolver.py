@@ -6,14 +6,17 @@ runs this file, too: it imports nothing of the package but `_clock` and `_backgr
 
 from __future__ import annotations
 
+import encodings.idna  # noqa: F401  # Else a look-up's thread would import it, which a fork or gevent can deadlock.
 import ipaddress
+import os
 import socket
+import time
 from collections.abc import Iterable
 from copy import copy
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from ._background import BackgroundCall, unpatched
+from ._background import POLL_INTERVAL, BackgroundCall, unpatched
 from ._clock import monotonic
 
 #: The time between two look-ups of a name, s: while calls succeed, and at least.
@@ -22,6 +25,8 @@ _REFRESH_INTERVAL, _LOOK_UP_INTERVAL = 15.0, 1.0
 _STALE_AFTER = 30.0
 #: For how long after its start connections wait for a look-up that they need, s. The call then tries the other servers.
 WAIT_MAX = 1.0
+#: For how long after its start a fork waits for a look-up, s. An older look-up is waiting for the network, and holds no lock.
+_FORK_WAIT_MAX = 0.25
 
 _LONG_AGO = float("-inf")
 
@@ -88,12 +93,23 @@ class Host:
         try:
             found = unpatched(socket, "getaddrinfo")(self._name, None, type=socket.SOCK_STREAM)
             self.update(monotonic(), [(family, sockaddr) for family, _, _, _, sockaddr in found])
-        except (OSError, UnicodeError) as error:
-            self._error = copy(error) if isinstance(error, OSError) else OSError(f"{self._name} isn't a host name: {error}")
+        except Exception as error:  # A program may have replaced `getaddrinfo`.
+            self._error = copy(error) if isinstance(error, OSError) else OSError(f"can't resolve {self._name}: {error!r}")
         self.checked_at = asked_at
 
 
 _hosts: dict[str, Host] = {}
+
+
+def _finish_look_ups() -> None:
+    """Wait before a fork: if the child inherits a lock of `getaddrinfo`, all of its own look-ups hang."""
+    for host in _hosts.copy().values():
+        while host.look_up.is_running(_FORK_WAIT_MAX):
+            unpatched(time, "sleep")(POLL_INTERVAL)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_finish_look_ups)
 
 
 def host_named(name: str) -> Host:
@@ -119,10 +135,10 @@ class Resolver:
         names = {urlsplit(url).hostname or "" for url in urls}
         self._hosts = [host_named(name) for name in names if not _is_literal(name)]
 
-    def refresh(self, *, has_failed: bool = False) -> None:
+    def refresh(self, *, has_failed: bool = False, is_awaited: bool = False) -> None:
         """Start the look-ups that are due. After a failed connection all are: servers often move together."""
         for host in self._hosts:
-            host.refresh(_LOOK_UP_INTERVAL if has_failed else _REFRESH_INTERVAL)
+            host.refresh(_LOOK_UP_INTERVAL if has_failed else _REFRESH_INTERVAL, is_awaited=is_awaited)
 
     def is_resolving(self, since: float) -> bool:
         """Return whether a name that wasn't looked up since that time is being looked up."""

@@ -326,7 +326,7 @@ class ServerPool:
                         server.failed_at = monotonic()
                     backoff = max(backoff, float(refusal.details.get("retry_after_ms", 0)) / 1000)
             if isinstance(last, OSError):
-                self._resolver.refresh(has_failed=True)
+                self._resolver.refresh(has_failed=True, is_awaited=not self._has_another(server))
                 # A server cuts the calls of a revoked token, and the new token may name another CA.
                 if access.renew(token, is_refused=len(wrong) == len(self._servers)):
                     wrong.clear()

@@ -40,8 +40,6 @@ from .schedules import Schedule, ScheduleOptions, as_schedule, path
 
 #: How long one request waits for a job, or for the end of one, s: the servers' longest.
 _WAIT_MAX = 60.0
-#: How long the first request waits for the end of a job, s. Only a response shows that it has moved to a dead-letter queue.
-_FIRST_WAIT = 5.0
 
 #: The most jobs that `add_all` puts into one request.
 _ADDS_MAX = 1000
@@ -226,10 +224,9 @@ class AsyncClient:
     async def wait(self, id: str, timeout: Seconds | None = None) -> Job:
         """Return a job once it has ended. Raises `TimeoutError` when it has not by then."""
         until = None if timeout is None else monotonic() + milliseconds("timeout", timeout) / 1000
-        longest, has_warned = _FIRST_WAIT, False
+        has_warned = False
         while True:
-            waits = longest if until is None else min(longest, max(until - monotonic(), 0))
-            longest = min(longest * 2, _WAIT_MAX)
+            waits = _WAIT_MAX if until is None else min(_WAIT_MAX, max(until - monotonic(), 0))
             raw = await self.call("GET", f"/work/get/{quote(id, safe='')}?wait_ms={round(waits * 1000)}", waits=waits)
             if raw["state"] in ENDED:
                 return Job.of(raw)
