@@ -1,7 +1,10 @@
 //! The client's calls, with one method for each route.
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -9,7 +12,7 @@ use bytes::Bytes;
 use hyper::{Method, Request, Response, body::Incoming};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
-    sync::watch,
+    sync::{Semaphore, watch},
     time::{Instant, sleep, sleep_until},
 };
 use ulid::Ulid;
@@ -42,7 +45,7 @@ const NEWS_PAUSE: Duration = Duration::from_millis(100);
 const NO_NEWS_PAUSE: Duration = Duration::from_mins(1);
 /// The pause after a call for news whose token was refused, or that a proxy responded. Both can change soon.
 const RETRY_NEWS_PAUSE: Duration = Duration::from_secs(1);
-/// The length of the first long poll for the end of a job.
+/// The length of the first short poll for the end of a job.
 const FIRST_JOB_POLL: Duration = Duration::from_secs(1);
 /// The pause between two long polls of one call.
 const POLL_PAUSE: Duration = Duration::from_millis(20);
@@ -55,6 +58,8 @@ pub struct Client {
     pub(super) warning: WarnOnce,
     /// Has a receiver for each job that is being released, because it reached no claimant.
     pub(super) releasing: watch::Sender<()>,
+    /// Lets one wait for a job at a time use short polls, so that many waits add no load.
+    short_polls: Arc<Semaphore>,
 }
 
 /// A response, parsed and as received.
@@ -88,6 +93,7 @@ impl Client {
             separate_claims: SeparateClaimsUntil::default(),
             warning: WarnOnce::default(),
             releasing: watch::Sender::default(),
+            short_polls: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -308,16 +314,21 @@ impl Client {
     }
 
     /// The whole job. With a `wait`, returns when the job has ended or the time is up. If the job is in a dead-letter queue, the call
-    /// [warns](Client::on_warning) once, and keeps waiting.
+    /// [warns](Client::on_warning) once, within a minute, and keeps waiting.
     pub async fn get(
         &self,
         work_id: &JobId,
         wait: Duration,
     ) -> Result<Answer<GetResponse>, ClientError> {
         let (begun, has_warned) = (Instant::now(), AtomicBool::new(wait.is_zero()));
-        // A move ends no long poll. So the first polls are short, and each is as long as all earlier ones together.
+        // A move ends no long poll. With the permit, the first polls are short: each is as long as all earlier ones together.
+        let permit = if wait.is_zero() { None } else { self.short_polls.try_acquire().ok() };
+        let longest = || match permit {
+            Some(_) => begun.elapsed().max(FIRST_JOB_POLL),
+            None => Duration::MAX,
+        };
         let render = |wait: Duration| PreparedRequest {
-            path: match milliseconds(wait.min(begun.elapsed().max(FIRST_JOB_POLL))) {
+            path: match milliseconds(wait.min(longest())) {
                 0 => format!("/work/get/{work_id}"),
                 wait_ms => format!("/work/get/{work_id}?wait_ms={wait_ms}"),
             },

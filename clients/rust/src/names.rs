@@ -25,7 +25,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// Without TLS, a client can't tell that an address now belongs to another cluster. So it prefers a new result to one
 /// that is older than this.
 const TRUSTED_FOR: Duration = Duration::from_secs(30);
-/// How long a connection waits for a look-up.
+/// For how long after its start connections wait for a look-up.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// With more names than this, those that weren't used recently are removed.
 const NAMES_MAX: usize = 1024;
@@ -67,10 +67,10 @@ fn can_dial(address: &Uri) -> bool {
     host_of(address).is_none_or(|host| !addresses_of(host).is_empty())
 }
 
-/// Whether the first look-up of one of these addresses is still running.
+/// Whether a look-up is running for one of these addresses that has no recent result, and whose last look-up didn't fail.
 pub(super) fn is_resolving(addresses: &[Uri]) -> bool {
     let mut known = addresses.iter().filter_map(host_of).map(cached);
-    known.any(|known| known.is_pending && known.found_at.is_none() && known.error.is_none())
+    known.any(|known| known.is_pending && !known.is_recent() && known.error.is_none())
 }
 
 /// The host name in an address; `None` if the host is an IP address.
@@ -87,14 +87,10 @@ pub(super) fn addresses_of(host: &str) -> Vec<SocketAddr> {
 /// if they are too old to use without TLS.
 pub(super) async fn for_connection(host: &str, is_tls: bool) -> io::Result<Vec<SocketAddr>> {
     refresh(host);
-    let CachedName { found_at, began, .. } = cached(host);
-    let wait = match found_at {
-        None => WAIT_MAX,
-        Some(at) if is_tls || at.elapsed().is_ok_and(|age| age <= TRUSTED_FOR) => Duration::ZERO,
+    let known = cached(host);
+    if known.addresses.is_empty() || !(is_tls || known.is_recent()) {
         // While the resolver hangs, only the first connections wait.
-        Some(_) => WAIT_MAX.saturating_sub(began.map(|at| at.elapsed()).unwrap_or_default()),
-    };
-    if !wait.is_zero() {
+        let wait = WAIT_MAX.saturating_sub(known.began.map(|at| at.elapsed()).unwrap_or_default());
         _ = timeout(wait, until(|| !cached(host).is_pending)).await;
     }
     let CachedName { addresses, error, .. } = cached(host);
@@ -169,6 +165,10 @@ fn cached(host: &str) -> CachedName {
 }
 
 impl CachedName {
+    fn is_recent(&self) -> bool {
+        self.found_at.is_some_and(|at| at.elapsed().is_ok_and(|age| age <= TRUSTED_FOR))
+    }
+
     /// Whether no look-up is running, and none has begun within `interval`.
     fn is_idle_for(&self, interval: Duration) -> bool {
         !self.is_pending && self.began.is_none_or(|at| at.elapsed() >= interval)

@@ -458,6 +458,18 @@ async fn get_waits_in_the_query() {
 }
 
 #[tokio::test]
+async fn only_one_wait_of_a_client_has_short_polls() {
+    let job = json!({"work_id": "a", "state": "completed", "rev": 3});
+    let server = Server::start(vec![Reply::Json(job)]).await;
+    let (client, id) = (client_of(&[&server.address], 30_000), JobId::parse("a").unwrap());
+    let wait = || async { client.get(&id, Duration::from_secs(90)).await.unwrap() };
+    tokio::join!(wait(), wait(), wait());
+    let calls = server.calls();
+    let lengths = calls.iter().filter_map(|(path, _)| path.split_once('=')?.1.parse::<u64>().ok());
+    assert_eq!(lengths.filter(|wait_ms| *wait_ms < 30_000).count(), 1, "{calls:?}");
+}
+
+#[tokio::test]
 async fn a_wait_for_a_dead_letter_continues_and_warns_once() {
     let job = |state: &str| {
         Reply::Json(

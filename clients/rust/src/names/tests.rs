@@ -133,6 +133,26 @@ async fn a_changed_address_is_followed() {
     assert!(!new.calls().is_empty());
 }
 
+// Situation: a server has moved while its client was idle. The old address fails before the look-up ends.
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs a second loopback address")]
+async fn an_idle_client_does_not_give_up_before_its_look_up_ends() {
+    let (name, server) = (FakeName::new("idle.invalid"), Server::start_closed(healthy()).await);
+    let old = TcpListener::bind(("127.0.0.2", port_of(&server))).await.unwrap();
+    let url = name.url(port_of(&server));
+    name.set(Some(vec![2]));
+    resolve_names(std::slice::from_ref(&url), TIMEOUT).await.unwrap();
+    name.set(None);
+    name.expire();
+    let client = closed_client_of(&[&url], 30_000);
+    let moving = async move {
+        drop(old.accept().await);
+        name.set(Some(vec![1]));
+    };
+    let (called, ()) = tokio::join!(client.health(), moving);
+    called.unwrap();
+}
+
 // Situation: an idle client's cached address now belongs to another cluster.
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs a second loopback address")]
