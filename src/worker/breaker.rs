@@ -6,10 +6,7 @@
 //!
 //! Each rejection counts in two circuits. That of the queue throttles the worker's claims, and that of the share pauses the share.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
@@ -19,7 +16,7 @@ use super::{
 };
 use crate::{
     queue::{JobId, QueueName, ShareName},
-    wire::{CLAIM_NAMES_MAX, GrantedWork},
+    wire::GrantedWork,
 };
 
 /// A circuit opens after this many rejections in a row. A lost job, which had a single attempt and may have run, counts for more.
@@ -35,7 +32,7 @@ const DELAY_MIN: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(10);
 /// The longest outage that uses no attempts.
 const OUTAGE_MAX: Duration = Duration::from_mins(15);
-/// How long a job's rejections are free although the receiver accepts other jobs.
+/// How long rejections are free although the receiver accepts other jobs: after a job's first rejection, and after an outage.
 const GRACE: Duration = Duration::from_secs(5);
 /// How long the acceptance of a job that was rejected before shows that rejections are transient.
 const FLAKY_FOR: Duration = Duration::from_mins(1);
@@ -54,10 +51,9 @@ pub(super) struct CircuitBreaker {
     slots: u32,
     /// The queues that the worker names.
     named: Vec<QueueName>,
-    /// A worker that names no queue can't leave one out of its claims, so it has a single circuit, for `None`.
+    /// A worker that names no queue can't leave one out of its claims, so it has a single circuit, for `None`. It must not
+    /// name the healthy queues instead, because they may have become private.
     queues: BTreeMap<Option<QueueName>, Circuit>,
-    /// While that circuit pauses, the worker claims from these queues, whose last job was accepted.
-    healthy: BTreeSet<QueueName>,
     shares: BTreeMap<Share, ShareRecord>,
     jobs: BTreeMap<JobId, JobRecord>,
     swept_at: Option<Instant>,
@@ -85,6 +81,8 @@ struct ShareRecord {
     accepted: Option<(Instant, Instant)>,
     /// When the receiver last accepted a job that it had rejected.
     recovered_at: Option<Instant>,
+    /// When an accepted job last ended a circuit that had lasted for [`GRACE`].
+    outage_ended_at: Option<Instant>,
     forget_at: Instant,
 }
 
@@ -126,9 +124,6 @@ impl CircuitBreaker {
         let until = self.queues.values().filter_map(paused_until).min();
         let mut queues = self.named.clone();
         queues.retain(|it| self.queues.get(&Some(it.clone())).and_then(paused_until).is_none());
-        if until.is_some() {
-            queues.extend(self.healthy.iter().cloned());
-        }
         ClaimLimits { queues: (until.is_none() || !queues.is_empty()).then_some(queues), until }
     }
 
@@ -160,7 +155,6 @@ impl CircuitBreaker {
             PostOutcome::Rejected { error, may_have_run } => (error, may_have_run),
         };
         self.make_space(now);
-        self.healthy.remove(&work.queue);
         let is_lost = may_have_run && work.max_attempts == 1;
         let has_space = self.jobs.len() < JOBS_MAX;
         let job = JobRecord { first_rejected: now, counted_at: now, forget_at: now };
@@ -171,10 +165,14 @@ impl CircuitBreaker {
             Circuit::new(work, REJECTIONS_MAX + failing.min(10 * REJECTIONS_MAX), now)
         });
         let job = self.jobs.entry(work.work_id.clone()).or_insert(job);
-        let share =
-            ShareRecord { circuit: None, accepted: None, recovered_at: None, forget_at: now };
-        let share = self.shares.entry(share_of(work)).or_insert(share);
-        let is_own_fault = share.blames(job, now);
+        let share = self.shares.entry(share_of(work)).or_insert(ShareRecord {
+            circuit: None,
+            accepted: None,
+            recovered_at: None,
+            outage_ended_at: None,
+            forget_at: now,
+        });
+        let is_own_fault = share.blames(job, sent, now);
         let circuit = share.circuit.get_or_insert_with(|| Circuit::new(work, REJECTIONS_MAX, now));
         let (age, busy) = (now - job.first_rejected, (now - sent) / self.slots.max(1));
         let mut delay = Duration::ZERO;
@@ -202,12 +200,11 @@ impl CircuitBreaker {
         self.is_throttled = false;
         let queue = self.queue_of(work);
         self.queues.remove(&queue);
-        if queue.is_none() && self.healthy.len() < CLAIM_NAMES_MAX {
-            self.healthy.insert(work.queue.clone());
-        }
         let was_rejected = self.jobs.remove(&work.work_id).is_some();
         if let Some(share) = self.shares.get_mut(&share_of(work)) {
-            share.circuit = None;
+            if share.circuit.take().is_some_and(|it| now >= it.since + GRACE) {
+                share.outage_ended_at = Some(now);
+            }
             share.accepted = Some((sent, now));
             share.recovered_at = was_rejected.then_some(now).or(share.recovered_at);
         }
@@ -285,10 +282,13 @@ impl Circuit {
 
 impl ShareRecord {
     /// Whether a job that was just rejected must use an attempt: the receiver accepts other jobs, or no outage explains it any more.
-    fn blames(&self, job: &JobRecord, now: Instant) -> bool {
-        let accepts_others = self
-            .accepted
-            .is_some_and(|(sent, ended)| sent > job.counted_at && now <= ended + DELAY_MAX);
+    fn blames(&self, job: &JobRecord, sent: Instant, now: Instant) -> bool {
+        // Requests that were in flight during a recovery still fail after it.
+        let is_recovering = self.outage_ended_at.is_some_and(|at| sent < at + GRACE);
+        let is_evidence = |(began, ended): (Instant, Instant)| {
+            began > job.counted_at && now <= ended + GRACE + DELAY_MAX
+        };
+        let accepts_others = !is_recovering && self.accepted.is_some_and(is_evidence);
         let is_flaky = self.recovered_at.is_some_and(|at| now < at + FLAKY_FOR);
         let grace = if is_flaky { OUTAGE_MAX } else { GRACE };
         let outage_began = job.first_rejected.max(self.recovered_at.unwrap_or(job.first_rejected));

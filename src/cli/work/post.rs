@@ -52,7 +52,7 @@ pub(super) struct PostArgs {
         conflicts_with = "command"
     )]
     headers: Vec<String>,
-    /// The statuses that may mean an outage, and open the circuit breaker when they come in a row; or `none`.
+    /// Treat these statuses as a possible outage, which uses no attempts; `none` turns the circuit breaker off.
     #[arg(
         long = "post-breaker",
         value_name = "STATUS,…",

@@ -1,4 +1,4 @@
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde_json::json;
@@ -282,9 +282,9 @@ fn post(
 }
 
 #[test]
-fn a_throttled_queue_does_not_stop_the_claims_of_another() {
+fn a_throttled_worker_claims_only_from_the_other_queues_that_it_names() {
     let [gone, well] = ["gone", "well"].map(|name| QueueName::parse(name).unwrap());
-    for named in [vec![gone, well.clone()], vec![]] {
+    for (named, others) in [(vec![gone, well.clone()], Some(vec![well])), (vec![], None)] {
         let (mut breaker, now) = (CircuitBreaker::new(named.clone(), 1), Instant::now());
         post(&mut breaker, &work(1000, "gone", None), accepted(), now);
         post(&mut breaker, &work(1001, "well", None), accepted(), now);
@@ -292,7 +292,7 @@ fn a_throttled_queue_does_not_stop_the_claims_of_another() {
             assert_eq!(breaker.claim_limits(now).queues.as_ref(), Some(&named));
             post(&mut breaker, &work(id, "gone", None), not_found(), now);
         }
-        assert_eq!(breaker.claim_limits(now).queues, Some(vec![well.clone()]));
+        assert_eq!(breaker.claim_limits(now).queues, others);
         assert_eq!(breaker.claim_limits(now + INTERVAL).queues, Some(named));
     }
 }
@@ -322,6 +322,18 @@ fn only_a_steady_receiver_of_the_same_share_makes_a_rejection_count() {
         assert_eq!(post(&mut breaker, &job, not_found(), now + GRACE), counts);
         assert!(!post(&mut breaker, &job, not_found(), now + GRACE + SECOND));
     }
+}
+
+#[test]
+fn rejections_during_a_recovery_use_no_attempt() {
+    let (mut breaker, now) = (CircuitBreaker::new(vec![], 2), Instant::now());
+    let (job, recovery) = (work(0, "q", None), now + MINUTE);
+    post(&mut breaker, &job, unavailable(), now);
+    post(&mut breaker, &work(1, "q", None), accepted(), recovery);
+    let late = breaker.settlement(&job, unavailable(), (now + SECOND, recovery + SECOND));
+    assert!(matches!(late, Settlement::Postpone { .. }));
+    assert!(!post(&mut breaker, &job, unavailable(), recovery + SECOND * 2));
+    assert!(post(&mut breaker, &job, unavailable(), recovery + GRACE));
 }
 
 #[test]
