@@ -1,6 +1,6 @@
 //! DNS is slow or down, and then the leader is killed. The other nodes must fail over with the addresses that they know.
 //!
-//! A new process knows no addresses, so DNS is healthy again before the killed node starts.
+//! DNS is healthy again before the killed node starts.
 
 use std::{
     thread::sleep,

@@ -87,8 +87,9 @@ pub(super) fn redirect_lookups(original: &Path) -> Result<(), RunError> {
     if is_hidden { Ok(()) } else { run("mount", &["--bind", &own.to_string_lossy(), RESOLV_CONF]) }
 }
 
+/// With the C library's default timeout of 5 s, a slow response would race the query's retry.
 fn settings() -> String {
-    format!("nameserver {ADDRESS}\n")
+    format!("nameserver {ADDRESS}\noptions timeout:{}\n", DELAY.as_secs() * 2)
 }
 
 impl DnsServer {

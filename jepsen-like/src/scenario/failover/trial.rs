@@ -166,7 +166,7 @@ pub(super) fn run(
     Ok(measured(trial, passed, &written, (hits_leader && is_led_by_it, has_moved)))
 }
 
-/// Injects the fault, observes the cluster, and heals it. DNS is healed first: a new process knows no addresses.
+/// Injects the fault, observes the cluster, and heals it. DNS is healed first.
 fn pass(
     cluster: &mut Cluster,
     recorder: &Recorder,
