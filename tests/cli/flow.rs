@@ -242,12 +242,15 @@ fn ignoring_dependencies_unblocks_retried_jobs_however_they_are_selected() {
 }
 
 #[test]
-fn bulk_commands_report_a_mistyped_queue() {
+fn bulk_commands_warn_of_an_unknown_queue_and_succeed() {
     let (user, _server) = with_server(User::new());
     run(&user, "set-queue mail --dead-letters-to dead");
     for verb in ["move --back", "move --to mail", "cancel", "cancel --dry-run", "retry --type t"] {
-        assert_eq!(run(&user, &format!("{verb} --queue dead --all")), "0");
-        let error = user.queue(&words(&format!("{verb} --queue daed --all"))).stderr(3);
-        assert!(error.contains("daed"), "{verb}: {error}");
+        for queue in ["dead", "daed"] {
+            let output = user.queue(&words(&format!("{verb} --queue {queue} --all")));
+            let warns = output.stderr.contains(&format!("warning: queue {queue} doesn't exist"));
+            assert_eq!(warns, queue == "daed", "{verb}: {}", output.stderr);
+            assert_eq!(output.with_code(0), "0", "{verb}");
+        }
     }
 }

@@ -182,7 +182,7 @@ impl BulkOperation {
         };
         let last = ended.map_err(|failure| self.after(failure, count.get()))?;
         if count.get() == 0 {
-            self.check_queue(session).await?;
+            self.warn_of_unknown_queue(session).await;
         }
         let exit = match &last.stopped {
             Some(why) => {
@@ -194,14 +194,14 @@ impl BulkOperation {
         self.end(session, &BulkResponse { count: count.get(), ..last }, exit)
     }
 
-    /// Fails if the filter names a queue that doesn't exist. Other errors don't count, because a token may lack the scope `read`.
-    async fn check_queue(&self, session: &Session) -> Result<(), Failure> {
-        let Some(queue) = &self.filter.queue else { return Ok(()) };
-        match session.client.queue(queue).await {
-            Err(ClientError::Api(error)) if error.code == Code::NotFound => {
-                Err(ClientError::Api(error).into())
-            }
-            _ => Ok(()),
+    /// Warns if the filter names a queue that doesn't exist. That is no error, because a script may clean up a queue that never
+    /// got a job. Other errors are ignored, because a token may lack the scope `read`.
+    async fn warn_of_unknown_queue(&self, session: &Session) {
+        if let Some(queue) = &self.filter.queue
+            && let Err(ClientError::Api(error)) = session.client.queue(queue).await
+            && error.code == Code::NotFound
+        {
+            print_stderr(&format!("warning: queue {queue} doesn't exist\n"));
         }
     }
 
@@ -247,7 +247,7 @@ impl BulkOperation {
         } else if has_more {
             found.count = session.client.count(&self.which()).await?.value.count.min(most);
         } else if found.count == 0 {
-            self.check_queue(session).await?;
+            self.warn_of_unknown_queue(session).await;
         }
         self.end(session, &found, Exit::OK)
     }
