@@ -160,6 +160,7 @@ pub(crate) enum Rule {
     BulkRetriesUnblock,
     MovesDontDeadlock,
     DeadlocksSpanGroups,
+    FinishedJobsCanDeadlock,
     PendingSince,
     ViewsHavePresentLimit,
 }
@@ -326,13 +327,14 @@ const RULES_OF_RESUMING: [Rule; 25] = [
 ];
 
 /// The rules of version 8.
-const RULES_SINCE_8: [Rule; 7] = [
+const RULES_SINCE_8: [Rule; 8] = [
     Rule::FirstAddDecides,
     Rule::RetriesKeepDelays,
     Rule::OnlyDelaysAreKept,
     Rule::BulkRetriesUnblock,
     Rule::MovesDontDeadlock,
     Rule::DeadlocksSpanGroups,
+    Rule::FinishedJobsCanDeadlock,
     Rule::PendingSince,
 ];
 

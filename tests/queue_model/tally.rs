@@ -513,6 +513,7 @@ const SINCE_8: &[&str] = &[
     "move before a dependency refused",
     "move behind a dependent refused",
     "move refused because of another group",
+    "move refused because of a later retry",
 ];
 
 /// What only happens while a number bounds the tombstones.

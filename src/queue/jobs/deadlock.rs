@@ -1,11 +1,13 @@
 //! Refuses moves that would deadlock a group.
 //!
 //! A job may depend on a later job of its batch. If both are local, they may even have the same group, as long as they are in
-//! different queues. A move into one queue would make each of them wait for the other.
+//! different queues. A move into one queue would make each of them wait for the other. If one of them has ended, a
+//! later retry would run the job without its dependency instead, so that move is refused too.
 
 use std::{
     cmp::Ordering,
     collections::{BTreeSet, VecDeque},
+    ops::Bound,
 };
 
 use crate::{
@@ -13,7 +15,7 @@ use crate::{
     state::FoundJobOrTombstone,
 };
 
-/// How many links between jobs a search follows, the nearest first. A bulk move has two searches for each of its jobs.
+/// How many links between jobs a search follows, the nearest first. A bulk move searches for each of its jobs.
 const LINKS_MAX: usize = 200;
 
 impl State {
@@ -32,9 +34,10 @@ impl State {
             self.reaches(number, &line, Ordering::Greater, |it| self.awaited_by(it, number));
         if awaits_later
             || self.reaches(number, &line, Ordering::Less, |it| self.waiting_for(it, number))
+            || self.is_ahead_of_dependency(job, &line)
         {
-            let reason = "would deadlock the job's group: a job would come before one that it \
-                          waits for. Move the job to another queue, or let its dependency finish";
+            let reason = "would deadlock the job's group: a job would come before its dependency. \
+                          Move the job to another queue, or let the dependency complete";
             return Err(Rejection::Invalid {
                 index: 0,
                 field: field.into(),
@@ -42,6 +45,28 @@ impl State {
             });
         }
         Ok(())
+    }
+
+    /// Whether a job of this line would come before its own dependency, which hasn't succeeded. The indexes lack finished jobs, so
+    /// this checks the moved job's batch.
+    fn is_ahead_of_dependency(&self, moved: &Job, line: &FifoKey) -> bool {
+        let is_in_line = |job: &Job| job.lines().any(|it| it == *line);
+        let is_unmet =
+            |job: &Job| job.state() != JobState::Completed || job.dead_letter_of().is_some();
+        let is_behind = |id: &JobId| {
+            let Some(FoundJobOrTombstone::Job(other)) = self.find_anywhere(id) else {
+                return false;
+            };
+            other.number > moved.number
+                && other.added_at == moved.added_at
+                && is_in_line(&other)
+                && is_unmet(&other)
+        };
+        let earlier = self.jobs.before(Bound::Excluded(moved.number)).take(LINKS_MAX);
+        let ahead = earlier.take_while(|it| it.added_at == moved.added_at);
+        let named = ahead.filter(|it| is_in_line(it)).flat_map(|it| it.depends_on().iter());
+        moved.depends_on().iter().take(LINKS_MAX).any(is_behind)
+            || is_unmet(moved) && named.take(LINKS_MAX).any(|id| *id == moved.id)
     }
 
     /// Whether `links` lead from the moved job to a job of this line that is on this side of it.

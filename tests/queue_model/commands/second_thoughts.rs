@@ -84,7 +84,8 @@ impl Generator {
         }
     }
 
-    /// A local job waits for a later job of its group in another queue, perhaps through a second group. One of the two moves.
+    /// A local job waits for a later job of its group in another queue, perhaps through a second group. One of the two moves,
+    /// perhaps after the first was cancelled.
     fn move_into_line(&mut self, commands: &mut Vec<Command>) {
         let places =
             [("waiter", "a", "k"), ("head", "a", "m"), ("tail", "a", "m"), ("latest", "b", "k")];
@@ -96,9 +97,12 @@ impl Generator {
         head.depends_on.push(last.id.clone());
         first.depends_on.push(self.one_of(&[&last, &head, &tail]).id.clone());
         let (moved, to) = self.one_of(&[(&first, "b"), (&last, "a"), (&first, "c")]);
-        let moved = moved.id.clone();
+        let (moved, waiter) = (moved.id.clone(), first.id.clone());
         let reach = QueueRestriction(Arc::new([QueuePattern::parse("*").unwrap()].into()));
         commands.push(reach.limit(Command::Add(Add { jobs: vec![first, head, tail, last] })));
+        if self.one_in(3) {
+            commands.push(Command::Cancel(Cancel { job: waiter }));
+        }
         self.move_job(commands, moved, named(to));
     }
 }

@@ -5,7 +5,8 @@ use queue::{JobState, QueueName, Rejection};
 use super::{Job, Model, Rule, invalid};
 
 impl Model {
-    /// Refuses to move a local job before a job that it waits for, or behind one that waits for it.
+    /// Refuses to move a local job before a job that it waits for, or behind one that waits for it. A job that would wait
+    /// after a retry counts too.
     pub(super) fn may_move(
         &mut self,
         at: usize,
@@ -36,17 +37,29 @@ impl Model {
             )
         };
         let (is_before, is_behind) = conflicts(!self.ignores(Rule::DeadlocksSpanGroups));
-        if !is_before && !is_behind {
+        let is_ahead_of_own = |one: &Job, other: &Job| {
+            one.number < other.number
+                && one.added_at == other.added_at
+                && one.new.depends_on.contains(&other.new.id)
+                && (other.phase != JobState::Completed || other.dead_letter_of().is_some())
+        };
+        let is_waiting = is_before || is_behind;
+        let would_wait = self.follows_8(Rule::FinishedJobsCanDeadlock)
+            && self.jobs.iter().any(|other| {
+                is_in_line(other) && (is_ahead_of_own(job, other) || is_ahead_of_own(other, job))
+            });
+        if !is_waiting && !would_wait {
             return Ok(());
         }
-        let is_indirect = conflicts(false) == (false, false);
+        let is_indirect = is_waiting && conflicts(false) == (false, false);
         self.encounter_all(&[
             (is_before, "move before a dependency refused"),
             (is_behind, "move behind a dependent refused"),
             (is_indirect, "move refused because of another group"),
+            (!is_waiting, "move refused because of a later retry"),
         ]);
-        let reason = "would deadlock the job's group: a job would come before one that it waits \
-                      for. Move the job to another queue, or let its dependency finish";
+        let reason = "would deadlock the job's group: a job would come before its dependency. \
+                      Move the job to another queue, or let the dependency complete";
         Err(invalid(0, field, reason))
     }
 
