@@ -1,6 +1,6 @@
 //! The commands that a server proposes for its users' calls.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc};
 
 use queue::*;
 
@@ -88,12 +88,21 @@ pub(crate) fn release_unstarted(state: &State, holding: LeaseRef) -> Command {
     ReleaseWithDetails::undelivered(holding, 0).command(state.version())
 }
 
+/// What a pause proposes for a queue that doesn't exist.
+pub(crate) fn create_for_pause(state: &State, queue: Queue) -> Action {
+    if state.version() >= 8 {
+        return Action::CreateProvisionalQueue(queue.name());
+    }
+    let placement = SetPlacement { is_private: Some(true), reserve_after_ms: Patch::Keep };
+    Action::PlaceQueue { set: SetQueue::unchanged(queue.name()), placement }
+}
+
 pub(crate) fn configure(queue: Queue, setting: Setting) -> Action {
     fn patch<T>(value: Option<T>) -> Patch<T> {
         value.map_or(Patch::Clear, Patch::Set)
     }
     let mut it = ConfigureQueue::from(SetQueue::unchanged(queue.name()));
-    it.placement.is_private = Some(queue == Queue::Dead);
+    it.placement.is_private = (queue == Queue::Dead).then_some(true);
     match setting {
         Setting::MaxAge(ms) => it.retries.max_age_ms = patch(ms),
         Setting::DeadLetters(after) => {
@@ -117,6 +126,8 @@ pub(crate) struct AddCall {
     pub(crate) job: NewJob,
     pub(crate) conditions: Conditions,
     pub(crate) mode: Option<OnDuplicate>,
+    /// The job's queue, if the add asks for a private one.
+    pub(crate) private: BTreeSet<QueueName>,
     pub(crate) by_schedule: bool,
     pub(crate) by_token: bool,
     pub(crate) by_sqs: bool,
@@ -170,7 +181,10 @@ impl AddCall {
             }
         }
         let by_sqs = has(JobOption::BySqs) && !by_schedule && mode.is_none();
-        Self { job, conditions, mode, by_schedule, by_token: has(JobOption::ByToken), by_sqs }
+        let is_private = has(JobOption::Private) && !by_schedule && !by_sqs;
+        let private = is_private.then(|| queue.name()).into_iter().collect();
+        let by_token = has(JobOption::ByToken);
+        Self { job, conditions, mode, private, by_schedule, by_token, by_sqs }
     }
 
     pub(crate) fn has_key(&self) -> bool {
@@ -190,7 +204,7 @@ impl AddCall {
             let add = AddWithConditions {
                 jobs: vec![job],
                 conditions: vec![conditions],
-                private: [].into(),
+                private: self.private.clone(),
             };
             match self.mode {
                 None => Command::AddWith(add),

@@ -33,6 +33,10 @@ pub(crate) enum Invariant {
     DelaysHold,
     /// No job waits for a dependency that is behind it in its group.
     GroupsNeverDeadlock,
+    /// A queue's first job or setting decides whether it is private. An earlier pause doesn't.
+    FirstUseDecidesPrivacy,
+    /// A retry that ignores dependencies unblocks the retried jobs that its filter selects.
+    FiltersUnblock,
 }
 
 /// The earliest time at which the work of an add may expire.
@@ -57,6 +61,8 @@ pub(crate) enum Fact {
     Replaced,
     /// An operator retried or moved it.
     Requeued,
+    /// An operator retried it, or moved it back.
+    Retried,
     /// It has been without an age deadline, so the queue's attempt limit may apply.
     Ageless,
     /// Its worker ruled out another attempt.
@@ -103,12 +109,17 @@ pub(crate) struct Job {
     is_replacement: bool,
     /// The dependencies that a user has overridden.
     overridden: BTreeSet<usize>,
-    pub(crate) parents: BTreeSet<usize>,
+    parents: BTreeSet<usize>,
 }
 
 impl Job {
     pub(crate) fn is(&self, fact: Fact) -> bool {
         self.facts.contains(&fact)
+    }
+
+    /// Whether it was added before the other job. Their positions differ from that order in a batch.
+    fn is_before(&self, other: &Self) -> bool {
+        serial_of(&self.add.job.payload) < serial_of(&other.add.job.payload)
     }
 
     fn is_leased(&self) -> bool {
@@ -180,6 +191,8 @@ impl Throttle {
 pub(crate) struct QueueSettings {
     max_age_ms: Option<u64>,
     dead_letters_after: Option<u32>,
+    /// `None` until its first job or setting.
+    pub(crate) is_private: Option<bool>,
     pub(crate) whole: Throttle,
     pub(crate) share: Throttle,
     /// The newest payload of a `replace` that was claimed.
@@ -227,6 +240,7 @@ impl Expectations {
     }
 
     pub(crate) fn on_setting(&mut self, queue: Queue, setting: Setting) {
+        self.queues[queue as usize].is_private.get_or_insert(queue == Queue::Dead);
         let queue = &mut self.queues[queue as usize];
         match setting {
             Setting::MaxAge(ms) => queue.max_age_ms = ms,
@@ -244,6 +258,7 @@ impl Expectations {
     pub(crate) fn on_add(&mut self, add: &AddCall, id: &JobId) -> usize {
         let (now, queue, serial) =
             (self.now, Queue::named(&add.job.queue), serial_of(&add.job.payload));
+        self.queues[queue as usize].is_private.get_or_insert(!add.private.is_empty());
         let max_age_ms =
             self.queues[queue as usize].max_age_ms.filter(|_| add.job.max_attempts.is_none());
         let due_at = if let Delay::For(ms) = add.job.delay { now + ms } else { now };
@@ -335,6 +350,7 @@ impl Expectations {
                 self.jobs[position].overridden.insert(index);
             }
         }
+        self.jobs[position].facts.insert(Fact::Retried);
         self.jobs[position].restart(self.now);
     }
 
@@ -457,6 +473,8 @@ impl Expectations {
 
     /// Notes the queue and the state that a read shows.
     pub(crate) fn on_read(&mut self, position: usize, queue: Queue, state: JobState) {
+        // A move may have brought the queue its first job.
+        self.queues[queue as usize].is_private.get_or_insert(queue == Queue::Dead);
         let (now, job) = (self.now, &mut self.jobs[position]);
         let settings = &self.queues[job.queue as usize];
         job.facts.extend(settings.max_age_ms.is_none().then_some(Fact::Ageless));
@@ -554,18 +572,18 @@ impl Expectations {
                 self.jobs[*parent].has_failed() || !self.jobs[*parent].state.is_terminal()
             };
             let is_behind = |other: &Job| {
-                !other.state.is_terminal()
+                other.is_before(job)
+                    && !other.state.is_terminal()
                     && other.add.job.group.is_some()
                     && job.add.job.group.is_some()
             };
             let holds = job.state.is_terminal()
                 || job.parents.iter().any(is_unmet)
-                || self.jobs[..position].iter().any(is_behind);
+                || self.jobs.iter().any(is_behind);
             let is_deadlocked = job.state == JobState::Blocked
-                && job
-                    .parents
-                    .iter()
-                    .any(|it| *it > position && share_a_group(job, &self.jobs[*it]));
+                && job.parents.iter().any(|it| {
+                    job.is_before(&self.jobs[*it]) && share_a_group(job, &self.jobs[*it])
+                });
             self.require_of(position, Invariant::NoSilentLoss, holds, "never runs");
             self.require_of(
                 position,

@@ -16,8 +16,13 @@ pub(crate) enum Queue {
 pub(crate) enum Step {
     Set(Queue, Setting),
     Add(Queue, Vec<JobOption>),
-    /// Adds two local jobs of one group in one batch, to the queues `A` and `B`. The first depends on the second.
+    /// Adds two local jobs of one group in one batch, to the queues `A` and `B`. The job in `A` depends on the later one, which
+    /// takes the first position.
     AddCrossed,
+    /// Pauses or resumes all queues. As the first step, it finds that they don't exist yet.
+    PauseAll(bool),
+    /// Retries all blocked jobs with a filter, ignoring their dependencies.
+    Unblock,
     /// Claims a job and calls its handler.
     Run(Queue),
     /// The same on a worker without a GPU.
@@ -78,6 +83,7 @@ pub(crate) enum JobOption {
     Share,
     Gpu,
     LongPayload,
+    Private,
     BySchedule,
     ByToken,
     BySqs,
@@ -158,6 +164,58 @@ pub(crate) fn generate(seed: u64, pair: Pair) -> Vec<Step> {
         steps.insert(random.0.random_range(0..STEPS / 2), Step::Upgrade);
     }
     steps
+}
+
+/// A sequence of steps that a rule requires, and that random steps would rarely form.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Scenario {
+    /// The queues are paused before they exist, and some adds ask for a private queue.
+    EarlyPause,
+    /// A retry leaves a job blocked, and a filter unblocks it.
+    Unblocking,
+    /// A job, perhaps a cancelled one, and its later dependency are moved into one queue.
+    DeadlockingMove,
+}
+
+impl Scenario {
+    pub(crate) const ALL: [Self; 3] = [Self::EarlyPause, Self::Unblocking, Self::DeadlockingMove];
+
+    /// Inserts the scenario into a generated history. Removes its upgrade, because log version 6 lacks these rules.
+    pub(crate) fn insert(self, seed: u64, mut steps: Vec<Step>) -> Vec<Step> {
+        let mut random = Generator(StdRng::seed_from_u64(!seed));
+        steps.retain(|step| *step != Step::Upgrade);
+        let first_add = steps.iter().position(|step| matches!(step, Step::Add(..))).unwrap();
+        let rest = steps.split_off(first_add + random.0.random_range(1..12_usize));
+        let (cancel, retry) = (Step::OnJob(1, JobAction::Cancel), Step::OnJob(1, JobAction::Retry));
+        match self {
+            Self::EarlyPause => {
+                for step in &mut steps {
+                    if let Step::Add(_, options) = step {
+                        options.extend(random.0.random_ratio(1, 3).then_some(JobOption::Private));
+                    }
+                }
+                steps.insert(0, Step::PauseAll(true));
+                steps.push(Step::PauseAll(false));
+            }
+            Self::Unblocking => {
+                if let Step::Add(_, options) = &mut steps[first_add] {
+                    options.retain(|option| *option != JobOption::BySchedule);
+                    options.insert(0, JobOption::After(0));
+                }
+                let (parent, child) = (Step::Add(Queue::B, vec![]), steps[first_add].clone());
+                steps.splice(first_add..=first_add, [parent, child, cancel, retry]);
+                steps.push(Step::Unblock);
+            }
+            Self::DeadlockingMove => {
+                steps.insert(first_add, Step::AddCrossed);
+                let (job, queue) = random.pick(&[(0, Queue::A), (1, Queue::B)]);
+                let moved = Step::OnJob(job, JobAction::Move(queue));
+                steps.extend(random.pick(&[vec![moved.clone()], vec![cancel, moved, retry]]));
+            }
+        }
+        steps.extend(rest);
+        steps
+    }
 }
 
 struct Generator(StdRng);

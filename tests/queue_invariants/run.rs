@@ -1,6 +1,7 @@
 //! Plays a history against the state machine, and reports each response and read to the expectations.
 
 mod resuming;
+mod scenarios;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use crate::{
     calls::{self, AddCall},
     expectations::{Expectations, Fact, Invariant},
     features::{self, Feature, Pair},
-    history::{End, JobAction, JobOption, Queue, Setting, Step},
+    history::{End, JobAction, Queue, Setting, Step},
 };
 
 /// How long calls may be repeated, ms. Jobs and then tombstones stay twice as long, so that histories outlast them.
@@ -34,11 +35,13 @@ pub(crate) fn run(version: u32, steps: &[Step]) -> Report {
     let first = if steps.contains(&Step::Upgrade) { 6 } else { version };
     run.send(vec![Command::Switch(Version(first))]);
     let resume = Queue::ALL.map(|queue| Step::Set(queue, Setting::Paused(false)));
-    for step in resume.iter().chain(steps).chain(&resume) {
+    let create: &[Step] = if steps.first() == Some(&Step::PauseAll(true)) { &[] } else { &resume };
+    for step in create.iter().chain(steps).chain(&resume) {
         run.step(step);
     }
     run.signal_all();
     run.drain();
+    run.read_queues();
     let mut pairs = run.users.pairs();
     pairs.retain(|(one, other)| run.sent.contains(one) && run.sent.contains(other));
     Report { violations: run.users.violations, pairs }
@@ -94,6 +97,8 @@ impl Run {
                 self.add(&AddCall::new(self.adds, queue, options, &earlier));
             }
             Step::AddCrossed => self.add_crossed(),
+            Step::PauseAll(is_paused) => self.pause_all(is_paused),
+            Step::Unblock => self.unblock(),
             Step::Run(queue) => self.claim(queue, true, true),
             Step::RunWithoutGpu(queue) => self.claim(queue, false, true),
             Step::Prefetch(queue) => self.claim(queue, true, false),
@@ -256,18 +261,6 @@ impl Run {
         let job = self.users.on_add(add, &id);
         let token = (add.by_token && !add.by_schedule).then_some(Feature::Tokens);
         self.users.jobs[job].effects.extend(route.into_iter().chain(token));
-    }
-
-    fn add_crossed(&mut self) {
-        let [first, second] = [Queue::A, Queue::B].map(|queue| {
-            self.adds += 1;
-            AddCall::new(self.adds, queue, &[JobOption::Group, JobOption::ByToken], &[])
-        });
-        let waiting = NewJob { depends_on: vec![second.job.id.clone()], ..first.job.clone() };
-        let add = Command::Add(Add { jobs: vec![waiting, second.job.clone()] });
-        assert!(self.call(vec![calls::by_token(add)], vec![]).is_some());
-        let [first, second] = [first, second].map(|add| self.users.on_add(&add, &add.job.id));
-        self.users.jobs[first].parents.insert(second);
     }
 
     /// Adds a job through a schedule that has missed a time.

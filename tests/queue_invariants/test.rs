@@ -12,18 +12,21 @@ mod features;
 mod history;
 mod run;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use expectations::Invariant;
-use history::{End, JobAction, JobOption, Queue, Step};
+use history::{End, JobAction, JobOption, Queue, Scenario, Step};
 use run::run;
 
 const ROUNDS: usize = 40;
 /// In how many histories each pair must take effect.
 const HITS_MIN: usize = 20;
 
-fn histories() -> impl Iterator<Item = (u64, Vec<Step>)> {
-    let rounds = std::env::var("QUEUE_INVARIANTS_ROUNDS").map_or(ROUNDS, |it| it.parse().unwrap());
+fn rounds() -> usize {
+    std::env::var("QUEUE_INVARIANTS_ROUNDS").map_or(ROUNDS, |it| it.parse().unwrap())
+}
+
+fn histories(rounds: usize) -> impl Iterator<Item = (u64, Vec<Step>)> {
     let pairs = features::pairs().repeat(rounds);
     (0..).zip(pairs).map(|(seed, pair)| (seed, history::generate(seed, pair)))
 }
@@ -40,7 +43,7 @@ fn counterexample(version: u32, invariant: Invariant, seed: u64, steps: &[Step])
 #[test]
 fn every_pair_of_features_keeps_the_invariants() {
     let (mut hits, mut broken) = (BTreeMap::new(), Vec::new());
-    for (seed, steps) in histories() {
+    for (seed, steps) in histories(rounds()) {
         let report = run(queue::VERSION, &steps);
         broken.extend(
             report
@@ -83,7 +86,7 @@ fn every_pair_of_features_keeps_the_invariants() {
 fn log_version_6_breaks_every_invariant() {
     let mut found: BTreeMap<Invariant, String> = BTreeMap::new();
     let invariants = Invariant::AcknowledgedIsFinal as usize;
-    for (seed, steps) in histories() {
+    for (seed, steps) in histories(rounds()) {
         for (invariant, what) in run(6, &steps).violations {
             found.entry(invariant).or_insert_with(|| format!("seed {seed}: {what}"));
         }
@@ -96,6 +99,28 @@ fn log_version_6_breaks_every_invariant() {
         println!("{invariant:?}, {violation}");
     }
     assert_eq!(found.len(), invariants, "only {:?} are broken", found.keys());
+}
+
+/// A scenario has met a feature if that took effect in a history which log version 7 gets wrong.
+#[test]
+fn every_scenario_keeps_the_invariants_with_every_feature() {
+    for scenario in Scenario::ALL {
+        let mut unmet: BTreeSet<_> = features::ALL.iter().copied().collect();
+        for (seed, steps) in histories(rounds().div_ceil(ROUNDS)) {
+            let steps = scenario.insert(seed, steps);
+            let report = run(queue::VERSION, &steps);
+            if let Some(invariant) = report.violations.into_keys().next() {
+                panic!("{scenario:?}: {}", counterexample(queue::VERSION, invariant, seed, &steps));
+            }
+            let met: BTreeSet<_> = report.pairs.into_iter().flat_map(<[_; 2]>::from).collect();
+            if !unmet.is_disjoint(&met)
+                && run(7, &steps).violations.into_keys().any(|it| it != Invariant::DelaysHold)
+            {
+                unmet.retain(|feature| !met.contains(feature));
+            }
+        }
+        assert!(unmet.is_empty(), "{scenario:?} has never met {unmet:?}");
+    }
 }
 
 /// Asserts that a history breaks only this invariant on log version 7, and none on the newest version.
@@ -124,8 +149,21 @@ fn a_retry_keeps_the_delay_however_the_job_ended() {
 
 #[test]
 fn no_move_deadlocks_a_group() {
-    for (job, queue) in [(0, Queue::B), (1, Queue::A)] {
-        let steps = [Step::AddCrossed, Step::OnJob(job, JobAction::Move(queue))];
-        assert_fixed_by_version_8(Invariant::GroupsNeverDeadlock, &steps);
+    for (job, queue) in [(0, Queue::A), (1, Queue::B)] {
+        let moved = Step::OnJob(job, JobAction::Move(queue));
+        assert_fixed_by_version_8(Invariant::GroupsNeverDeadlock, &[Step::AddCrossed, moved]);
+    }
+}
+
+#[test]
+fn no_move_lets_a_retried_job_run_before_its_dependency() {
+    for (job, queue) in [(0, Queue::A), (1, Queue::B)] {
+        let steps = [
+            Step::AddCrossed,
+            Step::OnJob(1, JobAction::Cancel),
+            Step::OnJob(job, JobAction::Move(queue)),
+            Step::OnJob(1, JobAction::Retry),
+        ];
+        assert_fixed_by_version_8(Invariant::DependenciesComeFirst, &steps);
     }
 }
