@@ -99,8 +99,7 @@ impl Node {
         let member = options.gossip.as_ref().map(|gossip| gossip.member(&options.raft));
         let folder = PayloadFolder::of(Arc::clone(&stands_on.disk), &options.raft);
         let machine = Machine::new(Arc::clone(&observers), PayloadStore::new(Arc::clone(&folder)));
-        let calls = Arc::clone(&inbox);
-        let replica = Replica::open(options.raft, stands_on, machine, calls);
+        let replica = Replica::open(options.raft, stands_on, machine, Arc::clone(&inbox) as _);
         let replica = recover(raft_threads.run(replica), &disk, &folder).await?;
         let gossip = match options.gossip.zip(member) {
             None => None,

@@ -122,12 +122,12 @@ impl DeadWorkerReaper {
 
     /// Whether a majority of voters sees the session as down and silent, before any voter objects.
     async fn is_agreed_down(&self, worker: &WorkerId, session: u64) -> bool {
-        let voters = self.replica.status().borrow().voters.len();
+        let cluster_size = self.replica.status().borrow().voters.len();
         let request = Request::WorkerDown { worker: worker.clone(), session }.encode();
         let mut asked = self.peers.ask_each(self.peers.voters(), &request, ASK_TIMEOUT);
         let mut votes = vec![self.missed.vote_on(&self.sessions, worker, session)];
         // A voter that has died together with the worker must not delay the result.
-        while result_of(&votes, voters).is_none()
+        while result_of(&votes, cluster_size).is_none()
             && let Some(Ok((_, response))) = asked.join_next().await
         {
             if let Ok(Response::WorkerDown(vote)) = response {
@@ -136,17 +136,17 @@ impl DeadWorkerReaper {
         }
         // The request also makes a voter check the worker, and remember that it lives.
         asked.detach_all();
-        result_of(&votes, voters) == Some(true)
+        result_of(&votes, cluster_size) == Some(true)
     }
 }
 
 /// Whether these votes end a session in a cluster with this many voters; `None` while more votes are needed.
-fn result_of(votes: &[SessionDownVote], voters: usize) -> Option<bool> {
+fn result_of(votes: &[SessionDownVote], cluster_size: usize) -> Option<bool> {
     if votes.contains(&SessionDownVote::Asked) {
         return Some(false);
     }
     let down = votes.iter().filter(|vote| **vote == SessionDownVote::Down).count();
-    (down > voters / 2).then_some(true)
+    (down > cluster_size / 2).then_some(true)
 }
 
 /// The command workers that are down and didn't fail in a storm. In a storm, more than a quarter of the command workers,

@@ -92,9 +92,9 @@ impl EvictionOrder {
 
     fn edit(&mut self, queue: &QueueName, edit: impl FnOnce(&mut QueueAccounts)) {
         let mut accounts = self.queues.remove(queue).unwrap_or_default();
-        let had_unchecked = !accounts.unchecked.is_empty();
-        self.by_bytes.remove(&(had_unchecked, accounts.usage.bytes, queue.clone()));
-        self.by_files.remove(&(had_unchecked, accounts.usage.files, queue.clone()));
+        let old_rank = !accounts.unchecked.is_empty();
+        self.by_bytes.remove(&(old_rank, accounts.usage.bytes, queue.clone()));
+        self.by_files.remove(&(old_rank, accounts.usage.files, queue.clone()));
         edit(&mut accounts);
         let has_unchecked = !accounts.unchecked.is_empty();
         if has_unchecked || !accounts.needed.is_empty() {

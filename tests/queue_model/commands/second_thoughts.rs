@@ -71,7 +71,8 @@ impl Generator {
         }
         self.operate(commands, Action::RetryJob(parent_id.clone()));
         self.operate(commands, Action::RetryJob(child_id));
-        if self.one_in(2) {
+        let unblocks = self.one_in(2);
+        if unblocks {
             let unblock = BulkCommand {
                 action: BulkAction::RetryIgnoringDependencies,
                 jobs: (1..400).map(JobNumber).collect(),
