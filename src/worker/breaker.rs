@@ -144,15 +144,19 @@ impl CircuitBreaker {
     ) -> Settlement {
         let is_open = self.open_circuits(work).next().is_some();
         let got_no_response = matches!(outcome, PostOutcome::NoResponse(_));
-        let (error, may_have_run) = match outcome {
+        let (error, may_have_run, mut delay) = match outcome {
             PostOutcome::AboutJob(settlement) => {
                 self.on_accepted(work, sent, now);
                 return settlement;
             }
             PostOutcome::RetryAfter(settlement) => return settlement,
             PostOutcome::Unclear(error) if !is_open => return Settlement::fail(error),
-            PostOutcome::Unclear(error) | PostOutcome::NoResponse(error) => (error, true),
-            PostOutcome::Rejected { error, may_have_run } => (error, may_have_run),
+            PostOutcome::Unclear(error) | PostOutcome::NoResponse(error) => {
+                (error, true, Duration::ZERO)
+            }
+            PostOutcome::Rejected { error, may_have_run, min_delay } => {
+                (error, may_have_run, min_delay)
+            }
         };
         self.make_space(now);
         let is_lost = may_have_run && work.max_attempts == 1;
@@ -175,7 +179,6 @@ impl CircuitBreaker {
         let is_own_fault = share.blames(job, sent, now);
         let circuit = share.circuit.get_or_insert_with(|| Circuit::new(work, REJECTIONS_MAX, now));
         let (age, busy) = (now - job.first_rejected, (now - sent) / self.slots.max(1));
-        let mut delay = Duration::ZERO;
         for each in [&mut *queue, &mut *circuit] {
             each.count(work, is_lost, now);
             if !is_lost {

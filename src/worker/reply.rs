@@ -8,12 +8,7 @@ use hyper::{
 };
 use serde_json::value::RawValue;
 
-use super::{
-    result::ScanResult,
-    secrets::Secrets,
-    settlement::{FailureDelays, Settlement},
-    terminal::OutputTail,
-};
+use super::{result::ScanResult, secrets::Secrets, settlement::Settlement, terminal::OutputTail};
 use crate::wire::RESULT_BYTES_MAX;
 
 /// How much of a body to keep in a job's error, bytes.
@@ -30,8 +25,8 @@ pub(super) enum PostOutcome {
     AboutJob(Settlement),
     /// The receiver is busy or down, and says when to try again.
     RetryAfter(Settlement),
-    /// A status of the circuit breaker, which may describe the receiver rather than the job.
-    Rejected { error: String, may_have_run: bool },
+    /// A status of the circuit breaker, which may describe the receiver rather than the job. `min_delay` is its `Retry-After`.
+    Rejected { error: String, may_have_run: bool, min_delay: Duration },
     /// A timeout or a broken connection before any status, while the circuit breaker is on.
     NoResponse(String),
     /// Any other server error or incomplete response. That may be the fault of either.
@@ -87,14 +82,11 @@ impl EndpointReply {
                     why,
                 })
             }
-            (status, None) if breaker_statuses.contains(&status) => PostOutcome::Rejected {
+            (status, min_delay) if breaker_statuses.contains(&status) => PostOutcome::Rejected {
                 error: self.error(secrets),
                 may_have_run: !self.status.is_client_error(),
+                min_delay: min_delay.unwrap_or_default(),
             },
-            (status, min_backoff) if breaker_statuses.contains(&status) => {
-                let delays = FailureDelays { min_backoff, ..FailureDelays::default() };
-                PostOutcome::RetryAfter(Settlement::Fail(self.error(secrets), delays))
-            }
             (500.., _) => PostOutcome::Unclear(self.error(secrets)),
             (410 | 422, _) => PostOutcome::AboutJob(Settlement::FailForGood(self.error(secrets))),
             _ => PostOutcome::AboutJob(Settlement::fail(self.error(secrets))),

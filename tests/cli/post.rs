@@ -637,13 +637,13 @@ fn the_failures_of_a_queue_hold_back_only_that_queue() {
 }
 
 #[test]
-fn a_gateway_error_with_retry_after_uses_an_attempt_and_waits_that_long() {
+fn a_gateway_error_with_retry_after_waits_that_long_without_using_an_attempt() {
     let (user, _server, _receiver, _worker) =
         site(|_| Reply::of(502, "retry-after: 600\r\n", ""), &[]);
     add(&user, "a", &[]);
-    let job = settled(&user, "a", "failed");
+    let job = settled(&user, "a", "released");
     assert!(
-        standing(&job) == ("scheduled", 1) && job["ready_in_ms"].as_u64() > Some(500_000),
+        standing(&job) == ("scheduled", 0) && job["ready_in_ms"].as_u64() > Some(500_000),
         "{job}"
     );
 }

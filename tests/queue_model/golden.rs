@@ -483,7 +483,7 @@ fn bytes_of_kept_delays_and_provisional_queues_are_those_of_version_8() {
     let all = encoded.concat();
     let decoded = encoded.iter().map(|bytes| options().deserialize::<Record>(bytes));
     assert_eq!(State::restore(decoded).unwrap(), state);
-    assert_eq!((all.len(), xxh3_64(&all)), (0, 0), "{FORMAT}");
+    assert_eq!((all.len(), xxh3_64(&all)), (1_144, 12_837_943_386_207_287_160), "{FORMAT}");
 }
 
 /// What the rules make of a long history that follows one version of them.
@@ -544,7 +544,11 @@ fn rules_make_of_a_history_what_each_version_made() {
         (132_359, 3_489_496_879_461_647_986),
         "version 7: {CHANGED}"
     );
-    assert_eq!(made_of_a_history(8, true), (0, 0), "version 8: {CHANGED}");
+    assert_eq!(
+        made_of_a_history(8, true),
+        (134_226, 18_239_578_506_855_029_184),
+        "version 8: {CHANGED}"
+    );
     assert_eq!(
         (queue::VERSION, queue::SNAPSHOT_VERSION),
         (8, 12),

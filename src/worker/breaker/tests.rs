@@ -24,11 +24,11 @@ fn accepted() -> PostOutcome {
 }
 
 fn not_found() -> PostOutcome {
-    PostOutcome::Rejected { error: String::new(), may_have_run: false }
+    PostOutcome::Rejected { error: String::new(), may_have_run: false, min_delay: Duration::ZERO }
 }
 
 fn unavailable() -> PostOutcome {
-    PostOutcome::Rejected { error: String::new(), may_have_run: true }
+    PostOutcome::Rejected { error: String::new(), may_have_run: true, min_delay: Duration::ZERO }
 }
 
 fn no_response() -> PostOutcome {

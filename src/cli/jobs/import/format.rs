@@ -156,5 +156,7 @@ mod tests {
             error.starts_with("line 6: follows the end of the code fence in line 4"),
             "{error}"
         );
+        let error = read("-", "```json\n{\"a\":1}\n```\nThanks!\n").unwrap_err();
+        assert!(error.starts_with("line 4: follows a code fence"), "{error}");
     }
 }

@@ -30,6 +30,8 @@ pub(super) struct ObjectReader<R> {
     list: Option<u64>,
     /// The number of lines before the jobs.
     skipped_lines: u64,
+    /// Whether a code fence has come since the last job.
+    is_after_fence: bool,
 }
 
 /// Finds the end of a value.
@@ -52,6 +54,7 @@ impl<R: BufRead> ObjectReader<R> {
             in_line: 0,
             list: None,
             skipped_lines: 0,
+            is_after_fence: false,
         }
     }
 
@@ -70,6 +73,11 @@ impl<R: BufRead> ObjectReader<R> {
                     Err(ImportError::Bad { line, reason: reason.to_owned() })
                 }
             };
+        }
+        if std::mem::take(&mut self.is_after_fence) && self.text[self.taken] != b'{' {
+            let reason =
+                "follows a code fence, and isn't a JSON object: remove this text".to_owned();
+            return Err(ImportError::Bad { line: self.line, reason });
         }
         let end = self.end_of_value()?;
         let value = self.text[self.taken..end].trim_ascii_end();
@@ -104,6 +112,7 @@ impl<R: BufRead> ObjectReader<R> {
                     if !is_fence(&String::from_utf8_lossy(&self.text[self.taken..end])) {
                         return Ok(true);
                     }
+                    self.is_after_fence = true;
                     end - self.taken
                 }
                 _ => return Ok(true),
