@@ -66,8 +66,9 @@ pub(crate) struct RetryArgs {
     from: Option<StepName>,
     #[command(flatten)]
     which: FilterArgs,
-    /// Select jobs in this state [default: failed; with --ignore-dependencies, also blocked].
+    /// Select jobs in this state. With --ignore-dependencies, the default also includes blocked jobs.
     #[arg(long, value_name = "STATE", requires = "filter", value_parser = states::retriable(),
+          default_value = "failed", default_value_if("ignore_dependencies", "true", None),
           requires_if("blocked", "ignore_dependencies"))]
     state: Option<JobState>,
 }
