@@ -264,6 +264,7 @@ export type EventType = ("leader_elected" | "host_online" | "host_suspect" | "ho
 
 export type Follower = {
   acknowledged_ms_ago: number | null;
+  fitness?: ServerFitness;
   is_voter: boolean;
   match_index: number;
   node_id: string;
@@ -766,6 +767,11 @@ export type SchedulesResponse = {
 
 export type Scope = "read" | "add" | "claim" | "manage" | "work" | "admin";
 
+export type ServerFitness = {
+  obstacle?: string;
+  start_error?: string;
+};
+
 export type SetQueueRequest = {
   dead_letters_after?: (number | null);
   dead_letters_to?: (QueueName | null);
@@ -1058,6 +1064,7 @@ export interface Calls {
   "GET /lease/status": {
     parameters: {
       of?: LeaseOf;
+      fitness?: boolean;
     };
     body: undefined;
     answer: LeaseStatus;
@@ -1262,6 +1269,8 @@ export interface Calls {
       state?: Array<JobState>;
       work_type?: WorkType;
       tag?: Array<string>;
+      share?: ShareName;
+      paused?: boolean;
       node_id?: WorkerId;
       error?: string;
       error_group?: ErrorGroupId;
@@ -1289,6 +1298,8 @@ export interface Calls {
       state?: Array<JobState>;
       work_type?: WorkType;
       tag?: Array<string>;
+      share?: ShareName;
+      paused?: boolean;
       node_id?: WorkerId;
       error?: string;
       error_group?: ErrorGroupId;
@@ -1319,6 +1330,8 @@ export interface Calls {
       state?: Array<JobState>;
       work_type?: WorkType;
       tag?: Array<string>;
+      share?: ShareName;
+      paused?: boolean;
       node_id?: WorkerId;
       error?: string;
       error_group?: ErrorGroupId;
