@@ -30,8 +30,6 @@ use crate::{
 const TOKEN_FILE_BYTES_MAX: usize = 4096;
 /// How long a server may take to show that it belongs to the cluster of this machine's service.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to wait for DNS before that.
-const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The settings of the service that the package installs.
 pub(super) const SERVICE_SETTINGS: &str = "/etc/quorate/config.toml";
 
@@ -145,7 +143,7 @@ impl Credentials {
             ClientConfig { access_token: Some(token), .. } => (token.clone(), None),
             ClientConfig { access_token_file: Some(file), .. } => (following(file)?, None),
             ClientConfig { cluster_key_file: Some(file), .. } => {
-                (operator_token_for(file, &config.addresses)?, Some(file.clone()))
+                (operator_token_for(file, &config.addresses, config.timeout)?, Some(file.clone()))
             }
             _ => return Ok(Self::of_service(config).unwrap_or(Self { trust, ..Self::default() })),
         };
@@ -157,8 +155,9 @@ impl Credentials {
     fn of_service(config: &ClientConfig) -> Option<Self> {
         let settings = ConfigFile::read(Path::new(SERVICE_SETTINGS)).ok()?;
         let key_file = PathBuf::from(settings.values.get("cluster_key_file")?);
-        let token = operator_token_for(&key_file, &config.addresses).ok()?;
-        (!config.is_addressed || leads_to_cluster(&config.addresses, &token)).then_some(Self {
+        let (addresses, timeout) = (&config.addresses, config.timeout);
+        let token = operator_token_for(&key_file, addresses, timeout).ok()?;
+        (!config.is_addressed || leads_to_cluster(addresses, &token, timeout)).then_some(Self {
             access_token: Some(token),
             trust: Trust::Token,
             key_file: Some(key_file),
@@ -167,7 +166,7 @@ impl Credentials {
 }
 
 /// Whether one of the addresses leads to a server of this token's cluster. Only begins TLS, and sends no token.
-fn leads_to_cluster(addresses: &[String], token: &AccessToken) -> bool {
+fn leads_to_cluster(addresses: &[String], token: &AccessToken, dns_timeout: Duration) -> bool {
     let options = Options {
         addresses: addresses.iter().filter_map(|address| address.parse().ok()).collect(),
         timeout: HANDSHAKE_TIMEOUT,
@@ -190,7 +189,7 @@ fn leads_to_cluster(addresses: &[String], token: &AccessToken) -> bool {
     };
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        runtime.block_on(resolve_names(&options.addresses, LOOK_UP_TIMEOUT)).ok()?;
+        runtime.block_on(resolve_names(&options.addresses, dns_timeout)).ok()?;
         runtime.block_on(async { timeout(HANDSHAKE_TIMEOUT, any).await }).ok()
     };
     // A thread of its own, because the caller may be in a runtime.
@@ -242,9 +241,11 @@ fn token_in(file: &Path) -> Result<AccessToken, Failure> {
 pub(super) fn operator_token_for(
     file: &Path,
     addresses: &[String],
+    dns_timeout: Duration,
 ) -> Result<AccessToken, Failure> {
     let (tokens, file) = (operator_tokens(file)?, file.to_owned());
-    let is_accepted = |token: &AccessToken| tokens.len() == 1 || leads_to_cluster(addresses, token);
+    let is_accepted =
+        |token: &AccessToken| tokens.len() == 1 || leads_to_cluster(addresses, token, dns_timeout);
     let position = tokens.iter().position(is_accepted).unwrap_or(0);
     let token = tokens[position].clone();
     if !file.is_file() {

@@ -6,6 +6,7 @@ use std::{
     os::unix::fs::MetadataExt as _,
     path::{self, Path, PathBuf},
     slice,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -42,6 +43,8 @@ Examples:
 const DATA: &str = "/var/lib/quorate/node";
 /// The home of the service's user.
 const SERVICE_HOME: &str = "/var/lib/quorate";
+/// How long to wait for the look-up of this server's name.
+const DNS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Set up this server: write its settings and the cluster's key, and start it.
 #[derive(Debug, Args)]
@@ -128,7 +131,8 @@ impl SetupArgs {
         let service = if self.dir.is_none() && has_service() {
             start_service()?;
             let address = settings.url(cluster.is_none());
-            let token = operator_token_for(&settings.key(), slice::from_ref(&address)).ok();
+            let token =
+                operator_token_for(&settings.key(), slice::from_ref(&address), DNS_TIMEOUT).ok();
             let token = token.filter(|_| !settings.are_unencrypted());
             Some(ServiceStatus::wait(address, cluster.as_ref(), &others, token).await?)
         } else {
