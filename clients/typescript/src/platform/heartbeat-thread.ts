@@ -28,7 +28,9 @@ function beginGossip(): void {
   const access = { QUEUE_ACCESS_TOKEN: tokenFile === "" ? accessToken : "", QUEUE_ACCESS_TOKEN_FILE: tokenFile, QUEUE_CA_FILE: caFile };
   const env = { ...process.env, ...access, QUEUE_ADDR: settings.servers.join(",") };
   // `spawn` blocks until it has found its program, and `queue` or a folder of PATH may be on a hung mount.
-  const [program, ...words] = existsSync(ENV_PROGRAM) ? ([ENV_PROGRAM, "queue"] as const) : (["queue"] as const);
+  // Deno's `--allow-run=queue` permits no other program.
+  const usesEnv = process.versions["deno"] === undefined && existsSync(ENV_PROGRAM);
+  const [program, ...words] = usesEnv ? ([ENV_PROGRAM, "queue"] as const) : (["queue"] as const);
   // It ends when its standard input does. If it can't run, the job waits for the end of its lease then.
   gossip = spawn(program, [...words, "gossip", `--worker=${settings.nodeId}`], { stdio: ["pipe", "ignore", "ignore"], env });
   gossip.on("error", () => undefined);
