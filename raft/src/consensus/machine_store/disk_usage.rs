@@ -95,8 +95,9 @@ impl MachineStore {
             0 => 0,
             bytes => taken_bytes.saturating_sub(bytes),
         };
-        // The size of the snapshot is an upper bound, so it may fit into less.
-        let least_bytes = files.unwritten_bytes + files.snapshot_bytes / 2 + space.floor_bytes();
+        // The size of the snapshot is an upper bound, so it may fit into less. What the state no longer needs may stay unwritten.
+        let unwritten_bytes = files.unwritten_bytes.min(files.needed_bytes);
+        let least_bytes = unwritten_bytes + files.snapshot_bytes / 2 + space.floor_bytes();
         let (exports, paused) =
             (Arc::strong_count(&notes.exports) - 1, Arc::strong_count(&notes.paused) - 1);
         Some(DiskUsage {

@@ -2,6 +2,7 @@
 //! refers to the old files, so they go only when the new snapshot is kept.
 
 use std::{
+    collections::BTreeSet,
     io,
     sync::{Arc, atomic::Ordering},
 };
@@ -45,6 +46,10 @@ impl PayloadStore {
     ) -> io::Result<CompactedFiles> {
         let rev = image.header().rev;
         let payload_bytes = image.stored_payloads().map(|payload| u64::from(payload.len)).sum();
+        let wanted_bytes = snapshot_bytes + self.unwritten_bytes();
+        if self.folder.disk.space().is_some_and(|space| space.beyond(wanted_bytes) == 0) {
+            self.drop_outdated_waiting(image);
+        }
         self.write_waiting()?;
         let allowance = self.allowance(payload_bytes, snapshot_bytes);
         let (files, last) = {
@@ -93,6 +98,15 @@ impl PayloadStore {
             self.folder.disk.sync_dir(&self.folder.dir).map_err(io::Error::other)?;
         }
         Ok(CompactedFiles { listed, outdated })
+    }
+
+    /// Drops the unwritten payloads of removed jobs. On a full disk, they would prevent the snapshot that frees it.
+    pub(super) fn drop_outdated_waiting(&self, image: &StateImage) {
+        let _writer = self.last();
+        let Some(&(first, _)) = self.recent().waiting(1).first() else { return };
+        let revs = image.stored_payloads().map(|payload| payload.rev);
+        let needed: BTreeSet<Rev> = revs.filter(|rev| *rev >= first).collect();
+        self.recent().retain_waiting(|rev| rev > image.header().rev || needed.contains(&rev));
     }
 
     fn allowance(&self, payload_bytes: u64, snapshot_bytes: u64) -> CompactionBudget {

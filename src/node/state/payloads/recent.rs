@@ -48,6 +48,14 @@ impl RecentPayloads {
         waiting.cloned().collect()
     }
 
+    /// Forgets the payloads that wait for the disk, unless they are needed.
+    pub(super) fn retain_waiting(&mut self, is_needed: impl Fn(Rev) -> bool) {
+        let mut waiting = self.payloads.split_off(self.written);
+        waiting.retain(|payload| is_needed(payload.0));
+        self.waiting_bytes = waiting.iter().map(|payload| payload.1.len()).sum();
+        self.payloads.append(&mut waiting);
+    }
+
     /// Notes that the next payloads are in a file. Forgets the oldest written payloads beyond `bytes_max`.
     pub(super) fn on_written(&mut self, count: usize, bytes_max: usize) {
         let written = self.payloads.range(self.written..self.written + count);

@@ -376,3 +376,20 @@ fn shed_payloads_count_as_damaged_from_the_next_entry_on() {
     node.add(&["e"]);
     node.has(&["a", "e"]);
 }
+
+#[test]
+fn a_full_disk_needs_no_space_for_payloads_of_removed_jobs() {
+    let mut node = Node::new();
+    node.disk.set_capacity(Some(0));
+    node.add(&["removed", "kept"]);
+    node.finish("removed");
+    let image = node.state.freeze();
+    node.add(&["later"]);
+    assert_eq!(node.store.unwritten_bytes(), 900);
+    node.store.drop_outdated_waiting(&image);
+    assert_eq!(node.store.unwritten_bytes(), 600);
+    node.disk.set_capacity(None);
+    node.snapshot();
+    node.restart();
+    node.has(&["kept", "later"]);
+}
