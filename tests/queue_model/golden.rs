@@ -546,7 +546,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(8, true),
-        (134_226, 18_239_578_506_855_029_184),
+        (134_137, 12_099_870_784_223_621_449),
         "version 8: {CHANGED}"
     );
     assert_eq!(

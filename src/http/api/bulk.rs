@@ -77,7 +77,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
     filter.states.extend(unblocks.then_some(JobState::Blocked));
     let after = request.after.map(|Cursor(number)| number);
     let limit = request.limit.min(JOBS_AT_ONCE) as usize;
-    let mut found = find(&call, &mut filter, after, limit).await?;
+    let mut found = find(&call, &mut filter, &action, after, limit).await?;
     let has_key = request_id.is_some() || call.idempotency_key.is_some();
     if request.dry_run || found.jobs.is_empty() && !has_key {
         let ids = if request.dry_run { found.named } else { Vec::new() };
@@ -116,7 +116,9 @@ pub(super) async fn bulk(mut call: Call) -> Result<Reply, Failure> {
         if is_over {
             plan = StepPlan { steps: Vec::new(), ..plan_of(&on, &found) };
         } else {
-            found = find(&call, &mut filter, after, left).await.map_err(|it| steps.failed(it))?;
+            found = find(&call, &mut filter, &on.action, after, left)
+                .await
+                .map_err(|it| steps.failed(it))?;
             plan = plan_of(&on, &found);
         }
     };
@@ -150,14 +152,8 @@ async fn selects_blocked(call: &Call, filter: &Filter) -> Result<bool, Failure> 
 
 /// Divides an action among the jobs that were found.
 fn plan_of(on: &BulkCommand, found: &SearchResult) -> StepPlan {
-    let cost = |dependencies| match &on.action {
-        BulkAction::Retry
-        | BulkAction::RetryIgnoringDependencies
-        | BulkAction::MoveBack
-        | BulkAction::Cancel
-        | BulkAction::Discard => JobActionCost { bytes: 0, dependencies },
-        BulkAction::Change(change) => JobActionCost { bytes: bytes_of(change), dependencies: 0 },
-    };
+    let bytes = if let BulkAction::Change(change) = &on.action { bytes_of(change) } else { 0 };
+    let cost = |dependencies| JobActionCost { bytes, dependencies };
     let cut = steps::cut(found.jobs.iter().map(|(job, dependencies)| (*job, cost(*dependencies))));
     let step = |position: usize, asked: &Arc<str>| {
         let jobs = cut[position].clone();
@@ -167,6 +163,20 @@ fn plan_of(on: &BulkCommand, found: &SearchResult) -> StepPlan {
     // The request id of a step already depends on the request, whose text has the payload a second time.
     let steps = (0..cut.len()).map(|position| vec![step(position, &Arc::default())]).collect();
     StepPlan { whole: step(0, &on.asked), steps }
+}
+
+/// The number of dependencies that an action on this job looks at.
+fn visited_dependencies(state: &State, action: &BulkAction, job: JobNumber) -> usize {
+    let own = || state.id_of(job).map_or(0, |id| state.dependency_count(id));
+    match action {
+        BulkAction::Change(JobChange { queue: None, .. }) => 0,
+        BulkAction::Change(_) => state.move_cost(job),
+        BulkAction::MoveBack => own() + state.move_cost(job),
+        BulkAction::Retry
+        | BulkAction::RetryIgnoringDependencies
+        | BulkAction::Cancel
+        | BulkAction::Discard => own(),
+    }
 }
 
 /// The bytes that a change writes into each job.
@@ -194,7 +204,7 @@ fn action_of(request: &BulkRequest) -> (BulkAction, BulkDone) {
 
 /// The result of a search.
 struct SearchResult {
-    /// The jobs, each with the number of its dependencies.
+    /// The jobs, each with its [`visited_dependencies`].
     jobs: Vec<(JobNumber, usize)>,
     /// The ids of the first found jobs.
     named: Vec<JobId>,
@@ -205,6 +215,7 @@ struct SearchResult {
 async fn find(
     call: &Call,
     filter: &mut Filter,
+    action: &BulkAction,
     mut after: Option<JobNumber>,
     limit: usize,
 ) -> Result<SearchResult, Failure> {
@@ -218,7 +229,7 @@ async fn find(
             let (found, next) = state.numbers(filter, after, left);
             let ids = found.iter().take(unnamed).filter_map(|number| state.id_of(*number));
             let ids: Vec<JobId> = ids.cloned().collect();
-            let count = |job| state.id_of(job).map_or(0, |id| state.dependency_count(id));
+            let count = |job| visited_dependencies(state, action, job);
             let found: Vec<_> = found.into_iter().map(|job| (job, count(job))).collect();
             (found, ids, next)
         };

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     http::{
         answer::{Failure, Reply, SingleOrBatch, accepted, refusal},
+        call::steps::{self, JobActionCost},
         convert::present::{self, OperationResult},
     },
     node::Consistency,
@@ -62,7 +63,8 @@ pub(super) async fn start(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply
     let finished = request_id(&task);
     if !sqs.read(Consistency::Stale, |state| state.remembers(&finished)).await? {
         let mut moved = 0;
-        for jobs in find(sqs, source.name.clone(), &action).await?.chunks(JOBS_AT_ONCE as usize) {
+        let steps = steps::cut(find(sqs, source.name.clone(), &action).await?);
+        for jobs in steps.iter().flat_map(|step| step.chunks(JOBS_AT_ONCE as usize)) {
             let done = move_jobs(sqs, sqs.call.fresh_request_id(), jobs, &action).await?;
             moved += done.count.unwrap_or_default();
             if let Some(reason) = done.stopped {
@@ -94,7 +96,7 @@ async fn find(
     sqs: &SqsCall,
     queue: QueueName,
     action: &BulkAction,
-) -> Result<Vec<JobNumber>, Failure> {
+) -> Result<Vec<(JobNumber, JobActionCost)>, Failure> {
     let filter = Filter { queue: Some(queue), states: STATES.into(), ..Filter::default() };
     let (mut jobs, mut has_any, mut after) = (Vec::new(), false, None);
     loop {
@@ -104,7 +106,12 @@ async fn find(
                 |job| state.source_of(job).is_some_and(|source| sqs.call.sees(Some(source)));
             has_any |= !found.is_empty();
             jobs.extend(
-                found.into_iter().filter(|job| *action != BulkAction::MoveBack || can_return(*job)),
+                found
+                    .into_iter()
+                    .filter(|job| *action != BulkAction::MoveBack || can_return(*job))
+                    .map(|job| {
+                        (job, JobActionCost { bytes: 0, dependencies: state.move_cost(job) })
+                    }),
             );
             next
         };

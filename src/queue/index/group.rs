@@ -100,26 +100,6 @@ impl Groups {
         lines.map(|line| line.leased.unwrap_or(line.head)).find(|first| *first != job.number)
     }
 
-    /// Returns the job before an unfinished job in each of its lines, as if the job `without` had left.
-    pub(crate) fn predecessors(&self, job: &Job, without: JobNumber) -> Vec<JobNumber> {
-        let lines = job.lines().filter_map(|key| self.0.get(&key));
-        let nearest = lines.filter_map(|line| {
-            let mut earlier = line.behind.range(..job.number).rev().chain([&line.head]).copied();
-            earlier.find(|other| *other < job.number && *other != without)
-        });
-        nearest.collect()
-    }
-
-    /// The same for the job after it.
-    pub(crate) fn successors(&self, job: &Job, without: JobNumber) -> Vec<JobNumber> {
-        let lines = job.lines().filter_map(|key| self.0.get(&key));
-        let nearest = lines.filter_map(|line| {
-            let mut later = line.behind.range(job.number..).copied();
-            later.find(|other| *other > job.number && *other != without)
-        });
-        nearest.collect()
-    }
-
     /// Whether the job's group allows a claim now. Always true for jobs without a group.
     #[inline]
     pub(crate) fn allows_claim(&self, job: &Job) -> bool {

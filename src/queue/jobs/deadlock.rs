@@ -1,22 +1,17 @@
 //! Refuses moves that would deadlock a group.
 //!
 //! A job may depend on a later job of its batch. If both are local, they may even have the same group, as long as they are in
-//! different queues. A move into one queue would make each of them wait for the other. If one of them has ended, a
-//! later retry would run the job without its dependency instead, so that move is refused too.
+//! different queues. A move into one queue would make each of them wait for the other. Apart from that, jobs wait only for
+//! earlier ones, so a cycle never leaves its batch. Finished jobs count too, because they can be retried.
 
-use std::{
-    cmp::Ordering,
-    collections::{BTreeSet, VecDeque},
-    ops::Bound,
-};
+use std::{collections::BTreeMap, mem, ops::Bound};
 
-use crate::{
-    Job, JobId, JobNumber, JobState, QueueName, Rejection, State, Version, index::group::FifoKey,
-    state::FoundJobOrTombstone,
-};
+use crate::{Job, JobNumber, JobState, QueueName, Rejection, State, Version};
 
-/// How many links between jobs a search follows, the nearest first. A bulk move searches for each of its jobs.
-const LINKS_MAX: usize = 200;
+/// The most jobs of one add.
+const BATCH_JOBS_MAX: usize = 1000;
+/// Looking at this many jobs costs about as much as following one dependency.
+const JOBS_PER_DEPENDENCY: usize = 20;
 
 impl State {
     /// Checks that a job can move to a queue. `field` is the field of the request that asked for the move.
@@ -26,96 +21,96 @@ impl State {
         queue: &QueueName,
         field: &str,
     ) -> Result<(), Rejection> {
-        let job = self.job_numbered(number);
-        let is_checked = self.version >= Version::EIGHTH && job.attributes.is_local;
-        let Some(group) = job.group().filter(|_| is_checked) else { return Ok(()) };
-        let line = (group.clone(), Some(queue.clone()));
-        let awaits_later =
-            self.reaches(number, &line, Ordering::Greater, |it| self.awaited_by(it, number));
-        if awaits_later
-            || self.reaches(number, &line, Ordering::Less, |it| self.waiting_for(it, number))
-            || self.is_ahead_of_dependency(job, &line)
+        let batch = self.batch_to_check(number);
+        if batch.iter().all(|job| job.depends_on().is_empty())
+            || !waits_for_itself(&batch, number, queue)
         {
-            let reason = "would deadlock the job's group: a job would come before its dependency. \
-                          Move the job to another queue, or let the dependency complete";
-            return Err(Rejection::Invalid {
-                index: 0,
-                field: field.into(),
-                reason: reason.into(),
-            });
+            return Ok(());
         }
-        Ok(())
+        let reason = "would deadlock the job's group: a job would come before its dependency. \
+                      Move the job to another queue, or let the dependency complete";
+        Err(Rejection::Invalid { index: 0, field: field.into(), reason: reason.into() })
     }
 
-    /// Whether a job of this line would come before its own dependency, which hasn't succeeded. The indexes lack finished jobs, so
-    /// this checks the moved job's batch.
-    fn is_ahead_of_dependency(&self, moved: &Job, line: &FifoKey) -> bool {
-        let is_in_line = |job: &Job| job.lines().any(|it| it == *line);
-        let is_unmet =
-            |job: &Job| job.state() != JobState::Completed || job.dead_letter_of().is_some();
-        let is_behind = |id: &JobId| {
-            let Some(FoundJobOrTombstone::Job(other)) = self.find_anywhere(id) else {
-                return false;
-            };
-            other.number > moved.number
-                && other.added_at == moved.added_at
-                && is_in_line(&other)
-                && is_unmet(&other)
+    /// The work of checking a job's move, as a number of dependencies. The node divides a bulk move by it.
+    pub fn move_cost(&self, number: JobNumber) -> usize {
+        let batch = self.batch_to_check(number);
+        match batch.iter().map(|job| job.depends_on().len()).sum() {
+            0 => batch.len() / JOBS_PER_DEPENDENCY,
+            dependencies => batch.len() + dependencies,
+        }
+    }
+
+    /// The jobs that were added with this one, in their order. Empty if a move can't give the job new neighbours in a group.
+    fn batch_to_check(&self, number: JobNumber) -> Vec<&Job> {
+        let job = self.job_numbered(number);
+        if self.version < Version::EIGHTH || !job.attributes.is_local || job.group().is_none() {
+            return Vec::new();
+        }
+        let came_with = |other: &&Job| other.added_at == job.added_at;
+        let earlier = self.jobs.before(Bound::Excluded(number)).map(|it| &**it);
+        let later = self.jobs.after(Bound::Included(number)).map(|it| &**it);
+        let mut batch: Vec<_> = earlier.take(BATCH_JOBS_MAX).take_while(came_with).collect();
+        batch.reverse();
+        batch.extend(later.take(BATCH_JOBS_MAX).take_while(came_with));
+        batch
+    }
+}
+
+/// Whether dependencies and groups lead from a job back to itself, once it is in this queue.
+fn waits_for_itself(batch: &[&Job], moved: JobNumber, queue: &QueueName) -> bool {
+    let start = batch.partition_point(|job| job.number < moved);
+    let (mut unmet, mut last_of_line) = (BTreeMap::new(), BTreeMap::new());
+    let mut predecessors = vec![Vec::new(); batch.len()];
+    for (position, job) in batch.iter().enumerate() {
+        if job.state() != JobState::Completed || job.dead_letter_of().is_some() {
+            unmet.insert(&job.id, position);
+        }
+        for (group, own_queue) in job.lines() {
+            let line = (group, if position == start { Some(queue.clone()) } else { own_queue });
+            predecessors[position].extend(last_of_line.insert(line, position));
+        }
+    }
+    let (mut is_reached, mut open) = (vec![false; batch.len()], vec![start]);
+    while let Some(position) = open.pop() {
+        let dependencies = batch[position].depends_on().iter().filter_map(|id| unmet.get(id));
+        let awaited = dependencies.chain(&predecessors[position]);
+        open.extend(awaited.filter(|other| !mem::replace(&mut is_reached[**other], true)));
+    }
+    is_reached[start]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{
+        Action, Add, Cancel, ChangeJob, Command, JobChange, NewJob, QueuePattern, QueueRestriction,
+        state::tests::{Fixture, id_of, job_in},
+    };
+
+    #[test]
+    fn a_cycle_through_a_whole_batch_is_found_even_among_finished_jobs() {
+        let last = BATCH_JOBS_MAX - 1;
+        let link = |n: usize| NewJob {
+            group: (n == 0 || n == last).then(|| "g".parse().unwrap()),
+            depends_on: (n < last).then(|| id_of(&format!("j{}", n + 1))).into_iter().collect(),
+            ..job_in(&format!("j{n}"), if n == 0 { "qa" } else { "qb" }, "t", 50)
         };
-        let earlier = self.jobs.before(Bound::Excluded(moved.number)).take(LINKS_MAX);
-        let ahead = earlier.take_while(|it| it.added_at == moved.added_at);
-        let named = ahead.filter(|it| is_in_line(it)).flat_map(|it| it.depends_on().iter());
-        moved.depends_on().iter().take(LINKS_MAX).any(is_behind)
-            || is_unmet(moved) && named.take(LINKS_MAX).any(|id| *id == moved.id)
-    }
-
-    /// Whether `links` lead from the moved job to a job of this line that is on this side of it.
-    fn reaches(
-        &self,
-        moved: JobNumber,
-        line: &FifoKey,
-        side: Ordering,
-        links: impl Fn(&Job) -> Vec<JobNumber>,
-    ) -> bool {
-        let (mut seen, mut open) = (BTreeSet::from([moved]), VecDeque::from([moved]));
-        let mut followed = 0;
-        while let Some(number) = open.pop_front().filter(|_| followed < LINKS_MAX) {
-            for other in links(self.job_numbered(number)) {
-                followed += 1;
-                let is_in_line = || self.job_numbered(other).lines().any(|it| it == *line);
-                if other.cmp(&moved) == side && is_in_line() {
-                    return true;
-                }
-                if seen.insert(other) {
-                    open.push_back(other);
-                }
-            }
-        }
-        false
-    }
-
-    /// The jobs that a job waits for, once the moved job has left its line.
-    fn awaited_by(&self, job: &Job, moved: JobNumber) -> Vec<JobNumber> {
-        let number_of = |id: &JobId| match self.find_anywhere(id)? {
-            FoundJobOrTombstone::Job(job) => Some(job.number),
-            FoundJobOrTombstone::Tombstone(..) => None,
+        let mut bench = Fixture::new();
+        bench.run(Command::Switch(Version::EIGHTH)).unwrap();
+        let reach = QueueRestriction(Arc::new([QueuePattern::parse("q*").unwrap()].into()));
+        bench.run(reach.limit(Command::Add(Add { jobs: (0..=last).map(link).collect() }))).unwrap();
+        let moved = |bench: &mut Fixture, id: &str, queue: &str| {
+            let change = JobChange { queue: Some(queue.parse().unwrap()), ..JobChange::default() };
+            bench.act(Action::ChangeJob(Box::new(ChangeJob { job: id_of(id), change, by: None })))
         };
-        let mut awaited = Vec::new();
-        if job.state() == JobState::Blocked {
-            awaited.extend(job.unmet().take(LINKS_MAX).filter_map(number_of));
+        for _ in ["blocked", "failed"] {
+            assert!(matches!(moved(&mut bench, "j0", "qb"), Err(Rejection::Invalid { .. })));
+            assert!(matches!(moved(&mut bench, "j999", "qa"), Err(Rejection::Invalid { .. })));
+            bench.run(Command::Cancel(Cancel { job: id_of("j5") })).unwrap();
         }
-        if job.number != moved && !job.state().is_terminal() {
-            awaited.extend(self.indexes.groups.predecessors(job, moved));
-        }
-        awaited
-    }
-
-    /// The jobs that wait for a job, once the moved job has left its line.
-    fn waiting_for(&self, job: &Job, moved: JobNumber) -> Vec<JobNumber> {
-        let mut waiting: Vec<_> = self.indexes.dependents.of(&job.id).take(LINKS_MAX).collect();
-        if job.number != moved {
-            waiting.extend(self.indexes.groups.successors(job, moved));
-        }
-        waiting
+        moved(&mut bench, "j0", "qc").unwrap();
     }
 }
