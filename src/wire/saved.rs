@@ -253,6 +253,9 @@ pub struct SavedResponse {
     /// `true` in a dead-letter queue, where the job can't save or wait; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
+    /// The time per start of the job's rate limit, in ms. Present only while the job is leased and similar jobs of its share are ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backlog_interval_ms: Option<u64>,
     /// The revision of this response.
     pub rev: Rev,
 }

@@ -35,7 +35,7 @@ use super::{
 };
 use crate::{
     client::{Client, ClientError, Lease, Lost},
-    queue::AttemptEnd,
+    queue::{AttemptEnd, StepName},
     wire::{ClaimRequest, GrantedWork, SavedQuery, Work},
 };
 
@@ -58,6 +58,8 @@ const RELEASE_DELAY: Duration = Duration::from_secs(5);
 pub(super) const UNREACHABLE_DELAY: Duration = Duration::from_secs(4);
 /// When a job that was posted is reported as running. Most requests end sooner, and save the servers a write.
 const RUNNING_AFTER: Duration = Duration::from_millis(500);
+/// How long the servers may take to say whether jobs are waiting behind a rejected job.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the servers may take to say how the attempt of a lost job has ended.
 const ENDED_AS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -120,11 +122,23 @@ impl AttemptContext {
         }
     }
 
+    /// The time per start of a rate limit under which other jobs are waiting. `None` also if the servers don't report it in time.
+    async fn backlog_interval(&self) -> Option<Duration> {
+        // Any name keeps the other saved values out of the response.
+        let query = SavedQuery { token: Some(self.work.token), name: StepName::parse("none").ok() };
+        let saved = timeout(BACKLOG_TIMEOUT, self.client.saved(&self.work.work_id, &query)).await;
+        saved.ok()?.ok()?.value.backlog_interval_ms.map(Duration::from_millis)
+    }
+
     /// Tells the circuit breaker how a request has ended.
-    fn settlement_of(&self, outcome: PostOutcome, sent: Instant) -> Settlement {
+    async fn settlement_of(&self, outcome: PostOutcome, sent: Instant) -> Settlement {
+        let interval = match outcome {
+            PostOutcome::AboutJob(_) | PostOutcome::RetryAfter(_) => None,
+            _ => self.backlog_interval().await,
+        };
         let mut breaker = self.breaker.lock();
         let was_open = breaker.is_open();
-        let settlement = breaker.settlement(&self.work, outcome, (sent, Instant::now()));
+        let settlement = breaker.settlement(&self.work, outcome, (sent, Instant::now()), interval);
         if breaker.is_open() != was_open {
             self.observe(&WorkerEvent::CircuitBreaker { is_open: !was_open });
         }
@@ -151,7 +165,7 @@ impl AttemptContext {
             () = say_so => unreachable!("it never returns"),
         };
         match ended {
-            Ok(Ok(outcome)) => self.settle_and_claim(self.settlement_of(outcome, sent)).await,
+            Ok(Ok(outcome)) => self.settle_and_claim(self.settlement_of(outcome, sent).await).await,
             Ok(Err(local_failure)) => self.release(local_failure, true).await,
             Err(why) => self.on_stopped(why, body.take().is_some()).await,
         }

@@ -30,6 +30,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(20);
 /// A job's retry delay grows within this range. Only the spacing of retries makes it longer.
 const DELAY_MIN: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(10);
+/// Under a rate limit, each rejection in a row lengthens the retry delay by the time of at most this many starts.
+const STARTS_PER_REJECTION: u32 = 32;
 /// The longest outage that uses no attempts.
 const OUTAGE_MAX: Duration = Duration::from_mins(15);
 /// How long rejections are free although the receiver accepts other jobs: after a job's first rejection, and after an outage.
@@ -71,6 +73,8 @@ struct Circuit {
     interval: Duration,
     next_post: Instant,
     last_retry: Instant,
+    /// The limit of [`Self::backlog_delay`], which keeps idle time from causing long delays.
+    backlog_delay_max: Duration,
 }
 
 /// A share with a job that was rejected recently.
@@ -135,12 +139,14 @@ impl CircuitBreaker {
         }
     }
 
-    /// Notes how a request has ended, and decides what becomes of its job.
+    /// Notes how a request has ended, and decides what becomes of its job. `backlog_interval` is the time per start of a rate limit
+    /// under which other jobs of the share are ready.
     pub(super) fn settlement(
         &mut self,
         work: &GrantedWork,
         outcome: PostOutcome,
         (sent, now): (Instant, Instant),
+        backlog_interval: Option<Duration>,
     ) -> Settlement {
         let is_open = self.open_circuits(work).next().is_some();
         let got_no_response = matches!(outcome, PostOutcome::NoResponse(_));
@@ -185,10 +191,11 @@ impl CircuitBreaker {
                 delay = delay.max(each.retry_delay(busy, age, has_space, now));
             }
         }
+        delay = delay.max(circuit.backlog_delay(backlog_interval, age, now));
         let pause = work.share.as_ref().map(|_| circuit.next_post - now);
         self.is_throttled = queue.is_open();
         // Other workers may get its next few retries.
-        job.forget_at = now + delay * 4 + FORGET_AFTER;
+        job.forget_at = now + (delay * 4).max(circuit.backlog_delay_max) + FORGET_AFTER;
         share.forget_at = share.forget_at.max(job.forget_at);
         if is_lost || is_own_fault || got_no_response && queue.only_job.is_some() {
             job.counted_at = now;
@@ -241,8 +248,15 @@ impl CircuitBreaker {
 
 impl Circuit {
     fn new(work: &GrantedWork, rejections_left: usize, now: Instant) -> Self {
-        let (only_job, interval) = (Some(work.work_id.clone()), INTERVAL);
-        Self { since: now, rejections_left, only_job, interval, next_post: now, last_retry: now }
+        Self {
+            since: now,
+            rejections_left,
+            only_job: Some(work.work_id.clone()),
+            interval: INTERVAL,
+            next_post: now,
+            last_retry: now,
+            backlog_delay_max: Duration::ZERO,
+        }
     }
 
     fn is_open(&self) -> bool {
@@ -259,6 +273,19 @@ impl Circuit {
         if self.is_open() && (is_lost || !was_open) {
             self.next_post = self.next_post.max(now + interval);
         }
+    }
+
+    /// Delays a retry by twice the time that the rejections have lasted, so that retries take a third of a rate limit, however many
+    /// workers share it. The last ready job gets no such delay, so it detects a recovery.
+    fn backlog_delay(
+        &mut self,
+        interval: Option<Duration>,
+        age: Duration,
+        now: Instant,
+    ) -> Duration {
+        self.backlog_delay_max = interval
+            .map_or(Duration::ZERO, |it| self.backlog_delay_max + it * STARTS_PER_REJECTION);
+        (age.max(now - self.since) * 2).min(self.backlog_delay_max)
     }
 
     /// Schedules a retry after the last one, so that some job is always due soon, and retries take a third of the requests. `busy` is

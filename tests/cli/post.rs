@@ -511,6 +511,18 @@ fn jobs_behind_many_rejected_ones_are_delivered() {
 }
 
 #[test]
+fn jobs_behind_rejected_ones_are_delivered_under_a_low_rate_limit() {
+    let (user, _server, _receiver, _worker) = site(
+        |request| Reply::of(if request.work["payload"] == 404 { 404 } else { 200 }, "", ""),
+        &[],
+    );
+    user.queue(&["set-queue", "default", "--share-rate", "1"]).with_code(0);
+    add_many(&user, "default", r#"{"payload": 404, "share": "a"}"#, 11);
+    add(&user, "good", &["--share", "a"]);
+    settled(&user, "good", "completed");
+}
+
+#[test]
 fn a_single_attempt_job_fails_after_a_response_that_may_mean_it_ran() {
     let (user, _server, receiver, _worker) = site(
         |request| match request.id() {

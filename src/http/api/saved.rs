@@ -35,6 +35,7 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let waits = saved.waits().filter(|wait| is_wanted(wait.name));
     let body = SavedResponse {
         read_only: saved.is_read_only,
+        backlog_interval_ms: saved.backlog_interval_ms,
         work_id,
         steps: steps.map(|step| (step.name.clone(), json(Some(&step.value)))).collect(),
         waits: waits

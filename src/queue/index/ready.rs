@@ -399,6 +399,18 @@ impl ReadyJobs {
         has_changed
     }
 
+    /// Whether a ready job has the queue, share, type and needs of this job. Checks at most `limit` lanes.
+    pub(crate) fn has_job_like(&self, job: &Job, limit: usize) -> bool {
+        let Some(lanes) = self.queues.get(&job.attributes.queue) else { return false };
+        let share = job.share_in_queue();
+        let shared = share.iter().flat_map(|it| positions_of(it, &lanes.shares, &self.turns));
+        let common = share.is_none().then(|| lanes.common.heads()).into_iter().flatten();
+        let mut heads = shared.flat_map(|(_, it)| it.heads()).chain(common).take(limit);
+        heads.any(|(needs, work_type, _)| {
+            needs == job.needs() && *work_type == job.attributes.work_type
+        })
+    }
+
     /// The first job of each lane of a share.
     pub(crate) fn heads_of_share<'ready>(
         &'ready self,

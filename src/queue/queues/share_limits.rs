@@ -259,6 +259,19 @@ impl State {
         of_queue.any(|(checked, (_, times))| checked >= limit || times.paused_until.is_some())
     }
 
+    /// The time per start of the job's strictest rate limit, ms, if its share has ready jobs that the same workers can run.
+    pub(crate) fn backlog_interval_ms(&self, job: &Job) -> Option<u64> {
+        let queue = &job.attributes.queue;
+        let ShareLimits { rate, period_ms, .. } = self.share_limits_of(queue);
+        let limits = [
+            (self.queues.get(queue)?.settings.rate_per_second, 1_000),
+            (job.share().and(rate), period_ms.unwrap_or(SHARE_PERIOD_MS_DEFAULT)),
+        ];
+        let intervals =
+            limits.into_iter().filter_map(|(rate, ms)| ms.checked_div(u64::from(rate?)));
+        intervals.max().filter(|_| self.indexes.ready.has_job_like(job, KINDS_REPORTED_MAX))
+    }
+
     /// Whether the job's queue or share is paused.
     pub(crate) fn is_paused(&self, job: &Job) -> bool {
         self.queues[&job.attributes.queue].settings.is_paused

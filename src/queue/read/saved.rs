@@ -16,6 +16,8 @@ pub struct SavedView {
     pub waiting_for: Option<StepName>,
     /// Whether the job is a moved dead letter, which can't save.
     pub is_read_only: bool,
+    /// The time per start of the job's rate limit, in ms. Present only while the job is leased and similar jobs of its share are ready.
+    pub backlog_interval_ms: Option<u64>,
     saved: Option<Arc<SavedState>>,
     now: (ClockMs, WallMs),
 }
@@ -95,6 +97,9 @@ impl State {
         Some(SavedView {
             queue: found.queue().cloned(),
             is_read_only: found.dead_letter_of().is_some(),
+            backlog_interval_ms: job
+                .filter(|job| job.lease().is_some())
+                .and_then(|job| self.backlog_interval_ms(job)),
             waiting_for: job.and_then(|job| Some(job.current_wait()?.name.clone())),
             saved: job
                 .filter(|job| job.state() != JobState::Completed)

@@ -50,8 +50,11 @@ struct Scenario {
     groups: Option<usize>,
     max_attempts: u32,
     dead_letters_after: u32,
-    /// The queue's rate limit.
-    start_every: Duration,
+    /// The queue's rate limit: the number of starts in a fixed window, and the window's length.
+    rate: Option<(u32, Duration)>,
+    /// Whether the servers report a backlog under a rate limit, which 0.5 doesn't.
+    reports_backlog: bool,
+    duration: Duration,
 }
 
 const PLAIN: Scenario = Scenario {
@@ -66,7 +69,9 @@ const PLAIN: Scenario = Scenario {
     groups: None,
     max_attempts: 3,
     dead_letters_after: u32::MAX,
-    start_every: Duration::ZERO,
+    rate: None,
+    reports_backlog: true,
+    duration: Duration::from_hours(1),
 };
 
 struct Job {
@@ -85,14 +90,15 @@ struct Simulation {
     /// Each share's ready jobs, and the end of its pause.
     shares: Vec<(BTreeSet<usize>, Duration)>,
     turn: usize,
-    next_start: Duration,
+    /// The starts that are left in the rate limit's window, and its end.
+    window: (u32, Duration),
     breakers: Vec<CircuitBreaker>,
     /// When each request was sent, by which worker, and for which job.
     requests: VecDeque<(Duration, usize, usize)>,
 }
 
 impl Simulation {
-    /// Runs for an hour, or until the jobs from `first_awaited` on have ended. Returns those jobs.
+    /// Runs for the scenario's duration, or until the jobs from `first_awaited` on have ended. Returns those jobs.
     fn run(scenario: Scenario, workers: usize, first_awaited: usize) -> Vec<Job> {
         let Scenario { bad, good, good_every, shares, groups, max_attempts, slots, .. } = scenario;
         let job = |id: usize| Job {
@@ -109,13 +115,13 @@ impl Simulation {
             scheduled: (0..bad + good).take(groups.unwrap_or(usize::MAX)).map(added).collect(),
             shares: vec![(BTreeSet::new(), Duration::ZERO); shares.max(1)],
             turn: 0,
-            next_start: Duration::ZERO,
+            window: (0, Duration::ZERO),
             breakers: (0..workers).map(|_| CircuitBreaker::new(vec![], slots)).collect(),
             requests: VecDeque::new(),
         };
         let (mut rng, mut order) = (StdRng::seed_from_u64(1), (0..workers).collect::<Vec<_>>());
         let (mut now, mut awaited) = (Duration::ZERO, first_awaited);
-        while now < MINUTE * 60 && awaited < it.jobs.len() {
+        while now < scenario.duration && awaited < it.jobs.len() {
             while it.requests.front().is_some_and(|request| request.0 + scenario.latency <= now) {
                 it.respond(now);
             }
@@ -150,8 +156,13 @@ impl Simulation {
             let share = (1..=shares)
                 .map(|step| (self.turn + step) % shares)
                 .find(|it| !self.shares[*it].0.is_empty() && self.shares[*it].1 <= now);
-            let Some(share) = share.filter(|_| self.next_start <= now) else { return };
-            (self.turn, self.next_start) = (share, now + self.scenario.start_every);
+            let Some(share) = share else { return };
+            if self.window.1 <= now {
+                let (starts, period) = self.scenario.rate.unwrap_or((1, Duration::ZERO));
+                self.window = (starts, now + period);
+            }
+            let Some(left) = self.window.0.checked_sub(1) else { return };
+            (self.turn, self.window.0) = (share, left);
             let id = self.shares[share].0.pop_first().unwrap();
             breaker.on_claimed(&self.jobs[id].work, self.start + now);
             self.jobs[id].posts.push(now);
@@ -165,7 +176,12 @@ impl Simulation {
         let (sent, worker, id) = self.requests.pop_front().unwrap();
         let (job, times) = (&mut self.jobs[id], (self.start + sent, self.start + now));
         let outcome = if id < bad || sent < outage { rejection() } else { accepted() };
-        let (delay, pause) = match self.breakers[worker].settlement(&job.work, outcome, times) {
+        let has_backlog =
+            self.scenario.reports_backlog && !self.shares[id % shares.max(1)].0.is_empty();
+        let interval =
+            self.scenario.rate.filter(|_| has_backlog).map(|(starts, period)| period / starts);
+        let settlement = self.breakers[worker].settlement(&job.work, outcome, times, interval);
+        let (delay, pause) = match settlement {
             Settlement::Postpone { delay, pause_share, .. } => (Some(delay), pause_share),
             Settlement::Fail(_, delays) => {
                 let backoff = SECOND * 2_u32.pow((job.work.attempt - 1).min(8));
@@ -198,7 +214,13 @@ fn accepted_jobs_are_delivered_behind_rejected_ones() {
         (Scenario { dead_letters_after: 1, ..some }, MINUTE),
         (Scenario { slots: 1, latency: TICK * 8, ..some }, MINUTE * 5),
         (
-            Scenario { good: 1, start_every: SECOND, max_attempts: ATTEMPTS_UNLIMITED, ..some },
+            Scenario {
+                good: 1,
+                rate: Some((1, SECOND)),
+                reports_backlog: false,
+                max_attempts: ATTEMPTS_UNLIMITED,
+                ..some
+            },
             MINUTE * 30,
         ),
         (Scenario { bad: 20, groups: Some(20), ..few }, MINUTE * 30),
@@ -236,6 +258,50 @@ fn an_outage_fails_no_job_is_not_flooded_and_ends_within_seconds() {
             assert!(posts_before(MINUTE) <= workers * (120 + 60 * 10), "{case}");
             assert!(posts_before(outage) <= workers * 890 * 5, "{case}");
         }
+    }
+}
+
+/// Scenarios with a rate limit, each with the limit's time per start and a number of workers.
+fn rate_limited() -> impl Iterator<Item = (Scenario, Duration, usize)> {
+    let rates = [(5, SECOND), (2, SECOND), (1, SECOND), (100, MINUTE), (10, MINUTE), (1, MINUTE)];
+    rates.into_iter().flat_map(|rate| {
+        let scenario = Scenario { rate: Some(rate), shares: 1, duration: MINUTE * 600, ..PLAIN };
+        [1, 4].map(|workers| (scenario, rate.1 / rate.0, workers))
+    })
+}
+
+#[test]
+fn retries_leave_part_of_a_rate_limit_to_the_jobs_behind_them() {
+    for (scenario, interval, workers) in rate_limited() {
+        let bad = if interval > SECOND { 30 } else { 300 };
+        for max_attempts in [3, ATTEMPTS_UNLIMITED] {
+            let scenario = Scenario { bad, good: 10, max_attempts, ..scenario };
+            let within = interval * 3 * u32::try_from(bad + scenario.good).unwrap();
+            let is_in_time = |job: &Job| job.completed_at.is_some_and(|at| at <= within);
+            let good = Simulation::run(scenario, workers, bad);
+            assert!(good.iter().all(is_in_time), "{workers} workers, {scenario:?}");
+        }
+    }
+}
+
+#[test]
+fn an_outage_under_a_rate_limit_fails_no_job_and_ends_promptly() {
+    for (scenario, _, workers) in rate_limited() {
+        for good in [1, 5, 100] {
+            let scenario = Scenario { good, outage: SECOND * 890, ..scenario };
+            let case = format!("{workers} workers, {scenario:?}");
+            let jobs = Simulation::run(scenario, workers, 0);
+            let first = jobs.iter().map(|job| job.completed_at.expect(&case)).min().unwrap();
+            assert!(first <= scenario.outage + scenario.rate.unwrap().1.max(SECOND * 11), "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_job_that_is_always_rejected_fails_under_a_rate_limit() {
+    for (scenario, _, workers) in rate_limited() {
+        let jobs = Simulation::run(Scenario { bad: 5, ..scenario }, workers, 0);
+        assert!(jobs.iter().all(|job| job.failed_at.is_some()), "{workers} workers, {scenario:?}");
     }
 }
 
@@ -278,7 +344,7 @@ fn post(
     at: Instant,
 ) -> bool {
     breaker.on_claimed(job, at);
-    matches!(breaker.settlement(job, outcome, (at, at)), Settlement::Fail(..))
+    matches!(breaker.settlement(job, outcome, (at, at), None), Settlement::Fail(..))
 }
 
 #[test]
@@ -330,7 +396,7 @@ fn rejections_during_a_recovery_use_no_attempt() {
     let (job, recovery) = (work(0, "q", None), now + MINUTE);
     post(&mut breaker, &job, unavailable(), now);
     post(&mut breaker, &work(1, "q", None), accepted(), recovery);
-    let late = breaker.settlement(&job, unavailable(), (now + SECOND, recovery + SECOND));
+    let late = breaker.settlement(&job, unavailable(), (now + SECOND, recovery + SECOND), None);
     assert!(matches!(late, Settlement::Postpone { .. }));
     assert!(!post(&mut breaker, &job, unavailable(), recovery + SECOND * 2));
     assert!(post(&mut breaker, &job, unavailable(), recovery + GRACE));
