@@ -2,10 +2,14 @@
 
 use std::{
     fs,
-    net::UdpSocket,
+    io::{Read, Write},
+    net::{Shutdown, TcpListener, TcpStream, UdpSocket},
     path::PathBuf,
     process::{Child, Command, Stdio},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -55,10 +59,14 @@ impl WorkerProcess {
     }
 
     pub(crate) fn with(cluster: &Cluster, name: &str, flags: &[&str], script: &str) -> Self {
+        Self::at(&cluster.urls(), cluster, name, flags, script)
+    }
+
+    fn at(urls: &str, cluster: &Cluster, name: &str, flags: &[&str], script: &str) -> Self {
         let mark = PathBuf::new();
         let log = cluster.directory.path().join(format!("{name}.log"));
         let child = Command::new(env!("CARGO_BIN_EXE_queue"))
-            .args(["worker", "--addr", &cluster.urls(), "--worker", name])
+            .args(["worker", "--addr", urls, "--worker", name])
             .args(flags)
             .args(["--", "sh", "-c", script])
             .env_remove("QUEUE_ADDR")
@@ -147,9 +155,64 @@ fn a_killed_workers_job_goes_to_the_next_worker_without_waiting_for_its_lease() 
     assert_eq!(job["result"], "next");
 }
 
-// Situation: the datagrams for a worker pass through a relay, which stops while the worker runs a job.
+/// Starts a TCP proxy that adds a round trip of 600 ms to the first voter, and returns its URL.
+fn distant_url(cluster: &Cluster) -> String {
+    let (address, server) = (free_address(), cluster.addresses().remove(0));
+    let listener = TcpListener::bind(address).expect("its port is free");
+    thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let Ok(server) = TcpStream::connect(&server) else { return };
+            forward_late(&client, &server);
+            forward_late(&server, &client);
+        }
+    });
+    format!("http://{address}")
+}
+
+fn forward_late(from: &TcpStream, to: &TcpStream) {
+    let [mut from, mut to] = [from, to].map(|it| it.try_clone().expect("a socket"));
+    let (sender, chunks) = mpsc::channel();
+    thread::spawn(move || {
+        let mut chunk = [0; 8_192];
+        while let Ok(length @ 1..) = from.read(&mut chunk) {
+            let _ = sender.send((Instant::now(), chunk[..length].to_vec()));
+        }
+    });
+    thread::spawn(move || {
+        for (read_at, chunk) in chunks {
+            thread::sleep(Duration::from_millis(300).saturating_sub(read_at.elapsed()));
+            let _ = to.write_all(&chunk);
+        }
+        let _ = to.shutdown(Shutdown::Write);
+    });
+}
+
+#[test]
+fn a_distant_worker_that_freezes_loses_its_job() {
+    let cluster = Cluster::steady();
+    add(&cluster, "a");
+    let script =
+        format!("while [ -e {} ]; do sleep 0.05; done", cluster.directory.path().display());
+    let worker = WorkerProcess::at(&distant_url(&cluster), &cluster, "w", &[], &script);
+    until(&cluster, "a", "running");
+    is_seen(&cluster, "w", "alive");
+    worker.signal(Signal::STOP);
+    let job = until(&cluster, "a", "pending");
+    assert_eq!(job["attempts"][0]["end"], "worker_down", "{job}");
+}
+
 #[test]
 fn a_worker_keeps_its_job_when_udp_is_blocked() {
+    keeps_its_job_when_udp_is_blocked(Cluster::urls);
+}
+
+#[test]
+fn a_distant_worker_keeps_its_job_when_udp_is_blocked() {
+    keeps_its_job_when_udp_is_blocked(distant_url);
+}
+
+/// The datagrams for a worker pass through a relay, which stops while the worker runs a job.
+fn keeps_its_job_when_udp_is_blocked(urls: fn(&Cluster) -> String) {
     let cluster = Cluster::steady();
     add(&cluster, "a");
     let (own, advertised) = (free_address(), free_address());
@@ -159,7 +222,7 @@ fn a_worker_keeps_its_job_when_udp_is_blocked() {
     let script = format!("until [ -e {} ]; do sleep 0.05; done; echo 7", go.display());
     let (port, advertised) = (own.port().to_string(), advertised.to_string());
     let flags = ["--gossip-port", &port, "--gossip-advertise", &advertised];
-    let _worker = WorkerProcess::with(&cluster, "w", &flags, &script);
+    let _worker = WorkerProcess::at(&urls(&cluster), &cluster, "w", &flags, &script);
     let is_blocked = AtomicBool::new(false);
     thread::scope(|scope| {
         let _end = SetOnFailure(&is_blocked);

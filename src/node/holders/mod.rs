@@ -1,6 +1,7 @@
 //! Failure detection for workers that hold leases. A worker whose long-polling heartbeat waits here is notified at once
 //! of the leases that it loses, and is suspected soon after its connection ends.
 
+mod round_trips;
 mod session_votes;
 mod suspects;
 mod watch;

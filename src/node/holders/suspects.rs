@@ -7,7 +7,7 @@
 //!                  a majority reports, none has heard from it,   ▼ and few are missed at once ─▶ the log
 //! ```
 //! A living worker calls again within milliseconds, at any node. After a false alarm the job runs a second time, but
-//! its token keeps it from being completed twice.
+//! its token keeps it from being completed twice. A distant worker gets more time (`round_trips.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,10 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use super::session_votes::SessionCheck;
+use super::{
+    round_trips::{NEARBY, RoundTrips},
+    session_votes::SessionCheck,
+};
 use crate::{
     node::{
         claim::WaitingWorkers,
@@ -49,6 +52,8 @@ const SILENCE: Duration = Duration::from_millis(450);
 const SILENCE_OF_COMMAND_WORKER: Duration = Duration::from_millis(350);
 /// The least time that a worker gets for its next call, if a node was late with its response.
 const NEXT_CALL_WITHIN: Duration = Duration::from_millis(200);
+/// The round trips that a worker needs to call again on a new connection: TCP, TLS, the request, and one to spare.
+const RECONNECT_ROUND_TRIPS: u32 = 4;
 /// How long to listen for workers that were cut off: until all workers that were cut off with them are known.
 const SILENCE_OF_MANY: Duration = Duration::from_secs(4);
 /// A node that wakes up this much too late was stalled itself.
@@ -105,6 +110,7 @@ pub(in crate::node) struct SuspectWorkers {
     /// The number of these workers. Readable without the lock, because every request checks it.
     count: AtomicUsize,
     session_checks: Mutex<BTreeMap<(WorkerId, u64), SessionCheck>>,
+    round_trips: Mutex<RoundTrips>,
 }
 
 impl SuspectWorkers {
@@ -117,6 +123,7 @@ impl SuspectWorkers {
             awaited: Mutex::default(),
             count: AtomicUsize::new(0),
             session_checks: Mutex::default(),
+            round_trips: Mutex::default(),
         }
     }
 
@@ -158,6 +165,7 @@ impl SuspectWorkers {
 
     /// Notes that a waiting heartbeat of this worker gets its response.
     pub(super) fn note_response(&self, worker: &WorkerId) {
+        self.round_trips().note_response(worker);
         if self.count.load(Ordering::Relaxed) > 0
             && let Some(awaited) = self.awaited().get_mut(worker)
         {
@@ -167,6 +175,12 @@ impl SuspectWorkers {
 
     /// Notes requests of the workers that hold the tokens of these commands.
     pub(in crate::node) fn note_holders(&self, commands: &[Command]) {
+        if let Some((worker, age)) = commands.first().and_then(|it| self.lease_age(it)) {
+            self.round_trips().note_lease_age(&worker, age);
+            if self.round_trips().starts_probe(&worker) {
+                self.shared.observers.losses().respond(&worker);
+            }
+        }
         if self.count.load(Ordering::Relaxed) == 0 {
             return;
         }
@@ -187,6 +201,46 @@ impl SuspectWorkers {
         for worker in &holders {
             self.note(worker);
         }
+    }
+
+    /// The holder and the age of the newest lease that a start or a heartbeat names.
+    fn lease_age(&self, command: &Command) -> Option<(WorkerId, Duration)> {
+        if !matches!(command.inner(), Command::Start(_) | Command::Heartbeat(_)) {
+            return None;
+        }
+        self.shared.replica.look(|machine| {
+            let holding = holdings_in_reach(machine.state(), command).max_by_key(|it| it.token)?;
+            let JobOrTombstone::Job(job) = machine.state().job(&holding.job)? else { return None };
+            let attempt = job.attempts.last().filter(|it| it.token == holding.token)?;
+            let age_ms = self.shared.clock.wall_ms().checked_sub(attempt.claimed_at.0)?;
+            Some((attempt.worker.clone(), Duration::from_millis(age_ms)))
+        })
+    }
+
+    /// Whether a distant worker's next call may still be on its way. The node that asks doesn't know the distance and
+    /// ends its check, so this node suspects the worker again if the call doesn't arrive.
+    fn grants_more_time(self: &Arc<Self>, worker: &WorkerId) -> bool {
+        let mut round_trips = self.round_trips();
+        let Some(deadline) = round_trips.next_call_by(worker).filter(|by| *by > Instant::now())
+        else {
+            return false;
+        };
+        if round_trips.schedule_check(worker) {
+            let (this, worker) = (Arc::clone(self), worker.clone());
+            self.shared.lifecycle.spawn_until_stopped(async move {
+                sleep_until(deadline).await;
+                if this.round_trips().next_call_by(&worker).is_some_and(|by| by <= deadline) {
+                    this.suspect(&worker, SuspicionReason::Gossip);
+                }
+            });
+        }
+        true
+    }
+
+    /// How long to listen for a worker that may have to reconnect.
+    fn silence_of(&self, worker: &WorkerId) -> Duration {
+        let excess = self.round_trips().to(worker).saturating_sub(NEARBY);
+        (SILENCE + excess * RECONNECT_ROUND_TRIPS).min(SILENCE_OF_MANY)
     }
 
     /// Listens for these workers from now on. Ends their waiting heartbeats, so that living workers call again.
@@ -213,12 +267,16 @@ impl SuspectWorkers {
     }
 
     /// The signs of life from these workers since this node listens for them.
-    pub(in crate::node) fn liveness_of(&self, workers: &[WorkerId]) -> WorkerLivenessReport {
+    pub(in crate::node) fn liveness_of(
+        self: &Arc<Self>,
+        workers: &[WorkerId],
+    ) -> WorkerLivenessReport {
         let (awaited, calls) = (self.awaited(), self.shared.observers.losses());
         // A worker can't call again before it has its response, which a slow commit delays. And if two nodes check one
         // worker, the later check erases the sign of life that the earlier check has got.
         let had_no_time = |worker: &WorkerId, it: &AwaitedWorker| {
             calls.has_call_of(worker)
+                || self.grants_more_time(worker)
                 || it.responded_at.is_some_and(|at| at.elapsed() < NEXT_CALL_WITHIN)
         };
         let heard = workers.iter().map(|worker| match awaited.get(worker) {
@@ -238,9 +296,14 @@ impl SuspectWorkers {
             self.is_suspicious.notified().await;
             sleep(GATHER).await;
             let suspects = mem::take(&mut *self.suspects());
-            let (this, requests) = (Arc::clone(&self), Arc::clone(&requests));
-            let looking = async move { this.look_for(suspects, &requests).await };
-            self.shared.lifecycle.spawn_until_stopped(looking);
+            // Distant workers must not delay the takeover from nearby workers.
+            let (nearby, distant): (BTreeMap<_, _>, _) =
+                suspects.into_iter().partition(|(worker, _)| self.silence_of(worker) == SILENCE);
+            for suspects in [nearby, distant] {
+                let (this, requests) = (Arc::clone(&self), Arc::clone(&requests));
+                let looking = async move { this.look_for(suspects, &requests).await };
+                self.shared.lifecycle.spawn_until_stopped(looking);
+            }
         }
     }
 
@@ -259,7 +322,8 @@ impl SuspectWorkers {
             }
             let workers: Vec<WorkerId> = suspects.keys().cloned().collect();
             let is_cut_off = suspects.values().any(|sign| *sign == SuspicionReason::CutOff);
-            let silence = if is_cut_off { SILENCE_OF_MANY } else { SILENCE };
+            let least = if is_cut_off { SILENCE_OF_MANY } else { SILENCE };
+            let silence = workers.iter().map(|it| self.silence_of(it)).fold(least, Duration::max);
             let Some((liveness, rev)) = self.ask_about(&workers, silence).await else { return };
             let mut gone = Vec::new();
             for (worker, heard) in workers.into_iter().zip(liveness.heard) {
@@ -324,7 +388,7 @@ impl SuspectWorkers {
     }
 
     /// Whether any node has heard from a worker that they listen for; `None` if no majority responded.
-    pub(super) async fn is_heard(&self, worker: &WorkerId) -> Option<bool> {
+    pub(super) async fn is_heard(self: &Arc<Self>, worker: &WorkerId) -> Option<bool> {
         let liveness = self.liveness_of_all(slice::from_ref(worker)).await?;
         let is_heard = liveness.heard.contains(&WorkerLiveness::Something);
         if is_heard {
@@ -344,7 +408,10 @@ impl SuspectWorkers {
     }
 
     /// The reports of all nodes about these workers; `None` if no majority responded.
-    async fn liveness_of_all(&self, workers: &[WorkerId]) -> Option<WorkerLivenessReport> {
+    async fn liveness_of_all(
+        self: &Arc<Self>,
+        workers: &[WorkerId],
+    ) -> Option<WorkerLivenessReport> {
         let (peers, status) = (&self.shared.peers, self.shared.replica.status().borrow().clone());
         let votes = |id| status.voters.iter().any(|voter| voter.id == id);
         let (mut answered, mut all) = (usize::from(votes(status.me.id)), self.liveness_of(workers));
@@ -390,6 +457,10 @@ impl SuspectWorkers {
 
     fn awaited(&self) -> MutexGuard<'_, BTreeMap<WorkerId, AwaitedWorker>> {
         self.awaited.lock().expect("nothing panics while the awaited are locked")
+    }
+
+    pub(super) fn round_trips(&self) -> MutexGuard<'_, RoundTrips> {
+        self.round_trips.lock().expect("nothing panics while the round trips are locked")
     }
 
     pub(super) fn session_checks(&self) -> MutexGuard<'_, BTreeMap<(WorkerId, u64), SessionCheck>> {

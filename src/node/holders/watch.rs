@@ -58,6 +58,7 @@ impl LeaseWatch {
     ) -> Result<Self, NotAppliedReason> {
         let slot = shared.observers.losses().enter(worker, slots)?;
         missed.note(worker);
+        missed.round_trips().note_heartbeat(worker);
         Ok(Self { shared: shared.clone(), slot, missed: Some(Arc::clone(missed)), end })
     }
 

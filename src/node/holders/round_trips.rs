@@ -1,0 +1,125 @@
+//! Estimates the round trip to each worker, so that a distant worker gets more time to show that it lives.
+//!
+//! A sample is the time from a grant to a call with its token, or from the response to a waiting heartbeat to the next
+//! such heartbeat. Both work through proxies. Both include the worker's own pauses, so the shortest sample counts.
+
+use std::{collections::BTreeMap, mem, time::Duration};
+
+use tokio::time::Instant;
+
+use crate::queue::WorkerId;
+
+/// A worker with a round trip of up to this needs no extra time.
+pub(super) const NEARBY: Duration = Duration::from_millis(150);
+/// A longer sample is a pause of the worker, and says nothing about its distance.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(1_500);
+/// The round trip to assume until a worker has reacted to its first grant.
+const ROUND_TRIP_ASSUMED: Duration = Duration::from_millis(750);
+/// Samples count in the window in which they were taken, and in the next window.
+const WINDOW: Duration = Duration::from_mins(2);
+/// The most workers with an estimate. All others count as nearby.
+const WORKERS_MAX: usize = 100_000;
+
+/// The round trips to the workers that have recently called this node.
+#[derive(Debug, Default)]
+pub(super) struct RoundTrips {
+    workers: BTreeMap<WorkerId, WorkerTiming>,
+    window_began: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+struct WorkerTiming {
+    /// The shortest sample of the current window, and of the previous window.
+    shortest: [Option<Duration>; 2],
+    /// Whether the worker has called in the current window.
+    is_active: bool,
+    /// When its last waiting heartbeat began.
+    heartbeat_at: Option<Instant>,
+    /// Whether a waiting heartbeat was ended early to get a sample.
+    is_probed: bool,
+    /// When its waiting heartbeat got a response, unless it has sent another since.
+    responded_at: Option<Instant>,
+    /// Whether a later check is already scheduled for this response.
+    is_check_scheduled: bool,
+}
+
+impl WorkerTiming {
+    fn add(&mut self, sample: Duration) {
+        self.shortest[0] = Some(self.shortest[0].map_or(sample, |it| it.min(sample)));
+    }
+
+    fn round_trip(&self) -> Option<Duration> {
+        let shortest = self.shortest.into_iter().flatten().min()?;
+        Some(if shortest > ROUND_TRIP_MAX { Duration::ZERO } else { shortest })
+    }
+}
+
+impl RoundTrips {
+    /// Notes a call with a token that was granted this long ago.
+    pub(super) fn note_lease_age(&mut self, worker: &WorkerId, age: Duration) {
+        if let Some(timing) = self.timing_of(worker) {
+            timing.add(age);
+        }
+    }
+
+    /// Notes the start of a waiting heartbeat.
+    pub(super) fn note_heartbeat(&mut self, worker: &WorkerId) {
+        if let Some(timing) = self.timing_of(worker) {
+            timing.heartbeat_at = Some(Instant::now());
+            if let Some(at) = timing.responded_at.take() {
+                timing.add(at.elapsed());
+            }
+        }
+    }
+
+    /// Notes the response to a waiting heartbeat.
+    pub(super) fn note_response(&mut self, worker: &WorkerId) {
+        if let Some(timing) = self.timing_of(worker) {
+            (timing.responded_at, timing.is_check_scheduled) = (Some(Instant::now()), false);
+        }
+    }
+
+    /// Whether to end the worker's waiting heartbeat to get a better sample. True once for a worker that looks distant,
+    /// because it may only have delayed its first call, as a webhook worker does.
+    pub(super) fn starts_probe(&mut self, worker: &WorkerId) -> bool {
+        self.workers.get_mut(worker).is_some_and(|it| {
+            it.round_trip() > Some(NEARBY)
+                && it.heartbeat_at.is_some_and(|at| at.elapsed() > NEARBY)
+                && !mem::replace(&mut it.is_probed, true)
+        })
+    }
+
+    /// The round trip to a worker; zero if it is unknown.
+    pub(super) fn to(&self, worker: &WorkerId) -> Duration {
+        self.workers.get(worker).and_then(WorkerTiming::round_trip).unwrap_or_default()
+    }
+
+    /// When the worker's next waiting heartbeat must arrive; `None` if it has arrived.
+    pub(super) fn next_call_by(&self, worker: &WorkerId) -> Option<Instant> {
+        let timing = self.workers.get(worker)?;
+        Some(timing.responded_at? + timing.round_trip().unwrap_or(ROUND_TRIP_ASSUMED) * 2)
+    }
+
+    /// Notes that a later check is scheduled. Returns `false` if there already is one for the last response.
+    pub(super) fn schedule_check(&mut self, worker: &WorkerId) -> bool {
+        self.workers
+            .get_mut(worker)
+            .is_some_and(|it| !mem::replace(&mut it.is_check_scheduled, true))
+    }
+
+    fn timing_of(&mut self, worker: &WorkerId) -> Option<&mut WorkerTiming> {
+        if self.window_began.is_none_or(|at| at.elapsed() > WINDOW) {
+            self.window_began = Some(Instant::now());
+            self.workers.retain(|_, timing| {
+                timing.shortest = [None, timing.shortest[0]];
+                mem::take(&mut timing.is_active)
+            });
+        }
+        if self.workers.len() >= WORKERS_MAX && !self.workers.contains_key(worker) {
+            return None;
+        }
+        let timing = self.workers.entry(worker.clone()).or_default();
+        timing.is_active = true;
+        Some(timing)
+    }
+}
