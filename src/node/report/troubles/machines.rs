@@ -34,9 +34,9 @@ fn log(seen: &Observations) -> Option<Problem> {
     let failure = seen.failure.as_ref()?;
     let me = &seen.me.label;
     let text = format!("{me} has stopped because it can't write its log: {failure}.");
-    let mend = format!("Check the disk of {me}, then start {me} again.");
+    let remedy = format!("Check the disk of {me}, then start {me} again.");
     let headline = format!("{} can't write its log", short(me));
-    Some(Problem::new(ProblemCode::LogFailed, Severity::Critical, me, &headline, text, mend))
+    Some(Problem::new(ProblemCode::LogFailed, Severity::Critical, me, &headline, text, remedy))
 }
 
 fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
@@ -65,8 +65,8 @@ fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     } else {
         format!("{} has no room for more data", short(label))
     };
-    let mend = if seen.leader.is_some() { shortage.remedy() } else { shortage.local_remedy() };
-    Some(Problem::new(ProblemCode::DiskShort, severity, label, &headline, text, mend))
+    let remedy = if seen.leader.is_some() { shortage.remedy() } else { shortage.local_remedy() };
+    Some(Problem::new(ProblemCode::DiskShort, severity, label, &headline, text, remedy))
 }
 
 fn damaged_payloads(seen: &Observations) -> Option<Problem> {
@@ -101,8 +101,8 @@ fn damaged_payloads(seen: &Observations) -> Option<Problem> {
     } else {
         format!("save the other jobs with {}", stale_backup(seen))
     };
-    let mend = format!("Start the voters that are down. Or {otherwise}. Check the disk of {me}.");
-    Some(Problem::new(ProblemCode::PayloadDamaged, Severity::Critical, me, &headline, text, mend))
+    let remedy = format!("Start the voters that are down. Or {otherwise}. Check the disk of {me}.");
+    Some(Problem::new(ProblemCode::PayloadDamaged, Severity::Critical, me, &headline, text, remedy))
 }
 
 fn memory(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
@@ -111,12 +111,12 @@ fn memory(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     let text = format!("{shortage}, so new jobs are refused.");
     let (code, severity) = (ProblemCode::MemoryShort, Severity::Critical);
     let headline = format!("{} is short of memory, so new jobs are refused", short(&voter.label));
-    let mend = if seen.leader.is_some() {
+    let remedy = if seen.leader.is_some() {
         shortage.remedy()
     } else {
         format!("Give {} more memory.", voter.label)
     };
-    Some(Problem::new(code, severity, &voter.label, &headline, text, mend))
+    Some(Problem::new(code, severity, &voter.label, &headline, text, remedy))
 }
 
 /// Reports slow disks together, because their number matters: an entry needs the disks of a majority.
@@ -131,7 +131,7 @@ fn slow_disks(seen: &Observations) -> Option<Problem> {
         (Severity::Warning, "With more slow disks, every change will wait for them.")
     };
     let text = format!("Syncing the log takes up to {worst_ms} ms on {labels}. {so}");
-    let mend = format!(
+    let remedy = format!(
         "Check the disk of {labels}: what else writes to it, and whether it is failing. Or move the data directory to a \
          faster disk."
     );
@@ -140,7 +140,7 @@ fn slow_disks(seen: &Observations) -> Option<Problem> {
         1 => format!("The disk of {} is slow", short(&labels)),
         slow => format!("The disks of {slow} voters are slow"),
     };
-    Some(Problem::new(ProblemCode::DiskSlow, severity, subject, &headline, text, mend))
+    Some(Problem::new(ProblemCode::DiskSlow, severity, subject, &headline, text, remedy))
 }
 
 fn clock(voter: &VoterStatus) -> Option<Problem> {
@@ -154,9 +154,9 @@ fn clock(voter: &VoterStatus) -> Option<Problem> {
         },
     );
     let text = format!("The wall clock of {label} is {off}, so {label} doesn't lead.");
-    let mend = format!("Correct the clock of {label}'s machine and synchronize it (NTP).");
+    let remedy = format!("Correct the clock of {label}'s machine and synchronize it (NTP).");
     let headline = format!("The clock of {} is wrong", short(label));
-    Some(Problem::new(ProblemCode::ClockOff, Severity::Warning, label, &headline, text, mend))
+    Some(Problem::new(ProblemCode::ClockOff, Severity::Warning, label, &headline, text, remedy))
 }
 
 /// With only two clocks, nobody can tell which clock is wrong.
@@ -169,9 +169,9 @@ fn clocks_apart(seen: &Observations) -> Option<Problem> {
         "The wall clocks of {} and {} differ by {between}. Schedules and delayed jobs follow the leader's clock.",
         me.label, other.label
     );
-    let mend = "Correct the wrong clock and synchronize both machines (NTP).".to_owned();
+    let remedy = "Correct the wrong clock and synchronize both machines (NTP).".to_owned();
     let headline = format!("The clocks of the two voters differ by {between}");
-    Some(Problem::new(ProblemCode::ClockOff, Severity::Warning, "", &headline, text, mend))
+    Some(Problem::new(ProblemCode::ClockOff, Severity::Warning, "", &headline, text, remedy))
 }
 
 fn apart(ms: u64) -> String {
@@ -191,7 +191,7 @@ fn dns(seen: &Observations) -> Option<Problem> {
         "DNS is slow or fails on {labels}: {example}. Servers use the last known addresses, so a changed address is \
          followed late or not at all."
     );
-    let mend = format!(
+    let remedy = format!(
         "Check the DNS servers in /etc/resolv.conf of {labels}, and the record of {host}. Until then, don't move a server to \
          another IP address."
     );
@@ -200,7 +200,7 @@ fn dns(seen: &Observations) -> Option<Problem> {
         servers => ("", format!("{servers} servers")),
     };
     let headline = format!("DNS is slow or fails on {place}");
-    Some(Problem::new(ProblemCode::DnsFailing, Severity::Warning, subject, &headline, text, mend))
+    Some(Problem::new(ProblemCode::DnsFailing, Severity::Warning, subject, &headline, text, remedy))
 }
 
 /// Reports the archive only after an error, not when it is turned off or still being opened.
@@ -212,10 +212,10 @@ fn archive(seen: &Observations) -> Option<Problem> {
         "{me} no longer archives finished jobs: {}. Nothing else depends on the archive.",
         status.detail
     );
-    let mend = format!("Fix that, then restart {me}.");
+    let remedy = format!("Fix that, then restart {me}.");
     let headline = format!("{} no longer archives finished jobs", short(me));
     is_fault.then(|| {
-        Problem::new(ProblemCode::ArchiveOff, Severity::Warning, me, &headline, text, mend)
+        Problem::new(ProblemCode::ArchiveOff, Severity::Warning, me, &headline, text, remedy)
     })
 }
 

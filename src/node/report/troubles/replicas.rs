@@ -24,12 +24,12 @@ fn unverified(me: &str) -> Problem {
     let text = format!(
         "The file `log-end` was missing or invalid when {me} started, so {me} can't tell whether its log has lost the latest changes."
     );
-    let mend = format!(
+    let remedy = format!(
         "Check the disk of {me}. Other voters resend what it lacks; without any, check that the latest jobs exist. A restart of {me} \
          clears this warning."
     );
     let headline = format!("{} may have lost its latest changes", short(me));
-    Problem::new(ProblemCode::LogUnverified, Severity::Warning, me, &headline, text, mend)
+    Problem::new(ProblemCode::LogUnverified, Severity::Warning, me, &headline, text, remedy)
 }
 
 fn outvoted(seen: &Observations, peer: &Peer) -> Problem {
@@ -47,12 +47,12 @@ fn outvoted(seen: &Observations, peer: &Peer) -> Problem {
     } else {
         "the command that `queue status` then prints".to_owned()
     };
-    let mend = format!(
+    let remedy = format!(
         "Stop {label}, and save its jobs with `queue backup --data-dir DIR FILE`. Move its data directory away, start it, and run \
          {replace}. To add the missing jobs again, see {MANUAL}."
     );
     let headline = format!("{} has other data than the majority", short(label));
-    Problem::new(ProblemCode::ReplicasDiffer, Severity::Critical, label, &headline, text, mend)
+    Problem::new(ProblemCode::ReplicasDiffer, Severity::Critical, label, &headline, text, remedy)
 }
 
 /// Reports servers that differ while no majority is known to agree.
@@ -66,12 +66,12 @@ fn undecided(seen: &Observations) -> Option<Problem> {
         "They got different results from the same changes, and go on with them"
     };
     let text = format!("{servers} have different data, and no majority is known to agree. {so}.");
-    let mend = format!(
+    let remedy = format!(
         "Start the voters that are down. If that doesn't decide it, stop all servers, save each with \
          `queue backup --data-dir DIR FILE`, and restore the best backup: see {MANUAL}."
     );
     let headline = "The servers have different data";
-    Some(Problem::new(ProblemCode::ReplicasDiffer, Severity::Critical, "", headline, text, mend))
+    Some(Problem::new(ProblemCode::ReplicasDiffer, Severity::Critical, "", headline, text, remedy))
 }
 
 fn two_clusters(Peer { label, address, .. }: &Peer) -> Problem {
@@ -79,10 +79,17 @@ fn two_clusters(Peer { label, address, .. }: &Peer) -> Problem {
         "{label} at {address} belongs to another cluster of the same name, and one of the two takes a server of the other for its \
          own. Clients may reach either, and each has its own jobs."
     );
-    let mend = "Decide which cluster to keep, and stop all servers of the other. Save their jobs with \
+    let remedy = "Decide which cluster to keep, and stop all servers of the other. Save their jobs with \
                 `queue backup --data-dir DIR FILE`. To use one of them again, move its data directory away and set `join`.";
     let headline = format!("{} belongs to a second cluster", short(label));
-    Problem::new(ProblemCode::TwoClusters, Severity::Critical, "", &headline, text, mend.to_owned())
+    Problem::new(
+        ProblemCode::TwoClusters,
+        Severity::Critical,
+        "",
+        &headline,
+        text,
+        remedy.to_owned(),
+    )
 }
 
 fn stalled(seen: &Observations, label: &str, stage: Stage) -> Problem {
@@ -93,7 +100,7 @@ fn stalled(seen: &Observations, label: &str, stage: Stage) -> Problem {
         Stage::Sync | Stage::Commit | Stage::Apply => (ProblemCode::Stalled, "is stalled"),
     };
     let text = format!("{label} {condition}: {}.{margin}", stage.symptom());
-    let mend = match stage {
+    let remedy = match stage {
         Stage::Sync => format!(
             "Check the disk of {label} and the kernel's log. It goes on when the disk responds."
         ),
@@ -106,5 +113,5 @@ fn stalled(seen: &Observations, label: &str, stage: Stage) -> Problem {
         Stage::Apply => format!("Check the disk of {label}. If this lasts, restart {label}."),
     };
     let headline = format!("{} {condition}", short(label));
-    Problem::new(code, Severity::Critical, label, &headline, text, mend)
+    Problem::new(code, Severity::Critical, label, &headline, text, remedy)
 }
