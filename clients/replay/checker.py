@@ -1,0 +1,153 @@
+"""Checks a job's history. Each violation starts with the name of its check."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from cases import Case, Event, is_error
+from processes import Client
+from programs import ATTEMPTS, is_sequential, walk
+
+
+@dataclass
+class _Run:
+    """One run of the function, from its top."""
+
+    restarts: str
+    follows_retry: bool
+    events: list[Event] = field(default_factory=list)
+    was_killed: bool = False
+
+    def of(self, *kinds: str) -> list[Event]:
+        return [it for it in self.events if it.kind in kinds]
+
+    def trace(self) -> list[Event]:
+        """Return what the function did and saw, without the parts that may differ between runs."""
+        trace = [it._replace(token=0) for it in self.of("call", "outcome", "end")]
+        end = next((at for at, it in enumerate(trace) if it.kind == "end"), len(trace))
+        return [it for it in trace[: end + 1] if it.name not in ("removed", "glitch")]
+
+    def report(self) -> Event:
+        return next(iter(self.of("report")), Event(0, "report"))
+
+
+def violations(case: Case, client: Client) -> Iterator[str]:
+    """Yield everything that is wrong with a case that has run."""
+    history, by_token, follows_retry = case.history(), dict[int, _Run](), False
+    for event in history:
+        if event.kind == "begin":
+            by_token[event.token], follows_retry = _Run(event.name, follows_retry), False
+        elif event.kind == "retry":
+            follows_retry = True
+        elif event.kind == "killed":
+            for run in by_token.values():
+                run.was_killed |= not run.of("report")
+        elif event.token in by_token:
+            by_token[event.token].events.append(event)
+    runs = [by_token[token] for token in sorted(by_token)]
+    for restarts in sorted({it.restarts for it in runs}):
+        same_round = [it for it in runs if it.restarts == restarts]
+        yield from _replay(same_round, client.is_ordered or is_sequential(case.program))
+        yield from _steps(case, same_round)
+    if not case.job or not runs:
+        yield "end: the job is stuck"
+        return
+    yield from _end(case, runs, client)
+    yield from _messages(case, runs, history)
+
+
+def _replay(runs: list[_Run], is_ordered: bool) -> Iterator[str]:
+    """Every run repeats the calls and outcomes of the earlier runs, except the errors that an operator's retry forgets."""
+    longest, outcomes, calls = list[Event](), dict[str, str](), set[str]()
+    for previous, run in zip([runs[0], *runs], runs, strict=False):
+        if run.follows_retry:
+            forgotten = previous.report().value.split()
+            last_call = "".join(it.name for it in previous.of("call")[-1:])
+            raised = [Event(0, "outcome", last_call, it.value) for it in previous.of("end")]
+            if is_ordered and raised and previous.trace()[-2:-1] == raised and last_call not in forgotten:
+                yield f"retry: {last_call} failed the job, but doesn't run again"
+            outcomes = {name: it for name, it in outcomes.items() if not (name in forgotten and is_error(it))}
+            changed = (at for at, it in enumerate(longest) if it.kind != "call" and it.name not in outcomes)
+            longest = longest[: next(changed, None)]
+        trace = run.trace()
+        for _, kind, name, value in trace:
+            if kind == "outcome" and outcomes.setdefault(name, value) != value:
+                yield f"outcome: {name} gave {outcomes[name]}, and later {value}"
+        for old, new in zip(longest, trace, strict=False):
+            if is_ordered and old != new:
+                yield f"order: a run has `{' '.join(new[1:])}` in place of `{' '.join(old[1:])}`"
+                break
+        longest = max(longest, trace, key=len)
+        calls |= (called := {it.name for it in trace if it.kind == "call"})
+        if trace and trace[-1].kind == "end" and calls != called:
+            yield f"branch: a run ended without the earlier calls {sorted(calls - called)}"
+
+
+def _steps(case: Case, runs: list[_Run]) -> Iterator[str]:
+    """Each step runs until it has an outcome, and no longer. Each called step is saved before the job ends."""
+    for step in (it for it in walk(case.program) if it["op"] == "step"):
+        name, limit = step["name"], step["attempts"] or ATTEMPTS
+        # `counted` omits the executions that a crash or a shortage may have lost.
+        executions, counted, is_saved, may_be_dropped = list[str](), list[str](), False, False
+        for previous, run in zip([runs[0], *runs], runs, strict=False):
+            if run.follows_retry and (name in previous.report().value.split() or not is_saved):
+                executions, counted, is_saved = [], [], False
+            is_rejected = any(it.name == name for it in run.of("rejected"))
+            for event in run.events:
+                may_be_dropped |= event.kind == "end" and bool(executions or Event(0, "call", name) in run.trace())
+                if event[1:3] == ("execute", name):
+                    if is_saved or len(counted) >= limit or any(it.startswith(("value", "refuse")) for it in counted):
+                        yield f"repeat: {name} ran again after {executions}"
+                    executions.append(event.value)
+                    may_be_dropped |= Event(0, "call", name) not in run.trace()
+                    if run.of("report") and not run.was_killed and not (run.of("rejected") and is_error(event.value)):
+                        counted.append(event.value)
+                elif event[1:3] == ("save", name):
+                    is_saved = True
+                elif event[1:3] == ("outcome", name):
+                    if event.value not in executions:
+                        yield f"value: {name} gave {event.value}, but its executions gave {executions}"
+                    elif event.value.startswith(("error", "retry")) and len(executions) < limit and not may_be_dropped:
+                        yield f"attempts: {name} failed after {len(executions)} of {limit} attempts"
+            has_ended = run.report().name in ("complete", "fail", "restart") and not run.was_killed
+            is_excused = bool(executions) and (is_rejected or bool(run.of("unsaved")))
+            if has_ended and Event(0, "call", name) in run.trace() and not (is_saved or is_excused):
+                yield f"unfinished: {name} was called, but not saved before `{run.report().name}`"
+
+
+def _end(case: Case, runs: list[_Run], client: Client) -> Iterator[str]:
+    """Check that the job ends as its function did, or fails because it lost unsaved outcomes."""
+    job = case.job
+    for run, following in zip(runs, [*runs[1:], None], strict=True):
+        report, ends = run.report().name, [it.name for it in run.of("end")]
+        if [it.name for it in run.of("unsaved")[-1:]] == ["True"] and report not in ("complete", "restart"):
+            if following or job["state"] != "failed" or (report in ("release", "wait") and not run.was_killed):
+                yield "unsaved: a job with unsaved outcomes was released, or ran again"
+            return
+        if report == "fail" and not run.was_killed:
+            if not ends or ends[0] not in ("failed", "glitch"):
+                yield f"end: attempt {run.report().token} failed, although its function didn't"
+            # A script's exit code is final only directly after the failed step.
+            elif ends == ["failed"] and following and not following.follows_retry and client.name != "shell":
+                yield "end: the job ran again after an uncaught step error"
+        if following and int(following.restarts) != int(run.restarts) + (report == "restart"):
+            yield f"restart: the count went from {run.restarts} to {following.restarts}"
+    end = next((it for run in reversed(runs) for it in run.of("end")), Event(0, "end"))
+    if job["state"] != end.name or (end.name == "completed" and job["result"] != end.value):
+        yield f"end: the job is {job['state']} with {job.get('result') or job.get('error')!r}, after `{end.name} {end.value}`"
+    if sum(len(it.of("checkpoint")) for it in runs) > 1 and case.fault == "upgrade":
+        yield "repeat: the checkpoint was lost"
+
+
+def _messages(case: Case, runs: list[_Run], history: list[Event]) -> Iterator[str]:
+    """Every acknowledged message is read once, still unread, or counted as dropped."""
+    sent, saved = {it.name for it in history if it.kind == "sent"}, case.job.get("saved", {})
+    reads = {(run.restarts, it.name, it.value) for run in runs for it in run.of("waited", "outcome")}
+    read = Counter(value for _, _, value in reads if value.startswith("message"))
+    left = len(saved.get("unread_messages", [])) + saved.get("dropped_messages", 0)
+    if read - Counter(sent) or len(sent) != len(read) + left:
+        yield f"messages: of {sorted(sent)}, the job read {sorted(read.elements())} and left {left}"
+    if left and any(it[1:] == ("closing", "timeout") for it in reads):
+        yield f"messages: a closed mailbox has {left}"
+    if codes := {it.value for it in history if it.kind == "unsent"} - {"wrong_state"}:
+        yield f"messages: a send failed with {codes}"

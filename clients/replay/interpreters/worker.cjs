@@ -1,0 +1,98 @@
+// Runs programs with the TypeScript client: `worker.cjs CLIENT QUEUE SLOTS LEASE_MS`.
+
+const assert = require("node:assert");
+const { appendFileSync, readFileSync } = require("node:fs");
+const { connect } = require("node:net");
+const { text } = require("node:stream/consumers");
+
+const [client, queue, slots, leaseMs] = process.argv.slice(2);
+const quorate = require(client);
+const workflow = Boolean(process.env.WORKFLOW);
+const ERRORS = { error: RangeError, refuse: quorate.Refuse, retry: quorate.Retry };
+const classOf = (outcome) => ERRORS[outcome.split("-")[0]];
+const isFailure = (error) => (workflow ? [quorate.StepFailed] : Object.values(ERRORS)).some((it) => error instanceof it);
+
+async function work(job) {
+  const log = (...words) => appendFileSync(job.id, `${job.token} ${words.join(" ")}\n`);
+  const isFirst = (event) => !readFileSync(job.id, "utf8").includes(event);
+
+  async function execute(name) {
+    const socket = connect(Number(process.env.STEP_PORT), "127.0.0.1");
+    socket.write(`${job.id} ${job.token} ${name}\n`);
+    const outcome = (await text(socket)).trim();
+    if (classOf(outcome)) throw new (classOf(outcome))(outcome);
+    return outcome;
+  }
+
+  async function call({ op, name, attempts, ms, topics, close }) {
+    log("call", name);
+    if (op === "step") return job.step(name, () => execute(name), ...(attempts ? [{ maxAttempts: attempts }] : []));
+    if (op === "sleep") return job.sleep(name, ms).then(() => "slept");
+    if (op === "wait") return job.waitFor(name);
+    try {
+      return (await job.receive(name, topics, { timeoutMs: ms, close })).value;
+    } catch (error) {
+      if (error instanceof quorate.WaitTimedOut) return "timeout";
+      throw error;
+    }
+  }
+
+  async function logged(promise, onValue, onError = onValue) {
+    try {
+      const value = await promise;
+      log(onValue, value);
+      return value;
+    } catch (error) {
+      if (!isFailure(error)) throw error;
+      if (workflow) assert.equal(error.type, classOf(error.message).name);
+      log(onError, error.message);
+      throw error;
+    }
+  }
+
+  async function evaluate(node) {
+    const { children } = node;
+    let value = "";
+    switch (node.op) {
+      case "sequence":
+        for (const child of children) value += await evaluate(child);
+        return value;
+      case "if":
+        return evaluate(children[/[02468]$/.test(await evaluate(children[0])) ? 1 : 2]);
+      case "try":
+        try {
+          return await evaluate(children[0]);
+        } catch (error) {
+          if (!isFailure(error)) throw error;
+          value = await evaluate(children[1]);
+          if (node.rethrows) throw error;
+          return value;
+        }
+      case "all":
+        return (await Promise.all(children.map(evaluate))).join("");
+      case "race":
+        return Promise.race(children.map(evaluate));
+      case "removed":
+        if (isFirst("call removed")) await evaluate(children[0]);
+        return "";
+      case "glitch":
+        if (!isFirst("end glitch")) return "";
+        log("end glitch");
+        throw new Error("glitch");
+      case "checkpoint":
+        if ((await job.lastCheckpoint()) !== 7) await job.checkpoint(7);
+        return "";
+      case "restart":
+        if ((await job.lastCheckpoint()) === 7) return "";
+        log("end restart");
+        return job.restart(7);
+      default:
+        return logged(call(node), `outcome ${node.name}`);
+    }
+  }
+
+  log("begin", workflow ? job.restarts : 0, job.attempt);
+  return logged(evaluate(job.payload), "end completed", "end failed");
+}
+
+void new quorate.Worker(queue, work, { concurrency: Number(slots), leaseMs: Number(leaseMs), ...(workflow && { workflow }) }).run();

@@ -1,0 +1,105 @@
+"""Generates programs as JSON trees. Every node evaluates to a word, or raises a step's error."""
+
+from collections.abc import Iterator
+from random import Random
+from typing import Any
+
+Node = dict[str, Any]
+TOPICS = ["a", "b"]
+#: The default attempt limit of jobs, and so of their steps.
+ATTEMPTS = 3
+
+
+def node(op: str, *children: Node, **fields: Any) -> Node:
+    """Return a node of a program."""
+    return {"op": op, "children": children, **fields}
+
+
+def walk(program: Node) -> Iterator[Node]:
+    """Yield all nodes of a program."""
+    yield program
+    for child in program["children"]:
+        yield from walk(child)
+
+
+def is_sequential(program: Node) -> bool:
+    """Return whether a program makes one call at a time."""
+    return not any(it["op"] in ("all", "race") for it in walk(program))
+
+
+class Generator:
+    """Generates one program from a seed."""
+
+    def __init__(self, seed: int, *, is_workflow: bool, has_races: bool = False) -> None:
+        self._random, self._is_workflow, self._has_races = Random(seed), is_workflow, has_races
+        self._names, self._may_wait = 0, True
+
+    def program(self) -> Node:
+        """Return a program. Those of ordinary tasks are sequential, and their outcomes don't depend on timing."""
+        random = self._random
+        parts = [self._tree(random.randint(1, 3)) for _ in range(random.randint(1, 2))]
+        parts.insert(random.randint(0, len(parts)), self._step())
+        if random.random() < 0.2:  # An error outside steps, once.
+            parts.insert(random.randint(1, len(parts)), node("glitch"))
+        if not self._is_workflow:
+            parts.insert(random.randint(0, len(parts)), node("checkpoint"))
+            return node("sequence", *parts)
+        if random.random() < 0.2:  # A deployment removes this step after its first call.
+            parts.insert(int(is_sequential(parts[0])), node("removed", node("step", name="removed", attempts=None)))
+        if random.random() < 0.2:
+            parts.append(node("restart"))
+        if self._may_wait and random.random() < 0.3:
+            parts.append(node("receive", name="closing", topics=TOPICS, ms=20, close=True))
+        return node("sequence", *parts)
+
+    def suspended(self, op: str) -> Node:
+        """Return a program whose first suspension is a sleep, a wait or a checkpoint."""
+        return node("sequence", self._step(), node(op, name="suspension", ms=5000), self._tree(2))
+
+    def _name(self, op: str) -> str:
+        self._names += 1
+        return f"{op}{self._names}"
+
+    def _step(self) -> Node:
+        return node("step", name=self._name("step"), attempts=self._random.choice([1, 2, None]) if self._is_workflow else None)
+
+    def _wait(self) -> Node:
+        random = self._random
+        op = random.choice(["sleep", "wait"] + ["receive"] * 2 * self._is_workflow)
+        ms = random.choice([0, 20, 100]) if self._is_workflow else 1000
+        return node(op, name=self._name(op), ms=ms, topics=random.sample(TOPICS, random.randint(1, 2)), close=False)
+
+    def _tree(self, depth: int) -> Node:
+        random = self._random
+        if depth == 0 or random.random() < 0.15:
+            return self._wait() if self._may_wait and random.random() < 0.3 else self._step()
+        op = random.choice(["sequence", "if", "try", "try"] + ["all"] * 2 * self._is_workflow + ["race"] * 2 * self._has_races)
+        children = []
+        for _ in range(3 if op == "if" else 2):
+            children.append(child := self._tree(depth - 1))
+            # Concurrent waits are misuse, and a branch can outlive its `all` or `race`.
+            if op in ("all", "race") and any("ms" in it for it in walk(child)):
+                self._may_wait = False
+        return node(op, *children, rethrows=random.random() < 0.3, cancels=random.random() < 0.5)
+
+
+def for_shell(program: Node) -> str:
+    """Return a line per node: the arguments of `queue`, or an operator with the line numbers of its children."""
+    numbers = {id(it): number for number, it in enumerate(walk(program))}
+
+    def line(it: Node) -> str:
+        match it["op"]:
+            case "step":
+                return f"step {it['name']}" + (f" --max-attempts {it['attempts']}" if it["attempts"] else "")
+            case "sleep":
+                return f"sleep {it['name']} {it['ms']}ms"
+            case "wait":
+                return f"wait-for {it['name']}"
+            case "receive":
+                return f"receive {it['name']} --max {it['ms']}ms --topic {' --topic '.join(it['topics'])}" + " --close" * bool(
+                    it["close"]
+                )
+        children = " ".join(str(numbers[id(child)]) for child in it["children"])
+        return f"{it['op']} {children}" + (" rethrows" if it["op"] == "try" and it["rethrows"] else "")
+
+    return "\n".join(map(line, walk(program)))

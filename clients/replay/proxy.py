@@ -1,0 +1,171 @@
+"""Everything around a worker: the connection to the server, the systems that steps call, and the senders of messages."""
+
+import asyncio
+import json
+import re
+from contextlib import closing, suppress
+from time import monotonic
+from typing import Any
+
+from cases import Case
+from processes import HOST, Server, message, read_message
+from programs import TOPICS
+
+#: The faults, and patterns of the requests at which they can occur.
+FAULTS = {
+    "kill-before": ".*",
+    "kill-after": "(?!execute).*",
+    "drop": "(?!execute).*",  # The response is lost.
+    "drain": ".*",
+    "shortage": "save|backoff",  # The next few saves are rejected.
+    "shortage-kill": "save|backoff",  # The worker dies before the shortage ends.
+    "shutdown": "execute",  # SIGTERM reaches the worker, its scripts and their steps.
+    "age": "backoff",  # A step's backoff exceeds the queue's maximum age.
+}
+_PATTERNS = FAULTS | {"none": "", "upgrade": "wait|checkpoint"}
+MAX_AGE_MS = 6000
+_FULL = {"error": "the disk is full", "code": "disk_full", "retryable": True, "details": {}}
+
+
+class Proxy:
+    """Serves one worker process at a time. Jobs are held at their requests, so that one signal interrupts many jobs."""
+
+    def __init__(self, server: Server, cases: list[Case], *, has_error_types: bool) -> None:
+        self._server, self._cases = server, {it.path.name: it for it in cases}
+        self._errors = ["error"] * 4 + ["refuse", "retry"] * has_error_types
+        #: Each job's future says whether the worker survived.
+        self.held: dict[Case, asyncio.Future[bool]] = {}
+        self.last_request, self.has_worker = monotonic(), asyncio.Event()
+
+    def resume(self, *, is_alive: bool) -> None:
+        """Forward or discard the held requests."""
+        while self.held:
+            self.held.popitem()[1].set_result(is_alive)
+
+    async def serve_step(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Decide the duration and the outcome of one execution of a step."""
+        with closing(writer), suppress(ConnectionError, asyncio.CancelledError):
+            if not (line := await reader.readline()):
+                return
+            job, token, name = line.decode().split()
+            case = self._cases[job]
+            random = case.random(name, sum(it[1:3] == ("execute", name) for it in case.history()))
+            fails = random.random() < case.error_rate and name != "removed"
+            outcome = f"{random.choice(self._errors) if fails else 'value'}-{random.randrange(20, 100)}"
+            case.log(token, "execute", name, outcome)
+            await self._arrive(case, "execute", token)
+            await asyncio.sleep(random.choice([0, 0, 0.01, 0.04, 0.15]))
+            writer.write(f"{outcome}\n".encode())
+
+    async def serve_http(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Forward the requests of one connection."""
+        with closing(writer), suppress(ConnectionError, asyncio.CancelledError):
+            responses, upstream = await asyncio.open_connection(HOST, self._server.port)
+            with closing(upstream):
+                following = asyncio.create_task(read_message(reader))
+                while (request := await following)[0]:
+                    following = asyncio.create_task(read_message(reader))
+                    if b"/work/claim" in request[0]:
+                        self.has_worker.set()
+                    if calls := self._calls(*request):
+                        writer.write(await self._forward(request, calls, responses, upstream))
+                        continue
+                    # The server must notice when a worker abandons a long poll.
+                    upstream.write(b"".join(request))
+                    response = asyncio.create_task(read_message(responses))
+                    await asyncio.wait([response, following], return_when=asyncio.FIRST_COMPLETED)
+                    if response.cancel() or not response.result()[0]:
+                        return
+                    writer.write(b"".join(response.result()))
+
+    def _calls(self, head: bytes, body: bytes) -> list[tuple[Case, str, Any]]:
+        """Return the job, the kind and the fields of each call in a request."""
+        if found := re.match(r"GET /work/saved/([\w-]+)\S*token=(\d+)", head.decode()):
+            return [(self._cases[found[1]], "read", {"token": found[2]})]
+        if not (found := re.match(r"POST /work/(save|wait|start|release|restart|fail|complete)", head.decode())):
+            return []
+        kind, fields = found[1], json.loads(body)
+        if kind == "save" and "step" not in fields:
+            kind = "checkpoint"
+        elif kind == "save" and "error" in fields and not fields["error"].get("final"):
+            kind = "backoff"
+        return [(self._cases[it["work_id"]], kind, it) for it in fields.get("items", [fields])]
+
+    async def _forward(
+        self,
+        request: tuple[bytes, bytes],
+        calls: list[tuple[Case, str, Any]],
+        responses: asyncio.StreamReader,
+        upstream: asyncio.StreamWriter,
+    ) -> bytes:
+        faults = [await self._arrive(case, kind, fields["token"]) for case, kind, fields in calls]
+        (case, kind, fields), sent = calls[0], b"".join(request)
+        if "shortage" in faults and (kind in ("save", "backoff") or (kind == "wait" and not fields.get("keep_lease"))):
+            case.log(fields["token"], "rejected", fields.get("step") or fields["name"])
+            return message("HTTP/1.1 503 Service Unavailable", _FULL)
+        if "age" in faults:
+            fields["error"]["retry_in_ms"] = MAX_AGE_MS + 1000
+            sent = message("POST /work/save HTTP/1.1", fields)
+        upstream.write(sent)
+        head, body = await read_message(responses)
+        if not head:
+            raise ConnectionResetError
+        response = json.loads(body)
+        for call, item in zip(calls, response.get("items", [response] * len(calls)), strict=True):
+            await self._record(*call, item)
+        if "kill-after" in faults:
+            await self._hold(*(call[0] for call in calls))
+        if "drop" in faults:
+            raise ConnectionResetError
+        return head + body
+
+    async def _arrive(self, case: Case, kind: str, token: object) -> str | None:
+        """Count a request, hold it if necessary, and return the fault that applies to it."""
+        if case in self.held:
+            await self._hold(case)
+        self.last_request, number, fault = monotonic(), len(case.requests), None
+        case.requests.append(kind)
+        if case.interrupted_at is None and number >= case.at and re.fullmatch(_PATTERNS[case.fault], kind):
+            case.interrupted_at, fault = number, case.fault
+            case.log(token, "fault", fault, kind)
+        if case.interrupted_at is not None and case.fault.startswith("shortage"):
+            left = case.interrupted_at + case.random("shortage", case.at).choice([1, 2, 3, 5, 8, 13]) - number
+            fault = "shortage" if left > 0 else "kill-before" if left == 0 and case.fault == "shortage-kill" else None
+        if fault in ("kill-before", "drain", "shutdown", "upgrade"):
+            await self._hold(case)
+        if (random := case.random("message", number)).random() < 0.15 and "receive" in str(case.program):
+            topic, value = random.choice(TOPICS), f"message-{number}"
+            for _ in range(random.randint(1, 2)):
+                sent = await self._server.call("POST /work/send", work_id=case.path.name, topic=topic, value=value, key=value)
+                case.log(0, "unsent" if "code" in sent else "sent", value, sent.get("code", topic))
+        return fault
+
+    async def _hold(self, *cases: Case) -> None:
+        futures = [self.held.setdefault(it, asyncio.Future()) for it in cases]
+        if not await futures[0]:
+            raise ConnectionResetError
+
+    async def _record(self, case: Case, kind: str, fields: Any, response: Any) -> None:
+        token = fields["token"]
+        if "code" in response:
+            case.log(token, "refused", kind, response["code"])
+        elif kind in ("save", "backoff", "checkpoint"):
+            case.log(token, kind, fields.get("step", ""))
+        elif kind == "start" and "unsaved" in fields:
+            case.log(token, "unsaved", fields["unsaved"])
+        elif kind in ("release", "restart", "fail", "complete"):
+            case.log(token, "report", kind, *fields.get("forget", []))
+        elif kind == "wait" and response["status"] != "waiting":
+            value = response.get("value")
+            case.log(token, "waited", fields["name"], value["value"] if isinstance(value, dict) else "")
+        elif kind == "wait":
+            if not fields.get("keep_lease"):
+                case.log(token, "report", "wait")
+            if fields["name"].startswith("wait"):
+                await self.signal(case, fields["name"])
+
+    async def signal(self, case: Case, name: str) -> None:
+        """End a wait. The value differs after a restart, or the signal would be a duplicate."""
+        restarts = max(it.name for it in case.history() if it.kind == "begin")
+        value = f"signal-{restarts}{case.random(name).randrange(10)}"
+        await self._server.call("POST /work/signal", work_id=case.path.name, name=name, value=value)

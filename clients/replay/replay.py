@@ -1,0 +1,182 @@
+"""The replay property test: generated workflows run on the real clients, and are interrupted at their requests.
+
+Build `queue` and the TypeScript client first. A seed fixes the program, its steps' outcomes and the fault, but not the timing.
+"""
+
+import argparse
+import asyncio
+import os
+import re
+import shutil
+import sys
+import tempfile
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from random import Random
+
+from batches import run_batch, split
+from cases import Case
+from checker import violations
+from processes import CLIENTS, Client, Server
+from programs import Generator, walk
+from proxy import FAULTS
+
+_CLIENTS_FOLDER = Path(__file__).resolve().parent.parent
+
+
+def _case(client: Client, seed: int, fault: str = "none", at: int = 0) -> Case:
+    generator = Generator(seed, is_workflow=client.is_workflow, has_races=client.is_workflow and client.is_ordered)
+    return Case(seed, generator.program(), fault, at)
+
+
+def _faults(client: Client) -> list[str]:
+    return [it for it in FAULTS if it != "shutdown" or client.name == "shell"]
+
+
+class _Test:
+    """Each test returns whether it passed."""
+
+    def __init__(self, options: argparse.Namespace, folder: Path) -> None:
+        self._options, self._folder, self._workers = options, folder, asyncio.Semaphore(options.workers)
+        self._seeds = range(options.seed, options.seed + options.programs)
+
+    @asynccontextmanager
+    async def _server(self, client: Client) -> AsyncIterator[Server]:
+        server = Server(Path(tempfile.mkdtemp(dir=self._folder)))
+        try:
+            await server.start(client.binary)
+            yield server
+        finally:
+            await server.stop()
+            shutil.rmtree(server.folder / "data", ignore_errors=True)
+
+    async def _run(self, server: Server, client: Client, cases: list[Case]) -> list[Case]:
+        async def run(batch: list[Case]) -> None:
+            async with self._workers:
+                await run_batch(server, client, batch)
+
+        await asyncio.gather(*map(run, split(client, cases)))
+        return cases
+
+    def _judge(self, client: Client, cases: list[Case], expected: str | None = None) -> bool:
+        found = {case: texts for case in cases if (texts := list(violations(case, client)))}
+        if expected := expected or self._options.expect:
+            caught = [it for texts in found.values() for it in [it for it in texts if it.startswith(f"{expected}:")][:1]]
+            print(f"{client.name}: {len(caught)} of {len(cases)} jobs show the expected bug", *caught[:1], sep="; ")
+            return bool(caught)
+        for case, texts in list(found.items())[:10]:
+            print(f"{texts[0]}\n  history: {case.path}")
+            if case.fault != "upgrade":
+                print(f"  replay.py one {client.name} --seed {case.seed} --fault {case.fault} --at {case.at}")
+        faults = Counter("none" if it.interrupted_at is None else it.fault for it in cases)
+        print(f"{client.name}: {len(found)} of {len(cases)} jobs are wrong; faults: {dict(sorted(faults.items()))}", flush=True)
+        return not found
+
+    async def one(self, client: Client) -> bool:
+        """Repeat one case."""
+        cases = [_case(client, self._options.seed, self._options.fault, self._options.at) for _ in range(10)]
+        async with self._server(client) as server:
+            return self._judge(client, await self._run(server, client, cases))
+
+    async def random(self, client: Client) -> bool:
+        """Interrupt each program once."""
+        faults, done = _faults(client), list[Case]()
+        cases = [_case(client, seed, faults[seed % len(faults)]) for seed in self._seeds]
+        for case in cases:
+            case.at = 0 if case.fault == "age" else case.random("at").randrange(2 * len(list(walk(case.program))))
+        async with self._server(client) as server:
+            while cases:
+                done += await self._run(server, client, cases)
+                missed, cases = [it for it in cases if it.interrupted_at is None and it.job], []
+                # The job ended before its interruption. Choose an earlier request, or a fault that is always possible.
+                for case in missed:
+                    fits = [at for at, it in enumerate(case.requests[: case.at]) if re.fullmatch(FAULTS[case.fault], it)]
+                    at = Random(case.seed).choice(fits or range(len(case.requests)))
+                    cases.append(_case(client, case.seed, case.fault if fits else "drop", at))
+        return self._judge(client, done)
+
+    async def every(self, client: Client) -> bool:
+        """Interrupt programs at every request, with every fault. They have parallel steps, a handler and a wait."""
+        candidates = (_case(client, seed) for seed in range(self._options.seed, sys.maxsize))
+        chosen = (it for it in candidates if {"all", "try", "receive"} <= {node["op"] for node in walk(it.program)})
+        async with self._server(client) as server:
+            plain = await self._run(server, client, [next(chosen) for _ in self._seeds])
+            cases = [
+                _case(client, case.seed, fault, at)
+                for case in plain
+                for at, request in enumerate(case.requests)
+                for fault in _faults(client)
+                if re.fullmatch(FAULTS[fault], request)
+            ]
+            return self._judge(client, plain + await self._run(server, client, cases))
+
+    def _released(self, client: Client) -> Client:
+        return Client(client.name, self._options.released / "clients", self._options.released / "queue", is_workflow=False)
+
+    async def _ordinary(self, client: Client) -> list[Case]:
+        async with self._server(client) as server:
+            return await self._run(server, client, [_case(client, seed) for seed in self._seeds])
+
+    async def control(self, client: Client) -> bool:
+        """Expect the checker to find that release 0.5 forgets a handled error, and takes another branch."""
+        return self._judge(client, await self._ordinary(self._released(client)), "branch")
+
+    async def compare(self, client: Client) -> bool:
+        """Compare the calls, attempts and results of ordinary tasks with release 0.5."""
+
+        def behaviour(case: Case) -> object:
+            events = [
+                it[1:] for it in case.history() if it.kind in ("begin", "call", "execute", "outcome", "checkpoint", "end")
+            ]
+            return events, case.job["state"], case.job.get("result")
+
+        old, new = await self._ordinary(self._released(client)), await self._ordinary(replace(client, is_workflow=False))
+        different = [f"diff {a.path} {b.path}" for a, b in zip(old, new, strict=True) if behaviour(a) != behaviour(b)]
+        print(f"{client.name}: {len(different)} of {len(old)} programs differ", *different[:10], sep="\n  ")
+        return not different
+
+    async def upgrade(self, client: Client) -> bool:
+        """Suspend jobs on release 0.5, upgrade, and finish them as ordinary tasks and as workflows."""
+        done, released, ops = list[Case](), self._released(client), ["sleep", "wait", "checkpoint"]
+        for is_workflow in (False, True):
+            programs = {seed: Generator(seed, is_workflow=False).suspended(ops[seed % 3]) for seed in self._seeds}
+            cases = [Case(seed, program, "upgrade", error_rate=0) for seed, program in programs.items()]
+            async with self._workers, self._server(released) as server:
+                await run_batch(server, released, cases, replace(client, is_workflow=is_workflow))
+            done += cases
+        return self._judge(client, done)
+
+
+async def _main() -> bool:
+    def path(text: str) -> Path:
+        return Path(text).resolve()
+
+    tests = {name: it for name, it in vars(_Test).items() if not name.startswith("_")}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("test", choices=tests, help=" ".join(f"{name}: {it.__doc__}" for name, it in tests.items()))
+    parser.add_argument("client", nargs="?", choices=CLIENTS, help="default: all")
+    parser.add_argument("--programs", type=int, default=24, help="the number of programs per client")
+    parser.add_argument("--seed", type=int, default=1, help="the seed of the first program")
+    parser.add_argument("--fault", choices=["none", *FAULTS], default="none", help="the fault of `one`")
+    parser.add_argument("--at", type=int, default=0, help="the request that `one` interrupts")
+    parser.add_argument("--workers", type=int, default=4, help="the number of worker processes at a time")
+    parser.add_argument("--expect", metavar="CHECK", help="pass only if this check finds a violation")
+    binary = os.environ.get("QUEUE_BIN", _CLIENTS_FOLDER.parent / "target/debug/queue")
+    parser.add_argument("--queue-bin", type=path, default=binary, help="default: QUEUE_BIN, or the debug build")
+    parser.add_argument("--clients", type=path, default=_CLIENTS_FOLDER, help="another copy of the folder `clients`")
+    parser.add_argument("--released", type=path, help="a folder with `queue` and the built `clients` of release 0.5")
+    options = parser.parse_args()
+    if options.test in ("control", "compare", "upgrade") and not options.released:
+        parser.error(f"{options.test} requires --released")
+    test = _Test(options, folder := Path(tempfile.mkdtemp(prefix="replay-")))
+    clients = [Client(name, options.clients, options.queue_bin) for name in CLIENTS if options.client in (None, name)]
+    if has_passed := all(await asyncio.gather(*(tests[options.test](test, it) for it in clients))):
+        shutil.rmtree(folder, ignore_errors=True)
+    return has_passed
+
+
+if __name__ == "__main__":
+    sys.exit(not asyncio.run(_main()))
