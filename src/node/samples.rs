@@ -127,9 +127,15 @@ fn name(command: &Command) -> &'static str {
         Command::CancelLate(_) => "cancel_late",
         Command::ReleaseWith(_) => "release_with",
         Command::SetShortage(_) => "set_shortage",
+        Command::Save(it) if matches!(it.target, queue::SaveTarget::StepError(_)) => "save_error",
         Command::Save(_) => "save",
         Command::Wait(_) => "wait",
         Command::Signal(_) => "signal",
+        Command::SignalWith { .. } => "signal_with",
+        Command::WaitWith(_) => "wait_with",
+        Command::Send(_) => "send",
+        Command::Restart(_) => "restart",
+        Command::MarkAttempt(..) => "mark_attempt",
         Command::Operate(operation) => match operation.action {
             Action::RetryJob(_) => "retry_job",
             Action::RetryJobs(_) => "retry_jobs",
@@ -434,7 +440,7 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
     let commands = commands.chain(since_4).chain(actions_since_5().map(operate));
     let commands = commands.chain(commands_since_6()).chain(actions_since_6().map(operate));
     let commands = commands.chain(commands_since_7());
-    let commands = commands.chain([operate(Action::CreateProvisionalQueue(queue("q")))]);
+    let commands = commands.chain(commands_since_8());
     commands.map(|command| (name(&command), command)).collect()
 }
 
@@ -480,6 +486,45 @@ fn commands_since_7() -> [Command; 10] {
             from: Some(name()),
             dependencies: queue::Dependencies::Ignore,
         }),
+    ]
+}
+
+fn commands_since_8() -> [Command; 7] {
+    let (name, holding) = (|| "n".parse().unwrap(), || holding("j", 4));
+    let wait = queue::Wait {
+        holding: holding(),
+        name: name(),
+        timeout_ms: 9,
+        is_sleep: false,
+        keeps_lease: false,
+    };
+    let failure = queue::StepFailure {
+        name: name(),
+        kind: "E".into(),
+        attempt: 2,
+        is_final: false,
+        retry_in_ms: Some(5),
+    };
+    let target = queue::SaveTarget::StepError(failure);
+    let signal = Box::new(queue::Signal { job: id("j"), name: name(), value: "1".into() });
+    [
+        operate(Action::CreateProvisionalQueue(queue("q"))),
+        Command::Save(Box::new(queue::Save { holding: holding(), target, value: "no".into() })),
+        Command::SignalWith { signal, digest: 7 },
+        Command::WaitWith(Box::new(queue::WorkflowWait {
+            wait,
+            topics: vec![name()],
+            closes: true,
+            wake_in_ms: Some(3),
+        })),
+        Command::Send(Box::new(queue::SendMessage {
+            job: id("j"),
+            topic: name(),
+            value: "1".into(),
+            key: "k".into(),
+        })),
+        Command::Restart(Box::new(queue::Restart { holding: holding(), value: "1".into() })),
+        Command::MarkAttempt(holding(), queue::AttemptMark::Forget(vec![name()])),
     ]
 }
 

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Action, BulkAction, CallEffect, Command, CommandReply, Conditions, Fail, NewJob, Retry, State,
-    UNIQUE_BYTES_MAX, UNIQUE_TAG, is_simple_key,
+    Action, BulkAction, CallEffect, Command, CommandReply, Conditions, Fail, NewJob, Retry,
+    SaveTarget, State, UNIQUE_BYTES_MAX, UNIQUE_TAG, is_simple_key,
 };
 
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
@@ -34,7 +34,8 @@ impl Version {
     /// jobs, failures take no space in a shortage, keys may be any text, repeats ignore trace tags, and jobs can resume.
     pub const SEVENTH: Self = Self(7);
     /// Queues can be provisional. A retry keeps a job's delay, a bulk retry can unblock retried jobs, a move can't deadlock a
-    /// group, and a job records when it became pending.
+    /// group, and a job records when it became pending. There are workflows, signals have their own limits, and saved
+    /// progress restarts the age of a job that is interrupted.
     pub const EIGHTH: Self = Self(8);
 
     /// Checks that this build can follow this version.
@@ -105,9 +106,18 @@ impl Command {
     /// earlier version, because replicas may be unable to read it.
     pub fn since(&self) -> u32 {
         match self {
+            Self::SignalWith { .. }
+            | Self::WaitWith(_)
+            | Self::Send(_)
+            | Self::Restart(_)
+            | Self::MarkAttempt(..)
+            | Self::Fail(Fail { retry: Retry::Interrupted, .. }) => 8,
+            Self::Save(save) => match save.target {
+                SaveTarget::Step(_) | SaveTarget::Checkpoint(_) => 7,
+                SaveTarget::WorkflowStep(_) | SaveTarget::StepError(_) => 8,
+            },
             Self::ReleaseWith(_)
             | Self::SetShortage(_)
-            | Self::Save(_)
             | Self::Wait(_)
             | Self::Signal(_)
             | Self::Fail(Fail { retry: Retry::NeverInPlace | Retry::WorkerGone, .. }) => 7,

@@ -212,6 +212,12 @@ impl<'body> Fields<'body> {
         checked.collect::<Result<_, _>>().map_err(|error| ApiError::invalid(name, error))
     }
 
+    /// Takes `true` or `false`, which are text in a query.
+    pub(super) fn boolean_parameter(&mut self, name: &str) -> Result<Option<bool>, ApiError> {
+        let value = self.raw(name).map(|raw| raw.get().trim_matches('"').parse());
+        value.transpose().map_err(|_| ApiError::invalid(name, "must be true or false"))
+    }
+
     /// Takes an integer in `range`.
     pub(super) fn integer(
         &mut self,

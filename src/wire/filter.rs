@@ -168,7 +168,7 @@ impl Past {
         let [added_before, added_since, ended_since, ended_before] = Self::NUMBERS;
         Ok(Self {
             share: fields.name("share", ShareName::parse)?,
-            paused: paused(fields)?,
+            paused: fields.boolean_parameter("paused")?,
             node_id: fields.name("node_id", WorkerId::parse)?,
             error: text(fields, "error")?,
             error_group: error_group(fields)?,
@@ -179,12 +179,6 @@ impl Past {
             ended_before_ms: fields.integer(ended_before, 0..=TIME_MAX)?,
         })
     }
-}
-
-/// Reads `paused`, which is text in a query.
-fn paused(fields: &mut Fields<'_>) -> Result<Option<bool>, ApiError> {
-    let value = fields.raw("paused").map(|raw| raw.get().trim_matches('"').parse());
-    value.transpose().map_err(|_| ApiError::invalid("paused", "must be true or false"))
 }
 
 fn text(fields: &mut Fields<'_>, name: &str) -> Result<Option<String>, ApiError> {

@@ -47,6 +47,7 @@ mod unique;
 mod voters;
 mod why;
 mod workers;
+mod workflows;
 
 pub use access::*;
 pub use admin::*;
@@ -80,6 +81,7 @@ pub use tokens::*;
 pub use voters::*;
 pub use why::*;
 pub use workers::*;
+pub use workflows::*;
 
 /// The types of names and ids in requests and responses.
 pub use queue;

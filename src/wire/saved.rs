@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    ApiError,
+    ApiError, FailedStep, SavedError, UnreadMessage,
     fields::{Fields, missing},
     jobs::work_id,
     query,
@@ -15,7 +15,8 @@ use super::{
     settle::{finish, report},
 };
 use crate::queue::{
-    JobId, Rev, SAVED_VALUE_BYTES_MAX, StepName, Token, WAIT_TIMEOUT_MS_MAX, WaitStatus,
+    JobId, OutcomeKind, Rev, SAVED_VALUE_BYTES_MAX, StepName, Token, WAIT_TIMEOUT_MS_MAX,
+    WaitStatus,
 };
 
 /// The largest integer that is exact in every JSON parser.
@@ -56,35 +57,37 @@ pub enum SaveTarget {
 impl SaveRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        report(body, |mut fields| {
-            let (work_id, token) = (work_id(&mut fields)?, fields.token()?);
-            let target = match (
-                fields.name("step", StepName::parse)?,
-                fields.integer("number", 0..=NUMBER_MAX)?,
-            ) {
-                (Some(step), None) => SaveTarget::Step { step },
-                (None, Some(number)) => SaveTarget::Checkpoint { number },
-                (None, None) => {
-                    return Err(missing(
-                        "step",
-                        "the step's name, or the `number` of a checkpoint",
-                    ));
-                }
-                _ => {
-                    return Err(ApiError::invalid(
-                        "number",
-                        "can't be combined with `step`; send one of them",
-                    ));
-                }
-            };
-            let value = fields.raw("value").map(ToOwned::to_owned);
-            finish::<Self>(fields)?;
-            Ok(Self {
-                work_id,
-                token,
-                target,
-                value: value.ok_or_else(|| missing("value", "any JSON, or null"))?,
-            })
+        report(body, Self::of_fields::<Self>)
+    }
+
+    /// Takes the remaining fields of a `Whole`.
+    pub(super) fn of_fields<Whole: JsonSchema + 'static>(
+        mut fields: Fields<'_>,
+    ) -> Result<Self, ApiError> {
+        let (work_id, token) = (work_id(&mut fields)?, fields.token()?);
+        let target = match (
+            fields.name("step", StepName::parse)?,
+            fields.integer("number", 0..=NUMBER_MAX)?,
+        ) {
+            (Some(step), None) => SaveTarget::Step { step },
+            (None, Some(number)) => SaveTarget::Checkpoint { number },
+            (None, None) => {
+                return Err(missing("step", "the step's name, or the `number` of a checkpoint"));
+            }
+            _ => {
+                return Err(ApiError::invalid(
+                    "number",
+                    "can't be combined with `step`; send one of them",
+                ));
+            }
+        };
+        let value = fields.raw("value").map(ToOwned::to_owned);
+        finish::<Whole>(fields)?;
+        Ok(Self {
+            work_id,
+            token,
+            target,
+            value: value.ok_or_else(|| missing("value", "any JSON, or null"))?,
         })
     }
 }
@@ -96,11 +99,14 @@ pub struct SaveResponse {
     pub status: String,
     /// The job's id.
     pub work_id: JobId,
-    /// For a step: the value that was saved first. `null` for a checkpoint.
+    /// For a step: the value that was saved first. `null` for a checkpoint, and with `workflow`.
     pub value: Box<RawValue>,
     /// For a checkpoint: its number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
+    /// For an `error` that isn't final: the time until the step's next attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_in_ms: Option<u64>,
     /// `true` if an earlier call already saved this; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
@@ -133,7 +139,13 @@ pub struct WaitRequest {
 impl WaitRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        let mut fields = Fields::of_body(body)?;
+        Self::of_fields::<Self>(Fields::of_body(body)?)
+    }
+
+    /// Takes the remaining fields of a `Whole`.
+    pub(super) fn of_fields<Whole: JsonSchema + 'static>(
+        mut fields: Fields<'_>,
+    ) -> Result<Self, ApiError> {
         let request = Self {
             work_id: work_id(&mut fields)?,
             token: fields.token()?,
@@ -142,7 +154,7 @@ impl WaitRequest {
             keep_lease: fields.value("keep_lease", "true or false")?.unwrap_or(false),
             sleep: fields.value("sleep", "true or false")?.unwrap_or(false),
         };
-        finish::<Self>(fields).map(|()| request)
+        finish::<Whole>(fields).map(|()| request)
     }
 }
 
@@ -182,18 +194,19 @@ impl SignalRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         let mut fields = Fields::of_body(body)?;
-        let (work_id, name, value) =
-            (work_id(&mut fields)?, name(&mut fields)?, fields.raw("value"));
-        if let Some(bytes) =
-            value.map(|it| it.get().len()).filter(|bytes| *bytes > SAVED_VALUE_BYTES_MAX)
-        {
-            return Err(ApiError::too_large("value", bytes, SAVED_VALUE_BYTES_MAX));
+        let (work_id, name) = (work_id(&mut fields)?, name(&mut fields)?);
+        let value = optional_value(&mut fields)?;
+        fields.finish_of::<Self>().map(|()| Self { work_id, name, value })
+    }
+}
+
+/// Takes the value of a signal or a message.
+pub(super) fn optional_value(fields: &mut Fields<'_>) -> Result<Option<Box<RawValue>>, ApiError> {
+    match fields.raw("value") {
+        Some(value) if value.get().len() > SAVED_VALUE_BYTES_MAX => {
+            Err(ApiError::too_large("value", value.get().len(), SAVED_VALUE_BYTES_MAX))
         }
-        fields.finish_of::<Self>().map(|()| Self {
-            work_id,
-            name,
-            value: value.map(ToOwned::to_owned),
-        })
+        value => Ok(value.map(ToOwned::to_owned)),
     }
 }
 
@@ -223,16 +236,22 @@ pub struct SavedQuery {
 impl SavedQuery {
     /// Reads a query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
-        let kinds = query::NonStringParameters {
-            numbers: &["token"],
-            ..query::NonStringParameters::default()
-        };
-        let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
+        let parameters = parameters(query)?;
         let mut fields = Fields::of_parameters(&parameters)?;
-        let token = fields.has("token").then(|| fields.token()).transpose()?;
-        let name = fields.name("name", StepName::parse)?;
-        fields.finish_of::<Self>().map(|()| Self { token, name })
+        let query = Self::of_fields(&mut fields)?;
+        fields.finish_of::<Self>().map(|()| query)
     }
+
+    pub(super) fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+        let token = fields.has("token").then(|| fields.token()).transpose()?;
+        Ok(Self { token, name: fields.name("name", StepName::parse)? })
+    }
+}
+
+pub(super) fn parameters(query: Option<&str>) -> Result<query::Parameters, ApiError> {
+    let kinds =
+        query::NonStringParameters { numbers: &["token"], ..query::NonStringParameters::default() };
+    query::parameters(query.unwrap_or_default(), kinds)
 }
 
 /// The response to `GET /work/saved/{work_id}`. A completed job has no values.
@@ -253,7 +272,22 @@ pub struct SavedResponse {
     /// `true` in a dead-letter queue, where the job can't save or wait; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
-    /// The time per start of the job's rate limit, in ms. Present only while the job is leased and similar jobs of its share are ready.
+    /// With `workflow`: the last error of each step without a value, by the step's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<BTreeMap<String, SavedError>>")]
+    pub errors: Option<BTreeMap<StepName, SavedError>>,
+    /// With `workflow`: `["step", NAME]` for each value or final error, and `["wait", NAME]` for each wait that was read, in the
+    /// order in which the job got them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Vec<Vec<String>>>")]
+    pub order: Option<Vec<(OutcomeKind, StepName)>>,
+    /// With `workflow`: how often the job has restarted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<u64>,
+    /// With `workflow`: the number of attempts that a step gets by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step_attempts: Option<u32>,
+    /// The time per start of the job's rate limit, in ms. Present only while the job is leased and competes with ready jobs for that limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog_interval_ms: Option<u64>,
     /// The revision of this response.
@@ -265,7 +299,7 @@ pub struct SavedResponse {
 pub struct SavedWait {
     /// Its state.
     pub status: WaitStatus,
-    /// The signal's value, or `null`.
+    /// The signal's value, a message as `{"topic", "value"}`, or `null`.
     pub value: Box<RawValue>,
     /// Whether `wait` has returned this result. Later attempts can then skip that call.
     pub read: bool,
@@ -286,6 +320,18 @@ pub struct SavedSummary {
     pub number: u64,
     /// When that checkpoint was saved, in ms since the Unix epoch.
     pub checkpoint_at_ms: Option<u64>,
+    /// The steps of a workflow whose latest attempt has failed, oldest first; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_steps: Vec<FailedStep>,
+    /// The unread messages, oldest first; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unread_messages: Vec<UnreadMessage>,
+    /// The number of messages that the job completed without reading; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped_messages: Option<u64>,
+    /// How often the job has restarted; absent if it hasn't.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<u64>,
 }
 
 /// A saved step.
@@ -310,4 +356,10 @@ pub struct WaitSummary {
     pub sleep: bool,
     /// While it lasts: its deadline, if it has one, in ms since the Unix epoch.
     pub until_ms: Option<u64>,
+    /// For a receive: the topics that it waits for, or the topic of its message; absent otherwise.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub topics: Vec<StepName>,
+    /// `true` for a signal that the job hasn't read; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unread: bool,
 }

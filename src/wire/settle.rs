@@ -171,10 +171,13 @@ pub struct FailRequest {
 impl FailRequest {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        report(body, Self::of_fields)
+        report(body, Self::of_fields::<Self>)
     }
 
-    pub(super) fn of_fields(mut fields: Fields<'_>) -> Result<Self, ApiError> {
+    /// Takes the remaining fields of a `Whole`.
+    pub(super) fn of_fields<Whole: JsonSchema + 'static>(
+        mut fields: Fields<'_>,
+    ) -> Result<Self, ApiError> {
         let request = Self {
             work_id: work_id(&mut fields)?,
             token: fields.token()?,
@@ -184,7 +187,7 @@ impl FailRequest {
             min_backoff_ms: fields.duration_ms("min_backoff_ms", 0..=DELAY_MS_MAX)?,
             pause_share_ms: fields.duration_ms("pause_share_ms", 1..=SHARE_PAUSE_MS_MAX)?,
         };
-        finish::<Self>(fields)?;
+        finish::<Whole>(fields)?;
         request.checked()
     }
 

@@ -6,8 +6,8 @@ use super::response::Failure;
 use crate::{
     node::{DiskShortage, Handle, NotAppliedReason, SHORTAGE_RETRY_AFTER_MS, Unavailable},
     queue::{
-        CommandReply, JobId, Outcome, Rejection, Rev, SAVED_BYTES_MAX, SAVED_NAMES_MAX,
-        SavedRefusal,
+        CommandReply, JobId, MESSAGE_BYTES_MAX, MESSAGES_MAX, Outcome, Rejection, Rev,
+        SAVED_BYTES_MAX, SAVED_NAMES_MAX, SavedRefusal,
     },
     wire::{ApiError, Code},
 };
@@ -151,8 +151,8 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
         }
         SavedRefusal::OverLimit => {
             let text = format!(
-                "can have at most {SAVED_NAMES_MAX} steps, sleeps and signals, and {SAVED_BYTES_MAX} bytes of values. Use a checkpoint \
-                 in loops, and store large data elsewhere"
+                "can have at most {SAVED_NAMES_MAX} steps and waits with {SAVED_BYTES_MAX} bytes of values, and as much in \
+                 signals. In a loop, use a workflow and restart it. Store large data elsewhere"
             );
             error(Code::PayloadTooLarge, &text).with("field", "value")
         }
@@ -169,8 +169,27 @@ fn refused_by_saved(job: &JobId, reason: SavedRefusal) -> ApiError {
             error(Code::WrongState, text).with("field", "name")
         }
         SavedRefusal::Shortage => {
-            let text = "has an unread signal, and gets no more while space is short. Try again";
+            let text =
+                "has an unread signal or message, and gets no more while space is short. Try again";
             error(Code::MemoryFull, text).with("retry_after_ms", SHORTAGE_RETRY_AFTER_MS)
+        }
+        SavedRefusal::IsReceive => {
+            let text = "waits for messages under this name. Use `send` with a topic that `queue why` names";
+            error(Code::WrongState, text).with("field", "name")
+        }
+        SavedRefusal::MailboxFull => {
+            let text = format!(
+                "can have at most {MESSAGES_MAX} unread messages with {MESSAGE_BYTES_MAX} bytes. Try again when it has received some"
+            );
+            error(Code::QueueFull, &text).with("retry_after_ms", SHORTAGE_RETRY_AFTER_MS)
+        }
+        SavedRefusal::MailboxClosed => {
+            error(Code::WrongState, "has closed its mailbox. Send the message to a new job")
+        }
+        SavedRefusal::UnsavedOutcomes => {
+            let text = "ran steps that the cluster had no space to save. Check what they did, and retry it with `from` and \
+                        the first step to run again, or with `fresh`";
+            error(Code::WrongState, text).with("field", "from")
         }
         SavedRefusal::IsWaiting => {
             let text =

@@ -26,6 +26,7 @@ mod routes;
 mod saved;
 mod schedules;
 mod settle;
+mod signals;
 mod statistics;
 mod tokens;
 mod voters;

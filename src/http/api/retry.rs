@@ -160,7 +160,11 @@ async fn dry_run_of(
     let (work_ids, more, rev) = match &request.which {
         Retried::Job { work_id } => {
             let looked = |state: &State| {
-                state.can_retry(work_id, dependencies)?;
+                if request.fresh || request.from.is_some() {
+                    state.check_retry_from(work_id, dependencies)?;
+                } else {
+                    state.can_retry(work_id, dependencies)?;
+                }
                 state.can_forget(work_id, request.from.as_ref())
             };
             let ValueAtRevision { value, rev } =

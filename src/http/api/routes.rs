@@ -11,7 +11,7 @@ use hyper::{
 use super::{
     admin, audit, bulk, ca, claims, closing, cluster, dashboard, dead_letters, events, history,
     jobs, lease, list, logs, metrics, openapi, peers, queues, read, retry, saved, schedules,
-    settle, statistics, tokens, voters, why, workers,
+    settle, signals, statistics, tokens, voters, why, workers,
 };
 use crate::{
     http::{
@@ -30,20 +30,21 @@ use crate::{
         CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse,
         ConfirmBackupResponse, CountQuery, CountResponse, CreateTokenRequest, CreateTokenResponse,
         DeadLettersResponse, DeleteLogsResponse, DiscardRequest, DiscardResponse, ElectionStatus,
-        ErrorsResponse, Event, EventsQuery, FailRequest, ForNodeResponse, GetQuery, GetResponse,
+        ErrorsResponse, Event, EventsQuery, ForNodeResponse, GetQuery, GetResponse,
         GetScheduleQuery, GossipKeysResponse, Health, HeartbeatRequest, HeartbeatResponse,
         HistoryQuery, HistoryResponse, LeaseQuery, LeaseStatus, ListQuery, ListResponse, LogsQuery,
         LogsResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery, PauseQueueRequest,
         PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery, RatesResponse,
-        ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest, ResumeQueueRequest,
-        RetryRequest, RetryResponse, RevokeTokenResponse, SaveRequest, SaveResponse, SavedQuery,
+        ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest, RestartRequest,
+        ResumeQueueRequest, RetryRequest, RetryResponse, RevokeTokenResponse, SaveResponse,
         SavedResponse, ScheduleOperated, ScheduleResponse, SchedulesQuery, SchedulesResponse,
-        SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
-        SettleResponse, SharesResponse, ShutdownResponse, SignalRequest, SignalResponse,
-        SnapshotResponse, StartRequest, StatusQuery, TokensResponse, TransferRequest,
-        TransferResponse, UsageQuery, UsageResponse, VoterRequest, VoterResponse, WaitRequest,
-        WaitResponse, WhyResponse, WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse,
-        WriteLogsRequest, WriteLogsResponse,
+        SendRequest, SendResponse, SetDeadLettersRequest, SetQueueRequest, SetQueueResponse,
+        SetScheduleRequest, SettleResponse, SharesResponse, ShutdownResponse, SignalRequest,
+        SignalResponse, SnapshotResponse, StatusQuery, TokensResponse, TransferRequest,
+        TransferResponse, UsageQuery, UsageResponse, VoterRequest, VoterResponse, WaitResponse,
+        WhyResponse, WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse,
+        WorkflowFailRequest, WorkflowSaveRequest, WorkflowSavedQuery, WorkflowStartRequest,
+        WorkflowWaitRequest, WriteLogsRequest, WriteLogsResponse,
     },
 };
 
@@ -301,7 +302,7 @@ fn leases() -> Vec<Route> {
         Route::new(Method::POST, "/work/start", CLAIM, settle::start)
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Marks a claimed job as `running`. The first heartbeat does the same.")
-            .takes::<StartRequest>()
+            .takes::<WorkflowStartRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/heartbeat", CLAIM, settle::heartbeat)
             .fails(&[Code::PayloadTooLarge, Code::TooManyWaiters])
@@ -331,7 +332,7 @@ fn leases() -> Vec<Route> {
         Route::new(Method::POST, "/work/fail", CLAIM, settle::fail)
             .fails(&[Code::NotFound, Code::StaleToken])
             .with_summary("Reports a failed attempt. The job is retried, or fails permanently.")
-            .takes::<FailRequest>()
+            .takes::<WorkflowFailRequest>()
             .returns::<SettleResponse>(),
         Route::new(Method::POST, "/work/release", CLAIM, settle::release)
             .fails(&[Code::NotFound, Code::StaleToken])
@@ -377,21 +378,21 @@ fn steps() -> Vec<Route> {
             .fails(&[Code::NotFound, Code::StaleToken, Code::WrongState])
             .with_summary("Returns a job's saved steps, waits and last checkpoint.")
             .of::<JobId>()
-            .query::<SavedQuery>(&["token", "name"])
+            .query::<WorkflowSavedQuery>(&["token", "name", "workflow"])
             .returns::<SavedResponse>(),
         Route::new(Method::POST, "/work/save", CLAIM, saved::save)
             .fails(SAVES)
-            .with_summary("Saves the result of a step, or a checkpoint.")
-            .takes::<SaveRequest>()
+            .with_summary("Saves the result or the error of a step, or a checkpoint.")
+            .takes::<WorkflowSaveRequest>()
             .returns::<SaveResponse>(),
         Route::new(Method::POST, "/work/wait", CLAIM, saved::wait)
             .fails(SAVES)
             .with_summary(
-                "Returns a signal or its timeout, or releases the job until one of them comes.",
+                "Returns a signal, a message or the timeout, or releases the job until one of them comes.",
             )
-            .takes::<WaitRequest>()
+            .takes::<WorkflowWaitRequest>()
             .returns::<WaitResponse>(),
-        Route::new(Method::POST, "/work/signal", CHANGE, saved::signal)
+        Route::new(Method::POST, "/work/signal", CHANGE, signals::signal)
             .fails(&[
                 Code::NotFound,
                 Code::WrongState,
@@ -403,6 +404,17 @@ fn steps() -> Vec<Route> {
             .with_summary("Stores a signal in a job, and wakes the job if it waits for it.")
             .takes::<SignalRequest>()
             .returns::<SignalResponse>(),
+        Route::new(Method::POST, "/work/send", CHANGE, signals::send)
+            .fails(&[Code::NotFound, Code::WrongState, Code::QueueFull, Code::PayloadTooLarge, Code::DiskFull, Code::MemoryFull])
+            .with_summary("Adds a message to a job's mailbox, and wakes the job if it waits for the topic.")
+            .takes::<SendRequest>()
+            .takes_idempotency_key()
+            .returns::<SendResponse>(),
+        Route::new(Method::POST, "/work/restart", CLAIM, saved::restart)
+            .fails(SAVES)
+            .with_summary("Replaces a job's steps and waits with a checkpoint, and releases the job.")
+            .takes::<RestartRequest>()
+            .returns::<SettleResponse>(),
     ]
 }
 

@@ -1,39 +1,48 @@
-//! Jobs that resume: `GET /work/saved/{work_id}`, `POST /work/save`, `/work/wait`, `/work/signal`.
+//! Jobs that resume: `GET /work/saved/{work_id}`, `POST /work/save`, `/work/wait`, `/work/restart`.
 
-use serde_json::value::RawValue;
+use serde_json::{Value, value::RawValue};
 
 use crate::{
     http::{
-        answer::{Failure, Reply, SingleOrBatch, accepted, refusal, refused},
+        answer::{Failure, Reply, SingleOrBatch, accepted, refused},
         call::{Call, no_job, scopes::READ},
         convert::present,
     },
-    node::{Consistency, NotAppliedReason, Unavailable, ValueAtRevision},
+    node::{Consistency, Unavailable, ValueAtRevision},
     queue::{
-        self, CallEffect, Command, CommandReply, Fail, JobId, LeaseRef, NamedValue, Rejection,
-        Retry, Rev, SAVED_VALUE_BYTES_MAX, Save, SavedRefusal, SavedView, Signal, State, StepName,
-        Token, Version, WAIT_TIMEOUT_MS_MAX, Wait, WaitStatus,
+        self, CallEffect, Command, CommandReply, Fail, JobId, LeaseRef, NamedValue, Restart, Retry,
+        Rev, SAVED_VALUE_BYTES_MAX, Save, SavedView, State, StepErrorView, StepFailure, StepName,
+        Token, Version, WAIT_TIMEOUT_MS_MAX, Wait, WaitStatus, WorkflowWait,
     },
     wire::{
-        ApiError, Code, Freshness, SaveRequest, SaveResponse, SaveTarget, SavedQuery,
-        SavedResponse, SavedSummary, SavedWait, SignalRequest, SignalResponse, StepSummary,
-        WaitRequest, WaitResponse, WaitSummary,
+        ApiError, Code, FailedStep, Freshness, RestartRequest, SaveRequest, SaveResponse,
+        SaveTarget, SavedError, SavedQuery, SavedResponse, SavedSummary, SavedWait, StepSummary,
+        UnreadMessage, WaitRequest, WaitResponse, WaitSummary, WorkflowSaveRequest,
+        WorkflowSavedQuery, WorkflowWaitRequest,
     },
 };
 
 pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
     let work_id = call.named("work_id", JobId::parse)?;
-    let SavedQuery { token, name } = SavedQuery::parse(call.query.as_deref())?;
+    let WorkflowSavedQuery { query: SavedQuery { token, name }, workflow } =
+        WorkflowSavedQuery::parse(call.query.as_deref())?;
     if token.is_none() {
         call.caller.must_have(READ)?;
     }
     // A worker must learn that it can't save before its first step runs.
-    call.must_follow(Version::SEVENTH.0).await?;
+    call.must_follow(if workflow { Version::EIGHTH } else { Version::SEVENTH }.0).await?;
     let (saved, rev) = read(&call, &work_id, token, Consistency::Linearizable).await?;
     let is_wanted = |other: &StepName| name.as_ref().is_none_or(|name| name == other);
     let steps = saved.steps().iter().filter(|step| is_wanted(&step.name));
     let waits = saved.waits().filter(|wait| is_wanted(wait.name));
+    let errors = saved.errors().filter(|it| is_wanted(&it.error.name));
+    let order = || saved.order().into_iter().filter(|(_, name)| is_wanted(name));
     let body = SavedResponse {
+        errors: workflow
+            .then(|| errors.map(|it| (it.error.name.clone(), saved_error(&it))).collect()),
+        order: workflow.then(|| order().map(|(kind, name)| (kind, name.clone())).collect()),
+        restarts: workflow.then(|| saved.restarts()),
+        step_attempts: workflow.then_some(saved.step_attempts),
         read_only: saved.is_read_only,
         backlog_interval_ms: saved.backlog_interval_ms,
         work_id,
@@ -42,7 +51,11 @@ pub(super) async fn get(call: Call) -> Result<Reply, Failure> {
             .map(|it| {
                 (
                     it.name.clone(),
-                    SavedWait { status: it.status, value: json(it.value), read: it.is_read },
+                    SavedWait {
+                        status: it.status,
+                        value: wait_value(it.topic, it.value),
+                        read: it.is_read,
+                    },
                 )
             })
             .collect(),
@@ -65,8 +78,25 @@ pub(super) fn summary(saved: &SavedView) -> Option<SavedSummary> {
         status: it.status,
         sleep: it.is_sleep,
         until_ms: it.until.map(|at| at.0),
+        topics: it.topics.iter().chain(it.topic).cloned().collect(),
+        unread: it.status == WaitStatus::Signalled && !it.is_read,
     });
-    (!saved.is_empty()).then(|| SavedSummary {
+    let failed_steps = saved.errors().map(|it| FailedStep {
+        name: it.error.name.clone(),
+        error: saved_error(&it),
+        reruns: it.reruns,
+        saved_at_ms: it.error.at.0,
+    });
+    let unread_messages = saved.messages().iter().map(|it| UnreadMessage {
+        topic: it.topic.clone(),
+        bytes: it.value.len(),
+        sent_at_ms: it.at.0,
+    });
+    (!saved.is_empty() || saved.dropped_messages > 0).then(|| SavedSummary {
+        failed_steps: failed_steps.collect(),
+        unread_messages: unread_messages.collect(),
+        dropped_messages: Some(saved.dropped_messages).filter(|count| *count > 0),
+        restarts: Some(saved.restarts()).filter(|count| *count > 0),
         steps: saved.steps().iter().map(step).collect(),
         waits: waits.collect(),
         waiting_for: saved.waiting_for.clone(),
@@ -76,35 +106,54 @@ pub(super) fn summary(saved: &SavedView) -> Option<SavedSummary> {
     })
 }
 
-pub(super) async fn save(mut call: Call) -> Result<Reply, Failure> {
-    let SaveRequest { work_id, token, target, value } = SaveRequest::parse(&call.body_alone()?)?;
-    let (holding, bytes) = (LeaseRef { job: work_id.clone(), token }, value.get().len());
-    if bytes > SAVED_VALUE_BYTES_MAX {
-        drop(value);
-        call.must_follow(Version::SEVENTH.0).await?;
-        return fail_job(
-            &call,
-            holding,
-            ApiError::too_large("value", bytes, SAVED_VALUE_BYTES_MAX),
-        )
-        .await;
+fn saved_error(&StepErrorView { error, retry_in_ms, .. }: &StepErrorView<'_>) -> SavedError {
+    SavedError {
+        kind: error.kind.to_string(),
+        message: error.message.to_string(),
+        attempt: error.attempt,
+        is_final: retry_in_ms.is_none(),
+        retry_in_ms,
     }
-    let command = Command::Save(Box::new(Save {
+}
+
+pub(super) async fn save(mut call: Call) -> Result<Reply, Failure> {
+    let WorkflowSaveRequest {
+        request: SaveRequest { work_id, token, target, value },
+        workflow,
+        error,
+    } = WorkflowSaveRequest::parse(&call.body_alone()?)?;
+    let holding = LeaseRef { job: work_id.clone(), token };
+    let value = within_limit(&call, &holding, value).await?;
+    let save = Save {
         holding: holding.clone(),
-        target: match &target {
-            SaveTarget::Step { step } => queue::SaveTarget::Step(step.clone()),
-            SaveTarget::Checkpoint { number } => queue::SaveTarget::Checkpoint(*number),
+        value: error.as_ref().map_or(value.get(), |error| &error.message).into(),
+        target: match (target.clone(), error) {
+            (
+                SaveTarget::Step { step: name },
+                Some(SavedError { kind, attempt, is_final, retry_in_ms, .. }),
+            ) => queue::SaveTarget::StepError(StepFailure {
+                name,
+                kind: kind.into(),
+                attempt,
+                is_final,
+                retry_in_ms,
+            }),
+            (SaveTarget::Step { step }, None) if workflow => queue::SaveTarget::WorkflowStep(step),
+            (SaveTarget::Step { step }, None) => queue::SaveTarget::Step(step),
+            (SaveTarget::Checkpoint { number }, _) => queue::SaveTarget::Checkpoint(number),
         },
-        value: value.get().into(),
-    }));
-    let (CommandReply::Saved { once, is_same }, rev) = submit(&call, &holding, command).await?
-    else {
-        return Err(Unavailable::OutcomeUnknown.into());
+    };
+    let (reply, rev) = submit(&call, &holding, Command::Save(Box::new(save))).await?;
+    let (once, is_same, retry_in_ms) = match reply {
+        CommandReply::Saved { once, is_same } => (once, is_same, None),
+        CommandReply::ErrorSaved { once, retry_in_ms } => (once, true, retry_in_ms),
+        _ => return Err(Unavailable::OutcomeUnknown.into()),
     };
     let (value, number) = match target {
+        SaveTarget::Step { .. } if workflow => (json(None), None),
         SaveTarget::Step { .. } if is_same => (value, None),
         SaveTarget::Step { step } => {
-            (stored_value(&call, &holding, SavedView::steps, &step).await?, None)
+            (stored_value(&call, &holding, |saved| named(saved.steps(), &step)).await?, None)
         }
         SaveTarget::Checkpoint { number } => (json(None), Some(number)),
     };
@@ -113,6 +162,7 @@ pub(super) async fn save(mut call: Call) -> Result<Reply, Failure> {
         work_id,
         value,
         number,
+        retry_in_ms,
         duplicate: once == CallEffect::Duplicate,
         rev,
     };
@@ -120,8 +170,9 @@ pub(super) async fn save(mut call: Call) -> Result<Reply, Failure> {
 }
 
 pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
-    let WaitRequest { work_id, token, name, timeout_ms, sleep, keep_lease } =
-        WaitRequest::parse(&call.body_alone()?)?;
+    let WorkflowWaitRequest { request, workflow, topics, close: closes, wake_in_ms } =
+        WorkflowWaitRequest::parse(&call.body_alone()?)?;
+    let WaitRequest { work_id, token, name, timeout_ms, sleep, keep_lease } = request;
     let holding = LeaseRef { job: work_id.clone(), token };
     let wait = Wait {
         holding: holding.clone(),
@@ -130,52 +181,51 @@ pub(super) async fn wait(mut call: Call) -> Result<Reply, Failure> {
         is_sleep: sleep,
         keeps_lease: keep_lease,
     };
-    let (CommandReply::Waited { once, status }, rev) =
-        submit(&call, &holding, Command::Wait(Box::new(wait))).await?
+    let is_receive = !topics.is_empty();
+    let command = if workflow {
+        Command::WaitWith(Box::new(WorkflowWait { wait, topics, closes, wake_in_ms }))
+    } else {
+        Command::Wait(Box::new(wait))
+    };
+    let (CommandReply::Waited { once, status }, rev) = submit(&call, &holding, command).await?
     else {
         return Err(Unavailable::OutcomeUnknown.into());
     };
+    let find = |saved: &SavedView| {
+        let message = saved.received(&name).map(|it| wait_value(Some(&it.topic), Some(&it.value)));
+        // On a replica that lags, a signal with a receive's name hasn't become a message yet.
+        let is_signal = || !is_receive || saved.waits().any(|it| *it.name == name && it.is_read);
+        message.or_else(|| named(saved.signals(), &name).filter(|_| is_signal()))
+    };
     let value = match status {
-        WaitStatus::Signalled => stored_value(&call, &holding, SavedView::signals, &name).await?,
+        WaitStatus::Signalled => stored_value(&call, &holding, find).await?,
         WaitStatus::Waiting | WaitStatus::TimedOut => json(None),
     };
-    Ok(Reply::ok(&WaitResponse {
-        status,
-        work_id,
-        value,
-        duplicate: once == CallEffect::Duplicate,
-        rev,
-    })
-    .at(rev))
+    let duplicate = once == CallEffect::Duplicate;
+    Ok(Reply::ok(&WaitResponse { status, work_id, value, duplicate, rev }).at(rev))
 }
 
-pub(super) async fn signal(mut call: Call) -> Result<Reply, Failure> {
-    let SignalRequest { work_id, name, value } = SignalRequest::parse(&call.body_alone()?)?;
-    let value = without_blanks(value.unwrap_or_default().get()).into();
-    let outcome = call
-        .submit_one(Command::Signal(Box::new(Signal { job: work_id.clone(), name, value })))
-        .await?;
-    let handle = &call.server.handle;
-    if matches!(outcome.result, Err(Rejection::Saved { reason: SavedRefusal::Shortage, .. }))
-        && handle.shortage().is_some()
-    {
-        return Err(refusal(handle, Unavailable::NotApplied(NotAppliedReason::DiskFull)));
+pub(super) async fn restart(mut call: Call) -> Result<Reply, Failure> {
+    let RestartRequest { work_id, token, value } = RestartRequest::parse(&call.body_alone()?)?;
+    let holding = LeaseRef { job: work_id.clone(), token };
+    let value = within_limit(&call, &holding, value).await?.get().into();
+    call.settle(work_id, Command::Restart(Box::new(Restart { holding, value }))).await
+}
+
+/// Returns a value that can be saved, or else fails the job.
+async fn within_limit(
+    call: &Call,
+    holding: &LeaseRef,
+    value: Box<RawValue>,
+) -> Result<Box<RawValue>, Failure> {
+    let bytes = value.get().len();
+    if bytes <= SAVED_VALUE_BYTES_MAX {
+        return Ok(value);
     }
-    let (reply, rev) = accepted(outcome, SingleOrBatch::Alone, Some)?;
-    let duplicate = reply == CommandReply::Signalled(CallEffect::Duplicate);
-    Ok(Reply::ok(&SignalResponse { status: WaitStatus::Signalled, work_id, duplicate, rev })
-        .at(rev))
-}
-
-/// Removes the blanks outside the strings of JSON, so that a signal can be repeated with another tool.
-fn without_blanks(json: &str) -> String {
-    let (mut is_in_string, mut is_escaped) = (false, false);
-    let is_kept = |letter: &char| {
-        is_in_string ^= *letter == '"' && !is_escaped;
-        is_escaped = *letter == '\\' && !is_escaped;
-        is_in_string || !letter.is_ascii_whitespace()
-    };
-    json.chars().filter(is_kept).collect()
+    drop(value);
+    call.must_follow(Version::SEVENTH.0).await?;
+    fail_job(call, holding.clone(), ApiError::too_large("value", bytes, SAVED_VALUE_BYTES_MAX))
+        .await
 }
 
 /// Proposes a lease holder's save or wait.
@@ -230,14 +280,13 @@ async fn read(
 async fn stored_value(
     call: &Call,
     holding: &LeaseRef,
-    list: fn(&SavedView) -> &[NamedValue],
-    name: &StepName,
+    find: impl Fn(&SavedView) -> Option<Box<RawValue>>,
 ) -> Result<Box<RawValue>, Failure> {
     for consistency in [Consistency::Stale, Consistency::Linearizable] {
         match read(call, &holding.job, Some(holding.token), consistency).await {
             Ok((saved, _)) => {
-                if let Some(found) = list(&saved).iter().find(|it| it.name == *name) {
-                    return Ok(json(Some(&found.value)));
+                if let Some(found) = find(&saved) {
+                    return Ok(found);
                 }
             }
             Err(_) if consistency == Consistency::Stale => {}
@@ -249,6 +298,16 @@ async fn stored_value(
         }
     }
     Err(Unavailable::OutcomeUnknown.into())
+}
+
+fn named(list: &[NamedValue], name: &StepName) -> Option<Box<RawValue>> {
+    list.iter().find(|it| it.name == *name).map(|it| json(Some(&it.value)))
+}
+
+/// A signal's value, or a message with its topic.
+fn wait_value(topic: Option<&StepName>, value: Option<&str>) -> Box<RawValue> {
+    let Some((topic, value)) = topic.zip(value) else { return json(value) };
+    json(Some(&format!(r#"{{"topic":{},"value":{value}}}"#, Value::from(topic.as_str()))))
 }
 
 fn json(text: Option<&str>) -> Box<RawValue> {

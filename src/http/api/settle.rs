@@ -11,18 +11,23 @@ use crate::{
         convert::{JobHint, command, present},
     },
     node::{Consistency, LeaseWatch},
-    queue::{Command, Heartbeat, JobId, LeaseRef, Outcome, State},
+    queue::{AttemptMark, Command, Heartbeat, JobId, LeaseRef, Outcome, Retry, State, Version},
     wire::{
         AndClaim, AndNext, ApiError, BeatStatus, ClaimKind, ClaimRequest, CompleteBatchRequest,
-        CompleteBatchResponse, CompleteRequest, Done, FailRequest, HeartbeatRequest,
-        HeartbeatResponse, Item, ReleaseRequest, SettleResponse, StartRequest,
+        CompleteBatchResponse, CompleteRequest, Done, HeartbeatRequest, HeartbeatResponse, Item,
+        ReleaseRequest, SettleResponse, WorkflowFailRequest, WorkflowStartRequest,
     },
 };
 
 pub(super) async fn start(mut call: Call) -> Result<Reply, Failure> {
-    let start = StartRequest::parse(&call.body_alone()?)?;
+    let WorkflowStartRequest { request: start, unsaved } =
+        WorkflowStartRequest::parse(&call.body_alone()?)?;
     let holding = LeaseRef { job: start.work_id.clone(), token: start.token };
-    call.settle(start.work_id, Command::Start(holding)).await
+    let command = match unsaved {
+        Some(is_unsaved) => Command::MarkAttempt(holding, AttemptMark::Unsaved(is_unsaved)),
+        None => Command::Start(holding),
+    };
+    call.settle(start.work_id, command).await
 }
 
 pub(super) async fn heartbeat(mut call: Call) -> Result<Reply, Failure> {
@@ -169,7 +174,8 @@ fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleRespo
 }
 
 pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
-    let AndClaim { request: mut fail, next } = AndClaim::<FailRequest>::parse(&call.body_alone()?)?;
+    let AndClaim { request, next } = AndClaim::<WorkflowFailRequest>::parse(&call.body_alone()?)?;
+    let WorkflowFailRequest { request: mut fail, forget, interrupted } = request;
     let (work_id, pause_ms) = (fail.work_id.clone(), fail.pause_share_ms);
     if let Some(min_ms) =
         fail.min_backoff_ms.filter(|_| fail.retry_in_ms.is_none() && fail.retry != Some(false))
@@ -178,9 +184,17 @@ pub(super) async fn fail(mut call: Call) -> Result<Reply, Failure> {
         fail.retry_in_ms =
             call.server.handle.read(Consistency::Linearizable, call.hold, backoff).await?.value;
     }
-    let fail = command::fail(fail);
+    let mut fail = command::fail(fail);
+    if interrupted
+        && fail.retry == Retry::Backoff
+        && call.server.handle.log_version().in_force >= Version::EIGHTH.0
+    {
+        fail.retry = Retry::Interrupted;
+    }
+    let mark = (!forget.is_empty())
+        .then(|| Command::MarkAttempt(fail.holding.clone(), AttemptMark::Forget(forget)));
     let pause = command::pause_share(&fail.holding, pause_ms);
-    let commands = pause.into_iter().chain([Command::Fail(fail)]).collect();
+    let commands = pause.into_iter().chain(mark).chain([Command::Fail(fail)]).collect();
     end(&call, work_id, commands, next, Vec::new()).await
 }
 

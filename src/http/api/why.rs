@@ -53,13 +53,15 @@ async fn respond(
     let (handle, consistency) = (&call.server.handle, consistency(freshness));
     let looked = |state: &State| {
         let found = looked(state);
-        let attempt = match &found {
-            Some(JobLookup::Job(waits, _)) => state.last_unsuccessful_attempt(&waits.job),
-            _ => None,
+        let (attempt, saved) = match &found {
+            Some(JobLookup::Job(waits, _)) => {
+                (state.last_unsuccessful_attempt(&waits.job), state.saved(&waits.job))
+            }
+            _ => (None, None),
         };
-        (found, attempt, state.clock())
+        (found, attempt, saved, state.clock())
     };
-    let ValueAtRevision { value: (found, attempt, clock), rev } =
+    let ValueAtRevision { value: (found, attempt, saved, clock), rev } =
         handle.read(consistency, call.hold, looked).await?;
     let (queue, job, reasons) = match found {
         None => return Err(refused(unknown(), rev)),
@@ -75,6 +77,9 @@ async fn respond(
             let now = why::ClockReadings { clock, wall_ms: handle.agreed_wall_ms() };
             let shortage = handle.shortage_for_claims();
             let mut reasons = why::reasons(&waits, error.as_deref(), &pollers, shortage, now);
+            if let Some(saved) = saved {
+                reasons.extend(why::saved::reasons(&waits, &saved));
+            }
             if let Some(attempt) = attempt {
                 why::add_last_attempt(&mut reasons, &attempt, &waits.job, now);
             }

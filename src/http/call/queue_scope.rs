@@ -40,6 +40,8 @@ pub(crate) fn allows_restricted_tokens(path: &str) -> bool {
             "/work/start",
             "/work/save",
             "/work/saved/{work_id}",
+            "/work/restart",
+            "/work/send",
             "/work/signal",
             "/work/wait",
         ]
@@ -75,8 +77,13 @@ impl<'command> AffectedJobs<'command> {
             Command::CompleteUnique(it) => complete(&it.with.complete),
             Command::Save(it) => held(&it.holding),
             Command::Wait(it) => held(&it.holding),
-            Command::Signal(it) => Self { new: vec![], known: vec![&it.job] },
-            Command::Start(holding) => held(holding),
+            Command::WaitWith(it) => held(&it.wait.holding),
+            Command::Restart(it) => held(&it.holding),
+            Command::Send(it) => Self { new: vec![], known: vec![&it.job] },
+            Command::Signal(it) | Command::SignalWith { signal: it, .. } => {
+                Self { new: vec![], known: vec![&it.job] }
+            }
+            Command::Start(holding) | Command::MarkAttempt(holding, _) => held(holding),
             Command::PauseShare(pause) => held(&pause.holding),
             Command::Fail(fail) => held(&fail.holding),
             Command::Release(release) => held(&release.holding),

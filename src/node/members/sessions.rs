@@ -98,7 +98,7 @@ pub(crate) fn holdings_in_reach<'call>(
 fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
     let (one, beats) = match command.inner() {
         Command::Heartbeat(heartbeat) => (None, &heartbeat.items[..]),
-        Command::Start(holding) => (Some(holding), &[][..]),
+        Command::Start(holding) | Command::MarkAttempt(holding, _) => (Some(holding), &[][..]),
         Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {
             (command.completion().map(|complete| &complete.holding), &[][..])
         }
@@ -106,6 +106,8 @@ fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
         Command::SetLease(set) => (Some(&set.holding), &[][..]),
         Command::Save(save) => (Some(&save.holding), &[][..]),
         Command::Wait(wait) => (Some(&wait.holding), &[][..]),
+        Command::WaitWith(it) => (Some(&it.wait.holding), &[][..]),
+        Command::Restart(it) => (Some(&it.holding), &[][..]),
         Command::Fail(fail) => (Some(&fail.holding), &[][..]),
         Command::Release(release) => (Some(&release.holding), &[][..]),
         Command::ReleaseWith(it) => (Some(&it.release.holding), &[][..]),
@@ -113,6 +115,8 @@ fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
         | Command::AddWith(_)
         | Command::AddUnique(_)
         | Command::Signal(_)
+        | Command::SignalWith { .. }
+        | Command::Send(_)
         | Command::Claim(_)
         | Command::ClaimWith(_)
         | Command::AddTo(_)

@@ -105,6 +105,9 @@ impl PriorityLane {
             | Command::Cancel(_)
             | Command::Operate(_)
             | Command::Signal(_)
+            | Command::SignalWith { .. }
+            | Command::Send(_)
+            | Command::Restart(_)
             | Command::Save(_) => Self::Claim,
             // `WorkerDown` is rare, and the jobs of a dead worker can't run elsewhere before it is applied.
             Command::Start(_)
@@ -120,6 +123,8 @@ impl PriorityLane {
             | Command::ReleaseWith(_)
             | Command::SetShortage(_)
             | Command::Wait(_)
+            | Command::WaitWith(_)
+            | Command::MarkAttempt(..)
             | Command::WorkerDown(_)
             | Command::Switch(_)
             | Command::TakeOver(_)

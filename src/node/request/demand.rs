@@ -44,6 +44,11 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
         | Command::Save(_)
         | Command::Wait(_)
         | Command::Signal(_)
+        | Command::SignalWith { .. }
+        | Command::WaitWith(_)
+        | Command::Send(_)
+        | Command::Restart(_)
+        | Command::MarkAttempt(..)
         | Command::MakeRoom(_) => Pressure::Full,
     }
 }
@@ -53,11 +58,17 @@ pub(super) fn saving_refused_from(command: &Command) -> Option<Pressure> {
     match command.inner() {
         // The slots of the workers limit these.
         Command::Wait(wait) if wait.keeps_lease => Some(Pressure::NoClaims),
-        Command::Save(_) | Command::Wait(_) => Some(Pressure::NoResults),
-        Command::Signal(signal) if signal.value.len() > SHORT_SIGNAL_BYTES => {
+        Command::WaitWith(it) if it.wait.keeps_lease => Some(Pressure::NoClaims),
+        Command::Send(it) if it.value.len() > SHORT_SIGNAL_BYTES => Some(Pressure::NoAdds),
+        Command::Save(_) | Command::Wait(_) | Command::WaitWith(_) => Some(Pressure::NoResults),
+        Command::Signal(signal) | Command::SignalWith { signal, .. }
+            if signal.value.len() > SHORT_SIGNAL_BYTES =>
+        {
             Some(Pressure::NoAdds)
         }
-        Command::Signal(_) => Some(Pressure::NoClaims),
+        Command::Signal(_) | Command::SignalWith { .. } | Command::Send(_) => {
+            Some(Pressure::NoClaims)
+        }
         _ => None,
     }
 }
@@ -167,6 +178,11 @@ fn extra_cost(command: &Command) -> ExtraCommandCost<'_> {
         | Command::Save(_)
         | Command::Wait(_)
         | Command::Signal(_)
+        | Command::SignalWith { .. }
+        | Command::WaitWith(_)
+        | Command::Send(_)
+        | Command::Restart(_)
+        | Command::MarkAttempt(..)
         | Command::MakeRoom(_) => ExtraCommandCost::None,
     }
 }
@@ -303,6 +319,11 @@ mod tests {
             | Command::Save(_)
             | Command::Wait(_)
             | Command::Signal(_)
+            | Command::SignalWith { .. }
+            | Command::WaitWith(_)
+            | Command::Send(_)
+            | Command::Restart(_)
+            | Command::MarkAttempt(..)
             | Command::MakeRoom(_) => Pressure::Full,
             Command::Within(within) => expected_step(&within.command),
             Command::Operate(operation) => expected_step_of_action(&operation.action),

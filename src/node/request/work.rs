@@ -20,7 +20,7 @@ use crate::{
         },
         health::Pressure,
     },
-    queue::{Action, Claim, Command, DiscardJobs, NewJob, RetryJobs, ScheduleName},
+    queue::{Action, AttemptMark, Claim, Command, DiscardJobs, NewJob, RetryJobs, ScheduleName},
 };
 
 /// The size limit of a batch, bytes. Only a batch of a single request may exceed it (guarantees, rule 9).
@@ -221,6 +221,7 @@ fn steps(command: &Command) -> usize {
             _ => 1,
         },
         Command::Start(_)
+        | Command::MarkAttempt(_, AttemptMark::Unsaved(_))
         | Command::Fail(_)
         | Command::Release(_)
         | Command::ReleaseWith(_)
@@ -232,7 +233,14 @@ fn steps(command: &Command) -> usize {
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_) => 1,
-        Command::Save(_) | Command::Wait(_) | Command::Signal(_) => STEPS_TO_SAVE,
+        Command::Save(_)
+        | Command::Wait(_)
+        | Command::Signal(_)
+        | Command::SignalWith { .. }
+        | Command::WaitWith(_)
+        | Command::Send(_) => STEPS_TO_SAVE,
+        Command::Restart(_) => STEPS_TO_FORGET,
+        Command::MarkAttempt(_, AttemptMark::Forget(names)) => STEPS_TO_SAVE + names.len() / 10,
         Command::Within(within) => steps(&within.command),
         Command::Fire(fire) => fire.times.len().max(1),
         Command::MakeRoom(room) => usize::try_from(room.most).unwrap_or(usize::MAX),

@@ -7,10 +7,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
-    Add, AddToExistingQueue, AddUnique, AddWithConditions, Cancel, CancelByToken, Change, Command,
-    CommandReply, Complete, CompleteUnique, CompleteWithConditions, Fail, Heartbeat, JobId,
-    LeaseRef, NewJob, PauseShare, QueueName, QueuePattern, Rejection, Release, ReleaseWithDetails,
-    Save, SetLease, Signal, State, Wait, WorkerId, model::chain, state::FoundJobOrTombstone,
+    Add, AddToExistingQueue, AddUnique, AddWithConditions, AttemptMark, Cancel, CancelByToken,
+    Change, Command, CommandReply, Complete, CompleteUnique, CompleteWithConditions, Fail,
+    Heartbeat, JobId, LeaseRef, NewJob, PauseShare, QueueName, QueuePattern, Rejection, Release,
+    ReleaseWithDetails, Restart, Save, SendMessage, SetLease, Signal, State, Wait, WorkerId,
+    WorkflowWait, model::chain, state::FoundJobOrTombstone,
 };
 
 /// The queues that a token is limited to.
@@ -23,7 +24,7 @@ pub struct QueueRestriction(pub Arc<BTreeSet<QueuePattern>>);
 pub struct RestrictedCommand {
     /// The queues.
     pub reach: QueueRestriction,
-    /// An add, a cancel, a signal, or a call of a job's holder. Other commands can't be decoded.
+    /// An add, a cancel, a signal, a message, or a call of a job's holder. Other commands can't be decoded.
     #[serde(deserialize_with = "about_single_jobs")]
     pub command: Command,
 }
@@ -152,6 +153,11 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         Save(Box<Save>),
         Wait(Box<Wait>),
         Signal(Box<Signal>),
+        SignalWith { signal: Box<Signal>, digest: u64 },
+        WaitWith(Box<WorkflowWait>),
+        Send(Box<SendMessage>),
+        Restart(Box<Restart>),
+        MarkAttempt(LeaseRef, AttemptMark),
     }
 
     Ok(match RestrictedCommandDef::deserialize(source)? {
@@ -174,5 +180,12 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         RestrictedCommandDef::Save(it) => Command::Save(it),
         RestrictedCommandDef::Wait(it) => Command::Wait(it),
         RestrictedCommandDef::Signal(it) => Command::Signal(it),
+        RestrictedCommandDef::SignalWith { signal, digest } => {
+            Command::SignalWith { signal, digest }
+        }
+        RestrictedCommandDef::WaitWith(it) => Command::WaitWith(it),
+        RestrictedCommandDef::Send(it) => Command::Send(it),
+        RestrictedCommandDef::Restart(it) => Command::Restart(it),
+        RestrictedCommandDef::MarkAttempt(holding, mark) => Command::MarkAttempt(holding, mark),
     })
 }

@@ -237,6 +237,9 @@ impl State {
     /// Restarts the job's delay from now, if the change includes a delay.
     fn restart_delay(&mut self, number: JobNumber, change: &JobChange, changes: &mut Vec<Change>) {
         let Some(delay) = change.delay else { return };
+        if self.job_numbered(number).has_step_to_retry() {
+            self.end_step_backoffs(number);
+        }
         let phase = self.phase_after(delay);
         if let Phase::Blocked(_) = self.job_numbered(number).phase {
             let wake = match phase {

@@ -67,7 +67,8 @@ impl Job {
             + reported
             + errors
             + self.saved().map_or(0, |saved| {
-                saved.value_bytes + saved.value_name_bytes + saved.wait_name_bytes
+                let workflow = saved.workflow().bytes.total();
+                saved.value_bytes + saved.value_name_bytes + saved.wait_name_bytes + workflow
             })
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     CallEffect, Change, CommandReply, Delay, Job, JobId, JobMarks, JobNumber, JobState,
-    OnDependencyFailure, RETRY_MAX, Rejection, RetryJobs, State, Version,
+    OnDependencyFailure, RETRY_MAX, Rejection, RetryJobs, SavedRefusal, State, Version,
     jobs::dependency,
     model::job::{JobRelations, Phase, WakeTime},
     state::FoundJobOrTombstone,
@@ -51,7 +51,17 @@ impl State {
         Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
     }
 
-    pub(super) fn check_retry(
+    fn check_retry(&self, id: &JobId, dependencies: Dependencies) -> Result<JobNumber, Rejection> {
+        let number = self.check_retry_from(id, dependencies)?;
+        let job = self.current(self.job_numbered(number));
+        if job.has_unsaved_outcomes() {
+            return Err(job.refusal(SavedRefusal::UnsavedOutcomes));
+        }
+        Ok(number)
+    }
+
+    /// Checks a retry that says where the job resumes.
+    pub fn check_retry_from(
         &self,
         id: &JobId,
         dependencies: Dependencies,
@@ -109,7 +119,7 @@ impl State {
     ) {
         self.spare(number, changes);
         if self.job_numbered(number).state() == JobState::Completed {
-            self.drop_saved(number);
+            self.start_over(number);
         }
         self.mark(number, |marks| {
             let dead_letter_of = marks.dead_letter_of.take().filter(|_| !marks.is_moved_out);

@@ -20,7 +20,7 @@ pub struct RetrySearch {
 }
 
 impl State {
-    /// Takes one step of a search. It skips the jobs whose retry would be refused because of a dependency.
+    /// Takes one step of a search. It skips the jobs whose retry would be refused.
     pub fn search_retriable(&self, retry: &RetryJobs, search: &mut RetrySearch) {
         let first = search.next.take().unwrap_or_default();
         let counts = self.indexes.counts.queues.get(&retry.queue);
@@ -37,8 +37,8 @@ impl State {
                 return;
             }
             let job = self.job_numbered(number);
-            if self.gone_dependency(job).is_some() {
-                skipped_dependencies += job.depends_on().len();
+            if self.gone_dependency(job).is_some() || job.has_unsaved_outcomes() {
+                skipped_dependencies += job.depends_on().len().max(1);
                 if skipped_dependencies > SKIPPED_DEPENDENCIES_MAX {
                     search.next = Some(JobNumber(number.0 + 1));
                     return;

@@ -1,33 +1,22 @@
 //! Saves a job's steps and checkpoints, and forgets them (guarantees, S32). `waits.rs` has waits and signals.
 
-use std::{collections::BTreeSet, mem, sync::Arc};
+use std::{mem, sync::Arc};
 
 use crate::{
     CallEffect, Change, Checkpoint, Command, CommandReply, Dependencies, FREE_ATTEMPTS_MAX, Job,
-    JobId, JobNumber, JobState, Rejection, SAVED_BYTES_MAX, SAVED_NAMES_MAX, SAVED_VALUE_BYTES_MAX,
-    Save, SaveTarget, SavedRefusal, SavedState, State, StepName,
-    model::{job::AttemptFlags, saved::push},
+    JobId, JobNumber, JobState, LeaseRef, Rejection, SAVED_BYTES_MAX, SAVED_NAMES_MAX,
+    SAVED_VALUE_BYTES_MAX, Save, SaveTarget, SavedRefusal, SavedState, State, StepName, Version,
+    WorkflowState,
+    model::{
+        job::AttemptFlags,
+        saved::{RESTART_SEQUENCE, push},
+    },
     state::FoundJobOrTombstone,
 };
 
 impl Job {
     pub(super) fn refusal(&self, reason: SavedRefusal) -> Rejection {
         Rejection::Saved { job: self.id.clone(), state: self.state(), reason }
-    }
-
-    /// Checks that the job may get a value that takes the place of `replaced_bytes`, and perhaps another name.
-    pub(super) fn check_saved_limits(
-        &self,
-        is_new_name: bool,
-        value: &str,
-        replaced_bytes: usize,
-    ) -> Result<(), Rejection> {
-        let (names, bytes) =
-            self.saved().map_or((0, 0), |it| (it.steps.len() + it.waits.len(), it.value_bytes));
-        let fits = names + usize::from(is_new_name) <= SAVED_NAMES_MAX
-            && value.len() <= SAVED_VALUE_BYTES_MAX
-            && bytes - replaced_bytes + value.len() <= SAVED_BYTES_MAX;
-        if fits { Ok(()) } else { Err(self.refusal(SavedRefusal::OverLimit)) }
     }
 
     /// A consumer of dead letters must not change what the job resumes from when it moves back.
@@ -40,56 +29,129 @@ impl Job {
     }
 }
 
+/// Whether a value, and perhaps another name, fit beside these names and bytes.
+fn fits((names, bytes): (usize, usize), is_new_name: bool, value: &str) -> bool {
+    names + usize::from(is_new_name) <= SAVED_NAMES_MAX
+        && value.len() <= SAVED_VALUE_BYTES_MAX
+        && bytes + value.len() <= SAVED_BYTES_MAX
+}
+
 impl State {
+    /// Checks that a job may get a value that takes the place of `replaced_bytes`, and perhaps another name.
+    pub(super) fn check_saved_limits(
+        &self,
+        job: &Job,
+        is_new_name: bool,
+        value: &str,
+        replaced_bytes: usize,
+    ) -> Result<(), Rejection> {
+        let (names, bytes) = job.saved().map_or((0, 0), |saved| saved.usage());
+        let fits_without = |(other_names, other_bytes)| {
+            fits((names - other_names, bytes - other_bytes - replaced_bytes), is_new_name, value)
+        };
+        let apart = job.saved().filter(|_| self.version >= Version::EIGHTH);
+        if fits_without((0, 0)) || apart.is_some_and(|saved| fits_without(saved.signal_usage())) {
+            return Ok(());
+        }
+        Err(job.refusal(SavedRefusal::OverLimit))
+    }
+
+    /// The same for a signal. Since version 8, signals and the job's own values can't displace each other.
+    pub(super) fn check_signal_limits(
+        &self,
+        job: &Job,
+        is_new_name: bool,
+        value: &str,
+    ) -> Result<(), Rejection> {
+        let Some(saved) = job.saved().filter(|_| self.version >= Version::EIGHTH) else {
+            return self.check_saved_limits(job, is_new_name, value, 0);
+        };
+        if fits(saved.signal_usage(), is_new_name, value) {
+            return Ok(());
+        }
+        Err(job.refusal(SavedRefusal::OverLimit))
+    }
+
     pub(crate) fn save(
         &mut self,
         save: Save,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
         let Save { holding, target, value } = save;
-        let number = self.leased_job(&holding)?;
-        let (job, at) = (self.job_numbered(number), self.wall);
-        let duplicate = |is_same| Ok(CommandReply::Saved { once: CallEffect::Duplicate, is_same });
-        let replaced = match &target {
-            SaveTarget::Step(name) => match job.saved().and_then(|saved| saved.step(name)) {
-                Some(first) => return duplicate(first.value == value),
-                None => None,
-            },
-            SaveTarget::Checkpoint(given) => {
-                if job.checkpoint().is_some_and(|last| last.number == *given && last.value == value)
-                {
-                    return duplicate(true);
-                }
-                let last = job.checkpoint().map_or(0, |last| last.number);
-                if given.checked_sub(1) != Some(last) {
-                    return Err(job.refusal(SavedRefusal::CheckpointNumber(last)));
-                }
-                job.checkpoint().map(|last| &last.value)
+        let is_workflow = matches!(target, SaveTarget::WorkflowStep(_));
+        match target {
+            SaveTarget::Step(name) | SaveTarget::WorkflowStep(name) => {
+                self.save_step(&holding, name, value, is_workflow, changes)
             }
-        };
-        let (has_advanced, replaced_bytes) =
-            (replaced != Some(&value), replaced.map_or(0, |it| it.len()));
+            SaveTarget::Checkpoint(given) => self.save_checkpoint(&holding, given, value, changes),
+            SaveTarget::StepError(failure) => self.save_error(&holding, failure, value, changes),
+        }
+    }
+
+    fn save_step(
+        &mut self,
+        holding: &LeaseRef,
+        name: StepName,
+        value: Arc<str>,
+        is_workflow: bool,
+        changes: &mut Vec<Change>,
+    ) -> Result<CommandReply, Rejection> {
+        let number = self.leased_job(holding)?;
+        let (job, at) = (self.job_numbered(number), self.wall);
+        if let Some(first) = job.saved().and_then(|saved| saved.step(&name)) {
+            return Ok(CommandReply::Saved {
+                once: CallEffect::Duplicate,
+                is_same: first.value == value,
+            });
+        }
+        let error_bytes = job.workflow().error(&name).map(|error| error.message.len());
         job.check_writable()?;
-        job.check_saved_limits(matches!(target, SaveTarget::Step(_)), &value, replaced_bytes)?;
-        self.start(&holding, changes)?;
-        if has_advanced {
+        self.check_saved_limits(job, error_bytes.is_none(), &value, error_bytes.unwrap_or(0))?;
+        self.start(holding, changes)?;
+        self.job_mut(number).flag_last_attempt(AttemptFlags::ADVANCED);
+        self.rev.0 += 1;
+        self.edit_saved(number, |saved| {
+            if error_bytes.is_some() {
+                saved.edit_workflow(|it| it.errors.retain(|error| error.name != name));
+            }
+            let step = saved.new_value(name, value, at);
+            push(&mut saved.steps, step);
+        });
+        if is_workflow {
+            self.note_outcome(number);
+        }
+        Ok(CommandReply::Saved { once: CallEffect::First, is_same: true })
+    }
+
+    fn save_checkpoint(
+        &mut self,
+        holding: &LeaseRef,
+        given: u64,
+        value: Arc<str>,
+        changes: &mut Vec<Change>,
+    ) -> Result<CommandReply, Rejection> {
+        let number = self.leased_job(holding)?;
+        let (job, at) = (self.job_numbered(number), self.wall);
+        let (last, replaced_bytes) =
+            job.checkpoint().map_or((0, 0), |it| (it.number, it.value.len()));
+        let is_same = job.checkpoint().is_some_and(|last| last.value == value);
+        if is_same && given == last {
+            return Ok(CommandReply::Saved { once: CallEffect::Duplicate, is_same });
+        }
+        if given.checked_sub(1) != Some(last) {
+            return Err(job.refusal(SavedRefusal::CheckpointNumber(last)));
+        }
+        job.check_writable()?;
+        self.check_saved_limits(job, false, &value, replaced_bytes)?;
+        self.start(holding, changes)?;
+        if !is_same {
             self.job_mut(number).flag_last_attempt(AttemptFlags::ADVANCED);
         }
         self.rev.0 += 1;
-        self.edit_saved(number, |saved| match target {
-            SaveTarget::Step(name) => {
-                let step = saved.new_value(name, value, at);
-                push(&mut saved.steps, step);
-            }
-            SaveTarget::Checkpoint(number) => {
-                saved.value_bytes = saved.value_bytes - replaced_bytes + value.len();
-                saved.checkpoint = Some(Box::new(Checkpoint {
-                    number,
-                    value,
-                    at,
-                    sequence: saved.next_sequence(),
-                }));
-            }
+        self.edit_saved(number, |saved| {
+            saved.value_bytes = saved.value_bytes - replaced_bytes + value.len();
+            let sequence = saved.next_sequence();
+            saved.checkpoint = Some(Box::new(Checkpoint { number: given, value, at, sequence }));
         });
         Ok(CommandReply::Saved { once: CallEffect::First, is_same: true })
     }
@@ -99,7 +161,9 @@ impl State {
         let (id, token) = match command.inner() {
             Command::Save(save) => (&save.holding.job, Some(save.holding.token)),
             Command::Wait(wait) => (&wait.holding.job, Some(wait.holding.token)),
-            Command::Signal(signal) => (&signal.job, None),
+            Command::WaitWith(it) => (&it.wait.holding.job, Some(it.wait.holding.token)),
+            Command::Signal(signal) | Command::SignalWith { signal, .. } => (&signal.job, None),
+            Command::Send(message) => (&message.job, None),
             _ => return false,
         };
         let is_in_reach = |kept: &FoundJobOrTombstone<'_>| !matches!(command, Command::Within(it) if !it.reach.has_job(kept));
@@ -111,7 +175,8 @@ impl State {
         token.is_none_or(|token| job.lease_under(token).is_some())
             && match command.inner() {
                 Command::Save(save) => match &save.target {
-                    SaveTarget::Step(name) => {
+                    SaveTarget::StepError(_) => true,
+                    SaveTarget::Step(name) | SaveTarget::WorkflowStep(name) => {
                         job.saved().is_none_or(|saved| saved.step(name).is_none())
                     }
                     SaveTarget::Checkpoint(_) => {
@@ -119,7 +184,11 @@ impl State {
                     }
                 },
                 Command::Wait(it) => wait(&it.name).is_none(),
-                Command::Signal(it) => wait(&it.name).is_none_or(|wait| wait.signal.is_none()),
+                Command::WaitWith(it) => wait(&it.wait.name).is_none(),
+                Command::Send(_) => true,
+                Command::Signal(it) | Command::SignalWith { signal: it, .. } => {
+                    wait(&it.name).is_none_or(|wait| wait.signal.is_none())
+                }
                 _ => false,
             }
     }
@@ -128,6 +197,7 @@ impl State {
     pub(crate) fn is_free_attempt(&self, job: &Job) -> bool {
         job.last_attempt_has(AttemptFlags::ADVANCED)
             && job.saved().is_some_and(|saved| saved.free_attempts < FREE_ATTEMPTS_MAX)
+            && !job.has_unsaved_outcomes()
             && self.attempt_limit(job) > 1
             && job.conditional().and_then(|it| it.ends_by).is_none_or(|end| self.clock < end)
     }
@@ -140,7 +210,10 @@ impl State {
         let saved = job.saved().filter(|_| job.state() != JobState::Completed);
         let step = saved.and_then(|saved| Some(saved.step(name)?.sequence));
         let wait = saved.and_then(|saved| Some(saved.wait(name)?.sequence));
-        step.into_iter().chain(wait).min().ok_or_else(|| Rejection::Invalid {
+        let error = job.workflow().error(name).map(|error| error.sequence);
+        // Any other name may be that of the first unsaved step.
+        let unsaved = job.has_unsaved_outcomes().then_some(u64::MAX);
+        [step, wait, error, unsaved].into_iter().flatten().min().ok_or_else(|| Rejection::Invalid {
             index: 0,
             field: "from".into(),
             reason:
@@ -156,35 +229,44 @@ impl State {
         dependencies: Dependencies,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = self.check_retry(id, dependencies)?;
+        let number = self.check_retry_from(id, dependencies)?;
         let first = self.can_forget(id, from)?;
         self.put_back(number, dependencies, changes);
         if self.job_numbered(number).saved().is_some() {
             self.edit_saved(number, |saved| {
                 saved.steps.retain(|step| step.sequence < first);
                 saved.waits.retain(|wait| wait.sequence < first);
-                saved.checkpoint.take_if(|checkpoint| checkpoint.sequence >= first);
-                let waits: BTreeSet<_> = saved.waits.iter().map(|wait| &wait.name).collect();
-                saved.signals.retain(|signal| waits.contains(&signal.name));
-                saved.steps.shrink_to_fit();
-                saved.signals.shrink_to_fit();
-                saved.waits.shrink_to_fit();
-                [saved.value_bytes, saved.value_name_bytes, saved.wait_name_bytes] =
-                    saved.counted_bytes();
+                saved
+                    .checkpoint
+                    .take_if(|it| it.sequence >= first && it.sequence != RESTART_SEQUENCE);
+                saved.compact();
+                let waits = saved.waits.iter().map(|wait| wait.name.clone()).collect();
+                saved.edit_workflow(|workflow| {
+                    workflow.errors.retain(|error| error.sequence < first);
+                    workflow.keep_receives(&waits);
+                });
             });
         }
         Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
     }
 
-    /// Drops the values of a completed job. Its waits stay, to identify repeated calls.
+    /// Drops the values of a completed job. Its waits and keys stay, to identify repeated calls.
     #[cold]
     pub(crate) fn drop_values(&mut self, number: JobNumber) {
-        let mut values = [Vec::new(), Vec::new()];
+        let mut dropped = SavedState::default();
         self.edit_saved(number, |saved| {
-            values = [mem::take(&mut saved.steps), mem::take(&mut saved.signals)];
+            (dropped.steps, dropped.signals) =
+                (mem::take(&mut saved.steps), mem::take(&mut saved.signals));
             (saved.checkpoint, saved.value_bytes, saved.value_name_bytes) = (None, 0, 0);
+            dropped.workflow = saved.workflow.take();
+            if let Some(last) = &dropped.workflow {
+                saved.edit_workflow(|kept| {
+                    kept.keys.clone_from(&last.keys);
+                    kept.dropped_messages = last.dropped_messages + last.messages.len() as u64;
+                });
+            }
         });
-        self.indexes.garbage.throw(values.into_iter().flatten().map(drop));
+        self.free_later(dropped);
     }
 
     /// Drops all that a job has saved.
@@ -193,10 +275,29 @@ impl State {
             return;
         };
         self.edit_holds(number, |holds| holds.saved = None);
-        if let Some(SavedState { steps, signals, waits, .. }) = Arc::into_inner(saved) {
-            self.indexes.garbage.throw(
-                steps.into_iter().chain(signals).map(drop).chain(waits.into_iter().map(drop)),
-            );
+        if let Some(saved) = Arc::into_inner(saved) {
+            self.free_later(saved);
+        }
+    }
+
+    /// Lets a completed job start from nothing. It still ignores the messages that it has had.
+    pub(super) fn start_over(&mut self, number: JobNumber) {
+        let keys = self.job_numbered(number).workflow().keys.clone();
+        self.drop_saved(number);
+        if !keys.is_empty() {
+            self.edit_saved(number, |saved| saved.edit_workflow(|it| it.keys = keys));
+        }
+    }
+
+    fn free_later(&mut self, SavedState { steps, signals, waits, workflow, .. }: SavedState) {
+        let garbage = &mut self.indexes.garbage;
+        garbage
+            .throw(steps.into_iter().chain(signals).map(drop).chain(waits.into_iter().map(drop)));
+        if let Some(WorkflowState { errors, receives, messages, .. }) =
+            workflow.and_then(Arc::into_inner)
+        {
+            let messages = receives.into_iter().map(drop).chain(messages.into_iter().map(drop));
+            garbage.throw(errors.into_iter().map(drop).chain(messages));
         }
     }
 
@@ -205,9 +306,7 @@ impl State {
         self.mark(number, |marks| marks.is_superseded = false);
         self.edit_holds(number, |holds| {
             edit(Arc::make_mut(holds.saved.get_or_insert_default()));
-            holds.saved.take_if(|it| {
-                it.steps.is_empty() && it.waits.is_empty() && it.checkpoint.is_none()
-            });
+            holds.saved.take_if(|it| it.is_empty());
         });
     }
 }

@@ -6,7 +6,7 @@ use crate::{
     AttemptEnd, CallEffect, Cancel, CancelByToken, Change, CommandReply, Complete, Conditions,
     Delay, Fail, Heartbeat, HeartbeatItem, HeartbeatItemStatus, HeartbeatResult, JobId, JobNumber,
     JobState, LeaseRef, OnDuplicate, QueueName, Rejection, Release, ReleaseWithDetails, Retry,
-    SetLease, State,
+    SetLease, State, Version,
     jobs::idempotency::{LeaseHolderCall, NewOrRepeatedCall},
     model::{
         backoff,
@@ -156,18 +156,19 @@ impl State {
         }
         let fate = match fail.retry {
             Retry::NeverInPlace => RetryDecision::Fails,
+            Retry::Interrupted if self.is_free_attempt(job) => RetryDecision::Resumes,
             retry => self.retry_decision(job, retry != Retry::Never),
         };
         let wait_ms = match (&fate, fail.retry) {
-            (RetryDecision::Moves(_), _)
+            (RetryDecision::Moves(_) | RetryDecision::Resumes, _)
             | (_, Retry::Never | Retry::NeverInPlace | Retry::WorkerGone) => 0,
             (RetryDecision::Fails, _) if !job.marks().is_superseded => 0,
             (_, Retry::After(ms)) => ms,
-            (_, Retry::Backoff) => {
+            (_, Retry::Backoff | Retry::Interrupted) => {
                 backoff::wait_ms(&job.attributes.backoff, &job.id, job.attempts_used)
             }
         };
-        let goes_on = matches!(fate, RetryDecision::Retries | RetryDecision::Moves(_));
+        let goes_on = !matches!(fate, RetryDecision::Fails | RetryDecision::IsSuperseded);
         let run_at = goes_on.then(|| self.wall.after(wait_ms));
         let ended = AttemptOutcome {
             how: AttemptEnd::Failed,
@@ -231,8 +232,10 @@ impl State {
             self.protect_delay(number, wait_ms, changes);
         }
         self.shorten_history(number);
-        if let RetryDecision::Moves(target) = fate {
-            self.move_dead_letter(number, target, changes);
+        match fate {
+            RetryDecision::Moves(target) => self.move_dead_letter(number, target, changes),
+            RetryDecision::Resumes if self.version >= Version::EIGHTH => self.extend_age(number),
+            _ => {}
         }
     }
 
@@ -256,7 +259,13 @@ impl State {
             ..AttemptOutcome::plainly(AttemptEnd::Released, self.wall)
         };
         let is_due = |at| is_unstarted && !ran_before && !job.ages() && at <= self.promised_clock();
-        let phase = if self.ends_as_superseded(job) {
+        // A drain after progress, or a step's backoff. A snooze ages the job, because nothing else would end a loop of them.
+        let restarts_age = self.version >= Version::EIGHTH
+            && (delay_ms == 0 && job.last_attempt_has(AttemptFlags::ADVANCED)
+                || job.has_step_to_retry());
+        let phase = if job.has_unsaved_outcomes() {
+            self.ending(EndState::Failed)
+        } else if self.ends_as_superseded(job) {
             self.ending(EndState::Cancelled)
         } else if job.expires_at().is_some_and(is_due) {
             // A claim in this entry must not get it.
@@ -280,6 +289,9 @@ impl State {
         });
         if is_unstarted {
             self.refund_grant(number, holding.token, changes);
+        }
+        if restarts_age {
+            self.extend_age(number);
         }
         self.protect_delay(number, delay_ms, changes);
         self.shorten_history(number);

@@ -1,61 +1,97 @@
 //! Waits and signals (guarantees, S32). A signal is stored in its job, so it doesn't matter which of the two comes first.
 
+use std::{borrow::Cow, sync::Arc};
+
 use crate::{
-    CallEffect, Change, CommandReply, Delay, JobId, JobState, Rejection, Release,
-    ReleaseWithDetails, SavedRefusal, Signal, State, StepName, WAIT_TIMEOUT_MS_MAX, Wait,
-    WaitStatus,
-    model::{
-        chain,
-        job::AttemptFlags,
-        saved::{WaitRecord, push},
-    },
+    CallEffect, Change, CommandReply, Delay, Job, JobId, JobNumber, JobState, Rejection, Release,
+    ReleaseWithDetails, SavedRefusal, SavedState, Signal, State, Version, WAIT_TIMEOUT_MS_MAX,
+    Wait, WaitStatus, WorkflowWait,
+    jobs::mailbox::signal_key,
+    model::{chain, job::AttemptFlags, saved::push},
     state::FoundJobOrTombstone,
 };
 
+impl Job {
+    /// Checks that the job may still read a signal or a message. A failed job does after its retry.
+    pub(super) fn check_receptive(&self) -> Result<(), Rejection> {
+        if self.state().is_terminal() && self.state() != JobState::Failed {
+            return Err(Rejection::WrongState { job: self.id.clone(), state: self.state() });
+        }
+        Ok(())
+    }
+}
+
 impl State {
-    /// A job's wait or signal. Repeats find it even after the job has moved out of the caller's reach as a dead letter.
-    fn known_wait(&self, id: &JobId, name: &StepName) -> Option<WaitRecord> {
-        match self.find(id).or_else(|| self.find_moved(self.reach.as_ref()?, id))? {
-            FoundJobOrTombstone::Job(job) => job.saved()?.wait(name).cloned(),
+    /// What a job has saved. Repeats find it even after the job has moved out of the caller's reach as a dead letter.
+    pub(super) fn saved_for_repeats(&self, id: &JobId) -> Option<Arc<SavedState>> {
+        match self.find_or_moved(id)? {
+            FoundJobOrTombstone::Job(job) => job.saved().cloned(),
             FoundJobOrTombstone::Tombstone(..) => None,
         }
     }
 
+    /// The job that a signal or a message is for.
+    pub(super) fn recipient(&self, id: &JobId) -> Result<Cow<'_, Arc<Job>>, Rejection> {
+        match self.find(id) {
+            None => Err(Rejection::JobNotFound { job: id.clone() }),
+            Some(FoundJobOrTombstone::Job(job)) => Ok(job),
+            Some(left) => Err(Rejection::WrongState { job: id.clone(), state: left.state() }),
+        }
+    }
+
+    /// `workflow` is the command that contains `wait`, if any.
     pub(crate) fn wait(
         &mut self,
-        wait: Wait,
+        wait: &Wait,
+        workflow: Option<&WorkflowWait>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let Wait { holding, name, timeout_ms, is_sleep, keeps_lease } = wait;
-        let known = self.known_wait(&holding.job, &name);
+        let &Wait { ref holding, ref name, timeout_ms, is_sleep, keeps_lease } = wait;
+        let repeated = |status| Ok(CommandReply::Waited { once: CallEffect::Duplicate, status });
+        let known = self.saved_for_repeats(&holding.job).and_then(|it| it.wait(name).cloned());
         // The caller no longer holds the job, so it must not learn that it may go on.
         if !keeps_lease && known.as_ref().is_some_and(|known| known.released == Some(holding.token))
         {
-            return Ok(CommandReply::Waited {
-                once: CallEffect::Duplicate,
-                status: WaitStatus::Waiting,
-            });
+            return repeated(WaitStatus::Waiting);
         }
-        let number = self.leased_job(&holding)?;
+        let number = self.leased_job(holding)?;
         let (job, now) = (self.job_numbered(number), self.promised_clock());
+        let receive = workflow.filter(|it| !it.topics.is_empty());
         if let Some(known) = &known
             && known.status(now) != WaitStatus::Waiting
-            && (known.is_read || job.check_writable().is_err())
+            && (known.is_read || job.check_writable().is_err() && receive.is_none())
         {
-            return Ok(CommandReply::Waited {
-                once: CallEffect::Duplicate,
-                status: known.status(now),
-            });
+            // After a shortage, the worker saves its outcomes in their order, and repeats the waits between them.
+            if workflow.is_some() && job.has_unsaved_outcomes() {
+                self.rev.0 += 1;
+                self.edit_saved(number, |saved| {
+                    let position = saved.enter_wait(name);
+                    saved.waits[position].sequence = saved.next_sequence();
+                });
+            }
+            return repeated(known.status(now));
         }
         job.check_writable()?;
-        job.check_saved_limits(known.is_none(), "", 0)?;
-        let deadline = known
-            .and_then(|known| known.deadline)
-            .unwrap_or(now.after(timeout_ms.min(WAIT_TIMEOUT_MS_MAX)));
+        let fixed = known.as_ref().and_then(|known| known.deadline);
+        let deadline = fixed.unwrap_or(now.after(timeout_ms.min(WAIT_TIMEOUT_MS_MAX)));
+        let is_new = known.is_none() || fixed.is_none() && self.version >= Version::EIGHTH;
+        let mailbox = job.workflow();
+        let message = receive.and_then(|call| mailbox.next_message(call, deadline));
+        self.check_saved_limits(
+            job,
+            is_new,
+            message.map_or("", |it| &mailbox.messages[it].value),
+            0,
+        )?;
         let mut status = WaitStatus::Waiting;
         self.edit_saved(number, |saved| {
-            let (position, sequence) = (saved.enter_wait(&name), saved.next_sequence());
-            let wait = &mut saved.waits[position];
+            let position = saved.enter_wait(name);
+            if let Some(call) = receive {
+                saved.convert_signal(name);
+                let has_message = saved.edit_workflow(|it| it.take(call, deadline, now));
+                saved.waits[position].signal = has_message.then_some(0);
+            }
+            let (sequence, wait) = (saved.next_sequence(), &mut saved.waits[position]);
             if wait.deadline.is_none() {
                 // An early signal takes its place in the order only now, so that `retry --from` follows the job's code.
                 (wait.deadline, wait.is_sleep, wait.sequence) =
@@ -63,13 +99,18 @@ impl State {
             }
             status = wait.status(now);
             wait.is_read = status != WaitStatus::Waiting;
+            if wait.is_read && workflow.is_some() {
+                wait.sequence = sequence;
+            }
             if !wait.is_read && !keeps_lease {
                 (wait.released, saved.waiting) = (Some(holding.token), Some(position));
             }
         });
         if status == WaitStatus::Waiting && !keeps_lease {
             self.job_mut(number).flag_last_attempt(AttemptFlags::WAITED);
-            let release = Release { holding, delay_ms: deadline.0 - now.0 };
+            let wake_in_ms = workflow.and_then(|it| it.wake_in_ms).unwrap_or(u64::MAX);
+            let delay_ms = wake_in_ms.clamp(1, deadline.0 - now.0);
+            let release = Release { holding: holding.clone(), delay_ms };
             self.release(
                 ReleaseWithDetails { release, reason: None, is_unstarted: false },
                 changes,
@@ -78,39 +119,42 @@ impl State {
         } else {
             self.rev.0 += 1;
         }
+        if status != WaitStatus::Waiting && workflow.is_some() {
+            self.note_outcome(number);
+        }
         Ok(CommandReply::Waited { once: CallEffect::First, status })
     }
 
+    /// `digest` is the same for all spellings of the value.
     pub(crate) fn signal(
         &mut self,
-        signal: Signal,
+        Signal { job: id, name, value }: Signal,
+        digest: Option<u64>,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let Signal { job: id, name, value } = signal;
-        let (hash, now, at) = (chain::hash_of(&value), self.promised_clock(), self.wall);
-        let known = self.known_wait(&id, &name);
-        let first = known.as_ref().and_then(|known| known.signal);
-        if first == Some(hash) {
+        let (text_hash, now, at) = (chain::hash_of(&value), self.promised_clock(), self.wall);
+        let hash = digest.unwrap_or(text_hash);
+        let is_repeat = |saved: Arc<SavedState>| {
+            let first = saved.wait(&name).and_then(|known| known.signal);
+            let was_read = |hash| saved.workflow().keys.contains(&signal_key(&name, hash));
+            [hash, text_hash].into_iter().any(|hash| first == Some(hash) || was_read(hash))
+        };
+        if self.saved_for_repeats(&id).is_some_and(is_repeat) {
             return Ok(CommandReply::Signalled(CallEffect::Duplicate));
         }
-        let job = match self.find(&id) {
-            None => return Err(Rejection::JobNotFound { job: id }),
-            Some(FoundJobOrTombstone::Job(job)) => job,
-            Some(tombstone) => {
-                return Err(Rejection::WrongState { job: id, state: tombstone.state() });
-            }
-        };
-        if first.is_some() {
+        let job = self.recipient(&id)?;
+        let known = job.saved().and_then(|saved| saved.wait(&name));
+        if job.workflow().receive(&name).is_some() {
+            return Err(job.refusal(SavedRefusal::IsReceive));
+        }
+        if known.is_some_and(|known| known.signal.is_some()) {
             return Err(job.refusal(SavedRefusal::OtherValue));
         }
-        if job.state().is_terminal() && job.state() != JobState::Failed {
-            return Err(Rejection::WrongState { job: id, state: job.state() });
-        }
-        if known.as_ref().is_some_and(|known| known.status(now) == WaitStatus::TimedOut) {
+        job.check_receptive()?;
+        if known.is_some_and(|known| known.status(now) == WaitStatus::TimedOut) {
             return Err(job.refusal(SavedRefusal::TimedOut));
         }
-        job.check_saved_limits(known.is_none(), &value, 0)?;
-        let wakes = job.current_wait().is_some_and(|wait| wait.name == name);
+        self.check_signal_limits(&job, known.is_none(), &value)?;
         // The awaited signal is always accepted, or an unread one would keep the job waiting until the shortage ends.
         let has_unread = || {
             job.saved()
@@ -119,16 +163,32 @@ impl State {
         if self.is_short && known.is_none() && has_unread() {
             return Err(job.refusal(SavedRefusal::Shortage));
         }
-        let (number, not_before) = (job.number, job.holds().and_then(|holds| holds.not_before));
-        let queue = job.attributes.queue.clone();
+        let (number, wakes) = (job.number, job.current_wait().is_some_and(|it| it.name == name));
         drop(job);
-        self.edit_saved(number, |saved| {
+        self.deliver(number, wakes, changes, |saved| {
             let position = saved.enter_wait(&name);
             saved.waits[position].signal = Some(hash);
-            saved.waiting.take_if(|_| wakes);
             let signal = saved.new_value(name, value, at);
             push(&mut saved.signals, signal);
         });
+        Ok(CommandReply::Signalled(CallEffect::First))
+    }
+
+    /// Stores a signal or a message in a job, and wakes the job if it waits for that.
+    pub(super) fn deliver(
+        &mut self,
+        number: JobNumber,
+        wakes: bool,
+        changes: &mut Vec<Change>,
+        store: impl FnOnce(&mut SavedState),
+    ) {
+        self.edit_saved(number, |saved| {
+            store(saved);
+            saved.waiting.take_if(|_| wakes);
+        });
+        let (job, now) = (self.job_numbered(number), self.promised_clock());
+        let not_before = job.holds().and_then(|holds| holds.not_before);
+        let queue = job.attributes.queue.clone();
         // A dead letter has re-entered its index with another size. It must still go if its queue was deleted.
         let exists = self.existing(&queue).is_ok();
         self.indexes.timers.dead_letters.note_queue(&queue, exists);
@@ -140,7 +200,6 @@ impl State {
         } else {
             self.rev.0 += 1;
         }
-        Ok(CommandReply::Signalled(CallEffect::First))
     }
 }
 

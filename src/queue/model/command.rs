@@ -10,11 +10,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AuditRecord, Capacity, Conditions, CreateToken, Dependencies, GroupName, JobId, JobNumber,
-    JobState, MissedRunPolicy, NAME_DEFAULT, OnDuplicate, OverlapPolicy, PRIORITY_DEFAULT, Payload,
-    QueueName, Recurrence, RequestId, RestrictedCommand, Save, ScheduleName, SecretHash, SetNotes,
-    SetPlacement, SetRetryPolicy, SetShareLimits, ShareName, Signal, Stamp, StepName, Token,
-    TokenName, Version, Wait, WallMs, WorkType, WorkerId,
+    AttemptMark, AuditRecord, Capacity, Conditions, CreateToken, Dependencies, GroupName, JobId,
+    JobNumber, JobState, MissedRunPolicy, NAME_DEFAULT, OnDuplicate, OverlapPolicy,
+    PRIORITY_DEFAULT, Payload, QueueName, Recurrence, RequestId, Restart, RestrictedCommand, Save,
+    ScheduleName, SecretHash, SendMessage, SetNotes, SetPlacement, SetRetryPolicy, SetShareLimits,
+    ShareName, Signal, Stamp, StepName, Token, TokenName, Version, Wait, WallMs, WorkType,
+    WorkerId, WorkflowWait,
 };
 
 /// One entry of the log: the commands that waited when the leader proposed it, and the leader's clocks. An entry
@@ -89,6 +90,21 @@ pub enum Command {
     Wait(Box<Wait>),
     /// Sends a signal to a job.
     Signal(Box<Signal>),
+    /// Like [`Command::Signal`], and a repeat may spell its value differently.
+    SignalWith {
+        /// The signal.
+        signal: Box<Signal>,
+        /// A hash that is the same for all spellings of the value.
+        digest: u64,
+    },
+    /// Like [`Command::Wait`], for a workflow.
+    WaitWith(Box<WorkflowWait>),
+    /// Sends a message to a job.
+    Send(Box<SendMessage>),
+    /// The worker restarts the job with a new checkpoint.
+    Restart(Box<Restart>),
+    /// The worker starts its attempt if it hasn't, and marks it.
+    MarkAttempt(LeaseRef, AttemptMark),
 }
 
 impl Command {
@@ -398,6 +414,8 @@ pub enum Retry {
     NeverInPlace,
     /// At once, because a server has found the worker gone. The attempt doesn't count if it saved something new.
     WorkerGone,
+    /// The job's process was killed. Like `WorkerGone` if the attempt saved something new, and otherwise like `Backoff`.
+    Interrupted,
 }
 
 /// A job that a worker returns without having finished it.

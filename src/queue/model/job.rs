@@ -203,6 +203,8 @@ impl AttemptFlags {
     pub(crate) const ADVANCED: Self = Self(1 << 5);
     /// The attempt ended with a wait.
     pub(crate) const WAITED: Self = Self(1 << 6);
+    /// The job has acted on outcomes that aren't saved.
+    pub(crate) const UNSAVED: Self = Self(1 << 7);
 }
 
 impl Attempt {
@@ -401,6 +403,12 @@ impl Job {
         }
     }
 
+    pub(crate) fn unflag_last_attempt(&mut self, flag: AttemptFlags) {
+        if let Some(attempt) = self.attempts.last_mut() {
+            attempt.flags.0 &= !flag.0;
+        }
+    }
+
     /// The position of the attempt to forget in a full history. Old releases and waits go first, so that they don't push out errors.
     #[cold]
     fn attempt_to_forget(&self, version: Version) -> usize {
@@ -460,21 +468,28 @@ impl Job {
             self.phase = Phase::PendingSince(now);
         } else if let Some(run_at) = before.run_at().filter(|run_at| *run_at > now) {
             let retry_at = self.attempts.last().and_then(|it| it.ended.as_ref()?.run_at);
-            let is_backoff = self.attempts_used > 0 && retry_at == Some(run_at);
+            let is_backoff =
+                self.attempts_used > 0 && retry_at == Some(run_at) || self.has_step_to_retry();
             if !is_backoff && self.saved().is_none_or(|saved| saved.waiting.is_none()) {
                 self.phase.keep_delay(run_at);
             }
         }
     }
 
-    /// Resets the job for a retry. Saved values stay. So do earlier replies, because their calls may be repeated.
+    /// Resets the job for a retry. Saved values and handled errors stay. So do earlier replies, because their calls may be
+    /// repeated.
     pub(crate) fn reset_attempts(&mut self) {
         self.attempts_used = 0;
         self.attempts_lost = 0;
+        self.unflag_last_attempt(AttemptFlags::UNSAVED);
+        let last = self.last_token();
         if let Some(saved) = self.saved_mut() {
             (saved.free_attempts, saved.waiting) = (0, None);
+            if saved.workflow().errors.iter().any(|error| !error.outlasts_retry(last)) {
+                saved.edit_workflow(|it| it.errors.retain(|error| error.outlasts_retry(last)));
+            }
         }
-        let saved = self.saved().cloned();
+        let saved = self.saved().filter(|saved| !saved.is_empty()).cloned();
         let Some(extras) = &mut self.extras else { return };
         extras.expires_at = None;
         let then = extras.report.take().map(|report| report.then).filter(|then| !then.is_empty());

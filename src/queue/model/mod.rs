@@ -18,3 +18,4 @@ pub(crate) mod tags;
 pub(crate) mod time;
 pub(crate) mod tombstone;
 pub(crate) mod worker_id;
+pub(crate) mod workflow;

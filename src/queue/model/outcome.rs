@@ -197,8 +197,15 @@ pub enum CommandReply {
         /// After [`WaitStatus::Waiting`], the caller no longer holds the job, unless it asked to.
         status: WaitStatus,
     },
-    /// The reply to [`crate::Command::Signal`].
+    /// The reply to [`crate::Command::Signal`] and [`crate::Command::Send`].
     Signalled(CallEffect),
+    /// The reply to [`crate::Command::Save`] with a step's error.
+    ErrorSaved {
+        /// Whether this call changed the job.
+        once: CallEffect,
+        /// The time until the step's next attempt, ms. `None` if the step has its outcome.
+        retry_in_ms: Option<u64>,
+    },
 }
 
 /// Whether this call or an earlier one had the effect.

@@ -1,16 +1,18 @@
 //! What a job saves so that a later attempt can resume: steps, a checkpoint, waits and signals (guarantees, S32).
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ClockMs, Job, JobId, JobState, LeaseRef, StepName, Token, WallMs};
+use crate::{
+    ClockMs, Job, JobId, JobState, LeaseRef, StepFailure, StepName, Token, WallMs, WorkflowState,
+};
 
-/// The most steps, sleeps and signals of a job.
+/// The most steps and waits of a job. Since log version 8, it may have as many early signals besides.
 pub const SAVED_NAMES_MAX: usize = 1000;
 /// The largest saved value, bytes.
 pub const SAVED_VALUE_BYTES_MAX: usize = 256 << 10;
-/// The most bytes of all values of a job.
+/// The most bytes of all values of a job. Since log version 8, its signals may have as many besides.
 pub const SAVED_BYTES_MAX: usize = 1 << 20;
 /// The largest signal during a shortage, bytes.
 pub const SHORT_SIGNAL_BYTES: usize = 256;
@@ -18,6 +20,8 @@ pub const SHORT_SIGNAL_BYTES: usize = 256;
 pub const FREE_ATTEMPTS_MAX: u32 = 1000;
 /// The longest wait, ms (100 years). It stands for a wait without a timeout.
 pub const WAIT_TIMEOUT_MS_MAX: u64 = 100 * 365 * 86_400_000;
+/// The place of a restart's checkpoint in the order of saves. No retry discards it.
+pub(crate) const RESTART_SEQUENCE: u64 = 0;
 
 /// A value that a lease holder saves.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -37,6 +41,10 @@ pub enum SaveTarget {
     Step(StepName),
     /// The checkpoint with this number, which must follow the last one. So a delayed save can't undo a later one.
     Checkpoint(u64),
+    /// Like `Step`, and a new value resets the job's attempts.
+    WorkflowStep(StepName),
+    /// The error of a workflow's step. The value is its message as plain text.
+    StepError(StepFailure),
 }
 
 /// A lease holder asks for a signal. Unless that has arrived or timed out, the job is released until it does.
@@ -94,6 +102,14 @@ pub enum SavedRefusal {
     Shortage,
     /// The job waits for a signal, so it has no delay to change.
     IsWaiting,
+    /// The signal has the name of a wait that takes messages.
+    IsReceive,
+    /// The job has too many unread messages.
+    MailboxFull,
+    /// The job has closed its mailbox.
+    MailboxClosed,
+    /// The job ended with unsaved outcomes, so a retry must say where it resumes.
+    UnsavedOutcomes,
 }
 
 /// Everything that a job has saved. Copies of the job share it. Opaque to other crates.
@@ -114,6 +130,9 @@ pub struct SavedState {
     pub(crate) value_bytes: usize,
     pub(crate) value_name_bytes: usize,
     pub(crate) wait_name_bytes: usize,
+    /// A snapshot stores it after the rest.
+    #[serde(skip)]
+    pub(crate) workflow: Option<Arc<WorkflowState>>,
 }
 
 /// The value of a step or a signal.
@@ -146,7 +165,7 @@ pub(crate) struct WaitRecord {
     pub(crate) name: StepName,
     /// `None` until the job reaches the wait.
     pub(crate) deadline: Option<ClockMs>,
-    /// The hash of the signal's value, which identifies repeats after the value is dropped.
+    /// The hash of the signal's value, which identifies repeats after the value is dropped. 0 for a message.
     pub(crate) signal: Option<u64>,
     /// The last attempt that this wait released.
     pub(crate) released: Option<Token>,
@@ -210,6 +229,38 @@ impl SavedState {
         })
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.steps.is_empty()
+            && self.waits.is_empty()
+            && self.checkpoint.is_none()
+            && self.workflow.is_none()
+    }
+
+    /// After steps, waits or signals were removed: drops the signals without a wait, and counts the rest again.
+    pub(crate) fn compact(&mut self) {
+        let waits: BTreeSet<_> = self.waits.iter().map(|wait| &wait.name).collect();
+        self.signals.retain(|signal| waits.contains(&signal.name));
+        self.steps.shrink_to_fit();
+        self.signals.shrink_to_fit();
+        self.waits.shrink_to_fit();
+        [self.value_bytes, self.value_name_bytes, self.wait_name_bytes] = self.counted_bytes();
+    }
+
+    /// The names and the bytes of everything but the unread messages.
+    pub(crate) fn usage(&self) -> (usize, usize) {
+        let workflow = self.workflow();
+        (
+            self.steps.len() + self.waits.len() + workflow.errors.len(),
+            self.value_bytes + workflow.bytes.outcomes,
+        )
+    }
+
+    /// The part of [`SavedState::usage`] that senders decide: the names of early signals, and the bytes of all signals.
+    pub(crate) fn signal_usage(&self) -> (usize, usize) {
+        let early = self.waits.iter().filter(|wait| wait.deadline.is_none()).count();
+        (early, self.signals.iter().map(|signal| signal.value.len()).sum())
+    }
+
     /// The three sums of lengths, counted again.
     pub(crate) fn counted_bytes(&self) -> [usize; 3] {
         let values = || self.steps.iter().chain(&self.signals);
@@ -234,7 +285,7 @@ pub(crate) fn push<T>(list: &mut Vec<T>, item: T) {
 }
 
 impl Job {
-    /// `None` unless the job has a step, checkpoint, wait or signal.
+    /// `None` unless the job has a step, checkpoint, wait, signal or message.
     #[inline]
     pub(crate) fn saved(&self) -> Option<&Arc<SavedState>> {
         self.holds()?.saved.as_ref()

@@ -245,6 +245,7 @@ impl CommandReply {
             | Self::AccessChanged(once)
             | Self::Audited(once)
             | Self::Saved { once, .. }
+            | Self::ErrorSaved { once, .. }
             | Self::Waited { once, .. }
             | Self::Signalled(once)
             | Self::AddedTo { once, .. }

@@ -102,6 +102,9 @@ impl State {
 
     /// Decides on a leased job whose attempt ends without success. `may_retry` is `false` if its worker rules that out.
     pub(crate) fn retry_decision(&self, job: &Job, may_retry: bool) -> RetryDecision {
+        if job.has_unsaved_outcomes() {
+            return RetryDecision::Fails;
+        }
         match self.decision_of_queue(job, may_retry && job.attempts_used < self.attempt_limit(job))
         {
             RetryDecision::Retries | RetryDecision::Moves(_) if self.ends_as_superseded(job) => {
@@ -157,6 +160,13 @@ impl State {
             ATTEMPTS_UNLIMITED => queue.settings.max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT),
             own => own,
         }
+    }
+
+    /// The number of attempts that each step of a workflow gets by default.
+    pub(crate) fn step_attempts(&self, job: &Job) -> u32 {
+        let most = self.queues[&job.attributes.queue].retry_policy.dead_letters_after;
+        let limit = Some(self.attempt_limit(job)).filter(|limit| *limit != ATTEMPTS_UNLIMITED);
+        limit.unwrap_or(MAX_ATTEMPTS_DEFAULT).min(most.unwrap_or(u32::MAX))
     }
 
     /// The attempt limit that reads show: the job's own, if it has one. A job gets its deadline only when it becomes due, so

@@ -703,6 +703,11 @@ pub(crate) fn error_of(job: &Job) -> Option<Arc<str>> {
     if let Some(failure) = job.report().and_then(|report| report.failure.clone()) {
         return Some(failure);
     }
+    if job.has_unsaved_outcomes() && job.state() == JobState::Failed {
+        let error = "its attempt ended while the cluster had no space for its latest steps. Check what they did, and retry it \
+                     with --from STEP or --fresh";
+        return Some(error.into());
+    }
     if job.marks().is_superseded && job.state() == JobState::Cancelled {
         return Some("superseded by a newer job with the same unique key".into());
     }

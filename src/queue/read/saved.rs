@@ -2,9 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
-    Checkpoint, ClockMs, JobId, JobState, LeaseRef, NamedValue, QueueName, Rejection, SavedState,
-    State, StepName, WAIT_TIMEOUT_MS_MAX, WaitStatus, WallMs, state::FoundJobOrTombstone,
+    Checkpoint, ClockMs, JobId, JobState, LeaseRef, Message, NamedValue, QueueName, Rejection,
+    SavedState, State, StepError, StepName, Token, WAIT_TIMEOUT_MS_MAX, WaitStatus, WallMs,
+    WorkflowState, model::workflow::NO_WORKFLOW, state::FoundJobOrTombstone,
 };
 
 /// What a job has saved, at one moment. Taking it costs O(1).
@@ -16,9 +19,14 @@ pub struct SavedView {
     pub waiting_for: Option<StepName>,
     /// Whether the job is a moved dead letter, which can't save.
     pub is_read_only: bool,
-    /// The time per start of the job's rate limit, in ms. Present only while the job is leased and similar jobs of its share are ready.
+    /// The time per start of the job's rate limit, in ms. Present only while the job is leased and competes with ready jobs for that limit.
     pub backlog_interval_ms: Option<u64>,
+    /// The number of attempts that each step of a workflow gets by default.
+    pub step_attempts: u32,
+    /// The number of messages that were deleted unread, usually because the job completed.
+    pub dropped_messages: u64,
     saved: Option<Arc<SavedState>>,
+    last_token: Option<Token>,
     now: (ClockMs, WallMs),
 }
 
@@ -29,14 +37,39 @@ pub struct WaitView<'a> {
     pub name: &'a StepName,
     /// The state.
     pub status: WaitStatus,
-    /// The signal's value as JSON.
+    /// The value of the signal or the message, as JSON.
     pub value: Option<&'a str>,
+    /// The topic of that message.
+    pub topic: Option<&'a StepName>,
+    /// The topics that the wait still takes.
+    pub topics: &'a [StepName],
     /// The time of the timeout, while the wait lasts and if it has one.
     pub until: Option<WallMs>,
     /// Whether the job expects no signal.
     pub is_sleep: bool,
     /// Whether a worker has got the signal or the timeout.
     pub is_read: bool,
+}
+
+/// The last error of a step, and what follows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StepErrorView<'a> {
+    /// The error.
+    pub error: &'a StepError,
+    /// The time until the step's next attempt, ms. `None` if the error is final.
+    pub retry_in_ms: Option<u64>,
+    /// Whether a retry of the job would forget the error.
+    pub reruns: bool,
+}
+
+/// What an outcome belongs to. Each kind has its own names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OutcomeKind {
+    /// A step.
+    Step,
+    /// A sleep, a wait for a signal, or a receive.
+    Wait,
 }
 
 impl SavedView {
@@ -60,18 +93,70 @@ impl SavedView {
         self.saved.as_ref()?.checkpoint.as_deref()
     }
 
+    fn workflow(&self) -> &WorkflowState {
+        self.saved.as_ref().map_or(&NO_WORKFLOW, |saved| saved.workflow())
+    }
+
+    /// How often the job has restarted.
+    pub fn restarts(&self) -> u64 {
+        self.workflow().restarts
+    }
+
+    /// The unread messages, oldest first.
+    pub fn messages(&self) -> &[Message] {
+        &self.workflow().messages
+    }
+
+    /// The message that the receive with this name has taken.
+    pub fn received(&self, name: &StepName) -> Option<&Message> {
+        self.workflow().receive(name)?.message.as_ref()
+    }
+
+    /// The last error of each step without a value, oldest first.
+    pub fn errors(&self) -> impl Iterator<Item = StepErrorView<'_>> {
+        self.workflow().errors.iter().map(|error| StepErrorView {
+            error,
+            retry_in_ms: error.retry_in_ms(self.now.0),
+            reruns: !error.outlasts_retry(self.last_token),
+        })
+    }
+
+    /// The values and final errors of steps, and the waits that were read, in the order in which the job got them.
+    pub fn order(&self) -> Vec<(OutcomeKind, &StepName)> {
+        let values = self.steps().iter().map(|it| (it.sequence, OutcomeKind::Step, &it.name));
+        let errors = self.workflow().errors.iter().filter(|it| it.retry_at.is_none());
+        let waits = self.saved.iter().flat_map(|saved| &saved.waits).filter(|it| it.is_read);
+        let mut order: Vec<_> = values
+            .chain(errors.map(|it| (it.sequence, OutcomeKind::Step, &it.name)))
+            .chain(waits.map(|it| (it.sequence, OutcomeKind::Wait, &it.name)))
+            .collect();
+        order.sort_by_key(|(sequence, ..)| *sequence);
+        order.into_iter().map(|(_, kind, name)| (kind, name)).collect()
+    }
+
     /// The waits and signals, oldest first.
     pub fn waits(&self) -> impl Iterator<Item = WaitView<'_>> {
-        let values: BTreeMap<_, _> =
-            self.signals().iter().map(|it| (&it.name, &*it.value)).collect();
+        let workflow = self.workflow();
+        let messages = workflow.receives.iter().filter_map(|it| {
+            it.message.as_ref().map(|message| (&it.name, (&*message.value, Some(&message.topic))))
+        });
+        let values: BTreeMap<_, _> = self
+            .signals()
+            .iter()
+            .map(|it| (&it.name, (&*it.value, None)))
+            .chain(messages)
+            .collect();
         self.saved.iter().flat_map(|saved| &saved.waits).map(move |wait| {
             let status = wait.status(self.now.0);
             let until =
                 wall_time(wait.deadline.filter(|_| status == WaitStatus::Waiting), self.now);
+            let (value, topic) = values.get(&wait.name).copied().unzip();
             WaitView {
                 name: &wait.name,
                 status,
-                value: values.get(&wait.name).copied(),
+                value,
+                topic: topic.flatten(),
+                topics: workflow.topics_of(&wait.name),
                 until,
                 is_sleep: wait.is_sleep,
                 is_read: wait.is_read,
@@ -104,6 +189,9 @@ impl State {
             saved: job
                 .filter(|job| job.state() != JobState::Completed)
                 .and_then(|job| job.saved().cloned()),
+            step_attempts: job.map_or(0, |job| self.step_attempts(job)),
+            dropped_messages: job.map_or(0, |job| job.workflow().dropped_messages),
+            last_token: job.and_then(|job| job.last_token()),
             now: (self.promised_clock(), self.wall),
         })
     }

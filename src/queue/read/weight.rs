@@ -18,7 +18,7 @@ use crate::{
     AddedJob, Claim, CommandReply, ConditionState, Edit, EditedField, GroupName, Job, JobId,
     KEY_BYTES_MAX, MergedAdd, MergedId, Need, Needs, Notes, OperationRecord, QueueName,
     QueueRecord, Recurrence, RetainedResult, RetryPolicy, SavedState, Schedule, ShareName, State,
-    TokenRecord, Version, WorkerRecord,
+    TokenRecord, Version, WorkerRecord, WorkflowState,
     index::{indexes::Indexes, ready::ShareKey},
     jobs::shortage::SHORT_ERROR_BYTES,
     model::{
@@ -57,6 +57,12 @@ const HOLDS: StateFootprint = size(24, 26);
 const SAVED: StateFootprint = size(160, 70);
 const SAVED_VALUE: StateFootprint = size(104, 32);
 const WAIT: StateFootprint = size(112, 45);
+const WORKFLOW: StateFootprint = size(240, 110);
+const STEP_ERROR: StateFootprint = size(200, 62);
+/// A receive, with its message.
+const RECEIVE: StateFootprint = size(170, 50);
+const MESSAGE: StateFootprint = size(120, 40);
+const MESSAGE_KEY: StateFootprint = size(10, 8);
 const MARKS: StateFootprint = size(48, 21);
 const EXTRAS: StateFootprint = size(80, 20);
 const TAGS: StateFootprint = size(24, 0);
@@ -320,6 +326,19 @@ impl EstimateFootprint for SavedState {
             + SAVED_VALUE * values
             + WAIT * self.waits.len()
             + text(self.value_bytes + self.value_name_bytes + self.wait_name_bytes)
+            + self.workflow.as_deref().map(WorkflowState::weigh).unwrap_or_default()
+    }
+}
+
+impl EstimateFootprint for WorkflowState {
+    fn weigh(&self) -> StateFootprint {
+        WORKFLOW
+            + STEP_ERROR * self.errors.len()
+            + RECEIVE * self.receives.len()
+            + MESSAGE * self.messages.len()
+            + MESSAGE_KEY * self.keys.len()
+            + LISTED * self.awaited_topics().len()
+            + text(self.bytes.total())
     }
 }
 

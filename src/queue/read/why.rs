@@ -75,6 +75,8 @@ pub enum WaitReason {
         until: Option<WallMs>,
         /// Whether the job expects no signal.
         is_sleep: bool,
+        /// The topics, if the job waits for a message instead.
+        topics: Vec<StepName>,
     },
     /// The job waits for its dependencies.
     Dependencies {
@@ -220,6 +222,7 @@ impl State {
                     name: wait.name.clone(),
                     until: wall_time(wait.deadline, (self.promised_clock(), self.wall)),
                     is_sleep: wait.is_sleep,
+                    topics: job.workflow().topics_of(&wait.name).to_vec(),
                 },
             }),
             Phase::Blocked(_) | Phase::PutBack | Phase::PutBackUntil(_) => {

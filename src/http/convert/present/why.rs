@@ -1,9 +1,11 @@
 //! Explains why no worker is processing a job.
 
+pub(crate) mod saved;
+
 use crate::{
     node::{PollingWorker, RemedyCommand},
     queue::{
-        AttemptEnd, ClockMs, JobId, JobState, Need, Needs, QueueName, Resource, StepName,
+        AttemptEnd, ClockMs, JobId, JobState, Need, Needs, QueueName, Resource,
         UnsuccessfulAttempt, WaitExplanation, WaitReason, are_asked_for, could_take,
     },
     wire::{Reason, WhyCode, for_people},
@@ -108,19 +110,6 @@ fn other(subcode: &str, text: String) -> Reason {
     Reason { code: WhyCode::Other, subcode: Some(subcode.to_owned()), text }
 }
 
-fn signal(job: &JobId, name: &StepName, left_ms: Option<u64>, is_sleep: bool) -> Reason {
-    let command = RemedyCommand::on("signal", job).argument(name);
-    let left = left_ms.map_or_else(
-        || "without a timeout".to_owned(),
-        |ms| format!("for another {}", for_people(ms)),
-    );
-    if is_sleep {
-        other("sleep", format!("it sleeps at {name}, {left}; wake it with {command}"))
-    } else {
-        other("signal", format!("it waits for the signal {name}, {left}; send it with {command}"))
-    }
-}
-
 fn explain(
     obstacle: &WaitReason,
     waits: &WaitExplanation,
@@ -144,9 +133,13 @@ fn explain(
             let left = for_people(run_at.0.saturating_sub(now.wall_ms));
             reason(WhyCode::Delayed, format!("it is delayed, and can start in {left}"))
         }
-        WaitReason::Signal { name, until, is_sleep } => {
-            signal(&waits.job, name, until.map(|at| at.0.saturating_sub(now.wall_ms)), *is_sleep)
-        }
+        WaitReason::Signal { name, until, is_sleep, topics } => saved::wait(
+            &waits.job,
+            name,
+            topics,
+            until.map(|at| at.0.saturating_sub(now.wall_ms)),
+            *is_sleep,
+        ),
         WaitReason::Dependencies { open, count, some } => {
             let mut text = dependencies(open, *count, *some);
             if open.iter().any(|(_, state)| state.is_some_and(JobState::is_terminal)) {

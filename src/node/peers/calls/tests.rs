@@ -191,6 +191,7 @@ fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
             | CommandReply::LeaseSet
             | CommandReply::ShortageSet
             | CommandReply::Saved { .. }
+            | CommandReply::ErrorSaved { .. }
             | CommandReply::Waited { .. }
             | CommandReply::Signalled(_),
         )

@@ -1,0 +1,83 @@
+//! The reasons that follow from what a job has saved: its wait, its failed steps, and what it hasn't read.
+
+use std::collections::BTreeSet;
+
+use super::other;
+use crate::{
+    node::RemedyCommand,
+    queue::{JobId, SavedView, StepErrorView, StepName, WaitExplanation, WaitStatus},
+    wire::{Reason, for_people},
+};
+
+/// The most failed steps, topics or signals that the reasons name.
+const NAMED_MAX: usize = 5;
+
+/// The reason for a job that sleeps, or waits for a signal or for a message of these topics.
+pub(super) fn wait(
+    job: &JobId,
+    name: &StepName,
+    topics: &[StepName],
+    left_ms: Option<u64>,
+    is_sleep: bool,
+) -> Reason {
+    let left = left_ms.map_or_else(
+        || "without a timeout".to_owned(),
+        |ms| format!("for another {}", for_people(ms)),
+    );
+    if let Some(topic) = topics.first() {
+        let (command, topics) = (RemedyCommand::on("send", job).argument(topic), list(topics));
+        let text =
+            format!("it waits at {name} for a message ({topics}), {left}; send one with {command}");
+        return other("message", text);
+    }
+    let command = RemedyCommand::on("signal", job).argument(name);
+    if is_sleep {
+        other("sleep", format!("it sleeps at {name}, {left}; wake it with {command}"))
+    } else {
+        other("signal", format!("it waits for the signal {name}, {left}; send it with {command}"))
+    }
+}
+
+/// The latest failed steps, and the messages and signals that the job hasn't read, perhaps because of a typo.
+pub(crate) fn reasons(waits: &WaitExplanation, saved: &SavedView) -> Vec<Reason> {
+    let latest = saved.errors().skip(saved.errors().count().saturating_sub(NAMED_MAX));
+    let mut reasons: Vec<_> = latest.map(|it| failed_step(waits, &it)).collect();
+    if let count @ 1.. = saved.messages().len() {
+        let topics = list(saved.messages().iter().map(|it| &it.topic));
+        let noun = if count == 1 { "message" } else { "messages" };
+        reasons.push(other("unread_messages", format!("it has {count} unread {noun} ({topics})")));
+    }
+    let unread = saved.waits().filter(|it| it.status == WaitStatus::Signalled && !it.is_read);
+    let names = list(unread.map(|it| it.name));
+    if saved.waiting_for.is_some() && !names.is_empty() {
+        reasons.push(other(
+            "unread_signals",
+            format!("it has unread signals with other names: {names}"),
+        ));
+    }
+    reasons
+}
+
+fn failed_step(waits: &WaitExplanation, step: &StepErrorView<'_>) -> Reason {
+    let (error, has_ended) = (step.error, waits.state.is_terminal());
+    let retry = RemedyCommand::on("retry", &waits.job);
+    let next = match step.retry_in_ms {
+        _ if has_ended && step.reruns => format!("{retry} runs it again"),
+        _ if has_ended => "a retry replays this error".to_owned(),
+        Some(0) => "its next attempt is due".to_owned(),
+        Some(ms) => format!("its next attempt is in {}", for_people(ms)),
+        None => "it isn't retried".to_owned(),
+    };
+    let message = error.message.trim().lines().next().unwrap_or_default();
+    let text = format!(
+        "step {} failed in attempt {} ({}: {message:.200}); {next}",
+        error.name, error.attempt, error.kind
+    );
+    other("failed_step", text)
+}
+
+fn list<'a>(names: impl IntoIterator<Item = &'a StepName>) -> String {
+    let names: BTreeSet<_> = names.into_iter().map(StepName::as_str).collect();
+    let more = (names.len() > NAMED_MAX).then_some("…");
+    names.into_iter().take(NAMED_MAX).chain(more).collect::<Vec<_>>().join(", ")
+}

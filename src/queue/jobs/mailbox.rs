@@ -1,0 +1,122 @@
+//! A job's messages (guarantees, S32). A message stays in the mailbox until the lease holder's receive takes it, and then
+//! belongs to that receive.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    CallEffect, Change, ClockMs, CommandReply, MESSAGE_BYTES_MAX, MESSAGE_KEYS_KEPT, MESSAGES_MAX,
+    Message, Rejection, SavedRefusal, SavedState, SendMessage, State, StepName, WorkflowState,
+    WorkflowWait,
+    model::{chain, saved::push, workflow::Receive},
+};
+
+/// The key under which a job remembers a signal that it read before a restart.
+pub(super) fn signal_key(name: &StepName, value_hash: u64) -> u64 {
+    chain::hash_of(&(name, value_hash))
+}
+
+impl State {
+    pub(crate) fn send(
+        &mut self,
+        SendMessage { job: id, topic, value, key }: SendMessage,
+        changes: &mut Vec<Change>,
+    ) -> Result<CommandReply, Rejection> {
+        let (key, sent, at) = (chain::hash_of(&key), self.promised_clock(), self.wall);
+        if self.saved_for_repeats(&id).is_some_and(|saved| saved.workflow().keys.contains(&key)) {
+            return Ok(CommandReply::Signalled(CallEffect::Duplicate));
+        }
+        let job = self.recipient(&id)?;
+        job.check_receptive()?;
+        let mailbox = job.workflow();
+        if mailbox.receives.last().is_some_and(|receive| receive.has_closed) {
+            return Err(job.refusal(SavedRefusal::MailboxClosed));
+        }
+        // Otherwise messages of other topics could keep the job waiting for ever.
+        let is_awaited = mailbox.awaits(&topic);
+        if !mailbox.has_space(&value, is_awaited) {
+            return Err(job.refusal(SavedRefusal::MailboxFull));
+        }
+        if self.is_short && !is_awaited && !mailbox.messages.is_empty() {
+            return Err(job.refusal(SavedRefusal::Shortage));
+        }
+        let wakes =
+            job.current_wait().is_some_and(|it| mailbox.topics_of(&it.name).contains(&topic));
+        let number = job.number;
+        drop(job);
+        self.deliver(number, wakes, changes, |saved| {
+            let message = Message { topic, value, at, sent, sequence: saved.next_sequence() };
+            saved.edit_workflow(|mailbox| {
+                push(&mut mailbox.messages, message);
+                mailbox.remember([key]);
+            });
+        });
+        Ok(CommandReply::Signalled(CallEffect::First))
+    }
+}
+
+impl WorkflowState {
+    /// Whether the job waits for a message of this topic, and has none to read.
+    pub(crate) fn awaits(&self, topic: &StepName) -> bool {
+        let topics = self.awaited_topics();
+        topics.contains(topic) && !self.messages.iter().any(|it| topics.contains(&it.topic))
+    }
+
+    /// An awaited message may exceed the limits, unless another one already does.
+    fn has_space(&self, value: &str, is_awaited: bool) -> bool {
+        let (count, bytes) = if is_awaited { (0, 0) } else { (1, value.len()) };
+        self.messages.len() + count <= MESSAGES_MAX
+            && self.bytes.unread + bytes <= MESSAGE_BYTES_MAX
+    }
+
+    pub(super) fn remember(&mut self, keys: impl IntoIterator<Item = u64>) {
+        for key in keys {
+            push(&mut self.keys, key);
+        }
+        self.keys.drain(..self.keys.len().saturating_sub(MESSAGE_KEYS_KEPT));
+    }
+
+    /// The position of the message that a receive would take. One that closes the mailbox takes late messages too, because
+    /// nothing else would read them.
+    pub(super) fn next_message(&self, call: &WorkflowWait, deadline: ClockMs) -> Option<usize> {
+        let position = self.messages.iter().position(|it| call.topics.contains(&it.topic))?;
+        (call.closes || self.messages[position].sent <= deadline).then_some(position)
+    }
+
+    /// Records a receive, and gives it the next message. Returns whether there was one.
+    pub(super) fn take(&mut self, call: &WorkflowWait, deadline: ClockMs, now: ClockMs) -> bool {
+        let name = &call.wait.name;
+        let message = self.next_message(call, deadline).map(|it| self.messages.remove(it));
+        let (has_message, is_late) = (message.is_some(), deadline <= now);
+        self.awaited = (!has_message && !is_late).then(|| (name.clone(), call.topics.clone()));
+        let has_closed = call.closes && is_late && !has_message;
+        self.receives.retain(|it| it.name != *name);
+        push(&mut self.receives, Receive { name: name.clone(), message, has_closed });
+        has_message
+    }
+
+    /// Drops the receives without these names, and returns their messages to the mailbox.
+    pub(super) fn keep_receives(&mut self, names: &BTreeSet<StepName>) {
+        let dropped = self.receives.extract_if(.., |it| !names.contains(&it.name));
+        self.messages.extend(dropped.filter_map(|it| it.message));
+        self.messages.sort_by_key(|it| it.sequence);
+        self.awaited.take_if(|(name, _)| !names.contains(name));
+    }
+}
+
+impl SavedState {
+    /// Turns a signal that came under the name of a receive into a message with that topic. Its sender couldn't be told.
+    pub(super) fn convert_signal(&mut self, name: &StepName) {
+        let Some(position) = self.signals.iter().position(|it| it.name == *name) else { return };
+        let (signal, sequence) = (self.signals.remove(position), self.next_sequence());
+        let (topic, value, at) = (signal.name, signal.value, signal.at);
+        self.edit_workflow(|mailbox| {
+            if mailbox.has_space(&value, false) {
+                let sent = ClockMs::default();
+                push(&mut mailbox.messages, Message { topic, value, at, sent, sequence });
+            } else {
+                mailbox.dropped_messages += 1;
+            }
+        });
+        self.compact();
+    }
+}

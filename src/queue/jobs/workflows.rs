@@ -1,0 +1,177 @@
+//! The errors of a workflow's steps, its attempts, and restarts (guarantees, S10 and S32). `mailbox.rs` has its messages.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use crate::{
+    AttemptMark, CallEffect, Change, Checkpoint, ClockMs, CommandReply, Job, JobNumber, JobState,
+    LeaseRef, Rejection, Release, ReleaseWithDetails, Restart, SAVED_VALUE_BYTES_MAX, SavedRefusal,
+    State, StepError, StepFailure, WorkflowState,
+    jobs::{
+        idempotency::{LeaseHolderCall, NewOrRepeatedCall},
+        mailbox::signal_key,
+    },
+    model::{
+        backoff,
+        job::AttemptFlags,
+        saved::{RESTART_SEQUENCE, push},
+        workflow::NO_WORKFLOW,
+    },
+};
+
+impl Job {
+    pub(crate) fn workflow(&self) -> &WorkflowState {
+        self.saved().map_or(&NO_WORKFLOW, |saved| saved.workflow())
+    }
+
+    /// Whether the job has acted on outcomes that aren't saved. Another attempt could then take another branch.
+    #[inline]
+    pub(crate) fn has_unsaved_outcomes(&self) -> bool {
+        self.last_attempt_has(AttemptFlags::UNSAVED) && self.state() != JobState::Completed
+    }
+
+    pub(crate) fn has_step_to_retry(&self) -> bool {
+        self.workflow().errors.iter().any(|error| error.retry_at.is_some())
+    }
+}
+
+impl State {
+    pub(super) fn save_error(
+        &mut self,
+        holding: &LeaseRef,
+        failure: StepFailure,
+        message: Arc<str>,
+        changes: &mut Vec<Change>,
+    ) -> Result<CommandReply, Rejection> {
+        let StepFailure { name, kind, attempt, is_final, retry_in_ms } = failure;
+        let number = self.leased_job(holding)?;
+        let (job, now, at) = (self.job_numbered(number), self.promised_clock(), self.wall);
+        let known = job.workflow().error(&name);
+        // A worker that drops a pending retry saves the same attempt again, as final.
+        let is_repeat =
+            |it: &StepError| it.retry_at.is_none() || (attempt, is_final) <= (it.attempt, false);
+        if known.is_some_and(is_repeat) || job.saved().is_some_and(|it| it.step(&name).is_some()) {
+            let retry_in_ms = known.and_then(|it| it.retry_in_ms(now));
+            return Ok(CommandReply::ErrorSaved { once: CallEffect::Duplicate, retry_in_ms });
+        }
+        job.check_writable()?;
+        let replaced_bytes = known.map_or(0, |it| it.message.len());
+        self.check_saved_limits(job, known.is_none(), &message, replaced_bytes)?;
+        let backoff = || backoff::wait_ms(&job.attributes.backoff, &job.id, attempt);
+        let retry_in_ms = (!is_final).then(|| retry_in_ms.unwrap_or_else(backoff));
+        self.start(holding, changes)?;
+        self.rev.0 += 1;
+        self.edit_saved(number, |saved| {
+            let (sequence, retry_at) = (saved.next_sequence(), retry_in_ms.map(|ms| now.after(ms)));
+            let error = StepError {
+                name,
+                kind,
+                message,
+                attempt,
+                at,
+                retry_at,
+                unhandled_in: None,
+                sequence,
+            };
+            saved.edit_workflow(|workflow| {
+                workflow.errors.retain(|it| it.name != error.name);
+                push(&mut workflow.errors, error);
+            });
+        });
+        if is_final {
+            self.note_outcome(number);
+        }
+        Ok(CommandReply::ErrorSaved { once: CallEffect::First, retry_in_ms })
+    }
+
+    /// A workflow's attempts and age count from its last new outcome.
+    pub(super) fn note_outcome(&mut self, number: JobNumber) {
+        let job = self.job_mut(number);
+        job.flag_last_attempt(AttemptFlags::ADVANCED);
+        (job.attempts_used, job.attempts_lost) = (1, 0);
+        if let Some(saved) = job.saved_mut() {
+            saved.free_attempts = 0;
+        }
+        self.extend_age(number);
+    }
+
+    /// Lets the job retry its failed steps as soon as it runs, because an operator has chosen that time.
+    pub(super) fn end_step_backoffs(&mut self, number: JobNumber) {
+        self.edit_saved(number, |saved| {
+            saved.edit_workflow(|workflow| {
+                for error in &mut workflow.errors {
+                    error.retry_at = error.retry_at.and(Some(ClockMs::default()));
+                }
+            });
+        });
+    }
+
+    pub(crate) fn mark_attempt(
+        &mut self,
+        holding: &LeaseRef,
+        mark: &AttemptMark,
+        changes: &mut Vec<Change>,
+    ) -> Result<CommandReply, Rejection> {
+        let number = self.leased_job(holding)?;
+        self.job_numbered(number).check_writable()?;
+        let reply = self.start(holding, changes)?;
+        self.rev.0 += 1;
+        let job = self.job_mut(number);
+        match mark {
+            AttemptMark::Unsaved(true) => job.flag_last_attempt(AttemptFlags::UNSAVED),
+            AttemptMark::Unsaved(false) => job.unflag_last_attempt(AttemptFlags::UNSAVED),
+            AttemptMark::Forget(names) => {
+                let names: BTreeSet<_> = names.iter().collect();
+                let workflow = job.saved_mut().and_then(|saved| saved.workflow.as_mut());
+                for error in workflow.into_iter().flat_map(|it| &mut Arc::make_mut(it).errors) {
+                    error.unhandled_in = names.contains(&error.name).then_some(holding.token);
+                }
+            }
+        }
+        Ok(reply)
+    }
+
+    pub(crate) fn restart(
+        &mut self,
+        Restart { holding, value }: Restart,
+        changes: &mut Vec<Change>,
+    ) -> Result<CommandReply, Rejection> {
+        let number = match self.judge(&holding, LeaseHolderCall::Release)? {
+            NewOrRepeatedCall::Due(number) => number,
+            NewOrRepeatedCall::Repeated(reply) => return Ok(reply),
+        };
+        let (job, at) = (self.job_numbered(number), self.wall);
+        job.check_writable()?;
+        if value.len() > SAVED_VALUE_BYTES_MAX {
+            return Err(job.refusal(SavedRefusal::OverLimit));
+        }
+        self.edit_saved(number, |saved| {
+            let receives: BTreeSet<_> =
+                saved.workflow().receives.iter().map(|it| &it.name).collect();
+            let read = saved.waits.iter().filter(|it| it.is_read && !receives.contains(&it.name));
+            // A sender that repeats its approval must not approve the next round.
+            let keys: Vec<_> =
+                read.filter_map(|it| Some(signal_key(&it.name, it.signal?))).collect();
+            saved.edit_workflow(|workflow| {
+                workflow.remember(keys);
+                workflow.errors.clear();
+                workflow.receives.clear();
+                workflow.awaited = None;
+                workflow.restarts += 1;
+            });
+            let number = saved.checkpoint.as_ref().map_or(0, |last| last.number) + 1;
+            saved.checkpoint =
+                Some(Box::new(Checkpoint { number, value, at, sequence: RESTART_SEQUENCE }));
+            saved.steps.clear();
+            saved.waits.retain_mut(|wait| {
+                (wait.deadline, wait.released) = (None, None);
+                wait.signal.is_some() && !wait.is_read
+            });
+            saved.compact();
+        });
+        self.note_outcome(number);
+        self.job_mut(number).unflag_last_attempt(AttemptFlags::UNSAVED);
+        let (release, reason) =
+            (Release { holding, delay_ms: 0 }, Some("the job restarted".into()));
+        self.release(ReleaseWithDetails { release, reason, is_unstarted: false }, changes)
+    }
+}
