@@ -32,6 +32,8 @@ export interface TaskOptions
   extends Omit<JobOptions, "id" | "type" | "dependsOn">, Omit<ScheduleOptions, "job" | "paused"> {
   /** What the function gets when it runs by its schedule. */
   payload?: unknown;
+  /** Whether the function is a workflow: its steps have their own retries, and every run replays their outcomes, errors too. */
+  workflow?: boolean;
 }
 
 /** A function whose calls can be jobs. Calling it calls the function, here and now. */
@@ -46,7 +48,7 @@ export interface Task<Input, Output> {
 }
 
 /** The options of a worker for all tasks. */
-export interface RunOptions extends Omit<WorkerOptions, "types" | "client"> {
+export interface RunOptions extends Omit<WorkerOptions, "types" | "client" | "workflow"> {
   /** Only these, strictly in this order. Without it, the worker takes turns at the queues that tasks name. */
   queues?: string[];
 }
@@ -111,7 +113,8 @@ export class App {
     }
     if (typeof work !== "function") throw new TypeError(`${type} needs a function`);
     if (isGenerator(work)) throw new TypeError(`${type} is a generator (\`function*\`): calling it does no work`);
-    const { cron, timeZone, everyMs, missed, missedMax, overlap, payload, ...common } = options;
+    const { cron, timeZone, everyMs, missed, missedMax, overlap, payload, workflow, ...common } = options;
+    const run: typeof work = workflow === true ? (input, job) => job.runWorkflow(() => work(input, job)) : work;
     const isScheduled = cron !== undefined || everyMs !== undefined;
     if (isScheduled && work.length > 0 && payload === undefined) {
       throw new TypeError(`${type} runs by a schedule: its options need the payload that it gets then`);
@@ -141,7 +144,7 @@ export class App {
     const times = { cron, timeZone, everyMs, missed, missedMax, overlap };
     // A schedule takes no key: it has `overlap`.
     const schedule = isScheduled ? { ...times, job: jobWith(payload, { unique: false }, [], TAGS_MAX - 1) } : undefined;
-    this.#tasks.set(type, { work, origin, queue: common.queue ?? "default", schedule: schedule as ScheduleOptions | undefined });
+    this.#tasks.set(type, { work: run, origin, queue: common.queue ?? "default", schedule: schedule as ScheduleOptions | undefined });
     const job: Task<Input, Output>["job"] = (input, more) => jobWith(input, more ?? {}, this.#tags.map((hook) => hook.work()), TAGS_MAX);
     const add: Task<Input, Output>["add"] = async (input, more) => {
       const [{ payload, ...how }, { client }] = [job(input, more), this];
@@ -152,7 +155,7 @@ export class App {
       });
       return new AddedTask<Output>(client, id, isDuplicate);
     };
-    const call = async (input: Input): Promise<Output> => work(input, InlineClient.job(type, input));
+    const call = (input: Input): Promise<Output> => InlineClient.callTask(type, input, (job) => run(input, job));
     return Object.assign(call, { type, add, job });
   }
 
@@ -179,6 +182,7 @@ export class App {
   /** A worker for all tasks, which `run` would run. */
   worker({ queues, ...options }: RunOptions = {}): Worker {
     if (this.#tasks.size === 0) throw new TypeError("this app has no tasks: import the modules that have them");
+    if ("workflow" in options) throw new TypeError("workflow is an option of each task: `app.task(type, work, { workflow: true })`");
     for (const [type, { queue }] of this.#tasks) {
       const problem = nameProblemOf(type, queues === undefined ? queue : undefined);
       if (problem !== undefined) throw new TypeError(problem);
@@ -221,8 +225,8 @@ export class App {
    * Has tasks run where they are added, until `doing` ends: for tests that need no server. A task that fails is tried again
    * without a pause, and `add` throws what its last attempt throws. `doing` gets the list of added jobs, which grows with each add.
    */
-  async inline<Result>(doing: (added: readonly Job[]) => Result | Promise<Result>, { run = true, signals }: InlineOptions = {}): Promise<Result> {
-    const client: InlineClient = new InlineClient(run ? (job) => this.#do(job, client) : undefined, signals);
+  async inline<Result>(doing: (added: readonly Job[]) => Result | Promise<Result>, { run = true, ...inputs }: InlineOptions = {}): Promise<Result> {
+    const client: InlineClient = new InlineClient(run ? (job) => this.#do(job, client) : undefined, inputs);
     this.#inlines.push(this.#traced(client));
     const endInline = platform.beginInline();
     try {

@@ -3,7 +3,7 @@
 import { platform } from "#platform";
 
 import type { NextClaimOptions } from "./claims.js";
-import { ApiError, needsNewerLog, QuorateError, Refuse, Retry, Suspended, type PauseOptions } from "./errors.js";
+import { ApiError, lacksWorkflows, needsNewerLog, QuorateError, Refuse, Retry, Suspended, WORKFLOWS_NEED, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
 import {
   newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type LostLease, type RunStateSlot,
@@ -14,13 +14,18 @@ import { fieldsOf, type WarningHandler } from "./logs.js";
 import { checkedNumber, checkedJson, sharePauseOf } from "./options.js";
 import { bytesOf } from "./output-buffer.js";
 import { withNote } from "./results.js";
-import type { Stored } from "./saved.js";
+import type { Message, Stored } from "./saved.js";
 import type { CallOptions } from "./servers.js";
-import { Steps } from "./steps.js";
+import { receiveRequest, signalRequest, sleepRequest, type ReceiveOptions, type StepOptions } from "./step-calls.js";
+import { StepStore, type StepHost } from "./step-store.js";
+import { needsWorkflow, Steps } from "./steps.js";
 import { tracedSend, type Tracer } from "./tracer.js";
+import { Workflow, type ReplayCheck } from "./workflow.js";
 
 /** How long the end of a job waits for the heartbeater to report its last progress, ms. */
 const PROGRESS_ACK_TIMEOUT = 30_000;
+/** How long a workflow's job is released if its cluster is too old, ms. */
+const UPGRADE_DELAY = 30_000;
 
 /** The clients that have warned that their cluster can't pause shares. */
 const warned = new WeakSet<ClaimingClient>();
@@ -35,6 +40,7 @@ export interface ClaimingClient {
   masked: (text: string) => string;
   warn: WarningHandler;
   tracer?: Tracer | undefined;
+  replayCheckOf?: (id: string) => ReplayCheck | undefined;
 }
 
 /** Why a client no longer holds a job: it went to another worker, was cancelled, its lease ended, or its worker requeued it. */
@@ -103,12 +109,15 @@ export class Claimed {
   readonly #runState: RunStateSlot | undefined;
   #why: Why | undefined;
   #progress: unknown;
+  /** Whether the last progress may still be on its way. */
+  #hasNewProgress = false;
   #outputBytes = 0;
   #isTask = false;
   #dependencies: Dependency[] | undefined;
   /** Made when the function asks for it: most don't, and it takes a tenth of the time that a short job costs. */
   #losing: AbortController | undefined;
   #steps: Steps | undefined;
+  #workflow: Workflow | undefined;
   /** What ended the attempt at a step or a wait. All later calls throw it again. */
   #interruption: Suspended | Refuse | undefined;
   /** Set during a call that may release the job: a heartbeat can report that release as a loss before the response arrives. */
@@ -148,9 +157,11 @@ export class Claimed {
       this.#deferredLosses.push(why);
       return;
     }
-    if (this.#why === undefined) this.onLose?.();
+    const isNew = this.#why === undefined;
+    if (isNew) this.onLose?.();
     this.#why ??= why;
     this.#losing?.abort(new DOMException(`job ${this.id} is no longer held: ${this.#why}`, "AbortError"));
+    if (isNew) this.#workflow?.interrupt();
   }
 
   /** Marks the job as begun. Returns false if it is lost, or its heartbeater requeues it. For `Worker`. */
@@ -163,9 +174,9 @@ export class Claimed {
     return this.#runState !== undefined && runStateAt(this.#runState) === RunState.Overdue;
   }
 
-  /** Whether this attempt is the last of its `maxAttempts`. */
+  /** Whether this attempt is the last of its `maxAttempts`. A workflow's attempts count from its last new outcome. */
   get isLastAttempt(): boolean {
-    return this.attempt >= Number(this.job.raw["max_attempts"]);
+    return (this.#workflow?.store.hasAdvanced === true ? 1 : this.attempt) >= Number(this.job.raw["max_attempts"]);
   }
 
   /** Whether the loss of this attempt may not count, because it saved something. For `Worker`. */
@@ -179,6 +190,25 @@ export class Claimed {
     if (tracer === undefined) return platform.runFor(this, work);
     const isError = (thrown: unknown): boolean => !(this.#interruption instanceof Suspended) && (this.isLastAttempt || !(thrown instanceof Retry));
     return platform.runFor(this, () => tracer.process(this, work, isError));
+  }
+
+  /** Runs the job's function as a workflow. For `Worker` and `App`. */
+  async runWorkflow<Result>(work: () => Result | Promise<Result>): Promise<Result> {
+    const host = this.#stepHost();
+    const store = new StepStore(host, true);
+    const history = await store.load().catch(async (error: unknown) => {
+      if (!lacksWorkflows(error)) throw error;
+      host.warn(`is released for ${UPGRADE_DELAY / 1000} s: ${WORKFLOWS_NEED}`);
+      await this.#suspendBy(() => this.release(UPGRADE_DELAY, { reason: WORKFLOWS_NEED, unstarted: true }), () => true);
+      throw this.#interruption ?? error;
+    });
+    this.#steps = this.#workflow = new Workflow(host, store, history, this.#client.replayCheckOf?.(this.id));
+    return this.#workflow.run(work);
+  }
+
+  /** Waits for the running steps of a function that has thrown; `undefined` if it has used none. For `Worker`. */
+  beforeFailure(): Promise<void> | undefined {
+    return this.isHeld ? this.#steps?.beforeFailure() : undefined;
   }
 
   /** Throws if an unfinished or misused wait prevents the job's completion. For `Worker`. */
@@ -204,6 +234,7 @@ export class Claimed {
    */
   async complete(result?: unknown, then: Iterable<NewJob> = []): Promise<void> {
     if (this.#interruption) throw this.#interruption;
+    if (this.#workflow) await this.#workflow.finish(true);
     this.checkWaits();
     const follow = asItems(then);
     await (follow.length === 0 ? this.#complete(result) : tracedSend(this.#client.tracer, follow, () => this.#complete(result, follow)));
@@ -219,6 +250,7 @@ export class Claimed {
   /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */
   async fail(error: string, how: Omit<Failure, "error"> = {}): Promise<void> {
     if (this.#interruption) throw this.#interruption;
+    if (this.#workflow) await this.#workflow.finish(false);
     const failure = { ...how, error };
     this.failedWith = error;
     this.#noteFailure(failure, await this.#call("/work/fail", this.#failure(failure)));
@@ -242,18 +274,24 @@ export class Claimed {
   /** Requeues the job, to run again after `delayMs`. The attempt does not count. It can pause its share. */
   async release(delayMs = 0, { pauseShareMs, reason, unstarted }: ReleaseOptions = {}): Promise<void> {
     if (this.#interruption) throw this.#interruption;
-    await this.#call("/work/release", {
+    const body = {
       delay_ms: checkedNumber("delayMs", delayMs),
       pause_share_ms: sharePauseOf(pauseShareMs),
       ...(reason && { reason: this.#client.masked(reason).toWellFormed() }),
       ...(unstarted && { unstarted }),
-    });
+    };
+    const send = (): Promise<unknown> => this.#call("/work/release", body);
+    if (this.#workflow && currentJob() === this) return this.#workflow.release(() => this.#suspendBy(send, () => true));
+    // A worker that must end can't wait for steps.
+    if (this.#workflow) await this.#workflow.flush();
+    await send();
   }
 
   /** Reports how far the job is: any JSON of up to 256 KiB. */
   progress(progress: unknown): void {
     this.#client.keep({ progress: [this.token, checkedJson("progress", progress ?? null)] });
     this.#progress = progress ?? null;
+    this.#hasNewProgress = true;
   }
 
   /** Adds a line to the job's output, which `queue logs` shows. It is sent in the background. */
@@ -274,10 +312,12 @@ export class Claimed {
 
   /**
    * Runs `work` and saves its result under this name, unless an earlier attempt has. Every run gets the result as it is stored.
-   * If the worker dies before the save, `work` runs again.
+   * If the worker dies before the save, `work` runs again. In a workflow, a step is retried by itself, and then throws `StepFailed`.
    */
-  step<Result>(name: string, work: () => Result): Promise<Stored<Awaited<Result>>> {
-    return this.#resumable.step(name, work) as Promise<Stored<Awaited<Result>>>;
+  step<Result, Keeps extends boolean = true>(
+    name: string, work: () => Result, options?: StepOptions<Keeps>,
+  ): Promise<Keeps extends false ? null : Stored<Awaited<Result>>> {
+    return this.#resumable.step(name, work, options) as Promise<never>;
   }
 
   /** Saves how far the job is, in place of its last checkpoint: any JSON of up to 256 KiB. */
@@ -285,19 +325,39 @@ export class Claimed {
     return this.#resumable.checkpoint(value);
   }
 
-  /** The last checkpoint of this or an earlier attempt; `undefined` if there is none. */
+  /** The last checkpoint of this or an earlier attempt, or the state of a workflow's last restart; `undefined` if there is none. */
   lastCheckpoint<Value = Json>(): Promise<Stored<Value> | undefined> {
     return this.#resumable.lastCheckpoint() as Promise<Stored<Value> | undefined>;
   }
 
-  /** Releases the job for this time, and throws `Suspended`. The function then starts from the top, and passes this sleep. */
-  sleep(name: string, ms: number): Promise<void> {
-    return this.#resumable.sleep(name, ms);
+  /** Releases the job for so many ms or until a date, and throws `Suspended`. The function then starts from the top, and passes this sleep. */
+  sleep(name: string, time: number | Date): Promise<void> {
+    return this.#resumable.wait(() => sleepRequest(name, time)) as Promise<void>;
   }
 
   /** Returns the value of a signal. Until that comes, the job is released as by `sleep`. Throws `WaitTimedOut` after `timeoutMs`. */
   waitFor<Value = Json>(name: string, options: { timeoutMs?: number | undefined } = {}): Promise<Stored<Value>> {
-    return this.#resumable.waitFor(name, options) as Promise<Stored<Value>>;
+    return this.#resumable.wait(() => signalRequest(name, options)) as Promise<Stored<Value>>;
+  }
+
+  /**
+   * Takes a workflow's oldest message of these topics, and waits for one as `waitFor` does. `Topics` maps topics to the types of
+   * their values, as in `receive<{ add: Item; checkout: null }>(name, ["add", "checkout"])`.
+   */
+  receive<Topics = Record<string, Json>, Topic extends keyof Topics & string = keyof Topics & string>(
+    name: string, topics: Topic | readonly Topic[], options: ReceiveOptions = {},
+  ): Promise<Message<Pick<Topics, Topic>>> {
+    return this.#resumable.wait(() => receiveRequest(name, topics, options)) as Promise<Message<Pick<Topics, Topic>>>;
+  }
+
+  /** Starts a workflow again without its steps and waits, and throws `Suspended`. `lastCheckpoint` then returns `state`. Unread messages stay. */
+  restart(state?: unknown): Promise<never> {
+    return this.#workflow?.restart(state) ?? Promise.reject(needsWorkflow("`restart`"));
+  }
+
+  /** How often this workflow has restarted. Idempotency keys must include it, because each round uses the same step names. */
+  get restarts(): number {
+    return this.#workflow?.history.restarts ?? 0;
   }
 
   /**
@@ -310,6 +370,7 @@ export class Claimed {
       result = await this.enter(work);
       this.checkWaits();
     } catch (error) {
+      await this.beforeFailure();
       if (this.#interruption instanceof Suspended) return undefined as Result;
       const { error: message, ...how } = failureOf(error);
       if (this.isHeld) await this.fail(message, how);
@@ -325,10 +386,20 @@ export class Claimed {
   }
 
   get #resumable(): Steps {
-    return (this.#steps ??= new Steps({
+    return (this.#steps ??= new Steps(this.#stepHost()));
+  }
+
+  #stepHost(): StepHost {
+    return {
       id: this.id,
       token: this.token,
-      call: (method, path, body) => this.#client.call(method, path, body, { throwsShortage: true }) as Promise<Record<string, unknown>>,
+      hasShare: this.share !== undefined,
+      call: (method, path, body) => {
+        const call = this.#client.call(method, path, body, { throwsShortage: true });
+        if (body?.["pause_share_ms"] !== undefined) this.onPause?.(call);
+        return call as Promise<Record<string, unknown>>;
+      },
+      isHeld: () => this.isHeld,
       suspendBy: (call, hasReleased) => this.#suspendBy(call, hasReleased),
       checkHeld: () => {
         if (this.#interruption) throw this.#interruption;
@@ -347,10 +418,16 @@ export class Claimed {
         throw this.#interruption;
       },
       warn: (rest) => { this.#client.warn(`job ${this.id} ${rest}`, fieldsOf(this.job)); },
-    }));
+      log: (line) => { this.log(line); },
+      masked: (text) => this.#client.masked(text),
+    };
   }
 
   async #suspendBy<Response>(call: () => Promise<Response>, hasReleased: (response: Response) => boolean): Promise<Response> {
+    if (this.#hasNewProgress) {
+      this.#hasNewProgress = false;
+      await this.#overtake(this.#progress).catch(() => undefined);
+    }
     const losses: Why[] = (this.#deferredLosses = []);
     try {
       const response = await call();
@@ -398,12 +475,13 @@ export class Claimed {
   }
 
   /** The body of a call that fails the job. Everybody who may read jobs sees the error, so it must not have the access token. */
-  #failure({ error, retry = true, retryInMs, pauseShareMs }: Failure): Record<string, unknown> {
+  #failure(failure: Failure): Record<string, unknown> {
+    const { error, retry = true, retryInMs, pauseShareMs, forget }: Failure & { forget?: string[] } = this.#workflow?.explain(failure) ?? failure;
     const delay = retry && retryInMs !== undefined ? checkedNumber("retryInMs", retryInMs) : undefined;
     const message = typeof error === "string" ? this.#client.masked(error) : error;
     if (this.captures) this.log(message);
     this.captures = false;
-    return { error: message, retry, retry_in_ms: delay, pause_share_ms: sharePauseOf(pauseShareMs) };
+    return { error: message, retry, retry_in_ms: delay, pause_share_ms: sharePauseOf(pauseShareMs), forget };
   }
 
   #noteFailure({ error, thrown, retry }: Failure, response: unknown): void {
@@ -441,6 +519,8 @@ export class Claimed {
   #end(): void {
     this.isSettled = true;
     this.#client.drop(this);
+    // A suspension interrupts it in `lose`.
+    if (this.#deferredLosses === undefined) this.#workflow?.interrupt();
   }
 }
 

@@ -7,7 +7,7 @@ import { Batcher } from "./batches.js";
 import { asChanges, type JobChanges } from "./changes.js";
 import { Claimed, currentJob } from "./claimed.js";
 import { asClaim, type ClaimOptions, type NextClaimOptions } from "./claims.js";
-import { ApiError, type ErrorBody } from "./errors.js";
+import { ApiError, lacksWorkflows, WORKFLOWS_NEED, type ErrorBody } from "./errors.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
 import {
   newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type HeldLease, type LostLease, type SharedRunStates,
@@ -255,6 +255,20 @@ export class Client {
   /** Sends a signal to a job, before or during its `waitFor`. `value` is any JSON of up to 256 KiB. A repeat changes nothing. */
   async signal(id: string, name: string, value?: unknown): Promise<void> {
     await this.call("POST", "/work/signal", { work_id: id, name, value: checkedJson("value", value ?? null) });
+  }
+
+  /**
+   * Sends a message to a workflow, before or during its `receive`. `value` is any JSON of up to 256 KiB. Returns false if the job
+   * ignores the message, because `key` is among its last 1,000 keys.
+   */
+  async send(id: string, topic: string, value?: unknown, options: { key?: string | undefined } = {}): Promise<boolean> {
+    const body = { work_id: id, topic, value: checkedJson("value", value ?? null), key: options.key ?? newId() };
+    toApiFields(options, { key: "key" }, "send");
+    const { duplicate } = await this.call("POST", "/work/send", body).catch((error: unknown) => {
+      throw lacksWorkflows(error) ? new ApiError({ code: error.code, details: error.details, error: WORKFLOWS_NEED }) : error;
+    });
+    // A generated key is known only if this call was repeated.
+    return duplicate !== true || body.key !== options.key;
   }
 
   /** The values that a job has saved; `undefined` when there is no job of that id. */

@@ -51,15 +51,24 @@ export function needsNewerLog({ code, details }: ApiError): boolean {
   return code === "wrong_state" && "log_version" in details;
 }
 
+/** Whether a workflow's call was refused because the server or its cluster is too old. */
+export function lacksWorkflows(error: unknown): error is ApiError {
+  if (!(error instanceof ApiError)) return false;
+  return needsNewerLog(error) || error.details["field"] === "workflow" || (error.code === "not_found" && "path" in error.details);
+}
+
+/** The message for that refusal. */
+export const WORKFLOWS_NEED = "workflows and messages need servers of 0.6 or later, with log version 8";
+
 /** Whether a call was refused because the servers are short of memory or disk. */
 export function isShortage({ code }: ApiError): boolean {
   return code === "memory_full" || code === "disk_full";
 }
 
-/** The signal of `Claimed.waitFor` didn't come in time. The timeout is saved, so later attempts get it too. */
+/** The signal of `waitFor` or the message of `receive` didn't come in time. The timeout is saved, so later attempts get it too. */
 export class WaitTimedOut extends QuorateError {
-  constructor(readonly signal: string) {
-    super(`the signal ${signal} didn't come in time`);
+  constructor(readonly signal: string, kind = "signal") {
+    super(`the ${kind} ${signal} didn't come in time`);
   }
 }
 
@@ -84,6 +93,16 @@ export class JobEnded extends QuorateError {
 /** Throw this in a worker's function to end the job as failed, without another attempt. */
 export class Refuse extends Error {}
 
+/** A workflow's step has failed in its last attempt. Every run gets this in place of the original error. Uncaught, it fails the job. */
+export class StepFailed extends Refuse {
+  override name = "StepFailed";
+
+  /** `type` is the name of the original error's class, and `message` the first 1 KiB of its message. */
+  constructor(readonly step: string, readonly type: string, message: string) {
+    super(message);
+  }
+}
+
 /** How a job that is requeued holds up the other jobs of its share. */
 export interface PauseOptions {
   /** No job of this job's share starts in its queue for that long: up to 24 hours. Nothing is paused with 0, or if the job has no share. */
@@ -103,6 +122,6 @@ export class Retry extends Error {
 }
 
 // Minifiers rename classes, and programs compare `error.name`.
-for (const [value, type] of Object.entries({ QuorateError, Unreachable, OutcomeUnknown, ApiError, JobEnded, Refuse, Retry, Suspended, WaitTimedOut })) {
+for (const [value, type] of Object.entries({ QuorateError, Unreachable, OutcomeUnknown, ApiError, JobEnded, Refuse, Retry, StepFailed, Suspended, WaitTimedOut })) {
   Object.defineProperty(type, "name", { value });
 }

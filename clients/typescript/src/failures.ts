@@ -1,11 +1,14 @@
 // What a job's record says of an error.
 
-import { Refuse, Retry, type PauseOptions } from "./errors.js";
+import { Refuse, Retry, StepFailed, type PauseOptions } from "./errors.js";
 import { textOf } from "./json.js";
 
 /** How much of an error is reported, characters, and how much of that is one message. */
 const ERROR_MAX = 8000;
 const MESSAGE_MAX = 2000;
+/** How much of a step's error is saved, bytes. */
+const STEP_MESSAGE_MAX = 1024;
+const STEP_TYPE_MAX = 256;
 /** The most frames of one error. */
 const FRAMES_MAX = 20;
 /** So many of the innermost frames are kept, also if they are a library's. */
@@ -26,9 +29,40 @@ export interface Failure extends PauseOptions {
 }
 
 export function failureOf(thrown: unknown): Failure {
+  const steps = stepFailuresIn(thrown, false);
+  if (steps.length > 0) return { thrown, error: plain(steps.map(lineOf).join("\n")), retry: false };
   if (thrown instanceof Refuse) return { thrown, error: plain(thrown.message), retry: false };
   if (thrown instanceof Retry) return { thrown, error: plain(thrown.message), retryInMs: thrown.afterMs, pauseShareMs: thrown.pauseShareMs };
   return { thrown, error: described(thrown) };
+}
+
+/** The `StepFailed` that were thrown: directly, in a group such as that of `Promise.any`, and optionally as causes. */
+export function stepFailuresIn(thrown: unknown, withCauses: boolean): StepFailed[] {
+  const found = new Set([thrown]);
+  try {
+    for (const error of found) {
+      if (error instanceof AggregateError) for (const inner of error.errors) found.add(inner);
+      if (withCauses && isError(error)) found.add(error.cause);
+    }
+  } catch {
+    // An error with a broken getter must still be reported.
+  }
+  return [...found].filter((error) => error instanceof StepFailed);
+}
+
+/** What a workflow saves of a step's error. It is cut here, so that the first run gets the same text as a replay. */
+export function stepErrorOf(thrown: unknown, masked: (text: string) => string): { type: string; message: string } {
+  const cut = (given: unknown, bytes: number): string => {
+    const text = plain(masked(textOf(given)));
+    return text.slice(0, new TextEncoder().encodeInto(text, new Uint8Array(bytes)).read);
+  };
+  if (!isError(thrown)) return { type: "Error", message: cut(thrown, STEP_MESSAGE_MAX) };
+  // The AggregateError of a failed connection has no message.
+  return { type: cut(typeOf(thrown), STEP_TYPE_MAX), message: cut(thrown.message || (thrown.errors ? lineOf(thrown) : ""), STEP_MESSAGE_MAX) };
+}
+
+export function stepFailureText(step: string, { type, message }: { type: string; message: string }): string {
+  return `step ${step} failed: ${type}${message && `: ${message}`}`;
 }
 
 /**
@@ -59,11 +93,15 @@ export function described(thrown: unknown): string {
 /** Such as `TypeError: x is not a function`. */
 function lineOf(error: unknown): string {
   if (!isError(error)) return textOf(error).slice(0, MESSAGE_MAX);
-  const { name, message, errors } = error;
+  if (error instanceof StepFailed) return stepFailureText(error.step, error);
+  const { message, errors } = error;
   // What was wrapped says more than the line of an AggregateError, which is always the same.
   if (Array.isArray(errors) && errors.length > 0) return lineOf(errors[0]);
-  const kind = name && name !== "Error" ? name : (error.constructor as { name?: string } | undefined)?.name;
-  return `${kind ?? "Error"}${message ? `: ${message.slice(0, MESSAGE_MAX)}` : ""}`;
+  return `${typeOf(error)}${message ? `: ${message.slice(0, MESSAGE_MAX)}` : ""}`;
+}
+
+function typeOf(error: Error): string {
+  return (error.name && error.name !== "Error" ? error.name : (error.constructor as { name?: string } | undefined)?.name) ?? "Error";
 }
 
 function framesOf(error: unknown): string[] {

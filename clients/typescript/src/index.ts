@@ -10,7 +10,7 @@ export type { Dependency, ReleaseOptions, Why } from "./claimed.js";
 export type { ClaimOptions } from "./claims.js";
 export { Client } from "./client.js";
 export type { BulkOptions, ClientOptions, ListOptions, RetryOptions } from "./client.js";
-export { ApiError, JobEnded, OutcomeUnknown, QuorateError, Refuse, Retry, Suspended, Unreachable, WaitTimedOut } from "./errors.js";
+export { ApiError, JobEnded, OutcomeUnknown, QuorateError, Refuse, Retry, StepFailed, Suspended, Unreachable, WaitTimedOut } from "./errors.js";
 export type { PauseOptions } from "./errors.js";
 export type { ErrorGroup, JobFilter } from "./filters.js";
 export type { InlineOptions } from "./inline.js";
@@ -18,7 +18,8 @@ export type { Attempt, Backoff, Job, JobOptions, Json, NewJob, State } from "./j
 export type { ErrorHandler, LogFields, WarningHandler } from "./logs.js";
 export type { LogsOptions } from "./output-reader.js";
 export type { Queue, QueueSettings } from "./queues.js";
-export type { Saved, SavedSummary, SavedWait, Stored, WaitStatus } from "./saved.js";
+export type { FailedStep, Message, Saved, SavedSummary, SavedWait, Stored, WaitStatus } from "./saved.js";
 export type { Schedule, ScheduledJob, ScheduleOptions } from "./schedules.js";
+export type { ReceiveOptions, StepOptions } from "./step-calls.js";
 export { Worker } from "./worker.js";
 export type { WorkerOptions } from "./worker.js";

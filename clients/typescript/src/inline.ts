@@ -13,6 +13,7 @@ import { ordinaryTags } from "./tags.js";
 import { tracedSend } from "./tracer.js";
 import { sortedJson } from "./unique.js";
 import { validate } from "./validation.js";
+import type { ReplayCheck } from "./workflow.js";
 
 /** A chain counts as endless beyond so many jobs or snoozes in a row, or so many runs in all. */
 const DEPTH_MAX = 1000;
@@ -27,6 +28,8 @@ export interface InlineOptions {
   run?: boolean;
   /** The signals that every job gets when it waits for them, by name. Other waits time out at once. */
   signals?: Record<string, unknown>;
+  /** The messages in the mailbox of every workflow, oldest first. */
+  messages?: readonly (readonly [topic: string, value?: unknown])[];
 }
 
 /** The jobs that follow from one outermost add. */
@@ -59,20 +62,32 @@ export class InlineClient extends Client {
   /** The jobs that wait for dependencies, each with the depth of its add. */
   readonly #blocked = new Map<InlineJob, number>();
   readonly #saved = new Map<string, InlineSaved>();
-  readonly #signals: Record<string, unknown>;
+  readonly #inputs: InlineOptions;
+  /** Whether workflows run again at each wait, and after their end. */
+  #replays = true;
 
   /** Without `work`, it only records jobs. */
-  constructor(work?: (job: Claimed) => unknown, signals: Record<string, unknown> = {}) {
+  constructor(work?: (job: Claimed) => unknown, inputs: InlineOptions = {}) {
     super({ addresses: "inline.invalid", accessToken: "none" });
     this.#work = work;
-    this.#signals = signals;
+    this.#inputs = inputs;
   }
 
-  /** The job of a task that is called as a function. */
-  static job(type: string, payload: unknown): Claimed {
+  /** Runs a task that is called as a function: once, and again after each restart. */
+  static async callTask<Result>(type: string, payload: unknown, work: (job: Claimed) => Result | Promise<Result>): Promise<Result> {
     const client = new InlineClient(() => undefined);
+    client.#replays = false;
     client.#jobs.set("called", { work_id: "called", state: "running", attempt: 1, max_attempts: 1 });
-    return new Claimed(client, { work_id: "called", work_type: type, payload, attempt: 1, token: 0 });
+    for (let restarts = 0; restarts <= DEPTH_MAX; restarts += 1) {
+      const hasRestarted = (): boolean => (client.#saved.get("called")?.restarts ?? 0) > restarts;
+      try {
+        const result = await work(new Claimed(client, { work_id: "called", work_type: type, payload, attempt: 1, token: 0 }));
+        if (!hasRestarted()) return result;
+      } catch (error) {
+        if (!hasRestarted()) throw error;
+      }
+    }
+    throw new QuorateError(`the task ${type} restarts for ever: a direct call ignores delays`);
   }
 
   override async add(payload?: unknown, options: JobOptions = {}): Promise<Added> {
@@ -100,10 +115,9 @@ export class InlineClient extends Client {
     if (job === undefined) {
       return Promise.reject(new ApiError({ error: `${path}: there is no such job, and no server`, code: "not_found" }));
     }
-    const verb = /^\/work\/(saved?|wait|signal)\b/.exec(path)?.[1];
+    const verb = /^\/work\/(saved?|wait|signal|send|restart)\b/.exec(path)?.[1];
     if (verb !== undefined) {
-      const saved = this.#saved.get(job.work_id) ?? new InlineSaved(this.#signals);
-      this.#saved.set(job.work_id, saved);
+      const saved = this.#savedOf(job);
       return new Promise((resolve) => { resolve(copyOf({ work_id: job.work_id, ...saved.respond(verb, copyOf(body)) })); });
     }
     if (path === "/work/release") job.attempt -= 1;
@@ -133,6 +147,17 @@ export class InlineClient extends Client {
 
   override drop(): void {
     // Nothing was kept.
+  }
+
+  /** Compares the runs of a workflow. For `Claimed`. */
+  replayCheckOf(id: string): ReplayCheck | undefined {
+    return this.#replays ? this.#saved.get(id)?.runs : undefined;
+  }
+
+  #savedOf(job: InlineJob): InlineSaved {
+    const saved = this.#saved.get(job.work_id) ?? new InlineSaved(job, this.#inputs, this.#replays);
+    this.#saved.set(job.work_id, saved);
+    return saved;
   }
 
   /** Stores all jobs, or none if a server would refuse one. `fresh` has the new jobs, each after its dependencies. */
@@ -199,9 +224,9 @@ export class InlineClient extends Client {
     if (job.state === "blocked") this.#blocked.set(job, depth);
     if (job.state === "failed") job["error"] = "a dependency has failed";
     for (let runs = 0; job.state === "pending"; runs += 1) {
-      if (chain.endless || Math.max(depth, runs) > DEPTH_MAX || ++chain.runs > RUNS_MAX) {
+      if (chain.endless || Math.max(depth, runs - (this.#saved.get(job.work_id)?.suspensions ?? 0)) > DEPTH_MAX || ++chain.runs > RUNS_MAX) {
         const advice = "`inline` ignores delays: pass `{ run: false }` to record jobs instead";
-        chain.endless ??= new QuorateError(`the task ${String(job["work_type"])} is in an endless chain of adds or snoozes. ${advice}`);
+        chain.endless ??= new QuorateError(`the task ${String(job["work_type"])} is in an endless chain of adds or snoozes, or restarts for ever. ${advice}`);
         job.state = "failed";
         return;
       }
@@ -224,7 +249,8 @@ export class InlineClient extends Client {
       const onLimit = (): void => {
         if (!claimed.isHeld) return;
         const error = new Error(`the time limit of ${String(limitMs)} ms (\`runMaxMs\`) was reached`);
-        void claimed.fail(error.message);
+        claimed.failedWith = error.message;
+        void this.call("POST", "/work/fail", { work_id: claimed.id, error: error.message });
         claimed.lose("lost");
         reject(error);
       };

@@ -52,7 +52,8 @@ export function pathSegment(what: string, value: string): string {
   return encodeURIComponent(value.toWellFormed());
 }
 
-function msOf(name: string, time: Date): number {
+/** A date in ms since the epoch. Throws for an invalid one. */
+export function msOf(name: string, time: Date): number {
   const ms = time.getTime();
   if (Number.isNaN(ms)) throw new TypeError(`${name} is an invalid date`);
   return ms;

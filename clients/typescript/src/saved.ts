@@ -42,13 +42,57 @@ export interface Saved {
   readOnly: boolean;
 }
 
+/** A message, by a map from topics to the types of their values. Checking `topic` narrows `value`. */
+export type Message<Topics = Record<string, Json>> = { [Topic in keyof Topics & string]: { topic: Topic; value: Stored<Topics[Topic]> } }[keyof Topics & string];
+
+/** The error of a step's latest attempt, as the HTTP API has it. */
+export interface StepError {
+  /** The name of the error's class. */
+  type: string;
+  message: string;
+  /** The step's attempt, from 1. */
+  attempt: number;
+  /** Whether the step gets no further attempt. */
+  final: boolean;
+  retry_in_ms?: number | undefined;
+}
+
+/** A workflow's step whose latest attempt has failed. */
+export interface FailedStep extends Omit<StepError, "retry_in_ms"> {
+  name: string;
+  /** The time until its next attempt, unless the error is final. */
+  retryInMs: number | undefined;
+  /** Whether a retry of the job runs the step again. Otherwise the job gets the same error again. */
+  reruns: boolean;
+  savedAt: Date;
+}
+
+/** What a workflow replays. */
+export interface WorkflowHistory extends Saved {
+  errors: Map<string, StepError>;
+  /** The values, final errors and read waits, oldest first. */
+  order: [kind: string, name: string][];
+  restarts: number;
+  /** A step's default number of attempts. */
+  stepAttempts: number;
+  /** The monotonic time from which `retry_in_ms` counts. */
+  readAt: number;
+}
+
 /** What a job has saved, without the values of its steps and signals. The lists start with the oldest entry. */
 export interface SavedSummary extends Pick<Saved, "checkpoint" | "number"> {
   steps: { name: string; bytes: number; savedAt: Date }[];
-  waits: { name: string; status: WaitStatus; sleep: boolean; until: Date | undefined }[];
+  /** A receive has `topics`, and a signal that the job hasn't read has `unread`. */
+  waits: { name: string; status: WaitStatus; sleep: boolean; until: Date | undefined; topics?: string[]; unread?: boolean }[];
   /** The name of the sleep or signal that the job waits for now. */
   waitingFor: string | undefined;
   checkpointAt: Date | undefined;
+  /** Absent if there are none, like the following fields. */
+  failedSteps?: FailedStep[];
+  unreadMessages?: { topic: string; bytes: number; sentAt: Date }[];
+  /** The number of messages that were unread when the job completed. */
+  droppedMessages?: number;
+  restarts?: number;
 }
 
 interface RawSummary extends Pick<Saved, "checkpoint" | "number"> {
@@ -56,6 +100,9 @@ interface RawSummary extends Pick<Saved, "checkpoint" | "number"> {
   waits: { name: string; status: WaitStatus; sleep: boolean; until_ms?: number | null }[];
   waiting_for?: string | null;
   checkpoint_at_ms?: number | null;
+  failed_steps?: (StepError & { name: string; reruns: boolean; saved_at_ms: number })[];
+  unread_messages?: { topic: string; bytes: number; sent_at_ms: number }[];
+  dropped_messages?: number;
 }
 
 /** Reads the response to `GET /work/saved`. */
@@ -64,9 +111,18 @@ export function savedOf({ steps, waits, checkpoint, number, read_only: readOnly 
   return { steps: mapOf(steps), waits: mapOf(waits), checkpoint, number, readOnly } as Saved;
 }
 
+/** Reads that response with the fields for workflows. */
+export function historyOf(raw: Record<string, unknown>, readAt: number): WorkflowHistory {
+  const { errors = {}, order = [], restarts = 0, step_attempts: stepAttempts } = raw;
+  return { ...savedOf(raw), errors: new Map(Object.entries(errors as object)), order, restarts, stepAttempts, readAt } as WorkflowHistory;
+}
+
 /** Reads the field `saved` of a job. */
 export function summaryOf(raw: unknown): SavedSummary {
-  const { steps, waits, waiting_for: waitingFor, checkpoint_at_ms: checkpointAt, ...rest } = raw as RawSummary;
+  const {
+    steps, waits, waiting_for: waitingFor, checkpoint_at_ms: checkpointAt, failed_steps: failed, unread_messages: unread,
+    dropped_messages: droppedMessages, ...rest
+  } = raw as RawSummary;
   const dateOf = (ms?: number | null): Date | undefined => (ms == null ? undefined : new Date(ms));
   return {
     ...rest,
@@ -74,5 +130,8 @@ export function summaryOf(raw: unknown): SavedSummary {
     waits: waits.map(({ until_ms: until, ...wait }) => ({ ...wait, until: dateOf(until) })),
     waitingFor: waitingFor ?? undefined,
     checkpointAt: dateOf(checkpointAt),
+    ...(failed && { failedSteps: failed.map(({ saved_at_ms: at, retry_in_ms: retryInMs, ...step }) => ({ ...step, retryInMs, savedAt: new Date(at) })) }),
+    ...(unread && { unreadMessages: unread.map(({ sent_at_ms: at, ...message }) => ({ ...message, sentAt: new Date(at) })) }),
+    ...(droppedMessages !== undefined && { droppedMessages }),
   };
 }

@@ -2,14 +2,17 @@
 
 import { ApiError, isShortage, OutcomeUnknown, Unreachable } from "./errors.js";
 import { RESULT_MAX, type Json } from "./json.js";
-import { savedOf, type Saved, type SavedWait } from "./saved.js";
+import { historyOf, type StepError, type WorkflowHistory } from "./saved.js";
+import type { WaitRequest, WaitState } from "./step-calls.js";
 import { now, pause } from "./stopwatch.js";
 import { isTextWithin } from "./tags.js";
 
 /** The pause after a call that failed or was refused in a shortage, ms. */
-const RETRY_DELAY = 500;
+export const RETRY_DELAY = 500;
 /** A call that takes this long causes a warning, ms. */
 const WARNING_DELAY = 3000;
+/** The longest delay of a step's retry, ms: 100 years. */
+const DELAY_MAX = 100 * 365 * 86_400_000;
 
 type Fields = Record<string, unknown>;
 
@@ -17,9 +20,11 @@ type Fields = Record<string, unknown>;
 export interface StepHost {
   id: string;
   token: number;
+  hasShare: boolean;
   call: (method: string, path: string, body?: Fields) => Promise<Fields>;
   /** Makes a call that may release the job, and suspends the attempt if `hasReleased` says so. */
   suspendBy: (call: () => Promise<Fields>, hasReleased: (response: Fields) => boolean) => Promise<Fields>;
+  isHeld: () => boolean;
   /** Throws unless the job is still held. */
   checkHeld: () => void;
   /** Whether the job is to be released, because its worker stops. */
@@ -28,77 +33,114 @@ export interface StepHost {
   /** Ends the attempt of a job that has failed permanently. */
   onFailed: (error: string) => never;
   warn: (rest: string) => void;
+  /** Adds a line to the job's output. */
+  log: (line: string) => void;
+  /** Hides the access token in a text. */
+  masked: (text: string) => string;
 }
 
-/** A step or a checkpoint. Values are JSON texts, which the function can't change. */
-type Entry = { kind: "step"; name: string; json: string } | { kind: "checkpoint"; json: string };
+/** A step, a checkpoint, or the call that saves a workflow's error or wait. Values are JSON texts, which the function can't change. */
+type Entry = { kind: "step"; name: string; json: string } | { kind: "checkpoint"; json: string } | { kind: "outcome"; verb: string; body: Fields };
 
-/** Saves values in their order. In a shortage it keeps them, and tries again at later saves. */
+/** Saves values in their order, one call at a time. In a shortage it keeps them, and tries again at later saves. */
 export class StepStore {
   /** Whether a server may have applied a save or a wait of this attempt. */
   hasWritten = false;
+  /** Whether an outcome of this attempt is saved. That resets a workflow's attempts. */
+  hasAdvanced = false;
+  hasReleasedToWait = false;
   readonly #host: StepHost;
-  #loaded: Promise<Saved> | undefined;
+  /** The field of that name in calls. Older servers reject even `false`. */
+  readonly #workflow: true | undefined;
+  #loaded: Promise<WorkflowHistory> | undefined;
   #unsaved: Entry[] = [];
-  #lastSave: Promise<unknown> = Promise.resolve();
+  /** Whether the attempt is marked as `unsaved`: if it is lost, the job fails instead of taking another branch. */
+  #isMarked = false;
   #retryAt = 0;
   #hasWarned = false;
 
-  constructor(host: StepHost) {
+  constructor(host: StepHost, isWorkflow: boolean) {
     this.#host = host;
+    this.#workflow = isWorkflow || undefined;
+  }
+
+  /** Whether a shortage has left something unsaved. */
+  get hasUnsaved(): boolean {
+    return this.#unsaved.length > 0 || this.#isMarked;
   }
 
   /** What earlier attempts have saved. Only the first call reads it. */
-  load(): Promise<Saved> {
+  load(): Promise<WorkflowHistory> {
     return (this.#loaded ??= this.#read());
   }
 
-  /** Saves what is unsaved, and then this entry. Returns false if a shortage has left something unsaved. */
-  save(entry?: Entry): Promise<boolean> {
-    const saving = this.#lastSave.then(() => this.#flush(entry));
-    this.#lastSave = saving.catch(() => undefined);
-    return saving;
-  }
-
-  /** Returns a wait's state, or `undefined` if a shortage refuses it. Throws if the job is released to wait. */
-  async wait(name: string, sleep: boolean, timeoutMs: number, keepsLease: boolean): Promise<Omit<SavedWait, "read"> | undefined> {
-    const body = { name, ...(sleep && { sleep }), ...(timeoutMs < Infinity && { timeout_ms: Math.max(Math.ceil(timeoutMs), 0) }) };
-    const response = await this.#write(() => keepsLease
-      ? this.#post("wait", { ...body, keep_lease: true })
-      : this.#host.suspendBy(() => this.#post("wait", body), ({ status }) => status === "waiting"));
+  /** Saves what is unsaved, and then this entry. Just after a rejection, it only tries if that is urgent. */
+  async save(entry?: Entry, isUrgent = this.#workflow && !this.#isMarked): Promise<void> {
     this.#host.checkHeld();
-    return response as SavedWait | undefined;
-  }
-
-  /** Releases the job for another worker, and throws. */
-  async release(): Promise<void> {
-    await this.#retry(() => this.#host.suspendBy(() => this.#post("release", { reason: "the worker was stopping" }), () => true));
-    this.#host.checkHeld();
-  }
-
-  async #read(): Promise<Saved> {
-    const { id, token, call } = this.#host;
-    return savedOf(await this.#retry(() => call("GET", `/work/saved/${encodeURIComponent(id)}?token=${token}`)));
-  }
-
-  async #flush(entry: Entry | undefined): Promise<boolean> {
-    this.#host.checkHeld();
-    if (entry && !isTextWithin(entry.json, RESULT_MAX)) {
+    if (entry && "json" in entry && !isTextWithin(entry.json, RESULT_MAX)) {
       await this.#fail(`${entry.kind === "step" ? `the step ${entry.name}` : "a checkpoint"} has more than ${RESULT_MAX} bytes`);
     }
     if (entry?.kind === "checkpoint") this.#unsaved = this.#unsaved.filter(({ kind }) => kind !== "checkpoint");
     if (entry) this.#unsaved.push(entry);
-    while (this.#unsaved.length > 0 && now() >= this.#retryAt) {
+    while (this.#unsaved.length > 0 && (isUrgent || now() >= this.#retryAt)) {
       const next = this.#unsaved.shift() as Entry;
-      if ((await this.#send(next)) === undefined) this.#unsaved.unshift(next);
+      if ((await this.#send(next)) === undefined) {
+        this.#unsaved.unshift(next);
+        break;
+      }
+      this.hasAdvanced = true;
     }
-    return this.#unsaved.length === 0;
+    const unsaved = this.#unsaved.length > 0;
+    if (!this.#workflow || unsaved === this.#isMarked) return;
+    await this.#retry(() => this.#post("start", { unsaved }));
+    this.#isMarked = unsaved;
+  }
+
+  /** Saves an error that isn't final. Returns the time until the step's retry, or `undefined` in a shortage. */
+  async saveRetry(step: string, error: StepError, afterMs: number | undefined): Promise<number | undefined> {
+    const body = { step, workflow: true, error: { ...error, retry_in_ms: afterMs && Math.min(Math.ceil(afterMs), DELAY_MAX) } };
+    const response = await this.#write(() => this.#post("save", body));
+    return response && Number(response["retry_in_ms"] ?? 0);
+  }
+
+  /** Returns a wait's state, or `undefined` if a shortage refuses it. Throws if the job is released to wait, until `wakeAt` at most. */
+  async wait({ deadline, ...request }: WaitRequest, keepsLease: boolean, wakeAt = Infinity): Promise<WaitState | undefined> {
+    const body = { ...request, workflow: this.#workflow, timeout_ms: msUntil(deadline), wake_in_ms: msUntil(wakeAt), keep_lease: keepsLease || undefined };
+    const post = (): Promise<Fields> => this.#post("wait", body);
+    const state = await this.#write(keepsLease ? post : () => this.#host.suspendBy(post, ({ status }) => (this.hasReleasedToWait = status === "waiting")));
+    this.#host.checkHeld();
+    if (state !== undefined && state["status"] !== "waiting") {
+      this.hasAdvanced = true;
+      // The repeated call moves the wait behind the outcomes that are saved late.
+      if (this.#isMarked) this.#unsaved.push({ kind: "outcome", verb: "wait", body });
+    }
+    return state as WaitState | undefined;
+  }
+
+  /** Releases the job until this time, and throws. */
+  async release(reason: string, until = 0, pauseShareMs?: number): Promise<void> {
+    const post = (): Promise<Fields> => this.#post("release", { reason, delay_ms: msUntil(until), pause_share_ms: pauseShareMs });
+    await this.#retry(() => this.#host.suspendBy(post, () => true));
+    this.#host.checkHeld();
+  }
+
+  /** Restarts the job, and throws. Returns only in a shortage. */
+  async restart(json: string): Promise<void> {
+    await this.#write(() => this.#host.suspendBy(() => this.#post("restart", { value: JSON.parse(json) }), () => true));
+    this.#host.checkHeld();
+  }
+
+  async #read(): Promise<WorkflowHistory> {
+    const { id, token, call } = this.#host;
+    const path = `/work/saved/${encodeURIComponent(id)}?token=${token}${this.#workflow ? "&workflow=true" : ""}`;
+    return historyOf(await this.#retry(() => call("GET", path)), now());
   }
 
   /** Returns `undefined` in a shortage. */
   async #send(entry: Entry): Promise<object | undefined> {
+    if (entry.kind === "outcome") return this.#write(() => this.#post(entry.verb, entry.body));
     const value = JSON.parse(entry.json) as Json;
-    if (entry.kind === "step") return this.#write(() => this.#post("save", { step: entry.name, value }));
+    if (entry.kind === "step") return this.#write(() => this.#post("save", { step: entry.name, value, workflow: this.#workflow }));
     const saved = await this.load();
     try {
       const response = await this.#write(() => this.#post("save", { number: saved.number + 1, value }));
@@ -168,4 +210,8 @@ export class StepStore {
       await pause(RETRY_DELAY);
     }
   }
+}
+
+function msUntil(time: number): number | undefined {
+  return time < Infinity ? Math.max(Math.ceil(time - now()), 0) : undefined;
 }

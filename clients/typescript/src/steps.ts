@@ -1,225 +1,181 @@
-// One attempt of a job that resumes: which steps it skips, and when it may release the job.
+// One attempt of a job that resumes, by the rules of ordinary tasks. `Workflow` overrides those that differ.
 
 import { platform } from "#platform";
 
-import { ApiError, Refuse, WaitTimedOut } from "./errors.js";
-import { resultOf, type Json } from "./json.js";
-import { checkedJson, checkedNumber } from "./options.js";
-import { roundingOf } from "./rounded-integers.js";
-import type { SavedWait } from "./saved.js";
+import { QuorateError, Refuse, Suspended } from "./errors.js";
+import { resultOf } from "./json.js";
+import { checkedJson } from "./options.js";
+import { checkName, resultOfWait, type StepOptions, type WaitRequest } from "./step-calls.js";
+import { StepScheduler } from "./step-scheduler.js";
 import { StepStore, type StepHost } from "./step-store.js";
-import { now, pause } from "./stopwatch.js";
-import { isTextWithin } from "./tags.js";
 
-const NAME_BYTES_MAX = 256;
-/** How long a drain holds a step back while others run, ms: they may need its result. */
-const DRAIN_TIMEOUT = 10_000;
-/** The pause between the calls of a wait that keeps its lease, ms. It is shortest around the deadline. */
-const POLL_INTERVAL_MIN = 20;
-const POLL_INTERVAL_MAX = 1000;
+/** How long a failure waits for running steps, ms. A race's loser may never end. */
+const FAILURE_TIMEOUT = 10_000;
+const OPTION = "`{ workflow: true }`";
 
-/** The steps that the running code is inside of. */
-const enclosing = platform.newContext<readonly symbol[]>();
+/** The error for a call that only workflows have. */
+export function needsWorkflow(what: string): Refuse {
+  return new Refuse(`${what} requires a workflow: pass ${OPTION} to the task or the worker`);
+}
 
-/** Implements the methods of these names of `Claimed`, which creates it at their first use. */
+/** Implements the steps, checkpoints and waits of `Claimed`, which creates it at their first use. */
 export class Steps {
   readonly store: StepStore;
-  readonly #host: StepHost;
+  protected readonly host: StepHost;
+  protected readonly scheduler: StepScheduler;
   readonly #names = { step: new Set<string>(), wait: new Set<string>() };
-  /** The steps that run or are being saved, each with the number of waits inside it. */
-  readonly #running = new Map<symbol, { waits: number }>();
-  /** Whether a call that may release the job is under way. No step starts meanwhile. */
-  #isReleasing = false;
-  readonly #onChange: (() => void)[] = [];
   /** This attempt's last checkpoint, as JSON. */
   #checkpoint: string | undefined;
-  /** The name of the wait that hasn't finished. */
-  #openWait: string | undefined;
-  /** After a misused wait, the attempt can't wait, start a step or complete. */
-  #mistake: TypeError | undefined;
+  /** Whether no checkpoint or wait has followed the last step. */
+  #followsStep = false;
+  /** The last step that has thrown, unless it was called again. */
+  #failedStep: string | undefined;
+  /** Whether `catch` and `finally` blocks are handling the release by a wait. */
+  #isUnwinding = false;
+  #hasWarnedOfError = false;
 
-  constructor(host: StepHost) {
-    this.#host = host;
-    this.store = new StepStore(host);
+  constructor(host: StepHost, store = new StepStore(host, false)) {
+    this.host = host;
+    this.store = store;
+    this.scheduler = new StepScheduler(host, store, () => this.yieldToFunction());
   }
 
-  async step(name: string, work: () => unknown): Promise<unknown> {
-    if (typeof work !== "function") throw new TypeError(`the step ${name} needs a function, such as \`() => download(url)\``);
-    this.#use("step", name);
+  async step(name: string, work: () => unknown, options?: StepOptions): Promise<unknown> {
+    if (options?.maxAttempts !== undefined || options?.result !== undefined) throw needsWorkflow(`an option of the step ${name}`);
+    if (this.store.hasReleasedToWait && !this.#isUnwinding) this.#warnOfLateStep(name);
+    this.useStep(name, work);
+    this.#noteCall(name);
+    const { scheduler } = this;
     const { steps, readOnly } = await this.store.load();
+    this.#followsStep = true;
     if (steps.has(name)) return steps.get(name);
-    if (readOnly) throw new ApiError({ error: `a job in a dead-letter queue can't save the step ${name}: retry the job first`, code: "wrong_state" });
-    // A release here would repeat the part of an outer step that has run.
-    if (this.#host.isDraining() && this.#outerSteps().length === 0) await this.#drain();
-    while (this.#isReleasing) await this.#changed();
-    this.#host.checkHeld();
-    this.#checkMistake();
-    const key = Symbol(name);
+    const step = scheduler.enter(name);
+    let hasStarted = false;
     try {
-      const result = await enclosing.run([...(enclosing.getStore() ?? []), key], () => {
+      await scheduler.admit(step, readOnly);
+      if (scheduler.hasEnded && scheduler.outerSteps().length === 0) throw this.endedError();
+      hasStarted = true;
+      const result = await scheduler.inside(step, () => {
         // A browser has no async context, so a wait inside this step would wait for itself.
-        if (enclosing.getStore() !== undefined) this.#running.set(key, { waits: 0 });
+        if (scheduler.outerSteps().length === 0) scheduler.leave(step);
         return work();
       });
       const { json = "null", flaw } = resultOf(result, Infinity);
-      if (flaw !== undefined) this.#host.warn(`saves the step ${name} as a text, because its result${flaw}`);
-      await this.store.save({ kind: "step", name, json });
+      if (flaw !== undefined) this.#advise(`saves the step ${name} as a text, because its result${flaw}. With ${OPTION}, this is an error`);
+      await scheduler.inTurn(() => this.store.save({ kind: "step", name, json }));
+      this.#followsStep = true;
       return JSON.parse(json);
     } catch (error) {
+      if (!hasStarted && error instanceof Suspended && this.store.hasReleasedToWait) this.#warnOfLateStep(name);
       // Errors aren't saved, so the function may try this step again.
       this.#names.step.delete(name);
+      this.#failedStep = name;
       throw error;
     } finally {
-      this.#running.delete(key);
-      this.#notify();
+      scheduler.leave(step);
     }
   }
 
   async checkpoint(value: unknown): Promise<void> {
     const json = JSON.stringify(checkedJson("checkpoint", value ?? null));
-    await this.store.save({ kind: "checkpoint", json });
+    const { scheduler } = this;
+    const [saving, followsStep] = [scheduler.enter("checkpoint"), this.#followsStep && scheduler.outerSteps().length === 0];
+    this.#followsStep = false;
+    await scheduler.inTurn(() => this.store.save({ kind: "checkpoint", json })).finally(() => { scheduler.leave(saving); });
     this.#checkpoint = json;
-    if (this.#host.isDraining()) await this.#drain();
+    // In a loop of step, checkpoint and sleep, a release here would skip the sleep.
+    if (this.host.isDraining() && !followsStep && !scheduler.hasEnded) await scheduler.drain();
   }
 
   async lastCheckpoint(): Promise<unknown> {
-    this.#host.checkHeld();
+    this.host.checkHeld();
     const { checkpoint, number } = await this.store.load();
     const json = this.#checkpoint ?? (number === 0 ? undefined : JSON.stringify(checkpoint));
     return json === undefined ? undefined : JSON.parse(json);
   }
 
-  async sleep(name: string, ms: number): Promise<void> {
-    await this.#wait(name, true, checkedNumber("ms", ms, -Infinity));
-  }
-
-  async waitFor(name: string, options: unknown): Promise<Json> {
-    if (typeof options !== "object" || options === null || Object.keys(options).some((key) => key !== "timeoutMs")) {
-      throw new TypeError("the only option of waitFor is timeoutMs, as in `waitFor(name, { timeoutMs: 1000 })`");
+  /** `parse` throws if the call's arguments are wrong. */
+  async wait(parse: () => WaitRequest): Promise<unknown> {
+    const request = parse();
+    if (request.topics) throw needsWorkflow("`receive`");
+    this.useWait(request.name);
+    this.#noteCall();
+    this.#followsStep = false;
+    try {
+      const earlier = (await this.store.load()).waits.get(request.name);
+      const end = earlier?.read === true ? earlier : await this.scheduler.wait(request);
+      if (end === undefined) throw this.endedError();
+      return resultOfWait(request, end);
+    } finally {
+      this.scheduler.openWait = undefined;
+      if (this.store.hasReleasedToWait) {
+        this.#isUnwinding = true;
+        platform.soon(() => { this.#isUnwinding = false; });
+      }
     }
-    const { timeoutMs = Infinity } = options as { timeoutMs?: number };
-    const end = await this.#wait(name, false, checkedNumber("timeoutMs", timeoutMs, -Infinity));
-    if (end.status === "timed_out") throw new WaitTimedOut(name);
-    const rounding = roundingOf(end, "value");
-    if (rounding !== undefined) throw new Refuse(`the signal ${name}${rounding}`);
-    return end.value;
   }
 
   checkWaits(): void {
-    if (this.#openWait !== undefined) this.#mistake ??= new TypeError(`the job went past its wait for ${this.#openWait}: \`await\` it`);
-    this.#checkMistake();
+    const { scheduler } = this;
+    if (scheduler.openWait !== undefined) scheduler.mistake ??= new TypeError(`the job went past its wait for ${scheduler.openWait}: \`await\` it`);
+    if (scheduler.mistake) throw scheduler.mistake;
   }
 
-  #checkMistake(): void {
-    if (this.#mistake) throw this.#mistake;
+  /** Lets the running steps of a function that has thrown finish and save, so that the next attempt doesn't overlap them. */
+  async beforeFailure(): Promise<void> {
+    const { scheduler } = this;
+    scheduler.hasEnded = scheduler.keepsJob = true;
+    await scheduler.until(() => scheduler.isIdle, FAILURE_TIMEOUT);
+    if (!scheduler.isIdle) this.#advise(`fails while a step still runs, which a retry repeats. With ${OPTION}, it waits for all steps`);
   }
 
-  /** A negative timeout counts as 0: `due - Date.now()` is negative when the job resumes. */
-  async #wait(name: string, sleep: boolean, timeoutMs: number): Promise<Omit<SavedWait, "read">> {
+  protected yieldToFunction(): Promise<void> {
+    return new Promise((resolve) => { platform.soon(resolve); });
+  }
+
+  protected endedError(): QuorateError {
+    return new QuorateError(`this attempt of job ${this.host.id} has ended`);
+  }
+
+  protected useStep(name: string, work: unknown): void {
+    if (typeof work !== "function") throw new TypeError(`the step ${name} needs a function, such as \`() => download(url)\``);
+    this.#use("step", name);
+  }
+
+  protected useWait(name: string): void {
+    const { scheduler } = this;
     this.#use("wait", name);
-    if (this.#openWait !== undefined) {
-      this.#mistake ??= new TypeError(`a job can't wait for ${this.#openWait} and ${name} at once: use the timeoutMs of waitFor, or one signal with a value`);
+    if (scheduler.openWait !== undefined) {
+      const advice = "use the timeoutMs of waitFor, or a workflow's `receive` with several topics";
+      scheduler.mistake ??= new TypeError(`a job can't wait for ${scheduler.openWait} and ${name} at once: ${advice}`);
     }
-    this.#checkMistake();
-    this.#openWait = name;
-    try {
-      return await this.#waitUntil(name, sleep, now() + timeoutMs);
-    } finally {
-      this.#openWait = undefined;
-    }
-  }
-
-  async #waitUntil(name: string, sleep: boolean, deadline: number): Promise<Omit<SavedWait, "read">> {
-    const earlier = (await this.store.load()).waits.get(name);
-    if (earlier?.read === true) return earlier;
-    const ask = (keepsLease: boolean) => this.store.wait(name, sleep, deadline - now(), keepsLease);
-    return this.#asWaiting(async () => {
-      for (;;) {
-        const wasIdle = this.#isIdle();
-        const state = await this.#inTurn(async (mayRelease) => {
-          // A release would hide the error.
-          this.#checkMistake();
-          // A running step may need this wait's result, so the wait goes on without a release.
-          if (!mayRelease) return ask(true);
-          const end = await ask(false);
-          if (end !== undefined) return end;
-          const kept = await ask(true);
-          if (this.#host.isDraining() && (kept === undefined || kept.status === "waiting")) await this.store.release();
-          return kept;
-        });
-        if (state !== undefined && state.status !== "waiting") return state;
-        const interval = Math.min(Math.max(Math.abs(deadline - now()), POLL_INTERVAL_MIN), POLL_INTERVAL_MAX);
-        await (wasIdle ? pause(interval) : this.#untilIdle(interval));
-      }
-    });
-  }
-
-  #drain(): Promise<void> {
-    return this.#asWaiting(async () => {
-      await this.#untilIdle(DRAIN_TIMEOUT);
-      await this.#inTurn(async (mayRelease) => { if (mayRelease) await this.store.release(); });
-    });
-  }
-
-  /** While `wait` runs, the steps around it don't prevent a release. */
-  async #asWaiting<Result>(wait: () => Promise<Result>): Promise<Result> {
-    const outer = this.#outerSteps();
-    for (const step of outer) step.waits += 1;
-    // The other steps of the same `Promise.all` start first.
-    await Promise.resolve();
-    try {
-      return await wait();
-    } finally {
-      for (const step of outer) step.waits -= 1;
-    }
-  }
-
-  /** Runs one `call` at a time. It may release the job if no step is working and everything is saved. */
-  async #inTurn<Result>(call: (mayRelease: boolean) => Promise<Result>): Promise<Result> {
-    while (this.#isReleasing) await this.#changed();
-    this.#isReleasing = true;
-    try {
-      const wasIdle = this.#isIdle();
-      return await call((await this.store.save()) && wasIdle && this.#isIdle());
-    } finally {
-      this.#isReleasing = false;
-      this.#notify();
-    }
-  }
-
-  /** Whether every running step is in a wait of its own. */
-  #isIdle(): boolean {
-    return [...this.#running.values()].every(({ waits }) => waits > 0);
-  }
-
-  async #untilIdle(timeoutMs: number): Promise<void> {
-    const timeout = { isOver: false };
-    const timer = setTimeout(() => {
-      timeout.isOver = true;
-      this.#notify();
-    }, timeoutMs);
-    while (!timeout.isOver && !this.#isIdle()) await this.#changed();
-    clearTimeout(timer);
-  }
-
-  #outerSteps(): { waits: number }[] {
-    return (enclosing.getStore() ?? []).flatMap((key) => this.#running.get(key) ?? []);
-  }
-
-  #changed(): Promise<void> {
-    return new Promise((resolve) => this.#onChange.push(resolve));
-  }
-
-  #notify(): void {
-    for (const resolve of this.#onChange.splice(0)) resolve();
+    scheduler.check();
+    scheduler.openWait = name;
   }
 
   #use(kind: "step" | "wait", name: string): void {
-    this.#host.checkHeld();
-    if (!isTextWithin(name, NAME_BYTES_MAX) || !/^\P{Cc}+$/u.test(name)) {
-      throw new TypeError(`the name of a ${kind} must be a text of 1 to ${NAME_BYTES_MAX} bytes without control characters, not ${JSON.stringify(name)}`);
-    }
+    this.host.checkHeld();
+    checkName(kind, name);
     if (this.#names[kind].has(name)) throw new TypeError(`this job has two ${kind}s named ${name}: in a loop, put the item's id into the name`);
     this.#names[kind].add(name);
+  }
+
+  #noteCall(step?: string): void {
+    const failed = this.#failedStep;
+    this.#failedStep = undefined;
+    if (failed === undefined || failed === step || this.scheduler.hasEnded || this.#hasWarnedOfError) return;
+    this.#hasWarnedOfError = true;
+    const risk = "If the job resumes, that step runs again, and the job may take another branch";
+    this.#advise(`continues after the error of its step ${failed}. ${risk}. With ${OPTION}, errors are saved`);
+  }
+
+  #warnOfLateStep(name: string): void {
+    this.host.warn(`can't start its step ${name} until its wait ends. Beside a wait, await only steps, as ${OPTION} requires`);
+  }
+
+  /** Warns in the worker's log and in the job's. */
+  #advise(rest: string): void {
+    this.host.warn(rest);
+    this.host.log(`warning: the job ${rest}`);
   }
 }

@@ -55,6 +55,8 @@ export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | 
    * workers of an app, else false.
    */
   killWhenBlocked?: boolean;
+  /** Whether the function is a workflow: its steps have their own retries, and every run replays their outcomes, errors too. */
+  workflow?: boolean;
   /** By default one of its own. */
   client?: Client;
   /** Receives warnings; by default `console.warn`. */
@@ -100,7 +102,7 @@ export class Worker {
   constructor(queues: string | string[], work: (job: Claimed) => unknown, options: WorkerOptions = {}) {
     if (isGenerator(work)) throw new TypeError("the worker's function is a generator (`function*`): calling it does no work");
     this.#queues = typeof queues === "string" ? [queues] : queues;
-    this.#work = work;
+    this.#work = options.workflow === true ? (job) => job.runWorkflow(() => work(job)) : work;
     this.#options = options;
     this.#concurrency = checkedNumber("concurrency", options.concurrency ?? 1, 1);
     this.#drainMs = checkedNumber("drainMs", options.drainMs ?? Infinity);
@@ -341,6 +343,8 @@ export class Worker {
       job.checkWaits();
       onEnd({ result });
     } catch (thrown) {
+      const saving = job.beforeFailure();
+      if (saving) await saving;
       onEnd(failureOf(thrown));
     } finally {
       job.finish();

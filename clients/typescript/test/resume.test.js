@@ -8,11 +8,12 @@ import { after, before, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
-import { ApiError, App, Claimed, Client, OutcomeUnknown, Refuse, Suspended, Unreachable, WaitTimedOut, Worker } from "quorate";
+import { ApiError, App, Claimed, Client, OutcomeUnknown, Refuse, Suspended, Unreachable, WaitTimedOut } from "quorate";
 import { instrument } from "quorate/otel";
 
 import { startProgram } from "./program.js";
 import { listen, startClosedServer, startHeartbeater, until } from "./server.js";
+import { watched } from "./watched.js";
 
 const FULL = { error: "Memory is short.", code: "memory_full", retryable: true };
 const IN_TIME = { timeoutMs: 30_000 };
@@ -34,31 +35,6 @@ const aborted = ({ signal }) => signal.aborted || once(signal, "abort");
 /** Each job has a queue of its own. */
 const add = (id, options) => client.add(null, { id, queue: id, backoff: { initialMs: 1 }, ...options });
 const claim = async (queue, by = client) => (await by.claim({ queues: [queue], waitMs: 30_000 }))[0];
-
-/** A client that records its log and its calls for steps. `intercept(verb, send, body)` makes those calls. */
-function watched(context, intercept = (_, send) => send()) {
-  const [calls, warnings, errors] = [[], [], []];
-  const own = new Client({ onWarning: (message) => warnings.push(message), onError: (_, error) => errors.push(error.message) });
-  const call = own.call.bind(own);
-  own.call = async (method, path, body, options) => {
-    const [verb, send] = [path.split("/")[2], () => call(method, path, body, options)];
-    if (["claim_batch", "get"].includes(verb)) return send();
-    calls.push(body?.keep_lease ? "poll" : verb);
-    return intercept(verb, send, body);
-  };
-  let stop;
-  context.after(async () => {
-    await stop?.();
-    await own.close();
-  });
-  /** Starts a worker, and returns the function that stops it. */
-  const run = (queue, work, options) => {
-    const worker = new Worker(queue, work, { client: own, onWarning: own.warn, drainMs: 20_000, ...options });
-    const working = worker.run();
-    return (stop = () => { worker.stop(); return working; });
-  };
-  return { own, calls, warnings, errors, run };
-}
 
 test("a job without steps makes no call for them", async (context) => {
   const { run, calls } = watched(context);
@@ -261,7 +237,9 @@ test("after a cancel, nothing is saved and no step starts", async () => {
 
 for (const [id, maxAttempts, next, expected] of [
   ["step", 3, (job) => job.step("b", never), ["pending", 0, null]],
-  ["checkpoint", 3, (job) => job.checkpoint(5), ["pending", 0, 5]],
+  ["second-checkpoint", 3, (job) => job.checkpoint(4).then(() => job.checkpoint(5)), ["pending", 0, 5]],
+  ["sleep-after-checkpoint", 3, (job) => job.checkpoint(5).then(() => job.sleep("month", 600_000)), ["scheduled", 0, 5]],
+  ["step-beside-wait", 3, (job) => Promise.all([job.waitFor("reply"), job.step("b", never)]), ["pending", 0, null]],
   ["only-attempt", 1, (job) => job.step("b", () => 1), ["completed", 1, undefined]],
 ]) {
   test(`a drain releases a job that may run again: ${id}`, async (context) => {
@@ -278,6 +256,48 @@ for (const [id, maxAttempts, next, expected] of [
     if (saved) assert.deepEqual((await stepsOf(id)).sort(), ["a", "slow"]);
   });
 }
+
+test("a failure waits for running steps, and starts no others", async (context) => {
+  const ran = [];
+  watched(context).run("overlap", (job) => Promise.all([
+    job.step("slow", () => pause(50).then(() => ran.push("slow"))).then(() => job.step("next", () => ran.push(`next ${job.attempt}`))),
+    job.step("flaky", () => assert.ok(job.attempt > 1)),
+  ]));
+  await (await add("overlap")).result(IN_TIME);
+  assert.deepEqual(ran, ["slow", "next 2"]);
+});
+
+test("a handled error and a changed result warn in the job's log", async (context) => {
+  watched(context).run("advised", (job) => job.step("a", never).catch(() => job.step("b", () => NaN)));
+  assert.equal(await (await add("advised")).result(IN_TIME), "NaN");
+  await until("both are logged", async () => /error of its step a.*workflow: true.*\n.*b as a text.*workflow: true/.test(await client.logs("advised")));
+});
+
+test("a wait lets a branch reach its next step, and a later step warns", async (context) => {
+  const { run, warnings } = watched(context);
+  run("branch", (job) => Promise.all([job.waitFor("reply"), (async () => {
+    await job.step("render", () => 1);
+    for (let hop = 0; hop < 100; hop++) await null;
+    await job.step("send", () => 2);
+    await waits("branch", "reply");
+    await job.step("late", never);
+  })()]));
+  await add("branch");
+  assert.match(await until("it warns", () => warnings[0]), /can't start its step late.*workflow: true/);
+  assert.deepEqual(await stepsOf("branch"), ["render", "send"]);
+});
+
+test("a job that sleeps until a date shows its last progress", async (context) => {
+  await add("dated");
+  const [job, date] = [await claim("dated", watched(context).own), new Date(Date.now() + 3_600_000)];
+  await assert.rejects(job.sleep("nap", "1h"), /a Date or a number of milliseconds, not "1h"/);
+  await assert.rejects(job.sleep("nap", new Date(NaN)), /invalid date/);
+  await job.sleep("past", new Date(0));
+  job.progress("asleep");
+  await assert.rejects(job.sleep("nap", date), Suspended);
+  const { progress, saved } = await client.get("dated");
+  assert.deepEqual([progress, Math.round(Math.abs(saved.waits[1].until - date) / 60_000)], ["asleep", 0]);
+});
 
 test("a prefetched job reads its values only when it starts", async (context) => {
   const { own, run, calls } = watched(context);

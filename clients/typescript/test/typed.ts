@@ -1,6 +1,6 @@
 // Tasks are typed on both sides: each line with an error that is expected must have one.
 
-import { App, Retry, type Task } from "quorate";
+import { App, Retry, StepFailed, type Task } from "quorate";
 import { instrument } from "quorate/otel";
 
 interface Mail { to: string; subject?: string }
@@ -43,6 +43,19 @@ export async function use(): Promise<number> {
     const mail: Mail = await job.waitFor<Mail>("mail", { timeoutMs: 1000 });
     return [nothing, date, last, mail, await job.waitFor("any"), await job.lastCheckpoint()];
   });
+  app.task("workflow", async (_, job): Promise<string> => {
+    const unused: null = await job.step("a", () => new Map(), { result: false });
+    const count: number = await job.step("b", () => job.restarts, { maxAttempts: 5 });
+    await job.sleep("nap", new Date()).catch((error: unknown) => error instanceof StepFailed && error.step + error.type);
+    const message = await job.receive<{ mail: Mail; sent: Sent }>("c", ["mail", "sent"], { timeoutMs: 1, close: true });
+    if (message.topic === "mail") return message.value.to;
+    // @ts-expect-error -- There is no such topic.
+    await job.receive<{ mail: Mail }>("d", "male");
+    const topic: "yes" | "no" = (await job.receive("e", ["yes", "no"])).topic;
+    return job.restart([unused, count, topic, message.value.at]);
+  }, { workflow: true });
+  // @ts-expect-error -- Each task opts in by itself.
+  app.worker({ workflow: true });
   // @ts-expect-error -- Only a single job can start over.
   await app.client.retryAll({}, { fresh: true });
   app.around(async ({ id }, next) => { console.log(id, at); await next(); });

@@ -1,0 +1,92 @@
+// The arguments and results of steps and waits.
+
+import { Refuse, WaitTimedOut } from "./errors.js";
+import { isDate, type Json } from "./json.js";
+import { msOf } from "./options.js";
+import { roundingOf } from "./rounded-integers.js";
+import type { SavedWait } from "./saved.js";
+import { now } from "./stopwatch.js";
+import { isTextWithin } from "./tags.js";
+
+const NAME_BYTES_MAX = 256;
+const TOPICS_MAX = 16;
+const ATTEMPTS_MAX = 1000;
+
+/** The options of a workflow's step. */
+export interface StepOptions<Keeps extends boolean = boolean> {
+  /** How often the step is tried, from 1 to 1,000. By default the job's limit, or 3 if it has none. */
+  maxAttempts?: number | undefined;
+  /** With false, the step saves and returns `null`, whatever its function returns. */
+  result?: Keeps | undefined;
+}
+
+/** The options of `Claimed.receive`. */
+export interface ReceiveOptions {
+  /** How long to wait before `WaitTimedOut` is thrown: for ever. */
+  timeoutMs?: number | undefined;
+  /** Whether the job rejects further messages after a timeout, so that it can end without dropping one: false. */
+  close?: boolean | undefined;
+}
+
+/** A sleep, or a wait for a signal or a message. */
+export interface WaitRequest {
+  name: string;
+  /** In the time of `now`. It may have passed: `due - Date.now()` is negative when the job resumes. */
+  deadline: number;
+  sleep?: true;
+  topics?: readonly string[];
+  close?: boolean;
+}
+
+export type WaitState = Omit<SavedWait, "read">;
+
+export function checkName(kind: string, name: string): void {
+  if (isTextWithin(name, NAME_BYTES_MAX) && /^\P{Cc}+$/u.test(name)) return;
+  throw new TypeError(`the name of a ${kind} must be a text of 1 to ${NAME_BYTES_MAX} bytes without control characters, not ${JSON.stringify(name)}`);
+}
+
+export function checkStepOptions(options: StepOptions): void {
+  checkKeys("step", options, ["maxAttempts", "result"]);
+  const { maxAttempts = 1 } = options;
+  if (Number.isInteger(maxAttempts) && maxAttempts >= 1 && maxAttempts <= ATTEMPTS_MAX) return;
+  throw new TypeError(`a step's maxAttempts must be an integer from 1 to ${ATTEMPTS_MAX}, not ${maxAttempts}`);
+}
+
+export function sleepRequest(name: string, time: number | Date): WaitRequest {
+  const ms = isDate(time) ? msOf(`the end of the sleep ${name}`, time) - Date.now() : time;
+  return { name, sleep: true, deadline: deadlineOf(ms, `the sleep ${name} needs a Date or`) };
+}
+
+export function signalRequest(name: string, options: Pick<ReceiveOptions, "timeoutMs">): WaitRequest {
+  checkKeys("waitFor", options, ["timeoutMs"]);
+  const { timeoutMs = Infinity } = options;
+  return { name, deadline: deadlineOf(timeoutMs, "timeoutMs must be") };
+}
+
+export function receiveRequest(name: string, given: unknown, options: ReceiveOptions): WaitRequest {
+  checkKeys("receive", options, ["timeoutMs", "close"]);
+  const topics = [given ?? []].flat() as string[];
+  if (topics.length === 0 || topics.length > TOPICS_MAX) throw new TypeError(`the receive ${name} needs 1 to ${TOPICS_MAX} topics`);
+  for (const topic of topics) checkName("topic", topic);
+  return { ...signalRequest(name, { timeoutMs: options.timeoutMs }), topics, close: options.close === true };
+}
+
+/** Returns or throws what the function gets from a wait that has ended. */
+export function resultOfWait({ name, sleep, topics }: WaitRequest, end: WaitState): Json | undefined {
+  if (sleep) return undefined;
+  const kind = topics ? "message for" : "signal";
+  if (end.status === "timed_out") throw new WaitTimedOut(name, kind);
+  const rounding = roundingOf(end, "value");
+  if (rounding !== undefined) throw new Refuse(`the ${kind} ${name}${rounding}`);
+  return end.value;
+}
+
+function deadlineOf(ms: unknown, demand: string): number {
+  if (typeof ms === "number" && !Number.isNaN(ms)) return now() + ms;
+  throw new TypeError(`${demand} a number of milliseconds, not ${typeof ms === "string" ? `"${ms}"` : String(ms)}`);
+}
+
+function checkKeys(method: string, options: unknown, known: string[]): void {
+  if (typeof options === "object" && options !== null && Object.keys(options).every((key) => known.includes(key))) return;
+  throw new TypeError(`the options of ${method} are \`{ ${known.join(", ")} }\``);
+}
