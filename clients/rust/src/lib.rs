@@ -56,7 +56,7 @@ pub use error::ClientError;
 pub use events::{Events, EventsRequest, Told};
 pub use leases::{HeartbeatStatus, Lease, Leases, Lost};
 pub use list::ListRequest;
-pub use names::resolve_names;
+pub use names::{known_hosts_variable, resolve_names};
 pub use options::Options;
 pub use token_source::nonblocking_source;
 pub use trust::Trust;

@@ -29,9 +29,11 @@ const TRUSTED_FOR: Duration = Duration::from_secs(30);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// With more names than this, those that weren't used recently are removed.
 const NAMES_MAX: usize = 1024;
+/// The environment variable in which a child process gets the addresses, as `host=IP` with spaces between them.
+const VARIABLE: &str = "QUEUE_KNOWN_HOSTS";
 
 static NAMES: LazyLock<watch::Sender<BTreeMap<String, CachedName>>> =
-    LazyLock::new(watch::Sender::default);
+    LazyLock::new(|| watch::Sender::new(inherited(&std::env::var(VARIABLE).unwrap_or_default())));
 
 #[derive(Debug, Clone, Default)]
 struct CachedName {
@@ -61,6 +63,26 @@ pub async fn resolve_names(addresses: &[Uri], time_limit: Duration) -> Result<()
         return Ok(());
     }
     Err("DNS did not respond in time".to_owned())
+}
+
+/// The environment variable that passes the last known addresses of the servers to a child process. Its clients can then
+/// connect during a DNS outage.
+pub fn known_hosts_variable() -> (&'static str, String) {
+    let mut pairs = Vec::new();
+    for (host, known) in &*NAMES.borrow() {
+        pairs.extend(known.addresses.iter().map(|address| format!("{host}={}", address.ip())));
+    }
+    (VARIABLE, pairs.join(" "))
+}
+
+/// Reads that variable. The age of its addresses is unknown, so they don't count as recent.
+fn inherited(pairs: &str) -> BTreeMap<String, CachedName> {
+    let mut names = BTreeMap::<String, CachedName>::new();
+    for (host, ip) in pairs.split(' ').filter_map(|pair| pair.split_once('=')) {
+        let address = ip.parse().map(|ip| SocketAddr::new(ip, 0));
+        names.entry(host.to_owned()).or_default().addresses.extend(address);
+    }
+    names
 }
 
 fn can_dial(address: &Uri) -> bool {

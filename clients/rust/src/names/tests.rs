@@ -177,3 +177,15 @@ fn a_look_up_that_hangs_does_not_delay_the_end_of_a_runtime() {
     drop(runtime);
     assert!(is_resolving(&[url]));
 }
+
+#[tokio::test]
+async fn a_child_process_connects_with_its_parents_addresses() {
+    let (name, server) = (FakeName::new("parent.invalid"), Server::start_closed(healthy()).await);
+    let address = [name.url(port_of(&server))];
+    name.set(Some(vec![1]));
+    resolve_names(&address, TIMEOUT).await.unwrap();
+    name.set(Some(vec![]));
+    let of_child = inherited(&known_hosts_variable().1).remove(name.host).unwrap();
+    NAMES.send_modify(|names| _ = names.insert(name.host.to_owned(), of_child));
+    closed_client_of(&address.each_ref(), 30_000).health().await.unwrap();
+}
