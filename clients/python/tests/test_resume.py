@@ -266,13 +266,14 @@ def test_a_drain_requeues_the_job_after_its_save(app, task, client, attempts, ki
     def work():
         job = current_job()
         job.step("stop", worker.stop)
-        job.step("next", int) if kind == "step" else job.checkpoint(1)
+        job.checkpoint(1)  # It directly follows a step, so a sleep may belong to it.
+        job.step("next", int) if kind == "step" else job.checkpoint(2)
 
     added, worker = work.options(max_attempts=attempts).add(), app.worker()
     asyncio.run(asyncio.wait_for(worker.work(), 20))
     assert (found := client.get(added.id)).state == state
     if state == "pending":
-        assert (found.attempt, found.saved.steps, found.saved.number) == (0, ["stop"], kind == "checkpoint")
+        assert (found.attempt, found.saved.steps, found.saved.number) == (0, ["stop"], 1 + (kind == "checkpoint"))
         client.cancel(added.id)
 
 

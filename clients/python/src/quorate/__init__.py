@@ -8,6 +8,7 @@ print(queue.add({"to": "a@example.org"}, queue="mail").result())
 
 from ._handles import AsyncAdded, AsyncClaimed
 from ._logs import JobIdFilter
+from ._step_options import AsyncStepOptions, StepOptions
 from .aio import AsyncClient
 from .app import AddedTask, App, AsyncAddedTask, Task
 from .bulk import ErrorGroup, JobChanges, JobFilter
@@ -25,6 +26,7 @@ from .errors import (
     Refuse,
     Retry,
     StaleToken,
+    StepFailed,
     Suspended,
     TooLarge,
     Unreachable,
@@ -33,7 +35,7 @@ from .errors import (
 )
 from .jobs import Ability, Attempt, Backoff, Dependency, Job, JobOptions
 from .queues import Queue, QueueSettings
-from .saved import Saved, SavedSummary, SavedWait
+from .saved import Message, Saved, SavedError, SavedSummary, SavedWait
 from .schedules import Schedule, ScheduleOptions
 from .worker import Worker, current_job, worker
 
@@ -47,6 +49,7 @@ __all__ = [
     "AsyncAddedTask",
     "AsyncClaimed",
     "AsyncClient",
+    "AsyncStepOptions",
     "Attempt",
     "Backoff",
     "Claimed",
@@ -61,6 +64,7 @@ __all__ = [
     "JobFilter",
     "JobIdFilter",
     "JobOptions",
+    "Message",
     "NotFound",
     "NotPermitted",
     "OutcomeUnknown",
@@ -71,11 +75,14 @@ __all__ = [
     "Refuse",
     "Retry",
     "Saved",
+    "SavedError",
     "SavedSummary",
     "SavedWait",
     "Schedule",
     "ScheduleOptions",
     "StaleToken",
+    "StepFailed",
+    "StepOptions",
     "Suspended",
     "Task",
     "TooLarge",

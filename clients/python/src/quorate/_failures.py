@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from .errors import Refuse, Retry
+from .errors import Refuse, Retry, StepFailed
 
 #: How much of an error is reported, characters.
 _ERROR_MAX = 8000
@@ -16,6 +16,8 @@ _ERROR_MAX = 8000
 _MESSAGE_MAX, _FRAMES_MAX = 2000, 20
 #: How many exceptions of a chain or group are reported, and how many characters of each frame.
 _EXCEPTIONS_MAX, _FRAME_MAX = 8, 450
+#: How much the servers keep of the type and the message of a step's error, bytes.
+_STEP_TYPE_MAX, _STEP_MESSAGE_MAX = 256, 1024
 _HERE = str(Path(__file__).parent)
 _COLOURS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 
@@ -26,7 +28,22 @@ def failure(error: BaseException, masked: Callable[[str], str]) -> dict[str, Any
         return {"error": as_text(str(error)), "retry_in": error.after, "pause_share": error.pause_share}
     if isinstance(error, Refuse):
         return {"error": as_text(str(error)), "retry": False}
-    return {"error": described(error, masked)}
+    return {"error": described(error, masked), "retry": not is_refusal(error)}
+
+
+def is_refusal(error: BaseException) -> bool:
+    """Return whether an exception rules out another attempt."""
+    return isinstance(error, Refuse) or any(isinstance(it, StepFailed) for it in _members(error))
+
+
+def step_error(error: BaseException, masked: Callable[[str], str]) -> dict[str, Any]:
+    """Return the `type` and `message` of a step's error exactly as a replay gets them."""
+    try:
+        message = as_text(masked(str(error)))
+    except Exception:
+        message = "its message can't be shown"
+    kind, kept = type(error).__name__.encode()[:_STEP_TYPE_MAX], message.encode()[:_STEP_MESSAGE_MAX]
+    return {"type": kind.decode(errors="ignore"), "message": kept.decode(errors="ignore")}
 
 
 def described(error: BaseException, masked: Callable[[str], str] = str) -> str:

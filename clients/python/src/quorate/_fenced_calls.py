@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from math import inf
 from typing import Any, NoReturn, Protocol
 from urllib.parse import quote
@@ -16,6 +16,8 @@ from .errors import ApiError, NotFound, OutcomeUnknown, Refuse, StaleToken, Susp
 
 #: The codes with which a cluster refuses to store more.
 SHORTAGES = ("memory_full", "disk_full")
+#: How a wait ends an attempt.
+WAITS = "was released to wait"
 #: The pause before a failed call is repeated, s.
 _RETRY_DELAY = 0.2
 #: A call that still fails after this long causes a warning, s.
@@ -35,7 +37,19 @@ class HeldJob(Protocol):
     is_settled: bool
     _is_draining: bool
     _failure: Exception | None
+    _captures: bool
+    _on_step_error: tuple[Callable[[str, BaseException], object], ...]
 
+    def log(self, text: object) -> None:
+        """Add a line to the job's output."""
+
+    async def release(self, delay: float = 0, *, reason: str | None = None) -> None:
+        """Requeue the job."""
+
+    @property
+    def _is_async(self) -> bool: ...
+    def _masked(self, text: str) -> str: ...
+    def _pausing(self, end: dict[str, Any]) -> AbstractContextManager[None]: ...
     def _send(
         self, method: str, path: str, body: bytes, on_retry: Callable[[object], None], /
     ) -> Awaitable[dict[str, Any]]: ...
@@ -80,9 +94,9 @@ class FencedCalls:
             self._is_loss_deferred = self._in_flight > 0
             return self._is_loss_deferred or self.end is not None
 
-    async def read(self) -> dict[str, Any]:
+    async def read(self, query: str) -> dict[str, Any]:
         """Return what the job has saved."""
-        return await self._call("GET", f"/work/saved/{quote(self._job.id, safe='')}?token={self._job.token}", b"")
+        return await self._call("GET", f"/work/saved/{quote(self._job.id, safe='')}?token={self._job.token}{query}", b"")
 
     async def write(self, path: str, fields: bytes, *, keep_lease: bool = False) -> dict[str, Any] | None:
         """Save or wait. `fields` are members of a JSON object. Returns `None` in a shortage."""
@@ -101,16 +115,23 @@ class FencedCalls:
         error = Refuse(f"it can't save its work: {why}")
         await self._finish("/work/fail", {"error": str(error), "retry": False}, "has failed", error)
 
-    async def release(self) -> NoReturn:
+    async def release(self, **fields: Any) -> NoReturn:
         """Requeue the job without using an attempt."""
-        await self._finish("/work/release", {"reason": "the worker was stopping"}, "was requeued")
+        await self._finish("/work/release", {"reason": "the worker was stopping"} | fields, "was requeued")
+
+    async def restart(self, state: bytes) -> None:
+        """Restart the job. Returns only in a shortage."""
+        with self._deferring_loss():
+            if await self.write("/work/restart", b'"value":' + state) is not None:
+                self.suspend("has restarted")
 
     async def _finish(self, path: str, fields: dict[str, Any], end: str, error: Exception | None = None) -> NoReturn:
         with self._deferring_loss():
             await self._call("POST", path, self._head + encoded(fields)[1:])
-            self._suspend(end, error)
+            self.suspend(end, error)
 
-    def _suspend(self, end: str, error: Exception | None = None) -> NoReturn:
+    def suspend(self, end: str, error: Exception | None = None) -> NoReturn:
+        """Record how the attempt has ended, and unwind the function."""
         self.end, self._job._failure = end, error
         self._job._settle()
         raise Suspended(f"job {self._job.id} {end}") from error
@@ -132,7 +153,7 @@ class FencedCalls:
             with self._deferring_loss():
                 response = await self._send_with_retries(method, path, body)
                 if response.get("status") == "waiting" and not keep_lease:
-                    self._suspend("was released to wait")
+                    self.suspend(WAITS)
         except (StaleToken, NotFound) as refusal:
             if "path" in refusal.details:
                 why = "steps, checkpoints and waits need servers of 0.5 or later, with log version 7"
@@ -159,7 +180,7 @@ class FencedCalls:
                 return await self._job._send(method, path, body, on_retry)
             except TooLarge as refusal:
                 if refusal.details.get("job_failed"):
-                    self._suspend("has failed", Refuse(str(refusal)))
+                    self.suspend("has failed", Refuse(str(refusal)))
                 raise
             except (Unreachable, OutcomeUnknown, ApiError) as error:
                 # A refused access token may be replaced in a moment.

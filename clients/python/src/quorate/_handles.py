@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import builtins
+import time
 from asyncio import AbstractEventLoop
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from contextvars import Context
+from datetime import datetime
 from functools import cached_property, partial
 from types import TracebackType
-from typing import Any, ParamSpec, Protocol, Self, TypeVar, overload
+from typing import Any, NoReturn, ParamSpec, Protocol, Self, TypeVar, overload
 
 from ._clock import monotonic
 from ._context import running_job
-from ._failures import as_text, described, failure
+from ._failures import as_text, described, failure, is_refusal
 from ._heartbeat import BUSY
 from ._ids import new_id
 from ._io import IOBackend
@@ -24,14 +26,19 @@ from ._logs import log_failure
 from ._results import with_note
 from ._saved_values import loaded
 from ._servers import Settings
-from ._steps import Steps, is_suspension
+from ._step_options import AsyncStepOptions
+from ._steps import Steps, check_name, is_suspension
 from ._threads import SerialThread
+from ._workflow import Workflow
 from .errors import JobEnded, QuorateError, Refuse, Retry, WaitTimedOut
-from .jobs import Dependency, Job, Seconds, as_pause, as_sent, has_succeeded, milliseconds
+from .jobs import Dependency, Job, Seconds, as_pause, as_sent, has_succeeded, milliseconds, since_epoch
+from .saved import Message
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
+#: The most topics of one `receive`.
+_TOPICS_MAX = 16
 #: The most bytes of a progress.
 _PROGRESS_MAX = 256 << 10
 #: How long a job waits for a response of the heartbeat process, and how often it looks for that, s.
@@ -117,8 +124,14 @@ class AsyncClaimed:
     _log_context: Context | None = None
     _on_final_failure: tuple[Callable[[BaseException], object], ...] = ()
     _error_text: str | None = None
+    #: Also set by integrations: the listeners for the errors of a workflow's steps.
+    _on_step_error: tuple[Callable[[str, BaseException], object], ...] = ()
     #: Made by its first step, checkpoint or wait.
     _steps: Steps | None = None
+    #: The same object, if the job is a workflow.
+    _workflow: Workflow | None = None
+    #: Whether `inline()` only replays the function, to compare its result.
+    _is_replay_check = False
     #: Whether its next step or checkpoint releases it, because its worker is stopping.
     _is_draining = False
     #: Whether its `print` and its log records go into its output, and how many bytes that has.
@@ -167,6 +180,8 @@ class AsyncClaimed:
         """
         if error := self._wait_error():
             raise error
+        if self._workflow is not None:
+            await self._workflow.before_end(is_failure=False)
         if self._check is not None:
             await self._check(self, result)
         body: dict[str, Any] = {"work_id": self.id, "token": self.token}
@@ -184,6 +199,8 @@ class AsyncClaimed:
 
         `pause_share` is as for `release`.
         """
+        if self._workflow is not None:
+            await self._workflow.before_end(is_failure=True)
         await self._end("/work/fail", self._as_failure(error, retry=retry, retry_in=retry_in, pause_share=pause_share))
         self._failure = Retry(error) if retry else Refuse(error)
 
@@ -191,7 +208,12 @@ class AsyncClaimed:
         """Return whether no attempt follows this error."""
         if self._resumes:
             return False
-        return isinstance(error, Refuse) or self._was_last_attempt or 0 < self._max_attempts <= self.attempt
+        return is_refusal(error) or self._was_last_attempt or 0 < self._max_attempts <= self._attempts_used
+
+    @property
+    def _attempts_used(self) -> int:
+        """A workflow's attempts count from its last new outcome."""
+        return 1 if self._workflow is not None and self._workflow.saves.has_advanced else self.attempt
 
     async def release(
         self, delay: Seconds = 0, *, pause_share: Seconds | None = None, reason: str | None = None, unstarted: bool = False
@@ -206,6 +228,8 @@ class AsyncClaimed:
             body["reason"] = as_text(self._masked(str(reason)))
         if unstarted:
             body["unstarted"] = True
+        if self._workflow is not None:
+            await self._workflow.before_release()
         await self._end("/work/release", body)
 
     def progress(self, progress: Any) -> None:
@@ -233,6 +257,7 @@ class AsyncClaimed:
         """Call a function and save its result. Later attempts get that result without the call.
 
         The return annotation converts the result, as for a task. If the worker dies before the save, the function runs again.
+        A workflow retries a step that raises, and then raises `StepFailed`.
         """
         return await self._use_steps().step(name, partial(function, *args, **kwargs), is_async=True)
 
@@ -248,12 +273,14 @@ class AsyncClaimed:
         """Return the last checkpoint, as JSON or converted to `type`; `None` if there is none."""
         return await self._use_steps().last_checkpoint(type)
 
-    def sleep(self, name: str, duration: Seconds) -> Coroutine[Any, Any, None]:
-        """Release the job for this long. Its function then starts again, and passes this call."""
-        return self._use_steps().waits.track(name, partial(self._sleep, name, duration))
+    def sleep(self, name: str, duration: Seconds | datetime) -> Coroutine[Any, Any, None]:
+        """Release the job for this long, or until this time. Its function then starts again, and passes this call."""
+        return self._use_steps().track(name, partial(self._sleep, name, duration))
 
-    async def _sleep(self, name: str, duration: Seconds) -> None:
-        await self._use_steps().wait(name, milliseconds("duration", duration), is_sleep=True)
+    async def _sleep(self, name: str, duration: Seconds | datetime) -> None:
+        if isinstance(duration, datetime):
+            duration = since_epoch("duration", duration) / 1000 - time.time()
+        await self._use_steps().wait(name, milliseconds("duration", duration), sleep=True)
 
     @overload
     def wait_for(self, name: str, timeout: Seconds | None = None) -> Coroutine[Any, Any, Any]: ...
@@ -264,13 +291,72 @@ class AsyncClaimed:
 
         Until the signal comes, the job is released. Its function then starts again.
         """
-        return self._use_steps().waits.track(name, partial(self._wait_for, name, timeout, type))
+        return self._use_steps().track(name, partial(self._wait_for, name, timeout, type))
 
-    async def _wait_for(self, name: str, timeout: Seconds | None, type: Any) -> Any:
-        over = await self._use_steps().wait(name, None if timeout is None else milliseconds("timeout", timeout), is_sleep=False)
+    async def _wait_for(self, name: str, timeout: Seconds | None, type: Any, **fields: Any) -> Any:
+        over = await self._use_steps().wait(name, None if timeout is None else milliseconds("timeout", timeout), **fields)
         if over["status"] == "timed_out":
-            raise WaitTimedOut(f"the signal {name!r} didn't come in time")
+            raise WaitTimedOut(f"the {'message for' if fields else 'signal'} {name!r} didn't come in time")
         return loaded(over["value"], type)
+
+    def options(self, *, max_attempts: int | None = None, result: bool = True) -> AsyncStepOptions:
+        """Set options for a workflow's step: `job.options(max_attempts=5).step(…)`. With `result=False`, it returns `None`."""
+        return AsyncStepOptions(self._use_workflow("options"), max_attempts, result)
+
+    @overload
+    def receive(
+        self, name: str, topics: str | Sequence[str], timeout: Seconds | None = None, *, close: bool = False
+    ) -> Coroutine[Any, Any, Message[Any]]: ...
+    @overload
+    def receive(
+        self,
+        name: str,
+        topics: str | Sequence[str],
+        timeout: Seconds | None = None,
+        *,
+        close: bool = False,
+        type: builtins.type[T],
+    ) -> Coroutine[Any, Any, Message[T]]: ...
+    def receive(
+        self, name: str, topics: str | Sequence[str], timeout: Seconds | None = None, *, close: bool = False, type: Any = None
+    ) -> Coroutine[Any, Any, Message[Any]]:
+        """Return a workflow's oldest message of these topics, and wait for one like `wait_for`. Raises `WaitTimedOut`.
+
+        With `close`, a timeout makes the job reject further messages, so it can end without losing any.
+        """
+        topics = [topics] if isinstance(topics, str) else list(topics)
+        if not 1 <= len(topics) <= _TOPICS_MAX:
+            raise ValueError(f"topics must have 1 to {_TOPICS_MAX} names, got {len(topics)}")
+        for topic in topics:
+            check_name("topic", topic)
+
+        async def receive() -> Message[Any]:
+            message = await self._wait_for(name, timeout, None, topics=topics, close=close)
+            return Message(message["topic"], loaded(message["value"], type))
+
+        return self._use_workflow("receive").track(name, receive)
+
+    def restart(self, state: Any = None) -> Coroutine[Any, Any, NoReturn]:
+        """Start a workflow again without its steps and waits. `last_checkpoint` then returns `state`. Unread messages stay."""
+        workflow = self._use_workflow("restart")
+        return workflow.track("restart", partial(workflow.restart, state))
+
+    @property
+    def restarts(self) -> int:
+        """How often this workflow has restarted. An idempotency key must include it."""
+        return 0 if self._workflow is None else self._workflow.restarts
+
+    def _begin_workflow(self) -> Workflow:
+        """Apply the rules of workflows to this attempt."""
+        self._steps = self._workflow = Workflow(self)
+        # Only a plain function notices a call without `await`. The method stays `async` for programs that inspect or mock it.
+        vars(self)["step"] = self.options().step
+        return self._workflow
+
+    def _use_workflow(self, method: str) -> Workflow:
+        if self._workflow is None:
+            raise Refuse(f"`job.{method}` requires a workflow: set `workflow=True` on the task or the worker")
+        return self._workflow
 
     def _wait_error(self) -> RuntimeError | None:
         """Return the error of a wait that prevents the job's completion."""
@@ -283,6 +369,15 @@ class AsyncClaimed:
 
     def _send(self, method: str, path: str, body: bytes, on_retry: Callable[[object], None], /) -> Awaitable[dict[str, Any]]:
         return self._client._send_fenced(method, path, body, on_retry)
+
+    @property
+    def _is_async(self) -> bool:
+        return self._client._io.by_loop
+
+    @property
+    def _has_function(self) -> bool:
+        """Whether a worker runs it, so that `current_job` returns it."""
+        return self._loop is not None
 
     def _pause(self, seconds: float) -> Awaitable[None]:
         return self._client._io.sleep(seconds)
@@ -315,17 +410,23 @@ class AsyncClaimed:
                 return
 
     async def _end(self, path: str, body: dict[str, Any]) -> None:
+        with self._pausing(body):
+            response = await self._client._end(path, {"work_id": self.id, "token": self.token} | body)
+        self._settle(response)
+
+    @contextmanager
+    def _pausing(self, end: dict[str, Any]) -> Iterator[None]:
+        """Tell the worker if the block's request pauses a share."""
         pause: Future[None] | None = None
-        if "pause_share_ms" in body and self._pauses is not None:
+        if "pause_share_ms" in end and self._pauses is not None:
             pause = Future()
             pause.set_running_or_notify_cancel()  # A task that waits for it must not cancel it.
             self._pauses[pause] = self
         try:
-            response = await self._client._end(path, {"work_id": self.id, "token": self.token} | body)
+            yield
         finally:
             if pause is not None:
                 pause.set_result(None)
-        self._settle(response)
 
     def _as_end(self, result: Any, error: BaseException | None) -> tuple[str, dict[str, Any]]:
         """Return the path and the body of the call that ends the job with what its function returned or raised."""
@@ -359,7 +460,7 @@ class AsyncClaimed:
         body: dict[str, Any] = {"error": self._masked(error) if isinstance(error, str) else error, "retry": retry}
         if retry and retry_in is not None:
             body["retry_in_ms"] = milliseconds("retry_in", retry_in)
-        return body | as_pause(pause_share)
+        return (body if self._workflow is None else self._workflow.as_failure(body)) | as_pause(pause_share)
 
     def _masked(self, text: str) -> str:
         """Return a text without access tokens: everyone who may read jobs sees their errors."""
@@ -403,6 +504,8 @@ class AsyncClaimed:
                 raise mistake
             await self.complete()
         elif isinstance(error, Exception):
+            if self._steps is not None:
+                await self._steps.before_failure()
             await self.fail(**failure(error, self._masked))
         else:
             # Ctrl-C, or the end of the program or the task: no time to wait.

@@ -8,7 +8,7 @@ import json
 import sys
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import copy_context
@@ -20,9 +20,11 @@ from typing import Any, Unpack, cast
 from ._clock import monotonic
 from ._context import _current, running_job
 from ._failures import failure
+from ._fenced_calls import WAITS
 from ._handles import AsyncAdded, AsyncClaimed, check_progress
 from ._hooks import has_django
 from ._ids import new_id
+from ._inline_replay import ReplayCheck, ReplayError
 from ._inline_saves import InlineSaves
 from ._io import has_loop
 from ._json import encoded
@@ -35,7 +37,7 @@ from ._token import AccessToken
 from ._validation import RESULT_MAX, invalid, validated
 from .aio import AsyncClient
 from .client import Claimed
-from .errors import IdConflict, JobEnded, NotFound, QuorateError, TooLarge
+from .errors import IdConflict, JobEnded, NotFound, QuorateError, TooLarge, WrongState
 from .jobs import Job, JobOptions, Seconds, as_sent, milliseconds
 from .saved import Saved
 
@@ -68,12 +70,17 @@ class InlineClient(AsyncClient):
     """A client that records each job as it is added, and with `run` also does it."""
 
     def __init__(
-        self, function_for: Callable[[AsyncClaimed], Callable[[Any], Any]], *, run: bool, signals: Mapping[str, Any]
+        self,
+        function_for: Callable[[AsyncClaimed], Callable[[Any], Any]],
+        *,
+        run: bool,
+        signals: Mapping[str, Any],
+        messages: Sequence[tuple[str, Any]],
     ) -> None:
         self._set_up(Settings((), AccessToken(""), TrustStore.of(None), 30.0, 3.0), None)
         self._function_for, self._runs = function_for, run
         self._jobs: dict[str, Job] = {}
-        self._saves: dict[str, InlineSaves] = defaultdict(lambda: InlineSaves(signals))
+        self._saves: dict[str, InlineSaves] = defaultdict(lambda: InlineSaves(signals, messages))
         #: What a repeated add must match, by id.
         self._contents: dict[str, dict[str, Any]] = {}
         #: The jobs that wait for their dependencies, each with its depth.
@@ -187,6 +194,13 @@ class InlineClient(AsyncClient):
         """Store a signal for a job's later wait."""
         self._saves_of(id).signal(name, value)
 
+    async def send(self, id: str, topic: str, value: Any = None, *, key: str | None = None) -> bool:
+        """Store a message for a job's later `receive`."""
+        saves = self._saves_of(id)
+        if self._jobs[id].state == "completed" and key not in saves.keys:
+            raise WrongState(409, {"error": f"job {id} is completed", "code": "wrong_state"})
+        return saves.send(topic, value, key)
+
     async def saved(self, id: str) -> Saved:
         """Return what a job has saved. A test also gets the values of a completed job."""
         return Saved.of(self._saves_of(id).read())
@@ -209,26 +223,37 @@ class InlineClient(AsyncClient):
 
     async def _try(self, raw: Mapping[str, Any], chain: _Chain, depth: int) -> Job:
         attempt, snoozes, limit = 1, 0, raw.get("run_max_ms", inf) / 1000
+        replay = ReplayCheck(raw["work_type"])
         while snoozes < _SNOOZES_MAX:
             job = InlineJob(self, {**json.loads(encoded(raw)), "state": "claimed", "attempt": attempt})
             job._progress = job._raw.get("progress")
             job.ends_at, job.chain, job.depth = monotonic() + limit, chain, depth
+            job._is_replay_check = replay.result is not None
             try:
                 text = encoded(result := await self._call_until_suspended(job))
                 if mistake := job._wait_error():
                     raise mistake
                 if job.is_late:
                     raise TimeoutError(f"{job.type}: the time limit of {limit:g} s (`run_max`) was reached")
+                if job._workflow is not None and job._failure is None:
+                    replay.compare(job._workflow, None if job.is_settled else text)
+                    if job._workflow.calls.end == WAITS or not (job.is_settled or job._is_replay_check):
+                        raw, attempt = {**raw, "progress": job._progress}, job._attempts_used
+                        continue
                 if not job.is_snoozed and (job._failure is None or job._is_final(job._failure)):
                     end = {"state": "completed", "result": json.loads(text) if len(text) <= RESULT_MAX else cut(result)}
                     return Job.of({**raw, **end, **job.end, "attempt": attempt, "progress": job._progress})
+            except ReplayError:
+                raise
             except Exception as error:
+                if job._is_replay_check:
+                    raise replay.changed_result(f"raised {error!r:.200}") from error
                 if chain.is_endless or (job._is_final(error) and not job.is_snoozed):
                     raise
             raw = {**raw, "progress": job._progress}
             snoozes += job.is_snoozed
-            attempt += not job.is_snoozed
-        raise chain.abort(f"{raw['work_type']} seems to be in an endless loop, after {snoozes} snoozes")
+            attempt = job._attempts_used + (not job.is_snoozed)
+        raise chain.abort(f"{raw['work_type']} seems to be in an endless loop, after {snoozes} snoozes or restarts")
 
     async def _call_until_suspended(self, job: InlineJob) -> Any:
         try:
@@ -342,6 +367,7 @@ class InlineJob(AsyncClaimed):
     chain: _Chain
     #: How many jobs are above it in its chain, and whether its function has released it.
     depth, is_snoozed = 0, False
+    _has_function = True
 
     @property
     def is_late(self) -> bool:
@@ -352,6 +378,8 @@ class InlineJob(AsyncClaimed):
         """End the job, and do those that follow from it."""
         if error := self._wait_error():
             raise error
+        if self._workflow is not None:
+            await self._workflow.before_end(is_failure=False)
         if self._check is not None:
             await self._check(self, result)
         if len(text := encoded(result)) > RESULT_MAX:
@@ -377,8 +405,10 @@ class InlineJob(AsyncClaimed):
             raise TimeoutError(f"{self.type}: the time limit (`run_max`) was reached")
         saves = cast(InlineClient, self._client)._saves[self.id]
         if method == "GET":
-            return saves.read()
-        if path == "/work/fail":
+            return saves.read() | {"step_attempts": self._max_attempts or 3}
+        if path == "/work/restart":
+            saves.restart(json.loads(body)["value"])
+        if path in ("/work/fail", "/work/release", "/work/restart"):
             await self._end(path, json.loads(body))
             return {}
         return (saves.save if path == "/work/save" else saves.wait)(json.loads(body))
@@ -396,5 +426,5 @@ class InlineJob(AsyncClaimed):
         self.end, self.is_settled = {"state": "failed", "error": why}, True
 
     async def _end(self, path: str, body: dict[str, Any]) -> None:
-        self.is_snoozed = path == "/work/release"
+        self.is_snoozed = path != "/work/fail"
         self.end, self.is_settled = {"state": "failed", "error": body.get("error")}, True

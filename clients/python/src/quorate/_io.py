@@ -35,8 +35,12 @@ class TlsOptions(NamedTuple):
     context: ssl.SSLContext
     #: The name that the server is asked for (SNI), and must have.
     name: str
-    #: How long the handshake may take, s.
+    #: How long the handshake with a nearby server may take, s.
     timeout: float
+
+    def timeout_after(self, dialled_at: float) -> float:
+        """Return the timeout on a connection that has just been made. That took one round trip, and a handshake may take three."""
+        return self.timeout + 3 * min(monotonic() - dialled_at, 1.0)
 
 
 class Connection(Protocol):
@@ -138,10 +142,11 @@ class BlockingIO:
         sock = socket.socket(address.family, socket.SOCK_STREAM)
         try:
             sock.settimeout(timeout)
+            dialled_at = monotonic()
             sock.connect(address.sockaddr)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls is not None:
-                sock.settimeout(tls.timeout)
+                sock.settimeout(tls.timeout_after(dialled_at))
                 with _handshake():
                     sock = tls.context.wrap_socket(sock, server_hostname=tls.name)
         except BaseException:
@@ -226,7 +231,7 @@ class EventLoopIO:
         return await self._connect(address, timeout, tls)
 
     async def _connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
-        loop = asyncio.get_running_loop()
+        loop, dialled_at = asyncio.get_running_loop(), monotonic()
         # asyncio sends small pieces at once only if the socket says that it is TCP.
         sock = socket.socket(address.family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
         try:
@@ -241,7 +246,7 @@ class EventLoopIO:
             _, connection = await loop.create_connection(_EventLoopConnection, sock=sock)
         else:
             with _handshake():
-                async with asyncio.timeout(tls.timeout):
+                async with asyncio.timeout(tls.timeout_after(dialled_at)):
                     _, connection = await loop.create_connection(
                         _EventLoopConnection, sock=sock, ssl=tls.context, server_hostname=tls.name
                     )

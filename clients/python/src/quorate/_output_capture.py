@@ -30,12 +30,21 @@ class _Tee:
     """Stands in for `sys.stdout` or `sys.stderr`."""
 
     def __init__(self, stream: TextIO) -> None:
-        self._stream = stream
+        self._stream, self._write = stream, stream.write
+        # Libraries such as loguru keep the stream that they found at their import.
+        if not isinstance(getattr(self._write, "__self__", None), _Tee):
+            with suppress(AttributeError):
+                stream.write = self.write  # type: ignore[method-assign]
 
     def write(self, text: str) -> int:
-        written = self._stream.write(text)
-        if (job := _capturing_job()) is not None and isinstance(text, str):
-            job._write(text)
+        if (job := _capturing_job()) is None or not isinstance(text, str):
+            return self._write(text)
+        handling = _is_handling.set(True)  # The stream may write to another captured stream.
+        try:
+            written = self._write(text)
+        finally:
+            _is_handling.reset(handling)
+        job._write(text)
         return written
 
     def writelines(self, lines: Iterable[str]) -> None:

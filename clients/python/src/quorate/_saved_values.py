@@ -14,7 +14,7 @@ from ._signatures import kind_of, signature_of
 from ._values import ValueCodec
 
 _PLAIN = ValueCodec(Any)
-_by_type = functools.lru_cache(256)(ValueCodec.of_result)
+codec_of_type = functools.lru_cache(256)(ValueCodec.of_result)
 #: The keys are weak, because a closure may hold large data.
 _by_function: WeakKeyDictionary[Callable[..., Any], ValueCodec] = WeakKeyDictionary()
 _strict_by_type = functools.lru_cache(256)(ValueCodec)
@@ -33,14 +33,14 @@ def result_codec(function: Callable[..., Any]) -> ValueCodec:
     except ValueError:  # Some built-in functions have no signature.
         return _PLAIN
     try:
-        return _by_function.setdefault(function, _by_type(kind))
+        return _by_function.setdefault(function, codec_of_type(kind))
     except TypeError:  # The function or the type has no hash.
         return ValueCodec.of_result(kind)
 
 
-def dumped(value: Any, codec: ValueCodec | None = None) -> bytes:
-    """Return a value as JSON, by default according to its class. Raises `TypeError` or `ValueError`."""
-    codec = codec or _by_type(value.__class__)
+def dumped(value: Any) -> bytes:
+    """Return a value as JSON, according to its class. Raises `TypeError` or `ValueError`."""
+    codec = codec_of_type(value.__class__)
     return encoded(codec.dump(value)[0] if codec.converts else value)
 
 

@@ -24,6 +24,8 @@ Kind = Literal["step", "checkpoint"]
 class Saves:
     """Reads a job's values at their first use, and writes new values."""
 
+    _query = ""
+
     def __init__(self, job: HeldJob, calls: FencedCalls) -> None:
         self._job, self._calls = job, calls
         self._lock = threading.Lock()
@@ -42,10 +44,14 @@ class Saves:
         if not self._saved:
             async with self._locked():
                 if not self._saved:
-                    saved = await self._calls.read()
+                    saved = await self._calls.read(self._query)
                     self.checkpoint = self._saved_checkpoint = encoded(saved["checkpoint"]) if saved["number"] else b""
                     self._saved = saved
         return self._saved
+
+    def had_step(self, name: str) -> bool:
+        """Return whether an earlier attempt has saved this step."""
+        return name in self._saved.get("steps", ())
 
     async def save(self, kind: Kind, name: str, text: bytes) -> Any:
         """Save a value, or keep it during a shortage. Returns a step's stored value."""
@@ -81,19 +87,25 @@ class Saves:
             del self.unsaved[key]
 
     async def _write(self, kind: Kind, name: str, text: bytes) -> dict[str, Any] | None:
-        if not self._is_announced:
-            self._is_announced = True
-            self._job._announce_save()
+        self._announce()
         if kind == "step":
             response = await self._calls.write("/work/save", b'"step":%b,"value":%b' % (encoded(name), text))
             self.has_advanced |= response is not None
         else:
             response = await self._write_checkpoint(text)
         if response is None:
-            if not self._retry_at:
-                log_for(self._job).warning("%s continues unsaved while the cluster is short of memory or disk", self._job.id)
-            self._retry_at = monotonic() + SHORTAGE_DELAY
+            self._note_shortage()
         return response
+
+    def _announce(self) -> None:
+        if not self._is_announced:
+            self._is_announced = True
+            self._job._announce_save()
+
+    def _note_shortage(self) -> None:
+        if not self._retry_at:
+            log_for(self._job).warning("%s continues unsaved while the cluster is short of memory or disk", self._job.id)
+        self._retry_at = monotonic() + SHORTAGE_DELAY
 
     async def _write_checkpoint(self, text: bytes) -> dict[str, Any] | None:
         while True:

@@ -30,9 +30,20 @@ from ._process_local import ProcessLocal
 from ._progress import ProgressBar
 from ._saved_values import dumped
 from ._servers import ServerPool, Settings
+from ._strict_values import strictly_dumped
 from ._token import AccessToken
 from .bulk import ErrorGroup, JobChanges, JobFilter, as_change, as_query, as_where
-from .errors import ApiError, InvalidArgument, NotFound, QueueFull, QuorateError, StaleToken, api_error, needs_newer_log
+from .errors import (
+    ApiError,
+    InvalidArgument,
+    NotFound,
+    QueueFull,
+    QuorateError,
+    StaleToken,
+    api_error,
+    lacks_workflows,
+    needs_newer_log,
+)
 from .jobs import ENDED, Ability, Job, JobOptions, Seconds, as_sent, milliseconds
 from .queues import Queue, QueueSettings, as_settings, queue_path
 from .saved import Saved
@@ -281,9 +292,30 @@ class AsyncClient:
         """
         await self.call("POST", "/work/signal", {"work_id": id, "name": name, "value": json.loads(dumped(value))})
 
+    async def send(self, id: str, topic: str, value: Any = None, *, key: str | None = None) -> bool:
+        """Add a message to a workflow's mailbox, for its `receive`. Returns `False` if the job already knows this `key`.
+
+        Raises `QueueFull` if the mailbox stays full, and `WrongState` if it is closed or the job has ended.
+        """
+        body = {"work_id": id, "topic": topic, "value": json.loads(strictly_dumped(value, "value"))}
+        try:
+            return not (await self.call("POST", "/work/send", body | {"key": new_id() if key is None else key}))["duplicate"]
+        except NotFound as refusal:
+            if not lacks_workflows(refusal):
+                raise
+            raise NotFound(
+                404, refusal._body | {"error": "messages need servers of 0.6 or later, with log version 8"}
+            ) from None
+
     async def saved(self, id: str) -> Saved:
         """Return the values that a job has saved. Raises `NotFound`."""
-        return Saved.of(await self.call("GET", f"/work/saved/{quote(id, safe='')}"))
+        path = f"/work/saved/{quote(id, safe='')}"
+        try:
+            return Saved.of(await self.call("GET", f"{path}?workflow=true"))
+        except ApiError as refusal:
+            if not lacks_workflows(refusal):
+                raise
+        return Saved.of(await self.call("GET", path))
 
     async def logs(self, id: str, *, tail: int | None = None, last: bool = False) -> str:
         """Return a job's output: of all attempts or the `last`, whole or its last `tail` lines. Raises `NotFound`."""

@@ -49,6 +49,7 @@ H = TypeVar("H", bound=WorkerHook)
 
 #: The most types that one claim names.
 _TYPES_MAX = 100
+_ADD_INSTEAD = "use its `add`, in a test within `with app.inline():`"
 
 
 class AddedTask(Added, Generic[R]):
@@ -91,8 +92,9 @@ class Task(Generic[P, R, C]):
     The job's payload is a JSON object with the arguments by name, so that other languages can add such jobs, and read them.
     """
 
-    def __init__(self, app: App, function: Callable[P, C], options: ScheduleOptions) -> None:
+    def __init__(self, app: App, function: Callable[P, C], options: ScheduleOptions, *, workflow: bool = False) -> None:
         refuse_generator(function)
+        self._is_workflow = workflow
         self._app, self._function, self._options = app, function, options
         self._signature, self._is_async = signature_of(function), is_coroutine_function(function)
         self._module_load = ModuleLoad.current()
@@ -106,7 +108,14 @@ class Task(Generic[P, R, C]):
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> C:
         """Call the function itself, here and now."""
-        return self._function(*args, **kwargs)
+        if self._is_workflow and getattr(running_job(), "_workflow", None) is None:
+            raise RuntimeError(f"{self.type} is a workflow, which only another workflow can call directly: {_ADD_INSTEAD}")
+        try:
+            return self._function(*args, **kwargs)
+        except AttributeError as error:
+            if error.obj is None and hasattr(Claimed, error.name or "") and running_job() is None:
+                error.add_note(f"`current_job()` is `None` in a direct call of {self.type}: {_ADD_INSTEAD}")
+            raise
 
     def __repr__(self) -> str:
         return f"<task {self.type}>"
@@ -235,7 +244,10 @@ class Task(Generic[P, R, C]):
     def _do(self, job: Claimed) -> Any:
         with surround(self._app._hooks(job._claimed), job):
             given = run(self._arguments(job._claimed))
-            value = self._function(*given.args, **given.kwargs)
+            if self._is_workflow:
+                value = job._claimed._begin_workflow().run(functools.partial(self._function, *given.args, **given.kwargs))
+            else:
+                value = self._function(*given.args, **given.kwargs)
             if inspect.isawaitable(value):
                 value = _wait_for(job._claimed, value)
             return run(self._result(job._claimed, self._ran(value)))
@@ -243,6 +255,9 @@ class Task(Generic[P, R, C]):
     async def _do_async(self, job: AsyncClaimed) -> Any:
         async def work() -> Any:
             given = await self._arguments(job)
+            if self._is_workflow:
+                call = functools.partial(self._function, *given.args, **given.kwargs)
+                return await self._result(job, self._ran(await job._begin_workflow().run_async(call)))
             return await self._result(job, self._ran(await cast(Any, self._function(*given.args, **given.kwargs))))
 
         hooks = self._app._hooks(job)
@@ -403,21 +418,22 @@ class App:
     @overload
     def task(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
     @overload
-    def task(self, /, **options: Unpack[ScheduleOptions]) -> _TaskDecorator: ...
-    def task(self, function: Any = None, /, **options: Unpack[ScheduleOptions]) -> Any:
+    def task(self, /, *, workflow: bool = False, **options: Unpack[ScheduleOptions]) -> _TaskDecorator: ...
+    def task(self, function: Any = None, /, *, workflow: bool = False, **options: Unpack[ScheduleOptions]) -> Any:
         """Make a task of the function below: `@app.task`, or `@app.task(queue="mail", max_attempts=5)`.
 
         With `cron` or `every` it runs by itself as well, with the defaults of its parameters: workers set the schedule, which
-        has the task's name, when they start.
+        has the task's name, when they start. With `workflow`, each step has its own retries, errors are saved, and the job
+        can receive messages and restart.
         """
         for name in options:
             check_name(name, ScheduleOptions, "option of a task")
         if function is None:
-            return lambda function: self._add_task(options, function)
-        return self._add_task(options, function)
+            return lambda function: self._add_task(options, function, workflow)
+        return self._add_task(options, function, workflow)
 
-    def _add_task(self, options: ScheduleOptions, function: Callable[..., Any]) -> Task[Any, Any, Any]:
-        task: Task[Any, Any, Any] = Task(self, function, {**options})
+    def _add_task(self, options: ScheduleOptions, function: Callable[..., Any], workflow: bool) -> Task[Any, Any, Any]:
+        task: Task[Any, Any, Any] = Task(self, function, {**options}, workflow=workflow)
         now = self._module_load()
         before = self._tasks.get(task.type, task)
         names = name_of(before._function), name_of(function)
@@ -472,16 +488,20 @@ class App:
         return hook
 
     @contextmanager
-    def inline(self, *, run: bool = True, signals: Mapping[str, Any] | None = None) -> Iterator[list[Job]]:
+    def inline(
+        self, *, run: bool = True, signals: Mapping[str, Any] | None = None, messages: Sequence[tuple[str, Any]] = ()
+    ) -> Iterator[list[Job]]:
         """Have `add` run tasks at once and in this process, until the block ends: for tests that need no server.
 
         The block gets the list of added jobs. With `run=False`, jobs are only recorded there.
         Sleeps pass at once. A wait gets the value that `signals` has for its name, or times out at once.
+        Each workflow's mailbox starts with `messages`, as pairs of topic and value. A workflow is replayed at each wait and
+        after its end, and `add` raises `QuorateError` if its calls or its result differ.
         A task that fails is tried again without a pause; `add` raises what its last attempt raises. No client of the
         process, or of a Python program that it starts, reaches a server meanwhile, except for that of the fixture
         `quorate_server`: their calls raise `QuorateError`.
         """
-        made = InlineClient(self._function_for, run=run, signals=signals or {})
+        made = InlineClient(self._function_for, run=run, signals=signals or {}, messages=list(messages))
         before, self._clients = self._clients, (made, Client._of(made))
         try:
             with _testing.instead(""):

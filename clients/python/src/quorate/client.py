@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import builtins
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
 from functools import cached_property, partial
 from types import TracebackType
-from typing import Any, Literal, ParamSpec, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Literal, NoReturn, ParamSpec, Self, TypeVar, Unpack, cast, overload
 
+from ._context import _current
 from ._handles import AsyncAdded, AsyncClaimed
 from ._io import in_a_loop, run
+from ._step_options import StepOptions
 from .aio import AsyncClient
 from .bulk import ErrorGroup, JobChanges, JobFilter
 from .errors import JobEnded
 from .jobs import Ability, Dependency, Job, JobOptions, Seconds, has_succeeded
 from .queues import Queue, QueueSettings
-from .saved import Saved
+from .saved import Message, Saved
 from .schedules import Schedule, ScheduleOptions
 
 P = ParamSpec("P")
@@ -116,8 +119,21 @@ class Claimed:
         """Call a function and save its result. Later attempts get that result without the call.
 
         The return annotation converts the result, as for a task. If the worker dies before the save, the function runs again.
+        A workflow retries a step that raises, and then raises `StepFailed`.
         """
-        return cast(T, run(self._claimed._use_steps().step(name, partial(function, *args, **kwargs), is_async=False)))
+        return cast(
+            T, self._run_step(self._claimed._use_steps().step(name, partial(function, *args, **kwargs), is_async=False))
+        )
+
+    def _run_step(self, step: Coroutine[Any, Any, Any]) -> Any:
+        """Run a step. The threads of a pool don't inherit the current job, so it is set here."""
+        if _current.get() is not None or not self._claimed._has_function:
+            return run(step)
+        outer = _current.set(self)
+        try:
+            return run(step)
+        finally:
+            _current.reset(outer)
 
     def checkpoint(self, value: Any) -> None:
         """Save how far the job is, in place of its last checkpoint: JSON, a dataclass or a model, of up to 256 KiB."""
@@ -131,8 +147,8 @@ class Claimed:
         """Return the last checkpoint, as JSON or converted to `type`; `None` if there is none."""
         return run(self._claimed.last_checkpoint(type=type))
 
-    def sleep(self, name: str, duration: Seconds) -> None:
-        """Release the job for this long. Its function then starts again, and passes this call."""
+    def sleep(self, name: str, duration: Seconds | datetime) -> None:
+        """Release the job for this long, or until this time. Its function then starts again, and passes this call."""
         run(self._claimed.sleep(name, duration))
 
     @overload
@@ -145,6 +161,42 @@ class Claimed:
         Until the signal comes, the job is released. Its function then starts again.
         """
         return run(self._claimed.wait_for(name, timeout, type=type))
+
+    def options(self, *, max_attempts: int | None = None, result: bool = True) -> StepOptions:
+        """Set options for a workflow's step: `job.options(max_attempts=5).step(…)`. With `result=False`, it returns `None`."""
+        return StepOptions(self._claimed.options(max_attempts=max_attempts, result=result), self._run_step)
+
+    @overload
+    def receive(
+        self, name: str, topics: str | Sequence[str], timeout: Seconds | None = None, *, close: bool = False
+    ) -> Message[Any]: ...
+    @overload
+    def receive(
+        self,
+        name: str,
+        topics: str | Sequence[str],
+        timeout: Seconds | None = None,
+        *,
+        close: bool = False,
+        type: builtins.type[T],
+    ) -> Message[T]: ...
+    def receive(
+        self, name: str, topics: str | Sequence[str], timeout: Seconds | None = None, *, close: bool = False, type: Any = None
+    ) -> Message[Any]:
+        """Return a workflow's oldest message of these topics, and wait for one like `wait_for`. Raises `WaitTimedOut`.
+
+        With `close`, a timeout makes the job reject further messages, so it can end without losing any.
+        """
+        return run(self._claimed.receive(name, topics, timeout, close=close, type=type))
+
+    def restart(self, state: Any = None) -> NoReturn:
+        """Start a workflow again without its steps and waits. `last_checkpoint` then returns `state`. Unread messages stay."""
+        run(self._claimed.restart(state))
+
+    @property
+    def restarts(self) -> int:
+        """How often this workflow has restarted. An idempotency key must include it."""
+        return self._claimed.restarts
 
     def __enter__(self) -> Self:
         return self
@@ -256,6 +308,13 @@ class Client:
         Raises `IdConflict` if the job has this signal with another value, and `WrongState` if the signal is too late.
         """
         run(self._client.signal(id, name, value))
+
+    def send(self, id: str, topic: str, value: Any = None, *, key: str | None = None) -> bool:
+        """Add a message to a workflow's mailbox, for its `receive`. Returns `False` if the job already knows this `key`.
+
+        Raises `QueueFull` if the mailbox stays full, and `WrongState` if it is closed or the job has ended.
+        """
+        return run(self._client.send(id, topic, value, key=key))
 
     def saved(self, id: str) -> Saved:
         """Return the values that a job has saved. Raises `NotFound`."""

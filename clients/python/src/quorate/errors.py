@@ -102,6 +102,13 @@ def needs_newer_log(error: Exception) -> bool:
     return isinstance(error, WrongState) and "log_version" in error.details
 
 
+def lacks_workflows(error: ApiError) -> bool:
+    """Return whether a call was refused because the cluster is too old for workflows."""
+    return (
+        needs_newer_log(error) or error.details.get("field") == "workflow" or (error.status == 404 and "path" in error.details)
+    )
+
+
 class JobEnded(QuorateError):
     """A job whose result is wanted did not complete. `job` is the job as it ended."""
 
@@ -120,18 +127,35 @@ class JobEnded(QuorateError):
 
 
 class WaitTimedOut(QuorateError, TimeoutError):
-    """The signal of `wait_for` didn't come in time. Later attempts get the same timeout."""
+    """The signal of `wait_for` or the message of `receive` didn't come in time. Later attempts get the same timeout."""
 
 
 class Suspended(BaseException):
     """Unwinds the function of a job that this worker no longer holds. Don't catch it.
 
     The job was released for a wait or a drain, has lost its lease, or has exceeded the limits for saved values.
+    A workflow also unwinds for a step's backoff, a restart, or a mistake that fails the job.
     """
 
 
 class Refuse(Exception):
     """Raise this in a worker's function to end the job as failed, without another attempt."""
+
+
+class StepFailed(Refuse):
+    """A workflow's step has used up its attempts. Every run gets the same error. Uncaught, it fails the job."""
+
+    def __init__(self, step: str, type: str, message: str) -> None:
+        super().__init__(step, type, message)
+        #: The step's name.
+        self.step = step
+        #: The class name of the step's exception, without its module.
+        self.type = type
+        #: The first 1 KiB of that exception's message.
+        self.message = message
+
+    def __str__(self) -> str:
+        return f"step {self.step} failed: {self.type}: {self.message}"
 
 
 class Retry(Exception):

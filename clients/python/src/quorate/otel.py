@@ -53,6 +53,12 @@ class _OpenTelemetryTracer:
         sender = trace.get_current_span().get_span_context()
         links = [trace.Link(sender)] if sender.is_valid else []
         span = self._tracer.start_span(f"process {job.queue}", None, trace.SpanKind.CONSUMER, job_attributes(job), links)
+
+        def record_step(name: str, error: BaseException) -> None:
+            text = {"exception.message": job._masked(str(error)), "exception.stacktrace": described(error, job._masked)}
+            span.record_exception(error, text | {"messaging.quorate.job.step": name})
+
+        job._on_step_error += (record_step,)
         error = None
         try:
             with trace.use_span(span, record_exception=False, set_status_on_exception=False):

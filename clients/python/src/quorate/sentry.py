@@ -55,6 +55,12 @@ class _SentryTracer:
             # A log record of this failure would be a second event.
             scope.add_event_processor(lambda event, _: None if event.get("logger") in _LOGGERS else event)
 
+        def capture_step(name: str, error: BaseException) -> None:
+            # The step may run in a thread that lacks the job's scopes.
+            with use_isolation_scope(scope), use_scope(current):
+                sentry_sdk.capture_exception(without_tokens(job, error), tags={"job_step": name})
+
+        job._on_step_error += (capture_step,)
         with use_isolation_scope(self._isolation_scope.fork()) as scope, use_scope(self._scope.fork()) as current:
             scope.clear_breadcrumbs()
             scope.set_tags({"job": job.id, "job_type": job.type, "job_attempt": job.attempt, "queue": job.queue})

@@ -26,6 +26,7 @@ from ._gevent import isolate_event_loops
 from ._handles import AsyncClaimed
 from ._heartbeat import BUSY
 from ._io import has_loop, in_a_loop, with_real_clock
+from ._io import run as run_blocking
 from ._json import encoded
 from ._lifecycle import WorkerHook, run_hook, run_stop_hooks
 from ._logs import enable_logger, log, log_failure, log_for
@@ -79,7 +80,8 @@ class Worker:
     The function gets a `Claimed`, or an `AsyncClaimed` if it is `async`. What it returns is the job's result, any JSON. If it
     raises, the job is tried again after its backoff; `Retry` and `Refuse` say otherwise. `concurrency` is how many jobs it
     has at a time: threads, or tasks. `drain` is how many seconds jobs that are under way may go on once it is told to end;
-    then they are requeued, and the attempt doesn't count. Calling the worker calls the function.
+    then they are requeued, and the attempt doesn't count. With `workflow`, the function follows the rules of workflows.
+    Calling the worker calls the function.
     """
 
     #: Whether its process does nothing else, and may be ended to end a function; and whether another then replaces it.
@@ -103,12 +105,13 @@ class Worker:
         lease: Seconds | None = None,
         drain: Seconds | None = None,
         client: AsyncClient | None = None,
+        workflow: bool = False,
         **ability: Unpack[Ability],
     ) -> None:
         if concurrency < 1:
             raise ValueError("concurrency must be at least 1")
         refuse_generator(function)
-        self._function, self._concurrency = function, concurrency
+        self._function, self._concurrency, self._is_workflow = function, concurrency, workflow
         self._drain = None if drain is None else milliseconds("drain", drain) / 1000
         self._client = client or AsyncClient()
         self._adder = Client._of(self._client)
@@ -127,11 +130,19 @@ class Worker:
         if module in sys.modules and getattr(sys.modules[module], str(name), None) is self:
             return name
         made = functools.partial(Worker, concurrency=self._concurrency, drain=self._drain, client=self._client, **self._claims)
-        return made, (self._function, *self._queues)
+        return functools.partial(made, workflow=self._is_workflow), (self._function, *self._queues)
 
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:  # noqa: ARG002
         """Return the function that does a job."""
+        if self._is_workflow:
+            return self._run_workflow_async if _is_async(self._function) else self._run_workflow
         return self._function
+
+    def _run_workflow(self, job: Claimed) -> Any:
+        return job._claimed._begin_workflow().run(lambda: self._function(job))
+
+    async def _run_workflow_async(self, job: AsyncClaimed) -> Any:
+        return await job._begin_workflow().run_async(lambda: self._function(job))
 
     def _flushes(self) -> list[WorkerHook]:
         """Return the functions that send buffered traces."""
@@ -639,7 +650,12 @@ class _WorkerRun:
         if self._idle_caches:
             restore_caches(self._idle_caches.pop())
         try:
-            return await function(job), None
+            try:
+                return await function(job), None
+            except Exception:
+                if job._steps is not None:
+                    await job._steps.before_failure()
+                raise
         except BaseException as error:  # A function may raise anything, `SystemExit` and a `CancelledError` of its own as well.
             if self._has_given_up or (isinstance(error, asyncio.CancelledError) and this.cancelling() and job.lost is None):
                 raise
@@ -663,6 +679,8 @@ class _WorkerRun:
         try:
             return (result := function(claimed)), None
         except BaseException as error:  # A function may raise anything, `SystemExit` and `StopIteration` as well.
+            if job._steps is not None:
+                run_blocking(job._steps.before_failure())
             return None, error
         finally:
             if caches := save_caches():
@@ -779,9 +797,18 @@ def worker(
     lease: Seconds | None = None,
     drain: Seconds | None = None,
     client: AsyncClient | None = None,
+    workflow: bool = False,
     **ability: Unpack[Ability],
 ) -> Callable[[Callable[[Any], Any]], Worker]:
     """Make a `Worker` of the function below: `@worker("mail")`."""
     return lambda function: Worker(
-        function, *queues, types=types, concurrency=concurrency, lease=lease, drain=drain, client=client, **ability
+        function,
+        *queues,
+        types=types,
+        concurrency=concurrency,
+        lease=lease,
+        drain=drain,
+        client=client,
+        workflow=workflow,
+        **ability,
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import cached_property, partial
 from importlib import import_module
 from typing import Any
 
@@ -48,7 +49,12 @@ class _DjangoApp(App):
     def __reduce__(self) -> Any:
         return _unpickle_app, (self._alias, self._modules_of_tasks())
 
+    @cached_property
+    def _workflows(self) -> set[str]:
+        return BackendSettings.of(self._alias).workflows
+
     def _on_setting_changed(self, setting: str, **_: Any) -> None:
+        vars(self).pop("_workflows", None)
         if setting == "TASKS" and self._clients and not isinstance(self._clients[0], InlineClient):
             self._clients = None
 
@@ -82,18 +88,20 @@ class _DjangoApp(App):
                 with suppress(QuorateError):  # A claim lacks the job's history, but the task can run without it.
                     known = found if (found := self.client.get(job.id)) and found.attempts else known
             result, now = result_of(task, known), timezone.now()
-            announce("task_started", result, started_at=result.started_at or now, last_attempted_at=now)
+            if not job._claimed._is_replay_check:
+                announce("task_started", result, started_at=result.started_at or now, last_attempted_at=now)
             statuses = type(result.status)
             # A time limit, a call of `fail` or the server may end the job, too.
             job._claimed._on_final_failure += (surround([_manage_connections], job)(announce_failure),)
             try:
-                value = _call(task, result)
+                call = partial(_call, task, result)
+                value = job._claimed._begin_workflow().run(call) if task.module_path in self._workflows else call()
             except BaseException as error:
                 job._claimed._error_text = error_text(error, job._claimed._masked)
                 if job._claimed._is_final(error) and not (job._claimed._has_timed_out or is_suspension(error)):
                     announce_failure(error)
                 raise
-            if not job._claimed.is_settled and job.lost is None:
+            if not (job._claimed.is_settled or job._claimed._is_replay_check) and job.lost is None:
                 announce("task_finished", result, status=statuses.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
             return value
 

@@ -22,7 +22,9 @@ class BackendSettings:
         #: The database whose commit an enqueue waits for.
         self.database: str | None = options.get("database", "default") if options.get("enqueue_on_commit", True) else None
         self._job = {name: options[name] for name in _JOB if name in options}
-        self._tasks = {path: _checked(it, *_JOB) for path, it in options.get("tasks", {}).items()}
+        self._tasks = {path: _checked(it, *_JOB, "workflow") for path, it in options.get("tasks", {}).items()}
+        #: The dotted paths of the tasks that are workflows.
+        self.workflows = {path for path, it in self._tasks.items() if it.pop("workflow", False)}
 
     @classmethod
     def of(cls, alias: str) -> BackendSettings:

@@ -1,0 +1,45 @@
+"""Compares the runs of a workflow within `App.inline`."""
+
+from __future__ import annotations
+
+from itertools import zip_longest
+
+from ._workflow import Workflow
+from .errors import QuorateError
+
+
+class ReplayError(QuorateError):
+    """A run of a workflow differs from the previous run."""
+
+    def __init__(self, type: str, before: str, now: str) -> None:
+        advice = "move whatever can change, such as the time, a random value or a query, into a step"
+        super().__init__(f"the workflow {type} isn't deterministic: one run {before}, but its replay {now}; {advice}")
+
+
+class ReplayCheck:
+    """The last run of one job."""
+
+    def __init__(self, type: str) -> None:
+        self._type, self._restarts = type, 0
+        self._calls: list[str] = []
+        #: What the function has returned, as JSON. One more run must confirm it.
+        self.result: bytes | None = None
+
+    def compare(self, run: Workflow, result: bytes | None) -> None:
+        """Raise unless a run has repeated the previous run. `result` is `None` if it didn't return."""
+        before = self._calls if run.restarts == self._restarts else []
+        now = [f"called the {it.kind} {it.name!r}" for it in run.history.calls]
+        self._calls, self._restarts = now, run.restarts
+        if len(run.threads) > 1:  # Threads have no stable order.
+            positions = {it: position for position, it in enumerate(before)}
+            now = sorted(now, key=lambda it: positions.get(it, len(before)))
+        for old, new in zip_longest(before, now if self.result else now[: len(before)], fillvalue="made no further call"):
+            if old != new:
+                raise ReplayError(self._type, old, new)
+        if self.result not in (None, result):
+            raise self.changed_result(f"returned {result.decode():.200}" if result else "didn't return")
+        self.result = result
+
+    def changed_result(self, now: str) -> ReplayError:
+        """Return the error for a replay that doesn't confirm the result."""
+        return ReplayError(self._type, f"returned {(self.result or b'').decode():.200}", now)

@@ -1,0 +1,497 @@
+"""The rules that a workflow adds to steps: retries per step, saved errors, and an end that waits for all branches."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import json
+import threading
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Any, NoReturn
+
+from ._clock import monotonic
+from ._failures import described, step_error
+from ._fenced_calls import HeldJob
+from ._io import run
+from ._json import encoded
+from ._logs import log_for
+from ._replay import Call, History, Sequencer, failed_steps
+from ._saved_values import result_codec
+from ._saves import SHORTAGE_DELAY
+from ._steps import START_DELAY, Steps, enclosing, milliseconds_until, stored_result, wait_fields
+from ._strict_values import strictly_dumped
+from ._wait_guard import AwaitGuard
+from ._workflow_saves import WorkflowSaves
+from .errors import ApiError, Refuse, Retry, StepFailed, Suspended, lacks_workflows
+from .jobs import as_pause, milliseconds
+
+#: How long a job is released while the servers are too old for workflows, s.
+_UPGRADE_DELAY = 30
+#: The longest backoff after an error that the cluster had no space for, s.
+_LOCAL_BACKOFF_MAX = 60
+#: How long a release lets the function's other threads reach their next steps, s.
+_THREAD_DELAY = 0.02
+
+
+class Workflow(Steps):
+    """One run of a workflow's function."""
+
+    saves: WorkflowSaves
+    history: History
+    _saves_class = WorkflowSaves
+
+    def __init__(self, job: HeldJob) -> None:
+        super().__init__(job)
+        self._saved: dict[str, Any] = {}
+        self._awaits = AwaitGuard()
+        #: Only an `async` function has one. Threads replay by name.
+        self._sequencer: Sequencer | None = None
+        self.threads = {threading.get_ident()}
+        #: The calls without an outcome.
+        self._open: dict[Call, None] = {}
+        #: An error that the function must not catch, and what the function has raised.
+        self._fatal: BaseException | None = None
+        self._raised: BaseException | None = None
+        #: The stages of the end: retries and waits are dropped, then new calls are rejected.
+        self._is_ending = self._is_closed = False
+        #: The share pause of a step's `Retry`, as a field of the next release or failure.
+        self._share_pause: dict[str, int] = {}
+        self._loaded_at = 0.0
+
+    def run(self, function: Callable[[], Any]) -> Any:
+        """Run a plain function. Returns a coroutine if it turns out to be `async`."""
+        run(self._begin())
+        try:
+            result = function()
+        except BaseException as error:
+            run(self._end(error))
+            raise
+        if inspect.isawaitable(result):
+            return self.run_async(lambda: result)
+        run(self._end(None))
+        return result
+
+    async def run_async(self, function: Callable[[], Any]) -> Any:
+        """Run an `async` function."""
+        if not self._saved:
+            await self._begin()
+        self._sequencer, self.saves.lock = Sequencer(self._job), asyncio.Lock()
+        self.threads = {threading.get_ident()}
+        try:
+            result = await function()
+        except BaseException as error:
+            await self._end(error)
+            raise
+        else:
+            await self._end(None)
+            return result
+        finally:
+            self._is_closed = True
+            self._sequencer.close()
+
+    async def _begin(self) -> None:
+        try:
+            self._saved = await self.saves.load()
+        except ApiError as refusal:
+            if not lacks_workflows(refusal):
+                raise
+            why = "workflows need servers of 0.6 or later, with log version 8"
+            log_for(self._job).warning("%s is released for %d s: %s", self._job.id, _UPGRADE_DELAY, why)
+            await self._job.release(_UPGRADE_DELAY, reason=why)
+            self.calls.suspend("was requeued")
+        self.history, self._loaded_at = History(self._saved), monotonic()
+
+    async def _end(self, error: BaseException | None) -> None:
+        self._raised, self._is_ending = error, True
+        if error is None and self.calls.end is not None:
+            self.calls.check()  # The function has swallowed its suspension.
+        if not (self._job.is_settled or _is_interruption(error)):
+            await self._finish(is_failure=error is not None)
+
+    async def before_end(self, *, is_failure: bool) -> None:
+        """Prepare for a call of `complete` or `fail`, unless the function has ended already."""
+        if self._saved and not self._is_ending:
+            await self._finish(is_failure=is_failure)
+
+    async def _finish(self, *, is_failure: bool) -> None:
+        """Let every called step run and save, without further retries, before the job completes, fails or restarts."""
+        self._is_ending = True
+        self._leave_step()
+        if self._sequencer is not None:
+            self._sequencer.is_stopped = True
+            self._sequencer.advance()
+            await self.calls.until(self._is_caught_up)
+        self._is_closed = True
+        await self.calls.until(lambda: not self._open)
+        if not is_failure:
+            self._fatal = self._fatal or self._awaits.error(is_ending=True)
+        if is_failure or self._fatal:
+            async with self.saves.lock:
+                await self.saves.flush(at_once=True)
+        if self._fatal is not None:
+            raise self._fatal from self._fatal.__cause__
+
+    async def before_failure(self) -> None:
+        """Do nothing, because the function's end waits for the steps."""
+
+    async def before_release(self) -> None:
+        """Let the other steps save before the function or a step releases the job."""
+        self._leave_step()
+        await self.calls.until(lambda: not any(it.is_running for it in list(self._open)))
+        while True:
+            async with self.saves.lock:
+                if await self.saves.flush():
+                    self._is_releasing = True
+                    return
+            await self.calls.until(lambda: False, monotonic() + SHORTAGE_DELAY)
+
+    def _leave_step(self) -> None:
+        """Keep a step that ends the job itself from waiting for its own end."""
+        for call in enclosing.get():
+            self._open.pop(call, None)
+
+    def as_failure(self, body: dict[str, Any]) -> dict[str, Any]:
+        """Return the body of `POST /work/fail` with the steps that `queue retry` runs again."""
+        if not self._saved or self._saved.get("read_only"):
+            return body
+        forget = self.history.forgettable(raised := list(failed_steps(self._raised)))
+        if pinned := next((it.name for it in self.history.calls if it.name in raised and it.name not in forget), None):
+            body["error"] += f"\nA retry replays this error; `queue retry {self._job.id} --from {pinned}` runs the step again."
+        return self._share_pause | body | {"forget": forget}
+
+    @property
+    def restarts(self) -> int:
+        """How often the job has restarted."""
+        return int(self._saved.get("restarts", 0))
+
+    def track(self, name: str, call: Callable[[], Coroutine[Any, Any, Any]]) -> Coroutine[Any, Any, Any]:
+        """Return the coroutine of a call, which the function must await."""
+        return self._awaits.track(name, call())
+
+    def _abort(self, error: BaseException) -> NoReturn:
+        """Unwind the function, and then fail the attempt. A catchable error could lead to another branch."""
+        if not isinstance(error, Suspended):
+            self._fatal, error = self._fatal or error, Suspended(f"job {self._job.id} fails: {error}")
+        if self._sequencer is not None and threading.get_ident() in self.threads:
+            self._sequencer.unwind(error)
+        raise error
+
+    def _check(self) -> None:
+        self.calls.check()
+        if self._fatal is not None:
+            self._abort(self._fatal)
+
+    def _admit(self, kind: str, name: str) -> None:
+        """Check that the function may make a call now."""
+        self._check()
+        for outer in enclosing.get():
+            if outer in self._open:
+                self._abort(Refuse(f"the {kind} {name!r} is inside step {outer.name!r}: move it to the workflow's function"))
+        if self._is_closed:
+            raise Suspended(f"the function of job {self._job.id} has ended")
+        if mistake := self._awaits.error(is_ending=False):
+            self._abort(mistake)
+
+    async def _outcome(self, kind: str, name: str, produce: Callable[[Call], Awaitable[None]]) -> Call:
+        """Return a call with its saved outcome, or with the one that `produce` gives it."""
+        self._admit(kind, name)
+        try:
+            self._use(kind, name)
+        except ValueError as mistake:
+            self._abort(Refuse(str(mistake)))
+        with self._lock:
+            if (call := self.history.call(kind, name)).position is None:
+                if call.error:
+                    call.retry_at = self._loaded_at + call.error.get("retry_in_ms", 0) / 1000
+                self._open[call] = None
+        if self._sequencer is None:
+            self.threads.add(threading.get_ident())
+            if call.position is None:
+                await self._produce(call, produce)
+            if call.position is None:
+                raise Suspended(f"the function of job {self._job.id} has ended")
+        elif self._sequencer.was_skipped(call):
+            advice = "outside steps, a workflow must be deterministic, and await only the job's calls"
+            self._abort(Refuse(f"the {kind} {name!r} is called later than in the previous run: {advice}"))
+        else:
+            await self._sequencer.enter(call, partial(self._produce_in_task, call, produce, self._sequencer))
+        with self._lock:
+            self.history.deliver(call)
+        return call
+
+    async def _produce(self, call: Call, produce: Callable[[Call], Awaitable[None]]) -> None:
+        try:
+            await produce(call)
+        except BaseException as error:
+            if _is_interruption(error):
+                raise
+            self._abort(error)
+        finally:
+            self._open.pop(call, None)
+
+    async def _produce_in_task(self, call: Call, produce: Callable[[Call], Awaitable[None]], sequencer: Sequencer) -> None:
+        with suppress(Suspended):
+            await self._produce(call, produce)
+            sequencer.resolve(call)
+
+    async def step(
+        self, name: str, function: Callable[[], Any], *, is_async: bool, max_attempts: int | None = None, result: bool = True
+    ) -> Any:
+        """Return a step's value, or raise its final error as `StepFailed`."""
+        if self._is_closed or not is_async:
+            self._report_if_late(name)
+        limit = max_attempts or self._saved["step_attempts"]
+        call = await self._outcome("step", name, partial(self._run_attempts, function, limit, result))
+        if call.error:
+            raise StepFailed(name, call.error["type"], call.error["message"])
+        try:
+            return stored_result(name, result_codec(function), call.value) if result else None
+        except TypeError as error:
+            self._abort(error)
+
+    async def _run_attempts(self, function: Callable[[], Any], limit: int, has_result: bool, call: Call) -> None:
+        self._check_writable(self._saved, call.name)
+        while call.position is None:
+            await self._await_turn(call)
+            if call.error and (self._is_dropped(call) or call.error["attempt"] >= limit):
+                return await self._save_error(call, {it: call.error[it] for it in ("type", "message", "attempt")}, True)
+            outer = enclosing.set((call,))
+            try:
+                value = await self._invoke(call.name, function)
+            except (Exception, SystemExit, asyncio.CancelledError) as error:
+                if _is_interruption(error):
+                    raise
+                await self._fail_attempt(call, error, limit)
+            else:
+                await self._save_value(call, function, value, has_result)
+            finally:
+                enclosing.reset(outer)
+                call.is_running = call.position is not None
+        return None
+
+    async def _invoke(self, name: str, function: Callable[[], Any]) -> Any:
+        if self._sequencer is None:
+            if inspect.isawaitable(value := function()):
+                getattr(value, "close", lambda: None)()
+                self._abort(Refuse(f"step {name!r} is `async`, so the job's function must be `async`, too"))
+            return value
+        if len(self._sequencer.pending) == 1:
+            value = function()
+        elif _may_leave_loop(function):
+            value = await asyncio.to_thread(_without_stop_iteration, function)
+        else:
+            value = self._call_on_loop(name, function)
+        return await value if inspect.isawaitable(value) else value
+
+    async def _save_value(self, call: Call, function: Callable[[], Any], value: Any, has_result: bool) -> None:
+        try:
+            text = strictly_dumped(value, "result", result_codec(function)) if has_result else b"null"
+        except Exception as error:  # A model's own code may raise anything.
+            advice = "Return another value, or use `job.options(result=False)`. A retry runs the step again."
+            raise Refuse(f"step {call.name!r} has run, but can't be saved: {error}. {advice}") from None
+        async with self.saves.lock:
+            await self.saves.save_outcome(call.name, b'"value":' + text)
+            call.value, call.error = json.loads(text), None
+            self.history.append(call)
+
+    async def _fail_attempt(self, call: Call, error: BaseException, limit: int) -> None:
+        self.calls.check()
+        job, attempt = self._job, call.error["attempt"] + 1 if call.error else 1
+        is_final = attempt >= limit or isinstance(error, Refuse) or self._is_dropped(call)
+        fields = step_error(error, job._masked) | {"attempt": attempt}
+        if isinstance(error, Retry):
+            self._share_pause = as_pause(error.pause_share) or self._share_pause
+            if error.after is not None and not is_final:
+                fields["retry_in_ms"] = max(milliseconds("after", error.after), 0)
+        text = f"step {call.name!r} failed in attempt {attempt} of {limit}: {described(error, job._masked)}"
+        log_for(job).warning("%s: %s", job.id, text)
+        if job._captures:
+            job.log(text)
+        if is_final or not isinstance(error, Retry):
+            for listener in job._on_step_error:
+                with suppress(Exception):  # An error tracker must not change the step's outcome.
+                    listener(call.name, error)
+        await self._save_error(call, fields, is_final)
+
+    async def _save_error(self, call: Call, error: dict[str, Any], is_final: bool) -> None:
+        call.error, field = error, b'"error":' + encoded(error | {"final": is_final})
+        async with self.saves.lock:
+            if is_final:
+                await self.saves.save_outcome(call.name, field)
+                self.history.append(call)
+                return
+            response = await self.saves.try_save(call.name, field)
+        local = min(2 ** (error["attempt"] - 1), _LOCAL_BACKOFF_MAX) * 1000
+        call.retry_at, call.is_unsaved = monotonic() + (response or error).get("retry_in_ms", local) / 1000, response is None
+
+    async def _await_turn(self, call: Call) -> None:
+        """Wait out a step's backoff or a drain. If nothing else runs, release the job, or leave that to its wait."""
+
+        def start() -> bool:
+            self._check()
+            with self._lock:
+                # An outcome that is being delivered may cancel a retry.
+                if not self._is_releasing and self._is_due(call) and (not call.error or self._is_caught_up()):
+                    call.is_running = True
+            return call.is_running
+
+        while not start():
+            try:
+                await self.calls.until(lambda: start() or (self._is_idle() and not self._waits()))
+            except Suspended:
+                if not (call.error or self._job._is_draining):
+                    self._report_if_late(call.name, was_held=True)
+                raise
+            if call.is_running:
+                return
+            await self._let_threads_run()
+            async with self.saves.lock:
+                if await self.saves.flush() and not self._waits() and self._begin_release():
+                    await self._release(self._next_retry())
+            if self.saves.is_behind:
+                await self.calls.until(start, monotonic() + SHORTAGE_DELAY)
+
+    def _is_dropped(self, call: Call) -> bool:
+        return self._is_ending or call.is_cancelled
+
+    def _is_due(self, step: Call) -> bool:
+        if step.error and self._is_dropped(step):
+            return True
+        needs_release = (self._job._is_draining and monotonic() < self._end_of_hold()) or (
+            step.error and self._share_pause and not step.is_unsaved
+        )
+        return step.retry_at <= monotonic() and (self.saves.is_behind or not needs_release)
+
+    def _is_caught_up(self) -> bool:
+        return self._sequencer is None or not self._sequencer.is_busy
+
+    def _is_idle(self) -> bool:
+        """Return whether a release would interrupt nothing."""
+        steps, is_draining = (it for it in list(self._open) if it.kind == "step"), self._job._is_draining
+        return self._is_caught_up() and not any(
+            it.is_running or self._is_due(it) or (it.is_unsaved and not is_draining) for it in steps
+        )
+
+    def _waits(self) -> list[Call]:
+        return [it for it in list(self._open) if it.kind == "wait" and not self._is_dropped(it)]
+
+    def _next_retry(self) -> Call | None:
+        return min((it for it in list(self._open) if it.kind == "step"), key=lambda it: it.retry_at, default=None)
+
+    async def _let_threads_run(self) -> None:
+        """Pause until the function's threads have stopped making calls, or one of them runs a step."""
+        calls = -1
+        while self._sequencer is None and calls != (calls := len(self.history.calls)) and self._is_idle():
+            await self._job._pause(_THREAD_DELAY if len(self.threads) > 1 else START_DELAY)
+
+    def _begin_release(self) -> bool:
+        """Hold new steps back, unless something still runs."""
+        self._check()
+        with self._lock:
+            self._is_releasing = self._is_idle()
+            return self._is_releasing
+
+    async def _release(self, step: Call | None, *, at_once: bool = False) -> NoReturn:
+        fields: dict[str, Any] = dict(self._share_pause)
+        if step is not None and step.error:
+            fields["reason"] = f"step {step.name} failed: {step.error['type']}: {step.error['message']}"
+            fields["delay_ms"] = 0 if at_once else milliseconds_until(step.retry_at)
+        with self._job._pausing(fields):
+            await self.calls.release(**fields)
+
+    async def wait(self, name: str, timeout_ms: int | None, **fields: Any) -> dict[str, Any]:
+        """Return the `status` and `value` of a wait that is over. Until then, release the job whenever no step runs."""
+        deadline = inf if timeout_ms is None else monotonic() + timeout_ms / 1000
+        over: dict[str, Any] = (await self._outcome("wait", name, partial(self._wait, deadline, fields))).value
+        return over
+
+    async def _wait(self, deadline: float, fields: dict[str, Any], call: Call) -> None:
+        request = partial(wait_fields, call.name, deadline, workflow=True, **fields)
+        while True:
+            await self.calls.until(self._is_caught_up)
+            was_idle = self._is_idle()
+            await self._let_threads_run()
+            async with self.saves.lock:
+                is_saved = await self.saves.flush()
+                # An outcome that was saved meanwhile may cancel this wait, which must then not take a message.
+                if not self._is_caught_up():
+                    continue
+                self._check()
+                if self._is_dropped(call):
+                    return
+                if len(waits := self._waits()) > 1:
+                    advice = "cancel the first wait, or use one `receive` with several topics and a `timeout`"
+                    raise Refuse(f"a job can't wait for {waits[0].name!r} and {waits[1].name!r} at once: {advice}")
+                may_release = is_saved and was_idle and self._begin_release()
+                call.value = (may_release and await self._release_to_wait(request)) or await self.saves.poll(request())
+                if call.value:
+                    self.saves.has_advanced = True
+                    self.history.append(call)
+                    return
+            # Steps are running, or the cluster is short of space.
+            is_short, now = may_release or not is_saved, monotonic()
+            poll_at = min(now + SHORTAGE_DELAY, deadline if deadline > now else inf)
+            await self.calls.until(partial(self._ends_pause, call, is_short), poll_at)
+
+    def _ends_pause(self, wait: Call, is_short: bool) -> bool:
+        return self._is_dropped(wait) or (not is_short and self._is_idle())
+
+    async def _release_to_wait(self, request: Callable[..., bytes]) -> dict[str, Any] | None:
+        """Release the job until its wait ends or a retry is due. Returns a wait that is over, or `None` in a shortage."""
+        if (step := self._next_retry()) and self._share_pause:
+            await self._release(step, at_once=True)  # A wait can't pause the share.
+        over = await self.calls.write(
+            "/work/wait", request(wake_in_ms=milliseconds_until(step.retry_at)) if step else request()
+        )
+        if over is None and self._job._is_draining:
+            await self._release(None)
+        self._is_releasing = False
+        return over
+
+    async def checkpoint(self, value: Any) -> None:  # noqa: ARG002
+        """Fail the job, because the next run would start from another state."""
+        self._abort(Refuse("a workflow can't save a checkpoint: use `job.restart(state)`, or a task without `workflow=True`"))
+
+    async def restart(self, state: Any) -> NoReturn:
+        """Start the job again with nothing but this state and its unread messages."""
+        self._admit("call", "restart")
+        try:
+            text = strictly_dumped(state, "state")
+        except Exception as error:  # A model's own code may raise anything.
+            self._abort(Refuse(f"the job can't restart: {error}"))
+        try:
+            await self._finish(is_failure=False)
+            while True:
+                await self.calls.restart(text)
+                if await self.saves.flush() and self._job._is_draining:
+                    await self._release(None)
+                await self._job._pause(SHORTAGE_DELAY)
+        except (Exception, Suspended) as error:
+            self._abort(error)
+
+
+def _is_interruption(error: BaseException | None) -> bool:
+    """Return whether the running code is being stopped from outside."""
+    if isinstance(error, asyncio.CancelledError):
+        with suppress(RuntimeError):
+            return (task := asyncio.current_task()) is not None and task.cancelling() > 0
+    return isinstance(error, KeyboardInterrupt | GeneratorExit)
+
+
+def _may_leave_loop(function: Callable[..., Any]) -> bool:
+    """Return whether a step's function is plain. A lambda often wraps a call that requires the event loop."""
+    while isinstance(function, partial):
+        function = function.func
+    function = inspect.unwrap(function, stop=inspect.iscoroutinefunction)
+    is_of_asyncio = str(getattr(function, "__module__", "")).startswith("asyncio")
+    return not (inspect.iscoroutinefunction(function) or is_of_asyncio or getattr(function, "__name__", "") == "<lambda>")
+
+
+def _without_stop_iteration(function: Callable[[], Any]) -> Any:
+    try:
+        return function()
+    except StopIteration as error:  # A future can't carry it, and would never end.
+        raise RuntimeError("the step raised StopIteration") from error

@@ -1,0 +1,392 @@
+"""The rules of workflows, and the warnings that lead ordinary tasks to them."""
+
+import asyncio
+import pickle
+import random
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from uuid import UUID
+
+import pytest
+import uvloop
+from pydantic import BaseModel, SecretStr
+from servers import until
+from test_examples import running
+from test_resume import DAY, Position, app, queue, task, working
+from test_resume_faults import SHORTAGE, wire
+
+import quorate
+from quorate import StepFailed, current_job
+
+__all__ = ["app", "queue", "task", "wire", "working"]
+
+
+@pytest.fixture
+def workflow(app, client, queue):
+    yield app.task(workflow=True, queue=queue, backoff={"initial": 0})
+    client.cancel_all(queue=queue)
+
+
+def throw(error):
+    raise error
+
+
+def test_each_run_gets_the_same_final_error(workflow, working):
+    attempts, seen = [], []
+
+    @workflow
+    def work():
+        job = current_job()
+        try:
+            job.step("a", lambda: attempts.append(1) or throw(OSError("x" + "ä" * 600)))
+        except StepFailed as error:
+            seen.append((vars(pickle.loads(pickle.dumps(error))), error.__context__))
+        job.sleep("nap", datetime.now(UTC) + timedelta(seconds=0.2))
+
+    with working():
+        work.add().result(20)
+    assert (len(attempts), seen[:2]) == (3, [({"step": "a", "type": "OSError", "message": "x" + "ä" * 511}, None)] * 2)
+
+
+def test_a_backoff_frees_the_slot_and_pauses_the_share(app, client, queue):
+    def work(job):
+        job.step("a", throw, quorate.Retry("busy", after=3600, pause_share=60))
+
+    added = client.add(queue=queue, share="host")
+    assert client.send(added.id, "note")
+    with running(quorate.worker(queue, workflow=True, client=app.async_client)(work)):
+        until(lambda: client.get(added.id).state == "scheduled")
+    saved = client.get(added.id).saved
+    assert (saved.unread_messages, saved.failed_steps["a"].is_final) == (["note"], False)
+    assert client.saved(added.id).errors["a"].retry_in > 3500
+    assert "share host is paused" in str(client.why(client.add(queue=queue, share="host").id))
+    client.cancel_all(queue=queue)
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
+def test_a_race_keeps_its_winner(app, workflow, run, caplog):
+    winners = []
+
+    @workflow
+    async def work():
+        job, won = current_job(), asyncio.Event()
+        slow = asyncio.create_task(job.step("slow", won.wait))
+        fast = asyncio.gather(asyncio.gather(job.step("fast", int)))
+        done, _ = await asyncio.wait([slow, fast], return_when=asyncio.FIRST_COMPLETED)
+        winners.append(done == {fast})
+        won.set()
+        await slow
+        if len(winners) == 1:
+            await job.release()
+        else:
+            worker.stop()
+
+    added, worker = work.add(), app.worker()
+    run(asyncio.wait_for(worker.work(), 20))
+    assert (added.result(0), winners, caplog.messages) == (None, [True, True], [])
+
+
+def test_a_cancelled_step_saves_but_is_not_retried(app, client, workflow):
+    calls, refunded = [], threading.Event()
+
+    def ship():
+        calls.append(refunded.wait(20))
+        raise ConnectionError
+
+    @workflow
+    async def work():
+        job = current_job()
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(job.step("ship", ship))
+                group.create_task(job.step("invoice", throw, quorate.Refuse()))
+        except* StepFailed:
+            calls.append("handled")
+            await job.step("refund", refunded.set)
+            raise
+
+    with running(app.worker()):
+        ended = work.add().wait(20)
+        assert {(it.attempt, it.is_final, it.reruns) for it in ended.saved.failed_steps.values()} == {(1, True, False)}
+        client.retry(ended.id)
+        assert (client.wait(ended.id, 20).state, calls) == ("failed", ["handled", True, "handled"])
+
+
+def test_a_retry_reruns_unhandled_errors_and_dropped_retries(app, client, workflow):
+    errors = {"a": quorate.Retry(after=3600), "b": OSError()}
+
+    @workflow
+    async def work():
+        await asyncio.gather(*(current_job().step(it, lambda name: errors and throw(errors[name]), it) for it in "ab"))
+
+    with running(app.worker()):
+        added = work.add()
+        assert added.wait(20).saved.failed_steps["a"].is_final
+        errors.clear()
+        client.retry(added.id)
+        added.result(20)
+
+
+def test_a_step_is_retried_beside_a_wait(app, workflow, working):
+    errors = [quorate.Retry(after=0.2)]
+
+    async def ask(job):
+        await job.step("render", lambda: errors and throw(errors.pop()))
+        await job.step("send", app.async_client.send, job.id, "reply", 7)
+
+    @workflow
+    async def work():
+        return (await asyncio.gather(current_job().receive("reply", "reply"), ask(current_job())))[0].value
+
+    with working():
+        assert work.add().result(20) == 7
+
+
+def test_a_deploy_may_insert_and_remove_steps(app, workflow):
+    versions, calls = ["xab", "xab", "arb"], []
+
+    @workflow
+    async def work():
+        for name in versions.pop():
+            await current_job().step(name, calls.append, name)
+        if versions:
+            await current_job().release()
+
+    with running(app.worker()):
+        work.add().result(20)
+    assert calls == list("arbx")
+
+
+def test_a_branch_that_misses_its_turn_fails_the_job(app, workflow):
+    async def late():
+        await asyncio.sleep(0.02)
+        await current_job().step("a", saved.set)
+
+    @workflow
+    async def work():
+        await asyncio.gather(late(), current_job().step("b", saved.wait))
+
+    saved = asyncio.Event()
+    with app.inline(), pytest.raises(quorate.QuorateError, match="'a' is called later"):
+        work.add()
+
+
+class Reply(BaseModel):
+    score: float = 1
+    key: SecretStr | None = None
+
+
+class LongReply(Reply):
+    text: str = "lost"
+
+
+def returning(value, kind=None):
+    def function():
+        return value
+
+    function.__annotations__ = {"return": kind} if kind else {}
+    return function
+
+
+def test_values_take_their_json_form(app, workflow):
+    @workflow
+    def work():
+        job = current_job()
+        assert job.step("typed", returning({1: DAY}, dict[int, type(DAY)])) == {1: DAY}
+        assert job.options(result=False).step("unused", object) is None
+        return job.step("plain", returning({"a": (Position(DAY), Decimal("1.10"), UUID(int=0), Reply())}, dict))
+
+    with app.inline():
+        assert work.add().result() == {"a": [{"day": "2030-01-02"}, "1.10", str(UUID(int=0)), {"score": 1, "key": None}]}
+
+
+MISTAKES = {
+    r"result\['loss'\] is nan.*result=False": lambda job: job.step("a", returning({"loss": float("nan")})),
+    r"result\[0\] has the key 1": lambda job: job.step("a", returning([{1: 2}])),
+    r"\['key'\] has the type SecretStr": lambda job: job.step("a", returning(Reply(key="k"))),
+    r"\['key'\] is a SecretStr": lambda job: job.step("a", returning(Reply(key="k"), Reply)),
+    r"\['score'\]": lambda job: job.step("a", returning(Reply(score="inf"), Reply)),
+    "is a LongReply": lambda job: job.step("a", returning(LongReply(), Reply)),
+    "is a Decimal": lambda job: job.step("a", returning(Decimal(1), float)),
+    "generator": lambda job: job.step("a", returning(it for it in "ab")),
+    "state has the type set": lambda job: job.restart({1}),
+    "can't save a checkpoint": lambda job: job.checkpoint(1),
+    "already has a step": lambda job: asyncio.gather(job.step("a", int), job.step("a", int)),
+    "'b' is inside step 'a'": lambda job: job.step("a", job.sleep, "b", 1),
+    "'restart' is inside": lambda job: job.step("a", job.restart),
+    "at once": lambda job: asyncio.gather(job.sleep("a", 1), job.sleep("b", 1)),
+    "past its call 'a'": lambda job: job.step("a", int) and asyncio.sleep(0),
+}
+
+
+def test_a_mistake_fails_the_job_and_cannot_be_caught(workflow, working):
+    calls = []
+
+    @workflow
+    async def work(mistake):
+        calls.append(mistake)
+        with suppress(BaseException):
+            await MISTAKES[mistake](current_job())
+        await current_job().step("next", calls.append, "next")
+
+    with working():
+        for mistake in MISTAKES:
+            with pytest.raises((quorate.Refuse, quorate.JobEnded), match=mistake):
+                work.add(mistake).result(20)
+    assert calls == list(MISTAKES)
+
+
+def test_a_drain_releases_the_job_before_its_next_step(app, client, workflow):
+    @workflow
+    def work():
+        current_job().step("stop", worker.stop)
+        current_job().step("next", int)
+
+    added, worker = work.add(), app.worker()
+    asyncio.run(asyncio.wait_for(worker.work(), 20))
+    assert (client.get(added.id).state, client.get(added.id).saved.steps) == ("pending", ["stop"])
+
+
+def test_a_shortage_keeps_the_job_in_its_slot_and_its_outcomes_in_order(app, client, workflow, wire):
+    @workflow
+    def work(fails):
+        job = current_job()
+        with suppress(StepFailed):
+            job.step("a", throw, quorate.Retry(after=0.01))
+        job.sleep("nap", 0.02)
+        job.step("b", int)
+        assert not fails
+        wire.refusals.clear()
+        job.wait_for("go")
+
+    wire.refusals["save"] = SHORTAGE
+    with running(app.worker()):
+        assert ((ended := work.add(True).wait(20)).state, ended.attempt) == ("failed", 1)
+        added = work.add(False)
+        until(lambda: client.get(added.id).waiting_for)
+    assert client.call("GET", f"/work/saved/{added.id}?workflow=true")["order"] == [
+        ["step", "a"],
+        ["wait", "nap"],
+        ["step", "b"],
+    ]
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "details"),
+    [
+        (400, "invalid_argument", {"field": "workflow"}),
+        (409, "wrong_state", {"log_version": 8}),
+        (404, "not_found", {"path": "/"}),
+    ],
+)
+def test_a_workflow_waits_for_the_upgrade(app, client, workflow, wire, caplog, status, code, details):
+    @workflow
+    def work():
+        pytest.fail("it started")
+
+    wire.refusals["saved"], added = (status, {"code": code, "details": details}), work.add()
+    with running(app.worker()):
+        until(lambda: client.get(added.id).state == "scheduled")
+    assert (client.get(added.id).attempt, ["log version 8" in it for it in caplog.messages]) == (0, [True])
+
+
+@pytest.mark.parametrize("body", [lambda job, it: job.step(it, int), lambda job, it: job.sleep(it, 1), lambda _, it: it])
+def test_inline_finds_a_workflow_that_is_not_deterministic(app, workflow, body):
+    @workflow
+    def work():
+        return body(current_job(), str(random.random()))
+
+    with app.inline(), pytest.raises(quorate.QuorateError, match="isn't deterministic"):
+        work.add()
+
+
+def test_messages_survive_restarts_until_the_mailbox_closes(app, workflow):
+    @workflow
+    def work():
+        job = current_job()
+        total = job.last_checkpoint() or 0
+        with suppress(quorate.WaitTimedOut):
+            job.restart(total + job.receive("next", "add", 0, close=True).value)
+        with pytest.raises(StepFailed, match="WrongState"):
+            job.step("late", app.client.send, job.id, "add", 4)
+        return [total, job.restarts]
+
+    added, messages = work.add(), [("add", 1), ("other", 8), ("add", 2)]
+    for message in messages:
+        app.client.send(added.id, *message)
+    with running(app.worker()):
+        assert (added.result(20), added.wait().saved.dropped_messages) == ([3, 2], 1)
+    with app.inline(messages=messages):
+        assert work.add().result() == [3, 2]
+
+
+@pytest.mark.parametrize("is_workflow", [False, True])
+def test_a_step_in_a_thread_pool_knows_its_job(task, workflow, working, is_workflow):
+    @(workflow if is_workflow else task)
+    def work():
+        job = current_job()
+        with ThreadPoolExecutor(3) as pool:
+            return list(pool.map(lambda it: job.step(it, lambda: current_job().id), "abcdef"))
+
+    with working():
+        assert (added := work.add()).result(20) == [added.id] * 6
+
+
+@pytest.mark.parametrize("is_workflow", [False, True])
+def test_a_direct_call_points_to_inline(task, workflow, is_workflow):
+    @(workflow if is_workflow else task)
+    def work():
+        current_job().step("a", int)
+
+    with pytest.raises(RuntimeError if is_workflow else AttributeError, match=r"app\.inline"):
+        work()
+
+
+def test_an_ordinary_task_warns_in_its_log(app, client, task, monkeypatch):
+    @task
+    async def work():
+        job = current_job()
+        with suppress(OSError):
+            await job.step("ship", throw, OSError())
+        await job.step("keys", lambda: {1: 2})
+        await job.step("slow", time.sleep, 0.02)
+        await job.restart()
+
+    monkeypatch.setattr("quorate._steps._BLOCKING_MAX", 0.01)
+    with running(app.worker()):
+        assert "workflow=True" in (ended := work.add().wait(20)).error
+    assert (text := client.logs(ended.id)).count("workflow=True") == 3
+    assert all(it in text for it in ("error of step 'ship'", "without the key 1", "blocked the event loop"))
+
+
+def test_an_ordinary_failure_waits_for_running_steps(app, task):
+    calls = []
+
+    @task
+    async def work():
+        job = current_job()
+        slow = job.step("slow", lambda: calls.append(1) or asyncio.sleep(0.2))
+        await asyncio.gather(slow, job.step("flaky", lambda: 1 / (job.attempt - 1)))
+
+    with running(app.worker()):
+        assert (work.add().wait(20).attempt, calls) == (2, [1])
+
+
+@pytest.mark.parametrize("is_workflow", [False, True])
+def test_a_step_after_the_release_logs_an_error(app, client, task, workflow, caplog, is_workflow):
+    async def ask(job):
+        await asyncio.to_thread(until, lambda: job.is_settled)
+        await job.step("send", int)
+
+    @(workflow if is_workflow else task)
+    async def work():
+        await asyncio.gather(current_job().wait_for("reply"), ask(current_job()))
+
+    added = work.add()
+    with running(app.worker()):
+        until(lambda: "step 'send' can't start" in caplog.text)
+    client.cancel(added.id)
