@@ -20,11 +20,10 @@ from random import Random
 from batches import run_batch, split
 from cases import Case
 from checker import violations
+from planted import BUGS, CLIENTS_FOLDER
 from processes import CLIENTS, Client, Server
-from programs import Generator, walk
+from programs import Generator, for_shell, walk
 from proxy import FAULTS
-
-_CLIENTS_FOLDER = Path(__file__).resolve().parent.parent
 
 
 def _case(client: Client, seed: int, fault: str = "none", at: int = 0) -> Case:
@@ -63,7 +62,7 @@ class _Test:
 
     def _judge(self, client: Client, cases: list[Case], expected: str | None = None) -> bool:
         found = {case: texts for case in cases if (texts := list(violations(case, client)))}
-        if expected := expected or self._options.expect:
+        if expected:
             caught = [it for texts in found.values() for it in [it for it in texts if it.startswith(f"{expected}:")][:1]]
             print(f"{client.name}: {len(caught)} of {len(cases)} jobs show the expected bug", *caught[:1], sep="; ")
             return bool(caught)
@@ -71,6 +70,8 @@ class _Test:
             print(f"{texts[0]}\n  history: {case.path}")
             if case.fault != "upgrade":
                 print(f"  replay.py one {client.name} --seed {case.seed} --fault {case.fault} --at {case.at}")
+        for case in list(found)[:1]:
+            print(for_shell(case.program), case.path.read_text(), sep="\n\n")
         faults = Counter("none" if it.interrupted_at is None else it.fault for it in cases)
         print(f"{client.name}: {len(found)} of {len(cases)} jobs are wrong; faults: {dict(sorted(faults.items()))}", flush=True)
         return not found
@@ -116,13 +117,21 @@ class _Test:
     def _released(self, client: Client) -> Client:
         return Client(client.name, self._options.released / "clients", self._options.released / "queue", is_workflow=False)
 
-    async def _ordinary(self, client: Client) -> list[Case]:
+    async def _uninterrupted(self, client: Client) -> list[Case]:
         async with self._server(client) as server:
             return await self._run(server, client, [_case(client, seed) for seed in self._seeds])
 
+    async def planted(self, client: Client) -> bool:
+        """Expect the checker to find each planted bug."""
+        results = []
+        for bug in (it for it in BUGS if it.client == client.name):
+            faulty = replace(client, folder=bug.plant(client.folder, Path(tempfile.mkdtemp(dir=self._folder))))
+            results.append(self._judge(faulty, await self._uninterrupted(faulty), bug.check))
+        return all(results)
+
     async def control(self, client: Client) -> bool:
         """Expect the checker to find that release 0.5 forgets a handled error, and takes another branch."""
-        return self._judge(client, await self._ordinary(self._released(client)), "branch")
+        return self._judge(client, await self._uninterrupted(self._released(client)), "branch")
 
     async def compare(self, client: Client) -> bool:
         """Compare the calls, attempts and results of ordinary tasks with release 0.5."""
@@ -133,7 +142,10 @@ class _Test:
             ]
             return events, case.job["state"], case.job.get("result")
 
-        old, new = await self._ordinary(self._released(client)), await self._ordinary(replace(client, is_workflow=False))
+        old, new = (
+            await self._uninterrupted(self._released(client)),
+            await self._uninterrupted(replace(client, is_workflow=False)),
+        )
         different = [f"diff {a.path} {b.path}" for a, b in zip(old, new, strict=True) if behaviour(a) != behaviour(b)]
         print(f"{client.name}: {len(different)} of {len(old)} programs differ", *different[:10], sep="\n  ")
         return not different
@@ -163,10 +175,9 @@ async def _main() -> bool:
     parser.add_argument("--fault", choices=["none", *FAULTS], default="none", help="the fault of `one`")
     parser.add_argument("--at", type=int, default=0, help="the request that `one` interrupts")
     parser.add_argument("--workers", type=int, default=4, help="the number of worker processes at a time")
-    parser.add_argument("--expect", metavar="CHECK", help="pass only if this check finds a violation")
-    binary = os.environ.get("QUEUE_BIN", _CLIENTS_FOLDER.parent / "target/debug/queue")
+    binary = os.environ.get("QUEUE_BIN", CLIENTS_FOLDER.parent / "target/debug/queue")
     parser.add_argument("--queue-bin", type=path, default=binary, help="default: QUEUE_BIN, or the debug build")
-    parser.add_argument("--clients", type=path, default=_CLIENTS_FOLDER, help="another copy of the folder `clients`")
+    parser.add_argument("--clients", type=path, default=CLIENTS_FOLDER, help="another copy of the folder `clients`")
     parser.add_argument("--released", type=path, help="a folder with `queue` and the built `clients` of release 0.5")
     options = parser.parse_args()
     if options.test in ("control", "compare", "upgrade") and not options.released:

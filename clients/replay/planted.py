@@ -1,0 +1,53 @@
+"""Deliberate bugs, which show that the test can fail. Run this file to check that they still fit the clients' sources."""
+
+import shutil
+from pathlib import Path
+from typing import NamedTuple
+
+CLIENTS_FOLDER = Path(__file__).resolve().parent.parent
+
+
+class Bug(NamedTuple):
+    """A replacement in a client's code, and the check that must find it."""
+
+    client: str
+    check: str
+    old: str
+    new: str
+
+    def file(self, clients: Path, *patterns: str) -> Path:
+        """Return the only file with the code to replace."""
+        files = [it for pattern in patterns for it in clients.glob(pattern) for _ in range(it.read_text().count(self.old))]
+        assert len(files) == 1, f"{self.old!r} occurs {len(files)} times in the clients: update {__file__}"
+        return files[0]
+
+    def plant(self, clients: Path, copy: Path) -> Path:
+        """Return a copy of the built clients with this bug."""
+        for part in ("python/src", "typescript/dist/cjs"):
+            shutil.copytree(clients / part, copy / part)
+        file = self.file(copy, "python/src/quorate/*.py", "typescript/dist/cjs/index.js")
+        file.write_text(file.read_text().replace(self.old, self.new))
+        return copy
+
+
+BUGS = [
+    # A step's final error is raised, but not saved.
+    Bug("python", "outcome", "await self.saves.save_outcome(call.name, field)", "pass"),
+    Bug("asyncio", "outcome", "await self.saves.save_outcome(call.name, field)", "pass"),
+    Bug("typescript", "outcome", 'await this.store.save({ kind: "outcome", verb: "save",', "void ({"),
+    # Outcomes are replayed in the order of the calls.
+    Bug(
+        "asyncio",
+        "order",
+        "heapq.heappush(self._outcomes, (call.position,",
+        "heapq.heappush(self._outcomes, (self._loop.time() - 1e9,",
+    ),
+    Bug("typescript", "order", "other.position <= position", "true"),
+    # The job ends without waiting for its other branches.
+    Bug("asyncio", "unfinished", "await self.calls.until(lambda: not self._open)", "pass"),
+    Bug("typescript", "unfinished", "await this.scheduler.until(() => !this.scheduler.hasSteps);", ""),
+]
+
+if __name__ == "__main__":
+    for bug in BUGS:
+        bug.file(CLIENTS_FOLDER, "python/src/quorate/*.py", "typescript/src/*.ts")
