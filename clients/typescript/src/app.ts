@@ -226,7 +226,7 @@ export class App {
    * without a pause, and `add` throws what its last attempt throws. `doing` gets the list of added jobs, which grows with each add.
    */
   async inline<Result>(doing: (added: readonly Job[]) => Result | Promise<Result>, { run = true, ...inputs }: InlineOptions = {}): Promise<Result> {
-    const client: InlineClient = new InlineClient(run ? (job) => this.#do(job, client) : undefined, inputs);
+    const client: InlineClient = new InlineClient(run ? (job) => this.#do(job, client) : undefined, inputs, this.#settings.onWarning);
     this.#inlines.push(this.#traced(client));
     const endInline = platform.beginInline();
     try {

@@ -200,7 +200,8 @@ export class Claimed {
       if (!lacksWorkflows(error)) throw error;
       host.warn(`is released for ${UPGRADE_DELAY / 1000} s: ${WORKFLOWS_NEED}`);
       await this.#suspendBy(() => this.release(UPGRADE_DELAY, { reason: WORKFLOWS_NEED, unstarted: true }), () => true);
-      throw this.#interruption ?? error;
+      host.checkHeld();
+      throw error;
     });
     this.#steps = this.#workflow = new Workflow(host, store, history, this.#client.replayCheckOf?.(this.id));
     return this.#workflow.run(work);

@@ -9,6 +9,7 @@ import { ApiError, JobEnded, QuorateError } from "./errors.js";
 import { RunState, setIfOpen, type HeartbeatCommand } from "./heartbeat-messages.js";
 import { InlineSaved } from "./inline-saved.js";
 import { asItems, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob, type State } from "./jobs.js";
+import type { WarningHandler } from "./logs.js";
 import { ordinaryTags } from "./tags.js";
 import { tracedSend } from "./tracer.js";
 import { sortedJson } from "./unique.js";
@@ -67,8 +68,8 @@ export class InlineClient extends Client {
   #replays = true;
 
   /** Without `work`, it only records jobs. */
-  constructor(work?: (job: Claimed) => unknown, inputs: InlineOptions = {}) {
-    super({ addresses: "inline.invalid", accessToken: "none" });
+  constructor(work?: (job: Claimed) => unknown, inputs: InlineOptions = {}, onWarning?: WarningHandler) {
+    super({ addresses: "inline.invalid", accessToken: "none", ...(onWarning && { onWarning }) });
     this.#work = work;
     this.#inputs = inputs;
   }

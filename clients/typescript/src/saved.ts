@@ -114,7 +114,7 @@ export function savedOf({ steps, waits, checkpoint, number, read_only: readOnly 
 /** Reads that response with the fields for workflows. */
 export function historyOf(raw: Record<string, unknown>, readAt: number): WorkflowHistory {
   const { errors = {}, order = [], restarts = 0, step_attempts: stepAttempts } = raw;
-  return { ...savedOf(raw), errors: new Map(Object.entries(errors as object)), order, restarts, stepAttempts, readAt } as WorkflowHistory;
+  return { ...savedOf(raw), errors: new Map(Object.entries(errors as Record<string, StepError>)), order, restarts, stepAttempts, readAt } as WorkflowHistory;
 }
 
 /** Reads the field `saved` of a job. */

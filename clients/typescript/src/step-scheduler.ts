@@ -97,9 +97,9 @@ export class StepScheduler {
     this.notify();
   }
 
-  /** Calls a step's function. */
-  inside(step: RunningStep, work: () => unknown): unknown {
-    return enclosing.run([...(enclosing.getStore() ?? []), step], work);
+  /** Calls a step's function, and the `then` of what that returns. */
+  inside(step: RunningStep, work: () => unknown): Promise<unknown> {
+    return enclosing.run([...(enclosing.getStore() ?? []), step], () => Promise.resolve(work()));
   }
 
   /** Resolves when a step may start, or throws if it must not. */

@@ -130,6 +130,15 @@ export class StepStore {
     this.#host.checkHeld();
   }
 
+  /** Extends the lease, which ends at the job's time limit at the latest. Returns 0 if that fails. */
+  async leaseLeftMs(): Promise<number> {
+    const { id, token, call } = this.#host;
+    const response = await call("POST", "/work/heartbeat", { items: [{ work_id: id, token }] }).catch(() => ({ items: [] }));
+    const { items } = response as { items?: { lease_expires_in_ms?: number }[] };
+    // An inline job has no lease.
+    return items === undefined ? Infinity : (items[0]?.lease_expires_in_ms ?? 0);
+  }
+
   async #read(): Promise<WorkflowHistory> {
     const { id, token, call } = this.#host;
     const path = `/work/saved/${encodeURIComponent(id)}?token=${token}${this.#workflow ? "&workflow=true" : ""}`;

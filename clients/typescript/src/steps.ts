@@ -8,9 +8,12 @@ import { checkedJson } from "./options.js";
 import { checkName, resultOfWait, type StepOptions, type WaitRequest } from "./step-calls.js";
 import { StepScheduler } from "./step-scheduler.js";
 import { StepStore, type StepHost } from "./step-store.js";
+import { now } from "./stopwatch.js";
 
 /** How long a failure waits for running steps, ms. A race's loser may never end. */
 const FAILURE_TIMEOUT = 10_000;
+/** It stops waiting when less than this is left of its lease, ms. */
+const LEASE_MIN = 1500;
 const OPTION = "`{ workflow: true }`";
 
 /** The error for a call that only workflows have. */
@@ -125,7 +128,12 @@ export class Steps {
   async beforeFailure(): Promise<void> {
     const { scheduler } = this;
     scheduler.hasEnded = scheduler.keepsJob = true;
-    await scheduler.until(() => scheduler.isIdle, FAILURE_TIMEOUT);
+    for (const deadline = now() + FAILURE_TIMEOUT; !scheduler.isIdle && now() < deadline;) {
+      // The job's time limit would replace its error, and retry a `Refuse`.
+      const leftMs = await this.store.leaseLeftMs();
+      if (leftMs < LEASE_MIN) break;
+      await scheduler.until(() => scheduler.isIdle, Math.min(deadline - now(), leftMs / 2));
+    }
     if (!scheduler.isIdle) this.#advise(`fails while a step still runs, which a retry repeats. With ${OPTION}, it waits for all steps`);
   }
 

@@ -150,6 +150,8 @@ export class Worker {
     } finally {
       this.#isRunning = false;
       await cleanUp().finally(async () => {
+        // Node reports the last job's unhandled rejections only now, and they must not end the process.
+        await new Promise<void>((resolve) => { platform.soon(resolve); });
         leave();
         if (this.#options.client === undefined) await this.client.close();
       });

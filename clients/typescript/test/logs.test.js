@@ -1,6 +1,7 @@
 // The output of jobs.
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 
 import { App, Client } from "quorate";
@@ -60,6 +61,19 @@ test("each job captures its own console and error, and its worker sends them bef
   await program.ended;
   assert.equal(await client.logs(jobs[0].id), "from a\n100%\n");
   assert.match(await client.logs(jobs[1].id), /^from b\n100%\n.*the cause/);
+});
+
+test("the README's pino logger writes into the job's log", async (t) => {
+  const [setup] = /^const logger = pino.*/m.exec(readFileSync(new URL("../README.md", import.meta.url), "utf8"));
+  const job = await client.add(null, { queue: "pino", type: "print" });
+  await start(t, `
+    const pino = require("pino");
+    ${setup}
+    const app = new App({ logs: true });
+    app.task("print", () => { logger.info("from pino"); worker.stop(); }, { queue: "pino" });
+    const worker = app.worker();
+    worker.run().then(() => process.exit());`).ended;
+  assert.equal(JSON.parse(await client.logs(job.id)).msg, "from pino");
 });
 
 test("output arrives while the function blocks the event loop, and a flood keeps its last line", async (t) => {

@@ -267,6 +267,13 @@ test("a failure waits for running steps, and starts no others", async (context) 
   assert.deepEqual(ran, ["slow", "next 2"]);
 });
 
+test("a hung step doesn't delay a failure beyond the job's time limit", async (context) => {
+  const { own, run } = watched(context);
+  await startHeartbeater(own);
+  run("hung", (job) => Promise.all([job.step("hung", () => new Promise(() => undefined)), job.step("b", () => { throw new Refuse("no stock"); })]));
+  await assert.rejects((await add("hung", { runMaxMs: 2500 })).result(IN_TIME), /no stock/);
+});
+
 test("a handled error and a changed result warn in the job's log", async (context) => {
   watched(context).run("advised", (job) => job.step("a", never).catch(() => job.step("b", () => NaN)));
   assert.equal(await (await add("advised")).result(IN_TIME), "NaN");

@@ -1,11 +1,13 @@
 // Workflows: users' programs first, and then the rules that those don't reach.
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 
 import { ApiError, App, Client, OutcomeUnknown, Refuse, Retry, StepFailed, WaitTimedOut } from "quorate";
 
+import { startProgram } from "./program.js";
 import { startClosedServer, until } from "./server.js";
 import { watched } from "./watched.js";
 
@@ -216,6 +218,18 @@ test("a drain releases a job whose function has ended before its step started", 
   assert.deepEqual([saved.steps.length, saved.failedSteps], [1, undefined]);
 });
 
+test("branches that nobody awaits yet don't crash a worker that drains", async (context) => {
+  await client.add(null, { queue: "branches" });
+  const program = startProgram(context, `const worker = new (require("quorate").Worker)("branches", async (job) => {
+    const branches = [job.waitFor("go").then(String), job.step("a", () => JSON.parse(""), { maxAttempts: 1 }).then(String)];
+    await job.step("b", () => worker.stop());
+    await job.step("c", () => 1);
+    await Promise.all(branches);
+  }, { workflow: true });
+  worker.run()`);
+  assert.deepEqual(await program.ended, [0, null], program.output);
+});
+
 test("the function's own release and completion wait for the other steps", async (context) => {
   const ran = [];
   const { result } = await start(context, "own", async (job) => {
@@ -320,6 +334,18 @@ test("the programs run inline, and as direct calls", async () => {
   assert.equal(await inline((job) => Promise.race([job.sleep("limit", HOUR), job.step("a", () => pause(5, "a"))])), "a");
   assert.equal(await new App().task("direct", (_, job) => (job.restarts < 2 ? job.restart() : job.step("a", () => 7)), WORKFLOW)(), 7);
   await assert.rejects(inline((job) => job.restart()), /restarts for ever/);
+});
+
+test("the README's purchase and cart run inline", async () => {
+  const [app, done] = [new App({ onWarning: () => undefined }), []];
+  const shop = { charge: () => done.push("charge"), ship: () => done.push("ship") && down(), refund: () => done.push("refund") };
+  const programs = readFileSync(new URL("../README.md", import.meta.url), "utf8").match(/^const (purchase|cart) =[^]*?(?=```)/gm);
+  const tasks = new Function("app", "shop", "StepFailed", `${programs.join("")}; return { purchase, cart };`)(app, shop, StepFailed);
+  await app.inline(async () => {
+    await assert.rejects(tasks.purchase.add("tea"), { name: "StepFailed", step: "ship", type: "RangeError", message: "down" });
+    assert.deepEqual(await (await tasks.cart.add()).result(), ["tea"]);
+  }, { messages: [["add", "tea"], ["checkout"]] });
+  assert.deepEqual(done, ["charge", ...Array(5).fill("ship"), "refund"]);
 });
 
 test("inline replays at each wait and after the end, and finds differences", async () => {
