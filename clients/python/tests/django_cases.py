@@ -22,6 +22,7 @@ import quorate
 from quorate.django import QuorateBackend, get_app
 
 OPTIONS = {"max_attempts": 2, "backoff": {"initial": 0}, "tasks": {"django_cases.large": {"max_attempts": 5}}}
+OPTIONS["tasks"]["django_cases.purchase"] = {"workflow": True}
 settings.configure(
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
     TASKS={"default": {"BACKEND": "quorate.django.QuorateBackend", "OPTIONS": OPTIONS}},
@@ -191,6 +192,25 @@ def test_a_wait_in_the_last_attempt_does_not_finish_the_task():
     with running(app.worker()):
         assert app.client.add({"django_task": path}, type=path, max_attempts=1).result(60) is True
     assert seen == ["SUCCESSFUL"]
+
+
+@task
+def purchase():
+    job = quorate.current_job()
+    with suppress(quorate.StepFailed):
+        job.step("declined", int, "x")
+    return job.step("amount", int, job.receive("reply", "amount").value)
+
+
+def test_a_workflow_finishes_once():
+    seen = []
+    signals.task_finished.connect(lambda task_result, **_: seen.append(task_result.status), weak=False)
+    with app.inline(messages=[("amount", "7")]):
+        assert finished(purchase.enqueue()).return_value == 7
+    with running(app.worker()):
+        app.client.send((result := purchase.enqueue()).id, "amount", "y")
+        assert [it.exception_class for it in finished(result).errors] == [quorate.StepFailed]
+    assert seen == ["SUCCESSFUL", "FAILED"]
 
 
 def test_colliding_keys_and_a_wrong_type_are_refused():

@@ -52,6 +52,7 @@ def test_each_job_captures_its_own_print_records_and_traceback(own_server, monke
         handler.setFormatter(logging.Formatter("%(levelname)s %(name)s: %(message)s"))
         handler.addFilter(lambda record: "password" not in record.msg)
     monkeypatch.setattr(logger, "handlers", handlers)
+    kept_stream = sys.stderr  # As loguru keeps it.
 
     @app.task
     def plain(name):
@@ -62,7 +63,7 @@ def test_each_job_captures_its_own_print_records_and_traceback(own_server, monke
 
     @app.task(max_attempts=1)
     async def failing():
-        print("50%\r100%", file=sys.stderr)
+        print("50%\r100%", file=kept_stream)
         raise ValueError("the cause")
 
     with running(app.worker(concurrency=2)):

@@ -260,7 +260,7 @@ def test_the_logged_task(program, quorate_server):
 
 
 def test_the_order_waits_for_its_approval(program, own_server, quorate_worker, capsys):
-    program("resume.md")
+    program("workflows.md")
     import orders
 
     with orders.app.inline():
@@ -269,11 +269,58 @@ def test_the_order_waits_for_its_approval(program, own_server, quorate_worker, c
     quorate_worker(orders.app.worker())
     job = orders.order.options(id="order-17").add("piano")
     until(lambda: orders.app.client.get(job.id).state == "scheduled")
-    why, signal = re.findall(r"^queue (\w+ order-17.*)$", (REPOSITORY / "docs/resume.md").read_text(), re.MULTILINE)
+    why, signal = re.findall(r"^queue (\w+ order-17.*)$", (REPOSITORY / "docs/workflows.md").read_text(), re.MULTILINE)
     assert "approval" in own_server.operate(*shlex.split(why))
     own_server.operate(*shlex.split(signal))
     assert job.result(20) == "approved by ann"
     assert capsys.readouterr().out == "reserving piano\nshipping one piano\n"
+
+
+def test_the_saga_refunds_once(program, capsys):
+    program("workflows.md")
+    import saga
+
+    with saga.app.inline(), pytest.raises(quorate.StepFailed):
+        saga.purchase.add("harp")
+    assert capsys.readouterr().out == "charging for harp\nrefunding: the carrier is down\n"
+
+
+def test_the_review_gets_its_message(program, own_server, command, capsys):
+    program("workflows.md")
+    import reviews
+
+    with reviews.app.inline():
+        assert reviews.review.add("essay").result() == "no decision"
+    assert capsys.readouterr().out == "please review essay\n" * 3
+    command("quorate", "worker", "reviews:app", "--processes", "1")
+    job = reviews.review.options(id="review-4").add("essay")
+    until(lambda: reviews.app.client.get(job.id).waiting_for)
+    own_server.operate(*shlex.split(re.search(r"queue (send review-4.*)", (REPOSITORY / "docs/workflows.md").read_text())[1]))
+    assert job.result(20) == "approve"
+
+
+def test_the_subscription_has_a_key_for_each_month(program, monkeypatch):
+    program("workflows.md")
+    import subscriptions
+
+    def charge(_, key):
+        keys.append(key)
+        if len(keys) == 3:
+            subscriptions.app.client.send("sub", "cancel")
+
+    keys = []
+    monkeypatch.setattr(subscriptions, "charge", charge)
+    with subscriptions.app.inline():
+        assert subscriptions.subscription.options(id="sub").add("ann").result() == "cancelled in month 3"
+    assert keys == [f"sub/{it}/charge" for it in range(3)]
+
+
+def test_the_trip_books_both_parts(program):
+    program("python-tasks.md", "Workflows and checkpoints")
+    import trips
+
+    with trips.app.inline(messages=[("confirm", "2030-01-02")]):
+        assert trips.trip.add("Oslo").result() == "flight to Oslo and hotel in Oslo in 2030"
 
 
 def test_fastapi(program, command, address):

@@ -34,7 +34,7 @@ def wire(monkeypatch):
         return response
 
     monkeypatch.setattr(ServerPool, "_request", request)
-    for module in ("_saves", "_steps", "_workflow"):
+    for module in ("_saves", "_steps", "_scheduler"):
         monkeypatch.setattr(f"quorate.{module}.SHORTAGE_DELAY", 0.02)
     return wire
 

@@ -75,6 +75,20 @@ def test_a_wait_is_no_error_of_its_span(server):
     provider.shutdown()
 
 
+def test_the_errors_of_steps_are_events_of_their_spans(server):
+    app, exporter, provider = quorate.App(server.address), InMemorySpanExporter(), TracerProvider()
+    provider.add_span_processor(BatchSpanProcessor(exporter))
+    quorate.otel.instrument(app, tracer_provider=provider)
+    task = app.task(queue="traced-step", type="parse", workflow=True, max_attempts=2, backoff={"initial": 0.1})
+    job = task(lambda: quorate.current_job().step("a", int, "x")).add()
+    with running(app.worker()):
+        job.wait(60)
+    spans = exporter.get_finished_spans()
+    assert [it.attributes["error.type"] for it in spans if not it.status.is_ok] == ["StepFailed"]
+    assert [it.attributes.get("messaging.quorate.job.step") for span in spans for it in span.events] == ["a", "a", None]
+    provider.shutdown()
+
+
 def test_another_propagator_adds_only_trace_tags(monkeypatch):
     monkeypatch.setattr(propagate, "inject", lambda carrier: carrier.update(b3="1"))
     quorate.otel.instrument(app := quorate.App(), tracer_provider=TracerProvider())
@@ -119,6 +133,14 @@ def hang():
     worker.stop()
     time.sleep(600)
 
+@app.task(queue="sentry", workflow=True, max_attempts=1)
+def saga():
+    try:
+        quorate.current_job().step("a", int, "x")
+    except quorate.StepFailed:
+        quorate.current_job().sleep("replay", 0.1)
+        raise
+
 @app.task(queue="sentry-moved")
 def moved(retries):
     raise quorate.Retry("busy") if retries else OSError()
@@ -136,7 +158,7 @@ def report():
 with getattr(sentry_sdk, "start_transaction", sentry_sdk.start_span)(name="request"):
     trace = sentry_sdk.get_traceparent()[:32]
     moved.add(True), moved.add(False)
-    hang.options(depends_on=[coroutine.add(), plain.add()], on_dependency_failure="run").add()
+    hang.options(depends_on=[coroutine.add(), plain.add(), saga.add()], on_dependency_failure="run").add()
 worker = app.worker()
 worker._owns_process = True
 worker.run()
@@ -153,6 +175,8 @@ def test_sentry_gets_each_failure_once_even_if_a_time_limit_ends_the_process(ser
         "event moved OSError eu True",
         "event moved Retry eu True",
         "event plain Retry eu True",
+        "event saga StepFailed eu True",
+        "event saga ValueError eu True",
     ]
 
 

@@ -1,6 +1,7 @@
 """The rules of workflows, and the warnings that lead ordinary tasks to them."""
 
 import asyncio
+import operator
 import pickle
 import random
 import threading
@@ -146,6 +147,31 @@ def test_a_step_is_retried_beside_a_wait(app, workflow, working):
         assert work.add().result(20) == 7
 
 
+def test_a_snooze_inside_a_step_lets_the_others_save(workflow, working):
+    calls = []
+
+    async def once(name):
+        calls.append(name)
+        await (current_job().release() if calls == ["slow", "snooze"] else asyncio.sleep(0.05))
+
+    @workflow
+    async def work():
+        await asyncio.gather(*(current_job().options(max_attempts=1).step(it, once, it) for it in ("slow", "snooze")))
+
+    with working():
+        work.add().result(20)
+    assert calls == ["slow", "snooze", "snooze"]
+
+
+def test_a_suspension_among_gathered_results_is_no_error(app, workflow):
+    @workflow
+    async def work():
+        return sum(await asyncio.gather(current_job().wait_for("go"), current_job().step("a", int), return_exceptions=True))
+
+    with app.inline(signals={"go": 7}):
+        assert work.options(max_attempts=1).add().result() == 7
+
+
 def test_a_deploy_may_insert_and_remove_steps(app, workflow):
     versions, calls = ["xab", "xab", "arb"], []
 
@@ -204,6 +230,20 @@ def test_values_take_their_json_form(app, workflow):
         assert work.add().result() == {"a": [{"day": "2030-01-02"}, "1.10", str(UUID(int=0)), {"score": 1, "key": None}]}
 
 
+def test_numpy_scalars_become_plain_values(app, workflow):
+    import numpy as np
+
+    @workflow
+    def work():
+        job = current_job()
+        assert job.step("bool", returning(np.False_, bool)) is False
+        assert job.step("typed", returning((np.int64(1), DAY), tuple[int, type(DAY)])) == (1, DAY)
+        job.step("nan", returning([np.float32(1), np.float32("nan")]))
+
+    with app.inline(), pytest.raises(quorate.Refuse, match=r"result\[1\] is nan"):
+        work.add()
+
+
 MISTAKES = {
     r"result\['loss'\] is nan.*result=False": lambda job: job.step("a", returning({"loss": float("nan")})),
     r"result\[0\] has the key 1": lambda job: job.step("a", returning([{1: 2}])),
@@ -240,7 +280,9 @@ def test_a_mistake_fails_the_job_and_cannot_be_caught(workflow, working):
     assert calls == list(MISTAKES)
 
 
-def test_a_drain_releases_the_job_before_its_next_step(app, client, workflow):
+def test_a_drain_releases_the_job_before_its_next_step(app, client, workflow, monkeypatch):
+    monkeypatch.setattr("quorate._scheduler.DRAIN_TIMEOUT", 0)
+
     @workflow
     def work():
         current_job().step("stop", worker.stop)
@@ -302,6 +344,12 @@ def test_inline_finds_a_workflow_that_is_not_deterministic(app, workflow, body):
 
     with app.inline(), pytest.raises(quorate.QuorateError, match="isn't deterministic"):
         work.add()
+
+
+def test_a_spawned_worker_stays_a_workflow(app, client, queue):
+    worker = quorate.Worker(operator.methodcaller("receive", "next", "note", 0), queue, workflow=True, client=app.async_client)
+    with running(pickle.loads(pickle.dumps(worker))):
+        assert "WaitTimedOut" in client.add(queue=queue, max_attempts=1).wait(20).error
 
 
 def test_messages_survive_restarts_until_the_mailbox_closes(app, workflow):

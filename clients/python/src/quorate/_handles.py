@@ -7,7 +7,7 @@ import time
 from asyncio import AbstractEventLoop
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from contextvars import Context
 from datetime import datetime
 from functools import cached_property, partial
@@ -228,9 +228,8 @@ class AsyncClaimed:
             body["reason"] = as_text(self._masked(str(reason)))
         if unstarted:
             body["unstarted"] = True
-        if self._workflow is not None:
-            await self._workflow.before_release()
-        await self._end("/work/release", body)
+        async with nullcontext() if self._workflow is None else self._workflow.releasing():
+            await self._end("/work/release", body)
 
     def progress(self, progress: Any) -> None:
         """Report how far the job is: any JSON of up to 256 KiB."""

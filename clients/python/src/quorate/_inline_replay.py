@@ -30,7 +30,7 @@ class ReplayCheck:
         before = self._calls if run.restarts == self._restarts else []
         now = [f"called the {it.kind} {it.name!r}" for it in run.history.calls]
         self._calls, self._restarts = now, run.restarts
-        if len(run.threads) > 1:  # Threads have no stable order.
+        if len(run.scheduler.threads) > 1:  # Threads have no stable order.
             positions = {it: position for position, it in enumerate(before)}
             now = sorted(now, key=lambda it: positions.get(it, len(before)))
         for old, new in zip_longest(before, now if self.result else now[: len(before)], fillvalue="made no further call"):

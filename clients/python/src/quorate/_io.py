@@ -39,7 +39,7 @@ class TlsOptions(NamedTuple):
     timeout: float
 
     def timeout_after(self, dialled_at: float) -> float:
-        """Return the timeout on a connection that has just been made. That took one round trip, and a handshake may take three."""
+        """Return the timeout on a new connection. Connecting took one round trip, and a handshake may take three."""
         return self.timeout + 3 * min(monotonic() - dialled_at, 1.0)
 
 
@@ -266,7 +266,7 @@ class _EventLoopConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._transport: Any = None
         self._parser = ResponseParser()
-        self._response: asyncio.Future[Response] | None = None
+        self._response: asyncio.Future[Response | None] | None = None
         self.is_open = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -289,8 +289,18 @@ class _EventLoopConnection(asyncio.Protocol):
     async def read_response(self, timeout: float) -> Response | None:
         assert self._response is not None
         if not self._response.done():
-            await asyncio.wait([self._response], timeout=timeout)
+            # `asyncio.wait` would cost another iteration of the event loop.
+            timer = self._loop.call_later(timeout, self._time_out, self._response)
+            try:
+                await self._response
+            finally:
+                timer.cancel()
         return self._response.result() if self._response.done() else None
+
+    def _time_out(self, awaited: asyncio.Future[Response | None]) -> None:
+        if not awaited.done():
+            self._response = self._loop.create_future()
+            awaited.set_result(None)
 
     def close(self) -> None:
         self.is_open = False

@@ -30,7 +30,7 @@ from .errors import Suspended, WrongState
 
 _NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f]+")
 #: How long a drain holds new steps back while others run, s. A running step may depend on a new step.
-_DRAIN_TIMEOUT = 10.0
+DRAIN_TIMEOUT = 10.0
 #: How long a failure waits for running steps, s. The loser of a race may hang.
 _FAILURE_TIMEOUT = 10.0
 #: A step that blocks the event loop for this long causes a warning, s.
@@ -251,14 +251,10 @@ class Steps:
             if is_alone:
                 self._is_releasing = False
 
-    def _end_of_hold(self) -> float:
-        """Return until when a drain holds new steps back."""
-        self._drain_deadline = min(self._drain_deadline, monotonic() + _DRAIN_TIMEOUT)
-        return self._drain_deadline
-
     async def _release_if_draining(self) -> None:
         if self._job._is_draining:
-            async with self._alone(self._end_of_hold()) as is_alone:
+            self._drain_deadline = min(self._drain_deadline, monotonic() + DRAIN_TIMEOUT)
+            async with self._alone(self._drain_deadline) as is_alone:
                 if is_alone and await self.saves.flush():
                     await self.calls.release()
 

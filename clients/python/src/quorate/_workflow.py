@@ -7,7 +7,7 @@ import inspect
 import json
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
 from math import inf
 from typing import Any, NoReturn
@@ -21,7 +21,8 @@ from ._logs import log_for
 from ._replay import Call, History, Sequencer, failed_steps
 from ._saved_values import result_codec
 from ._saves import SHORTAGE_DELAY
-from ._steps import START_DELAY, Steps, enclosing, milliseconds_until, stored_result, wait_fields
+from ._scheduler import Scheduler
+from ._steps import Steps, enclosing, stored_result
 from ._strict_values import strictly_dumped
 from ._wait_guard import AwaitGuard
 from ._workflow_saves import WorkflowSaves
@@ -32,33 +33,26 @@ from .jobs import as_pause, milliseconds
 _UPGRADE_DELAY = 30
 #: The longest backoff after an error that the cluster had no space for, s.
 _LOCAL_BACKOFF_MAX = 60
-#: How long a release lets the function's other threads reach their next steps, s.
-_THREAD_DELAY = 0.02
 
 
 class Workflow(Steps):
     """One run of a workflow's function."""
 
     saves: WorkflowSaves
+    #: These exist once the saved outcomes are loaded.
     history: History
+    scheduler: Scheduler
     _saves_class = WorkflowSaves
 
     def __init__(self, job: HeldJob) -> None:
         super().__init__(job)
         self._saved: dict[str, Any] = {}
         self._awaits = AwaitGuard()
-        #: Only an `async` function has one. Threads replay by name.
-        self._sequencer: Sequencer | None = None
-        self.threads = {threading.get_ident()}
-        #: The calls without an outcome.
-        self._open: dict[Call, None] = {}
         #: An error that the function must not catch, and what the function has raised.
         self._fatal: BaseException | None = None
         self._raised: BaseException | None = None
-        #: The stages of the end: retries and waits are dropped, then new calls are rejected.
-        self._is_ending = self._is_closed = False
-        #: The share pause of a step's `Retry`, as a field of the next release or failure.
-        self._share_pause: dict[str, int] = {}
+        #: Whether new calls are rejected, and whether the function has returned or raised.
+        self._is_closed = self._has_ended = False
         self._loaded_at = 0.0
 
     def run(self, function: Callable[[], Any]) -> Any:
@@ -78,8 +72,8 @@ class Workflow(Steps):
         """Run an `async` function."""
         if not self._saved:
             await self._begin()
-        self._sequencer, self.saves.lock = Sequencer(self._job), asyncio.Lock()
-        self.threads = {threading.get_ident()}
+        self.scheduler.sequencer, self.saves.lock = Sequencer(self._job), asyncio.Lock()
+        self.scheduler.threads = {threading.get_ident()}
         try:
             result = await function()
         except BaseException as error:
@@ -90,7 +84,7 @@ class Workflow(Steps):
             return result
         finally:
             self._is_closed = True
-            self._sequencer.close()
+            self.scheduler.sequencer.close()
 
     async def _begin(self) -> None:
         try:
@@ -103,29 +97,34 @@ class Workflow(Steps):
             await self._job.release(_UPGRADE_DELAY, reason=why)
             self.calls.suspend("was requeued")
         self.history, self._loaded_at = History(self._saved), monotonic()
+        self.scheduler = Scheduler(self._job, self.calls, self.saves, self.history, self._check)
 
     async def _end(self, error: BaseException | None) -> None:
-        self._raised, self._is_ending = error, True
-        if error is None and self.calls.end is not None:
-            self.calls.check()  # The function has swallowed its suspension.
+        self._raised, self._has_ended = error, True
+        if isinstance(error, Exception | None) and self.calls.end is not None:
+            self.calls.check()  # The function has swallowed its suspension, as `gather(return_exceptions=True)` does.
         if not (self._job.is_settled or _is_interruption(error)):
             await self._finish(is_failure=error is not None)
 
     async def before_end(self, *, is_failure: bool) -> None:
         """Prepare for a call of `complete` or `fail`, unless the function has ended already."""
-        if self._saved and not self._is_ending:
+        if self._saved and not self._has_ended:
             await self._finish(is_failure=is_failure)
+
+    def releasing(self) -> AbstractAsyncContextManager[None]:
+        """Surround a call of `release`."""
+        return self.scheduler.snoozing() if self._saved else nullcontext()
 
     async def _finish(self, *, is_failure: bool) -> None:
         """Let every called step run and save, without further retries, before the job completes, fails or restarts."""
-        self._is_ending = True
-        self._leave_step()
-        if self._sequencer is not None:
-            self._sequencer.is_stopped = True
-            self._sequencer.advance()
-            await self.calls.until(self._is_caught_up)
+        self.scheduler.is_ending = True
+        self.scheduler.leave_step()
+        if self.scheduler.sequencer is not None:
+            self.scheduler.sequencer.is_stopped = True
+            self.scheduler.sequencer.advance()
+            await self.calls.until(self.scheduler.is_caught_up)
         self._is_closed = True
-        await self.calls.until(lambda: not self._open)
+        await self.calls.until(lambda: not self.scheduler.open)
         if not is_failure:
             self._fatal = self._fatal or self._awaits.error(is_ending=True)
         if is_failure or self._fatal:
@@ -137,22 +136,6 @@ class Workflow(Steps):
     async def before_failure(self) -> None:
         """Do nothing, because the function's end waits for the steps."""
 
-    async def before_release(self) -> None:
-        """Let the other steps save before the function or a step releases the job."""
-        self._leave_step()
-        await self.calls.until(lambda: not any(it.is_running for it in list(self._open)))
-        while True:
-            async with self.saves.lock:
-                if await self.saves.flush():
-                    self._is_releasing = True
-                    return
-            await self.calls.until(lambda: False, monotonic() + SHORTAGE_DELAY)
-
-    def _leave_step(self) -> None:
-        """Keep a step that ends the job itself from waiting for its own end."""
-        for call in enclosing.get():
-            self._open.pop(call, None)
-
     def as_failure(self, body: dict[str, Any]) -> dict[str, Any]:
         """Return the body of `POST /work/fail` with the steps that `queue retry` runs again."""
         if not self._saved or self._saved.get("read_only"):
@@ -160,7 +143,7 @@ class Workflow(Steps):
         forget = self.history.forgettable(raised := list(failed_steps(self._raised)))
         if pinned := next((it.name for it in self.history.calls if it.name in raised and it.name not in forget), None):
             body["error"] += f"\nA retry replays this error; `queue retry {self._job.id} --from {pinned}` runs the step again."
-        return self._share_pause | body | {"forget": forget}
+        return self.scheduler.share_pause | body | {"forget": forget}
 
     @property
     def restarts(self) -> int:
@@ -175,8 +158,8 @@ class Workflow(Steps):
         """Unwind the function, and then fail the attempt. A catchable error could lead to another branch."""
         if not isinstance(error, Suspended):
             self._fatal, error = self._fatal or error, Suspended(f"job {self._job.id} fails: {error}")
-        if self._sequencer is not None and threading.get_ident() in self.threads:
-            self._sequencer.unwind(error)
+        if self.scheduler.sequencer is not None and threading.get_ident() in self.scheduler.threads:
+            self.scheduler.sequencer.unwind(error)
         raise error
 
     def _check(self) -> None:
@@ -188,7 +171,7 @@ class Workflow(Steps):
         """Check that the function may make a call now."""
         self._check()
         for outer in enclosing.get():
-            if outer in self._open:
+            if outer in self.scheduler.open:
                 self._abort(Refuse(f"the {kind} {name!r} is inside step {outer.name!r}: move it to the workflow's function"))
         if self._is_closed:
             raise Suspended(f"the function of job {self._job.id} has ended")
@@ -206,18 +189,18 @@ class Workflow(Steps):
             if (call := self.history.call(kind, name)).position is None:
                 if call.error:
                     call.retry_at = self._loaded_at + call.error.get("retry_in_ms", 0) / 1000
-                self._open[call] = None
-        if self._sequencer is None:
-            self.threads.add(threading.get_ident())
+                self.scheduler.open[call] = None
+        if self.scheduler.sequencer is None:
+            self.scheduler.threads.add(threading.get_ident())
             if call.position is None:
                 await self._produce(call, produce)
             if call.position is None:
                 raise Suspended(f"the function of job {self._job.id} has ended")
-        elif self._sequencer.was_skipped(call):
+        elif self.scheduler.sequencer.was_skipped(call):
             advice = "outside steps, a workflow must be deterministic, and await only the job's calls"
             self._abort(Refuse(f"the {kind} {name!r} is called later than in the previous run: {advice}"))
         else:
-            await self._sequencer.enter(call, partial(self._produce_in_task, call, produce, self._sequencer))
+            await self.scheduler.sequencer.enter(call, partial(self._produce_in_task, call, produce, self.scheduler.sequencer))
         with self._lock:
             self.history.deliver(call)
         return call
@@ -230,7 +213,7 @@ class Workflow(Steps):
                 raise
             self._abort(error)
         finally:
-            self._open.pop(call, None)
+            self.scheduler.open.pop(call, None)
 
     async def _produce_in_task(self, call: Call, produce: Callable[[Call], Awaitable[None]], sequencer: Sequencer) -> None:
         with suppress(Suspended):
@@ -255,8 +238,13 @@ class Workflow(Steps):
     async def _run_attempts(self, function: Callable[[], Any], limit: int, has_result: bool, call: Call) -> None:
         self._check_writable(self._saved, call.name)
         while call.position is None:
-            await self._await_turn(call)
-            if call.error and (self._is_dropped(call) or call.error["attempt"] >= limit):
+            try:
+                await self.scheduler.await_turn(call)
+            except Suspended:
+                if not (call.error or self._job._is_draining):
+                    self._report_if_late(call.name, was_held=True)
+                raise
+            if call.error and (self.scheduler.is_dropped(call) or call.error["attempt"] >= limit):
                 return await self._save_error(call, {it: call.error[it] for it in ("type", "message", "attempt")}, True)
             outer = enclosing.set((call,))
             try:
@@ -273,12 +261,12 @@ class Workflow(Steps):
         return None
 
     async def _invoke(self, name: str, function: Callable[[], Any]) -> Any:
-        if self._sequencer is None:
+        if self.scheduler.sequencer is None:
             if inspect.isawaitable(value := function()):
                 getattr(value, "close", lambda: None)()
                 self._abort(Refuse(f"step {name!r} is `async`, so the job's function must be `async`, too"))
             return value
-        if len(self._sequencer.pending) == 1:
+        if len(self.scheduler.sequencer.pending) == 1:
             value = function()
         elif _may_leave_loop(function):
             value = await asyncio.to_thread(_without_stop_iteration, function)
@@ -300,10 +288,10 @@ class Workflow(Steps):
     async def _fail_attempt(self, call: Call, error: BaseException, limit: int) -> None:
         self.calls.check()
         job, attempt = self._job, call.error["attempt"] + 1 if call.error else 1
-        is_final = attempt >= limit or isinstance(error, Refuse) or self._is_dropped(call)
+        is_final = attempt >= limit or isinstance(error, Refuse) or self.scheduler.is_dropped(call)
         fields = step_error(error, job._masked) | {"attempt": attempt}
         if isinstance(error, Retry):
-            self._share_pause = as_pause(error.pause_share) or self._share_pause
+            self.scheduler.share_pause = as_pause(error.pause_share) or self.scheduler.share_pause
             if error.after is not None and not is_final:
                 fields["retry_in_ms"] = max(milliseconds("after", error.after), 0)
         text = f"step {call.name!r} failed in attempt {attempt} of {limit}: {described(error, job._masked)}"
@@ -327,128 +315,10 @@ class Workflow(Steps):
         local = min(2 ** (error["attempt"] - 1), _LOCAL_BACKOFF_MAX) * 1000
         call.retry_at, call.is_unsaved = monotonic() + (response or error).get("retry_in_ms", local) / 1000, response is None
 
-    async def _await_turn(self, call: Call) -> None:
-        """Wait out a step's backoff or a drain. If nothing else runs, release the job, or leave that to its wait."""
-
-        def start() -> bool:
-            self._check()
-            with self._lock:
-                # An outcome that is being delivered may cancel a retry.
-                if not self._is_releasing and self._is_due(call) and (not call.error or self._is_caught_up()):
-                    call.is_running = True
-            return call.is_running
-
-        while not start():
-            try:
-                await self.calls.until(lambda: start() or (self._is_idle() and not self._waits()))
-            except Suspended:
-                if not (call.error or self._job._is_draining):
-                    self._report_if_late(call.name, was_held=True)
-                raise
-            if call.is_running:
-                return
-            await self._let_threads_run()
-            async with self.saves.lock:
-                if await self.saves.flush() and not self._waits() and self._begin_release():
-                    await self._release(self._next_retry())
-            if self.saves.is_behind:
-                await self.calls.until(start, monotonic() + SHORTAGE_DELAY)
-
-    def _is_dropped(self, call: Call) -> bool:
-        return self._is_ending or call.is_cancelled
-
-    def _is_due(self, step: Call) -> bool:
-        if step.error and self._is_dropped(step):
-            return True
-        needs_release = (self._job._is_draining and monotonic() < self._end_of_hold()) or (
-            step.error and self._share_pause and not step.is_unsaved
-        )
-        return step.retry_at <= monotonic() and (self.saves.is_behind or not needs_release)
-
-    def _is_caught_up(self) -> bool:
-        return self._sequencer is None or not self._sequencer.is_busy
-
-    def _is_idle(self) -> bool:
-        """Return whether a release would interrupt nothing."""
-        steps, is_draining = (it for it in list(self._open) if it.kind == "step"), self._job._is_draining
-        return self._is_caught_up() and not any(
-            it.is_running or self._is_due(it) or (it.is_unsaved and not is_draining) for it in steps
-        )
-
-    def _waits(self) -> list[Call]:
-        return [it for it in list(self._open) if it.kind == "wait" and not self._is_dropped(it)]
-
-    def _next_retry(self) -> Call | None:
-        return min((it for it in list(self._open) if it.kind == "step"), key=lambda it: it.retry_at, default=None)
-
-    async def _let_threads_run(self) -> None:
-        """Pause until the function's threads have stopped making calls, or one of them runs a step."""
-        calls = -1
-        while self._sequencer is None and calls != (calls := len(self.history.calls)) and self._is_idle():
-            await self._job._pause(_THREAD_DELAY if len(self.threads) > 1 else START_DELAY)
-
-    def _begin_release(self) -> bool:
-        """Hold new steps back, unless something still runs."""
-        self._check()
-        with self._lock:
-            self._is_releasing = self._is_idle()
-            return self._is_releasing
-
-    async def _release(self, step: Call | None, *, at_once: bool = False) -> NoReturn:
-        fields: dict[str, Any] = dict(self._share_pause)
-        if step is not None and step.error:
-            fields["reason"] = f"step {step.name} failed: {step.error['type']}: {step.error['message']}"
-            fields["delay_ms"] = 0 if at_once else milliseconds_until(step.retry_at)
-        with self._job._pausing(fields):
-            await self.calls.release(**fields)
-
     async def wait(self, name: str, timeout_ms: int | None, **fields: Any) -> dict[str, Any]:
         """Return the `status` and `value` of a wait that is over. Until then, release the job whenever no step runs."""
         deadline = inf if timeout_ms is None else monotonic() + timeout_ms / 1000
-        over: dict[str, Any] = (await self._outcome("wait", name, partial(self._wait, deadline, fields))).value
-        return over
-
-    async def _wait(self, deadline: float, fields: dict[str, Any], call: Call) -> None:
-        request = partial(wait_fields, call.name, deadline, workflow=True, **fields)
-        while True:
-            await self.calls.until(self._is_caught_up)
-            was_idle = self._is_idle()
-            await self._let_threads_run()
-            async with self.saves.lock:
-                is_saved = await self.saves.flush()
-                # An outcome that was saved meanwhile may cancel this wait, which must then not take a message.
-                if not self._is_caught_up():
-                    continue
-                self._check()
-                if self._is_dropped(call):
-                    return
-                if len(waits := self._waits()) > 1:
-                    advice = "cancel the first wait, or use one `receive` with several topics and a `timeout`"
-                    raise Refuse(f"a job can't wait for {waits[0].name!r} and {waits[1].name!r} at once: {advice}")
-                may_release = is_saved and was_idle and self._begin_release()
-                call.value = (may_release and await self._release_to_wait(request)) or await self.saves.poll(request())
-                if call.value:
-                    self.saves.has_advanced = True
-                    self.history.append(call)
-                    return
-            # Steps are running, or the cluster is short of space.
-            is_short, now = may_release or not is_saved, monotonic()
-            poll_at = min(now + SHORTAGE_DELAY, deadline if deadline > now else inf)
-            await self.calls.until(partial(self._ends_pause, call, is_short), poll_at)
-
-    def _ends_pause(self, wait: Call, is_short: bool) -> bool:
-        return self._is_dropped(wait) or (not is_short and self._is_idle())
-
-    async def _release_to_wait(self, request: Callable[..., bytes]) -> dict[str, Any] | None:
-        """Release the job until its wait ends or a retry is due. Returns a wait that is over, or `None` in a shortage."""
-        if (step := self._next_retry()) and self._share_pause:
-            await self._release(step, at_once=True)  # A wait can't pause the share.
-        over = await self.calls.write(
-            "/work/wait", request(wake_in_ms=milliseconds_until(step.retry_at)) if step else request()
-        )
-        if over is None and self._job._is_draining:
-            await self._release(None)
-        self._is_releasing = False
+        over: dict[str, Any] = (await self._outcome("wait", name, partial(self.scheduler.wait, deadline, fields))).value
         return over
 
     async def checkpoint(self, value: Any) -> None:  # noqa: ARG002
@@ -467,7 +337,7 @@ class Workflow(Steps):
             while True:
                 await self.calls.restart(text)
                 if await self.saves.flush() and self._job._is_draining:
-                    await self._release(None)
+                    await self.scheduler.release(None)
                 await self._job._pause(SHORTAGE_DELAY)
         except (Exception, Suspended) as error:
             self._abort(error)
