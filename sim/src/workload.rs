@@ -43,6 +43,7 @@ mod heavy;
 mod operate;
 mod resuming;
 mod tenants;
+mod workflows;
 
 pub use commands::COMMANDS;
 pub use gossip_workers::{DEATHS, HANDED_ON};
@@ -495,6 +496,7 @@ fn answered(rev: u64, response: CommandReply) -> CallOutcome {
         | CommandReply::Audited(first)
         | CommandReply::AddedTo { once: first, .. }
         | CommandReply::Saved { once: first, .. }
+        | CommandReply::ErrorSaved { once: first, .. }
         | CommandReply::Waited { once: first, .. }
         | CommandReply::Signalled(first)
         | CommandReply::WorkerDown(first) => once(first),

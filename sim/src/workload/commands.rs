@@ -7,7 +7,7 @@ use quorate::{
     node::{NotAppliedReason, Unavailable},
     queue::{
         Action, BulkAction, Command, Complete, NewJob, Outcome, QueuePattern, QueueRestriction,
-        Version,
+        SaveTarget, Version,
     },
 };
 use tokio::time::{self, error::Elapsed};
@@ -19,7 +19,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 53] = [
+pub const COMMANDS: [&str; 59] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -73,6 +73,12 @@ pub const COMMANDS: [&str; 53] = [
     "`signal`",
     "`retry --from`",
     "a provisional queue",
+    "a step's error",
+    "a workflow's wait",
+    "`signal` with a digest",
+    "`send`",
+    "`restart`",
+    "a mark of an attempt",
 ];
 
 /// The response to one attempt.
@@ -136,6 +142,11 @@ fn may_be_limited(command: &Command) -> bool {
         | Command::Save(_)
         | Command::Wait(_)
         | Command::Signal(_)
+        | Command::SignalWith { .. }
+        | Command::WaitWith(_)
+        | Command::Send(_)
+        | Command::Restart(_)
+        | Command::MarkAttempt(..)
         | Command::Cancel(_) => true,
         _ => false,
     }
@@ -147,7 +158,9 @@ fn must_pass(command: &Command) -> bool {
         Command::Complete(Complete { result, then, .. }) => {
             then.is_empty() && result.as_ref().is_none_or(|it| it.len() <= SHORT_RESULT_BYTES)
         }
+        Command::Restart(restart) => restart.value.len() <= SHORT_RESULT_BYTES,
         Command::Heartbeat(_)
+        | Command::MarkAttempt(..)
         | Command::Fail(_)
         | Command::Release(_)
         | Command::ReleaseWith(_)
@@ -187,9 +200,15 @@ fn kind(command: &Command) -> &'static str {
         Command::Release(_) => "`release`",
         Command::ReleaseWith(_) => "`release` with details",
         Command::Cancel(_) => "`cancel`",
+        Command::Save(save) if matches!(save.target, SaveTarget::StepError(_)) => "a step's error",
         Command::Save(_) => "`save`",
         Command::Wait(_) => "`wait`",
         Command::Signal(_) => "`signal`",
+        Command::SignalWith { .. } => "`signal` with a digest",
+        Command::WaitWith(_) => "a workflow's wait",
+        Command::Send(_) => "`send`",
+        Command::Restart(_) => "`restart`",
+        Command::MarkAttempt(..) => "a mark of an attempt",
         Command::Operate(operation) => kind_of_action(&operation.action),
         Command::Within(_) => "a command for some queues",
         Command::Claim(_) | Command::ClaimWith(_) => unreachable!("claims go another way"),
