@@ -3,7 +3,11 @@
 //! A sample is the time from a grant to a call with its token, or from the response to a waiting heartbeat to the next
 //! such heartbeat. Both work through proxies. Both include the worker's own pauses, so the shortest sample counts.
 
-use std::{collections::BTreeMap, mem, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -11,9 +15,9 @@ use crate::queue::WorkerId;
 
 /// A worker with a round trip of up to this needs no extra time.
 pub(super) const NEARBY: Duration = Duration::from_millis(150);
-/// A longer sample is a pause of the worker, and says nothing about its distance.
+/// A longer sample is a pause or an old lease, and says nothing about the worker's distance.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(1_500);
-/// The round trip to assume until a worker has reacted to its first grant.
+/// The round trip to assume for a worker without a sample.
 const ROUND_TRIP_ASSUMED: Duration = Duration::from_millis(750);
 /// Samples count in the window in which they were taken, and in the next window.
 const WINDOW: Duration = Duration::from_mins(2);
@@ -33,7 +37,9 @@ struct WorkerTiming {
     shortest: [Option<Duration>; 2],
     /// Whether the worker has called in the current window.
     is_active: bool,
-    /// When its last waiting heartbeat began.
+    /// Whether a response has given a sample. A late call after a grant may only be a slow start, or clock skew.
+    is_confirmed: bool,
+    /// When its waiting heartbeat began, unless that has got its response.
     heartbeat_at: Option<Instant>,
     /// Whether a waiting heartbeat was ended early to get a sample.
     is_probed: bool,
@@ -45,12 +51,13 @@ struct WorkerTiming {
 
 impl WorkerTiming {
     fn add(&mut self, sample: Duration) {
-        self.shortest[0] = Some(self.shortest[0].map_or(sample, |it| it.min(sample)));
+        if sample <= ROUND_TRIP_MAX {
+            self.shortest[0] = Some(self.shortest[0].map_or(sample, |it| it.min(sample)));
+        }
     }
 
     fn round_trip(&self) -> Option<Duration> {
-        let shortest = self.shortest.into_iter().flatten().min()?;
-        Some(if shortest > ROUND_TRIP_MAX { Duration::ZERO } else { shortest })
+        self.shortest.into_iter().flatten().min()
     }
 }
 
@@ -68,6 +75,7 @@ impl RoundTrips {
             timing.heartbeat_at = Some(Instant::now());
             if let Some(at) = timing.responded_at.take() {
                 timing.add(at.elapsed());
+                timing.is_confirmed = true;
             }
         }
     }
@@ -75,23 +83,38 @@ impl RoundTrips {
     /// Notes the response to a waiting heartbeat.
     pub(super) fn note_response(&mut self, worker: &WorkerId) {
         if let Some(timing) = self.timing_of(worker) {
+            timing.heartbeat_at = None;
             (timing.responded_at, timing.is_check_scheduled) = (Some(Instant::now()), false);
         }
     }
 
-    /// Whether to end the worker's waiting heartbeat to get a better sample. True once for a worker that looks distant,
-    /// because it may only have delayed its first call, as a webhook worker does.
-    pub(super) fn starts_probe(&mut self, worker: &WorkerId) -> bool {
-        self.workers.get_mut(worker).is_some_and(|it| {
-            it.round_trip() > Some(NEARBY)
-                && it.heartbeat_at.is_some_and(|at| at.elapsed() > NEARBY)
-                && !mem::replace(&mut it.is_probed, true)
-        })
+    /// Whether the current window has already shown that the worker is nearby.
+    pub(super) fn is_nearby(&self, worker: &WorkerId) -> bool {
+        self.workers.get(worker).and_then(|it| it.shortest[0]).is_some_and(|it| it <= NEARBY)
     }
 
-    /// The round trip to a worker; zero if it is unknown.
+    /// The workers that may be distant, and whose waiting heartbeat can be ended to get a better sample.
+    pub(super) fn unprobed(&self) -> BTreeSet<WorkerId> {
+        let is_due = |it: &WorkerTiming| {
+            !it.is_probed
+                && it.round_trip().is_none_or(|it| it > NEARBY)
+                // Clients back off after an immediate response.
+                && it.heartbeat_at.is_some_and(|at| at.elapsed() > NEARBY)
+        };
+        self.workers.iter().filter(|(_, it)| is_due(it)).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Notes that a waiting heartbeat is ended to get a sample.
+    pub(super) fn note_probe(&mut self, worker: &WorkerId) {
+        if let Some(timing) = self.workers.get_mut(worker) {
+            timing.is_probed = true;
+        }
+    }
+
+    /// The round trip to a worker; zero until a response has confirmed it.
     pub(super) fn to(&self, worker: &WorkerId) -> Duration {
-        self.workers.get(worker).and_then(WorkerTiming::round_trip).unwrap_or_default()
+        let confirmed = self.workers.get(worker).filter(|it| it.is_confirmed);
+        confirmed.and_then(WorkerTiming::round_trip).unwrap_or_default()
     }
 
     /// When the worker's next waiting heartbeat must arrive; `None` if it has arrived.
@@ -121,5 +144,34 @@ impl RoundTrips {
         let timing = self.workers.entry(worker.clone()).or_default();
         timing.is_active = true;
         Some(timing)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_probe_measures_a_worker_with_a_late_first_call_or_an_old_lease() {
+        let worker = WorkerId::parse("w").unwrap();
+        for times in [[700, 100], [60_000, 100], [700, 600], [60_000, 600]] {
+            let [age, round_trip] = times.map(Duration::from_millis);
+            let mut trips = RoundTrips::default();
+            trips.note_heartbeat(&worker);
+            trips.note_lease_age(&worker, age);
+            assert_eq!(trips.to(&worker), Duration::ZERO, "a kill is noticed as usual");
+            advance(NEARBY * 2).await;
+            assert!(trips.unprobed().contains(&worker));
+            trips.note_probe(&worker);
+            trips.note_response(&worker);
+            advance(round_trip).await;
+            assert!(trips.next_call_by(&worker) > Some(Instant::now()), "it has time to call");
+            trips.note_heartbeat(&worker);
+            assert_eq!(trips.to(&worker), round_trip);
+            advance(NEARBY * 2).await;
+            assert!(trips.unprobed().is_empty());
+        }
     }
 }

@@ -37,13 +37,14 @@ pub(super) enum SessionCheck {
 }
 
 impl SuspectWorkers {
-    /// Starts to check each session with jobs as soon as gossip suspects it.
+    /// Starts to check each session with jobs as soon as gossip suspects it. Also measures the workers' round trips.
     pub(in crate::node) async fn check_suspected(
         self: Arc<Self>,
         gossip: Gossip,
         sessions: Arc<WorkerSessions>,
     ) {
         let mut events = gossip.worker_events();
+        self.shared.lifecycle.spawn_until_stopped(Arc::clone(&self).probe_round_trips(gossip));
         loop {
             let (name, session) = match events.recv().await {
                 Ok(WorkerSessionEvent::Suspected { name, session }) => (name, session),

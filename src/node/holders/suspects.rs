@@ -31,7 +31,7 @@ use super::{
 use crate::{
     node::{
         claim::WaitingWorkers,
-        members::holdings_in_reach,
+        members::{Gossip, holdings_in_reach},
         peers::{Request, Response, WorkerLiveness, WorkerLivenessReport},
         request::{EncodedCommands, RequestExecutor},
         shared::Shared,
@@ -54,6 +54,8 @@ const SILENCE_OF_COMMAND_WORKER: Duration = Duration::from_millis(350);
 const NEXT_CALL_WITHIN: Duration = Duration::from_millis(200);
 /// The round trips that a worker needs to call again on a new connection: TCP, TLS, the request, and one to spare.
 const RECONNECT_ROUND_TRIPS: u32 = 4;
+/// How often to look for workers whose round trip must be measured.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to listen for workers that were cut off: until all workers that were cut off with them are known.
 const SILENCE_OF_MANY: Duration = Duration::from_secs(4);
 /// A node that wakes up this much too late was stalled itself.
@@ -177,9 +179,6 @@ impl SuspectWorkers {
     pub(in crate::node) fn note_holders(&self, commands: &[Command]) {
         if let Some((worker, age)) = commands.first().and_then(|it| self.lease_age(it)) {
             self.round_trips().note_lease_age(&worker, age);
-            if self.round_trips().starts_probe(&worker) {
-                self.shared.observers.losses().respond(&worker);
-            }
         }
         if self.count.load(Ordering::Relaxed) == 0 {
             return;
@@ -203,18 +202,47 @@ impl SuspectWorkers {
         }
     }
 
-    /// The holder and the age of the newest lease that a start or a heartbeat names.
+    /// The holder and the age of the newest lease that a start or a heartbeat names. `None` for a nearby worker.
     fn lease_age(&self, command: &Command) -> Option<(WorkerId, Duration)> {
         if !matches!(command.inner(), Command::Start(_) | Command::Heartbeat(_)) {
             return None;
         }
         self.shared.replica.look(|machine| {
             let holding = holdings_in_reach(machine.state(), command).max_by_key(|it| it.token)?;
+            let caller = match command.inner() {
+                Command::Heartbeat(heartbeat) => heartbeat.worker.clone()?,
+                _ => machine.state().session_under(holding)?.0,
+            };
+            if self.round_trips().is_nearby(&caller) {
+                return None;
+            }
             let JobOrTombstone::Job(job) = machine.state().job(&holding.job)? else { return None };
             let attempt = job.attempts.last().filter(|it| it.token == holding.token)?;
             let age_ms = self.shared.clock.wall_ms().checked_sub(attempt.claimed_at.0)?;
             Some((attempt.worker.clone(), Duration::from_millis(age_ms)))
         })
+    }
+
+    /// Ends one waiting heartbeat of each lease holder that may be distant, to measure its round trip. Skips workers
+    /// without gossip: if they died before their next call, their jobs would wait until the leases expire.
+    pub(super) async fn probe_round_trips(self: Arc<Self>, gossip: Gossip) {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            let unprobed = self.round_trips().unprobed();
+            if unprobed.is_empty() {
+                continue;
+            }
+            let members = gossip.workers();
+            let names: Vec<_> = members.iter().flat_map(|it| WorkerId::parse(&it.name)).collect();
+            let due: Vec<WorkerId> = self.shared.replica.look(|machine| {
+                let holders = names.iter().flat_map(|name| machine.state().holders_named(name));
+                holders.filter(|it| unprobed.contains(*it)).cloned().collect()
+            });
+            for worker in &due {
+                self.round_trips().note_probe(worker);
+                self.shared.observers.losses().respond(worker);
+            }
+        }
     }
 
     /// Whether a distant worker's next call may still be on its way. The node that asks doesn't know the distance and
