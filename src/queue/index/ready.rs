@@ -411,6 +411,24 @@ impl ReadyJobs {
         })
     }
 
+    /// The first jobs of the lanes with this job's queue, type and needs, and a lower priority. Checks at most `limit` lanes.
+    pub(crate) fn heads_behind(
+        &self,
+        job: &Job,
+        limit: usize,
+    ) -> impl Iterator<Item = ClaimOrderKey> {
+        let heads = self.queues.get(&job.attributes.queue).into_iter().flat_map(|lanes| {
+            lanes.common.heads().chain(lanes.shares.values().rev().flat_map(|it| it.heads()))
+        });
+        heads
+            .take(limit)
+            .filter(move |(needs, work_type, _)| {
+                *needs == job.needs() && **work_type == job.attributes.work_type
+            })
+            .filter_map(|(_, _, head)| head)
+            .filter(move |head| head.inverse_priority() > job.rank().inverse_priority())
+    }
+
     /// The first job of each lane of a share.
     pub(crate) fn heads_of_share<'ready>(
         &'ready self,

@@ -259,17 +259,30 @@ impl State {
         of_queue.any(|(checked, (_, times))| checked >= limit || times.paused_until.is_some())
     }
 
-    /// The time per start of the job's strictest rate limit, ms, if its share has ready jobs that the same workers can run.
+    /// The time per start of the job's strictest rate limit, ms, if it can delay ready jobs that the same workers can run.
+    /// After a failed attempt, all ready jobs under the limit count. They might not detect the end of an outage, but an outage uses
+    /// no attempts.
     pub(crate) fn backlog_interval_ms(&self, job: &Job) -> Option<u64> {
         let queue = &job.attributes.queue;
         let ShareLimits { rate, period_ms, .. } = self.share_limits_of(queue);
+        let (ready, has_failed) = (&self.indexes.ready, job.attempts_used > 1);
+        let in_share = ready.has_job_like(job, KINDS_REPORTED_MAX)
+            || has_failed
+                && job
+                    .share_in_queue()
+                    .is_some_and(|it| ready.heads_of_share(&it).next().is_some());
+        let mut behind = ready.heads_behind(job, KINDS_REPORTED_MAX);
+        let in_queue = in_share
+            || has_failed && ready.head_of(queue).is_some()
+            || behind.any(|it| ready.has_open_share(self.job_numbered(it.number())));
         let limits = [
-            (self.queues.get(queue)?.settings.rate_per_second, 1_000),
-            (job.share().and(rate), period_ms.unwrap_or(SHARE_PERIOD_MS_DEFAULT)),
+            (self.queues.get(queue)?.settings.rate_per_second, 1_000, in_queue),
+            (job.share().and(rate), period_ms.unwrap_or(SHARE_PERIOD_MS_DEFAULT), in_share),
         ];
-        let intervals =
-            limits.into_iter().filter_map(|(rate, ms)| ms.checked_div(u64::from(rate?)));
-        intervals.max().filter(|_| self.indexes.ready.has_job_like(job, KINDS_REPORTED_MAX))
+        let intervals = limits.into_iter().filter_map(|(rate, ms, has_ready)| {
+            ms.checked_div(u64::from(rate?)).filter(|_| has_ready)
+        });
+        intervals.max()
     }
 
     /// Whether the job's queue or share is paused.

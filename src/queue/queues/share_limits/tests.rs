@@ -74,3 +74,27 @@ fn a_queue_whose_shares_are_all_closed_is_explained_by_a_job_that_waits() {
     let reason = WaitReason::ShareLeases { share: "a".parse().unwrap(), limit: 1 };
     assert_eq!(bench.state.why(&next).unwrap().obstacles, [reason]);
 }
+
+#[test]
+fn a_backlog_includes_lower_priorities_and_after_a_failed_attempt_other_types() {
+    for (share, work_type, rate_per_second, by_attempt) in [
+        ("a", "other", Patch::Keep, [None, Some(200)]),
+        ("b", "other", Patch::Set(10), [None, Some(100)]),
+        ("b", "t", Patch::Set(10), [Some(100); 2]),
+        ("", "t", Patch::Set(10), [Some(100); 2]),
+        ("b", "t", Patch::Keep, [None; 2]),
+    ] {
+        let limits = SetShareLimits { rate: Patch::Set(5), ..SetShareLimits::default() };
+        let mut bench = configured(limits, Patch::Keep);
+        let set = SetQueue { rate_per_second, ..SetQueue::unchanged("q".parse().unwrap()) };
+        bench.act(Action::ConfigureQueue(Box::new(set.into()))).unwrap();
+        add(&mut bench, job_in("rejected", "q", "t", 90), "a", Needs::new());
+        add(&mut bench, job_in("good", "q", work_type, 10), share, Needs::new());
+        let first = bench.state.numbers(&crate::Filter::default(), None, 1).0[0];
+        for expected in by_attempt {
+            let grant = bench.claim();
+            assert_eq!(bench.state.backlog_interval_ms(bench.state.job_numbered(first)), expected);
+            bench.fail(&grant, crate::Retry::After(0)).unwrap();
+        }
+    }
+}
