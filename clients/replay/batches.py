@@ -70,10 +70,12 @@ async def run_batch(server: Server, client: Client, cases: list[Case], upgraded:
             if all(it.job for it in cases):
                 worker.child.terminate()
                 await worker.ended()
+                for case in cases:  # A failed job still accepts messages.
+                    case.job = await server.call(f"GET /work/get/{case.path.name}")
         finally:
             worker.signal_all()
-            for watcher in watchers:
-                watcher.cancel()
+            for task in filter(None, [*watchers, *proxy.connections]):
+                task.cancel()
 
 
 async def _add(server: Server, queue: str, cases: list[Case]) -> None:

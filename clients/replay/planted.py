@@ -44,7 +44,7 @@ BUGS = [
     ),
     Bug("typescript", "order", "other.position <= position", "true"),
     # The job ends without waiting for its other branches.
-    Bug("asyncio", "unfinished", "await self.calls.until(lambda: not self._open)", "pass"),
+    Bug("asyncio", "unfinished", "await self.calls.until(lambda: not self.scheduler.open)", "pass"),
     Bug("typescript", "unfinished", "await this.scheduler.until(() => !this.scheduler.hasSteps);", ""),
 ]
 

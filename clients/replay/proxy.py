@@ -35,6 +35,8 @@ class Proxy:
         self._errors = ["error"] * 4 + ["refuse", "retry"] * has_error_types
         #: Each job's future says whether the worker survived.
         self.held: dict[Case, asyncio.Future[bool]] = {}
+        #: asyncio itself keeps only weak references to these tasks.
+        self.connections: list[asyncio.Task[None] | None] = []
         self.last_request, self.has_worker = monotonic(), asyncio.Event()
 
     def resume(self, *, is_alive: bool) -> None:
@@ -44,6 +46,7 @@ class Proxy:
 
     async def serve_step(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Decide the duration and the outcome of one execution of a step."""
+        self.connections.append(asyncio.current_task())
         with closing(writer), suppress(ConnectionError, asyncio.CancelledError):
             if not (line := await reader.readline()):
                 return
@@ -59,6 +62,7 @@ class Proxy:
 
     async def serve_http(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Forward the requests of one connection."""
+        self.connections.append(asyncio.current_task())
         with closing(writer), suppress(ConnectionError, asyncio.CancelledError):
             responses, upstream = await asyncio.open_connection(HOST, self._server.port)
             with closing(upstream):
