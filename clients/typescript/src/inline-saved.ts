@@ -1,7 +1,6 @@
 // The server's side of steps, waits, signals and messages, for `App.inline`.
 
 import { ApiError, Refuse } from "./errors.js";
-import type { InlineOptions } from "./inline.js";
 import { InlineRuns } from "./inline-runs.js";
 import type { Json } from "./json.js";
 import { checkedJson } from "./options.js";
@@ -13,6 +12,14 @@ const NAMES_MAX = 1000;
 const BYTES_MAX = 1 << 20;
 /** The attempts of a step whose job has no limit. */
 const STEP_ATTEMPTS = 3;
+
+/** What a test sends to its jobs. */
+export interface InlineInputs {
+  /** The signals that every job gets when it waits for them, by name. Other waits time out at once. */
+  signals?: Record<string, unknown>;
+  /** The messages in the mailbox of every workflow, oldest first. */
+  messages?: readonly (readonly [topic: string, value?: unknown])[];
+}
 
 /** The fields of a save, a wait, a signal, a message or a restart. */
 interface Request {
@@ -54,7 +61,7 @@ export class InlineSaved {
   #bytes = 0;
 
   /** With `replays`, each wait releases a workflow once. */
-  constructor(job: { attempt: number; max_attempts: number }, { signals = {}, messages = [] }: InlineOptions, replays: boolean) {
+  constructor(job: { attempt: number; max_attempts: number }, { signals = {}, messages = [] }: InlineInputs, replays: boolean) {
     this.#job = job;
     this.#signals = signals;
     this.#messages = messages.map(([topic, value = null]) => ({ topic, value: checkedJson(`the message ${topic}`, value) as Json }));

@@ -7,7 +7,7 @@ import { Claimed } from "./claimed.js";
 import { Client } from "./client.js";
 import { ApiError, JobEnded, QuorateError } from "./errors.js";
 import { RunState, setIfOpen, type HeartbeatCommand } from "./heartbeat-messages.js";
-import { InlineSaved } from "./inline-saved.js";
+import { InlineSaved, type InlineInputs } from "./inline-saved.js";
 import { asItems, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob, type State } from "./jobs.js";
 import type { WarningHandler } from "./logs.js";
 import { ordinaryTags } from "./tags.js";
@@ -24,13 +24,9 @@ const BATCH_MAX = 1000;
 const DEFAULTS = { queue: "default", work_type: "default", priority: 50, tags: {}, token: 0, max_attempts: 3 };
 
 /** The options of `App.inline`. */
-export interface InlineOptions {
+export interface InlineOptions extends InlineInputs {
   /** With false, jobs are only validated and recorded: true. */
   run?: boolean;
-  /** The signals that every job gets when it waits for them, by name. Other waits time out at once. */
-  signals?: Record<string, unknown>;
-  /** The messages in the mailbox of every workflow, oldest first. */
-  messages?: readonly (readonly [topic: string, value?: unknown])[];
 }
 
 /** The jobs that follow from one outermost add. */
@@ -63,12 +59,12 @@ export class InlineClient extends Client {
   /** The jobs that wait for dependencies, each with the depth of its add. */
   readonly #blocked = new Map<InlineJob, number>();
   readonly #saved = new Map<string, InlineSaved>();
-  readonly #inputs: InlineOptions;
+  readonly #inputs: InlineInputs;
   /** Whether workflows run again at each wait, and after their end. */
   #replays = true;
 
   /** Without `work`, it only records jobs. */
-  constructor(work?: (job: Claimed) => unknown, inputs: InlineOptions = {}, onWarning?: WarningHandler) {
+  constructor(work?: (job: Claimed) => unknown, inputs: InlineInputs = {}, onWarning?: WarningHandler) {
     super({ addresses: "inline.invalid", accessToken: "none", ...(onWarning && { onWarning }) });
     this.#work = work;
     this.#inputs = inputs;
