@@ -14,12 +14,12 @@ use crate::cli::{
     input::setting_args::ClientArgs,
     jobs::{
         add, cancel, change, count, discard, errors, get, history, list, logs, retry, schedule,
-        signal, why,
+        send, signal, why,
     },
     queues::{dead_letters, operate, queues, set_queue, shares, usage},
     work::{
         claim, complete, fail, gossip, heartbeat, release,
-        resume::{checkpoint, step, wait},
+        resume::{checkpoint, restart, step, wait},
         run, worker, workers,
     },
 };
@@ -30,7 +30,7 @@ Examples:
   queue run -- make test                        run a command as a job and exit with its status
 Exit codes: 0 ok, 1 failed, 2 usage error, 3 not found, 4 conflict or lost lease, 5 unavailable or
 timed out, 6 denied, 7 the awaited job didn't complete, 8 nothing to claim, 9 the job was released,
-10 wait-for timed out, 130 interrupted.";
+10 a wait timed out, 130 interrupted.";
 
 /// Returns the text of `queue --version`. Nodes of different builds can form a cluster if their log versions
 /// match.
@@ -95,6 +95,12 @@ pub(super) enum Command {
     Sleep(wait::SleepArgs),
     /// Release the job until a signal comes, and print the signal's value.
     WaitFor(wait::WaitForArgs),
+    /// Release a workflow until a message comes, and print the message.
+    Receive(wait::ReceiveArgs),
+    /// Restart a workflow with a new state, and forget its steps and waits.
+    ContinueAsNew(restart::RestartArgs),
+    /// Send a message to a workflow's mailbox.
+    Send(send::SendArgs),
     /// Send a signal to a job that waits for it, now or later.
     Signal(signal::SignalArgs),
     /// Cancel jobs.

@@ -7,15 +7,19 @@ use std::{
     process::ExitCode,
 };
 
-use clap::Parser as _;
+use clap::{CommandFactory as _, Parser as _};
 
-use super::args::{Cli, Command};
+use super::{
+    args::{Cli, Command},
+    help::SCRIPT_COMMANDS,
+};
 use crate::{
     cli::{
         base::{Exit, Failure},
         output::report::print_stderr,
         server::{SystemInterfaces, logging},
         session::{Session, style},
+        work::resume::stop::{is_in_workflow, stop_workflow},
     },
     config::{
         Audience, ClientConfig, ProcessEnvironment, RawConfig,
@@ -33,8 +37,13 @@ pub fn main_over(platform: SystemInterfaces) -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let environment = ProcessEnvironment::of_this_process();
     let mut is_json = asks_for_json(&arguments);
+    let is_workflow_call = || is_in_workflow(&environment) && may_be_script_command(&arguments);
     let ended = match Cli::try_parse_from(&arguments) {
         Ok(cli) => run(cli, &environment, platform, &mut is_json),
+        Err(error) if error.use_stderr() && is_workflow_call() => {
+            let text = secrets::masked(&error.to_string(), &environment, SecretMasking::Masked);
+            Err(Failure::usage(text.trim_start_matches("error: ").trim_end().replace("\n\n", "\n")))
+        }
         Err(error) if error.use_stderr() && is_json => Err(Failure::usage(first_paragraph(&error))),
         Err(error) => {
             let text = error.to_string();
@@ -49,6 +58,12 @@ pub fn main_over(platform: SystemInterfaces) -> ExitCode {
             }
             return Exit(u8::try_from(error.exit_code()).unwrap_or(Exit::USAGE.0)).into();
         }
+    };
+    let ended = match ended {
+        Err(failure) if failure.exit != Exit::WAIT_TIMED_OUT && is_workflow_call() => {
+            block_on(stop_workflow(&environment, &failure))
+        }
+        ended => ended,
     };
     let (exit, last_words) = match ended {
         Ok(exit) => (exit, String::new()),
@@ -126,6 +141,11 @@ fn run(
             Command::WaitFor(args) => {
                 args.run(&session, environment, &cli.global.settings.flags).await
             }
+            Command::Receive(args) => {
+                args.run(&session, environment, &cli.global.settings.flags).await
+            }
+            Command::ContinueAsNew(args) => args.run(&session, environment).await,
+            Command::Send(args) => interruptible(args.run(&session)).await,
             Command::Signal(args) => interruptible(args.run(&session)).await,
             Command::Cancel(args) => interruptible(args.run(&session)).await,
             Command::Get(args) => interruptible(args.run(&session)).await,
@@ -192,6 +212,15 @@ async fn interruptible(verb: impl Future<Output = Result<Exit, Failure>>) -> Res
         ended = verb => ended,
         _ = tokio::signal::ctrl_c() => Ok(Exit::INTERRUPTED),
     }
+}
+
+/// Whether arguments, which may be invalid, name a command for a job's script or a misspelt command.
+fn may_be_script_command(arguments: &[OsString]) -> bool {
+    let matches = Cli::command().ignore_errors(true).try_get_matches_from(arguments).ok();
+    matches
+        .as_ref()
+        .and_then(|it| it.subcommand_name())
+        .is_none_or(|name| SCRIPT_COMMANDS.contains(&name))
 }
 
 /// Whether the arguments seem to ask for JSON. Needed before they are parsed.

@@ -7,6 +7,10 @@ use clap::{
 
 use super::args::Command;
 
+/// The commands that act on the job whose script runs them.
+pub(super) const SCRIPT_COMMANDS: &[&str] =
+    &["step", "checkpoint", "sleep", "wait-for", "receive", "continue-as-new"];
+
 /// The groups. Every command is in one of them.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Start here", &["dev", "setup", "serve", "run", "worker", "completions"]),
@@ -14,10 +18,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Jobs",
         &[
             "add", "schedule", "get", "logs", "why", "list", "count", "errors", "history",
-            "cancel", "retry", "discard", "change", "move", "signal",
+            "cancel", "retry", "discard", "change", "move", "signal", "send",
         ],
     ),
-    ("In a job's script", &["step", "checkpoint", "sleep", "wait-for"]),
+    ("In a job's script", SCRIPT_COMMANDS),
     ("For your own workers", &["claim", "heartbeat", "complete", "fail", "release"]),
     (
         "Queues and workers",
@@ -79,7 +83,7 @@ pub(super) fn template() -> StyledStr {
 
 fn line(verbs: &clap::Command, name: &str) -> Option<String> {
     let about = verbs.find_subcommand(name)?.get_about()?;
-    Some(format!("  {name:<13}  {about}\n"))
+    Some(format!("  {name:<15} {about}\n"))
 }
 
 #[cfg(test)]

@@ -8,33 +8,29 @@ use std::{
     time::Duration,
 };
 
-use serde_json::value::RawValue;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},
     sync::watch,
-    task::JoinHandle,
     time::{Instant, sleep, timeout},
 };
 
 use super::{
-    attempt_dir::AttemptDir,
+    attempt_dir::{AttemptDir, Marker},
     breaker::CircuitBreaker,
     child::{Child, StdioMode},
     command_worker::{JobHandler, Observer, WorkerEvent, WorkerOptions},
     live_output,
     local_failure::{LocalFailure, ReleasedJobHistory},
-    logs::{JobLogs, LogSource},
-    output::{self, Inspector, SharedStdoutStderr, SharedWriter, StdoutCapture, Tee},
+    logs::JobLogs,
+    output::SharedStdoutStderr,
     post::Endpoint,
     program::StartError,
     reply::PostOutcome,
-    result::ScanResult,
-    secrets::{Secrets, StreamMasker},
+    script::{LocalState, RUNNING_STEPS_TIMEOUT, ScriptJob, WorkflowCalls, WorkflowRun},
     settlement::{Diagnostics, Settlement, last_moment},
-    terminal::OutputTail,
+    stdio::{OUTPUT_TIMEOUT, StdioTasks},
 };
 use crate::{
-    client::{Client, ClientError, Lease, Lost},
+    client::{Client, ClientError, Lease, Lost, known_hosts_variable},
     queue::{AttemptEnd, StepName},
     wire::{ClaimRequest, GrantedWork, SavedQuery, Work},
 };
@@ -46,9 +42,6 @@ const _: () = assert!(LOST_GRACE.as_millis() < Lease::MARGIN.as_millis());
 /// How long a command may take to end when its worker stops, and how long the worker then waits for a server to accept
 /// its results.
 pub(super) const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
-/// How long a command's output is passed on after the command has ended. It may have no reader, and processes that the
-/// command started may keep it open forever.
-const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the worker tries to report the result of a command. The job's token decides whether a late result still
 /// counts.
 const SETTLE_TIMEOUT: Duration = Duration::from_hours(1);
@@ -159,9 +152,7 @@ impl AttemptContext {
         };
         let ended = tokio::select! {
             biased;
-            why = self.lease.lost() => Err(Some(why)),
-            () = last_moment(self.stop_by.clone()) => Err(None),
-            posted = endpoint.post(request, &self.options.secrets) => Ok(posted),
+            posted = self.unless_stopped(endpoint.post(request, &self.options.secrets)) => posted,
             () = say_so => unreachable!("it never returns"),
         };
         match ended {
@@ -173,7 +164,27 @@ impl AttemptContext {
 
     async fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> HostHealthVerdict {
         let dir = AttemptDir::new(self.work.token);
-        let mut child = match self.start(program, arguments, &dir) {
+        let job = ScriptJob {
+            client: &self.client,
+            id: self.work.work_id.clone(),
+            token: self.work.token,
+            local: LocalState { dir: Some(dir.shared()), depth: 0 },
+            is_workflow: self.options.is_workflow,
+            // The heartbeats report an outage.
+            warn: |_| (),
+        };
+        let (workflow, mut variables) = (WorkflowRun(&job), dir.variables(false).to_vec());
+        if job.is_workflow {
+            match self.unless_stopped(Box::pin(workflow.begin())).await {
+                Ok(Ok(restarts)) => variables.extend([
+                    (AttemptDir::WORKFLOW_VARIABLE, "1".to_owned()),
+                    ("QUEUE_RESTARTS", restarts.to_string()),
+                ]),
+                Ok(Err(release)) => return self.settle_and_claim(release).await,
+                Err(why) => return self.on_stopped(why, true).await,
+            }
+        }
+        let mut child = match self.start(program, arguments, variables) {
             Ok(child) => child,
             Err(error) => return self.release(LocalFailure::of_start(&error), true).await,
         };
@@ -190,41 +201,62 @@ impl AttemptContext {
             let output = || self.options.secrets.masked(&streams.output());
             live_output::report(&self.client, &self.work, &self.lease, output).await;
         };
+        let script = async {
+            if job.is_workflow {
+                return workflow.ended(&mut child, dir.announced(&[Marker::StopRequested])).await;
+            }
+            Ok((Some(child.ended().await?), WorkflowCalls::default()))
+        };
         let ended = tokio::select! {
             biased;
-            why = self.lease.lost() => Err(Some(why)),
-            () = last_moment(self.stop_by.clone()) => Err(None),
-            status = child.ended() => Ok(status),
-            () = dir.ended() => Err(Some(Lost::Taken)),
+            ended = self.unless_stopped(script) => ended,
+            () = dir.announced(&[Marker::Released, Marker::Ended]) => Err(Some(Lost::Taken)),
             () = self.announce_drain(&dir) => unreachable!("it never returns"),
             () = say_so => unreachable!("it never returns"),
         };
+        if job.is_workflow {
+            dir.set(Marker::Ended, true);
+        }
+        if job.is_workflow || ended.is_err() {
+            child.end(if matches!(ended, Err(None)) { SHUTDOWN_GRACE } else { LOST_GRACE }).await;
+            if dir.has(Marker::Released) {
+                self.observe(&self.released());
+                return HostHealthVerdict::Worked { next: None };
+            }
+        }
         match ended {
-            Ok(Ok(status)) => self.on_end(status, streams, arguments).await,
+            Ok(Ok((status, calls))) => self.on_end(&job, status, calls, streams, arguments).await,
             Ok(Err(error)) => {
                 let error = format!("can't wait for the command: {error}");
                 self.settle(Settlement::fail(error), None, SETTLE_TIMEOUT).await;
                 HostHealthVerdict::Nothing
             }
             Err(why) => {
-                child.end(if why.is_some() { LOST_GRACE } else { SHUTDOWN_GRACE }).await;
-                if dir.is_released() {
-                    self.observe(&self.released());
-                    return HostHealthVerdict::Worked { next: None };
+                if job.is_workflow && why.is_none() {
+                    drop(timeout(SHUTDOWN_GRACE, Box::pin(workflow.flush())).await);
                 }
                 self.on_stopped(why, false).await
             }
         }
     }
 
-    /// Tells the command's steps whether the worker drains, unless the job must not start twice. Never returns.
+    /// Awaits `work`, unless the job is lost first, or with `None` the worker ends.
+    async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, Option<Lost>> {
+        tokio::select! {
+            biased;
+            why = self.lease.lost() => Err(Some(why)),
+            () = last_moment(self.stop_by.clone()) => Err(None),
+            done = work => Ok(done),
+        }
+    }
+
+    /// Tells the command's steps whether the worker drains. Never returns.
     async fn announce_drain(&self, dir: &AttemptDir) {
+        let marker = if self.work.max_attempts == 1 { Marker::Finishing } else { Marker::Draining };
         let (mut is_draining, mut announced) = (self.is_draining.clone(), false);
-        while self.work.max_attempts != 1
-            && is_draining.wait_for(|it| *it != announced).await.is_ok()
-        {
+        while is_draining.wait_for(|it| *it != announced).await.is_ok() {
             announced = !announced;
-            dir.set_draining(announced);
+            dir.set(marker, announced);
         }
         pending::<()>().await;
     }
@@ -272,29 +304,39 @@ impl AttemptContext {
         &self,
         program: &OsStr,
         arguments: &[OsString],
-        dir: &AttemptDir,
+        mut variables: Vec<(&'static str, String)>,
     ) -> Result<Child, StartError> {
         let work = &self.work;
-        let mut variables = self.options.servers.clone();
+        variables.extend_from_slice(&self.options.servers);
         variables.extend([
             ("QUEUE_WORK_ID", work.work_id.to_string()),
             ("QUEUE_TOKEN", work.token.0.to_string()),
             ("QUEUE_ATTEMPT", work.attempt.to_string()),
+            known_hosts_variable(),
             ("QUEUE_NAME", work.queue.to_string()),
             ("QUEUE_WORK_TYPE", work.work_type.to_string()),
             ("QUEUE_SHARE", work.share.as_ref().map(ToString::to_string).unwrap_or_default()),
             ("QUEUE_WORKER", self.options.worker.to_string()),
         ]);
-        variables.extend(dir.variables(false));
         Child::start(program, arguments, &variables, StdioMode::Pipes)
     }
 
+    /// Reports how a command has ended. It has no status if it is a workflow that asked to be stopped.
     async fn on_end(
         &self,
-        status: ExitStatus,
+        job: &ScriptJob<'_>,
+        status: Option<ExitStatus>,
+        mut calls: WorkflowCalls,
         streams: StdioTasks,
         arguments: &[OsString],
     ) -> HostHealthVerdict {
+        let (code, status) = (status.and_then(|it| it.code()), status.unwrap_or_default());
+        if !status.success() && !job.is_workflow {
+            drop(
+                self.unless_stopped(timeout(RUNNING_STEPS_TIMEOUT, job.local.until_no_steps()))
+                    .await,
+            );
+        }
         let both = Arc::clone(&streams.both);
         let (found, output, stderr) = streams.end().await;
         let log = both.lock().expect("nothing panics while it is locked").end();
@@ -303,7 +345,10 @@ impl AttemptContext {
         let payload = self.work.payload.get();
         let local_failure = LocalFailure::of_end(status, &stderr, arguments, payload);
         if let Some(local_failure) = local_failure
+            && !calls.has_error(code)
             && self.record.may_be_local(&self.work.work_id)
+            && (!job.is_workflow
+                || self.unless_stopped(Box::pin(WorkflowRun(job).flush())).await == Ok(true))
         {
             return self.release(local_failure, false).await;
         }
@@ -313,7 +358,16 @@ impl AttemptContext {
             let remark = Diagnostics::of_log(&log);
             drop(timeout(OUTPUT_TIMEOUT, remark.leave(&self.client, &self.work)).await);
         }
-        self.settle_and_claim(Settlement::of(status, found, [&output, &stderr, &log])).await
+        let mut settlement = Settlement::of(status, found, [&output, &stderr, &log]);
+        if job.is_workflow {
+            calls.mask(&self.options.secrets);
+            settlement = tokio::select! {
+                biased;
+                settlement = Box::pin(WorkflowRun(job).settlement(code, calls, settlement)) => settlement,
+                () = last_moment(self.settle_by.clone()) => return self.on_stopped(None, false).await,
+            };
+        }
+        self.settle_and_claim(settlement).await
     }
 
     /// Reports the outcome of work that was done, and claims the worker's next job if the worker allows that.
@@ -379,99 +433,5 @@ impl AttemptContext {
 
     fn observe(&self, event: &WorkerEvent) {
         self.observer.observe(event);
-    }
-}
-
-/// The tasks that write a command's stdin and read its output.
-struct StdioTasks {
-    feed: JoinHandle<()>,
-    stdout: OutputStream<Tee<StdoutCapture>>,
-    stderr: OutputStream<Tee<OutputTail>>,
-    both: Arc<Mutex<OutputTail>>,
-}
-
-impl StdioTasks {
-    fn of(
-        child: &mut Child,
-        payload: Box<RawValue>,
-        outputs: &SharedStdoutStderr,
-        secrets: &Secrets,
-        logs: Option<[LogSource; 2]>,
-    ) -> Self {
-        let [stdout_log, stderr_log] = logs.map_or([None, None], |logs| logs.map(Some));
-        let (mut stdin, stdout, stderr) = child.pipes().expect("they were asked for");
-        let both = Arc::new(Mutex::new(output::tail()));
-        let (printed, tail) = (StdoutCapture::new(), output::tail());
-        Self {
-            // Ignores errors, because a command may leave its payload unread.
-            feed: tokio::spawn(async move {
-                drop(stdin.write_all(payload.get().as_bytes()).await);
-            }),
-            stdout: OutputStream::pass(
-                stdout,
-                &outputs.stdout,
-                Tee { inspector: printed, both: both.clone(), log: stdout_log },
-                secrets.mask(),
-            ),
-            stderr: OutputStream::pass(
-                stderr,
-                &outputs.stderr,
-                Tee { inspector: tail, both: both.clone(), log: stderr_log },
-                secrets.mask(),
-            ),
-            both,
-        }
-    }
-
-    /// The end of stdout and stderr together, as printed so far.
-    fn output(&self) -> String {
-        self.both.lock().expect("nothing panics while it is locked").end()
-    }
-
-    /// The result in the command's stdout, and the ends of its stdout and its stderr.
-    async fn end(self) -> (ScanResult, String, String) {
-        let Self { feed, stdout, stderr, .. } = self;
-        feed.abort();
-        let printed = stdout.taken(|it| (it.inspector.found(), it.inspector.tail.end()));
-        let ((found, output), stderr) =
-            tokio::join!(printed, stderr.taken(|it| it.inspector.end()));
-        (found, output, stderr)
-    }
-}
-
-/// An output stream that is both passed on and inspected.
-struct OutputStream<L> {
-    passing: JoinHandle<()>,
-    inspector: Arc<Mutex<L>>,
-    /// Dropping this ends the passing on.
-    goes_on: watch::Sender<()>,
-}
-
-impl<L: Inspector + Send + 'static> OutputStream<L> {
-    fn pass(
-        from: impl AsyncRead + Send + Unpin + 'static,
-        to: &SharedWriter<impl AsyncWrite + Send + Unpin + 'static>,
-        inspector: L,
-        mask: StreamMasker,
-    ) -> Self {
-        let inspector = Arc::new(Mutex::new(inspector));
-        let (looking, to) = (Arc::clone(&inspector), Arc::clone(to));
-        let (goes_on, over) = watch::channel(());
-        let passing =
-            tokio::spawn(async move { output::pass(from, to, &looking, mask, over).await });
-        Self { passing, inspector, goes_on }
-    }
-
-    /// Waits for the stream's end, and returns what `take` reads from the inspected output. Stops waiting if the stream
-    /// is held open or its copy isn't read for too long.
-    async fn taken<T>(self, take: impl FnOnce(&mut L) -> T) -> T {
-        let Self { mut passing, inspector, goes_on } = self;
-        if timeout(OUTPUT_TIMEOUT, &mut passing).await.is_err() {
-            drop(goes_on);
-            // The stream then ends at once, unless processes that the command started keep printing.
-            drop(timeout(OUTPUT_TIMEOUT, &mut passing).await);
-        }
-        passing.abort();
-        take(&mut inspector.lock().expect("nothing panics while it is locked"))
     }
 }

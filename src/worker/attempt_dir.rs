@@ -12,19 +12,50 @@ use std::{
     process,
 };
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use ulid::Ulid;
 
 use crate::queue::Token;
 
-/// The file that exists while the worker drains.
-const DRAINING: &str = "draining";
-/// The file that exists after the script has released its job. The servers report that only at the next heartbeat.
-const RELEASED: &str = "released";
-/// The same after the attempt has ended in another way.
-const ENDED: &str = "ended";
-/// Makes the worker look for these files. Processes ignore this signal by default, so a reused process id does no harm.
+/// A fact about an attempt, stored as an empty file.
+#[derive(Debug, Clone, Copy)]
+pub enum Marker {
+    /// The worker drains, so the next step or checkpoint should release the job.
+    Draining,
+    /// The worker drains, but the job must not start twice.
+    Finishing,
+    /// The script has released its job. The servers report that only at the next heartbeat.
+    Released,
+    /// The attempt has ended in another way.
+    Ended,
+    /// A call of a workflow waits for the worker to stop the script.
+    StopRequested,
+    /// The worker only waits for running steps, and then ends the attempt.
+    ScriptOver,
+    /// The last call of an ordinary script was a step that succeeded.
+    AfterStep,
+    /// The same for a step that failed.
+    StepFailed,
+}
+
+impl Marker {
+    /// The script may run another release of `queue` than its worker, so these names must stay.
+    const fn file_name(self) -> &'static str {
+        match self {
+            Self::Draining => "draining",
+            Self::Finishing => "finishing",
+            Self::Released => "released",
+            Self::Ended => "ended",
+            Self::StopRequested => "stop-requested",
+            Self::ScriptOver => "script-over",
+            Self::AfterStep => "after-step",
+            Self::StepFailed => "failed-step",
+        }
+    }
+}
+
+/// Makes the worker look for markers. Processes ignore this signal by default, so a reused process id does no harm.
 const WAKE_UP: Signal = Signal::URG;
 
 /// The directory of one attempt. Its name ends with the worker's process id and the job's token.
@@ -42,6 +73,8 @@ impl AttemptDir {
     pub const KEEP_JOB_VARIABLE: &str = "QUORATE_KEEP_JOB";
     /// The variable with the number of steps that a process is inside of.
     pub const IN_STEP_VARIABLE: &str = "QUORATE_IN_STEP";
+    /// The variable that is set if the script is a workflow.
+    pub const WORKFLOW_VARIABLE: &str = "QUORATE_WORKFLOW";
 
     /// Chooses the directory for a new attempt. Dropping the result removes it.
     pub fn new(token: Token) -> Self {
@@ -61,54 +94,68 @@ impl AttemptDir {
     }
 
     /// The variables for the job's command. They replace those of a job that has started this worker.
-    pub fn variables(&self, keeps_job: bool) -> [(&'static str, String); 3] {
+    pub fn variables(&self, keeps_job: bool) -> [(&'static str, String); 4] {
         [
             (Self::VARIABLE, self.path.display().to_string()),
             (Self::KEEP_JOB_VARIABLE, if keeps_job { "1" } else { "" }.to_owned()),
             (Self::IN_STEP_VARIABLE, String::new()),
+            (Self::WORKFLOW_VARIABLE, String::new()),
         ]
     }
 
     /// Opens a file to read and append. Creates the file and the directory if needed.
     pub fn open(&self, name: &str) -> io::Result<File> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
-        File::options().read(true).append(true).create(true).open(self.path.join(name))
+        let open = || File::options().read(true).append(true).create(true).open(self.file(name));
+        open().or_else(|_| {
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
+            open()
+        })
     }
 
-    /// Whether the next step or checkpoint should release the job.
-    pub fn is_draining(&self) -> bool {
-        self.path.join(DRAINING).exists()
+    pub(super) fn file(&self, name: &str) -> PathBuf {
+        self.path.join(name)
     }
 
-    /// Asks the worker to stop the script. After an error, it does so at its next heartbeat.
-    pub fn announce_end(&self, is_released: bool) {
-        drop(self.open(if is_released { RELEASED } else { ENDED }));
-        let worker = self.path.to_str().and_then(|path| path.rsplit('-').nth(1)?.parse().ok());
-        if let Some(worker) = worker.and_then(Pid::from_raw) {
-            _ = kill_process(worker, WAKE_UP);
-        }
+    /// The same directory, which dropping the result doesn't remove.
+    pub(super) fn shared(&self) -> Self {
+        Self { path: self.path.clone(), is_owner: false }
     }
 
-    pub(super) fn is_released(&self) -> bool {
-        self.path.join(RELEASED).exists()
-    }
-
-    /// Waits until the script has ended its attempt.
-    pub(super) async fn ended(&self) {
-        let Ok(mut wake_ups) = signal(SignalKind::from_raw(WAKE_UP.as_raw())) else {
-            return pending().await;
-        };
-        while !self.is_released() && !self.path.join(ENDED).exists() {
-            wake_ups.recv().await;
-        }
+    pub(super) fn has(&self, marker: Marker) -> bool {
+        self.file(marker.file_name()).exists()
     }
 
     /// After an error the command just runs on, like a command without steps.
-    pub(super) fn set_draining(&self, is_draining: bool) {
-        if is_draining {
-            drop(self.open(DRAINING));
+    pub(super) fn set(&self, marker: Marker, is_set: bool) {
+        if is_set {
+            drop(self.open(marker.file_name()));
         } else {
-            drop(fs::remove_file(self.path.join(DRAINING)));
+            drop(fs::remove_file(self.file(marker.file_name())));
+        }
+    }
+
+    fn worker(&self) -> Option<Pid> {
+        Pid::from_raw(self.path.to_str()?.rsplit('-').nth(1)?.parse().ok()?)
+    }
+
+    /// Whether the worker still runs this attempt.
+    pub fn has_worker(&self) -> bool {
+        self.path.exists() && self.worker().is_some_and(|id| test_kill_process(id).is_ok())
+    }
+
+    /// Sets a marker that makes the worker stop the script, and returns whether that worked.
+    pub fn announce(&self, marker: Marker) -> bool {
+        self.open(marker.file_name()).is_ok()
+            && self.worker().is_some_and(|id| kill_process(id, WAKE_UP).is_ok())
+    }
+
+    /// Waits until the script has announced one of these markers.
+    pub(super) async fn announced(&self, markers: &[Marker]) {
+        let Ok(mut wake_ups) = signal(SignalKind::from_raw(WAKE_UP.as_raw())) else {
+            return pending().await;
+        };
+        while !markers.iter().any(|marker| self.has(*marker)) {
+            wake_ups.recv().await;
         }
     }
 }

@@ -76,12 +76,14 @@ pub struct WorkerOptions {
     pub rank: Option<u8>,
     /// How long running jobs may take to finish when the worker drains.
     pub drain: Duration,
-    /// Environment variables that tell the commands how to reach the servers.
+    /// Environment variables for all commands, such as the servers' addresses.
     pub servers: Vec<(&'static str, String)>,
     /// The secrets to mask in the output of commands.
     pub secrets: Secrets,
     /// Whether to send the output of commands to the servers.
     pub sends_logs: bool,
+    /// Whether the command is a workflow.
+    pub is_workflow: bool,
     /// The command or the endpoint that does the jobs.
     pub handler: JobHandler,
 }
@@ -670,6 +672,7 @@ mod tests {
             servers: vec![],
             secrets: Secrets::default(),
             sends_logs: false,
+            is_workflow: false,
             handler,
         };
         CommandWorker::new(client, options, Arc::new(NoopObserver), watch::channel(false).1)

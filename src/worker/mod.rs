@@ -37,14 +37,16 @@ mod program;
 mod proxy;
 mod reply;
 mod result;
+pub mod script;
 mod secrets;
 mod settlement;
 mod signature;
+mod stdio;
 mod terminal;
 
 pub use access::is_transient;
-pub use attempt_dir::AttemptDir;
-pub use child::{Child, StdioMode};
+pub use attempt_dir::{AttemptDir, Marker};
+pub use child::{Child, STDOUT_VARIABLE, StdioMode, file_id, was_killed};
 pub use command_worker::{
     CommandWorker, JobHandler, Observer, ShutdownMode, WorkerError, WorkerEvent, WorkerOptions,
 };

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     access::is_transient,
+    child::was_killed,
     error_text,
     live_output::{LOG_BYTES_MAX, is_free},
     output::end_of,
@@ -14,9 +15,10 @@ use super::{
 };
 use crate::{
     client::{Client, ClientError},
+    queue::StepName,
     wire::{
         Beat, ClaimRequest, Code, CompleteRequest, FailRequest, GrantedWork, HeartbeatRequest,
-        ReleaseRequest, Work,
+        ReleaseRequest, RestartRequest, Work, WorkflowFailRequest,
     },
 };
 
@@ -36,6 +38,10 @@ pub(super) enum Settlement {
     Fail(String, FailureDelays),
     /// Fails the job, even if it has attempts left.
     FailForGood(String),
+    /// Fails the attempt of a workflow, or of a command that was killed.
+    FailScript(ScriptFailure),
+    /// Restarts a workflow with this state.
+    Restart(Box<RawValue>),
     Release {
         /// The time before the job may be granted again.
         delay: Duration,
@@ -43,12 +49,24 @@ pub(super) enum Settlement {
         /// Whether the command never started, or the request was never sent.
         is_unstarted: bool,
     },
-    /// Releases a job that the receiver didn't take.
+    /// Releases a job and prints why, for example because the receiver didn't take it.
     Postpone {
         delay: Duration,
         pause_share: Option<Duration>,
         why: String,
     },
+}
+
+/// A failure that affects how a script resumes.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ScriptFailure {
+    pub(super) error: String,
+    /// Whether the job fails even if it has attempts left.
+    pub(super) is_final: bool,
+    /// Whether a process was killed. The attempt is then free if it saved something.
+    pub(super) is_interrupted: bool,
+    /// The failed steps that an operator's retry runs again.
+    pub(super) forget: Vec<StepName>,
 }
 
 /// What follows a failure, apart from the attempt that it uses.
@@ -91,7 +109,15 @@ impl Settlement {
         }
         // Many programs print their errors to stdout.
         let tail = if stderr.is_empty() { output } else { stderr };
-        Self::fail(error_text::error(&format!("the command ended with {status}"), tail))
+        let error = error_text::error(&format!("the command ended with {status}"), tail);
+        if was_killed(status) {
+            return Self::FailScript(ScriptFailure {
+                error,
+                is_interrupted: true,
+                ..ScriptFailure::default()
+            });
+        }
+        Self::fail(error)
     }
 
     /// Fails the attempt, with the job's own backoff.
@@ -107,7 +133,8 @@ impl Settlement {
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Complete { .. } => "completed",
-            Self::Fail(..) | Self::FailForGood(_) => "failed",
+            Self::Fail(..) | Self::FailForGood(_) | Self::FailScript(_) => "failed",
+            Self::Restart(_) => "restarted",
             Self::Release { .. } | Self::Postpone { .. } => "released",
         }
     }
@@ -118,13 +145,20 @@ impl Settlement {
                 Some(why.clone())
             }
             Self::Complete { remark, .. } => remark.note.clone(),
-            Self::Release { .. } => None,
+            Self::FailScript(failure) => Some(failure.error.clone()),
+            Self::Release { .. } | Self::Restart(_) => None,
         }
     }
 
     /// The same settlement without the part that a server refused; `None` if there is nothing to leave out.
     fn without(&self, refused: &ClientError) -> Option<Self> {
         let ClientError::Api(error) = refused else { return None };
+        if matches!(self, Self::Restart(_))
+            && error.code != Code::StaleToken
+            && !is_transient(refused)
+        {
+            return Some(Self::fail(format!("it can't restart: {}", error.error)));
+        }
         if !matches!(error.code, Code::InvalidJson | Code::InvalidArgument | Code::PayloadTooLarge)
         {
             return None;
@@ -142,6 +176,10 @@ impl Settlement {
                 FailureDelays { retry_in: delays.min_backoff, min_backoff: None, ..*delays },
             )),
             Self::Fail(said, delays) => plainer(said).map(|said| Self::Fail(said, *delays)),
+            // Servers up to 0.5 don't know `interrupted`.
+            Self::FailScript(failure) if failure.is_interrupted => {
+                Some(Self::fail(failure.error.clone()))
+            }
             Self::FailForGood(said) => plainer(said).map(Self::FailForGood),
             _ => None,
         }
@@ -197,7 +235,13 @@ impl Settlement {
                     None => client.complete(&request).await.map(|_| None),
                 }
             }
-            Self::Fail(error, _) | Self::FailForGood(error) => {
+            Self::Restart(value) => client
+                .restart(&RestartRequest { work_id, token, value: value.clone() })
+                .await
+                .map(|_| None),
+            Self::Fail(error, _)
+            | Self::FailForGood(error)
+            | Self::FailScript(ScriptFailure { error, .. }) => {
                 let delays = if let Self::Fail(_, delays) = self {
                     *delays
                 } else {
@@ -212,6 +256,17 @@ impl Settlement {
                     min_backoff_ms: delays.min_backoff.and_then(milliseconds),
                     pause_share_ms: delays.pause_share.and_then(milliseconds),
                 };
+                if let Self::FailScript(failure) = self {
+                    let request = WorkflowFailRequest {
+                        request: FailRequest {
+                            retry: failure.is_final.then_some(false),
+                            ..request
+                        },
+                        forget: failure.forget.clone(),
+                        interrupted: failure.is_interrupted,
+                    };
+                    return client.workflow_fail(&request).await.map(|_| None);
+                }
                 match next {
                     Some(claim) => Ok(client.fail_and_claim(&request, claim).await?.1),
                     None => client.fail(&request).await.map(|_| None),

@@ -43,3 +43,4 @@ mod top;
 mod trust;
 mod verbs;
 mod worker;
+mod workflows;

@@ -10,7 +10,7 @@ use std::{
 
 use quorate::{
     client::{Claimed, Client, Failure, Options, Worker},
-    wire::{ApiError, ClaimRequest, Code, WaitRequest},
+    wire::{ApiError, ClaimRequest, Code, RestartRequest, SavedQuery, WaitRequest},
 };
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ fn with_prelude(script: &str) -> String {
 }
 
 /// Starts the worker `w`, with its messages in the file `log`.
-fn worker(user: &User, flags: &[&str], script: &str) -> WorkerProcess {
+pub(crate) fn worker(user: &User, flags: &[&str], script: &str) -> WorkerProcess {
     let script = with_prelude(script);
     let words =
         [&["worker", "--no-gossip", "--worker", "w"], flags, &["--", "sh", "-c", &script]].concat();
@@ -40,22 +40,30 @@ fn worker(user: &User, flags: &[&str], script: &str) -> WorkerProcess {
 }
 
 #[track_caller]
-fn queue(user: &User, line: &str) -> String {
+pub(crate) fn queue(user: &User, line: &str) -> String {
     user.queue(&line.split(' ').collect::<Vec<_>>()).with_code(0)
 }
 
-fn read(user: &User, file: &str) -> String {
+/// Adds a job with two attempts and this backoff.
+pub(crate) fn add(user: &User, id: &str, backoff_ms: u64, payload: impl Into<Value>) {
+    let backoff = json!({"initial_ms": backoff_ms});
+    let job =
+        json!({"work_id": id, "max_attempts": 2, "backoff": backoff, "payload": payload.into()});
+    user.queue(&["add", "--file", &user.write("job.json", &job.to_string())]).with_code(0);
+}
+
+pub(crate) fn read(user: &User, file: &str) -> String {
     String::from_utf8_lossy(&fs::read(user.path(file)).unwrap_or_default()).into_owned()
 }
 
 #[track_caller]
-fn until_written(user: &User, file: &str, text: &str) {
+pub(crate) fn until_written(user: &User, file: &str, text: &str) {
     assert!(until(TIMEOUT, || read(user, file).contains(text)), "no {text}: {}", read(user, "log"));
 }
 
 /// Waits until the job `j` is in this state, and returns it.
 #[track_caller]
-fn job_when(user: &User, state: &str) -> Value {
+pub(crate) fn job_when(user: &User, state: &str) -> Value {
     let mut job = Value::Null;
     let is_so = until(TIMEOUT, || {
         job = serde_json::from_str(&queue(user, "get j -o json")).unwrap();
@@ -207,17 +215,44 @@ fn a_step_outlasts_an_outage() {
     assert_eq!(read(&user, "ran"), "a");
 }
 
-/// Forwards one request to the server, but refuses saves and a release for `nap` while the file `short` exists.
-fn forward_unless_short(mut client: &TcpStream, port: u16, short: &Path) -> io::Result<()> {
+/// Starts a proxy that responds with the error that `refusal` returns for a request's text. Returns its address.
+pub(crate) fn proxy(
+    server: &Server,
+    refusal: impl Fn(&str) -> Option<ApiError> + Clone + Send + 'static,
+) -> String {
+    let (address, port) = (format!("127.0.0.1:{}", two_ports()), server.port);
+    let listener = TcpListener::bind(&address).unwrap();
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let refusal = refusal.clone();
+            thread::spawn(move || forward(&client, port, refusal));
+        }
+    });
+    address
+}
+
+/// A proxy that refuses saves and a release for `nap` until the file `short` is removed.
+pub(crate) fn short_proxy(user: &User, server: &Server) -> String {
+    let short = user.write("short", "");
+    proxy(server, move |request| {
+        let is_nap = request.contains(r#""name":"nap""#) && !request.contains("keep_lease");
+        ((request.starts_with("POST /work/save") || is_nap) && Path::new(&short).exists())
+            .then(|| ApiError::new(Code::MemoryFull, "No memory."))
+    })
+}
+
+fn forward(
+    mut client: &TcpStream,
+    port: u16,
+    refusal: impl Fn(&str) -> Option<ApiError>,
+) -> io::Result<()> {
     let (mut reader, mut head, mut body) = (BufReader::new(client), String::new(), String::new());
     while reader.read_line(&mut head)? > 2 {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     reader.take(length.unwrap_or(0)).read_to_string(&mut body)?;
-    if (head.starts_with("POST /work/save") || body.contains("nap") && !body.contains("keep_lease"))
-        && short.exists()
-    {
-        let error = json!(ApiError::new(Code::MemoryFull, "No memory."));
-        return write!(client, "HTTP/1.1 503 X\r\nconnection: close\r\n\r\n{error}");
+    if let Some(error) = refusal(&format!("{head}{body}")) {
+        let status = if error.retryable { 503 } else { 400 };
+        return write!(client, "HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n{}", json!(error));
     }
     let mut server = TcpStream::connect(("127.0.0.1", port))?;
     write!(server, "{}\r\nconnection: close\r\n\r\n{body}", head.trim_end())?;
@@ -226,17 +261,11 @@ fn forward_unless_short(mut client: &TcpStream, port: u16, short: &Path) -> io::
 
 #[test]
 fn in_a_shortage_a_script_runs_on_and_saves_before_it_is_released() {
-    let ((user, server), proxy) = (user_and_server(), two_ports());
-    let (short, port) = (user.write("short", ""), server.port);
-    let listener = TcpListener::bind(("127.0.0.1", proxy)).unwrap();
-    thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            drop(forward_unless_short(&client, port, Path::new(&short)));
-        }
-    });
+    let (user, server) = user_and_server();
+    let proxy = short_proxy(&user, &server);
     queue(&user, "add --id j");
     let script = format!(
-        "set -e; QUEUE_ADDR=127.0.0.1:{proxy}
+        "set -e; QUEUE_ADDR={proxy}
         queue sleep nap 50ms; step a; queue checkpoint --set 1; queue checkpoint --set 2; queue sleep kept 50ms; step b
         queue checkpoint >> ran; queue wait-for go"
     );
@@ -257,7 +286,7 @@ fn in_a_shortage_a_script_runs_on_and_saves_before_it_is_released() {
 }
 
 #[tokio::test]
-async fn a_rust_worker_reports_nothing_after_a_wait() {
+async fn a_rust_worker_reports_nothing_after_a_wait_or_a_restart() {
     let (user, server) = user_and_server();
     queue(&user, "add --id j");
     let addresses = vec![server.address.parse().unwrap()];
@@ -275,7 +304,19 @@ async fn a_rust_worker_reports_nothing_after_a_wait() {
             timeout_ms: Some(50),
             sleep: true,
         };
-        async move { Ok::<_, Failure>(client.wait(&wait).await?.value.status) }
+        async move {
+            if client.saved(&wait.work_id, &SavedQuery::default()).await?.value.number == 0 {
+                client
+                    .restart(&RestartRequest {
+                        work_id: wait.work_id,
+                        token,
+                        value: Box::default(),
+                    })
+                    .await?;
+                return Ok(None);
+            }
+            Ok::<_, Failure>(Some(client.wait(&wait).await?.value.status))
+        }
     };
     let ended = async { drop(client.get(&"j".parse().unwrap(), TIMEOUT).await) };
     worker.run_until(function, ended).await.unwrap();
@@ -310,7 +351,8 @@ fn a_script_gets_past_no_wait_that_fails_and_no_step_that_fails_the_job() {
     for (script, error) in [
         ("queue sleep a 0s; queue wait-for a", "already has a wait"),
         ("queue wait-for a --timeout 9s", "--max"),
-        ("queue step a -- head -c 300000 /dev/zero", "can't save"),
+        ("x=$(queue step a -- head -c 300000 /dev/zero)", "can't save"),
+        ("queue receive a --topic t", "--workflow"),
     ] {
         let (user, _server) = user_and_server();
         queue(&user, "add --id j --max-attempts 1");
@@ -329,4 +371,80 @@ fn a_wait_inside_a_step_lets_other_steps_finish() {
         until [ -e begun ]; do sleep 0.01; done; queue step outer -- queue wait-for approval";
     let _worker = worker(&user, &[], script);
     assert_eq!(job_when(&user, "scheduled")["saved"]["steps"][0]["name"], "slow");
+}
+
+#[test]
+fn a_steps_log_is_live_and_only_its_result_is_replayed() {
+    let (user, _server) = user_and_server();
+    queue(&user, "add --id j");
+    let script = r#"queue step a -- sh -c 'echo epoch; until queue logs j | grep -q epoch; do sleep 0.1; done
+        echo "[$PYTHONUNBUFFERED]"; yes word | head -999'; queue wait-for go > /dev/null"#;
+    let _worker = worker(&user, &[], script);
+    assert_eq!(job_when(&user, "scheduled")["saved"]["steps"][0]["bytes"], r#""[1]\n""#.len());
+    queue(&user, "signal j go");
+    assert_eq!(job_when(&user, "completed")["result"], json!([1]));
+}
+
+#[test]
+fn a_result_that_spans_a_step_is_replayed_whole() {
+    let (user, _server) = user_and_server();
+    queue(&user, "add --id j");
+    let _worker =
+        worker(&user, &[], "echo [; queue step a -- seq -f %g, 999; queue sleep b 50ms; echo 0]");
+    assert_eq!(job_when(&user, "completed")["result"][998], 999);
+}
+
+#[test]
+fn a_kill_after_progress_is_free_unless_the_server_is_older() {
+    for (is_older, state, ran) in [(false, "completed", "123"), (true, "failed", "12")] {
+        let (user, server) = user_and_server();
+        add(&user, "j", 0, ());
+        let address = proxy(&server, move |request| {
+            (is_older && request.contains("interrupted"))
+                .then(|| ApiError::invalid("interrupted", "is unknown"))
+        });
+        let script = "for i in 1 2 3; do step $i; ! mkdir $i || kill -9 $$; done";
+        let _worker = worker(&user, &["--addr", &address], script);
+        assert!(job_when(&user, state)["attempts"].to_string().contains("SIGKILL"));
+        assert_eq!(read(&user, "ran"), ran);
+    }
+}
+
+#[test]
+fn a_drain_does_not_separate_a_checkpoint_from_its_sleep() {
+    let (user, _server) = user_and_server();
+    queue(&user, "add --id j");
+    let script = r#"queue step a -- sh -c "kill $PPID; until grep -q 'no new' log; do sleep 0.02; done"
+        queue checkpoint --set 1; queue sleep month 30d"#;
+    let _worker = worker(&user, &[], script);
+    assert_eq!(job_when(&user, "scheduled")["saved"]["waiting_for"], "month");
+}
+
+#[test]
+fn a_failure_waits_for_running_steps_and_a_handled_error_warns() {
+    let (user, _server) = user_and_server();
+    queue(&user, "add --id j --max-attempts 1");
+    let script = "queue step a -- false; mkfifo begun
+        queue step slow -- sh -c 'echo > begun; sleep 0.3' > warned 2>&1 & cat begun; exit 1";
+    let _worker = worker(&user, &[], script);
+    assert_eq!(job_when(&user, "failed")["saved"]["steps"][0]["name"], "slow");
+    assert!(read(&user, "warned").contains("--workflow"));
+}
+
+#[test]
+fn a_retry_warns_of_the_signals_and_the_checkpoint_that_it_discards() {
+    let (mut user, _server) = user_and_server();
+    enter_job(&mut user);
+    for line in ["signal j early", "step a -- true", "checkpoint --set 1", "signal j late"] {
+        queue(&user, line);
+    }
+    for (flag, expected) in [("--from=a", [false, true, true]), ("--fresh", [true, false, false])] {
+        queue(&user, "cancel j");
+        let warnings = user.queue(&["retry", "j", flag]).stderr;
+        assert_eq!(
+            ["early", "late", "checkpoint"].map(|it| warnings.contains(it)),
+            expected,
+            "{warnings}"
+        );
+    }
 }

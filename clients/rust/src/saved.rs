@@ -1,4 +1,4 @@
-//! The calls of jobs that resume: steps, checkpoints, waits and signals.
+//! The calls of jobs that resume: steps, checkpoints, waits, signals, messages and restarts.
 
 use std::time::Duration;
 
@@ -7,13 +7,15 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     Answer, Client, ClientError,
-    calls::json,
+    calls::{fresh_request_id, json},
     list::encoded,
-    queue::{JobId, WaitStatus},
+    queue::{JobId, StepName, Token, WaitStatus},
     transport::{PreparedRequest, RetryPolicy},
     wire::{
-        SaveRequest, SaveResponse, SavedQuery, SavedResponse, SignalRequest, SignalResponse,
-        WaitRequest, WaitResponse,
+        RestartRequest, SaveRequest, SaveResponse, SavedQuery, SavedResponse, SendRequest,
+        SendResponse, SettleResponse, SignalRequest, SignalResponse, WaitRequest, WaitResponse,
+        WorkflowFailRequest, WorkflowSaveRequest, WorkflowSavedQuery, WorkflowStartRequest,
+        WorkflowWaitRequest,
     },
     worker::resume::{ResumeEvent, note},
 };
@@ -25,12 +27,23 @@ impl Client {
         work_id: &JobId,
         query: &SavedQuery,
     ) -> Result<Answer<SavedResponse>, ClientError> {
+        self.workflow_saved(work_id, &WorkflowSavedQuery { query: query.clone(), workflow: false })
+            .await
+    }
+
+    /// [`Client::saved`] with the parameter for workflows.
+    pub async fn workflow_saved(
+        &self,
+        work_id: &JobId,
+        query: &WorkflowSavedQuery,
+    ) -> Result<Answer<SavedResponse>, ClientError> {
+        let (workflow, query) = (query.workflow.then(|| "workflow=true".to_owned()), &query.query);
         let token = query.token.map(|token| format!("token={}", token.0));
         let name = query
             .name
             .as_ref()
             .map(|name| format!("name={}", name.as_str().bytes().map(encoded).collect::<String>()));
-        let query: Vec<String> = token.into_iter().chain(name).collect();
+        let query: Vec<String> = token.into_iter().chain(name).chain(workflow).collect();
         let path = format!("/work/saved/{work_id}?{}", query.join("&"));
         self.read(path.trim_end_matches('?'), RetryPolicy::UntilDeadline).await
     }
@@ -38,11 +51,24 @@ impl Client {
     /// Saves the result of a step, or a checkpoint. Returns a [shortage](ClientError::is_shortage) at once, so that the job
     /// can run on and save later.
     pub async fn save(&self, request: &SaveRequest) -> Result<Answer<SaveResponse>, ClientError> {
-        let response = self.post_unless_short("/work/save", request).await;
-        note(
-            request.token,
-            response.as_ref().map_or_else(ResumeEvent::Failed, |_| ResumeEvent::Saved),
-        );
+        self.post_save(request.token, request).await
+    }
+
+    /// [`Client::save`] with the fields for workflows.
+    pub async fn workflow_save(
+        &self,
+        request: &WorkflowSaveRequest,
+    ) -> Result<Answer<SaveResponse>, ClientError> {
+        self.post_save(request.request.token, request).await
+    }
+
+    async fn post_save(
+        &self,
+        token: Token,
+        body: &(impl Serialize + Sync),
+    ) -> Result<Answer<SaveResponse>, ClientError> {
+        let response = self.post_unless_short("/work/save", body).await;
+        note(token, response.as_ref().map_or_else(ResumeEvent::Failed, |_| ResumeEvent::Saved));
         response
     }
 
@@ -50,8 +76,24 @@ impl Client {
     /// `keep_lease`, the function of a [`Worker`](crate::Worker) must return, and its result is ignored.
     /// Treats a shortage like [`Client::save`].
     pub async fn wait(&self, request: &WaitRequest) -> Result<Answer<WaitResponse>, ClientError> {
+        self.post_wait(request, request).await
+    }
+
+    /// [`Client::wait`] with the fields for workflows, which can also receive a message.
+    pub async fn workflow_wait(
+        &self,
+        request: &WorkflowWaitRequest,
+    ) -> Result<Answer<WaitResponse>, ClientError> {
+        self.post_wait(&request.request, request).await
+    }
+
+    async fn post_wait(
+        &self,
+        request: &WaitRequest,
+        body: &(impl Serialize + Sync),
+    ) -> Result<Answer<WaitResponse>, ClientError> {
         note(request.token, ResumeEvent::WaitSent);
-        let response = self.post_unless_short::<WaitResponse>("/work/wait", request).await;
+        let response = self.post_unless_short::<WaitResponse>("/work/wait", body).await;
         let event = match &response {
             Ok(response) if response.value.status == WaitStatus::Waiting && !request.keep_lease => {
                 ResumeEvent::Released
@@ -69,6 +111,49 @@ impl Client {
         request: &SignalRequest,
     ) -> Result<Answer<SignalResponse>, ClientError> {
         self.post("/work/signal", request).await
+    }
+
+    /// Appends a message to a job's mailbox. Generates a missing key, so that the client's own retries add it only once.
+    pub async fn send(
+        &self,
+        mut request: SendRequest,
+    ) -> Result<Answer<SendResponse>, ClientError> {
+        let has_key = request.key.is_some();
+        request.key = request.key.or_else(|| StepName::parse(fresh_request_id().as_str()).ok());
+        let mut response = self.post::<SendResponse>("/work/send", &request).await?;
+        response.value.duplicate &= has_key;
+        Ok(response)
+    }
+
+    /// Replaces a job's checkpoint, drops its steps and waits, and releases it. The function of a [`Worker`](crate::Worker) must
+    /// then return, and its result is ignored.
+    pub async fn restart(
+        &self,
+        request: &RestartRequest,
+    ) -> Result<Answer<SettleResponse>, ClientError> {
+        note(request.token, ResumeEvent::WaitSent);
+        let response = self.post("/work/restart", request).await;
+        note(
+            request.token,
+            response.as_ref().map_or_else(ResumeEvent::Failed, |_| ResumeEvent::Released),
+        );
+        response
+    }
+
+    /// [`Client::start`] with the field for workflows.
+    pub async fn workflow_start(
+        &self,
+        request: &WorkflowStartRequest,
+    ) -> Result<Answer<SettleResponse>, ClientError> {
+        self.post("/work/start", request).await
+    }
+
+    /// [`Client::fail`] with the fields for workflows and interrupted jobs.
+    pub async fn workflow_fail(
+        &self,
+        request: &WorkflowFailRequest,
+    ) -> Result<Answer<SettleResponse>, ClientError> {
+        self.post("/work/fail", request).await
     }
 
     async fn post_unless_short<T: DeserializeOwned>(

@@ -93,7 +93,7 @@ impl BulkOperation {
     pub(super) fn skipped(&self, count: u64) -> String {
         let why = match self.deed {
             BulkDeed::Retry => {
-                "a dependency expired and is gone (use --ignore-dependencies to run without it), or the queue was deleted"
+                "a dependency expired and is gone (use --ignore-dependencies to run without it), or the queue was deleted, or a workflow has unsaved steps (use `queue retry ID` with --from or --fresh)"
             }
             BulkDeed::Change if self.change.as_ref().is_some_and(|it| it.back) => {
                 "the source queue was deleted (use --to QUEUE), or the job was claimed or has ended"
@@ -134,8 +134,12 @@ impl BulkOperation {
             print_stderr(&format!("stopped: {why}\n"));
             Exit::UNAVAILABLE
         } else if skipped > 0 {
+            let hint = match self.deed {
+                BulkDeed::Retry => ". A workflow with unsaved steps requires --from or --fresh",
+                _ => "",
+            };
             print_stderr(&format!(
-                "skipped {} of {}: unknown, or in a state that doesn't allow this. `queue get ID` shows a job's state\n",
+                "skipped {} of {}: unknown, or in a state that doesn't allow this. `queue get ID` shows a job's state{hint}\n",
                 skipped,
                 jobs(ids.len() as u64)
             ));

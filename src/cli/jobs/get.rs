@@ -20,7 +20,7 @@ use crate::{
     client::Answer,
     config,
     queue::{JobId, JobState, WaitStatus},
-    wire::{Attempt, GetResponse, Job, JobEdit, SavedSummary, WaitSummary},
+    wire::{Attempt, FailedStep, GetResponse, Job, JobEdit, SavedSummary, WaitSummary},
 };
 
 /// The most characters shown of a payload or result, of an error, and of a value that has to fit a line or two.
@@ -115,12 +115,13 @@ fn pairs(job: &Job, saved: Option<&SavedSummary>) -> Vec<(&'static str, Cell)> {
     let changes =
         job.changes.iter().map(|change| ("changed", change_in_a_line(change, now_ms).into()));
     let is = [("work_id", (&job.work_id).into()), ("state", Cell::state(job.state))];
-    let saved = saved.into_iter().flat_map(|saved| saved_pairs(saved, now_ms));
+    let saved =
+        saved.into_iter().flat_map(|saved| saved_pairs(saved, job.state.is_terminal(), now_ms));
     is.into_iter().chain(pairs).chain(saved).chain(attempts).chain(changes).collect()
 }
 
-/// Lists a job's latest steps and waits, and its last checkpoint.
-fn saved_pairs(saved: &SavedSummary, now_ms: u64) -> Vec<(&'static str, Cell)> {
+/// Lists a job's latest steps, waits and messages, and its last checkpoint.
+fn saved_pairs(saved: &SavedSummary, has_ended: bool, now_ms: u64) -> Vec<(&'static str, Cell)> {
     let latest = |label: &'static str, lines: Vec<String>| {
         let hidden = lines.len().saturating_sub(NAMES_MAX);
         let note = (hidden > 0).then(|| format!("… {hidden} earlier; -o json lists all"));
@@ -137,15 +138,44 @@ fn saved_pairs(saved: &SavedSummary, now_ms: u64) -> Vec<(&'static str, Cell)> {
         let value = cut(saved.checkpoint.get(), JSON_MAX);
         ("checkpoint", format!("{}: {value}, {}", saved.number, dated(at, now_ms)).into())
     });
+    let failed = saved.failed_steps.iter().map(|step| failed_step_in_a_line(step, has_ended));
+    let messages = saved
+        .unread_messages
+        .iter()
+        .map(|it| format!("{}: {} bytes, {}", it.topic, it.bytes, dated(it.sent_at_ms, now_ms)));
+    let counts = [("dropped messages", saved.dropped_messages), ("restarts", saved.restarts)];
     latest("step", steps.collect())
+        .chain(latest("failed step", failed.collect()))
         .chain(latest("wait", waits.collect()))
+        .chain(latest("unread message", messages.collect()))
+        .chain(
+            counts.into_iter().filter_map(|(name, count)| Some((name, count?.to_string().into()))),
+        )
         .chain(checkpoint)
         .collect()
 }
 
+/// `ship: attempt 2, next in 4 s: ExitCode: exit code 3`.
+fn failed_step_in_a_line(
+    FailedStep { name, error, reruns, .. }: &FailedStep,
+    has_ended: bool,
+) -> String {
+    let next = match error.retry_in_ms {
+        _ if has_ended && *reruns => "a retry runs it again".to_owned(),
+        _ if has_ended => "a retry replays this error".to_owned(),
+        Some(ms) => format!("next in {}", for_people(ms)),
+        None => "final".to_owned(),
+    };
+    format!("{name}: attempt {}, {next}: {}: {}", error.attempt, error.kind, error.message)
+}
+
 /// `embargo: sleeping until 2026-12-21 03:00:05 (in 1 min 3 s)`.
 fn wait_in_a_line(wait: &WaitSummary, now_ms: u64) -> String {
+    let topics = some(wait.topics.iter().map(ToString::to_string)).map(|it| format!(" ({it})"));
     let status = match (wait.status, wait.sleep) {
+        (WaitStatus::Waiting, _) if topics.is_some() => "waiting for a message",
+        (WaitStatus::Signalled, _) if topics.is_some() => "received a message",
+        (WaitStatus::Signalled, _) if wait.unread => "signalled, unread",
         (WaitStatus::Waiting, true) => "sleeping",
         (WaitStatus::Waiting, false) => "waiting for the signal",
         (WaitStatus::Signalled, _) => "signalled",
@@ -153,7 +183,7 @@ fn wait_in_a_line(wait: &WaitSummary, now_ms: u64) -> String {
         (WaitStatus::TimedOut, false) => "timed out",
     };
     let until = wait.until_ms.map(|at| format!(" until {}", dated(at, now_ms)));
-    format!("{}: {status}{}", wait.name, until.unwrap_or_default())
+    format!("{}: {status}{}{}", wait.name, topics.unwrap_or_default(), until.unwrap_or_default())
 }
 
 fn some(parts: impl Iterator<Item = String>) -> Option<String> {

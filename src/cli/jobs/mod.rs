@@ -14,5 +14,6 @@ pub(crate) mod list;
 pub(crate) mod logs;
 pub(crate) mod retry;
 pub(crate) mod schedule;
+pub(crate) mod send;
 pub(crate) mod signal;
 pub(crate) mod why;

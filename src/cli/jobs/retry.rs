@@ -1,5 +1,7 @@
 //! `queue retry`: queues finished jobs again, by their ids or those that match a filter.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde_json::json;
 
@@ -18,8 +20,8 @@ use crate::{
         session::Session,
     },
     client::{Answer, ClientError},
-    queue::{JobId, JobState, QueueName, StepName},
-    wire::{BulkDeed, PAGE_MAX, Retried, RetriedJobs, RetryRequest, RetryResponse},
+    queue::{JobId, JobState, QueueName, StepName, WaitStatus},
+    wire::{BulkDeed, PAGE_MAX, Retried, RetriedJobs, RetryRequest, RetryResponse, SavedSummary},
 };
 
 const EXAMPLES: &str = "\
@@ -120,7 +122,21 @@ impl RetryArgs {
 }
 
 async fn retry_once(session: &Session, request: RetryRequest) -> Result<Exit, Failure> {
-    let response = session.client.retry(request).await?;
+    let get = async || match &request.which {
+        Retried::Job { work_id } if request.fresh || request.from.is_some() => {
+            session.client.get(work_id, Duration::ZERO).await.ok().map(|it| it.value)
+        }
+        _ => None,
+    };
+    let before = get().await.and_then(|job| job.saved);
+    let response = session.client.retry(request.clone()).await?;
+    if let Some(before) = before {
+        if request.fresh {
+            warn_of_discarded(&before, None);
+        } else if let Some(after) = get().await.filter(|it| it.job.state != JobState::Completed) {
+            warn_of_discarded(&before, after.saved.as_ref());
+        }
+    }
     let note = note(response.value.count, &response.value);
     // The only page is printed as it came.
     PagePrinter::new(session.style, "work_ids").finish(
@@ -129,6 +145,24 @@ async fn retry_once(session: &Session, request: RetryRequest) -> Result<Exit, Fa
         Some(&note),
     )?;
     Ok(Exit::OK)
+}
+
+/// Warns of the losses that running the job's steps again doesn't make up for.
+fn warn_of_discarded(before: &SavedSummary, after: Option<&SavedSummary>) {
+    if after.is_some_and(|after| after.restarts != before.restarts) {
+        return;
+    }
+    for name in before.waits.iter().filter(|wait| wait.unread).map(|wait| &wait.name) {
+        let mut kept = after.iter().flat_map(|after| &after.waits);
+        if !kept.any(|wait| wait.name == *name && wait.status == WaitStatus::Signalled) {
+            print_stderr(&format!(
+                "warning: this retry discards the unread signal `{name}`; send it again with `queue signal`\n"
+            ));
+        }
+    }
+    if before.restarts.is_none() && after.map_or(0, |after| after.number) < before.number {
+        print_stderr("warning: this retry discards the job's checkpoint\n");
+    }
 }
 
 /// Retries jobs in rounds, and prints the ids of each when it is done, except in a table. Without a `limit` it stops after as many jobs as

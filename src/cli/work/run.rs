@@ -26,7 +26,9 @@ use crate::{
         server::embedded::EmbeddedServer,
         session::{self, Credentials},
     },
-    client::{Answer, Client, ClientError, Options, fresh_job_id, resolve_names},
+    client::{
+        Answer, Client, ClientError, Options, fresh_job_id, known_hosts_variable, resolve_names,
+    },
     config::{self, ClientConfig, ProcessEnvironment},
     queue::{JobId, QueueName, WorkType, WorkerId},
     wire::{
@@ -209,6 +211,7 @@ impl RunArgs {
             ("QUEUE_WORK_ID", work.work_id.to_string()),
             ("QUEUE_TOKEN", work.token.0.to_string()),
             ("QUEUE_ATTEMPT", work.attempt.to_string()),
+            known_hosts_variable(),
         ]);
         let job = RunningJob { client, work: &work, started, settle_until: started };
         let mut running = match child::start(&self.command, &variables) {

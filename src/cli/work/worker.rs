@@ -49,6 +49,7 @@ const EXAMPLES: &str = "\
 Examples:
   queue worker -- ./convert.sh
   queue worker urgent default --slots 4 --worker gpu-7 -- python3 train.py
+  queue worker orders --workflow -- ./order.sh
   queue worker mail --slots 16 --post https://example.org/jobs --post-secret-file webhook.key
 
 The command gets the payload on stdin, and QUEUE_ADDR, QUEUE_WORK_ID, QUEUE_TOKEN, QUEUE_ATTEMPT,
@@ -58,7 +59,8 @@ exit status other than 0 fails the attempt, with the end of stderr as the error.
 cancelled or its lease lost, the command and its child processes are stopped. If this machine
 can't run a job, another worker gets it, and the attempt isn't counted.
 The servers keep the command's stdout and stderr: see `queue logs`.
-A script can resume: see `queue step`, `queue checkpoint`, `queue sleep` and `queue wait-for`.
+A long computation can resume from a `queue checkpoint`. For a script with steps, use --workflow,
+which also sets QUEUE_RESTARTS: see `queue step`, `sleep`, `wait-for`, `receive`, `continue-as-new`.
 
 With --post, the URL gets each job as JSON. A status of 2xx completes the job, with a JSON body as
 its result. 429 or 503 with Retry-After delays the job for that long and pauses its share. 410 and
@@ -112,6 +114,9 @@ pub(crate) struct WorkerArgs {
     /// Don't send the commands' stdout and stderr to the servers. `queue logs` then shows only their last 2 KiB.
     #[arg(long)]
     no_logs: bool,
+    /// Run the command as a workflow: each `queue step` has its own retries, and its final error is saved like a result.
+    #[arg(long, conflicts_with = "post")]
+    workflow: bool,
     #[command(flatten)]
     post: PostArgs,
     #[command(flatten)]
@@ -233,6 +238,11 @@ impl WorkerArgs {
         let name = || generated_name(environment.host_name.as_deref(), std::process::id());
         // Larger with every start of a worker, unless the machine's clock was set back.
         let number = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let mut variables = session::for_commands(config, &session.credentials);
+        if !environment.variables.contains_key("PYTHONUNBUFFERED") {
+            // Python buffers its output to a pipe, so the log would be late, and a crash would lose it.
+            variables.push(("PYTHONUNBUFFERED", "1".to_owned()));
+        }
         Ok(WorkerOptions {
             worker: self.worker.unwrap_or_else(name),
             session: u64::try_from(number).unwrap_or(u64::MAX),
@@ -244,7 +254,8 @@ impl WorkerArgs {
             capacity: needs::capacity(self.capacity),
             rank: self.rank,
             drain: self.drain,
-            servers: session::for_commands(config, &session.credentials),
+            servers: variables,
+            is_workflow: self.workflow,
             secrets,
             sends_logs: !self.no_logs && matches!(handler, JobHandler::Command { .. }),
             handler,

@@ -10,7 +10,7 @@ tokio::task_local! {
     pub(crate) static CURRENT_JOB: Claimed;
 }
 
-/// A stage or an outcome of a save or a wait.
+/// A stage or an outcome of a save or a wait. A restart counts as a wait.
 #[derive(Clone, Copy)]
 pub(crate) enum ResumeEvent<'a> {
     Saved,

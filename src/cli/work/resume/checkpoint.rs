@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{job::CurrentJob, local::Entry};
+use super::job::CurrentJob;
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -11,6 +11,7 @@ use crate::{
         session::Session,
     },
     config::ProcessEnvironment,
+    worker::{Marker, script::Entry},
 };
 
 /// The most bytes read for `--set`. It exceeds a checkpoint's limit, because a larger value must fail the job.
@@ -21,7 +22,8 @@ Examples:
   epoch=$(queue checkpoint) || exit
   queue checkpoint --set $((${epoch:-0} + 1)) || exit
 
-If the job has no checkpoint, it prints nothing, or null with -o json.";
+If the job has no checkpoint, it prints nothing, or null with -o json. In a workflow, it prints the
+state from `queue continue-as-new`, which replaces --set.";
 
 /// Print the job's last checkpoint, or save a new one.
 #[derive(Debug, Args)]
@@ -40,14 +42,23 @@ impl CheckpointArgs {
     ) -> Result<Exit, Failure> {
         let job = CurrentJob::of(session, environment)?;
         if let Some(given) = self.set {
+            if job.is_workflow {
+                return Err(Failure::usage(
+                    "a workflow can't save a checkpoint; use `queue continue-as-new --state JSON`",
+                ));
+            }
             job.save(Some(Entry::Checkpoint(input::json("--set", &given, INPUT_BYTES_MAX)?)))
                 .await?;
-            job.release_if_draining().await?;
+            // In a loop of step, checkpoint and sleep, a release here would skip the sleep.
+            if !job.local.has(Marker::AfterStep) {
+                job.release_if_draining().await?;
+            }
+            job.local.set(Marker::AfterStep, false);
             return Ok(Exit::OK);
         }
-        let unsaved = job.local.unsaved().1.into_iter().find_map(|entry| match entry {
+        let unsaved = job.local.unsaved().await.1.into_iter().find_map(|entry| match entry {
             Entry::Checkpoint(value) => Some(value),
-            Entry::Step(..) => None,
+            _ => None,
         });
         let saved = job.saved(None).await?;
         if unsaved.is_some() || saved.number > 0 || session.style.is_json() {

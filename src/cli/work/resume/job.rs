@@ -1,41 +1,44 @@
-//! The job whose script has started this process, and the calls under its token.
+//! The job whose script has started this process, and the rules that all its calls share.
 
-use std::time::Duration;
+use std::{ops::Deref, time::Duration};
 
-use serde_json::{Value, value::RawValue};
-use tokio::time::{Instant, sleep};
+use serde_json::value::RawValue;
+use tokio::time::sleep;
 
-use super::local::{Entry, LocalState};
+use super::{
+    idle::until_script_is_idle,
+    stop::{STOP_TIMEOUT, is_in_workflow, local_state, stopped},
+};
 use crate::{
     cli::{
         base::{Exit, Failure},
         input,
-        output::report::print_stderr,
+        output::report::{print_stderr, serde_name},
         session::Session,
     },
-    client::{Answer, Client, ClientError},
+    client::ClientError,
     config::ProcessEnvironment,
-    queue::{JobId, SAVED_VALUE_BYTES_MAX, StepName, Token},
-    wire::{
-        Code, FailRequest, ReleaseRequest, SaveRequest, SaveTarget, SavedQuery, SavedResponse,
-        WaitRequest, WaitResponse,
+    queue::{JobId, OutcomeKind, SAVED_VALUE_BYTES_MAX, Token},
+    wire::{Code, FailRequest, ReleaseRequest},
+    worker::{
+        Marker,
+        script::{CallName, CallOutcome, Entry, LockedFile, ScriptJob, WorkflowCalls},
     },
-    worker::AttemptDir,
 };
 
-/// How long a process blocks after its job was released, so that the worker can stop the script.
-pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a call is retried. The worker stops the script when the lease ends, so this is for scripts whose worker was killed.
-const RETRY_TIMEOUT: Duration = Duration::from_mins(10);
-/// The pause before a call is repeated.
-pub(super) const PAUSE: Duration = Duration::from_millis(500);
-
 /// The job that the environment names.
-pub(super) struct CurrentJob<'a> {
-    client: &'a Client,
-    pub(super) id: JobId,
-    token: Token,
-    pub(super) local: LocalState,
+pub(super) struct CurrentJob<'a>(ScriptJob<'a>);
+
+impl<'a> Deref for CurrentJob<'a> {
+    type Target = ScriptJob<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+fn warn(text: &str) {
+    print_stderr(&format!("warning: {text}\n"));
 }
 
 impl<'a> CurrentJob<'a> {
@@ -47,127 +50,129 @@ impl<'a> CurrentJob<'a> {
         let token = environment.variable("QUEUE_TOKEN").and_then(|token| token.parse().ok());
         let (id, token) = id.zip(token.map(Token)).ok_or_else(|| {
             Failure::usage(
-                "this command only works inside a job: start the script with `queue worker` or `queue run`, which set \
-                 QUEUE_WORK_ID and QUEUE_TOKEN",
+                "this command only works inside a job: start the script with `queue worker`, which sets QUEUE_WORK_ID and \
+                 QUEUE_TOKEN",
             )
         })?;
-        let local = LocalState {
-            dir: environment
-                .variable(AttemptDir::VARIABLE)
-                .and_then(|path| AttemptDir::inherited(path, token)),
-            depth: environment
-                .variable(AttemptDir::IN_STEP_VARIABLE)
-                .and_then(|it| it.parse().ok())
-                .unwrap_or(0),
-        };
-        Ok(Self { client: &session.client, id, token, local })
+        let (local, is_workflow) = (local_state(environment), is_in_workflow(environment));
+        Ok(Self(ScriptJob { client: &session.client, id, token, local, is_workflow, warn }))
     }
 
-    /// Reads what is saved under a name, or everything. Fails if the token is stale.
-    pub(super) async fn saved(
+    /// Stops an ordinary script that uses a feature of workflows.
+    pub(super) async fn require_workflow(&self, feature: &str) -> Result<(), Failure> {
+        if self.is_workflow {
+            return Ok(());
+        }
+        let error = format!(
+            "`{feature}` requires a workflow: start the script with `queue worker --workflow`"
+        );
+        if self.local.dir.is_some() {
+            self.abort(error.clone(), None).await;
+        }
+        Err(Failure::usage(error))
+    }
+
+    /// Reads or changes the calls of a workflow, unless its script is being stopped.
+    pub(super) fn calls<T>(
         &self,
-        name: Option<&StepName>,
-    ) -> Result<SavedResponse, ClientError> {
-        let query = SavedQuery { token: Some(self.token), name: name.cloned() };
-        retrying(async || self.client.saved(&self.id, &query).await).await
+        edit: impl FnOnce(&mut WorkflowCalls) -> T,
+    ) -> Result<T, Failure> {
+        if self.local.depth > 0 {
+            return Err(Failure::usage(
+                "a workflow can't have a step, a wait or a restart inside a step; call it from the script itself",
+            ));
+        }
+        let edited = self.local.calls(|calls| (!calls.is_aborted()).then(|| edit(calls)));
+        let edited = edited.map_err(|error| {
+            Failure::new(Exit::FAILED, "files", format!("can't track the steps in TMPDIR: {error}"))
+        })?;
+        edited.ok_or_else(stopped)
     }
 
-    /// Calls `wait`, which may release the job unless `keep_lease` is set.
-    pub(super) async fn wait(
-        &self,
-        name: &StepName,
-        timeout: Option<Duration>,
-        sleep: bool,
-        keep_lease: bool,
-    ) -> Result<WaitResponse, ClientError> {
-        let timeout_ms = timeout.map(input::milliseconds);
-        let request = WaitRequest {
-            keep_lease,
-            work_id: self.id.clone(),
-            token: self.token,
-            name: name.clone(),
-            timeout_ms,
-            sleep,
-        };
-        retrying(async || self.client.wait(&request).await).await
+    /// Begins a step or a wait, and reserves its name. A workflow must keep the result until [`Self::end`].
+    pub(super) fn begin(&self, call: &CallName, is_piped: bool) -> Result<LockedFile, Failure> {
+        let (kind, name) = (serde_name(&call.0), &call.1);
+        if !self.is_workflow {
+            self.warn_of_ordinary_rules(call);
+        }
+        let reserved = self.local.reserve(call).ok_or_else(|| {
+            Failure::usage(format!("this attempt already has a {kind} named `{name}`; in a loop, add a counter to the name"))
+        })?;
+        if self.is_workflow {
+            reserved.mark_used();
+            self.calls(|calls| match calls.pending_wait() {
+                Some(other) if call.0 == OutcomeKind::Wait => Err(Failure::usage(format!(
+                    "a workflow can't wait at `{other}` and `{name}` at once; use `queue receive` with several topics"
+                ))),
+                _ => {
+                    calls.begin(call.clone(), is_piped);
+                    Ok(())
+                }
+            })??;
+        }
+        Ok(reserved)
     }
 
-    /// Saves the entries that a shortage has left unsaved, and then `new`. Returns the value in the last response, or `None` if
-    /// something is still unsaved.
+    fn warn_of_ordinary_rules(&self, call: &CallName) {
+        let name = &call.1;
+        if self.local.has(Marker::Released) {
+            print_stderr(&format!(
+                "error: `{name}` can't start, because another branch has released the job; put all slow commands into steps, \
+                 and see `queue worker --workflow`\n"
+            ));
+        }
+        if self.local.has(Marker::StepFailed) && !self.local.was_called(call) {
+            warn(&format!(
+                "the script continues with `{name}` after a failed step. That step runs again whenever the job resumes, and may \
+                 then succeed; `queue worker --workflow` saves its error"
+            ));
+        }
+        self.local.set(Marker::StepFailed, false);
+        self.local.set(Marker::AfterStep, false);
+    }
+
+    /// Ends a call of a workflow. Fails if the script must not get its outcome.
+    pub(super) fn end(&self, call: &CallName, outcome: CallOutcome) -> Result<(), Failure> {
+        let continues =
+            self.calls(|calls| calls.end(call, outcome, self.local.has(Marker::ScriptOver)))?;
+        continues.then_some(()).ok_or_else(stopped)
+    }
+
+    /// Like [`ScriptJob::flush`], but fails the job if it exceeds a limit, because each further attempt would get no further.
     pub(super) async fn save(&self, new: Option<Entry>) -> Result<Option<Box<RawValue>>, Failure> {
-        if let Some(Entry::Step(_, value) | Entry::Checkpoint(value)) = &new
-            && value.get().len() > SAVED_VALUE_BYTES_MAX
-        {
-            let why = format!(
-                "a step's output or a checkpoint can have at most {SAVED_VALUE_BYTES_MAX} bytes as JSON"
-            );
-            return Err(self.fail_for_good(&why).await);
-        }
-        let (file, mut entries) = self.local.unsaved();
-        if matches!(new, Some(Entry::Checkpoint(_))) {
-            entries.retain(|entry| !matches!(entry, Entry::Checkpoint(_)));
-        }
-        let (has_new, mut stored) = (new.is_some(), Box::default());
-        entries.extend(new);
-        for (position, entry) in entries.iter().enumerate() {
-            match self.send(entry).await {
-                Ok(value) => stored = value,
-                Err(error) if error.is_shortage() => {
-                    if has_new {
-                        print_stderr(&format!(
-                            "warning: not saved yet, so this may run again: {error}\n"
-                        ));
-                    }
-                    file.store(&entries[position..]);
-                    return Ok(None);
-                }
-                Err(ClientError::Api(error)) if error.code == Code::PayloadTooLarge => {
-                    return Err(self.fail_for_good(&error.error).await);
-                }
-                Err(error) => return Err(error.into()),
+        let why = match &new {
+            Some(Entry::Step(name, value))
+                if self.is_workflow && value.get().len() > SAVED_VALUE_BYTES_MAX =>
+            {
+                format!(
+                    "the output of step `{name}` exceeds {SAVED_VALUE_BYTES_MAX} bytes as JSON; write it to a file, or pass \
+                 --no-result. A retry repeats the step"
+                )
             }
-        }
-        file.store(&[]);
-        Ok(Some(stored))
-    }
-
-    async fn send(&self, entry: &Entry) -> Result<Box<RawValue>, ClientError> {
-        let save = async |target, value: &RawValue| {
-            let request = SaveRequest {
-                work_id: self.id.clone(),
-                token: self.token,
-                target,
-                value: value.to_owned(),
-            };
-            retrying(async || self.client.save(&request).await).await.map(|saved| saved.value)
+            Some(Entry::Step(_, value) | Entry::Checkpoint(value))
+                if value.get().len() > SAVED_VALUE_BYTES_MAX =>
+            {
+                format!(
+                    "a step's output or a checkpoint can have at most {SAVED_VALUE_BYTES_MAX} bytes as JSON"
+                )
+            }
+            _ => match self.flush(new).await {
+                Err(ClientError::Api(error)) if error.code == Code::PayloadTooLarge => error.error,
+                stored => return Ok(stored?),
+            },
         };
-        match entry {
-            Entry::Step(step, value) => save(SaveTarget::Step { step: step.clone() }, value).await,
-            Entry::Checkpoint(value) => {
-                // Any name keeps the values out of the response.
-                let mut last = self.saved(StepName::parse("-").ok().as_ref()).await?.number;
-                loop {
-                    let saved = save(SaveTarget::Checkpoint { number: last + 1 }, value).await;
-                    let Err(ClientError::Api(error)) = &saved else { return saved };
-                    match error.details.get("number").and_then(Value::as_u64) {
-                        Some(number) if number > last => last = number,
-                        _ => return saved,
-                    }
-                }
-            }
-        }
-    }
-
-    /// Fails the job, because each further attempt would repeat the step and get no further.
-    async fn fail_for_good(&self, why: &str) -> Failure {
         let error = format!("it can't save its work: {why}");
         let message = format!("job {} has failed, because {error}", self.id);
         self.abort(error, Some(false)).await;
-        Failure::new(Exit::FAILED, "payload_too_large", message)
+        Err(Failure::new(Exit::FAILED, "payload_too_large", message))
     }
 
-    /// Fails the attempt, unless it has ended. Under a worker, then blocks until the script is stopped.
+    /// Fails the attempt of an ordinary script, unless it has ended. Under a worker, then blocks until the script is stopped.
+    /// A workflow needs none of this, because every failure of a call stops it.
     pub(super) async fn abort(&self, error: String, retry: Option<bool>) {
+        if self.is_workflow {
+            return;
+        }
         let request = FailRequest {
             work_id: self.id.clone(),
             token: self.token,
@@ -178,59 +183,60 @@ impl<'a> CurrentJob<'a> {
             pause_share_ms: None,
         };
         // If this fails too, the lease runs out.
-        drop(retrying(async || self.client.fail(&request).await).await);
+        drop(self.retrying(|| self.client.fail(&request)).await);
         if let Some(dir) = &self.local.dir {
-            dir.announce_end(false);
+            dir.announce(Marker::Ended);
             sleep(STOP_TIMEOUT).await;
         }
+    }
+
+    /// Keeps steps from starting, so that the job can be released. `None` if a branch of the script still has work.
+    pub(super) async fn exclude_branches(&self) -> Option<LockedFile> {
+        drop(self.local.exclude_steps()?);
+        if self.local.dir.is_some() {
+            until_script_is_idle().await;
+        }
+        self.local.exclude_steps().filter(|_| !self.local.has(Marker::ScriptOver))
     }
 
     /// Releases the job if its worker drains and no work would be lost. It doesn't wait for running steps, because they may read
     /// this process's output.
     pub(super) async fn release_if_draining(&self) -> Result<(), Failure> {
-        if self.local.dir.as_ref().is_some_and(AttemptDir::is_draining)
+        if self.local.has(Marker::Draining)
+            && !self.local.has(Marker::ScriptOver)
             && let Some(_no_steps) = self.local.exclude_steps()
-            && self.save(None).await?.is_some()
         {
-            let reason = Some("the worker is draining".to_owned());
-            let request =
-                ReleaseRequest { reason, ..ReleaseRequest::new(self.id.clone(), self.token) };
-            retrying(async || self.client.release(&request).await).await?;
-            return Err(self.until_stopped().await);
+            self.release_if_saved("the worker is draining".to_owned(), None).await?;
         }
         Ok(())
+    }
+
+    /// Releases the job and blocks. Returns `Ok` only if something is unsaved.
+    pub(super) async fn release_if_saved(
+        &self,
+        reason: String,
+        delay: Option<Duration>,
+    ) -> Result<(), Failure> {
+        if self.save(None).await?.is_none() {
+            return Ok(());
+        }
+        let request = ReleaseRequest {
+            reason: Some(reason),
+            delay_ms: delay.map(|delay| input::milliseconds(delay) + 1),
+            ..ReleaseRequest::new(self.id.clone(), self.token)
+        };
+        self.retrying(|| self.client.release(&request)).await?;
+        Err(self.until_stopped().await)
     }
 
     /// Blocks after a release, so that a script that ignores exit codes doesn't run on.
     pub(super) async fn until_stopped(&self) -> Failure {
         if let Some(dir) = &self.local.dir {
-            dir.announce_end(true);
+            dir.announce(Marker::Released);
         }
         sleep(STOP_TIMEOUT).await;
         let message =
             format!("job {} was released and resumes later; this script must exit now", self.id);
         Failure::new(Exit::RELEASED, "released", message)
-    }
-}
-
-/// Repeats a call during an outage, which must not cost the job an attempt.
-async fn retrying<T>(
-    call: impl AsyncFn() -> Result<Answer<T>, ClientError>,
-) -> Result<T, ClientError> {
-    let (deadline, mut is_first) = (Instant::now() + RETRY_TIMEOUT, true);
-    loop {
-        let error = match call().await {
-            Ok(response) => return Ok(response.value),
-            Err(error) => error,
-        };
-        let is_transient =
-            error.may_be_answered_yet() || matches!(error, ClientError::BadAnswer { .. });
-        if !is_transient || error.is_shortage() || Instant::now() >= deadline {
-            return Err(error);
-        }
-        if std::mem::take(&mut is_first) {
-            print_stderr(&format!("warning: {error}; trying again\n"));
-        }
-        sleep(PAUSE).await;
     }
 }

@@ -1,7 +1,10 @@
-//! The commands that let a job's script resume: `step`, `checkpoint`, `sleep` and `wait-for`.
+//! The commands that let a job's script resume: `step`, `checkpoint`, `sleep`, `wait-for`, `receive` and `continue-as-new`.
 
+mod backoff;
 pub(crate) mod checkpoint;
+mod idle;
 mod job;
-mod local;
+pub(crate) mod restart;
 pub(crate) mod step;
+pub(crate) mod stop;
 pub(crate) mod wait;

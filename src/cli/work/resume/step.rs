@@ -1,38 +1,60 @@
-//! `queue step`: runs a command and saves its stdout, or prints what an earlier attempt has saved.
+//! `queue step`: runs a command and saves its outcome, or replays what an earlier attempt has saved.
 
 use std::{
     ffi::OsString,
     io::{self, Write as _},
-    process::{ExitStatus, Stdio},
+    time::Duration,
 };
 
 use clap::Args;
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
-use tokio::{io::AsyncReadExt as _, process::Command};
+use tokio::time::sleep;
 
-use super::{job::CurrentJob, local::Entry};
+use super::{
+    backoff::{Backoff, unread_input},
+    job::CurrentJob,
+    stop::{stopped, unless_terminated},
+};
 use crate::{
     cli::{
         base::{Exit, Failure},
-        output::report::cannot_print,
+        input,
+        output::report::{cannot_print, print_stderr},
         session::Session,
         work::child::{exit_of, exit_of_missing},
     },
     config::ProcessEnvironment,
-    queue::{SAVED_VALUE_BYTES_MAX, StepName},
-    worker::AttemptDir,
+    queue::{MAX_ATTEMPTS_MAX, OutcomeKind, SAVED_VALUE_BYTES_MAX, StepName},
+    wire::SavedError,
+    worker::{
+        AttemptDir, Marker, STDOUT_VARIABLE, file_id,
+        script::{CallName, CallOutcome, Entry, RunningStep, StdoutUse, StepCommand, StepOutput},
+        was_killed,
+    },
 };
 
-const EXAMPLES: &str = "\
-Examples:
-  file=$(queue step download -- ./download) || exit
-  queue step \"convert-$i\" -- ./convert \"$file\" || exit
+/// The type of a command's saved error, and the start of its message.
+const ERROR_TYPE: &str = "ExitCode";
+const ERROR_PREFIX: &str = "exit code ";
+/// How much later than a command its worker may get the signal to shut down.
+const SHUTDOWN_DELAY: Duration = Duration::from_millis(250);
 
-The command's stdout is printed after it is saved; more than 256 KiB fails the job. If the command
-fails, nothing is saved, and its exit code is passed on. The command runs again if the worker dies
-before the save.";
+const EXAMPLES: &str = "\
+Examples, in a script under `queue worker --workflow`:
+  file=$(queue step download -- ./download) || exit
+  queue step \"convert-$i\" --max-attempts 5 -- ./convert \"$file\" || exit
+  queue step ship -- ./ship || queue step refund -- ./refund
+
+A failed command is retried with the job's backoff. After its last attempt, the step saves and
+returns its exit code, without stdout. Any other problem stops the script. The command runs again
+if the worker dies before the save.
+
+If the script reads the step's stdout, more than 256 KiB fails the job. Otherwise stdout goes to
+the job's log at once, and only its end is saved.
+
+Without --workflow, a failed command isn't retried, and nothing is saved.";
 
 /// Run a command and save its stdout; later attempts print that instead.
 #[derive(Debug, Args)]
@@ -41,6 +63,12 @@ pub(crate) struct StepArgs {
     /// Name of the step, unique in the job.
     #[arg(value_name = "NAME", value_parser = StepName::parse)]
     name: StepName,
+    /// Try the command this often, 1 to 1000; requires a workflow [default: the job's limit, or 3 if it has none].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_ATTEMPTS_MAX)))]
+    max_attempts: Option<u32>,
+    /// Send the command's stdout to stderr instead of saving it; requires a workflow.
+    #[arg(long)]
+    no_result: bool,
     /// The command and its arguments.
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
@@ -53,24 +81,83 @@ impl StepArgs {
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
         let job = CurrentJob::of(session, environment)?;
-        let (exit, output) = self.replay_or_run(&job).await?;
-        let mut stdout = io::stdout().lock();
-        match stdout.write_all(&output).and_then(|()| stdout.flush()) {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(cannot_print(&error)),
-            _ => Ok(exit),
+        if self.no_result || self.max_attempts.is_some() {
+            job.require_workflow(if self.no_result { "--no-result" } else { "--max-attempts" })
+                .await?;
         }
+        let is_workers = |id| file_id(io::stdout()).is_ok_and(|own| own == id);
+        let stdout = match environment.variable(STDOUT_VARIABLE) {
+            _ if self.no_result => StdoutUse::Unused,
+            Some(id) if is_workers(id) => StdoutUse::Log,
+            _ => StdoutUse::Value,
+        };
+        let step = Step {
+            call: (OutcomeKind::Step, self.name),
+            command: StepCommand { words: &self.command, stdout },
+            max_attempts: self.max_attempts,
+            job,
+            session,
+            environment,
+        };
+        let run = async {
+            let (exit, output) = step.call().await?;
+            let mut stdout = io::stdout().lock();
+            match stdout.write_all(&output).and_then(|()| stdout.flush()) {
+                Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                    Err(cannot_print(&error))
+                }
+                _ => Ok(exit),
+            }
+        };
+        if step.job.is_workflow { unless_terminated(environment, run).await } else { run.await }
     }
+}
 
-    async fn replay_or_run(self, job: &CurrentJob<'_>) -> Result<(Exit, Vec<u8>), Failure> {
-        let name = job.local.reserve("step", &self.name)?;
+struct Step<'a> {
+    call: CallName,
+    command: StepCommand<'a>,
+    max_attempts: Option<u32>,
+    job: CurrentJob<'a>,
+    session: &'a Session,
+    environment: &'a ProcessEnvironment,
+}
+
+/// The exit code of a step, and what it still has to print.
+type StepResult = Result<(Exit, Vec<u8>), Failure>;
+
+impl Step<'_> {
+    async fn call(&self) -> StepResult {
+        let job = &self.job;
+        let name = job.begin(&self.call, unread_input().is_none())?;
         if job.local.depth == 0 {
             job.release_if_draining().await?;
         }
-        let _running = job.local.begin_step();
-        let saved = job.saved(Some(&self.name)).await?;
-        if let Some(value) = saved.steps.get(&self.name) {
+        let (exit, mut output) = self.replay_or_run(job.local.begin_step()).await?;
+        if job.is_workflow {
+            let outcome =
+                if exit == Exit::OK { CallOutcome::Value } else { CallOutcome::Error(exit.0) };
+            job.end(&self.call, outcome)?;
+        } else if exit == Exit::OK {
             name.mark_used();
+            job.local.set(Marker::AfterStep, true);
+        } else if self.environment.variable(AttemptDir::KEEP_JOB_VARIABLE).is_none() {
+            job.local.set(Marker::StepFailed, true);
+        }
+        if self.command.stdout == StdoutUse::Unused {
+            output.clear();
+        }
+        Ok((exit, output))
+    }
+
+    async fn replay_or_run(&self, mut running: RunningStep) -> StepResult {
+        let Self { job, call: call @ (_, name), .. } = self;
+        let saved = job.saved(Some(name)).await?;
+        if let Some(value) = saved.steps.get(name) {
             return Ok((Exit::OK, decode(value)));
+        }
+        let mut last = saved.errors.and_then(|mut errors| errors.remove(name));
+        if let Some(error) = last.as_ref().filter(|error| error.is_final) {
+            return Ok(self.failed(error));
         }
         if saved.read_only {
             let message = format!(
@@ -79,41 +166,106 @@ impl StepArgs {
             );
             return Err(Failure::new(Exit::CONFLICT, "wrong_state", message));
         }
-        let (status, output) =
-            capture(&self.command, job.local.depth + 1).await.map_err(|error| {
-                let message = format!(
-                    "step `{}` cannot run {}: {error}",
-                    self.name,
-                    self.command[0].display()
-                );
-                Failure::new(
-                    exit_of_missing(error.kind() == io::ErrorKind::NotFound),
-                    "command",
-                    message,
-                )
-            })?;
-        if !status.success() {
-            return Ok((exit_of(status), output));
-        }
-        let stored = job.save(Some(Entry::Step(self.name, encode(&output)))).await?;
-        name.mark_used();
-        Ok((Exit::OK, stored.map_or(output, |value| decode(&value))))
+        let (limit, mut needs_new_run) =
+            (self.max_attempts.or(saved.step_attempts).unwrap_or(1), false);
+        let error = loop {
+            let attempt = last.as_ref().map_or(0, |error| error.attempt) + 1;
+            if let Some(error) = last {
+                if attempt > limit
+                    || !(Backoff { call, error: &error, needs_new_run }).wait(job, running).await?
+                {
+                    break SavedError { is_final: true, retry_in_ms: None, ..error };
+                }
+                running = job.local.begin_step();
+                job.calls(|calls| calls.set_retry(call, None))?;
+            }
+            let input = unread_input();
+            let output = self.execute().await?;
+            if output.status.success() || !job.is_workflow {
+                return self.deliver(output).await;
+            }
+            needs_new_run = input.is_none() || input != unread_input();
+            let mut error = self.error_of(&output, attempt)?;
+            if attempt < limit {
+                print_stderr(&format!("step `{name}` failed in attempt {attempt} of {limit}\n"));
+                error.retry_in_ms = match job.save_error(name, &error).await {
+                    Err(refusal) if refusal.is_shortage() => None,
+                    delay => Some(input::milliseconds(delay?)),
+                };
+            }
+            last = Some(error);
+        };
+        // The script may have been killed rather than have ended.
+        job.calls(|_| ())?;
+        job.save(Some(Entry::Error(name.clone(), error.clone()))).await?;
+        Ok(self.failed(&error))
     }
-}
 
-/// Runs a command in the script's process group, so that the worker stops both. Keeps one more byte of its stdout than can be saved.
-async fn capture(words: &[OsString], depth: usize) -> io::Result<(ExitStatus, Vec<u8>)> {
-    let mut command = Command::new(&words[0]);
-    command
-        .args(&words[1..])
-        .env(AttemptDir::IN_STEP_VARIABLE, depth.to_string())
-        .stdout(Stdio::piped());
-    let (mut child, mut output) = (command.spawn()?, Vec::new());
-    if let Some(mut stdout) = child.stdout.take() {
-        (&mut stdout).take(SAVED_VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut output).await?;
-        tokio::io::copy(&mut stdout, &mut tokio::io::sink()).await?;
+    /// Runs the command once. Fails if its status says nothing about the step.
+    async fn execute(&self) -> Result<StepOutput, Failure> {
+        let Self { job, call: (_, name), command, .. } = self;
+        let output = command.run(job).await.map_err(|error| {
+            let message =
+                format!("step `{name}` cannot run {}: {error}", command.words[0].display());
+            Failure::new(
+                exit_of_missing(error.kind() == io::ErrorKind::NotFound),
+                "command",
+                message,
+            )
+        })?;
+        if job.is_workflow && was_killed(output.status) {
+            sleep(SHUTDOWN_DELAY).await;
+            if job.local.is_shutting_down() {
+                return Err(Failure::new(
+                    Exit::INTERRUPTED,
+                    "interrupted",
+                    format!("step `{name}` was killed"),
+                ));
+            }
+        }
+        if job.is_workflow && job.local.has(Marker::Ended) {
+            return Err(stopped());
+        }
+        Ok(output)
     }
-    Ok((child.wait().await?, output))
+
+    /// Saves the output of a command that has succeeded.
+    async fn deliver(&self, StepOutput { status, mut value, .. }: StepOutput) -> StepResult {
+        let Self { job, call: (_, name), command, .. } = self;
+        if status.success() {
+            let json =
+                if command.stdout == StdoutUse::Unused { Box::default() } else { encode(&value) };
+            let stored = job.save(Some(Entry::Step(name.clone(), json))).await?;
+            value = stored.filter(|_| !job.is_workflow).map_or(value, |stored| decode(&stored));
+        }
+        Ok((exit_of(status), if command.stdout == StdoutUse::Log { Vec::new() } else { value }))
+    }
+
+    /// The error of a failed attempt. Its stdout goes to the log, because a replay couldn't give it to the script.
+    fn error_of(&self, output: &StepOutput, attempt: u32) -> Result<SavedError, Failure> {
+        if self.command.stdout == StdoutUse::Value && !output.value.is_empty() {
+            print_stderr(&format!("{}\n", String::from_utf8_lossy(&output.value).trim_end()));
+        }
+        self.job.calls(|calls| calls.has_false_result |= output.has_result)?;
+        let stderr = output.stderr(&self.session.secrets(self.environment));
+        let separator = if stderr.is_empty() { "" } else { ": " };
+        let message = format!("{ERROR_PREFIX}{}{separator}{stderr}", exit_of(output.status).0);
+        Ok(SavedError {
+            kind: ERROR_TYPE.to_owned(),
+            message,
+            attempt,
+            is_final: false,
+            retry_in_ms: None,
+        })
+    }
+
+    /// Reports a final error, in the same way in each run.
+    fn failed(&self, SavedError { kind, message, .. }: &SavedError) -> (Exit, Vec<u8>) {
+        print_stderr(&format!("step `{}` failed: {message}\n", self.call.1));
+        let rest = message.strip_prefix(ERROR_PREFIX).filter(|_| kind == ERROR_TYPE);
+        let code = rest.and_then(|rest| rest.split(':').next()?.parse().ok());
+        (code.filter(|code| *code != 0).map_or(Exit::FAILED, Exit), Vec::new())
+    }
 }
 
 /// The saved form of output that isn't a JSON string.

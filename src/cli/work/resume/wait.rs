@@ -1,16 +1,15 @@
-//! `queue wait-for` and `queue sleep`: release a job until a signal or a deadline comes.
+//! `queue wait-for`, `queue receive` and `queue sleep`: release a job until a signal, a message or a deadline comes.
 
 use std::time::Duration;
 
 use clap::Args;
-use rustix::process::{getpgrp, getpid, test_kill_process};
 use serde_json::value::RawValue;
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
-use super::job::{CurrentJob, PAUSE, STOP_TIMEOUT};
+use super::{
+    job::CurrentJob,
+    stop::{stopped, unless_terminated},
+};
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -19,15 +18,26 @@ use crate::{
         session::Session,
     },
     config::ProcessEnvironment,
-    queue::{StepName, WAIT_TIMEOUT_MS_MAX, WaitStatus},
-    worker::AttemptDir,
+    queue::{OutcomeKind, StepName, WAIT_TIMEOUT_MS_MAX, WaitStatus},
+    wire::{TOPICS_MAX, WorkflowWaitRequest},
+    worker::{
+        AttemptDir, Marker,
+        script::{CallOutcome, Entry, PAUSE},
+    },
 };
 
-/// How often to check after SIGTERM whether the script has ended.
-const SCRIPT_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const RECEIVE_EXAMPLES: &str = "\
+Examples, in a script under `queue worker --workflow`:
+  message=$(queue receive first --topic approve --topic reject --max 1d) || {
+    queue step remind -- ./remind
+    message=$(queue receive second --topic approve --topic reject)
+  }
+
+Prints the oldest message of these topics from `queue send`, as {\"topic\": …, \"value\": …}.
+Exit code 10 if the wait timed out; a later receive can still get the message.";
 
 const EXAMPLES: &str = "\
-Examples:
+Examples, in a script under `queue worker --workflow`:
   verdict=$(queue wait-for approval --max 1d) || exit
   queue sleep embargo 1h || exit
 
@@ -59,6 +69,24 @@ pub(crate) struct SleepArgs {
     duration: Duration,
 }
 
+/// Release a workflow until a message comes, and print the message.
+#[derive(Debug, Args)]
+#[command(after_help = RECEIVE_EXAMPLES)]
+pub(crate) struct ReceiveArgs {
+    /// Name of this wait, unique in the job.
+    #[arg(value_name = "NAME", value_parser = StepName::parse)]
+    name: StepName,
+    /// Take a message of this topic; may be repeated, up to 16 times.
+    #[arg(long = "topic", value_name = "TOPIC", required = true, value_parser = StepName::parse)]
+    topics: Vec<StepName>,
+    /// Wait at most this long, from the job's first call [default: no limit].
+    #[arg(long, value_name = "DURATION", value_parser = wait_duration)]
+    max: Option<Duration>,
+    /// Reject further messages after a timeout, so that the job can end without losing any.
+    #[arg(long, requires = "max")]
+    close: bool,
+}
+
 fn wait_duration(text: &str) -> Result<Duration, String> {
     input::duration_within(text, 0..=WAIT_TIMEOUT_MS_MAX)
 }
@@ -70,25 +98,10 @@ impl WaitForArgs {
         environment: &ProcessEnvironment,
         flags: &[(&str, String)],
     ) -> Result<Exit, Failure> {
-        if self.max.is_none() && flags.iter().any(|(name, _)| *name == "timeout") {
-            let error = "`--timeout` only limits each request; limit the wait with `--max`";
-            let job = CurrentJob::of(session, environment)?;
-            if job.local.dir.is_some() {
-                job.abort(format!("queue wait-for: {error}"), None).await;
-            }
-            return Err(Failure::usage(error));
-        }
-        let wait = Wait { name: self.name, timeout: self.max, is_sleep: false };
-        match wait.run(session, environment).await? {
-            WaitEnd::Signal(value) => print(&format!("{value}\n"))
-                .map(|()| Exit::OK)
-                .map_err(|error| cannot_print(&error)),
-            WaitEnd::Timeout => {
-                let message = format!("the wait for the signal `{}` has timed out", wait.name);
-                Err(Failure::new(Exit::WAIT_TIMED_OUT, "wait_timed_out", message))
-            }
-            WaitEnd::Stopped => Ok(Exit::RELEASED),
-        }
+        let job = CurrentJob::of(session, environment)?;
+        Wait { call: job.wait_request(&self.name), timeout: self.max, job }
+            .run(environment, flags)
+            .await
     }
 }
 
@@ -98,97 +111,131 @@ impl SleepArgs {
         session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
-        let wait = Wait { name: self.name, timeout: Some(self.duration), is_sleep: true };
-        Ok(match wait.run(session, environment).await? {
-            WaitEnd::Signal(_) | WaitEnd::Timeout => Exit::OK,
-            WaitEnd::Stopped => Exit::RELEASED,
-        })
+        let job = CurrentJob::of(session, environment)?;
+        let mut call = job.wait_request(&self.name);
+        call.request.sleep = true;
+        Wait { call, timeout: Some(self.duration), job }.run(environment, &[]).await
     }
 }
 
-struct Wait {
-    name: StepName,
-    timeout: Option<Duration>,
-    is_sleep: bool,
-}
-
-enum WaitEnd {
-    Signal(Box<RawValue>),
-    Timeout,
-    /// The worker has stopped the script.
-    Stopped,
-}
-
-impl WaitEnd {
-    fn of(status: WaitStatus, value: Box<RawValue>) -> Option<Self> {
-        match status {
-            WaitStatus::Signalled => Some(Self::Signal(value)),
-            WaitStatus::TimedOut => Some(Self::Timeout),
-            WaitStatus::Waiting => None,
-        }
-    }
-}
-
-impl Wait {
-    async fn run(
-        &self,
+impl ReceiveArgs {
+    pub(crate) async fn run(
+        self,
         session: &Session,
         environment: &ProcessEnvironment,
-    ) -> Result<WaitEnd, Failure> {
+        flags: &[(&str, String)],
+    ) -> Result<Exit, Failure> {
+        let Self { name, topics, max, close } = self;
+        if topics.len() > TOPICS_MAX {
+            return Err(Failure::usage(format!("--topic can be given at most {TOPICS_MAX} times")));
+        }
         let job = CurrentJob::of(session, environment)?;
+        job.require_workflow("queue receive").await?;
+        let call = WorkflowWaitRequest { topics, close, ..job.wait_request(&name) };
+        Wait { call, timeout: max, job }.run(environment, flags).await
+    }
+}
 
-        let keeps_job = environment.variable(AttemptDir::KEEP_JOB_VARIABLE).is_some();
-        let mut terminate = signal(SignalKind::terminate())
-            .map_err(|error| Failure::new(Exit::FAILED, "signals", error.to_string()))?;
+struct Wait<'a> {
+    job: CurrentJob<'a>,
+    call: WorkflowWaitRequest,
+    timeout: Option<Duration>,
+}
+
+/// The status and the value of a wait. It is still `Waiting` if its script has ended.
+type WaitEnd = (WaitStatus, Box<RawValue>);
+
+impl Wait<'_> {
+    async fn run(
+        &self,
+        environment: &ProcessEnvironment,
+        flags: &[(&str, String)],
+    ) -> Result<Exit, Failure> {
+        let (job, name) = (&self.job, &self.call.request.name);
         let waiting = async {
-            let ended = self.until_over(&job, keeps_job).await;
+            let ended =
+                if self.timeout.is_none() && flags.iter().any(|(name, _)| *name == "timeout") {
+                    Err(Failure::usage(
+                        "`--timeout` only limits each request; limit the wait with `--max`",
+                    ))
+                } else {
+                    self.call(environment.variable(AttemptDir::KEEP_JOB_VARIABLE).is_some()).await
+                };
             // A script that ignores exit codes must not run past an approval after an error either.
             if let (Some(_), Err(failure)) = (&job.local.dir, &ended)
                 && !failure.is("released")
+                && !job.is_workflow
             {
-                let error = format!("it can't wait at `{}`: {}", self.name, failure.message());
+                let error = format!("it can't wait at `{name}`: {}", failure.message());
                 print_stderr(&format!("error: {error}\n"));
                 job.abort(error, None).await;
             }
-            ended
-        };
-        tokio::select! {
-            ended = waiting => ended,
-            _ = terminate.recv() => {
-                outlast_script().await;
-                Ok(WaitEnd::Stopped)
+            match ended? {
+                (WaitStatus::Waiting, _) => Err(stopped()),
+                _ if self.call.request.sleep => Ok(Exit::OK),
+                (WaitStatus::Signalled, value) => print(&format!("{value}\n"))
+                    .map(|()| Exit::OK)
+                    .map_err(|error| cannot_print(&error)),
+                (WaitStatus::TimedOut, _) => {
+                    let what =
+                        if self.call.topics.is_empty() { "the signal" } else { "a message at" };
+                    let message = format!("the wait for {what} `{name}` has timed out");
+                    Err(Failure::new(Exit::WAIT_TIMED_OUT, "wait_timed_out", message))
+                }
             }
+        };
+        unless_terminated(environment, waiting).await
+    }
+
+    async fn call(&self, keeps_job: bool) -> Result<WaitEnd, Failure> {
+        let (job, name) = (&self.job, (OutcomeKind::Wait, self.call.request.name.clone()));
+        let reserved = job.begin(&name, false)?;
+        reserved.mark_used();
+        if keeps_job && !self.call.request.sleep {
+            print_stderr(&format!("job {} waits for the signal `{}`\n", job.id, name.1));
         }
+        let end = self.until_over(keeps_job).await?;
+        if job.is_workflow {
+            job.end(&name, CallOutcome::WaitEnd)?;
+        }
+        Ok(end)
     }
 
     /// Waits in this process for as long as a release would lose work: while steps run, or something is unsaved.
-    async fn until_over(&self, job: &CurrentJob<'_>, keeps_job: bool) -> Result<WaitEnd, Failure> {
-        let (name, began) = (&self.name, Instant::now());
-        job.local.reserve("wait", name)?.mark_used();
+    async fn until_over(&self, keeps_job: bool) -> Result<WaitEnd, Failure> {
+        let (job, name, began) = (&self.job, &self.call.request.name, Instant::now());
         let left = || self.timeout.map(|timeout| timeout.saturating_sub(began.elapsed()));
-        if keeps_job && !self.is_sleep {
-            print_stderr(&format!("job {} waits for the signal `{name}`\n", job.id));
-        }
-        let mut was_refused = false;
+        let (mut call, mut was_refused) = (self.call.clone(), false);
         loop {
-            let known = job.saved(Some(name)).await?.waits.remove(name);
-            let is_read = known.as_ref().is_some_and(|wait| wait.read);
-            let is_new = known.is_none();
-            let end = known.and_then(|wait| WaitEnd::of(wait.status, wait.value));
-            if is_read && let Some(end) = end {
-                return Ok(end);
-            }
-            let no_steps = job.local.exclude_steps().filter(|_| !keeps_job);
+            let is_unchanged = match job.saved(Some(name)).await?.waits.remove(name) {
+                Some(wait) if wait.read => return Ok((wait.status, wait.value)),
+                // Only the call itself finds a message.
+                Some(wait) => wait.status == WaitStatus::Waiting && call.topics.is_empty(),
+                None => false,
+            };
+            let no_steps = if keeps_job { None } else { job.exclude_branches().await };
             let keep_lease = job.save(None).await?.is_none()
                 || no_steps.is_none()
                 || std::mem::take(&mut was_refused);
-            if is_new || end.is_some() || !keep_lease {
-                match job.wait(name, left(), self.is_sleep, keep_lease).await {
-                    Ok(response) => match WaitEnd::of(response.status, response.value) {
-                        Some(end) => return Ok(end),
-                        None if keep_lease => {}
-                        None => return Err(job.until_stopped().await),
-                    },
+            (call.request.keep_lease, call.request.timeout_ms) =
+                (keep_lease, left().map(input::milliseconds));
+            if job.is_workflow {
+                let retry_in = job.calls(|calls| calls.next_retry_in())?;
+                call.wake_in_ms = retry_in.map(|delay| input::milliseconds(delay) + 1);
+                if job.local.has(Marker::ScriptOver) {
+                    return Ok((WaitStatus::Waiting, Box::default()));
+                }
+            }
+            if !(is_unchanged && keep_lease) {
+                match job.retrying(|| job.client.workflow_wait(&call)).await {
+                    Ok(end) if end.status != WaitStatus::Waiting => {
+                        if job.is_workflow {
+                            job.save(Some(Entry::WaitEnd(name.clone()))).await?;
+                        }
+                        return Ok((end.status, end.value));
+                    }
+                    Ok(_) if keep_lease => {}
+                    Ok(_) => return Err(job.until_stopped().await),
                     Err(error) if error.is_shortage() => was_refused = !keep_lease,
                     Err(error) => return Err(error.into()),
                 }
@@ -196,14 +243,5 @@ impl Wait {
             drop(no_steps);
             sleep(left().map_or(PAUSE, |left| left.clamp(PAUSE / 10, PAUSE))).await;
         }
-    }
-}
-
-/// Waits until the script, which leads the process group, has ended. A shell that traps SIGTERM would otherwise continue with
-/// its next line.
-async fn outlast_script() {
-    let (script, deadline) = (getpgrp(), Instant::now() + STOP_TIMEOUT);
-    while script != getpid() && test_kill_process(script).is_ok() && Instant::now() < deadline {
-        sleep(SCRIPT_POLL_INTERVAL).await;
     }
 }

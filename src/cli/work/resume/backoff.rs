@@ -1,0 +1,80 @@
+//! The time between two attempts of a workflow's step.
+
+use std::{
+    io,
+    time::{Duration, SystemTime},
+};
+
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    fs::{FileType, fstat},
+    io::ioctl_fionread,
+};
+use tokio::time::{Instant, sleep};
+
+use super::job::CurrentJob;
+use crate::{
+    cli::base::Failure,
+    wire::SavedError,
+    worker::{
+        Marker,
+        script::{CallName, PAUSE, POLL_INTERVAL, RunningStep},
+    },
+};
+
+/// How long an overdue retry waits for a step in a pipeline, which may itself be waiting for the retry's output.
+const PIPELINE_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The number of bytes left on stdin; `None` if more may come.
+pub(super) fn unread_input() -> Option<u64> {
+    let stdin = io::stdin();
+    let kind = FileType::from_raw_mode(fstat(&stdin).ok()?.st_mode);
+    let mut polled = [PollFd::new(&stdin, PollFlags::IN)];
+    let is_complete = !matches!(kind, FileType::Fifo | FileType::Socket)
+        || poll(&mut polled, Some(&Timespec::default())).is_ok()
+            && polled[0].revents().contains(PollFlags::HUP);
+    is_complete.then(|| ioctl_fionread(&stdin).unwrap_or(0))
+}
+
+/// A step that waits for its next attempt.
+pub(super) struct Backoff<'a> {
+    pub(super) call: &'a CallName,
+    pub(super) error: &'a SavedError,
+    /// Whether the failed command may have read from stdin. Only a new run of the script provides that input again.
+    pub(super) needs_new_run: bool,
+}
+
+impl Backoff<'_> {
+    /// Releases the job, or waits in this process while that would lose work. Returns `false` if the script has ended, which
+    /// drops the retry.
+    pub(super) async fn wait(
+        &self,
+        job: &CurrentJob<'_>,
+        running: RunningStep,
+    ) -> Result<bool, Failure> {
+        let SavedError { kind, message, attempt, retry_in_ms, .. } = self.error;
+        let local_delay = Duration::from_secs(2_u64.saturating_pow(attempt - 1).min(60));
+        let delay = retry_in_ms.map_or(local_delay, Duration::from_millis);
+        let (due, mut pause) = (Instant::now() + delay, POLL_INTERVAL);
+        job.calls(|calls| calls.set_retry(self.call, Some(SystemTime::now() + delay)))?;
+        // A release would lose the count of an attempt that isn't saved.
+        let _running = (retry_in_ms.is_none() && !self.needs_new_run).then_some(running);
+        loop {
+            let is_over = job.local.has(Marker::ScriptOver);
+            if is_over || due <= Instant::now() && !self.needs_new_run {
+                return Ok(!is_over);
+            }
+            // A wait releases the job itself, until the earliest retry.
+            let has_wait = || job.calls(|calls| calls.pending_wait().is_some());
+            let no_steps = if has_wait()? { None } else { job.exclude_branches().await };
+            let (delay, is_piped) = job.calls(|it| (it.next_retry_in(), it.has_piped_step()))?;
+            if no_steps.is_some() && !has_wait()? || is_piped && due.elapsed() > PIPELINE_TIMEOUT {
+                let reason = format!("step {} failed: {kind}: {message}", self.call.1);
+                job.release_if_saved(reason, delay).await?;
+            }
+            drop(no_steps);
+            sleep(pause).await;
+            pause = PAUSE.min(pause * 2);
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! The requests that read and save a script's outcomes.
+
+use std::time::Duration;
+
+use serde_json::{Value, value::RawValue};
+use tokio::time::{Instant, sleep};
+
+use super::local::{Entry, LocalState};
+use crate::{
+    client::{Answer, Client, ClientError},
+    queue::{JobId, StepName, Token},
+    wire::{
+        SaveRequest, SaveResponse, SaveTarget, SavedError, SavedQuery, SavedResponse, StartRequest,
+        WaitRequest, WorkflowSaveRequest, WorkflowSavedQuery, WorkflowStartRequest,
+        WorkflowWaitRequest,
+    },
+};
+
+/// How long a call is retried. The worker stops the script when the lease ends, so this is for scripts whose worker was killed.
+const RETRY_TIMEOUT: Duration = Duration::from_mins(10);
+/// The pause before a call is repeated.
+pub const PAUSE: Duration = Duration::from_millis(500);
+
+/// The job of a script, for the worker and for the script's calls.
+pub struct ScriptJob<'a> {
+    /// The client for all requests.
+    pub client: &'a Client,
+    /// The job's id.
+    pub id: JobId,
+    /// The attempt's token.
+    pub token: Token,
+    /// The attempt's files.
+    pub local: LocalState,
+    /// Whether the script is a workflow.
+    pub is_workflow: bool,
+    /// Prints a warning.
+    pub warn: fn(&str),
+}
+
+impl ScriptJob<'_> {
+    /// Reads what is saved under a name, or everything. Fails if the token is stale.
+    pub async fn saved(&self, name: Option<&StepName>) -> Result<SavedResponse, ClientError> {
+        let query = SavedQuery { token: Some(self.token), name: name.cloned() };
+        let query = WorkflowSavedQuery { query, workflow: self.is_workflow };
+        self.retrying(|| self.client.workflow_saved(&self.id, &query)).await
+    }
+
+    /// Reads only the job's counters. Any name keeps the values out of the response.
+    pub(super) async fn counters(&self) -> Result<SavedResponse, ClientError> {
+        self.saved(StepName::parse("-").ok().as_ref()).await
+    }
+
+    /// The request that waits for a signal without a time limit, and keeps the job.
+    pub fn wait_request(&self, name: &StepName) -> WorkflowWaitRequest {
+        WorkflowWaitRequest {
+            request: WaitRequest {
+                work_id: self.id.clone(),
+                token: self.token,
+                name: name.clone(),
+                timeout_ms: None,
+                sleep: false,
+                keep_lease: true,
+            },
+            workflow: self.is_workflow,
+            topics: Vec::new(),
+            close: false,
+            wake_in_ms: None,
+        }
+    }
+
+    /// Saves the entries that a shortage has left unsaved, and then `new`. Returns the value in the last response, or `None` if
+    /// something is still unsaved.
+    pub async fn flush(&self, new: Option<Entry>) -> Result<Option<Box<RawValue>>, ClientError> {
+        let (file, mut entries) = self.local.unsaved().await;
+        let (had_unsaved, has_new, mut stored) =
+            (!entries.is_empty(), new.is_some(), Box::default());
+        match new {
+            Some(Entry::Checkpoint(_)) => entries.retain(|it| !matches!(it, Entry::Checkpoint(_))),
+            Some(Entry::WaitEnd(_)) if !had_unsaved => return Ok(Some(stored)),
+            _ => {}
+        }
+        entries.extend(new);
+        for (position, entry) in entries.iter().enumerate() {
+            match self.send(entry).await {
+                Ok(value) => stored = value,
+                Err(error) if error.is_shortage() => {
+                    if has_new {
+                        let risk = if self.is_workflow {
+                            "a crash would fail the job"
+                        } else {
+                            "this may run again"
+                        };
+                        (self.warn)(&format!("not saved yet, so {risk}: {error}"));
+                    }
+                    if !had_unsaved {
+                        self.set_unsaved(true).await?;
+                    }
+                    // An ordinary script repeats lost steps in its next attempt, as after a crash.
+                    let is_lost = file.store(&entries[position..]).is_err();
+                    return if is_lost && self.is_workflow { Err(error) } else { Ok(None) };
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if had_unsaved {
+            // If this process dies in between, the job stays marked, which is the safe side.
+            drop(file.store(&[]));
+            self.set_unsaved(false).await?;
+        }
+        Ok(Some(stored))
+    }
+
+    async fn set_unsaved(&self, is_unsaved: bool) -> Result<(), ClientError> {
+        if self.is_workflow {
+            let request = StartRequest { work_id: self.id.clone(), token: self.token };
+            let request = WorkflowStartRequest { request, unsaved: Some(is_unsaved) };
+            self.retrying(|| self.client.workflow_start(&request)).await?;
+        }
+        Ok(())
+    }
+
+    /// Saves the error of a step's attempt. Returns the time until its next attempt.
+    pub async fn save_error(
+        &self,
+        name: &StepName,
+        error: &SavedError,
+    ) -> Result<Duration, ClientError> {
+        let target = SaveTarget::Step { step: name.clone() };
+        let saved = self.post(target, RawValue::NULL, Some(error.clone())).await?;
+        Ok(Duration::from_millis(saved.retry_in_ms.unwrap_or(0)))
+    }
+
+    async fn send(&self, entry: &Entry) -> Result<Box<RawValue>, ClientError> {
+        match entry {
+            Entry::Step(step, value) => {
+                Ok(self.post(SaveTarget::Step { step: step.clone() }, value, None).await?.value)
+            }
+            Entry::Error(name, error) => self.save_error(name, error).await.map(|_| Box::default()),
+            Entry::WaitEnd(name) => {
+                let request = self.wait_request(name);
+                Ok(self.retrying(|| self.client.workflow_wait(&request)).await?.value)
+            }
+            Entry::Checkpoint(value) => {
+                let mut last = self.counters().await?.number;
+                loop {
+                    let target = SaveTarget::Checkpoint { number: last + 1 };
+                    let saved = self.post(target, value, None).await.map(|saved| saved.value);
+                    let Err(ClientError::Api(error)) = &saved else { return saved };
+                    match error.details.get("number").and_then(Value::as_u64) {
+                        Some(number) if number > last => last = number,
+                        _ => return saved,
+                    }
+                }
+            }
+        }
+    }
+
+    async fn post(
+        &self,
+        target: SaveTarget,
+        value: &RawValue,
+        error: Option<SavedError>,
+    ) -> Result<SaveResponse, ClientError> {
+        let (work_id, token) = (self.id.clone(), self.token);
+        let request = SaveRequest { work_id, token, target, value: value.to_owned() };
+        let request = WorkflowSaveRequest { request, workflow: self.is_workflow, error };
+        self.retrying(|| self.client.workflow_save(&request)).await
+    }
+
+    /// Repeats a call during an outage, which must not cost the job an attempt.
+    pub async fn retrying<T, Call: Future<Output = Result<Answer<T>, ClientError>>>(
+        &self,
+        call: impl Fn() -> Call,
+    ) -> Result<T, ClientError> {
+        let (deadline, mut is_first) = (Instant::now() + RETRY_TIMEOUT, true);
+        loop {
+            let error = match call().await {
+                Ok(response) => return Ok(response.value),
+                Err(error) => error,
+            };
+            let is_transient =
+                error.may_be_answered_yet() || matches!(error, ClientError::BadAnswer { .. });
+            if !is_transient || error.is_shortage() || Instant::now() >= deadline {
+                return Err(error);
+            }
+            if std::mem::take(&mut is_first) {
+                (self.warn)(&format!("{error}; trying again"));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Runs the command of a step, and separates its value from its log.
+
+use std::{
+    ffi::OsString,
+    io::{self, Write},
+    process::{self, ExitStatus, Stdio},
+};
+
+use tokio::{io::AsyncReadExt as _, net::unix::pipe::Receiver, process::Command, time::timeout};
+
+use super::job::ScriptJob;
+use crate::{
+    queue::SAVED_VALUE_BYTES_MAX,
+    worker::{
+        attempt_dir::AttemptDir,
+        output::{self, Inspector as _, StdoutCapture, end_of},
+        result::ScanResult,
+        secrets::Secrets,
+        stdio::OUTPUT_TIMEOUT,
+    },
+};
+
+/// How much of a log is saved, bytes. It also fits a step's error, beside the exit code.
+const TAIL_BYTES: usize = 1000;
+
+/// What a step does with its command's stdout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StdoutUse {
+    /// The script reads it, so it is held back until it is saved.
+    Value,
+    /// Only the worker reads it, so it is passed on at once.
+    Log,
+    /// It goes to stderr, and isn't saved.
+    Unused,
+}
+
+/// The command of a step.
+pub struct StepCommand<'a> {
+    /// The program and its arguments.
+    pub words: &'a [OsString],
+    /// What to do with its stdout.
+    pub stdout: StdoutUse,
+}
+
+/// How the command of a step has ended.
+pub struct StepOutput {
+    /// Its exit status.
+    pub status: ExitStatus,
+    /// The part of stdout to save. It is cut one byte after the limit of a saved value.
+    pub value: Vec<u8>,
+    /// Whether it has passed JSON on to the worker.
+    pub has_result: bool,
+    stderr: String,
+}
+
+impl StepOutput {
+    /// In a workflow: the masked end of stderr.
+    pub fn stderr(&self, secrets: &Secrets) -> String {
+        end_of(&secrets.masked(&self.stderr), TAIL_BYTES).to_owned()
+    }
+}
+
+impl StepCommand<'_> {
+    /// Runs it in the script's process group, so that the worker stops both.
+    pub async fn run(&self, job: &ScriptJob<'_>) -> io::Result<StepOutput> {
+        let is_log = self.stdout == StdoutUse::Log;
+        let mut child = Command::new(&self.words[0])
+            .args(&self.words[1..])
+            .env(AttemptDir::IN_STEP_VARIABLE, (job.local.depth + 1).to_string())
+            .stdout(if self.stdout == StdoutUse::Unused {
+                io::stderr().into()
+            } else {
+                Stdio::piped()
+            })
+            .stderr(if job.is_workflow { Stdio::piped() } else { Stdio::inherit() })
+            .spawn()?;
+        let stdout = child.stdout.take().map(|it| Receiver::from_owned_fd(it.into_owned_fd()?));
+        let stderr = child.stderr.take().map(|it| Receiver::from_owned_fd(it.into_owned_fd()?));
+        let (mut stdout, mut stderr) =
+            (OutputPipe(stdout.transpose()?), OutputPipe(stderr.transpose()?));
+        let (mut value, mut log, mut errors) = (Vec::new(), StdoutCapture::new(), output::tail());
+        let mut on_stdout = |piece: &[u8]| {
+            value.extend(piece.iter().take(SAVED_VALUE_BYTES_MAX + 1 - value.len()));
+            if is_log {
+                log.inspect(piece, piece);
+                pass_on(io::stdout(), piece);
+            }
+        };
+        let mut on_stderr = |piece: &[u8]| {
+            errors.take(piece);
+            pass_on(io::stderr(), piece);
+        };
+        let mut read =
+            async || tokio::try_join!(stdout.read(&mut on_stdout), stderr.read(&mut on_stderr));
+        tokio::select! {
+            read = read() => drop(read?),
+            _ = child.wait() => {}
+        }
+        timeout(OUTPUT_TIMEOUT, read()).await.ok().transpose()?;
+        drop(stderr);
+        if stdout.0.is_some() && !(is_log && job.is_workflow) {
+            let or = if is_log { ", or use `queue worker --workflow`" } else { "" };
+            (job.warn)(&format!(
+                "this step waits for a background process that holds its stdout; redirect that process's output{or}"
+            ));
+            stdout.read(&mut on_stdout).await?;
+        }
+        let found = log.found();
+        let has_result = found.result.is_some();
+        if is_log && value.len() > TAIL_BYTES && !may_be_part_of_result(&value) {
+            value = replayed_part(&log.tail.end(), found).unwrap_or(value);
+        }
+        Ok(StepOutput { status: child.wait().await?, value, has_result, stderr: errors.end() })
+    }
+}
+
+/// The command continues even if nothing reads its log.
+fn pass_on(mut to: impl Write, piece: &[u8]) {
+    drop(to.write_all(piece).and_then(|()| to.flush()));
+}
+
+/// A command's stdout or stderr; `None` after its end.
+struct OutputPipe(Option<Receiver>);
+
+impl OutputPipe {
+    /// Reads to the end. Safe to cancel.
+    async fn read(&mut self, mut take: impl FnMut(&[u8])) -> io::Result<()> {
+        let mut piece = Vec::with_capacity(64 << 10);
+        while let Some(pipe) = &mut self.0 {
+            piece.clear();
+            match pipe.read_buf(&mut piece).await? {
+                0 => self.0 = None,
+                _ => take(&piece),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for OutputPipe {
+    /// Leaves a reader behind, so that SIGPIPE kills neither a background server nor a command that cleans up.
+    fn drop(&mut self) {
+        if let Some(Ok(pipe)) = self.0.take().map(Receiver::into_blocking_fd) {
+            drop(process::Command::new("cat").stdin(pipe).stdout(io::stderr()).spawn());
+        }
+    }
+}
+
+/// Whether a script could build its result around this output, as in `echo [; queue step …; echo ]`.
+fn may_be_part_of_result(output: &[u8]) -> bool {
+    // A line break can't be inside a string.
+    let starts_with_text = |line: &[u8]| {
+        let mut unquoted = line.iter().take_while(|byte| **byte != b'"');
+        unquoted.any(|byte| byte.is_ascii_alphabetic() && !b"truefalsnE".contains(byte))
+    };
+    output.len() <= SAVED_VALUE_BYTES_MAX
+        && !output.split(|byte| *byte == b'\n').skip(1).any(starts_with_text)
+        && !output.windows(3).any(|bytes| bytes == b"}\n{")
+}
+
+/// The part of a log that gives the job the same result: its last JSON value, or else its last line.
+fn replayed_part(tail: &str, found: ScanResult) -> Option<Vec<u8>> {
+    let part = match found {
+        ScanResult { result: Some(result), .. } => format!("{result}\n"),
+        ScanResult { problem: Some(_), .. } => return None,
+        _ => format!("… {}\n", end_of(tail.lines().last().unwrap_or_default(), TAIL_BYTES)),
+    };
+    Some(part.into_bytes())
+}
