@@ -10,7 +10,7 @@ use crate::{
     model::{chain, saved::push, workflow::Receive},
 };
 
-/// The key under which a job remembers a signal that it read before a restart.
+/// The key under which a job remembers a signal that it read before a restart, or turned into a message.
 pub(super) fn signal_key(name: &StepName, value_hash: u64) -> u64 {
     chain::hash_of(&(name, value_hash))
 }
@@ -104,12 +104,24 @@ impl WorkflowState {
 }
 
 impl SavedState {
+    /// The value that a receive would take: that of a message, or of a signal that it turns into one.
+    pub(super) fn next_value(&self, call: &WorkflowWait, deadline: ClockMs) -> Option<&str> {
+        let (mailbox, name) = (self.workflow(), &call.wait.name);
+        if let Some(position) = mailbox.next_message(call, deadline) {
+            return Some(&mailbox.messages[position].value);
+        }
+        let signal = self.signals.iter().find(|it| it.name == *name)?;
+        call.topics.contains(name).then_some(&signal.value)
+    }
+
     /// Turns a signal that came under the name of a receive into a message with that topic. Its sender couldn't be told.
     pub(super) fn convert_signal(&mut self, name: &StepName) {
         let Some(position) = self.signals.iter().position(|it| it.name == *name) else { return };
         let (signal, sequence) = (self.signals.remove(position), self.next_sequence());
         let (topic, value, at) = (signal.name, signal.value, signal.at);
+        let key = self.wait(name).and_then(|wait| Some(signal_key(name, wait.signal?)));
         self.edit_workflow(|mailbox| {
+            mailbox.remember(key);
             if mailbox.has_space(&value, false) {
                 let sent = ClockMs::default();
                 push(&mut mailbox.messages, Message { topic, value, at, sent, sequence });

@@ -261,8 +261,9 @@ impl State {
         let is_due = |at| is_unstarted && !ran_before && !job.ages() && at <= self.promised_clock();
         // A drain after progress, or a step's backoff. A snooze ages the job, because nothing else would end a loop of them.
         let restarts_age = self.version >= Version::EIGHTH
+            && !is_unstarted
             && (delay_ms == 0 && job.last_attempt_has(AttemptFlags::ADVANCED)
-                || job.has_step_to_retry());
+                || job.has_step_backoff_at(self.promised_clock()));
         let phase = if job.has_unsaved_outcomes() {
             self.ending(EndState::Failed)
         } else if self.ends_as_superseded(job) {

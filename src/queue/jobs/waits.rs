@@ -75,14 +75,8 @@ impl State {
         let fixed = known.as_ref().and_then(|known| known.deadline);
         let deadline = fixed.unwrap_or(now.after(timeout_ms.min(WAIT_TIMEOUT_MS_MAX)));
         let is_new = known.is_none() || fixed.is_none() && self.version >= Version::EIGHTH;
-        let mailbox = job.workflow();
-        let message = receive.and_then(|call| mailbox.next_message(call, deadline));
-        self.check_saved_limits(
-            job,
-            is_new,
-            message.map_or("", |it| &mailbox.messages[it].value),
-            0,
-        )?;
+        let message = receive.and_then(|call| job.saved()?.next_value(call, deadline));
+        self.check_saved_limits(job, is_new, message.unwrap_or_default(), 0)?;
         let mut status = WaitStatus::Waiting;
         self.edit_saved(number, |saved| {
             let position = saved.enter_wait(name);

@@ -29,8 +29,13 @@ impl Job {
         self.last_attempt_has(AttemptFlags::UNSAVED) && self.state() != JobState::Completed
     }
 
+    /// Whether the job's delay may be a step's backoff. It isn't once an operator has chosen the delay.
     pub(crate) fn has_step_to_retry(&self) -> bool {
-        self.workflow().errors.iter().any(|error| error.retry_at.is_some())
+        self.has_step_backoff_at(ClockMs::default())
+    }
+
+    pub(super) fn has_step_backoff_at(&self, time: ClockMs) -> bool {
+        self.workflow().errors.iter().any(|error| error.retry_at > Some(time))
     }
 }
 
