@@ -1,4 +1,4 @@
-// Jobs that resume: steps, checkpoints, waits and signals.
+// Jobs that resume: steps, checkpoints, waits, signals and messages.
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { button, fill, launchChromium, openPage, press, see } from "./support/browser.js";
@@ -20,6 +20,10 @@ const assertFits = async (page) => assert.ok(await page.evaluate("document.docum
 /** Adds and claims a job. Returns a function that makes a call with its token. */
 async function hold(work_id) {
   await cluster.post("/work/add", { work_id, queue: work_id, payload: {} });
+  return claim(work_id);
+}
+
+async function claim(work_id) {
   const [{ token }] = (await cluster.post("/work/claim_batch", { node_id: "w1", queues: [work_id], max: 1 })).items;
   return (verb, body) => cluster.post(`/work/${verb}`, { work_id, token, ...body });
 }
@@ -85,4 +89,41 @@ test("Retry keeps the steps, and Start over forgets them", async (t) => {
   await press(page, "Forget and retry");
   await see(page, "train starts over");
   assert.deepEqual((await saved("train")).steps, {});
+});
+
+const failStep = (call, step, error) =>
+  call("save", { step, workflow: true, error: { type: "CarrierError", message: "no such address", attempt: 3, final: true, ...error } });
+
+test("a workflow shows its failed steps, unread messages and restarts", async (t) => {
+  const first = await hold("cart");
+  await first("restart", { value: { items: 2 } });
+  let call = await claim("cart");
+  await failStep(call, "ship");
+  await failStep(call, HOSTILE, { type: HOSTILE, message: HOSTILE, attempt: 1, final: false, retry_in_ms: 12_600_000 });
+  for (const topic of ["chekout", "chekout"]) await cluster.post("/work/send", { work_id: "cart", topic });
+  await cluster.post("/work/signal", { work_id: "cart", name: "aproval" });
+  await call("wait", { name: "update", workflow: true, topics: ["checkout", HOSTILE] });
+  const page = await open(t, "jobs/cart", { viewport: { width: 390, height: 800 } });
+  await see(page, "Waiting for a message with the topic “checkout” or");
+  for (const text of ["CarrierError: no such address", "attempt 3", `${HOSTILE}: ${HOSTILE}`, "The next attempt is in 3"]) {
+    await see(page.getByRole("region", { name: "Failed steps" }), text);
+  }
+  for (const text of ["signal received, unread", "1 restart", "queue send cart checkout"]) await see(page, text);
+  assert.equal(await page.getByRole("region", { name: "Unread messages" }).getByText("chekout").count(), 2);
+  assert.deepEqual([await button(page, "Send signal…").count(), await page.locator("main img").count()], [0, 0]);
+  await assertFits(page);
+  await cluster.post("/work/send", { work_id: "cart", topic: "checkout" });
+  call = await claim("cart");
+  await call("complete");
+  await see(page, "The job dropped 3 unread messages.");
+  assert.equal(await button(page, "Start over…").count(), 0);
+});
+
+test("a failed workflow shows which steps a retry runs again", async (t) => {
+  const call = await hold("saga");
+  for (const step of ["ship", "refund"]) await failStep(call, step);
+  await call("fail", { error: "step refund failed", retry: false, forget: ["refund"] });
+  const rows = (await open(t, "jobs/saga")).getByRole("region", { name: "Failed steps" }).getByRole("listitem");
+  await see(rows.filter({ hasText: "ship" }), "replays this error");
+  await see(rows.filter({ hasText: "refund" }), "runs this step again");
 });

@@ -262,6 +262,17 @@ export type Event = {
 
 export type EventType = ("leader_elected" | "host_online" | "host_suspect" | "host_offline" | "job_added" | "job_scheduled" | "job_pending" | "job_claimed" | "job_started" | "job_completed" | "job_retrying" | "job_released" | "job_lease_expired" | "job_worker_down" | "job_failed" | "job_cancelled" | "job_expired" | "job_retried" | "audit" | "gap");
 
+export type FailedStep = {
+  attempt: number;
+  final: boolean;
+  message: string;
+  name: StepName;
+  reruns: boolean;
+  retry_in_ms?: number;
+  saved_at_ms: number;
+  type: string;
+};
+
 export type Follower = {
   acknowledged_ms_ago: number | null;
   fitness?: ServerFitness;
@@ -717,8 +728,12 @@ export type Rev = number;
 export type SavedSummary = {
   checkpoint: unknown;
   checkpoint_at_ms: number | null;
+  dropped_messages?: number;
+  failed_steps?: Array<FailedStep>;
   number: number;
+  restarts?: number;
   steps: Array<StepSummary>;
+  unread_messages?: Array<UnreadMessage>;
   waiting_for: (StepName | null);
   waits: Array<WaitSummary>;
 };
@@ -910,6 +925,12 @@ export type Trouble = {
   text: string;
 };
 
+export type UnreadMessage = {
+  bytes: number;
+  sent_at_ms: number;
+  topic: StepName;
+};
+
 export type Usage = {
   failed: number;
   jobs: number;
@@ -948,6 +969,8 @@ export type WaitSummary = {
   name: StepName;
   sleep: boolean;
   status: WaitStatus;
+  topics?: Array<StepName>;
+  unread?: boolean;
   until_ms: number | null;
 };
 

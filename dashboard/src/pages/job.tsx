@@ -7,7 +7,7 @@ import { STALE, useLive } from "../api/live";
 import type { Attempt, AttemptEnd, Job, WaitSummary } from "../api/types.gen";
 import { groupQuery, useErrorGroups } from "../parts/error-groups";
 import { Output } from "../parts/output";
-import { Saved } from "../parts/saved";
+import { Saved, Topics } from "../parts/saved";
 import { Timeline } from "../parts/timeline";
 import { href } from "../router";
 import { command } from "../text/command";
@@ -60,8 +60,8 @@ export function JobPage({ name: id }: { name: string }) {
       >
         {dead_letter_of && CAN_MOVE_BACK.includes(state) && !job.tombstone && <ActionButton action={moveJobBack(id, dead_letter_of)} />}
         {ENDED.includes(state) && !job.tombstone && <ActionButton action={jobAction("retry", id)} />}
-        {ENDED.includes(state) && saved && <ActionButton action={startJobOver(id)} />}
-        {wait && <ActionButton action={wait.sleep ? wakeJob(id, wait.name) : sendSignal(id, wait.name)} />}
+        {ENDED.includes(state) && state !== "completed" && saved && <ActionButton action={startJobOver(id)} />}
+        {wait && !wait.topics && <ActionButton action={wait.sleep ? wakeJob(id, wait.name) : sendSignal(id, wait.name)} />}
         {state === "scheduled" && !wait && <ActionButton action={runJobNow(id)} />}
         {(isWaiting || state === "failed") && <ActionButton action={editJob(job)} />}
         {!ENDED.includes(state) && <ActionButton action={jobAction("cancel", id)} />}
@@ -82,7 +82,7 @@ export function JobPage({ name: id }: { name: string }) {
       <div class="with-aside">
         <div>
           <Progress job={job} />
-          {saved && <Saved saved={saved} />}
+          {saved && <Saved saved={saved} state={state} />}
           <ValuePanel title="Result" value={job.result} />
           <ValuePanel title="Payload" value={job.payload} />
           <RelatedJobs title="Depends on" note={depends_min ? `${depends_min} must complete` : undefined} jobs={job.dependencies} />
@@ -101,6 +101,7 @@ export function JobPage({ name: id }: { name: string }) {
             <Command text={command("get", id)} />
             {HELD.includes(state) && <Command text={command("logs", "-f", id)} />}
             {isWaiting && <Command text={command("why", id)} />}
+            {wait?.topics?.[0] && <Command text={command("send", ...(wait.topics[0].startsWith("-") ? ["--"] : []), id, wait.topics[0])} />}
           </Panel>
         </div>
       </div>
@@ -136,10 +137,18 @@ function Summary({ job: { state, attempts, ended_at_ms, added_at_ms, run_at_ms }
   );
 }
 
-function Waiting({ wait: { name, sleep, until_ms } }: { wait: WaitSummary }) {
+function Waiting({ wait: { name, sleep, topics, until_ms } }: { wait: WaitSummary }) {
   return (
     <>
-      {sleep ? "Sleeping at" : "Waiting for the signal"} “<LongKey text={name} />”
+      {topics ? (
+        <>
+          Waiting for a message with the topic <Topics topics={topics} />
+        </>
+      ) : (
+        <>
+          {sleep ? "Sleeping at" : "Waiting for the signal"} “<LongKey text={name} />”
+        </>
+      )}
       {until_ms && (
         <>
           . It {sleep ? "wakes" : "times out"} <Time at={until_ms} />

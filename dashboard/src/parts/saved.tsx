@@ -1,9 +1,10 @@
-// What a job has saved: its steps, waits and last checkpoint.
+// What a job has saved: its steps, errors, waits, messages and last checkpoint.
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
+import { ENDED } from "../api/jobs";
 import { pretty } from "../api/json";
-import type { SavedSummary, WaitSummary } from "../api/types.gen";
-import { bytes, number } from "../text/format";
+import type { FailedStep, JobState, SavedSummary, WaitSummary } from "../api/types.gen";
+import { bytes, elapsed, number, plural } from "../text/format";
 import { Panel } from "../ui/layout";
 import { CopyButton, LongKey, Time } from "../ui/text";
 import { Value } from "../ui/value";
@@ -11,10 +12,39 @@ import { Value } from "../ui/value";
 /** A job may have 1,000 steps. A list starts with this many of the newest. */
 const ROWS_AT_FIRST = 10;
 
-export function Saved({ saved }: { saved: SavedSummary }) {
-  const { steps, waits, checkpoint, checkpoint_at_ms, waiting_for } = saved;
+export function Saved({ saved, state }: { saved: SavedSummary; state: JobState }) {
+  const {
+    steps,
+    waits,
+    checkpoint,
+    checkpoint_at_ms,
+    waiting_for,
+    failed_steps = [],
+    unread_messages = [],
+    dropped_messages,
+    restarts,
+  } = saved;
   return (
     <>
+      {!!dropped_messages && <p class="callout">The job dropped {plural(dropped_messages, "unread message")}.</p>}
+      <Entries
+        title="Failed steps"
+        entries={failed_steps}
+        detail={(step) => (
+          <>
+            attempt {number(step.attempt)}, <Time at={step.saved_at_ms} />
+          </>
+        )}
+        below={(step) => (
+          <>
+            <p class="bad">
+              {step.type}
+              {step.message && `: ${step.message}`}
+            </p>
+            <p class="soft">{outlookOf(step, state)}</p>
+          </>
+        )}
+      />
       <Entries
         title="Steps"
         entries={steps}
@@ -24,13 +54,33 @@ export function Saved({ saved }: { saved: SavedSummary }) {
           </>
         )}
       />
-      <Entries title="Waits and signals" entries={waits} detail={(wait) => statusOf(wait, wait.name === waiting_for)} />
+      <Entries
+        title="Waits and signals"
+        entries={waits}
+        detail={(wait) => statusOf(wait, wait.name === waiting_for, state)}
+        below={({ topics }) =>
+          topics && (
+            <p class="soft">
+              Topics: <Topics topics={topics} />
+            </p>
+          )
+        }
+      />
+      <Entries
+        title="Unread messages"
+        entries={unread_messages.map((message) => ({ ...message, name: message.topic }))}
+        detail={(message) => (
+          <>
+            {bytes(message.bytes)}, <Time at={message.sent_at_ms} />
+          </>
+        )}
+      />
       {saved.number > 0 && (
         <Panel
-          title="Last checkpoint"
+          title={restarts ? "Restart state" : "Last checkpoint"}
           note={
             <>
-              No. {number(saved.number)}, <Time at={checkpoint_at_ms ?? undefined} />
+              {restarts ? plural(restarts, "restart") : `No. ${number(saved.number)}`}, <Time at={checkpoint_at_ms ?? undefined} />
             </>
           }
           side={<CopyButton text={() => pretty(checkpoint)} label="Copy the checkpoint" />}
@@ -42,10 +92,33 @@ export function Saved({ saved }: { saved: SavedSummary }) {
   );
 }
 
-function statusOf({ status, sleep }: WaitSummary, isCurrent: boolean): string {
-  if (status === "signalled") return sleep ? "woken early" : "signal received";
+/** The topics of a receive. */
+export function Topics({ topics }: { topics: string[] }) {
+  return (
+    <>
+      {topics.map((topic, index) => (
+        <span key={index}>
+          {index > 0 && " or "}“<LongKey text={topic} />”
+        </span>
+      ))}
+    </>
+  );
+}
+
+/** Whether and when a failed step runs again. */
+function outlookOf({ final, retry_in_ms, reruns }: FailedStep, state: JobState): string {
+  if (ENDED.includes(state))
+    return reruns ? "A retry of the job runs this step again." : "A retry of the job replays this error without running the step.";
+  if (final) return "The step gets no further attempt.";
+  return retry_in_ms ? `The next attempt is in ${elapsed(retry_in_ms)}.` : "The next attempt is due.";
+}
+
+function statusOf({ status, sleep, topics, unread }: WaitSummary, isCurrent: boolean, state: JobState): string {
+  if (status === "signalled" && topics) return "message received";
+  if (status === "signalled") return sleep ? "woken early" : `signal received${unread ? ", unread" : ""}`;
   if (status === "timed_out") return sleep ? "slept" : "timed out";
-  if (!isCurrent) return "interrupted";
+  // A wait stays open while steps run beside it, and until a woken job takes its message.
+  if (!isCurrent) return ENDED.includes(state) ? "interrupted" : "open";
   return sleep ? "sleeping" : "waiting";
 }
 
@@ -53,9 +126,11 @@ interface EntriesProps<Entry> {
   title: string;
   entries: Entry[];
   detail: (entry: Entry) => ComponentChildren;
+  /** Paragraphs under the entry's name. */
+  below?: (entry: Entry) => ComponentChildren;
 }
 
-function Entries<Entry extends { name: string }>({ title, entries, detail }: EntriesProps<Entry>) {
+function Entries<Entry extends { name: string }>({ title, entries, detail, below }: EntriesProps<Entry>) {
   const [showsAll, setShowsAll] = useState(false);
   if (!entries.length) return null;
   const toggle = entries.length > ROWS_AT_FIRST && (
@@ -66,10 +141,11 @@ function Entries<Entry extends { name: string }>({ title, entries, detail }: Ent
   return (
     <Panel title={title} side={toggle}>
       <ul class="list pairs saved">
-        {entries.slice(showsAll ? 0 : -ROWS_AT_FIRST).map((entry) => (
-          <li key={entry.name}>
+        {entries.slice(showsAll ? 0 : -ROWS_AT_FIRST).map((entry, index) => (
+          <li key={`${index} ${entry.name}`}>
             <LongKey text={entry.name} />
             <span class="soft">{detail(entry)}</span>
+            {below?.(entry)}
           </li>
         ))}
       </ul>
