@@ -12,7 +12,7 @@ from processes import HOST, Client, Process, Server, listener
 from programs import for_shell
 from proxy import MAX_AGE_MS, Proxy
 
-#: A held request can block other jobs' requests. The worker is interrupted after this long without a request, s.
+#: A held completion can block other completions. The worker is then interrupted after this long without a request, s.
 _IDLE_TIMEOUT = 1.5
 #: Jobs count as stuck after this long without a request, or this long in total, s.
 _STUCK_TIMEOUT, _BATCH_TIMEOUT = 30, 300
@@ -42,7 +42,7 @@ async def run_batch(server: Server, client: Client, cases: list[Case], upgraded:
     env = {"QUEUE_ADDR": f"{HOST}:{http.getsockname()[1]}", "STEP_PORT": str(steps.getsockname()[1])}
 
     def start() -> Process:
-        return client.start(folder, len(cases) * 2 + 2, 3000 if "kill" in fault else 20_000, **env)
+        return client.start(folder, len(cases) * 2 + 2, **env)
 
     with (
         closing(await asyncio.start_server(proxy.serve_http, sock=http)),
@@ -58,7 +58,9 @@ async def run_batch(server: Server, client: Client, cases: list[Case], upgraded:
                     watchers = [asyncio.create_task(_watch(server, it)) for it in cases]
                 await asyncio.sleep(0.02)
                 assert worker.child.poll() is None, f"the worker has exited: see {folder}/worker.log"
-                is_idle = monotonic() > proxy.last_request + _IDLE_TIMEOUT and not upgraded
+                is_idle = monotonic() > proxy.last_request + _IDLE_TIMEOUT and any(
+                    "complete" in it.requests for it in proxy.held
+                )
                 if proxy.held and (is_idle or all(it.job or it in proxy.held for it in cases)):
                     await _interrupt(worker, proxy, cases)
                     if upgraded:
@@ -83,7 +85,14 @@ async def _add(server: Server, queue: str, cases: list[Case]) -> None:
         assert "code" not in await server.call(f"PUT /queues/{queue}", max_age_ms=MAX_AGE_MS)
     for case in cases:
         backoff = {"initial_ms": case.random("backoff").choice([1, 30, 120]), "factor": 1}
-        added = await server.call("POST /work/add", queue=queue, work_id=case.path.name, payload=case.program, backoff=backoff)
+        added = await server.call(
+            "POST /work/add",
+            queue=queue,
+            work_id=case.path.name,
+            payload=case.program,
+            backoff=backoff,
+            lease_ms=_BATCH_TIMEOUT * 1000,
+        )
         assert "code" not in added, added
 
 
@@ -114,6 +123,8 @@ async def _interrupt(worker: Process, proxy: Proxy, cases: list[Case]) -> None:
         await asyncio.wait([ended], timeout=1 if fault == "upgrade" else 0.1)
         proxy.resume(is_alive="kill" not in fault)
     await ended
+    if "kill" in fault:
+        await proxy.end_leases()
 
 
 async def _upgrade(server: Server, client: Client, proxy: Proxy, cases: list[Case]) -> None:

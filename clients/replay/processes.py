@@ -120,14 +120,14 @@ class Client:
         """Whether it replays in order. Threads and scripts replay by name."""
         return self.name in ("asyncio", "typescript")
 
-    def start(self, folder: Path, slots: int, lease_ms: int, **env: str) -> Process:
+    def start(self, folder: Path, slots: int, **env: str) -> Process:
         """Start a worker for the queue that has the folder's name."""
-        command: list[object] = [folder.name, slots, lease_ms]
+        command: list[object] = [folder.name, slots]
         if self.name == "shell":
             (folder / "queue").unlink(missing_ok=True)
             (folder / "queue").symlink_to(self.binary)
             env["PATH"] = f"{folder}:{os.environ['PATH']}"
-            flags = ["--slots", slots, "--lease", f"{lease_ms}ms", "--no-gossip", *["--workflow"] * self.is_workflow]
+            flags = ["--slots", slots, "--no-gossip", *["--workflow"] * self.is_workflow]
             command = [self.binary, "worker", folder.name, *flags, "--", "bash", _INTERPRETERS / "worker.sh"]
         elif self.name == "typescript":
             command = ["node", _INTERPRETERS / "worker.cjs", self.folder / "typescript/dist/cjs/index.js", *command]

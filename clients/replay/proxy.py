@@ -38,6 +38,11 @@ class Proxy:
         #: asyncio itself keeps only weak references to these tasks.
         self.connections: list[asyncio.Task[None] | None] = []
         self.last_request, self.has_worker = monotonic(), asyncio.Event()
+        self._worker = ""
+
+    async def end_leases(self) -> None:
+        """Have a newer session replace the killed worker. Short leases would also expire on a busy machine."""
+        await self._server.call("POST /work/claim", node_id=self._worker, session=2**52, queues=["empty"])
 
     def resume(self, *, is_alive: bool) -> None:
         """Forward or discard the held requests."""
@@ -70,6 +75,8 @@ class Proxy:
                 while (request := await following)[0]:
                     following = asyncio.create_task(read_message(reader))
                     if b"/work/claim" in request[0]:
+                        claim = {"session": 1} | json.loads(request[1])  # See `end_leases`.
+                        self._worker, request = claim["node_id"], (message(request[0].decode().splitlines()[0], claim), b"")
                         self.has_worker.set()
                     if calls := self._calls(*request):
                         writer.write(await self._forward(request, calls, responses, upstream))

@@ -1,11 +1,11 @@
-// Runs programs with the TypeScript client: `worker.cjs CLIENT QUEUE SLOTS LEASE_MS`.
+// Runs programs with the TypeScript client: `worker.cjs CLIENT QUEUE SLOTS`.
 
 const assert = require("node:assert");
 const { appendFileSync, readFileSync } = require("node:fs");
 const { connect } = require("node:net");
 const { text } = require("node:stream/consumers");
 
-const [client, queue, slots, leaseMs] = process.argv.slice(2);
+const [client, queue, slots] = process.argv.slice(2);
 const quorate = require(client);
 const workflow = Boolean(process.env.WORKFLOW);
 const ERRORS = { error: RangeError, refuse: quorate.Refuse, retry: quorate.Retry };
@@ -95,4 +95,4 @@ async function work(job) {
   return logged(evaluate(job.payload), "end completed", "end failed");
 }
 
-void new quorate.Worker(queue, work, { concurrency: Number(slots), leaseMs: Number(leaseMs), ...(workflow && { workflow }) }).run();
+void new quorate.Worker(queue, work, { concurrency: Number(slots), ...(workflow && { workflow }) }).run();

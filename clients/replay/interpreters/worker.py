@@ -1,4 +1,4 @@
-"""Runs programs with the Python client: `worker.py sync|async QUEUE SLOTS LEASE_MS`."""
+"""Runs programs with the Python client: `worker.py sync|async QUEUE SLOTS`."""
 
 import asyncio
 import os
@@ -184,7 +184,7 @@ async def _work_async(job: Any) -> str:
 
 
 if __name__ == "__main__":
-    mode, queue, slots, lease_ms = sys.argv[1:]
+    mode, queue, slots = sys.argv[1:]
     options: dict[str, Any] = {"workflow": True} if IS_WORKFLOW else {}
     function = _work if mode == "sync" else _work_async
-    quorate.Worker(function, queue, concurrency=int(slots), lease=int(lease_ms) / 1000, **options).run()
+    quorate.Worker(function, queue, concurrency=int(slots), **options).run()
