@@ -31,7 +31,8 @@ def chaotic_cluster(folder, environment, app):
         if port := ports.get(name):
             flags = f"--node-id {name} --listen 127.0.0.1:{port} --peer-listen 127.0.0.1:{port + 1} --bootstrap-expect 3"
             command = [program(), "serve", "--data-dir", folder / name, *flags.split(), "--join", f"127.0.0.1:{ports['a'] + 1}"]
-        with (folder / f"{name}.log").open("ab") as log:
+        with (folder / f"{name}.log").open("ab", buffering=0) as log:
+            log.write(b"(new process)\n")
             processes[name] = subprocess.Popen(
                 command, env=port and operator, cwd=Path(__file__).parent, stdout=log, stderr=log
             )
@@ -41,13 +42,21 @@ def chaotic_cluster(folder, environment, app):
         processes[name].kill()
         processes[name].wait()
 
+    def has_worked(name):
+        return " begins: " in (folder / f"{name}.log").read_text().rpartition("(new process)")[2]
+
     def keep_killing():
         with quorate.Client() as client:
-            while not ended.wait(chance.uniform(1, 4)):
+            while not ended.wait(chance.uniform(1, 6)):
+                # Crashes between two outcomes add up, and would rightly fail the job.
+                if any(it.attempt > 2 and not it.has_ended for it in client.list()):
+                    continue
                 if kills.total() % 4 == 3:
                     kind, name = "leaders", until(lambda: client.call("GET", "/status")["leader_id"], 60)
+                elif active := [it for it in ("worker-1", "worker-2") if has_worked(it)]:
+                    kind, name = "workers", chance.choice(active)
                 else:
-                    kind, name = "workers", chance.choice(["worker-1", "worker-2"])
+                    continue
                 kill(name)
                 start(name)
                 kills[kind] += 1

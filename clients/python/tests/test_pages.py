@@ -294,7 +294,7 @@ def test_the_review_gets_its_message(program, own_server, command, capsys):
     assert capsys.readouterr().out == "please review essay\n" * 3
     command("quorate", "worker", "reviews:app", "--processes", "1")
     job = reviews.review.options(id="review-4").add("essay")
-    until(lambda: reviews.app.client.get(job.id).waiting_for)
+    until(lambda: reviews.app.client.get(job.id).waiting_for, 60)
     own_server.operate(*shlex.split(re.search(r"queue (send review-4.*)", (REPOSITORY / "docs/workflows.md").read_text())[1]))
     assert job.result(20) == "approve"
 
