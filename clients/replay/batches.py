@@ -32,7 +32,7 @@ def split(client: Client, cases: Iterable[Case]) -> list[list[Case]]:
 
 async def run_batch(server: Server, client: Client, cases: list[Case], upgraded: Client | None = None) -> None:
     """Run cases to their end. With `upgraded`, the interruption replaces both the server and the client."""
-    fault, folder = cases[0].fault, server.folder / f"{client.name}-{next(_numbers)}"
+    folder = server.folder / f"{client.name}-{next(_numbers)}"
     folder.mkdir()
     for number, case in enumerate(cases):
         case.path = folder / f"{folder.name}-{number}"
