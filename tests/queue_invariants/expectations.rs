@@ -27,7 +27,8 @@ pub(crate) enum Invariant {
     GroupsNeverOverlap,
     RepeatsAreHarmless,
     AcknowledgedIsFinal,
-    /// S32: only a completion or a retry that forgets undoes a save or a signal, only the holder saves, and a signalled job runs.
+    /// S32: only a completion, a restart or a retry that forgets undoes a save or a signal, only the holder saves, and a
+    /// signalled job runs.
     SavedWorkStays,
     /// S9: no retry lets a job run before the end of its delay.
     DelaysHold,
@@ -37,6 +38,10 @@ pub(crate) enum Invariant {
     FirstUseDecidesPrivacy,
     /// A retry that ignores dependencies unblocks the retried jobs that its filter selects.
     FiltersUnblock,
+    /// S32: every acknowledged message is read once, is still unread, or is counted as dropped.
+    MessagesAreReadOnce,
+    /// A job that has acted on unsaved outcomes fails in place instead of running again.
+    UnsavedWorkFails,
 }
 
 /// The earliest time at which the work of an add may expire.
@@ -69,14 +74,48 @@ pub(crate) enum Fact {
     Refused,
     /// Its last attempt has saved something new.
     Advanced,
+    /// Its worker has restarted it.
+    Restarted,
 }
 
-/// An acknowledged step, checkpoint, wait or signal.
+/// An acknowledged step, error, checkpoint, wait or signal.
 #[derive(Debug)]
 pub(crate) struct Saved {
     pub(crate) name: &'static str,
     pub(crate) value: Option<Arc<str>>,
     pub(crate) timeout_at: Option<u64>,
+    pub(crate) retention: Retention,
+}
+
+/// What undoes a save, apart from the job's completion.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Retention {
+    /// A restart, or a retry that forgets.
+    Usual,
+    /// Also any other retry, and the move to a dead-letter queue.
+    UnhandledError,
+    /// Only a retry that forgets.
+    UnreadSignal,
+    /// Only the next checkpoint or restart.
+    RestartState,
+}
+
+/// An acknowledged message.
+#[derive(Debug)]
+pub(crate) struct SentMessage {
+    pub(crate) topic: &'static str,
+    pub(crate) value: Arc<str>,
+    pub(crate) at: u64,
+    pub(crate) status: MessageStatus,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum MessageStatus {
+    Unread,
+    ReadBy(&'static str),
+    Dropped,
+    /// It was read or dropped in an earlier run of the job.
+    Past,
 }
 
 #[derive(Debug)]
@@ -102,6 +141,7 @@ pub(crate) struct Job {
     pub(crate) not_before: u64,
     /// In the order of the job's code.
     pub(crate) saved: Vec<Saved>,
+    pub(crate) messages: Vec<SentMessage>,
     pub(crate) waiting_for: Option<&'static str>,
     /// The last call that may have extended its deadline.
     extended_at: u64,
@@ -120,6 +160,10 @@ impl Job {
     /// Whether it was added before the other job. Their positions differ from that order in a batch.
     fn is_before(&self, other: &Self) -> bool {
         serial_of(&self.add.job.payload) < serial_of(&other.add.job.payload)
+    }
+
+    fn has_saved(&self) -> bool {
+        !self.saved.is_empty() || !self.messages.is_empty()
     }
 
     fn is_leased(&self) -> bool {
@@ -143,14 +187,25 @@ impl Job {
     }
 
     /// Notes a lease that was lost before its `run_max`.
-    pub(crate) fn lose_lease(&mut self) {
-        self.attempts -= u32::from(self.is(Fact::Advanced) && self.limit != Some(1));
+    pub(crate) fn lose_lease(&mut self, version: u32, now: u64) {
+        if self.is(Fact::Advanced) && self.limit != Some(1) {
+            self.attempts -= 1;
+            self.interrupt(version, now);
+        }
+    }
+
+    /// Notes a drain or a free attempt. Since log version 8, saved progress then restarts the job's age.
+    pub(crate) fn interrupt(&mut self, version: u32, now: u64) {
+        if version >= 8 && self.is(Fact::Advanced) {
+            self.make_due(now, now);
+        }
     }
 
     /// Notes a retry, or a move out of the dead-letter queue.
     pub(crate) fn restart(&mut self, now: u64) {
         self.facts.retain(|it| ![Fact::Final, Fact::Replaced, Fact::Refused].contains(it));
         self.facts.insert(Fact::Requeued);
+        self.saved.retain(|it| it.retention != Retention::UnhandledError);
         self.source.take_if(|_| self.queue != Queue::Dead);
         (self.attempts, self.not_before, self.unstarted) = (0, 0, vec![self.deadline()]);
         self.make_due(now, now);
@@ -283,6 +338,7 @@ impl Expectations {
                 delayed_until: due_at,
                 not_before: 0,
                 saved: vec![],
+                messages: vec![],
                 waiting_for: None,
                 extended_at: now,
                 serial,
@@ -302,7 +358,7 @@ impl Expectations {
                 {
                     not_before = not_before.max(job.not_before);
                     job.facts.extend(
-                        (job.add.job.id != *id && job.saved.is_empty()).then_some(Fact::Replaced),
+                        (job.add.job.id != *id && !job.has_saved()).then_some(Fact::Replaced),
                     );
                 }
             }
@@ -310,7 +366,7 @@ impl Expectations {
             (job.serial, job.is_replacement, job.due_at, job.not_before) =
                 (serial, true, due_at, not_before);
             job.delayed_until = due_at;
-            let holds = job.saved.is_empty();
+            let holds = !job.has_saved();
             self.require_of(
                 position,
                 Invariant::SavedWorkStays,
@@ -427,7 +483,7 @@ impl Expectations {
         let newest = &mut self.queues[job.queue as usize].newest_claimed;
         let is_exempt = !job.add.has_key() || job.is(Fact::Requeued);
         let holds = serial == job.serial
-            && (serial >= *newest || is_exempt || has_dependents || !job.saved.is_empty());
+            && (serial >= *newest || is_exempt || has_dependents || job.has_saved());
         if job.is_replacement && !is_exempt {
             *newest = serial.max(*newest);
         }
@@ -504,6 +560,7 @@ impl Expectations {
         job.facts.extend(has_ended.then_some(Fact::Ended));
         if has_moved {
             job.source = Some(job.queue);
+            job.saved.retain(|it| it.retention != Retention::UnhandledError);
             job.effects.insert(Feature::DeadLetters);
         }
         (job.queue, job.state) = (queue, state);

@@ -5,7 +5,7 @@
 
 use queue::{
     Action, BulkAction, Command, Conditions, ConfigureQueue, Delay, NewJob, Patch, STORED_MIN,
-    SetQueue, SetRetryPolicy, SetShareLimits,
+    SaveTarget, SetQueue, SetRetryPolicy, SetShareLimits,
 };
 
 macro_rules! features {
@@ -42,7 +42,10 @@ features!(
     LongPayloads,
     Shortage,
     Saves,
-    Waits
+    Waits,
+    StepErrors,
+    Messages,
+    Restarts
 );
 
 pub(crate) type Pair = (Feature, Feature);
@@ -76,8 +79,16 @@ pub(crate) fn of_command(command: &Command) -> Vec<Feature> {
         Command::Cancel(_) => vec![Feature::Purge],
         Command::PauseShare(_) => vec![Feature::Pauses],
         Command::SetLease(_) | Command::CancelLate(_) => vec![Feature::Sqs],
-        Command::Save(_) => vec![Feature::Saves],
-        Command::Wait(_) | Command::Signal(_) => vec![Feature::Waits],
+        Command::Save(save) => vec![match save.target {
+            SaveTarget::Step(_) | SaveTarget::WorkflowStep(_) | SaveTarget::Checkpoint(_) => {
+                Feature::Saves
+            }
+            SaveTarget::StepError(_) => Feature::StepErrors,
+        }],
+        Command::MarkAttempt(..) => vec![Feature::StepErrors],
+        Command::WaitWith(_) | Command::Send(_) => vec![Feature::Messages],
+        Command::Restart(_) => vec![Feature::Restarts],
+        Command::Wait(_) | Command::Signal(_) | Command::SignalWith { .. } => vec![Feature::Waits],
         Command::Fire(_) => vec![Feature::Schedules],
         Command::MakeRoom(_) | Command::SetShortage(_) => vec![Feature::Shortage],
         Command::Within(within) => and(Feature::Tokens, of_command(&within.command)),

@@ -40,8 +40,16 @@ pub(crate) enum Step {
     /// Waits for a signal under one of the current leases, with this timeout.
     WaitFor(usize, &'static str, u64),
     Signal(usize, &'static str),
-    /// Sends each waiting job its signal.
+    /// Sends each waiting job its signal or a message.
     SignalAll,
+    /// Saves a step's error under one of the current leases.
+    SaveError(usize, &'static str, AfterError),
+    /// Waits for a message under one of the current leases, with this name and timeout.
+    Receive(usize, &'static str, u64),
+    /// Sends a job a message with this topic.
+    Send(usize, &'static str),
+    /// Restarts the job of one of the current leases.
+    Restart(usize),
     OnJob(usize, JobAction),
     Purge(Queue),
     PauseShare(Queue, u64),
@@ -118,6 +126,22 @@ pub(crate) enum JobAction {
     Priority(u8),
 }
 
+/// What a workflow does about the error of a step.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum AfterError {
+    /// Releases the job for the step's backoff.
+    Retry(u64),
+    Handle,
+    /// Fails the job, and lists the step in `forget`.
+    Raise,
+    /// Handles the error with a step that it can't save, and then ends the attempt.
+    LoseHandler(End),
+}
+
+/// The only topic that jobs receive.
+pub(crate) const TOPIC: &str = "chat";
+pub(crate) const RECEIVE_NAMES: [&str; 3] = ["question", "reply", "thanks"];
+const FAILING_NAMES: [&str; 2] = ["charge", "ship"];
 /// The name that stands for a job's checkpoint.
 pub(crate) const CHECKPOINT: &str = "checkpoint";
 const STEP_NAMES: [&str; 3] = ["download", "publish", CHECKPOINT];
@@ -292,6 +316,9 @@ impl Generator {
             | Feature::Purge
             | Feature::Saves
             | Feature::Waits
+            | Feature::StepErrors
+            | Feature::Messages
+            | Feature::Restarts
             | Feature::Shortage => return vec![],
         }]
     }
@@ -314,6 +341,29 @@ impl Generator {
             Step::WaitFor(position, name, self.pick(&[0, ms, 3_600_000])),
             Step::Signal(position, name),
             self.pick(&[Step::SignalAll, Step::OnJob(position, JobAction::RetryFrom(Some(name)))]),
+        ]
+    }
+
+    fn step_errors(&mut self, position: usize, ms: u64) -> Vec<Step> {
+        let name = self.pick(&FAILING_NAMES);
+        let lose = AfterError::LoseHandler(self.pick(&[End::Fail, End::Snooze(0), End::Reveal]));
+        let retry = self.pick(&[JobAction::Retry, JobAction::RetryFrom(Some(name))]);
+        [AfterError::Retry(ms), AfterError::Handle, self.pick(&[AfterError::Raise, lose])]
+            .into_iter()
+            .map(|after| Step::SaveError(position, name, after))
+            .chain([Step::OnJob(position, retry)])
+            .collect()
+    }
+
+    fn messages(&mut self, position: usize, ms: u64) -> Vec<Step> {
+        let name = self.pick(&RECEIVE_NAMES);
+        let retry = JobAction::RetryFrom(self.pick(&[None, Some(name)]));
+        vec![
+            Step::Receive(position, name, ms),
+            Step::Receive(position, name, self.pick(&[0, 3_600_000])),
+            Step::Send(position, TOPIC),
+            Step::Send(position, self.pick(&[TOPIC, "other"])),
+            self.pick(&[Step::SignalAll, Step::OnJob(position, retry)]),
         ]
     }
 
@@ -375,6 +425,12 @@ impl Generator {
             Feature::Sqs => vec![Step::Delete(position), end(End::Reveal)],
             Feature::Saves => self.saves(position),
             Feature::Waits => self.waits(position, ms),
+            Feature::StepErrors => self.step_errors(position, ms),
+            Feature::Messages => self.messages(position, ms),
+            Feature::Restarts if self.0.random_ratio(1, 5) => {
+                vec![on_job(JobAction::RetryFrom(None))]
+            }
+            Feature::Restarts => vec![Step::Restart(position)],
             Feature::Needs => vec![Step::RunWithoutGpu(queue)],
             Feature::Shortage => vec![Step::Shortage(self.0.random_ratio(3, 4))],
             Feature::Delay

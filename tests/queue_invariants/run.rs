@@ -2,6 +2,7 @@
 
 mod resuming;
 mod scenarios;
+mod workflows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -108,6 +109,10 @@ impl Run {
             Step::WaitFor(position, name, ms) => self.wait_for(position, name, ms),
             Step::Signal(position, name) => self.signal(position, name),
             Step::SignalAll => self.signal_all(),
+            Step::SaveError(position, name, after) => self.fail_step(position, name, after),
+            Step::Receive(position, name, ms) => self.receive(position, name, ms),
+            Step::Send(position, topic) => self.send_message(position, topic),
+            Step::Restart(position) => self.restart(position),
             Step::Delete(position) => self.delete(position),
             Step::OnJob(position, action) => self.on_job(position, action),
             Step::Purge(queue) => {
@@ -236,7 +241,7 @@ impl Run {
                     if job.add.conditions.run_max_ms.is_some() {
                         job.effects.insert(Feature::RunMax);
                     } else {
-                        job.lose_lease();
+                        job.lose_lease(self.state.version(), self.users.now);
                     }
                 }
             }
@@ -379,6 +384,9 @@ impl Run {
             }
             End::Snooze(ms) => {
                 job.effects.insert(Feature::Snooze);
+                if ms == 0 {
+                    job.interrupt(self.state.version(), now);
+                }
                 vec![release(ms)]
             }
             End::RetryAfter { ms, counts } => {
@@ -397,7 +405,7 @@ impl Run {
                 vec![calls::release_unstarted(&self.state, holding)]
             }
             End::Reveal => {
-                job.lose_lease();
+                job.lose_lease(self.state.version(), now);
                 job.effects.insert(Feature::Sqs);
                 return assert!(
                     self.send(vec![Command::SetLease(SetLease { holding, lease_ms: 0 })]).is_some()
@@ -476,8 +484,7 @@ impl Run {
                 self.users.on_retry(position, action != JobAction::Retry);
             }
             JobAction::RetryFrom(name) => {
-                job.saved
-                    .truncate(job.saved.iter().position(|it| Some(it.name) == name).unwrap_or(0));
+                job.forget_from(name);
                 self.users.on_retry(position, false);
             }
             JobAction::MoveBack => {

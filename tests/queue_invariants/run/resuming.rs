@@ -7,21 +7,35 @@ use queue::*;
 use super::Run;
 use crate::{
     calls,
-    expectations::{Fact, Invariant::SavedWorkStays, Job, Saved},
+    expectations::{Fact, Invariant::SavedWorkStays, Job, Retention, Saved},
     features::Feature,
-    history::{CHECKPOINT, Queue},
+    history::{CHECKPOINT, Queue, RECEIVE_NAMES, TOPIC},
 };
 
 impl Job {
-    fn saved_under(&mut self, name: &'static str) -> &mut Saved {
+    pub(super) fn saved_under(&mut self, name: &'static str) -> &mut Saved {
         self.facts.remove(&Fact::Replaced);
         if self.saved.iter().all(|it| it.name != name) {
-            self.saved.push(Saved { name, value: None, timeout_at: None });
+            self.saved.push(Saved {
+                name,
+                value: None,
+                timeout_at: None,
+                retention: Retention::Usual,
+            });
         }
         self.saved.iter_mut().find(|it| it.name == name).unwrap()
     }
 
-    fn with_its_token(&self, command: Command) -> Vec<Command> {
+    /// Notes a retry that forgets. After unsaved outcomes, the name may be that of an unsaved step.
+    pub(super) fn forget_from(&mut self, name: Option<&str>) {
+        let mut is_forgotten = name.is_none();
+        self.saved.retain(|it| {
+            is_forgotten |= Some(it.name) == name && it.name != CHECKPOINT;
+            !is_forgotten || it.retention == Retention::RestartState
+        });
+    }
+
+    pub(super) fn with_its_token(&self, command: Command) -> Vec<Command> {
         let is_restricted = self.add.by_token && self.queue != Queue::Dead;
         vec![if is_restricted { calls::by_token(command) } else { command }]
     }
@@ -29,7 +43,7 @@ impl Job {
 
 impl Run {
     /// One of the current or former leases. The handler of a current lease is called now, if the job was prefetched.
-    fn caller(&mut self, position: usize, is_held: bool) -> Option<usize> {
+    pub(super) fn caller(&mut self, position: usize, is_held: bool) -> Option<usize> {
         let fitting =
             (0..self.deliveries.len()).filter(|it| self.deliveries[*it].is_held == is_held);
         let delivery = fitting.cycle().nth(position).filter(|_| self.state.version() >= 7)?;
@@ -38,7 +52,7 @@ impl Run {
         Some(delivery)
     }
 
-    fn new_value(&mut self) -> Arc<str> {
+    pub(super) fn new_value(&mut self) -> Arc<str> {
         self.request_id().as_str().into()
     }
 
@@ -98,6 +112,9 @@ impl Run {
             job.saved.sort_by_key(|it| it.name == name);
         }
         let wait = job.saved_under(name);
+        if once == CallEffect::First {
+            wait.retention = Retention::Usual;
+        }
         let (is_signalled, timeout_at) = (wait.value.is_some(), wait.timeout_at.unwrap_or(now));
         let holds = (status == WaitStatus::Signalled) == is_signalled
             && (status == WaitStatus::TimedOut) == (!is_signalled && timeout_at <= now);
@@ -116,28 +133,39 @@ impl Run {
     pub(super) fn signal(&mut self, position: usize, name: &'static str) {
         let Some(position) = position.checked_rem(self.users.jobs.len()) else { return };
         let (id, value) = (self.users.jobs[position].add.job.id.clone(), self.new_value());
-        let signal = Signal { job: id.clone(), name: name.parse().unwrap(), value: value.clone() };
+        let signal = Signal { job: id, name: name.parse().unwrap(), value: value.clone() };
         let commands = self.users.jobs[position].with_its_token(Command::Signal(Box::new(signal)));
         if self.call(commands, vec![]).is_none() {
             return;
         }
-        let (now, job) = (self.users.now, &mut self.users.jobs[position]);
+        let job = &mut self.users.jobs[position];
         job.saved_under(name).value.get_or_insert(value);
+        job.saved_under(name).retention = Retention::UnreadSignal;
         job.effects.insert(Feature::Waits);
-        if job.waiting_for.take_if(|it| *it == name).is_some() {
+        self.expect_wake(position, &[name]);
+    }
+
+    /// Checks that a job has woken if it was at one of these waits.
+    pub(super) fn expect_wake(&mut self, position: usize, waits: &[&str]) {
+        let (now, job) = (self.users.now, &mut self.users.jobs[position]);
+        if job.waiting_for.take_if(|it| waits.contains(it)).is_some() {
             job.make_due(now, now);
             // A unique job may have inherited a `Retry-After`. The drain shows that it runs later.
-            let holds = self.state.outline(&id).unwrap().state == JobState::Pending
+            let holds = self.state.outline(&job.add.job.id).unwrap().state == JobState::Pending
                 || job.add.has_key() && self.sent.contains(&Feature::Pauses);
             self.users.require_of(position, SavedWorkStays, holds, "still waits after its signal");
         }
     }
 
-    /// Sends each waiting job its signal.
+    /// Sends each waiting job its signal or a message.
     pub(super) fn signal_all(&mut self) {
         for position in 0..self.users.jobs.len() {
             if let Some(name) = self.users.jobs[position].waiting_for {
-                self.signal(position, name);
+                if RECEIVE_NAMES.contains(&name) {
+                    self.send_message(position, TOPIC);
+                } else {
+                    self.signal(position, name);
+                }
                 self.read();
             }
         }
@@ -151,21 +179,28 @@ impl Run {
         let view = self.state.saved(&job.add.job.id).unwrap();
         let named =
             view.steps().iter().chain(view.signals()).map(|it| (it.name.as_str(), &it.value));
-        let read: BTreeMap<_, _> =
-            named.chain(view.checkpoint().map(|it| (CHECKPOINT, &it.value))).collect();
+        let errors = view.errors().map(|it| (it.error.name.as_str(), &it.error.message));
+        let read: BTreeMap<_, _> = named
+            .chain(errors)
+            .chain(view.checkpoint().map(|it| (CHECKPOINT, &it.value)))
+            .collect();
         let holds =
             read == job.saved.iter().filter_map(|it| Some((it.name, it.value.as_ref()?))).collect();
         self.users
             .require(SavedWorkStays, holds, || format!("job {position} has the values {read:?}"));
+        self.read_mailbox(position, &view);
     }
 
-    /// Whether a repeat of this wait or signal is a new call, because its job has left the state or was retried.
+    /// Whether a repeat of this wait, signal or message is a new call, because its job has left the state or has begun again.
     pub(super) fn may_have_forgotten(&self, command: &Command) -> bool {
-        let id = match command.inner() {
-            Command::Wait(wait) => &wait.holding.job,
-            Command::Signal(signal) => &signal.job,
+        let (id, causes): (_, &[Fact]) = match command.inner() {
+            Command::Wait(wait) => (&wait.holding.job, &[Fact::Requeued, Fact::Restarted]),
+            Command::WaitWith(it) => (&it.wait.holding.job, &[Fact::Requeued, Fact::Restarted]),
+            Command::Signal(signal) => (&signal.job, &[Fact::Requeued]),
+            Command::Send(message) => (&message.job, &[]),
             _ => return false,
         };
-        self.state.why(id).is_none() || self.users.jobs[self.users.position(id)].is(Fact::Requeued)
+        let job = &self.users.jobs[self.users.position(id)];
+        self.state.why(id).is_none() || causes.iter().any(|cause| job.is(*cause))
     }
 }
