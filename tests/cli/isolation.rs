@@ -79,6 +79,38 @@ fn a_token_pauses_shares_and_merges_jobs_only_in_its_queues() {
     assert_eq!(b.post("/work/claim", &claim("b"))["work"]["work_id"], "b-1");
 }
 
+// Situation: A knows the id and the fencing token of B's workflow, and makes each of B's calls before and after B.
+#[test]
+fn a_workflow_and_its_mailbox_are_out_of_reach() {
+    let site = Fixture::start();
+    let (mut a, mut b) = (site.connect("a"), site.connect("b"));
+    b.post("/work/add", &json!({"queue": "b", "work_id": "b-1", "lease_ms": "10m"}));
+    let error = json!({"type": "E", "message": "no", "attempt": 1, "final": true});
+    let (mut token, saved) = (Value::Null, "/work/saved/b-1?workflow=true");
+    for (path, mut body) in [
+        ("/work/send", json!({"topic": "t", "key": "k"})),
+        ("/work/wait", json!({"name": "n", "workflow": true, "topics": ["t"]})),
+        ("/work/start", json!({"unsaved": true})),
+        ("/work/restart", json!({"value": 1})),
+        ("/work/save", json!({"step": "s", "workflow": true, "error": error})),
+        ("/work/fail", json!({"forget": ["s"], "interrupted": true})),
+    ] {
+        let claimed = b.post("/work/claim", &json!({"node_id": "w", "queues": ["b"]}));
+        token = claimed["work"].get("token").cloned().unwrap_or(token);
+        body["work_id"] = json!("b-1");
+        if path != "/work/send" {
+            body["token"] = token.clone();
+        }
+        let before = b.get(saved);
+        assert_eq!(a.post(path, &body)["code"], "not_found", "{path}");
+        assert_eq!(b.get(saved), before, "{path}");
+        let own = b.post(path, &body);
+        assert!(own["code"].is_null() && own["duplicate"] != true, "{path}: {own}");
+        assert_eq!(a.post(path, &body)["code"], "not_found", "a repeat of {path}");
+    }
+    assert_eq!(a.get(saved)["code"], "not_found");
+}
+
 // Situation: A keeps cancelling, and depending on, the id that B adds next.
 #[test]
 fn a_job_that_is_on_its_way_is_out_of_reach() {

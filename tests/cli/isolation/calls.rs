@@ -124,9 +124,16 @@ impl Call {
     pub(super) fn draw(rng: &mut StdRng, side: Tenant, world: &World, step: usize) -> Self {
         let mut draw = CallGenerator { rng, side, world, step };
         let call = |path: &str, body| Self { side, path: path.to_owned(), body, grant: None };
-        match draw.rng.random_range(0..24) {
-            20 => call(&format!("/work/saved/{}", draw.id()), Value::Null),
+        match draw.rng.random_range(0..28) {
+            20 => call(&format!("/work/saved/{}?workflow=true", draw.id()), Value::Null),
             21 => call("/work/signal", json!({"work_id": draw.id(), "name": draw.name("n", 2)})),
+            22 | 23 => {
+                let (id, topic, key) = (draw.id(), draw.name("t", 2), draw.name("k", 3));
+                call(
+                    "/work/send",
+                    json!({"work_id": id, "topic": topic, "value": step, "key": key}),
+                )
+            }
             0..6 => call("/work/add", draw.job()),
             6..10 => call("/work/claim_batch", draw.claim()),
             10 => call("/work/cancel", json!({"work_id": draw.id()})),
@@ -206,12 +213,36 @@ impl CallGenerator<'_> {
         })
     }
 
+    fn add_workflow_fields(&mut self, verb: &str, body: &mut Value) {
+        match verb {
+            "start" => body["unsaved"] = json!(true),
+            "fail" => body["forget"] = json!([self.name("n", 2)]),
+            "wait" => {
+                (body["workflow"], body["topics"]) = (json!(true), json!([self.name("t", 2)]))
+            }
+            "save" => {
+                (body["workflow"], body["value"]) = (json!(true), Value::Null);
+                body["error"] = json!({"type": "E", "message": "no", "attempt": 1, "final": true});
+            }
+            _ => {}
+        }
+    }
+
     /// A call with one of the latest grants: of this side, or of the other one, with its true fencing token.
     fn of_holder(&mut self) -> Call {
-        let verb =
-            *["start", "heartbeat", "complete", "complete", "fail", "release", "save", "wait"]
-                .choose(self.rng)
-                .unwrap();
+        let verb = *[
+            "start",
+            "heartbeat",
+            "complete",
+            "complete",
+            "fail",
+            "release",
+            "save",
+            "wait",
+            "restart",
+        ]
+        .choose(self.rng)
+        .unwrap();
         let is_foreign = self.is_limited() && self.rng.random_bool(0.3);
         let grants = &self.world.grants[self.side as usize ^ usize::from(is_foreign)];
         let grant = grants.len().checked_sub(self.rng.random_range(1..4));
@@ -223,8 +254,12 @@ impl CallGenerator<'_> {
             "complete" => body["result"] = json!(self.step),
             "save" => (body["step"], body["value"]) = (json!(self.name("n", 2)), json!(self.step)),
             "wait" => body["name"] = json!(self.name("n", 2)),
+            "restart" => body["value"] = json!(self.step),
             "fail" => body["retry_in_ms"] = json!(0),
             _ => {}
+        }
+        if self.rng.random_bool(0.5) {
+            self.add_workflow_fields(verb, &mut body);
         }
         if matches!(verb, "fail" | "release") && self.rng.random_bool(0.5) {
             body["pause_share_ms"] = json!("1h");
