@@ -18,7 +18,8 @@ Examples:
   queue dead-letters --max-jobs 5000000 --max-bytes 2147483648
 
 Every failed job is kept for an hour. After that it counts here, and stays until you retry or
-discard it. Beyond these limits the oldest are dropped; `dropped` counts them.
+discard it. Beyond a limit, the queue that uses most of it loses its oldest;
+`dropped` counts them.
 `queue count --state failed` counts all failed jobs. For dead-letter queues, see `queue set-queue`.";
 
 /// Show how many failed jobs are kept beyond an hour, or change the limits.

@@ -1,6 +1,9 @@
 //! Dead letters: failed jobs that stay after their retention until you retry or discard them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +18,8 @@ use crate::{
 /// The most dependencies of the jobs that one discard removes. Its response says that there are more jobs.
 const DISCARDED_DEPENDENCIES_MAX: usize = 50_000;
 
-/// Limits for the dead letters that stay after their retention. Beyond either limit, the oldest are deleted.
+/// Limits for the dead letters that stay after their retention. Beyond either limit, the queue that uses most of it
+/// loses its oldest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetterBounds {
     /// The largest number of dead letters.
@@ -55,31 +59,72 @@ pub struct DeadLettersView {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct DeadLetters {
     /// Sorted by the end of their retention.
-    order: BTreeSet<(ClockMs, JobNumber)>,
-    by_queue: BTreeMap<QueueName, BTreeSet<JobNumber>>,
+    order: BTreeSet<LetterKey>,
+    by_queue: BTreeMap<QueueName, QueueLetters>,
+    /// The queues' ranks by their number of dead letters, and by their bytes.
+    ranks: [BTreeSet<QueueRank>; 2],
     /// The queues that were deleted although they have dead letters. These dead letters are deleted too, because no
     /// one would look for them.
     deleted_queues: BTreeSet<QueueName>,
     bytes: u64,
 }
 
+/// The end of a dead letter's retention, and its number.
+type LetterKey = (ClockMs, JobNumber);
+/// How much a queue uses, and its oldest dead letter.
+type QueueRank = (Reverse<u64>, LetterKey);
+
+/// The dead letters of one queue.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct QueueLetters {
+    numbers: BTreeSet<JobNumber>,
+    order: BTreeSet<LetterKey>,
+    bytes: u64,
+}
+
+impl QueueLetters {
+    /// Its entries in [`DeadLetters::ranks`]; none if it is empty.
+    fn ranks(&self) -> impl Iterator<Item = QueueRank> {
+        let used = [self.order.len() as u64, self.bytes];
+        self.order.first().into_iter().flat_map(move |oldest| used.map(|it| (Reverse(it), *oldest)))
+    }
+}
+
 impl DeadLetters {
+    #[cold]
     pub(crate) fn insert(&mut self, retained_until: ClockMs, job: &Job, bytes: u64) {
         self.order.insert((retained_until, job.number));
-        self.by_queue.entry(job.attributes.queue.clone()).or_default().insert(job.number);
         self.bytes += bytes;
+        self.edit_queue(&job.attributes.queue, |letters| {
+            letters.numbers.insert(job.number);
+            letters.order.insert((retained_until, job.number));
+            letters.bytes += bytes;
+        });
     }
 
+    #[cold]
     pub(crate) fn remove(&mut self, retained_until: ClockMs, job: &Job, bytes: u64) {
-        let queue = &job.attributes.queue;
         self.order.remove(&(retained_until, job.number));
         self.bytes -= bytes;
-        if let Some(of_queue) = self.by_queue.get_mut(queue) {
-            of_queue.remove(&job.number);
-            if of_queue.is_empty() {
-                self.by_queue.remove(queue);
-                self.deleted_queues.remove(queue);
-            }
+        self.edit_queue(&job.attributes.queue, |letters| {
+            letters.numbers.remove(&job.number);
+            letters.order.remove(&(retained_until, job.number));
+            letters.bytes -= bytes;
+        });
+    }
+
+    fn edit_queue(&mut self, queue: &QueueName, edit: impl FnOnce(&mut QueueLetters)) {
+        let letters = self.by_queue.entry(queue.clone()).or_default();
+        for (ranks, rank) in self.ranks.iter_mut().zip(letters.ranks()) {
+            ranks.remove(&rank);
+        }
+        edit(letters);
+        for (ranks, rank) in self.ranks.iter_mut().zip(letters.ranks()) {
+            ranks.insert(rank);
+        }
+        if letters.order.is_empty() {
+            self.by_queue.remove(queue);
+            self.deleted_queues.remove(queue);
         }
     }
 
@@ -102,13 +147,22 @@ impl DeadLetters {
     }
 
     fn first_of_deleted_queue(&self) -> Option<JobNumber> {
-        self.by_queue.get(self.deleted_queues.first()?)?.first().copied()
+        self.by_queue.get(self.deleted_queues.first()?)?.numbers.first().copied()
     }
 
-    /// Returns the oldest dead letter if they exceed the limits.
-    fn first_beyond(&self, bounds: DeadLetterBounds) -> Option<JobNumber> {
-        let is_beyond = self.order.len() as u64 > bounds.jobs_max || self.bytes > bounds.bytes_max;
-        self.order.first().filter(|_| is_beyond).map(|letter| letter.1)
+    /// If the dead letters exceed a limit, returns the oldest of the queue that uses most of it. The limit of bytes comes first.
+    fn first_beyond(&self, bounds: DeadLetterBounds, version: Version) -> Option<JobNumber> {
+        let [by_jobs, by_bytes] = &self.ranks;
+        let ranks = if self.bytes > bounds.bytes_max {
+            by_bytes
+        } else if self.order.len() as u64 > bounds.jobs_max {
+            by_jobs
+        } else {
+            return None;
+        };
+        let oldest =
+            if version >= Version::EIGHTH { &ranks.first()?.1 } else { self.order.first()? };
+        Some(oldest.1)
     }
 }
 
@@ -138,12 +192,12 @@ impl State {
         });
     }
 
-    /// Returns the dead letter to delete next: first those of deleted queues, then the oldest beyond the limits. The
+    /// Returns the dead letter to delete next: first those of deleted queues, then those beyond the limits. The
     /// flag tells whether it's beyond the limits.
     fn next_dropped(&self) -> Option<(JobNumber, bool)> {
         let letters = &self.indexes.timers.dead_letters;
         let deleted = letters.first_of_deleted_queue().map(|number| (number, false));
-        let beyond = || letters.first_beyond(self.dead_letters.bounds);
+        let beyond = || letters.first_beyond(self.dead_letters.bounds, self.version);
         deleted.or_else(|| beyond().map(|number| (number, true)))
     }
 
