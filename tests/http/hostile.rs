@@ -285,6 +285,11 @@ async fn large_answers_are_refused_while_others_wait_to_be_taken() {
         site.add(json!({"work_id": id, "payload": "x".repeat(bytes)})).await;
     }
     site.until_upgraded().await;
+    site.add(json!({"work_id": "c", "priority": 90, "lease_ms": "10m"})).await;
+    let work = site.claim().await;
+    site.call("/work/signal", json!({"work_id": "c", "name": "go", "value": "x".repeat(200_000)}))
+        .await;
+    site.settle("save", &work, json!({"step": "s", "value": "x".repeat(200_000)})).await;
     let tagged = json!({"QueueName": "q", "QueueUrl": "q", "tags": {"t": "\u{1}".repeat(30_000)}})
         .to_string();
     let sqs = async |action| {
@@ -309,6 +314,13 @@ async fn large_answers_are_refused_while_others_wait_to_be_taken() {
     site.get("/work/get/b").await.failed(429, "rate_limited");
     assert_eq!(sqs("AmazonSQS.ListQueueTags").await, 503);
     site.post("/work/claim", claim).await.failed(429, "rate_limited");
+    for (path, mut body) in
+        [("/work/wait", json!({"name": "go"})), ("/work/save", json!({"step": "s", "value": 1}))]
+    {
+        (body["work_id"], body["token"]) = (json!("c"), work["token"].clone());
+        assert_eq!(site.post(path, &body.to_string()).await.json()["code"], "outcome_unknown");
+    }
+    site.settle("save", &work, json!({"step": "short", "value": 1})).await;
     assert_eq!(site.get("/work/list?queue=none").await.status, 200);
     site.done("/work/heartbeat", r#"{"node_id":"w1","items":[]}"#).await;
 

@@ -42,6 +42,12 @@ const X_QUEUE_LEADER: HeaderName = HeaderName::from_static("x-queue-leader");
 const X_AMZN_REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
+/// The writes that return saved values or lists of jobs, and return them again when they are repeated.
+const WRITES_WITH_STORED_DATA: [&str; 4] =
+    ["/work/save", "/work/wait", "/work/retry", "/work/bulk"];
+/// Replacing a response up to this size with an error would save too little memory.
+const SHORT_RESPONSE_BYTES: usize = 2 << 10;
+
 /// Checks each request, routes it to its handler, and adds the common headers to the response.
 #[derive(Debug)]
 pub(super) struct Dispatcher {
@@ -160,12 +166,10 @@ impl Dispatcher {
             response = answer::without_body(response);
         }
         let caller_id = own_caller.as_ref().map_or(CallerId::UNVERIFIED, Caller::id);
-        // A call that may have changed something gets its response however much memory that takes, because its client
-        // must learn the result.
         if let Err(over_capacity) = in_flight.answered(caller_id, whole_bytes(&response))
-            && (method == Method::GET || sqs::only_reads(route))
+            && let Some(error) = replacement(&method, route, &response, over_capacity)
         {
-            response = *refuse(over_capacity.into());
+            response = *refuse(error.into());
             _ = in_flight.answered(caller_id, whole_bytes(&response));
         }
         if let Some(caller) = &own_caller {
@@ -254,6 +258,24 @@ fn revokes_itself(found: &RouteMatch<'_>, caller: &Caller) -> bool {
         caller.name().is_some_and(|own| percent_decoded(named).is_some_and(|it| it == own.as_str()))
     };
     found.route.path == "/tokens/{name}" && found.parameter.as_ref().is_some_and(is_own)
+}
+
+/// The error to send instead of a response for which there is no memory. Calls that grant jobs check the limit beforehand, and the
+/// responses of other writes are in proportion to their requests.
+fn replacement(
+    method: &Method,
+    route: &str,
+    response: &Response,
+    over_capacity: ApiError,
+) -> Option<ApiError> {
+    if method == Method::GET || sqs::only_reads(route) {
+        return Some(over_capacity);
+    }
+    (WRITES_WITH_STORED_DATA.contains(&route) && whole_bytes(response) > SHORT_RESPONSE_BYTES).then(|| {
+        let error = "This may have been applied, but the node is still sending too many large responses. Retry with the \
+                     same `request_id` or token.";
+        ApiError::new(Code::OutcomeUnknown, error).with("retry_after_ms", 1000)
+    })
 }
 
 /// The bytes that a response's body takes; 0 for a stream, which only holds one piece at a time.

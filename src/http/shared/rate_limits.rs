@@ -3,7 +3,7 @@
 //! Both are counted as time: a request for a token with 100 requests per second uses up 10 ms. A token whose used time is more
 //! than [`BURST`] ahead of the clock has to wait. So an idle token can send one second's allowance at once.
 //!
-//! Heartbeats and the ends of jobs pass even then, but bring no new work: `next` gets no job, and `then` waits for its turn.
+//! Heartbeats, saves, waits and the ends of jobs pass even then, but bring no new work: `next` gets no job, and `then` waits for its turn.
 //!
 //! The output of jobs has separate allowances, so that a noisy job doesn't hold up its worker's claims.
 
@@ -245,6 +245,9 @@ fn passes(path: &str) -> Enforcement {
         | "/work/complete_batch"
         | "/work/fail"
         | "/work/release"
+        | "/work/save"
+        | "/work/wait"
+        | "/work/restart"
         | "/sqs/DeleteMessage"
         | "/sqs/DeleteMessageBatch"
         | "/sqs/ChangeMessageVisibility"
@@ -274,7 +277,10 @@ mod tests {
         assert_eq!(accepted, 11);
         let refused = take("/work/add").unwrap_err();
         assert_eq!((refused.code, refused.retry_after_ms()), (Code::RateLimited, Some(100)));
-        assert_eq!(take("/work/complete"), Ok(()));
+        for path in ["/work/complete", "/work/save", "/work/wait", "/work/restart"] {
+            assert_eq!(take(path), Ok(()));
+        }
+        assert!(take("/work/signal").is_err() && take("/work/send").is_err());
         tokio::time::advance(Duration::from_secs(10)).await;
         assert_eq!((0..100).filter(|_| take("/work/add").is_ok()).count(), 11);
     }
