@@ -137,6 +137,7 @@ async fn a_save_beyond_a_limit_fails_the_job_and_a_signal_is_only_refused() {
     let (mut work, largest) = (held(&site).await, "x".repeat((256 << 10) - 2));
     for step in ["a", "b", "c", "d"] {
         site.settle("save", &work, json!({"step": step, "value": largest})).await;
+        assert_eq!(signal(&site, step, &json!(largest).to_string()).await.status, 200);
     }
     for value in [json!(1), json!([largest])] {
         signal(&site, "n", &value.to_string()).await.failed(413, "payload_too_large");
@@ -169,7 +170,7 @@ async fn a_shortage_refuses_only_what_grows_and_says_so() {
 
     disk.set(RESERVE / 3);
     eventually("long results are refused", async || {
-        (site.post("/work/retry", r#"{"work_id": "j"}"#).await.status == 503).then_some(())
+        (site.put("/queues/probe", "{}").await.status == 503).then_some(())
     })
     .await;
     let new = json!({"step": "b", "value": 1});
@@ -203,8 +204,7 @@ async fn every_server_names_a_shortage_of_memory_when_it_refuses_a_save() {
     memory.set(10);
     for site in &sites {
         eventually("long results are refused", async || {
-            (site.post("/work/retry", r#"{"work_id": "j"}"#).await.json()["code"] == "memory_full")
-                .then_some(())
+            (site.put("/queues/probe", "{}").await.json()["code"] == "memory_full").then_some(())
         })
         .await;
     }

@@ -7,11 +7,13 @@
 //! | for | space |
 //! |---|---|
 //! | new jobs | the reserve + 3 (S + F) + 2 P + a 16th of the space: its own S and P, its next snapshot, and a copy from a peer |
+//! | saved values | halfway from new jobs, without F, to long results |
+//! | awaited signals | three quarters of that way |
 //! | long results | half of the reserve + 2 S + P; and half of the reserve + S free, because outdated payloads can only be freed with some free space |
 //! | claims | a quarter of the reserve, free. If 2 S + P no longer fit, the log can't be freed, so also the snapshot that would follow a purge |
 //! | anything | a 16th of the reserve, free |
 //!
-//! In the last three, the reserve counts up to [`RESERVE_BYTES_USED`].
+//! Except for new jobs, the reserve counts up to [`RESERVE_BYTES_USED`].
 
 use std::sync::Arc;
 
@@ -35,9 +37,14 @@ pub(crate) enum Pressure {
     Evicting,
     /// Their results leave, too. New jobs, payloads, tags and schedules are refused, and failed attempts take no space.
     NoAdds,
+    /// Growing saves are refused, and waits that release their job. Saved values can't be evicted, so they must leave space for the
+    /// calls that end their jobs. To users, this level and the next are parts of step 2.
+    NoSaves,
+    /// Long signals and messages for suspended jobs are refused, and growing restarts.
+    NoWakeUps,
     /// Long results, `then` and the operations that remove nothing are refused. Errors are cut, and progress is dropped.
     NoResults,
-    /// Claims are refused.
+    /// Claims and retries are refused.
     NoClaims,
     /// Everything is refused, because the log has no space.
     Full,
@@ -56,14 +63,22 @@ impl VoterDiskSpace {
         let snapshot_bytes = state.snapshot_bytes + coming_bytes;
         let state = DiskFootprint { snapshot_bytes, ..state };
         let needed_bytes = self.needed_bytes(state);
+        let results_bytes = reserve_bytes / 2 + 2 * snapshot_bytes + state.payload_bytes;
+        let adds_bytes = Self { reserve_bytes, ..*self }
+            .needed_bytes(DiskFootprint { reserved_bytes: 0, ..state });
+        let saves_bytes = adds_bytes.midpoint(results_bytes);
         if self.free_bytes < reserve_bytes / 16 {
             Pressure::Full
         } else if self.free_bytes < reserve_bytes / 4 + kept_bytes {
             Pressure::NoClaims
-        } else if self.total_bytes < reserve_bytes / 2 + 2 * snapshot_bytes + state.payload_bytes
+        } else if self.total_bytes < results_bytes
             || self.free_bytes < reserve_bytes / 2 + state.snapshot_bytes - coming_bytes
         {
             Pressure::NoResults
+        } else if self.total_bytes < saves_bytes.midpoint(results_bytes) {
+            Pressure::NoWakeUps
+        } else if self.total_bytes < saves_bytes {
+            Pressure::NoSaves
         } else if self.total_bytes < needed_bytes || self.lacks_files.is_some() || self.is_stalled {
             Pressure::NoAdds
         } else if self.total_bytes - needed_bytes < (self.total_bytes - self.reserve_bytes) / 8 {
@@ -161,11 +176,12 @@ mod tests {
 
     #[test]
     fn pressure_follows_the_state_and_not_the_outdated_files() {
-        use Pressure::{Evicting, Full, NoAdds, NoClaims, NoResults, None};
+        use Pressure::{Evicting, Full, NoAdds, NoClaims, NoResults, NoSaves, NoWakeUps, None};
         for free_mb in [138, 1000] {
             let of = |payload_mb| disk(free_mb, 1600).pressure(state(10, payload_mb), 0);
             assert_eq!([0, 523, 524, 607, 608].map(of), [None, None, Evicting, Evicting, NoAdds]);
-            assert_eq!([1452, 1453].map(of), [NoAdds, NoResults]);
+            assert_eq!([888, 889, 1114, 1115].map(of), [NoAdds, NoSaves, NoSaves, NoWakeUps]);
+            assert_eq!([1452, 1453].map(of), [NoWakeUps, NoResults]);
         }
         let of = |free_mb| disk(free_mb, 1600).pressure(state(0, 0), 0);
         assert_eq!(

@@ -21,10 +21,13 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::HealthMonitor;
-use crate::node::{
-    peers::{LowMemory, MemorySeverity},
-    state::Machine,
+use super::{HealthMonitor, Pressure};
+use crate::{
+    node::{
+        peers::{LowMemory, MemorySeverity},
+        state::Machine,
+    },
+    queue::Version,
 };
 
 /// How often to check the memory, and after how many bytes of new jobs to check it at once.
@@ -191,7 +194,7 @@ impl MemoryMonitor {
 
     /// The shortage at the last check; `None` if there is enough memory.
     pub(crate) fn lack(&self) -> Option<LowMemory> {
-        self.need().filter(|lack| lack.degree >= MemorySeverity::Short)
+        self.need().filter(|lack| lack.pressure() >= Pressure::NoAdds)
     }
 
     /// Like [`MemoryMonitor::lack`], but already when finished jobs should leave early.
@@ -238,14 +241,17 @@ impl MemoryMonitor {
         let most_bytes = weight + weight / 10 * 3 + beside_jobs;
         let used_bytes = now.process_bytes.saturating_sub(room_bytes).min(most_bytes);
         known.use_now = Some(MemoryUse { used_bytes: used_bytes + reserved_bytes, max_bytes });
-        let was_short = known.lack.is_some_and(|lack| lack.degree >= MemorySeverity::Short);
+        let was_short = known.lack.is_some_and(|lack| lack.pressure() >= Pressure::NoAdds);
         let severe_bytes = limit_bytes
             .saturating_sub(IN_FLIGHT_BYTES)
             .max(max_bytes.midpoint(spent_bytes))
             .min(max_bytes / 100 * SEVERE);
-        let is_severe = used_bytes >= severe_bytes;
+        let quarters = quarters_used(
+            severe_bytes.saturating_sub(used_bytes),
+            severe_bytes.saturating_sub(max_bytes),
+        );
         // The reservation only keeps new jobs out. It must not hold up the calls that drain the backlog.
-        known.lack = lack(used_bytes + reserved_bytes, max_bytes, &now, was_short, is_severe);
+        known.lack = lack(used_bytes + reserved_bytes, max_bytes, &now, was_short, quarters);
         known.is_spent = used_bytes >= spent_bytes;
         Ok(())
     }
@@ -255,6 +261,34 @@ impl MemoryMonitor {
     }
 }
 
+impl LowMemory {
+    /// What the cluster refuses, unless the node's memory is spent.
+    pub(super) fn pressure(self) -> Pressure {
+        match self.degree {
+            MemorySeverity::Nearly => Pressure::Evicting,
+            MemorySeverity::Short => Pressure::NoAdds,
+            MemorySeverity::Halfway => Pressure::NoSaves,
+            MemorySeverity::ThreeQuarters => Pressure::NoWakeUps,
+            MemorySeverity::Severe => Pressure::NoResults,
+        }
+    }
+
+    /// The report that all peers can read at this version of the log.
+    fn for_peers(self, version: Version) -> Self {
+        let is_new = matches!(self.degree, MemorySeverity::Halfway | MemorySeverity::ThreeQuarters);
+        if is_new && version < Version::EIGHTH {
+            Self { degree: MemorySeverity::Short, ..self }
+        } else {
+            self
+        }
+    }
+}
+
+/// How many whole quarters of the headroom between new jobs and long results are used, if `left_bytes` of it remain.
+fn quarters_used(left_bytes: u64, headroom_bytes: u64) -> u64 {
+    4_u64.saturating_sub(left_bytes.div_ceil((headroom_bytes / 4).max(1)))
+}
+
 /// The shortage at this use of memory. A shortage ends when there is a little more headroom than it began with, so that it
 /// doesn't come and go ten times per second.
 fn lack(
@@ -262,7 +296,7 @@ fn lack(
     max_bytes: u64,
     now: &MemorySample,
     was_short: bool,
-    is_severe: bool,
+    quarters: u64,
 ) -> Option<LowMemory> {
     let wanted_bytes = AVAILABLE_BYTES.min(now.machine_bytes / 20);
     let available_bytes = now.available_bytes;
@@ -272,14 +306,17 @@ fn lack(
         (max_bytes, wanted_bytes)
     };
     let is_over = used_bytes >= most_bytes;
-    let is_severe = is_severe || available_bytes < wanted_bytes / 2;
+    let of_machine =
+        quarters_used(available_bytes.saturating_sub(wanted_bytes / 2), wanted_bytes / 2);
     let is_short = is_over || available_bytes < least_bytes;
     let is_nearly_short = used_bytes >= max_bytes / 7 * 6 || available_bytes < least_bytes / 4 * 5;
-    let degree = match (is_short, is_nearly_short) {
-        (true, _) if is_severe => MemorySeverity::Severe,
+    let degree = match (is_short, quarters.max(of_machine)) {
+        (true, 4..) => MemorySeverity::Severe,
+        (true, 3) => MemorySeverity::ThreeQuarters,
+        (true, 2) => MemorySeverity::Halfway,
         (true, _) => MemorySeverity::Short,
-        (false, true) => MemorySeverity::Nearly,
-        (false, false) => return None,
+        (false, _) if is_nearly_short => MemorySeverity::Nearly,
+        (false, _) => return None,
     };
     let available_bytes = (!is_over && available_bytes < least_bytes).then_some(available_bytes);
     Some(LowMemory { used_bytes, max_bytes, available_bytes, degree })
@@ -315,8 +352,9 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
             read_aside(&health, MemoryMonitor::read_limit).await;
             limit_read_at = Some(Instant::now());
         }
-        let (weight, reserved_bytes) =
-            replica.look(|it| (it.state().weight(), it.state().reserved_weight()));
+        let (weight, reserved_bytes, version) = replica.look(|it| {
+            (it.state().weight(), it.state().reserved_weight(), Version(it.state().version()))
+        });
         match read_aside(&health, move |memory| memory.look(weight, reserved_bytes)).await {
             Ok(()) => was_readable = true,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -330,9 +368,9 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
             }
             Err(_) => {}
         }
-        let lack = memory.need();
-        let degree = |lack: Option<LowMemory>| lack.map(|lack| lack.degree);
-        let is_short = |lack: Option<LowMemory>| degree(lack) >= Some(MemorySeverity::Short);
+        let lack = memory.need().map(|lack| lack.for_peers(version));
+        let degree = |lack: Option<LowMemory>| lack.map(LowMemory::pressure);
+        let is_short = |lack: Option<LowMemory>| degree(lack) >= Some(Pressure::NoAdds);
         match lack {
             Some(lack) if is_short(Some(lack)) && !is_short(told) => {
                 tracing::warn!("short of memory: {lack}");
@@ -355,7 +393,7 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
 #[cfg(test)]
 mod tests {
     use super::{
-        MemorySeverity::{Nearly, Severe, Short},
+        MemorySeverity::{Halfway, Nearly, Severe, Short, ThreeQuarters},
         *,
     };
 
@@ -399,11 +437,30 @@ mod tests {
     fn seven_tenths_of_the_limit_may_be_used() {
         let of = |process_mb| degree(&memory(process_mb, 4000, None), 5000);
         assert_eq!(
-            [599, 690, 701, 840, 850].map(of),
-            [None, Some(Nearly), Some(Short), Some(Short), Some(Severe)]
+            [599, 690, 701, 773, 774, 810, 811, 850].map(of),
+            [
+                None,
+                Some(Nearly),
+                Some(Short),
+                Some(Short),
+                Some(Halfway),
+                Some(Halfway),
+                Some(ThreeQuarters),
+                Some(Severe)
+            ]
         );
         let set = |max_mb: u64| degree(&memory(690, 4000, Some(max_mb * MB)), 5000);
-        assert_eq!([600, 500, 700].map(set), [Some(Short), Some(Severe), Some(Nearly)]);
+        assert_eq!([600, 500, 700].map(set), [Some(Halfway), Some(Severe), Some(Nearly)]);
+    }
+
+    #[test]
+    fn older_peers_get_only_the_degrees_that_they_know() {
+        for (process_mb, older) in [(780, Short), (820, Short), (850, Severe)] {
+            let memory = memory(process_mb, 4000, None);
+            let own = degree(&memory, 5000).unwrap();
+            let sent = |version| memory.need().unwrap().for_peers(version).degree;
+            assert_eq!([Version::SEVENTH, Version::EIGHTH].map(sent), [older, own]);
+        }
     }
 
     #[test]
@@ -483,12 +540,12 @@ mod tests {
         let meter = Arc::new(GrowingMemory { process_bytes: AtomicU64::new(0), limit_bytes });
         let memory = MemoryMonitor::new(meter.clone(), None);
         memory.read_limit();
-        let step = |percent: u64| {
-            meter.process_bytes.store(limit_bytes / 100 * percent, Ordering::Relaxed);
-            memory.look(weight_bytes(percent), 0).unwrap();
+        let step = |permille: u64| {
+            meter.process_bytes.store(limit_bytes / 1000 * permille, Ordering::Relaxed);
+            memory.look(weight_bytes(permille / 10), 0).unwrap();
             (memory.need().map(|lack| lack.degree), memory.is_spent())
         };
-        let mut steps: Vec<_> = (from..=100).map(step).collect();
+        let mut steps: Vec<_> = (10 * from..=1000).map(step).collect();
         steps.dedup();
         steps
     }
@@ -499,6 +556,8 @@ mod tests {
             (None, false),
             (Some(Nearly), false),
             (Some(Short), false),
+            (Some(Halfway), false),
+            (Some(ThreeQuarters), false),
             (Some(Severe), false),
             (Some(Severe), true),
         ];

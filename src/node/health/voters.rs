@@ -29,7 +29,7 @@ use super::{
 };
 use crate::node::{
     peers::{
-        LowMemory, MemorySeverity, NoResponse, PeerClient, Request, Response, VoterDiskAndClock,
+        LowMemory, NoResponse, PeerClient, Request, Response, VoterDiskAndClock,
         VoterDiskAndMemory, VoterDiskSpace,
     },
     shared::Shared,
@@ -431,26 +431,21 @@ impl HealthMonitor {
 
     /// How short of memory the voter with the least headroom is.
     pub(crate) fn memory_pressure(&self) -> Pressure {
-        let lacks = self.memory_lacks_of(MemorySeverity::Nearly);
-        match lacks.iter().map(|(_, lack)| lack.degree).max() {
-            None => Pressure::None,
-            Some(MemorySeverity::Nearly) => Pressure::Evicting,
-            Some(MemorySeverity::Short) => Pressure::NoAdds,
-            Some(MemorySeverity::Severe) => {
-                let is_spent =
-                    self.memory.is_spent() || self.is_memory_spent.load(Ordering::Relaxed);
-                if is_spent { Pressure::NoClaims } else { Pressure::NoResults }
-            }
+        let lacks = self.memory_lacks_of(Pressure::Evicting);
+        let is_spent = || self.memory.is_spent() || self.is_memory_spent.load(Ordering::Relaxed);
+        match lacks.iter().map(|(_, lack)| lack.pressure()).max().unwrap_or_default() {
+            Pressure::NoResults if is_spent() => Pressure::NoClaims,
+            pressure => pressure,
         }
     }
 
     /// The voters that are short of memory, this node included.
     pub(crate) fn short_of_memory(&self) -> Vec<(Peer, LowMemory)> {
-        self.memory_lacks_of(MemorySeverity::Short)
+        self.memory_lacks_of(Pressure::NoAdds)
     }
 
     /// The voters whose memory is at least this short.
-    fn memory_lacks_of(&self, degree: MemorySeverity) -> Vec<(Peer, LowMemory)> {
+    fn memory_lacks_of(&self, least: Pressure) -> Vec<(Peer, LowMemory)> {
         let (own, others) = (self.memory.need(), self.memory_lacks().clone());
         if own.is_none() && others.is_empty() {
             return Vec::new();
@@ -464,7 +459,7 @@ impl HealthMonitor {
             (at.elapsed() < SILENCE_MAX).then_some(*lack)
         };
         let lacks = voters.into_iter().filter_map(|voter| Some((voter.clone(), lack(&voter)?)));
-        lacks.filter(|(_, lack)| lack.degree >= degree).collect()
+        lacks.filter(|(_, lack)| lack.pressure() >= least).collect()
     }
 
     fn memory_lacks(&self) -> MutexGuard<'_, BTreeMap<PeerId, (Instant, LowMemory)>> {

@@ -285,7 +285,7 @@ pub(crate) struct LowMemory {
 }
 
 /// How short of memory a node is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MemorySeverity {
     /// Finished jobs should leave early. Everything is accepted.
     Nearly,
@@ -293,6 +293,10 @@ pub(crate) enum MemorySeverity {
     Short,
     /// Long results are refused, too.
     Severe,
+    /// Halfway from `Short` to `Severe`. Since version 8 of the log.
+    Halfway,
+    /// Three quarters of that way. Since version 8 of the log.
+    ThreeQuarters,
 }
 
 impl fmt::Display for LowMemory {

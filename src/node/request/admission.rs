@@ -66,7 +66,7 @@ impl Default for Limits {
     }
 }
 
-/// The priority of a request. Requests in the same lane are executed in the order of their arrival, except for bulk adds.
+/// The priority of a request. Requests in the same lane are executed in the order of their arrival, except for bulk work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PriorityLane {
     /// Start, heartbeat, complete, fail, release, and ticks: they keep leases or free them.
@@ -221,8 +221,8 @@ impl Admission {
     ) -> Result<Permit, NotAppliedReason> {
         let mut in_flight = self.lock();
         let load = &mut in_flight.lanes[lane as usize];
-        // Large adds leave a part of their lane to small ones.
-        let is_large = lane == PriorityLane::Add && (bytes > BULK_BYTES || commands > BULK_STEPS);
+        // Large requests leave a part of their lane to small ones.
+        let is_large = bytes > BULK_BYTES || commands > BULK_STEPS;
         let limit = |whole: usize| if is_large { whole - whole / 16 } else { whole };
         let is_full = load.commands + commands > limit(self.limits.lane_commands)
             || load.bytes + bytes > limit(self.limits.lane_bytes);

@@ -1,7 +1,7 @@
 //! Collects waiting requests into batches of limited size. Without load, a request is sent at once;
 //! while batches are in flight, the next batch fills. No request waits for others to join it.
 //!
-//! Every request waits for all log entries before its own. So bulk adds have their own queue and batches, and while other
+//! Every request waits for all log entries before its own. So bulk requests have their own queue and batches, and while other
 //! work is arriving, only a few of their bytes are in flight.
 
 use std::{
@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{node::peers::AttemptError, queue::Outcome};
 
-/// For this long after other work has arrived, bulk adds yield.
+/// For this long after other work has arrived, bulk requests yield.
 const YIELD_FOR: Duration = Duration::from_secs(1);
 /// While they yield, only a single request makes a batch larger than this, and none follows while twice as much is in flight, bytes.
 const PIECE_BYTES: usize = 256 << 10;
@@ -107,7 +107,7 @@ impl SubmissionQueue {
             submission.respond(Err(AttemptError::Overloaded { retry_after_ms: RETRY_AFTER_MS }));
         } else {
             self.ordered_queues |= work.ordered_queues;
-            self.lanes[work.lane as usize].push_back(submission);
+            self.lanes[work.waiting_lane() as usize].push_back(submission);
         }
     }
 
@@ -249,7 +249,7 @@ impl Batcher {
         self.enqueue(work, deadline).outcome().await
     }
 
-    /// Queues work. Within a lane, earlier work is sent earlier, except that small adds overtake bulk adds, unless both have
+    /// Queues work. Within a lane, earlier work is sent earlier, except that small work overtakes bulk work, unless both have
     /// groups or unique keys in one queue.
     pub(super) fn enqueue(
         &self,

@@ -4,17 +4,17 @@ use super::work::EncodedCommands;
 use crate::{
     node::health::Pressure,
     queue::{
-        Action, BulkAction, Command, Complete, JobChange, QueuePrecondition, SHORT_SIGNAL_BYTES,
-        ScheduleName, State,
+        Action, BulkAction, Command, Complete, Growth, JobChange, QueuePrecondition,
+        SHORT_SIGNAL_BYTES, ScheduleName, State,
     },
 };
 
-/// A result or an error of up to this many bytes is always accepted.
+/// A result, a restart's state or an error of up to this many bytes is always accepted.
 const SHORT_BYTES: usize = 256;
 /// About what a job takes beside its own texts, bytes.
 const JOB_BYTES: usize = 200;
 
-/// The step of a shortage from which a command is refused.
+/// The step of a shortage from which a command is refused, as far as that is known without the state.
 pub(super) fn refused_from(command: &Command) -> Pressure {
     match command {
         Command::Add(_)
@@ -53,23 +53,43 @@ pub(super) fn refused_from(command: &Command) -> Pressure {
     }
 }
 
-/// The step of a shortage from which a command is refused if it adds to what a job has saved. `None` if it never does.
-pub(super) fn saving_refused_from(command: &Command) -> Option<Pressure> {
-    match command.inner() {
-        // The slots of the workers limit these.
-        Command::Wait(wait) if wait.keeps_lease => Some(Pressure::NoClaims),
-        Command::WaitWith(it) if it.wait.keeps_lease => Some(Pressure::NoClaims),
-        Command::Send(it) if it.value.len() > SHORT_SIGNAL_BYTES => Some(Pressure::NoAdds),
-        Command::Save(_) | Command::Wait(_) | Command::WaitWith(_) => Some(Pressure::NoResults),
-        Command::Signal(signal) | Command::SignalWith { signal, .. }
-            if signal.value.len() > SHORT_SIGNAL_BYTES =>
+/// Whether a command may add to what a job has saved, so that only [`refused_from_with`] knows its step.
+pub(super) fn may_save(command: &Command) -> bool {
+    matches!(
+        command.inner(),
+        Command::Save(_)
+            | Command::Wait(_)
+            | Command::WaitWith(_)
+            | Command::Signal(_)
+            | Command::SignalWith { .. }
+            | Command::Send(_)
+            | Command::Restart(_)
+    )
+}
+
+/// The step from which a command with this effect on its job is refused. The closer it brings the job to its end, the later.
+pub(super) fn refused_from_with(command: &Command, growth: Growth) -> Pressure {
+    let is_short = |value: &str| value.len() <= SHORT_SIGNAL_BYTES;
+    match (command.inner(), growth) {
+        (Command::Complete(it), Growth::None) if it.then.is_empty() => Pressure::Full,
+        (Command::Complete(_), _) | (_, Growth::None) => refused_from(command),
+        (Command::Restart(it), _) if it.value.len() <= SHORT_BYTES => Pressure::Full,
+        (Command::Signal(it) | Command::SignalWith { signal: it, .. }, _)
+            if is_short(&it.value) =>
         {
-            Some(Pressure::NoAdds)
+            Pressure::NoClaims
         }
-        Command::Signal(_) | Command::SignalWith { .. } | Command::Send(_) => {
-            Some(Pressure::NoClaims)
+        (Command::Send(it), _) if is_short(&it.value) => Pressure::NoClaims,
+        (Command::Restart(_), _) | (_, Growth::AwaitedInput { is_leased: false }) => {
+            Pressure::NoWakeUps
         }
-        _ => None,
+        (_, Growth::EarlyInput) => Pressure::NoAdds,
+        (_, Growth::Value | Growth::ReleasingWait { .. }) => Pressure::NoSaves,
+        // The slots of the workers limit what these add to the state, but near the end the log has no space for them.
+        (
+            _,
+            Growth::Replacement | Growth::LeasedWait | Growth::AwaitedInput { is_leased: true },
+        ) => Pressure::NoClaims,
     }
 }
 
@@ -91,17 +111,18 @@ fn action_refused_from(action: &Action) -> Pressure {
         Action::OnJobs(on) => match &on.action {
             BulkAction::Change(change) => of_change(change),
             BulkAction::Retry | BulkAction::RetryIgnoringDependencies | BulkAction::MoveBack => {
-                Pressure::NoResults
+                Pressure::NoClaims
             }
             BulkAction::Cancel | BulkAction::Discard => Pressure::Full,
         },
-        // An operator may need these to get a backlog going, but there is no limit to the queues, pauses and workers that they create.
+        // Failed jobs keep their saved values until they have run again.
         Action::RetryJob(_)
         | Action::RetryJobs(_)
         | Action::RetryIgnoringDependencies(_)
         | Action::MoveBack { .. }
-        | Action::RetryFrom { .. }
-        | Action::SetQueue(_)
+        | Action::RetryFrom { .. } => Pressure::NoClaims,
+        // An operator may need these to get a backlog going, but there is no limit to the queues, pauses and workers that they create.
+        Action::SetQueue(_)
         | Action::PlaceQueue { .. }
         | Action::CreateProvisionalQueue(_)
         | Action::ConfigureQueue(_)
@@ -341,8 +362,8 @@ mod tests {
             | Action::RetryJobs(_)
             | Action::RetryIgnoringDependencies(_)
             | Action::MoveBack { .. }
-            | Action::RetryFrom { .. }
-            | Action::SetQueue(_)
+            | Action::RetryFrom { .. } => Pressure::NoClaims,
+            Action::SetQueue(_)
             | Action::PlaceQueue { .. }
             | Action::CreateProvisionalQueue(_)
             | Action::ConfigureQueue(_)
@@ -365,7 +386,7 @@ mod tests {
                 BulkAction::Change(_) => Pressure::NoAdds,
                 BulkAction::Retry
                 | BulkAction::RetryIgnoringDependencies
-                | BulkAction::MoveBack => Pressure::NoResults,
+                | BulkAction::MoveBack => Pressure::NoClaims,
                 BulkAction::Cancel | BulkAction::Discard => Pressure::Full,
             },
         }

@@ -15,13 +15,13 @@ use tokio::time::Instant;
 use super::{demand, spared_waits::SparedWaits, work::EncodedCommands};
 use crate::{
     node::{
-        basics::{NotAppliedReason, codec},
+        basics::NotAppliedReason,
         health::{HealthMonitor, Pressure},
         peers::AttemptError,
         shared::Shared,
         state::{Machine, Observers},
     },
-    queue::{Command, State},
+    queue::{Command, Growth},
 };
 
 /// For this long after a disk became short, work waits instead of being refused. The leader removes finished jobs meanwhile.
@@ -74,11 +74,23 @@ impl ResourceGuard {
     /// Refuses work that a voter has no memory for. Every node knows the voters that are short, and refuses its own clients. The
     /// leader refuses what other nodes don't know yet.
     pub(super) fn check_memory(&self, work: &EncodedCommands) -> Result<(), NotAppliedReason> {
-        if work.refused_from < Pressure::Full && self.health.memory_pressure() >= work.refused_from
-        {
+        if work.refused_from < Pressure::Full && self.refuses(work, self.health.memory_pressure()) {
             return Err(NotAppliedReason::MemoryFull);
         }
         Ok(())
+    }
+
+    /// Whether work is refused at this step. A long result passes if its job has saved more, because its end frees space.
+    fn refuses(&self, work: &EncodedCommands, pressure: Pressure) -> bool {
+        let is_refused = |command: Command| {
+            pressure >= demand::refused_from_with(&command, self.growth_of(&command))
+        };
+        pressure >= work.refused_from
+            && (work.refused_from != Pressure::NoResults || work.decoded().any(is_refused))
+    }
+
+    fn growth_of(&self, command: &Command) -> Growth {
+        self.replica.look(|machine| machine.state().growth_of(command))
     }
 
     /// Whether work waits because a disk is short.
@@ -100,9 +112,9 @@ impl ResourceGuard {
         if work.has_texts && pressure.max(self.health.memory_pressure()) >= Pressure::NoResults {
             work = work.with_short_texts();
         }
-        if pressure >= work.refused_from {
+        if self.refuses(&work, pressure) {
             pressure = self.health.disk_pressure(work.made_bytes());
-            return Err(if pressure >= work.refused_from {
+            return Err(if self.refuses(&work, pressure) {
                 self.refusal()
             } else {
                 AttemptError::NotProposed
@@ -136,27 +148,18 @@ impl ResourceGuard {
     fn check_saves(&self, work: &EncodedCommands, disk: Pressure) -> Result<(), AttemptError> {
         let memory = self.health.memory_pressure();
         let pressure = disk.max(memory);
-        if pressure < Pressure::NoResults {
+        if pressure < Pressure::NoSaves {
             self.spared_waits.reset();
         }
-        let commands = work.commands.iter().filter(|_| pressure >= Pressure::NoAdds);
-        for command in commands.filter_map(|encoded| codec::decode_command(encoded).ok()) {
-            let is_spared = || {
-                let Command::Wait(wait) = command.inner() else { return false };
-                let saved = self.replica.look(|machine| machine.state().saved(&wait.holding.job));
-                saved.and_then(|it| it.queue).is_some_and(|queue| self.spared_waits.accept(&queue))
-            };
-            // Near the end, the log has no space even for values that replace others. Only a former holder's save goes on, to be rejected.
-            let takes_space = |state: &State| match command.inner() {
-                Command::Save(save) if pressure >= Pressure::NoClaims => {
-                    state.check_lease(&save.holding).is_ok()
-                }
-                _ => state.would_save_more(&command),
-            };
-            if demand::saving_refused_from(&command).is_some_and(|step| pressure >= step)
-                && self.replica.look(|machine| takes_space(machine.state()))
-                && !is_spared()
-            {
+        if pressure < Pressure::NoAdds {
+            return Ok(());
+        }
+        for command in work.decoded().filter(demand::may_save) {
+            let growth = self.growth_of(&command);
+            // A job that holds input stays in its slot. Otherwise suspended jobs could fill the space that their next signals need.
+            let is_spared =
+                || growth == Growth::ReleasingWait { holds_input: false } && self.spares(&command);
+            if pressure >= demand::refused_from_with(&command, growth) && !is_spared() {
                 return Err(if memory >= disk {
                     AttemptError::MemoryFull
                 } else {
@@ -165,6 +168,17 @@ impl ResourceGuard {
             }
         }
         Ok(())
+    }
+
+    /// Counts a wait among the few that are accepted although saves are refused.
+    fn spares(&self, command: &Command) -> bool {
+        let job = match command.inner() {
+            Command::Wait(wait) => &wait.holding.job,
+            Command::WaitWith(it) => &it.wait.holding.job,
+            _ => return false,
+        };
+        let saved = self.replica.look(|machine| machine.state().saved(job));
+        saved.and_then(|it| it.queue).is_some_and(|queue| self.spared_waits.accept(&queue))
     }
 
     /// Work waits while the leader may still free some space, or hand over to a voter with more space.

@@ -27,7 +27,7 @@ use crate::{
 pub(super) const BATCH_BYTES: usize = 4 << 20;
 /// The limit of steps on jobs in a batch. Only a batch of a single request may exceed it (guarantees, rule 9).
 pub(super) const BATCH_STEPS: usize = 2_000;
-/// Adds of several jobs with more bytes or more steps are bulk adds. One or two jobs may have four times the bytes.
+/// Work with more bytes is bulk work, and so are adds with more steps. Work of one or two steps may have four times the bytes.
 pub(super) const BULK_BYTES: usize = 64 << 10;
 pub(super) const BULK_STEPS: usize = 256;
 /// Searching the names of a job that has saved the most, and freeing its values, cost about as much as this many jobs.
@@ -55,7 +55,7 @@ pub(crate) struct EncodedCommands {
     pub(super) refused_from: Pressure,
     /// Whether a command has a long error or progress, which it can do without.
     pub(super) has_texts: bool,
-    /// Whether a command is a save, a wait or a signal.
+    /// Whether a command is a save, a wait, a signal, a message or a restart.
     pub(super) has_saves: bool,
     /// The bytes that the commands give to jobs beyond their own size.
     pub(super) copied_bytes: usize,
@@ -126,24 +126,28 @@ impl EncodedCommands {
 
     /// The same work with short errors and without progress.
     pub(super) fn with_short_texts(self) -> Self {
-        let mut work = Self { permit: self.permit, ..Self::tick() };
-        for encoded in &self.commands {
-            let mut command =
-                codec::decode_command(encoded).expect("it was encoded or decoded before");
+        let mut work = Self { permit: self.permit.clone(), ..Self::tick() };
+        for mut command in self.decoded() {
             demand::shorten(&mut command);
             work.push(&command, codec::encode_command(&command));
         }
         work
     }
 
+    pub(super) fn decoded(&self) -> impl Iterator<Item = Command> {
+        self.commands
+            .iter()
+            .map(|it| codec::decode_command(it).expect("it was encoded or decoded before"))
+    }
+
     /// The claims among the commands.
     pub(super) fn claims(&self) -> Vec<Claim> {
-        let claim_in = |encoded: &Bytes| match codec::decode_command(encoded).ok()? {
+        let claim_in = |command| match command {
             Command::Claim(claim) => Some(claim),
             Command::ClaimWith(with) => Some(with.claim),
             _ => None,
         };
-        self.commands.iter().filter_map(claim_in).collect()
+        self.decoded().filter_map(claim_in).collect()
     }
 
     /// Counts the work as in progress until its last clone is dropped.
@@ -167,16 +171,25 @@ impl EncodedCommands {
         self.lane = self.lane.max(PriorityLane::of(command));
         self.refused_from = self.refused_from.min(demand::refused_from(command));
         self.has_texts |= demand::has_texts(command);
-        self.has_saves |= demand::saving_refused_from(command).is_some();
+        self.has_saves |= demand::may_save(command);
         self.copied_bytes += demand::copied_bytes(command);
         self.schedules.extend(demand::scheduled(command));
         self.commands.push(encoded);
     }
 
-    /// Whether these are adds that yield to all other work.
+    /// Whether this work is so large that it yields to all other work.
     pub(super) fn is_bulk(&self) -> bool {
         let bytes_max = if self.steps > 2 { BULK_BYTES } else { 4 * BULK_BYTES };
-        self.lane == PriorityLane::Add && (self.bytes > bytes_max || self.steps > BULK_STEPS)
+        self.bytes > bytes_max || self.lane == PriorityLane::Add && self.steps > BULK_STEPS
+    }
+
+    /// The lane in which this work waits for a batch. Saves and signals take turns with adds, because any number of them may come.
+    pub(super) fn waiting_lane(&self) -> PriorityLane {
+        if self.has_saves && self.lane == PriorityLane::Claim {
+            PriorityLane::Add
+        } else {
+            self.lane
+        }
     }
 
     /// Whether a batch with this work has space for this many more steps and bytes.

@@ -13,6 +13,7 @@ pub(crate) mod dispatch;
 pub(crate) mod enqueue;
 pub(crate) mod eviction;
 pub(crate) mod expiry;
+pub(crate) mod growth;
 pub(crate) mod idempotency;
 pub(crate) mod leaderless_time;
 mod lost_dependencies;

@@ -3,8 +3,8 @@
 use std::{mem, sync::Arc};
 
 use crate::{
-    CallEffect, Change, Checkpoint, Command, CommandReply, Dependencies, FREE_ATTEMPTS_MAX, Job,
-    JobId, JobNumber, JobState, LeaseRef, Rejection, SAVED_BYTES_MAX, SAVED_NAMES_MAX,
+    CallEffect, Change, Checkpoint, CommandReply, Dependencies, FREE_ATTEMPTS_MAX, Job, JobId,
+    JobNumber, JobState, LeaseRef, Rejection, SAVED_BYTES_MAX, SAVED_NAMES_MAX,
     SAVED_VALUE_BYTES_MAX, Save, SaveTarget, SavedRefusal, SavedState, State, StepName, Version,
     WorkflowState,
     model::{
@@ -154,43 +154,6 @@ impl State {
             saved.checkpoint = Some(Box::new(Checkpoint { number: given, value, at, sequence }));
         });
         Ok(CommandReply::Saved { once: CallEffect::First, is_same: true })
-    }
-
-    /// Whether a save, wait or signal could make the state larger. The leader refuses those in a shortage.
-    pub fn would_save_more(&self, command: &Command) -> bool {
-        let (id, token) = match command.inner() {
-            Command::Save(save) => (&save.holding.job, Some(save.holding.token)),
-            Command::Wait(wait) => (&wait.holding.job, Some(wait.holding.token)),
-            Command::WaitWith(it) => (&it.wait.holding.job, Some(it.wait.holding.token)),
-            Command::Signal(signal) | Command::SignalWith { signal, .. } => (&signal.job, None),
-            Command::Send(message) => (&message.job, None),
-            _ => return false,
-        };
-        let is_in_reach = |kept: &FoundJobOrTombstone<'_>| !matches!(command, Command::Within(it) if !it.reach.has_job(kept));
-        let Some(FoundJobOrTombstone::Job(job)) = self.find(id).filter(is_in_reach) else {
-            return false;
-        };
-        let wait = |name| job.saved().and_then(|saved| saved.wait(name));
-        // A former holder must learn that its token is stale, because it would run on after a refusal.
-        token.is_none_or(|token| job.lease_under(token).is_some())
-            && match command.inner() {
-                Command::Save(save) => match &save.target {
-                    SaveTarget::StepError(_) => true,
-                    SaveTarget::Step(name) | SaveTarget::WorkflowStep(name) => {
-                        job.saved().is_none_or(|saved| saved.step(name).is_none())
-                    }
-                    SaveTarget::Checkpoint(_) => {
-                        job.checkpoint().is_none_or(|last| last.value.len() < save.value.len())
-                    }
-                },
-                Command::Wait(it) => wait(&it.name).is_none(),
-                Command::WaitWith(it) => wait(&it.wait.name).is_none(),
-                Command::Send(_) => true,
-                Command::Signal(it) | Command::SignalWith { signal: it, .. } => {
-                    wait(&it.name).is_none_or(|wait| wait.signal.is_none())
-                }
-                _ => false,
-            }
     }
 
     /// Whether the loss of a job's lease doesn't count, because the attempt saved something new.

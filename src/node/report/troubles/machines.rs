@@ -56,6 +56,7 @@ fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
         Pressure::Full => "All changes are refused.",
         Pressure::NoClaims => "New jobs, long results and claims are refused.",
         Pressure::NoResults => "New jobs and long results are refused.",
+        Pressure::NoSaves | Pressure::NoWakeUps => "New jobs and saves are refused.",
         Pressure::None | Pressure::Evicting | Pressure::NoAdds => "New jobs are refused.",
     };
     let severity = if *is_counted { Severity::Critical } else { Severity::Warning };

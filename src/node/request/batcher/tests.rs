@@ -339,3 +339,18 @@ async fn a_small_add_with_a_group_overtakes_no_bulk_add_with_groups_in_its_queue
     let _later = add(1, "g");
     assert_eq!(take(&batcher.small), [1]);
 }
+
+#[tokio::test]
+async fn saves_take_turns_with_adds_of_their_size() {
+    let batcher = Batcher::default();
+    for (pipeline, bytes) in [(&batcher.small, 60_000), (&batcher.bulk, 200_000)] {
+        let save = EncodedCommands { has_saves: true, ..work_of(PriorityLane::Claim, 4, bytes) };
+        let _waiting = [save.clone(), work_of(PriorityLane::Add, 4, bytes), save]
+            .map(|work| batcher.enqueue(work, Instant::now() + SOON));
+        let batch = pipeline.lock().take(Instant::now(), false);
+        assert_eq!(
+            batch.iter().map(|it| it.work.has_saves).collect::<Vec<_>>(),
+            [true, false, true]
+        );
+    }
+}

@@ -73,8 +73,9 @@ fn a_former_holder_cant_save_wait_or_read() {
             checkpoint(&grant, 1, "1"),
             wait(&grant, "w", 9),
         ] {
-            assert!(
-                !bench.state.would_save_more(&call),
+            assert_eq!(
+                bench.state.growth_of(&call),
+                Growth::None,
                 "a shortage must not hide the stale token"
             );
             assert!(matches!(bench.run(call), Err(Rejection::StaleToken { .. })));
@@ -226,7 +227,7 @@ fn a_value_has_at_most_256_kib_and_a_job_1_mib() {
 }
 
 #[test]
-fn only_new_names_and_longer_checkpoints_would_save_more() {
+fn only_new_names_and_longer_checkpoints_grow_a_job() {
     let (mut bench, grant) = Fixture::claimed();
     for call in [
         step(&grant, "s", "1"),
@@ -234,14 +235,21 @@ fn only_new_names_and_longer_checkpoints_would_save_more() {
         wait(&grant, "v", 0),
         signal("w", "1"),
     ] {
-        assert!(bench.state.would_save_more(&within(NAME_DEFAULT, call.clone())), "{call:?}");
-        assert!(!bench.state.would_save_more(&within("other", call.clone())), "{call:?}");
+        assert_ne!(
+            bench.state.growth_of(&within(NAME_DEFAULT, call.clone())),
+            Growth::None,
+            "{call:?}"
+        );
+        assert_eq!(bench.state.growth_of(&within("other", call.clone())), Growth::None, "{call:?}");
         bench.run_all([call.clone()]);
-        assert!(!bench.state.would_save_more(&call), "{call:?}");
+        assert_eq!(bench.state.growth_of(&call), Growth::None, "{call:?}");
     }
     let calls =
         [checkpoint(&grant, 2, "100"), checkpoint(&grant, 2, "99"), wait(&grant, "w", 9), cancel()];
-    assert_eq!(calls.map(|call| bench.state.would_save_more(&call)), [true, false, false, false]);
+    assert_eq!(
+        calls.map(|call| bench.state.growth_of(&call)),
+        [Growth::Value, Growth::Replacement, Growth::None, Growth::None]
+    );
 }
 
 #[test]

@@ -1,0 +1,153 @@
+//! What a command would add to a job's values. The leader decides by this what it refuses in a shortage, so no rule depends on it.
+
+use crate::{
+    Command, Job, JobId, JobState, LeaseRef, SHORT_SIGNAL_BYTES, Save, SaveTarget, SavedState,
+    Signal, State, Wait, WaitStatus, WorkflowWait, jobs::mailbox::signal_key, model::chain,
+    state::FoundJobOrTombstone,
+};
+
+/// The effect of a save, wait, signal, message, restart or result on the size of its job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Growth {
+    /// It is a repeat, reads what is stored, deletes at least its own size, or will be rejected.
+    None,
+    /// A save that replaces a value of at least its size. A job can send any number of them.
+    Replacement,
+    /// A new or longer value of the lease holder.
+    Value,
+    /// A new wait during which the job stays leased.
+    LeasedWait,
+    /// A wait that releases the job for the first time.
+    ReleasingWait {
+        /// Whether the job needs further input, and its signals, read messages and restart state exceed a short signal.
+        holds_input: bool,
+    },
+    /// A signal or a message that its job waits for.
+    AwaitedInput {
+        /// Whether the job occupies a worker meanwhile.
+        is_leased: bool,
+    },
+    /// Any other signal or message.
+    EarlyInput,
+}
+
+impl State {
+    /// How a command would change its job now. It doesn't count the follow-up jobs of a completion.
+    pub fn growth_of(&self, command: &Command) -> Growth {
+        self.growth_unless_rejected(command).unwrap_or(Growth::None)
+    }
+
+    fn growth_unless_rejected(&self, command: &Command) -> Option<Growth> {
+        let find = |id: &JobId| match (self.find(id)?, command) {
+            (found, Command::Within(it)) if !it.reach.has_job(&found) => None,
+            (FoundJobOrTombstone::Job(job), _) => Some(job),
+            (FoundJobOrTombstone::Tombstone(..), _) => None,
+        };
+        // A former holder must learn that its token is stale, because it would run on after a refusal.
+        let leased =
+            |it: &LeaseRef| find(&it.job).filter(|job| job.lease_under(it.token).is_some());
+        let recipient = |id: &JobId| find(id).filter(|job| job.check_receptive().is_ok());
+        let exchange = |holding: &LeaseRef, bytes: usize, deleted: fn(&SavedState) -> usize| {
+            let deleted_bytes = leased(holding)?.saved().map_or(0, |saved| deleted(saved));
+            Some(if bytes > deleted_bytes { Growth::Value } else { Growth::None })
+        };
+        Some(match command.inner() {
+            Command::Save(save) => save_growth(leased(&save.holding)?.as_ref(), save),
+            Command::Wait(wait) => self.wait_growth(leased(&wait.holding)?.as_ref(), wait, None),
+            Command::WaitWith(it) => {
+                self.wait_growth(leased(&it.wait.holding)?.as_ref(), &it.wait, Some(it))
+            }
+            Command::Signal(signal) => {
+                self.signal_growth(recipient(&signal.job)?.as_ref(), signal, None)
+            }
+            Command::SignalWith { signal, digest } => {
+                self.signal_growth(recipient(&signal.job)?.as_ref(), signal, Some(*digest))
+            }
+            Command::Send(message) => {
+                let job = recipient(&message.job)?;
+                if job.workflow().keys.contains(&chain::hash_of(&message.key)) {
+                    Growth::None
+                } else {
+                    input_growth(&job, job.workflow().awaits(&message.topic))
+                }
+            }
+            Command::Restart(it) => exchange(&it.holding, it.value.len(), deleted_by_restart)?,
+            Command::Complete(it) => exchange(&it.holding, it.result.as_ref()?.len(), |saved| {
+                saved.usage().1 + saved.workflow().bytes.unread
+            })?,
+            _ => Growth::None,
+        })
+    }
+
+    fn wait_growth(&self, job: &Job, wait: &Wait, workflow: Option<&WorkflowWait>) -> Growth {
+        let (now, mailbox) = (self.promised_clock(), job.workflow());
+        let known = job.saved().and_then(|saved| saved.wait(&wait.name));
+        let deadline = known.and_then(|it| it.deadline).unwrap_or(now.after(wait.timeout_ms));
+        if workflow.is_some_and(|call| mailbox.next_message(call, deadline).is_some())
+            || known.is_some_and(|it| {
+                wait.keeps_lease || it.released.is_some() || it.status(now) != WaitStatus::Waiting
+            })
+        {
+            return Growth::None;
+        }
+        if wait.keeps_lease || deadline <= now {
+            return Growth::LeasedWait;
+        }
+        let signals = job.saved().into_iter().flat_map(|saved| &saved.signals).map(|it| &it.value);
+        let messages = mailbox.receives.iter().filter_map(|it| Some(&it.message.as_ref()?.value));
+        let state = job
+            .saved()
+            .filter(|_| mailbox.restarts > 0)
+            .and_then(|it| Some(&it.checkpoint.as_ref()?.value));
+        let has_input = signals.chain(messages).chain(state).map(|it| it.len()).sum::<usize>()
+            > SHORT_SIGNAL_BYTES;
+        Growth::ReleasingWait { holds_input: has_input && !wait.is_sleep }
+    }
+
+    fn signal_growth(&self, job: &Job, signal: &Signal, digest: Option<u64>) -> Growth {
+        let known = job.saved().and_then(|saved| saved.wait(&signal.name));
+        let was_read = |hash| job.workflow().keys.contains(&signal_key(&signal.name, hash));
+        if known.is_some_and(|it| it.status(self.promised_clock()) != WaitStatus::Waiting)
+            || digest.is_some_and(was_read)
+        {
+            return Growth::None;
+        }
+        input_growth(job, known.is_some())
+    }
+}
+
+fn input_growth(job: &Job, is_awaited: bool) -> Growth {
+    let is_leased = matches!(job.state(), JobState::Claimed | JobState::Running);
+    if is_awaited { Growth::AwaitedInput { is_leased } } else { Growth::EarlyInput }
+}
+
+fn save_growth(job: &Job, save: &Save) -> Growth {
+    let Some(saved) = job.saved() else { return Growth::Value };
+    let (is_known, replaced) = match &save.target {
+        SaveTarget::Step(name) | SaveTarget::WorkflowStep(name) => {
+            (saved.step(name).is_some(), saved.workflow().error(name).map(|it| &it.message))
+        }
+        SaveTarget::StepError(failure) => {
+            let last = saved.workflow().error(&failure.name);
+            let is_repeat = last.is_some_and(|it| {
+                it.retry_at.is_none() || (failure.attempt, failure.is_final) <= (it.attempt, false)
+            });
+            (is_repeat || saved.step(&failure.name).is_some(), last.map(|it| &it.message))
+        }
+        SaveTarget::Checkpoint(number) => {
+            let last = saved.checkpoint.as_ref();
+            (last.is_some_and(|it| it.number >= *number), last.map(|it| &it.value))
+        }
+    };
+    match replaced {
+        _ if is_known => Growth::None,
+        Some(value) if value.len() >= save.value.len() => Growth::Replacement,
+        _ => Growth::Value,
+    }
+}
+
+/// A lower bound, because no signal counts while one is unread.
+fn deleted_by_restart(saved: &SavedState) -> usize {
+    let has_unread = saved.waits.iter().any(|it| it.signal.is_some() && !it.is_read);
+    saved.usage().1 - if has_unread { saved.signal_usage().1 } else { 0 }
+}
