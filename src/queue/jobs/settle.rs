@@ -263,7 +263,7 @@ impl State {
         let restarts_age = self.version >= Version::EIGHTH
             && !is_unstarted
             && (delay_ms == 0 && job.last_attempt_has(AttemptFlags::ADVANCED)
-                || job.has_step_backoff_at(self.promised_clock()));
+                || self.had_step_backoff(job));
         let phase = if job.has_unsaved_outcomes() {
             self.ending(EndState::Failed)
         } else if self.ends_as_superseded(job) {

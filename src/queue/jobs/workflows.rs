@@ -34,7 +34,7 @@ impl Job {
         self.has_step_backoff_at(ClockMs::default())
     }
 
-    pub(super) fn has_step_backoff_at(&self, time: ClockMs) -> bool {
+    fn has_step_backoff_at(&self, time: ClockMs) -> bool {
         self.workflow().errors.iter().any(|error| error.retry_at > Some(time))
     }
 }
@@ -97,6 +97,13 @@ impl State {
             saved.free_attempts = 0;
         }
         self.extend_age(number);
+    }
+
+    /// Whether a step's backoff lasted into the current attempt. The release for a short backoff may arrive after its end.
+    pub(super) fn had_step_backoff(&self, job: &Job) -> bool {
+        let held_ms =
+            job.attempts.last().map_or(0, |it| self.wall.0.saturating_sub(it.claimed_at.0));
+        job.has_step_backoff_at(ClockMs(self.promised_clock().0.saturating_sub(held_ms)))
     }
 
     /// Lets the job retry its failed steps as soon as it runs, because an operator has chosen that time.

@@ -149,7 +149,7 @@ fn why_names_the_signal_or_the_sleep() {
         let until = is_sleep.then_some(bench.stamp.wall.after(500));
         assert_eq!(
             bench.state.why(&grant.job).unwrap().obstacles,
-            [WaitReason::Signal { name, until, is_sleep }]
+            [WaitReason::Signal { name, until, is_sleep, topics: vec![] }]
         );
         bench.run_all([signal("w", "1")]);
         assert_eq!(bench.state_of("a"), JobState::Pending);
