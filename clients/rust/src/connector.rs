@@ -6,8 +6,9 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     pin::Pin,
+    sync::atomic::{AtomicU32, Ordering},
     task::{Context, Poll},
-    time::Duration,
+    time::{Duration, Instant},
     vec,
 };
 
@@ -23,6 +24,14 @@ use crate::names;
 
 /// An address that accepts no connection within this time is skipped.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the last TCP handshake of this process took, ms.
+static ROUND_TRIP_MS: AtomicU32 = AtomicU32::new(0);
+
+/// The time that the network adds to a request on a new connection: a round trip each for TCP, TLS and the request.
+pub(super) fn network_delay() -> Duration {
+    Duration::from_millis(ROUND_TRIP_MS.load(Ordering::Relaxed).into()) * 3
+}
 
 /// Connects to the host of a URL. `IP@host:port` selects one of the host's addresses: each address then has its own pool of
 /// connections, and TLS still verifies the name.
@@ -72,7 +81,11 @@ async fn connect_to(server: &Uri, addresses: Vec<SocketAddr>) -> io::Result<Toki
     connector.set_nodelay(true);
     connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
     connector.enforce_http(false);
-    connector.call(server.clone()).await.map_err(io::Error::other)
+    let began = Instant::now();
+    let stream = connector.call(server.clone()).await.map_err(io::Error::other)?;
+    let round_trip_ms = began.elapsed().min(CONNECT_TIMEOUT).as_millis();
+    ROUND_TRIP_MS.store(round_trip_ms.try_into().unwrap_or_default(), Ordering::Relaxed);
+    Ok(stream)
 }
 
 /// Resolves any name to these addresses.

@@ -24,6 +24,7 @@ use tokio::{
 
 use super::{
     ClientError, Download, Options,
+    connector::network_delay,
     hedge::{AttemptFuture, HedgedRequest},
     link::{CurrentConnections, TokenConnections},
     names,
@@ -386,7 +387,7 @@ impl Transport {
                 Err(_) => false,
             }
         };
-        timeout(ASKED_TIMEOUT, asked).await.unwrap_or(false)
+        timeout(ASKED_TIMEOUT + network_delay(), asked).await.unwrap_or(false)
     }
 
     /// Opens a response that is read piece by piece, at the first address that gives one. Asks each address once.

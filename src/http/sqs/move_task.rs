@@ -24,7 +24,7 @@ use crate::{
 /// The states of the messages that move. Those in flight stay.
 const STATES: [JobState; 2] = [JobState::Pending, JobState::Scheduled];
 /// How many messages one read finds. Writes wait meanwhile.
-const READ_MAX: usize = 2000;
+const READ_MAX: usize = JOBS_AT_ONCE as usize;
 
 pub(super) async fn start(sqs: &SqsCall, request: RawJsonFields) -> Result<Reply, Failure> {
     sqs.call.must_follow(Version::SEVENTH.0).await?;
