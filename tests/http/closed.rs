@@ -144,6 +144,9 @@ async fn a_token_for_some_queues_sees_no_job_of_others() {
         ("GET /work/saved/theirs?token=1", json!({}), 404),
         ("POST /work/signal", json!({"work_id": "ours", "name": "n"}), 200),
         ("POST /work/signal", json!({"work_id": "theirs", "name": "n"}), 404),
+        ("POST /work/send", json!({"work_id": "ours", "topic": "t"}), 200),
+        ("POST /work/send", json!({"work_id": "theirs", "topic": "t"}), 404),
+        ("POST /work/restart", json!({"work_id": "theirs", "token": held}), 404),
         ("POST /work/wait", json!({"work_id": "theirs", "token": held, "name": "n"}), 404),
         (
             "POST /work/save",

@@ -23,6 +23,8 @@ const ROUTES: &[&str] = &[
     "POST /work/save",
     "POST /work/wait",
     "POST /work/signal",
+    "POST /work/send",
+    "POST /work/restart",
     "POST /work/logs",
     "GET /work/logs/{work_id}",
     "DELETE /work/logs/{work_id}",

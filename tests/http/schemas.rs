@@ -151,7 +151,9 @@ async fn answers_are_what_the_document_says() {
     post("/work/signal", json!({"work_id": held["work_id"], "name": "go"})).await;
     post("/work/wait", json!({"work_id": held["work_id"], "token": held["token"], "name": "go"}))
         .await;
+    post("/work/send", json!({"work_id": held["work_id"], "topic": "t"})).await;
     post("/work/release", holding_of(&held)).await;
+    post("/work/restart", holding_of(&held)).await;
     post("/work/cancel", json!({"work_id": "next"})).await;
     post("/work/claim", json!({"node_id": "w", "queues": ["empty"]})).await;
     for id in ["a", "next", "nobody"] {

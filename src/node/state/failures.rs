@@ -1,4 +1,4 @@
-//! Counts consecutive failed attempts of each queue. Many of them suggest a broken worker, not a broken job.
+//! Counts consecutive failed attempts of each queue's jobs and steps. Many of them suggest a broken worker, not a broken job.
 //! Every replica sees the end of each attempt when it applies the log.
 
 use std::{
@@ -11,7 +11,7 @@ use std::{
 
 use crate::queue::{
     CallEffect, Command, CommandReply, Entry, JobId, JobOrTombstone, JobView, Outcome, QueueName,
-    State, WallMs,
+    SaveTarget, State, WallMs,
 };
 
 /// How many ended attempts of one log entry are examined. Each costs a copy of its job, and this must not slow
@@ -53,6 +53,14 @@ impl QueueAttemptFailureStreaks {
         let ends = entry.commands.iter().enumerate().filter_map(|(index, command)| {
             match command.inner() {
                 Command::Fail(fail) => Some((index, fail.holding.job.clone())),
+                Command::Save(save) => match save.target {
+                    SaveTarget::StepError(_) => Some((index, save.holding.job.clone())),
+                    // A workflow that loops never completes.
+                    SaveTarget::WorkflowStep(_) if has_runs => {
+                        Some((index, save.holding.job.clone()))
+                    }
+                    _ => None,
+                },
                 other if has_runs => Some((index, other.completion()?.holding.job.clone())),
                 _ => None,
             }
@@ -63,21 +71,29 @@ impl QueueAttemptFailureStreaks {
     /// Counts the results of these attempts after the entry was applied.
     pub(crate) fn note(&self, asked: Vec<EndingAttempt>, outcomes: &[Outcome], state: &State) {
         for (index, job) in asked {
+            let mut step_error = None;
             let has_failed = match outcomes.get(index).map(|outcome| &outcome.result) {
                 Some(Ok(
                     CommandReply::Retrying { once: CallEffect::First, .. }
                     | CommandReply::Failed(CallEffect::First),
                 )) => true,
-                Some(Ok(CommandReply::Completed { once: CallEffect::First, .. })) => false,
+                Some(Ok(CommandReply::ErrorSaved { once: CallEffect::First, .. })) => {
+                    step_error = last_step_error(state, &job);
+                    true
+                }
+                Some(Ok(
+                    CommandReply::Completed { once: CallEffect::First, .. }
+                    | CommandReply::Saved { once: CallEffect::First, .. },
+                )) => false,
                 _ => continue,
             };
             if let Some(JobOrTombstone::Job(job)) = state.job(&job) {
-                self.end(*job, has_failed, state.wall());
+                self.end(*job, has_failed, step_error, state.wall());
             }
         }
     }
 
-    fn end(&self, mut job: JobView, has_failed: bool, at: WallMs) {
+    fn end(&self, mut job: JobView, has_failed: bool, step_error: Option<String>, at: WallMs) {
         // This failure moved the job, so it belongs to the queue that the job came from.
         if job.attempts_used == 0
             && let Some(source) = queue::dead_letter_of(&job.edits).or(job.dead_letter_of.as_ref())
@@ -91,7 +107,7 @@ impl QueueAttemptFailureStreaks {
             let mut failed =
                 job.attempts.iter().rev().filter(|it| it.end == Some(queue::AttemptEnd::Failed));
             let error = failed.find_map(|attempt| attempt.error.as_deref());
-            let error = error.map(str::to_owned);
+            let error = step_error.or_else(|| error.map(str::to_owned));
             let run =
                 QueueAttemptFailureStreak { attempts: before + 1, job: job.id, error, since, at };
             if before > 0 || runs.len() < QUEUES_MAX {
@@ -109,12 +125,18 @@ impl QueueAttemptFailureStreaks {
     }
 }
 
+fn last_step_error(state: &State, job: &JobId) -> Option<String> {
+    let saved = state.saved(job)?;
+    let error = saved.errors().last()?.error;
+    Some(format!("step {} failed: {}: {}", error.name, error.kind, error.message))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::{
         node::samples::{add, claim, complete, entry, holding, queue},
-        queue::{ClaimedJob, Fail, Retry},
+        queue::{ClaimedJob, Fail, Retry, Save, StepFailure, Version},
     };
 
     /// Applies a command like a replica.
@@ -128,6 +150,33 @@ mod tests {
         let outcome = state.apply(entry).outcomes.remove(0);
         failures.note(asked, std::slice::from_ref(&outcome), state);
         outcome.result.unwrap()
+    }
+
+    #[test]
+    fn failed_steps_count_until_a_step_succeeds() {
+        let (failures, mut state) = (QueueAttemptFailureStreaks::default(), State::default());
+        for command in [Command::Switch(Version::EIGHTH), add("a"), Command::Claim(claim("w", "a"))]
+        {
+            apply(&failures, &mut state, command);
+        }
+        let (held, name) = (holding("a", state.rev().0), || "ship".parse().unwrap());
+        let save = |target| {
+            Command::Save(Box::new(Save { holding: held.clone(), target, value: "1".into() }))
+        };
+        let failure = StepFailure {
+            name: name(),
+            kind: "Down".into(),
+            attempt: 1,
+            is_final: false,
+            retry_in_ms: None,
+        };
+        apply(&failures, &mut state, save(SaveTarget::StepError(failure)));
+        assert_eq!(
+            failures.runs()[&queue("default")].error.as_deref(),
+            Some("step ship failed: Down: 1")
+        );
+        apply(&failures, &mut state, save(SaveTarget::WorkflowStep(name())));
+        assert!(failures.runs().is_empty());
     }
 
     // Situation: three jobs fail, then one job is completed. Claim: the failures are counted until the success,

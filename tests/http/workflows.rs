@@ -1,0 +1,133 @@
+//! The calls of workflows: errors of steps, messages and restarts.
+
+use serde_json::{Value, json};
+
+use crate::support::{Reply, TestNode};
+
+/// A server, and the claim of its job `j`.
+async fn started() -> (TestNode, Value) {
+    let site = TestNode::start().await;
+    site.until_upgraded().await;
+    site.add(json!({"work_id": "j", "lease_ms": "10m"})).await;
+    let work = site.claim().await;
+    (site, work)
+}
+
+async fn try_call(site: &TestNode, verb: &str, mut body: Value) -> Reply {
+    body["work_id"] = "j".into();
+    site.post(&format!("/work/{verb}"), &body.to_string()).await
+}
+
+async fn saved(site: &TestNode) -> Value {
+    site.get("/work/saved/j?workflow=true").await.json()
+}
+
+async fn why(site: &TestNode) -> String {
+    site.get("/work/why/j").await.json()["reasons"].to_string()
+}
+
+fn value(step: &str) -> Value {
+    json!({"step": step, "workflow": true, "value": 1})
+}
+
+fn error(step: &str, attempt: u32, is_final: bool) -> Value {
+    let error =
+        json!({"type": "Down", "message": "no carrier", "attempt": attempt, "final": is_final});
+    json!({"step": step, "workflow": true, "error": error})
+}
+
+fn receive(name: &str, timeout_ms: u64) -> Value {
+    json!({"name": name, "workflow": true, "topics": ["yes", "no"], "timeout_ms": timeout_ms, "close": true})
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_forgets_only_the_errors_that_the_worker_names() {
+    let (site, work) = started().await;
+    let first = site.settle("save", &work, error("ship", 1, false)).await;
+    assert!(first["retry_in_ms"].as_u64() > Some(0));
+    assert_eq!(site.settle("save", &work, error("ship", 1, false)).await["duplicate"], true);
+    assert_eq!(site.settle("save", &work, value("charge")).await["value"], Value::Null);
+    site.settle("save", &work, error("ship", 1, true)).await;
+    site.settle("save", &work, error("refund", 1, true)).await;
+    site.settle("fail", &work, json!({"retry": false, "forget": ["refund"]})).await;
+    let failed = &site.job("j").await["saved"]["failed_steps"];
+    assert_eq!(json!([failed[0]["reruns"], failed[1]["reruns"]]), json!([false, true]));
+    assert!(
+        why(&site)
+            .await
+            .contains("step ship failed in attempt 1 (Down: no carrier); a retry replays")
+    );
+    assert_eq!(site.get("/work/saved/j").await.json().get("errors"), None);
+    site.call("/work/retry", json!({"work_id": "j"})).await;
+    assert_eq!(saved(&site).await["order"], json!([["step", "charge"], ["step", "ship"]]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_wakes_its_receive_and_is_read_once() {
+    let (site, work) = started().await;
+    assert_eq!(site.settle("wait", &work, receive("first", 600_000)).await["status"], "waiting");
+    try_call(&site, "signal", json!({"name": "first"})).await.failed(409, "wrong_state");
+    try_call(&site, "send", json!({"topic": "yse"})).await;
+    let reasons = why(&site).await;
+    assert!(
+        reasons.contains("a message (no, yes)") && reasons.contains("1 unread message (yse)"),
+        "{reasons}"
+    );
+    let yes = json!({"topic": "yes", "value": [1], "key": "k"});
+    assert_eq!(try_call(&site, "send", yes.clone()).await.json()["duplicate"], false);
+    let work = site.claim().await;
+    for _ in ["read", "repeated"] {
+        let read = site.settle("wait", &work, receive("first", 0)).await;
+        assert_eq!(read["value"], json!({"topic": "yes", "value": [1]}));
+    }
+    assert_eq!(site.settle("wait", &work, receive("second", 0)).await["status"], "timed_out");
+    try_call(&site, "send", json!({"topic": "no"})).await.failed(409, "wrong_state");
+    site.settle("complete", &work, json!({})).await;
+    assert_eq!(try_call(&site, "send", yes).await.json()["duplicate"], true);
+    assert_eq!(site.job("j").await["saved"]["dropped_messages"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resent_signal_does_not_approve_the_next_round() {
+    let (site, work) = started().await;
+    site.post("/work/signal", r#"{"work_id":"j","name":"go","value":{"by":"Zoë","n":1}}"#).await;
+    site.settle("wait", &work, json!({"name": "go", "workflow": true})).await;
+    site.settle("restart", &work, json!({"value": 7})).await;
+    assert_eq!(site.settle("restart", &work, json!({"value": 7})).await["duplicate"], true);
+    let again = r#"{"work_id":"j","name":"go","value":{"n":1,"by":"Zo\u00eb"}}"#;
+    assert_eq!(site.post("/work/signal", again).await.json()["duplicate"], true);
+    let saved = saved(&site).await;
+    assert_eq!(json!([saved["checkpoint"], saved["restarts"], saved["waits"]]), json!([7, 1, {}]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_with_unsaved_outcomes_fails_until_an_operator_names_a_step() {
+    let (site, work) = started().await;
+    site.settle("save", &work, value("charge")).await;
+    site.settle("start", &work, json!({"unsaved": true})).await;
+    assert_eq!(site.settle("fail", &work, json!({"interrupted": true})).await["status"], "failed");
+    assert!(why(&site).await.contains("--from STEP"));
+    try_call(&site, "retry", json!({})).await.failed(409, "wrong_state");
+    site.call("/work/retry", json!({"work_id": "j", "from": "ship"})).await;
+    assert_eq!(saved(&site).await["order"], json!([["step", "charge"]]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mistake_in_a_workflow_call_names_its_field() {
+    let (site, work) = started().await;
+    for (verb, mut body, field) in [
+        ("save", json!({"number": 1, "value": 1, "workflow": true}), "workflow"),
+        ("save", json!({"step": "s", "error": {"attempt": 1}}), "error"),
+        ("save", json!({"step": "s", "workflow": true, "error": {}}), "error.attempt"),
+        ("wait", json!({"name": "w", "topics": ["t"]}), "topics"),
+        ("wait", json!({"name": "w", "workflow": true, "topics": []}), "topics"),
+        ("wait", json!({"name": "w", "workflow": true, "close": true}), "close"),
+        ("restart", json!({"state": 1}), "state"),
+    ] {
+        body["token"] = work["token"].clone();
+        assert_eq!(
+            try_call(&site, verb, body).await.failed(400, "invalid_argument")["field"],
+            field
+        );
+    }
+}
