@@ -68,6 +68,16 @@ impl DiskSpace {
         self.reserve_bytes / 8
     }
 
+    /// The same for a snapshot of this length. A small one may use half of the log's floor, or else a log that has grown down to
+    /// that floor could never be freed.
+    pub const fn snapshot_floor_bytes(self, length: u64) -> u64 {
+        if length <= self.log_floor_bytes() {
+            self.log_floor_bytes() / 2
+        } else {
+            self.floor_bytes()
+        }
+    }
+
     /// The free space beyond this many bytes and a quarter of the reserve.
     pub const fn beyond(self, bytes: u64) -> u64 {
         self.free_bytes.saturating_sub(bytes.saturating_add(self.reserve_bytes / 4))

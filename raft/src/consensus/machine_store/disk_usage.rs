@@ -98,6 +98,9 @@ impl MachineStore {
         // The size of the snapshot is an upper bound, so it may fit into less. What the state no longer needs may stay unwritten.
         let unwritten_bytes = files.unwritten_bytes.min(files.needed_bytes);
         let least_bytes = unwritten_bytes + files.snapshot_bytes / 2 + space.floor_bytes();
+        let fits_whole = unwritten_bytes == 0
+            && space.free_bytes
+                >= files.snapshot_bytes + space.snapshot_floor_bytes(files.snapshot_bytes);
         let (exports, paused) =
             (Arc::strong_count(&notes.exports) - 1, Arc::strong_count(&notes.paused) - 1);
         Some(DiskUsage {
@@ -106,7 +109,8 @@ impl MachineStore {
             taken,
             applied,
             gain_bytes: outdated_bytes + shrunk_bytes,
-            may_write: space.free_bytes >= least_bytes && !is_recent(notes.lacked_at),
+            may_write: (fits_whole || space.free_bytes >= least_bytes)
+                && !is_recent(notes.lacked_at),
             is_wanted: is_recent(notes.wanted_at) || paused >= exports.max(1),
             is_copied: exports > 0,
             was_just_written: is_recent(notes.written_at),

@@ -61,6 +61,7 @@ struct UsageTrackingFile {
     file: Arc<dyn File>,
     length: Arc<FileLength>,
     is_sparing: bool,
+    is_snapshot: bool,
 }
 
 impl DiskUsage {
@@ -154,11 +155,12 @@ impl Disk for UsageTrackingDisk {
         }));
         *length.handle() = Arc::downgrade(&file);
         counts.open_files.fetch_add(1, Relaxed);
-        let is_in = |folder| path.parent().is_some_and(|parent| parent.ends_with(folder));
+        let is_in = |folder: &str| path.parent().is_some_and(|parent| parent.ends_with(folder));
         Ok(Box::new(UsageTrackingFile {
             file,
             length,
-            is_sparing: SPARING_FOLDERS.iter().any(is_in),
+            is_sparing: SPARING_FOLDERS.into_iter().any(is_in),
+            is_snapshot: is_in("snapshots"),
         }))
     }
 
@@ -228,7 +230,14 @@ impl File for UsageTrackingFile {
         let (FileLength { bytes: length, counts, .. }, end) =
             (&*self.length, offset + bytes.len() as u64);
         let growth = end.saturating_sub(length.load(Relaxed));
-        let lacks_space = |space: DiskSpace| space.free_bytes < growth + space.floor_bytes();
+        let lacks_space = |space: DiskSpace| {
+            let floor_bytes = if self.is_snapshot {
+                space.snapshot_floor_bytes(end)
+            } else {
+                space.floor_bytes()
+            };
+            space.free_bytes < growth + floor_bytes
+        };
         counts.retry_if_full(|| {
             if self.is_sparing && growth > 0 && counts.space().is_some_and(lacks_space) {
                 return Err(io::ErrorKind::StorageFull.into());
