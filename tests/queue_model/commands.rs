@@ -14,6 +14,7 @@ mod share_limits;
 mod teams;
 mod tokens;
 mod unique;
+mod workflows;
 
 use std::collections::BTreeMap;
 
@@ -58,6 +59,8 @@ pub(crate) struct Profile {
     pub(crate) collides: bool,
     /// Whether jobs save and wait, once the log has version 7.
     pub(crate) resumes: bool,
+    /// Whether there are workflows, once the log has version 8.
+    pub(crate) has_workflows: bool,
 }
 
 impl Profile {
@@ -99,6 +102,7 @@ impl Profile {
             marks_from: if seed % 17 < 7 { 80 } else { 0 },
             collides: seed % 13 >= 8,
             resumes: seed % 19 < 7,
+            has_workflows: (5..11).contains(&(seed % 19)),
         }
     }
 }
@@ -206,6 +210,9 @@ impl Generator {
         }
         if self.has_marks() && self.profile.version >= 8 {
             self.add_second_thoughts(&mut commands);
+            if self.profile.has_workflows {
+                self.add_workflows(&mut commands);
+            }
         }
         self.entries += 1;
         Entry { stamp, commands }

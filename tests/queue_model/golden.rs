@@ -546,7 +546,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(8, true),
-        (134_137, 12_099_870_784_223_621_449),
+        (153_455, 15_216_378_775_895_257_215),
         "version 8: {CHANGED}"
     );
     assert_eq!(

@@ -1,5 +1,7 @@
 //! Cases that random runs are too small for, or seldom reach. The rules must agree with the model, unless it ignores the rule.
 
+mod workflows;
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use queue::{
     Deadlines, Filter, JobOrTombstone, JobState, JobView, LeaseRef, Order, QueueName, RetryJobs,
-    SaveTarget, ShareName, State, Token, Totals, WaitReason, WallMs, WorkType, WorkerId,
+    SaveTarget, SavedView, ShareName, State, StepError, StepFailure, Token, Totals, WaitReason,
+    WallMs, WorkType, WorkerId,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
@@ -99,7 +100,26 @@ fn compare_saved(state: &State, model: &Model, job: &Job) -> Result<(), String> 
         "what a job has saved",
         &(id, steps.chain(checkpoint).collect(), waits, saved.waiting_for.as_ref()),
         &(id, job.saved_values(), model.wait_views(job), job.waiting_for()),
-    )
+    )?;
+    compare_workflow(&saved, model, job).map_err(|mismatch| format!("{id}: {mismatch}"))
+}
+
+fn compare_workflow(saved: &SavedView, model: &Model, job: &Job) -> Result<(), String> {
+    let errors = saved.errors().map(|view| {
+        let StepError { name, kind, message, attempt, at, .. } = view.error.clone();
+        let (is_final, retry_in_ms) = (view.retry_in_ms.is_none(), view.retry_in_ms);
+        (StepFailure { name, kind, attempt, is_final, retry_in_ms }, message, at, view.reruns)
+    });
+    same("the errors of steps", &errors.collect(), &model.error_views(job))?;
+    same("the order of outcomes", &saved.order(), &job.order())?;
+    let unread: Vec<_> = saved.messages().iter().map(|it| (&it.topic, &it.value, it.at)).collect();
+    let expected = job.unread().into_iter().map(|it| (&it.topic, &it.value, it.at));
+    same("the unread messages", &unread, &expected.collect())?;
+    same("the dropped messages", &saved.dropped_messages, &job.dropped_messages())?;
+    if job.is_leased() {
+        same("the attempts of a step", &saved.step_attempts, &model.step_attempts(job))?;
+    }
+    same("the restarts", &saved.restarts(), &job.restarts())
 }
 
 /// The looks that take arguments, with some drawn from a seed.

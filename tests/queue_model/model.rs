@@ -19,6 +19,7 @@ mod holder;
 mod kept_delays;
 mod letters;
 mod lost_dependencies;
+mod mailbox;
 mod marks;
 mod operations;
 mod purge;
@@ -40,6 +41,7 @@ mod waits;
 mod why;
 mod within;
 mod workers;
+mod workflows;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -119,6 +121,7 @@ pub(crate) struct Model {
     let_go: BTreeSet<WorkerId>,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Job {
     pub(crate) number: u64,
     pub(crate) new: NewJob,
@@ -172,6 +175,8 @@ pub(crate) struct Job {
     /// The dependencies that were lost when their ids were forgotten.
     lost_dependencies: Vec<JobId>,
     saved: Vec<saved::Item>,
+    /// Whether it has acted on outcomes that aren't saved.
+    is_unsaved: bool,
     /// The wait that released it, until it wakes.
     waiting: Option<queue::StepName>,
 }
@@ -213,7 +218,7 @@ pub(crate) struct Attempt {
     pub(crate) started: bool,
     has_paused_share: bool,
     is_of_dead_letter: bool,
-    /// How many new steps and changed checkpoints it has saved.
+    /// How many new outcomes and changed checkpoints it has saved.
     new_values: u32,
     ended_by_wait: Option<queue::StepName>,
     pub(crate) end: Option<End>,
@@ -267,6 +272,8 @@ impl Job {
     fn begin_anew(&mut self) {
         (self.used, self.lost, self.expires_at, self.not_before) = (0, 0, None, None);
         (self.progress, self.result, self.doomed, self.waiting) = (None, None, None, None);
+        let last = self.last_token();
+        self.saved.retain(|item| !matches!(item, saved::Item::Error(it) if it.reruns(last)));
     }
 
     /// What everybody is told that it is.
@@ -410,8 +417,13 @@ impl Model {
             Command::Fire(fire) => self.fire(fire),
             Command::MakeRoom(room) => Ok(self.evict_finished(*room)),
             Command::Save(save) => self.save(save),
-            Command::Wait(wait) => self.wait(wait),
-            Command::Signal(signal) => self.signal(signal),
+            Command::Wait(wait) => self.wait(wait, None),
+            Command::WaitWith(it) => self.wait(&it.wait, Some(it)),
+            Command::Signal(signal) => self.signal(signal, None),
+            Command::SignalWith { signal, digest } => self.signal(signal, Some(*digest)),
+            Command::Send(message) => self.send(message),
+            Command::Restart(restart) => self.restart(restart),
+            Command::MarkAttempt(holding, mark) => self.mark_attempt(holding, mark),
             Command::Within(within) => self.within(within),
         }
     }

@@ -500,6 +500,7 @@ const RESUMING: &[&str] = &[
 
 /// What came with the eighth version of the rules.
 const SINCE_8: &[&str] = &[
+    "dead letter of the largest queue dropped",
     "provisional queue created",
     "provisional queue stays public",
     "provisional queue becomes private",
@@ -516,6 +517,56 @@ const SINCE_8: &[&str] = &[
     "move refused because of a later retry",
 ];
 
+/// The cases of workflows, which came with the eighth version, too.
+const WORKFLOWS: &[&str] = &[
+    "error saved First",
+    "error saved Duplicate",
+    "refused: IsReceive",
+    "refused: MailboxClosed",
+    "operation: refused: UnsavedOutcomes",
+    "unsaved job fails with attempts left",
+    "free interruption",
+    "unsaved job fails at its release",
+    "message repeated",
+    "message refused in a shortage",
+    "message wakes its job",
+    "message leaves its job waiting",
+    "message for a reopened mailbox",
+    "message for a failed job",
+    "message for a moved dead letter",
+    "signal becomes a message",
+    "message received",
+    "closing receive takes a late message",
+    "receive leaves a late message",
+    "value replaces an error",
+    "unsaved attempt counts despite a save",
+    "age from a free attempt",
+    "completion drops messages",
+    "retry returns a message",
+    "retry keeps a restart's state",
+    "flush repeats a wait",
+    "wait wakes early for a step",
+    "signal known by its key",
+    "signal repeated in another spelling",
+    "foreign job met by a workflow's wait",
+    "foreign job met by send",
+    "foreign job met by restart",
+    "foreign job met by a mark",
+    "step's retry dropped",
+    "outcome resets attempts",
+    "age from an outcome",
+    "age from a step's backoff",
+    "age from a drain",
+    "delay ends a step's backoff",
+    "step's attempts forgotten",
+    "listed error forgotten",
+    "handled error stays",
+    "error that an earlier attempt listed stays",
+    "restart keeps a signal",
+    "restart keeps a message",
+    "restart with unsaved outcomes",
+];
+
 /// What only happens while a number bounds the tombstones.
 const BEFORE_5: &[&str] = &["full"];
 
@@ -525,8 +576,8 @@ const BEFORE_5: &[&str] = &["full"];
 pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
     if version >= 6 {
         let since_7 = if version >= 7 { [SINCE_7, RESUMING].concat() } else { Vec::new() };
-        let since_8 = if version >= 8 { SINCE_8 } else { &[] };
-        let names = [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP, &since_7, since_8].concat();
+        let since_8 = if version >= 8 { [SINCE_8, WORKFLOWS].concat() } else { Vec::new() };
+        let names = [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP, &since_7, &since_8].concat();
         let seen = names.into_iter().map(|name| (name, tally.get(name).copied().unwrap_or(0)));
         let rare: Vec<_> = seen.filter(|(_, seen)| *seen < 20).collect();
         assert!(rare.is_empty(), "these cases were seen too seldom: {rare:?}");
@@ -599,6 +650,7 @@ fn names_of(reply: &CommandReply) -> Vec<String> {
         CommandReply::Saved { once, .. } => named("saved", once),
         CommandReply::Waited { once, status } => named(&format!("wait {status:?}"), once),
         CommandReply::Signalled(once) => named("signalled", once),
+        CommandReply::ErrorSaved { once, .. } => named("error saved", once),
         CommandReply::LeaseSet => vec!["lease set".into()],
         CommandReply::RoomMade(0) => vec!["no room to make".into()],
         CommandReply::RoomMade(_) => vec!["room made".into()],

@@ -33,18 +33,18 @@ impl Generator {
         }
     }
 
-    fn step_name(&mut self) -> StepName {
+    pub(super) fn step_name(&mut self) -> StepName {
         self.one_of(&["a", "a", "b", "é c"]).parse().unwrap()
     }
 
-    fn saved_value(&mut self) -> Arc<str> {
+    pub(super) fn saved_value(&mut self) -> Arc<str> {
         if self.one_in(100) {
             return "1".repeat(SAVED_VALUE_BYTES_MAX + 1).into();
         }
         self.one_of(&["1", "1", "[2]"]).into()
     }
 
-    fn new_wait(&mut self, holding: LeaseRef) -> Wait {
+    pub(super) fn new_wait(&mut self, holding: LeaseRef) -> Wait {
         let timeout_ms = self.one_of(&[0, 30, 30, 150, 150, 900, 900, u64::MAX]);
         Wait {
             holding,
@@ -55,7 +55,7 @@ impl Generator {
         }
     }
 
-    fn use_lease(&mut self, commands: &mut Vec<Command>, holding: &LeaseRef) {
+    pub(super) fn use_lease(&mut self, commands: &mut Vec<Command>, holding: &LeaseRef) {
         for _ in 0..self.below(4) {
             let target = if self.one_in(2) {
                 SaveTarget::Step(self.step_name())

@@ -371,6 +371,7 @@ impl Model {
             marks: Marks::default(),
             not_before: None,
             saved: Vec::new(),
+            is_unsaved: false,
             waiting: None,
             lost_dependencies: Vec::new(),
         });

@@ -61,11 +61,23 @@ impl Model {
 
     /// A `replace` has given the job another delay.
     pub(super) fn extend_age(&mut self, at: usize) {
-        if self.follows(Rule::AgeAfterReplace) && self.jobs[at].ages() {
+        if self.follows(Rule::AgeAfterReplace) {
+            self.postpone_deadline(at, "age from a replace");
+        }
+    }
+
+    pub(super) fn extend_age_since_8(&mut self, at: usize, rule: Rule, what: &'static str) {
+        if self.follows_8(rule) {
+            self.postpone_deadline(at, what);
+        }
+    }
+
+    fn postpone_deadline(&mut self, at: usize, what: &'static str) {
+        if self.jobs[at].ages() {
             let deadline = later(self.jobs[at].expires_at, self.fresh_deadline(at));
             let age_ms = self.max_age_of(at);
             self.jobs[at].set_deadline(deadline, age_ms);
-            self.encounter_if(deadline.is_some(), "age from a replace");
+            self.encounter_if(deadline.is_some(), what);
         }
     }
 

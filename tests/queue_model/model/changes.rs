@@ -119,6 +119,7 @@ impl Model {
     }
 
     fn delay_anew(&mut self, at: usize, delay: Delay) {
+        self.end_step_backoffs(at);
         let wake = match delay {
             Delay::For(ms) if ms > 0 => {
                 Some(Wake::Clock { at: self.promised() + ms, run_at: self.wall + ms })

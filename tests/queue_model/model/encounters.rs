@@ -68,7 +68,13 @@ impl Model {
             }
             Command::Save(it) => (is_purged(&it.holding.job), "purged met by save"),
             Command::Wait(it) => (is_purged(&it.holding.job), "purged met by wait"),
-            Command::Signal(it) => (is_purged(&it.job), "purged met by signal"),
+            Command::WaitWith(it) => (is_purged(&it.wait.holding.job), "purged met by wait"),
+            Command::Send(it) => (is_purged(&it.job), "purged met by send"),
+            Command::Restart(it) => (is_purged(&it.holding.job), "purged met by restart"),
+            Command::MarkAttempt(it, _) => (is_purged(&it.job), "purged met by a mark"),
+            Command::Signal(it) | Command::SignalWith { signal: it, .. } => {
+                (is_purged(&it.job), "purged met by signal")
+            }
             Command::Start(holding) => (is_purged(&holding.job), "purged met by start"),
             Command::Heartbeat(heartbeat) => {
                 let mut items = heartbeat.items.iter();

@@ -87,7 +87,10 @@ impl Model {
         let mut next = wait.filter(|_| job.used < self.attempts_of(job));
         let has_target =
             self.policy(&job.new.queue).dead_letters_to.is_some_and(|it| self.is_private(&it));
-        if self.ends_as_superseded(at) && (next.is_some() || has_target && may_move) {
+        if job.is_unsaved && self.follows_8(Rule::UnsavedJobsFailInPlace) {
+            self.encounter_if(next.take().is_some(), "unsaved job fails with attempts left");
+            self.finish(at, JobState::Failed);
+        } else if self.ends_as_superseded(at) && (next.is_some() || has_target && may_move) {
             self.encounter(if next.take().is_some() {
                 "superseded instead of retried"
             } else {
@@ -140,6 +143,7 @@ impl Model {
 
     fn move_dead_letter(&mut self, at: usize, target: QueueName) {
         let used = self.jobs[at].used;
+        self.note_errors_at_retry(at);
         self.jobs[at].begin_anew();
         if self.ignores(Rule::LettersBeginAnew) {
             self.jobs[at].used = used;

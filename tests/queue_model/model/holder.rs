@@ -14,7 +14,7 @@ use super::{
 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Verb {
+pub(super) enum Verb {
     Start,
     Complete,
     Fail,
@@ -24,7 +24,7 @@ enum Verb {
 
 impl Model {
     /// The index of the job held under this token; else what the call returns instead.
-    fn held(
+    pub(super) fn held(
         &self,
         holding: &LeaseRef,
         verb: Verb,
@@ -186,16 +186,27 @@ impl Model {
             });
         }
         self.end_attempt(at, AttemptEnd::Failed, fail.error.clone());
-
         let job = &self.jobs[at];
         let wait = match fail.retry {
             Retry::Never | Retry::NeverInPlace => None,
             Retry::After(ms) => Some(ms),
             Retry::WorkerGone => Some(0),
-            Retry::Backoff => Some(backoff(&job.new.backoff, &job.new.id, job.used)),
+            Retry::Backoff | Retry::Interrupted => {
+                Some(backoff(&job.new.backoff, &job.new.id, job.used))
+            }
         };
         let may_move = fail.retry != Retry::NeverInPlace || self.ignores(Rule::FailsInPlace);
-        let Some(wait) = self.after_failure(at, wait, may_move) else {
+        let next = if fail.retry == Retry::Interrupted
+            && self.follows_8(Rule::InterruptionsAreFree)
+            && self.is_free_attempt(at)
+        {
+            self.encounter("free interruption");
+            self.resume(at);
+            Some(0)
+        } else {
+            self.after_failure(at, wait, may_move)
+        };
+        let Some(wait) = next else {
             return Ok(CommandReply::Failed(CallEffect::First));
         };
         let run_at = self.wall + wait;
@@ -223,7 +234,10 @@ impl Model {
         }
         self.jobs[at].used -= 1;
         let expiry = self.jobs[at].expires_at.filter(|_| !self.jobs[at].ages());
-        if self.ends_as_superseded(at) {
+        if self.jobs[at].is_unsaved && self.follows_8(Rule::UnsavedReleasesFail) {
+            self.encounter("unsaved job fails at its release");
+            self.finish(at, JobState::Failed);
+        } else if self.ends_as_superseded(at) {
             self.encounter("superseded at its release");
             self.finish(at, JobState::Cancelled);
         } else if expiry.is_some_and(|it| it <= self.promised())
@@ -240,6 +254,8 @@ impl Model {
         if is_unstarted {
             self.refund_queue(&self.jobs[at].new.queue.clone(), release.holding.token.0);
             self.refund_share(at, release.holding.token.0);
+        } else {
+            self.extend_age_at_release(at, release.delay_ms);
         }
         self.protect_delay(at, release.delay_ms);
         self.shorten_history(at);
@@ -336,7 +352,7 @@ fn again(verb: Verb, attempt: &Attempt, knows_then: bool) -> Option<CommandReply
 }
 
 /// The wait after attempt n; the draw is the one thing that must be known to be foretold.
-fn backoff(backoff: &Backoff, id: &JobId, attempt: u32) -> u64 {
+pub(super) fn backoff(backoff: &Backoff, id: &JobId, attempt: u32) -> u64 {
     let mut wait = u128::from(backoff.initial_ms);
     for _ in 1..attempt {
         wait = (wait * u128::from(backoff.factor_thousandths) / 1000).min(u128::from(u64::MAX));

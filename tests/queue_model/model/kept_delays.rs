@@ -13,7 +13,10 @@ impl Model {
             has_waited && *run_at > self.wall && self.follows_8(Rule::RetriesKeepDelays)
         });
         let next_attempt = job.attempts.last().and_then(|attempt| attempt.end.as_ref()?.run_at);
-        let is_other = job.used > 0 && next_attempt == run_at || job.waiting.is_some();
+        let is_other = job.used > 0 && next_attempt == run_at
+            || job.waiting.is_some()
+            || job.errors().any(|it| it.backoff_until.is_some())
+                && self.follows_8(Rule::RetriesEndStepBackoffs);
         let kept = run_at.filter(|_| !is_other || self.ignores(Rule::OnlyDelaysAreKept));
         self.encounter_all(&[
             (kept != run_at, "backoff or wait not kept"),

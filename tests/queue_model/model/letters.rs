@@ -1,5 +1,7 @@
 //! Failed jobs that stay until somebody looks, as version 2 of the log has it.
 
+use std::cmp::Reverse;
+
 use queue::{
     CallEffect, CommandReply, DeadLetterBounds, DeadLettersView, DiscardJobs, JobId, JobState,
     Rejection, SetDeadLetterLimits,
@@ -24,7 +26,7 @@ impl Model {
         }
     }
 
-    /// The next that must go: of a deleted queue, by its name, else the oldest of too many.
+    /// The next that must go: of a deleted queue, by its name, else the oldest of the queue that uses most of an exceeded limit.
     pub(super) fn next_letter_to_go(&self) -> Option<(usize, bool)> {
         let of_deleted =
             self.is_past_retention().filter(|(_, job)| self.existing(&job.new.queue).is_err());
@@ -33,9 +35,18 @@ impl Model {
             return Some((at, false));
         }
         let DeadLettersView { bounds, jobs, bytes, .. } = self.dead_letters();
-        let oldest = self.is_past_retention().min_by_key(|(_, job)| (job.buried_from, job.number));
         let is_too_much = jobs > bounds.jobs_max || bytes > bounds.bytes_max;
-        oldest.filter(|_| is_too_much).map(|(at, _)| (at, true))
+        let is_by_queue = self.version >= 8 && self.follows(Rule::LargestQueueLosesLetters);
+        let used_by_queue_of = |job: &Job| -> u64 {
+            let letters = self
+                .is_past_retention()
+                .filter(|(_, it)| is_by_queue && it.new.queue == job.new.queue);
+            letters.map(|(_, it)| if bytes > bounds.bytes_max { written(it) } else { 1 }).sum()
+        };
+        let letters = self.is_past_retention().filter(|_| is_too_much);
+        letters
+            .min_by_key(|(_, job)| (Reverse(used_by_queue_of(job)), job.buried_from, job.number))
+            .map(|(at, _)| (at, true))
     }
 
     pub(super) fn one_letter_gone(&mut self) -> bool {
@@ -48,6 +59,9 @@ impl Model {
         } else {
             "dead letter forsaken"
         });
+        let has_older =
+            self.is_past_retention().any(|(_, it)| it.buried_from < self.jobs[at].buried_from);
+        self.encounter_if(is_one_too_many && has_older, "dead letter of the largest queue dropped");
         self.letters_dropped += u64::from(is_one_too_many);
         self.lay_to_rest(at);
         self.graves.last_mut().unwrap().is_dropped =

@@ -1,8 +1,10 @@
 //! Finished jobs put back.
 
-use queue::{CallEffect, CommandReply, Dependencies, JobId, JobState, Rejection, RetryJobs};
+use queue::{
+    CallEffect, CommandReply, Dependencies, JobId, JobState, Rejection, RetryJobs, SavedRefusal,
+};
 
-use super::{Job, Marks, Model, Rule, invalid, leased};
+use super::{Job, Marks, Model, Rule, invalid, leased, saved::Item};
 
 impl Model {
     pub(super) fn retry_job(
@@ -11,6 +13,9 @@ impl Model {
         dependencies: Dependencies,
     ) -> Result<CommandReply, Rejection> {
         let at = self.check_retry(id, dependencies)?;
+        if self.jobs[at].is_unsaved && self.follows_8(Rule::UnsavedJobsRefuseRetries) {
+            return self.refuse(at, SavedRefusal::UnsavedOutcomes);
+        }
         self.put_back(at, dependencies);
         Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
     }
@@ -75,6 +80,9 @@ impl Model {
             if !fits || chosen.len() >= retry.limit as usize {
                 continue;
             }
+            if job.is_unsaved && self.follows_8(Rule::BulkRetriesSkipUnsaved) {
+                continue;
+            }
             if self.follows(Rule::BulkRetriesSkip) && self.gone_dependency(job).is_some() {
                 skipped_dependencies += job.new.depends_on.len();
                 if skipped_dependencies > 10_000 && self.follows(Rule::SkippingIsBounded) {
@@ -97,8 +105,9 @@ impl Model {
         }
         self.clear(at);
         if self.jobs[at].phase == JobState::Completed || self.ignores(Rule::RetriesResume) {
-            self.jobs[at].saved.clear();
+            self.jobs[at].saved.retain(|item| matches!(item, Item::Key(_)));
         }
+        self.note_errors_at_retry(at);
         self.encounter_if(!self.jobs[at].saved.is_empty(), "retry resumes");
         let Marks { source, is_moved_out, .. } = std::mem::take(&mut self.jobs[at].marks);
         self.jobs[at].marks.source = source.filter(|_| !is_moved_out);

@@ -175,9 +175,7 @@ impl Model {
     pub(super) fn lose(&mut self, at: usize, how: AttemptEnd) {
         self.end_attempt(at, how, None);
         if self.is_free_attempt(at) {
-            self.jobs[at].used -= 1;
-            self.make_ready(at);
-            return self.shorten_history(at);
+            return self.resume(at);
         }
         self.jobs[at].lost += 1;
         self.after_failure(at, Some(0), true);

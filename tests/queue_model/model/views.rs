@@ -61,12 +61,17 @@ impl Model {
         let is_superseded = job.marks.is_superseded && job.state_seen() == JobState::Cancelled;
         let superseded =
             is_superseded.then_some("superseded by a newer job with the same unique key");
+        let unsaved = (job.is_unsaved && job.state_seen() == JobState::Failed).then_some(
+            "its attempt ended while the cluster had no space for its latest steps. Check what they did, and retry it \
+             with --from STEP or --fresh",
+        );
         let ends = job.attempts.iter().rev().filter_map(|attempt| attempt.end.as_ref());
         let mut failures = ends.filter(|end| {
             end.how != AttemptEnd::Released || self.ignores(Rule::ReasonsAreNoErrors)
         });
         job.doomed
             .as_deref()
+            .or(unsaved)
             .or(superseded)
             .map(Arc::from)
             .or_else(|| failures.find_map(|end| end.error.clone()))

@@ -4,10 +4,14 @@ use std::sync::Arc;
 
 use queue::{
     CallEffect, CommandReply, JobState, Rejection, Release, SavedRefusal, Signal, StepName, Token,
-    Wait, WaitReason, WaitStatus, WaitView, WallMs,
+    Wait, WaitReason, WaitStatus, WaitView, WallMs, WorkflowWait,
 };
 
-use super::{Job, Model, Rule, saved::Item};
+use super::{
+    Job, Model, Rule,
+    mailbox::{Key, Message, Receive},
+    saved::Item,
+};
 
 const YEAR_MS: u64 = 365 * 86_400_000;
 
@@ -15,23 +19,45 @@ const YEAR_MS: u64 = 365 * 86_400_000;
 #[derive(Clone)]
 pub(super) struct WaitItem {
     pub(super) name: StepName,
+    /// The value of its signal or its message.
     pub(super) signal: Option<Arc<str>>,
-    deadline: Option<u64>,
-    released: Option<Token>,
-    is_read: bool,
-    is_sleep: bool,
+    pub(super) signalled_at: WallMs,
+    pub(super) key: Option<Key>,
+    pub(super) receive: Option<Receive>,
+    pub(super) deadline: Option<u64>,
+    pub(super) released: Option<Token>,
+    pub(super) is_read: bool,
+    pub(super) is_sleep: bool,
+}
+
+impl WaitItem {
+    pub(super) fn topics(&self) -> &[StepName] {
+        self.receive.as_ref().map_or(&[], |receive| &receive.topics)
+    }
+
+    pub(super) fn message(&self) -> Option<&Message> {
+        self.receive.as_ref()?.message.as_ref()
+    }
+
+    /// The wait's signal, as if it had come early.
+    pub(super) fn unreached(self) -> Self {
+        Self { deadline: None, released: None, ..self }
+    }
 }
 
 impl Job {
-    fn waits(&self) -> impl Iterator<Item = &WaitItem> {
+    pub(super) fn waits(&self) -> impl Iterator<Item = &WaitItem> {
         self.saved.iter().filter_map(|item| if let Item::Wait(it) = item { Some(it) } else { None })
     }
 
     /// A copy of the wait with this name, or a new wait.
-    fn wait_named(&self, name: &StepName) -> WaitItem {
+    pub(super) fn wait_named(&self, name: &StepName) -> WaitItem {
         self.waits().find(|it| it.name == *name).cloned().unwrap_or_else(|| WaitItem {
             name: name.clone(),
             signal: None,
+            signalled_at: WallMs(0),
+            key: None,
+            receive: None,
             deadline: None,
             released: None,
             is_read: false,
@@ -56,7 +82,7 @@ impl Model {
 
     /// Stores a wait in its place, or after everything else.
     fn store_wait(&mut self, at: usize, wait: WaitItem, goes_last: bool) {
-        let is_it = |item: &Item| matches!(item, Item::Wait(it) if it.name == wait.name);
+        let is_it = |item: &Item| item.is_wait(&wait.name);
         self.jobs[at].saved.retain(|item| !(goes_last && is_it(item)));
         match self.jobs[at].saved.iter().position(is_it) {
             Some(index) => self.jobs[at].saved[index] = Item::Wait(wait),
@@ -64,7 +90,11 @@ impl Model {
         }
     }
 
-    pub(super) fn wait(&mut self, call: &Wait) -> Result<CommandReply, Rejection> {
+    pub(super) fn wait(
+        &mut self,
+        call: &Wait,
+        workflow: Option<&WorkflowWait>,
+    ) -> Result<CommandReply, Rejection> {
         let Wait { holding, name, timeout_ms, is_sleep, keeps_lease } = call;
         let repeated = |status| Ok(CommandReply::Waited { once: CallEffect::Duplicate, status });
         if let Some(at) = self.known_or_moved(&holding.job).and(self.position_of(&holding.job))
@@ -76,30 +106,50 @@ impl Model {
         }
         let at = self.held_now(holding)?;
         let (mut wait, now) = (self.jobs[at].wait_named(name), self.promised());
+        let receive = workflow.filter(|it| !it.topics.is_empty());
         if wait.is_read || self.is_read_only(at) {
-            return match self.status_of(&wait) {
-                WaitStatus::Waiting => self.refuse(at, SavedRefusal::ReadOnly),
-                status => repeated(status),
-            };
+            let status = self.status_of(&wait);
+            if status == WaitStatus::Waiting || !wait.is_read && receive.is_some() {
+                return self.refuse(at, SavedRefusal::ReadOnly);
+            }
+            if workflow.is_some() && self.jobs[at].is_unsaved {
+                self.encounter("flush repeats a wait");
+                self.rev += 1;
+                self.store_wait(at, wait, self.follows_8(Rule::FlushesReorderWaits));
+            }
+            return repeated(status);
         }
         let is_first = wait.deadline.is_none() || self.ignores(Rule::FirstWaitFixesDeadline);
         if is_first {
             (wait.deadline, wait.is_sleep) =
                 (Some(now + timeout_ms.min(&(100 * YEAR_MS))), *is_sleep);
         }
+        match receive {
+            Some(call) => self.receive(at, &mut wait, call)?,
+            None => self.check_own_limits(at, |it| it.is_wait(name), 1, "")?,
+        }
         let (status, deadline) = (self.status_of(&wait), wait.deadline.unwrap());
         let releases = status == WaitStatus::Waiting && !keeps_lease;
         wait.is_read = status != WaitStatus::Waiting;
         wait.released = releases.then_some(holding.token).or(wait.released);
-        self.encounter_if(is_first && wait.signal.is_some(), "wait finds an early signal");
-        self.store_wait(at, wait, is_first);
+        self.encounter_if(is_first && wait.key.is_some(), "wait finds an early signal");
+        let is_outcome = wait.is_read && workflow.is_some();
+        self.store_wait(
+            at,
+            wait,
+            is_first || is_outcome && self.follows_8(Rule::WaitsAreOrderedByEnd),
+        );
+        if is_outcome && self.follows_8(Rule::WaitsAreProgress) {
+            self.count_outcome(at);
+        }
         if releases {
             self.jobs[at].attempts.last_mut().unwrap().ended_by_wait = Some(name.clone());
-            self.release(
-                &Release { holding: holding.clone(), delay_ms: deadline - now },
-                None,
-                false,
-            )?;
+            let early = workflow
+                .and_then(|it| it.wake_in_ms)
+                .filter(|ms| now + ms < deadline && self.follows_8(Rule::WaitsWakeForSteps));
+            self.encounter_if(early.is_some(), "wait wakes early for a step");
+            let delay_ms = early.map_or(deadline - now, |ms| ms.max(1));
+            self.release(&Release { holding: holding.clone(), delay_ms }, None, false)?;
             self.jobs[at].waiting = Some(name.clone());
             if self.follows(Rule::WaitingJobsDontAge) {
                 self.restart_age(at, "age from a timeout");
@@ -110,11 +160,26 @@ impl Model {
         Ok(CommandReply::Waited { once: CallEffect::First, status })
     }
 
-    pub(super) fn signal(&mut self, signal: &Signal) -> Result<CommandReply, Rejection> {
+    pub(super) fn signal(
+        &mut self,
+        signal: &Signal,
+        digest: Option<u64>,
+    ) -> Result<CommandReply, Rejection> {
         let Signal { job: id, name, value } = signal;
+        let text = Key::SignalText(name.clone(), value.clone());
+        let digest = digest.filter(|_| self.follows_8(Rule::SignalsIgnoreSpelling));
+        let key = digest.map_or(text.clone(), |digest| Key::SignalDigest(name.clone(), digest));
+        if self.knows_key(id, &key) || self.knows_key(id, &text) {
+            self.encounter("signal known by its key");
+            return Ok(CommandReply::Signalled(CallEffect::Duplicate));
+        }
         if let Some(at) = self.known_or_moved(id).and(self.position_of(id))
-            && self.jobs[at].wait_named(name).signal.as_ref() == Some(value)
+            && self.jobs[at].wait_named(name).key.is_some_and(|it| it == key || it == text)
         {
+            self.encounter_if(
+                self.jobs[at].wait_named(name).signal.as_ref() != Some(value),
+                "signal repeated in another spelling",
+            );
             self.encounter_if(
                 self.jobs[at].phase == JobState::Completed,
                 "signal repeated after the completion",
@@ -127,6 +192,9 @@ impl Model {
         let Some(at) = self.position_of(id) else { return too_late };
         let job = &self.jobs[at];
         let wait = job.wait_named(name);
+        if wait.receive.is_some() && self.follows_8(Rule::ReceivesRefuseSignals) {
+            return self.refuse(at, SavedRefusal::IsReceive);
+        }
         if wait.signal.is_some() && self.follows(Rule::FirstSignalStays) {
             return self.refuse(at, SavedRefusal::OtherValue);
         }
@@ -138,7 +206,7 @@ impl Model {
         if self.status_of(&wait) == WaitStatus::TimedOut && self.follows(Rule::TimeoutsStay) {
             return self.refuse(at, SavedRefusal::TimedOut);
         }
-        self.check_value(at, value)?;
+        self.check_signal_limits(at, usize::from(wait.deadline.is_none()), value)?;
         let wakes = job.waiting_for() == Some(name) && self.follows(Rule::SignalsWake);
         let has_unread = job.waits().any(|it| it.signal.is_some() && !it.is_read);
         if self.is_short
@@ -153,7 +221,13 @@ impl Model {
             (job.stays, "signal for a failed job past its retention"),
             (job.marks.source.is_some(), "signal for a moved dead letter"),
         ]);
-        self.store_wait(at, WaitItem { signal: Some(value.clone()), ..wait }, false);
+        let (signal, signalled_at) = (Some(value.clone()), WallMs(self.wall));
+        self.store_wait(at, WaitItem { signal, signalled_at, key: Some(key), ..wait }, false);
+        Ok(self.acknowledge(at, wakes))
+    }
+
+    /// A job has got a signal or a message.
+    pub(super) fn acknowledge(&mut self, at: usize, wakes: bool) -> CommandReply {
         if wakes {
             self.jobs[at].waiting = None;
             self.schedule(
@@ -166,7 +240,7 @@ impl Model {
         } else {
             self.rev += 1;
         }
-        Ok(CommandReply::Signalled(CallEffect::First))
+        CommandReply::Signalled(CallEffect::First)
     }
 
     fn timeout_of(&self, wait: &WaitItem) -> Option<WallMs> {
@@ -180,6 +254,8 @@ impl Model {
             name: &wait.name,
             status: self.status_of(wait),
             value: wait.signal.as_deref(),
+            topic: wait.message().map(|it| &it.topic),
+            topics: wait.topics(),
             until: self.timeout_of(wait).filter(|_| self.status_of(wait) == WaitStatus::Waiting),
             is_sleep: wait.is_sleep,
             is_read: wait.is_read,
@@ -195,6 +271,7 @@ impl Model {
         Some(WaitReason::Signal {
             until: self.timeout_of(&wait),
             is_sleep: wait.is_sleep,
+            topics: wait.topics().to_vec(),
             name: wait.name,
         })
     }

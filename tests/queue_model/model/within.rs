@@ -107,7 +107,15 @@ impl Model {
             }
             Command::Save(it) => ("foreign job met by save", vec![&it.holding.job]),
             Command::Wait(it) => ("foreign job met by wait", vec![&it.holding.job]),
-            Command::Signal(it) => ("foreign job met by signal", vec![&it.job]),
+            Command::WaitWith(it) => {
+                ("foreign job met by a workflow's wait", vec![&it.wait.holding.job])
+            }
+            Command::Send(it) => ("foreign job met by send", vec![&it.job]),
+            Command::Restart(it) => ("foreign job met by restart", vec![&it.holding.job]),
+            Command::MarkAttempt(it, _) => ("foreign job met by a mark", vec![&it.job]),
+            Command::Signal(it) | Command::SignalWith { signal: it, .. } => {
+                ("foreign job met by signal", vec![&it.job])
+            }
             Command::Cancel(it) => ("foreign job met by cancel", vec![&it.job]),
             other => panic!("{other:?} isn't about single jobs"),
         };
