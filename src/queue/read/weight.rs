@@ -54,14 +54,15 @@ const ATTEMPT: StateFootprint = size(240, 76);
 /// An attempt that ended in a shortage, with the longest error. It isn't in the index of claims, and shares its names.
 const SHORT_ATTEMPT: StateFootprint = size(144 + SHORT_ERROR_BYTES, 78 + SHORT_ERROR_BYTES);
 const HOLDS: StateFootprint = size(24, 26);
-const SAVED: StateFootprint = size(160, 70);
+const SAVED: StateFootprint = size(168, 70);
 const SAVED_VALUE: StateFootprint = size(104, 32);
 const WAIT: StateFootprint = size(112, 45);
-const WORKFLOW: StateFootprint = size(240, 110);
-const STEP_ERROR: StateFootprint = size(200, 62);
-/// A receive, with its message.
-const RECEIVE: StateFootprint = size(170, 50);
-const MESSAGE: StateFootprint = size(120, 40);
+const WORKFLOW: StateFootprint = size(200, 105);
+const STEP_ERROR: StateFootprint = size(176, 62);
+const RECEIVE: StateFootprint = size(110, 10);
+/// A message in a receive, which already has the space for its fields.
+const READ_MESSAGE: StateFootprint = size(40, 40);
+const MESSAGE: StateFootprint = size(104, 40);
 const MESSAGE_KEY: StateFootprint = size(10, 8);
 const MARKS: StateFootprint = size(48, 21);
 const EXTRAS: StateFootprint = size(80, 20);
@@ -335,6 +336,7 @@ impl EstimateFootprint for WorkflowState {
         WORKFLOW
             + STEP_ERROR * self.errors.len()
             + RECEIVE * self.receives.len()
+            + READ_MESSAGE * self.receives.iter().filter(|it| it.message.is_some()).count()
             + MESSAGE * self.messages.len()
             + MESSAGE_KEY * self.keys.len()
             + LISTED * self.awaited_topics().len()
