@@ -17,17 +17,22 @@ pub(crate) const CROWDED: u64 = 80 << 20;
 /// A disk of this size, bytes, that has nothing but a node's directory. It notes how full it has been.
 #[derive(Debug)]
 pub(crate) struct SmallDisk {
-    bytes: u64,
+    bytes: AtomicU64,
     most_used_bytes: AtomicU64,
 }
 
 impl SmallDisk {
     pub(crate) fn of(bytes: u64) -> Self {
-        Self { bytes, most_used_bytes: AtomicU64::new(0) }
+        Self { bytes: bytes.into(), most_used_bytes: AtomicU64::new(0) }
     }
 
     pub(crate) fn has_overflowed(&self) -> bool {
-        self.most_used_bytes.load(Ordering::Relaxed) > self.bytes
+        self.most_used_bytes.load(Ordering::Relaxed) > self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Lets another program take all but this much of the free space.
+    pub(crate) fn leave_free(&self, directory: &Path, free_bytes: u64) {
+        self.bytes.store(bytes_in(directory) + free_bytes, Ordering::Relaxed);
     }
 }
 
@@ -35,7 +40,7 @@ impl DiskMeter for SmallDisk {
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
         let used_bytes = bytes_in(directory);
         self.most_used_bytes.fetch_max(used_bytes, Ordering::Relaxed);
-        Ok(self.bytes.saturating_sub(used_bytes))
+        Ok(self.bytes.load(Ordering::Relaxed).saturating_sub(used_bytes))
     }
 }
 

@@ -5,10 +5,12 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
+use quorate::node::DiskMeter as _;
 use serde_json::{Value, json};
 
 use crate::{
     disks::{FakeDiskSpace, RESERVE, ROOMY, SmallDisk},
+    every_command::EveryCommand,
     support::{Setup, TestNode, cluster, eventually},
 };
 
@@ -144,7 +146,33 @@ async fn why_names_the_disk_that_refuses_claims() {
     assert!(text.starts_with("all claims are refused, because the disk of "), "{text}");
 }
 
-/// Invariant 10.
+// Situation: a follower's log holds megabytes of replaced checkpoints, and less is free than snapshots must leave to the log.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_follower_frees_its_log_with_its_last_free_space() {
+    let mut setups = Setup::three();
+    let disks = [(); 3].map(|()| Arc::new(SmallDisk::of(ROOMY)));
+    for (setup, disk) in setups.iter_mut().zip(&disks) {
+        (setup.space, setup.disk_reserve_bytes) = (disk.clone(), 8 * MB);
+    }
+    let sites = cluster(setups).await;
+    let place = usize::from(sites[0].handle.leader().as_deref() == Some("n1"));
+    let (follower, disk) = (&sites[place], &disks[place]);
+    follower.add(json!({"lease_ms": "10m"})).await;
+    let job = follower.claim().await;
+    for number in 1..=20 {
+        follower
+            .settle("save", &job, json!({"number": number, "value": "x".repeat(PAYLOAD_BYTES)}))
+            .await;
+    }
+    follower.settle("complete", &job, json!({})).await;
+    let directory = follower.directory.path();
+    disk.leave_free(directory, MB / 2);
+    eventually("the log is freed", async || disk.free_bytes(directory).unwrap() > 2 * MB).await;
+    assert!(!disk.has_overflowed(), "{disk:?}");
+}
+
+/// Invariant 10. `backpressure.rs` tests it with saved values.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn a_full_cluster_whose_jobs_keep_failing_drains_when_they_succeed() {
@@ -152,7 +180,9 @@ async fn a_full_cluster_whose_jobs_keep_failing_drains_when_they_succeed() {
     let site = &sites[2];
     let jobs = vec![json!({"queue": "q", "max_attempts": 1000}); 100];
     site.call("/work/add_batch", json!({"items": jobs})).await;
+    let every = EveryCommand::prepare(site, "every").await;
     let large = fill(site).await;
+    every.send(site, Some("disk_full")).await;
     let claim = async || {
         let mut claimed = site
             .call(

@@ -28,6 +28,7 @@ pub(super) enum CoverageCondition {
     DiskFull,
     MemoryFull,
     ResultWhileFull,
+    EveryCommandWhileFull,
     RestartWhileFull,
     AddAfterPurge,
     /// An accepted command of this kind.
@@ -35,7 +36,7 @@ pub(super) enum CoverageCondition {
 }
 
 /// Each condition, its name, and the stressors that it needs.
-const CONDITIONS: [(CoverageCondition, &str, &[Stressor]); 19] = {
+const CONDITIONS: [(CoverageCondition, &str, &[Stressor]); 21] = {
     use CoverageCondition as C;
     use Stressor as H;
     [
@@ -45,6 +46,7 @@ const CONDITIONS: [(CoverageCondition, &str, &[Stressor]); 19] = {
         (C::Longest("result"), "bytes of the longest result", &[]),
         (C::Longest("progress"), "bytes of the longest progress", &[]),
         (C::Longest("error"), "bytes of the longest error", &[]),
+        (C::Longest("saved"), "bytes of the longest saved value", &[]),
         (C::Longest("tags"), "bytes of the longest tags", &[]),
         (C::SnapshotWritten, "snapshots written", &[]),
         (C::SnapshotReceived, "snapshots received", &[H::SmallSettings, H::AbsentFollower]),
@@ -56,13 +58,14 @@ const CONDITIONS: [(CoverageCondition, &str, &[Stressor]); 19] = {
         (C::DiskFull, "refusals with disk_full", &[H::DiskLimit]),
         (C::MemoryFull, "refusals with memory_full", &[H::MemoryLimit]),
         (C::ResultWhileFull, "results while full", &[H::DiskLimit]),
+        (C::EveryCommandWhileFull, "rounds of every command while full", &[H::DiskLimit]),
         (C::RestartWhileFull, "restarts of all nodes while full", &[H::DiskLimit]),
         (C::AddAfterPurge, "adds after a purge", &[]),
     ]
 };
 
-/// The kinds of commands.
-const COMMANDS: [&str; 31] = [
+/// The kinds of commands that fill and empty the cluster. A run fails unless those of `filling/every_command.txt` pass, too.
+const COMMANDS: [&str; 27] = [
     "add",
     "add_batch",
     "claim",
@@ -74,6 +77,10 @@ const COMMANDS: [&str; 31] = [
     "complete_batch",
     "fail",
     "release",
+    "save",
+    "signal",
+    "send",
+    "restart",
     "cancel",
     "retry",
     "change",
@@ -83,17 +90,9 @@ const COMMANDS: [&str; 31] = [
     "bulk retry",
     "bulk discard",
     "set queue",
-    "pause queue",
-    "resume queue",
     "purge queue",
-    "delete queue",
     "set schedule",
     "run schedule",
-    "pause schedule",
-    "delete schedule",
-    "drain worker",
-    "resume worker",
-    "set dead letters",
 ];
 
 /// The conditions that only the nodes' logs show.

@@ -4,8 +4,9 @@ use hyper::Method;
 use serde_json::json;
 
 use super::{
-    commands::{GrowthMethod, LeasedJob, QUEUES, TIMED, WORK, WORKER},
-    filler::FillingClient,
+    commands::{GrowthMethod, LEASE_MS, LeasedJob, QUEUES, TIMED, WORKER},
+    every_command::{self, ScriptedCall},
+    filler::{FillingClient, Reply},
     ledger::ExpectedState,
 };
 use crate::{exit::RunError, scenario::conditions::CoverageCondition, texts};
@@ -31,24 +32,51 @@ impl FillingClient<'_> {
         let held = self.hold(JOBS_TO_END)?;
         self.end_jobs(&held)?;
         self.retry_jobs()?;
-        for (kind, path) in [
-            ("pause queue", format!("/queues/{WORK}/pause")),
-            ("resume queue", format!("/queues/{WORK}/resume")),
-            ("drain worker", format!("/workers/{WORKER}/drain")),
-            ("resume worker", format!("/workers/{WORKER}/resume")),
-            ("pause schedule", format!("/schedules/{TIMED}/pause")),
-        ] {
-            self.order(kind, &path)?;
+        let calls = self.prepare_script()?;
+        self.play_script(&calls, false)
+    }
+
+    /// Adds and claims the jobs for the calls of `every_command.txt`. The ledger doesn't follow them.
+    pub(super) fn prepare_script(&mut self) -> Result<Vec<ScriptedCall>, RunError> {
+        let queue = self.fresh();
+        let job = |_| json!({"work_id": self.fresh(), "queue": queue, "payload": 1});
+        let jobs = json!({"items": (0..every_command::JOBS).map(job).collect::<Vec<_>>()});
+        self.retry_add(|filler| filler.post("add_batch", "/work/add_batch", &jobs))?;
+        let claim = json!({"node_id": WORKER, "queues": [queue], "max": every_command::JOBS,
+            "lease_ms": LEASE_MS, "request_id": self.fresh()});
+        let reply = self.post("claim_batch", "/work/claim_batch", &claim)?;
+        let Reply::Done(claimed) = reply else {
+            return Err(RunError::Cluster(format!("a claim after an add got {reply:?}")));
+        };
+        let jobs = claimed["items"].as_array().into_iter().flatten();
+        let leases =
+            jobs.filter_map(|it| Some((it["work_id"].as_str()?.to_owned(), it["token"].as_u64()?)));
+        let calls = every_command::calls(&queue, &leases.collect::<Vec<_>>());
+        let (setup, rest): (Vec<_>, _) = calls.into_iter().partition(|call| call.is_setup);
+        self.play_script(&setup, false).map(|()| rest)
+    }
+
+    /// Sends those calls. Unless the cluster is full, all must pass.
+    pub(super) fn play_script(
+        &mut self,
+        calls: &[ScriptedCall],
+        is_full: bool,
+    ) -> Result<(), RunError> {
+        for ScriptedCall { must_pass, commands, method, path, body, .. } in calls {
+            let (Ok(method), Ok(body)) = (method.parse::<Method>(), body.parse()) else {
+                return Err(RunError::Cluster(format!(
+                    "`{commands}` lacks its leased job: {body}"
+                )));
+            };
+            let send = |filler: &mut Self| filler.call(commands, (method.clone(), path), &body);
+            if *must_pass || !is_full {
+                // While a snapshot is being written, a full disk may refuse even claims.
+                self.until_accepted(&format!("`{commands}`"), send)?;
+            } else {
+                send(self)?;
+            }
         }
-        self.call(
-            "set dead letters",
-            (Method::PUT, "/dead-letters"),
-            &json!({"max_jobs": 50_000}),
-        )?;
-        self.call("delete schedule", (Method::DELETE, &format!("/schedules/{TIMED}")), &json!({}))?;
-        let spare = "/queues/fill-spare";
-        self.call("set queue", (Method::PUT, spare), &json!({"max_jobs": 1}))?;
-        self.call("delete queue", (Method::DELETE, spare), &json!({}))?;
+        self.conditions.met(CoverageCondition::EveryCommandWhileFull, is_full.into());
         Ok(())
     }
 

@@ -29,7 +29,7 @@ pub(super) const WORKER: &str = "filler";
 /// The length of a text that no limit refuses.
 pub(super) const SHORT: usize = 20;
 /// Longer than a run.
-const LEASE_MS: u64 = 12 * 3_600_000;
+pub(super) const LEASE_MS: u64 = 12 * 3_600_000;
 /// About how many bytes one step of growth adds.
 const STEP_BYTES: usize = 1 << 20;
 
@@ -61,10 +61,11 @@ pub(super) enum GrowthMethod {
     Then,
     Progress,
     Errors,
+    Saves,
 }
 
 impl GrowthMethod {
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::Payloads,
         Self::Tags,
         Self::Change,
@@ -75,13 +76,14 @@ impl GrowthMethod {
         Self::Then,
         Self::Progress,
         Self::Errors,
+        Self::Saves,
     ];
 
     /// The limit of its texts, bytes.
     pub(super) const fn len_max(self) -> usize {
         match self {
             Self::Tags | Self::BulkTags => texts::TAG_MAX,
-            Self::Results => texts::RESULT_MAX,
+            Self::Results | Self::Saves => texts::RESULT_MAX,
             Self::Progress => texts::PROGRESS_MAX,
             Self::Errors => texts::ERROR_MAX,
             _ => texts::PAYLOAD_MAX,
@@ -128,6 +130,7 @@ impl FillingClient<'_> {
             }),
             GrowthMethod::Progress => self
                 .with_jobs(count.min(4), |filler, held| Ok(filler.heartbeat(held, len)?.is_done())),
+            GrowthMethod::Saves => self.with_jobs(1, |filler, held| filler.save(&held[0], len)),
             GrowthMethod::Errors => self.with_jobs(1, |filler, held| {
                 Ok(filler.fail(&held[0], len, json!({"retry_in_ms": 0}))?.is_done())
             }),
@@ -254,6 +257,23 @@ impl FillingClient<'_> {
         let reply = self.post("fail", "/work/fail", &job.with(fields))?;
         self.note_longest("error", len, reply.is_done());
         Ok(reply)
+    }
+
+    /// Gives a job a step, a signal, a message and a restart's state of this length. Returns whether the step was accepted.
+    fn save(&mut self, job: &LeasedJob, len: usize) -> Result<bool, RunError> {
+        let (name, value) = (self.fresh(), StampedText::of(len, &mut self.random).json());
+        let step = job.with(json!({"step": name, "value": value}));
+        let is_done = self.post("save", "/work/save", &step)?.is_done();
+        for (kind, body) in [
+            ("signal", json!({"work_id": job.id, "name": name, "value": value})),
+            ("send", json!({"work_id": job.id, "topic": name, "key": name, "value": value})),
+            ("restart", job.with(json!({"value": value}))),
+        ] {
+            self.post(kind, &format!("/work/{kind}"), &body)?;
+        }
+        // The restart has released the job. Further rounds with it would exceed its limits.
+        self.hold(1)?;
+        Ok(self.note_longest("saved", len, is_done))
     }
 
     fn completion(&mut self, job: &LeasedJob, len: usize) -> Value {

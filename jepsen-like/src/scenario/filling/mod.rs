@@ -9,6 +9,7 @@
 
 mod all_commands;
 mod commands;
+mod every_command;
 mod filler;
 mod ledger;
 mod rounds;

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::{
     all_commands::JOBS_TO_END,
     commands::{BULK, GrowthMethod, LARGE, LeasedJob, QUEUES, SHORT, SMALL, TIMED, WORK},
+    every_command::ScriptedCall,
     filler::{FillingClient, Reply},
 };
 use crate::{
@@ -82,10 +83,11 @@ impl FillingClient<'_> {
         let beyond_bytes = if has_disks { self.stressors.disk_bytes().0 / 4 * 5 } else { 0 };
         self.supply(beyond_bytes)?;
         let held = self.hold(JOBS_TO_END)?;
+        let script = if has_disks { self.prepare_script()? } else { vec![] };
         self.step("send texts of all sizes", |filler| filler.mix(classes))?;
         self.step("fill the disks, with one node down", Self::fill_disks)?;
         if has_disks {
-            self.step("go on while full", |filler| filler.press(beyond_bytes, &held))?;
+            self.step("go on while full", |filler| filler.press(beyond_bytes, &held, &script))?;
         }
         self.step("kill and start all nodes", |filler| filler.restart_damaged(has_disks))?;
         self.step("purge most jobs, and add others", Self::purge_most)?;
@@ -96,7 +98,7 @@ impl FillingClient<'_> {
     }
 
     fn memory_round(&mut self) -> Result<(), RunError> {
-        let mut held = vec![];
+        let (mut held, mut script) = (vec![], vec![]);
         self.step("fill the memory", |filler| {
             filler.restart_all(|filler| {
                 let limits = filler.cluster.limits.as_mut().expect("the memory is limited");
@@ -106,9 +108,10 @@ impl FillingClient<'_> {
             filler.await_free_space()?;
             filler.supply(LOW_MEMORY / 8)?;
             held = filler.hold(JOBS_TO_END)?;
+            script = filler.prepare_script()?;
             filler.fill(2 * LOW_MEMORY, Self::add_progress)
         })?;
-        self.step("go on while full", |filler| filler.press(LOW_MEMORY / 8, &held))?;
+        self.step("go on while full", |filler| filler.press(LOW_MEMORY / 8, &held, &script))?;
         self.step("kill and start all nodes", |filler| {
             filler.restart_all(|_| Ok(()))?;
             filler.conditions.met(CoverageCondition::RestartWhileFull, 1);
@@ -157,17 +160,26 @@ impl FillingClient<'_> {
     }
 
     /// Repeats an add until the cluster has freed space for it.
-    fn retry_add(
+    pub(super) fn retry_add(
         &mut self,
-        mut add: impl FnMut(&mut Self) -> Result<Reply, RunError>,
+        add: impl FnMut(&mut Self) -> Result<Reply, RunError>,
+    ) -> Result<(), RunError> {
+        self.until_accepted("an add after a purge", add)
+    }
+
+    /// Repeats a call until the cluster accepts it.
+    pub(super) fn until_accepted(
+        &mut self,
+        what: &str,
+        mut call: impl FnMut(&mut Self) -> Result<Reply, RunError>,
     ) -> Result<(), RunError> {
         let begun = Instant::now();
         loop {
-            match add(self)? {
+            match call(self)? {
                 Reply::Done(_) => return Ok(()),
                 reply if begun.elapsed() > FREE_SPACE_TIMEOUT => {
                     let seconds = FREE_SPACE_TIMEOUT.as_secs();
-                    let why = format!("{seconds} s after a purge, an add still gets {reply:?}");
+                    let why = format!("after {seconds} s, {what} still gets {reply:?}");
                     return Err(RunError::Cluster(why));
                 }
                 _ => std::thread::sleep(PAUSE),
@@ -331,9 +343,15 @@ impl FillingClient<'_> {
 
     /// Sends one kind of long text to a full cluster, until it refuses or has taken `bytes`. Then tries every other
     /// kind, and ends the held jobs.
-    fn press(&mut self, bytes: u64, held: &[LeasedJob]) -> Result<String, RunError> {
-        use GrowthMethod::{Change, Progress, Results, Schedule, Then};
-        let growth = *self.random.one_of(&[Results, Results, Progress, Then, Change, Schedule]);
+    fn press(
+        &mut self,
+        bytes: u64,
+        held: &[LeasedJob],
+        script: &[ScriptedCall],
+    ) -> Result<String, RunError> {
+        use GrowthMethod::{Change, Progress, Results, Saves, Schedule, Then};
+        let growth =
+            *self.random.one_of(&[Results, Results, Saves, Progress, Then, Change, Schedule]);
         let before = self.added_bytes;
         while self.added_bytes < before + bytes && self.grow(growth, growth.len_max())? {}
         let mebibytes = (self.added_bytes - before) / MIB;
@@ -341,6 +359,7 @@ impl FillingClient<'_> {
             self.grow(growth, growth.len_max())?;
         }
         self.retry_jobs()?;
+        self.play_script(script, true)?;
         self.end_jobs_while_full(held)?;
         Ok(format!("it took {mebibytes} MiB more of {growth:?}").to_lowercase())
     }
