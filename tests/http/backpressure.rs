@@ -106,6 +106,7 @@ fn cases() -> Vec<(Threshold, Vec<(&'static str, Value)>)> {
         (ThreeQuarters, vec![step(300), signal(400), restart(301)]),
         (Step3, vec![step(300), complete(301)]),
         (Step4, vec![wait("a", true)]),
+        (Step4, vec![receive("a", true), receive("a", true)]),
         (Step4, vec![wait("a", true), signal(257)]),
         (Step4, vec![receive("a", true), send(257)]),
         (Step4, vec![wait("a", false), signal(256)]),

@@ -15,7 +15,7 @@ pub enum Growth {
     Replacement,
     /// A new or longer value of the lease holder.
     Value,
-    /// A new wait during which the job stays leased.
+    /// A new wait during which the job stays leased, or a workflow's poll of such a wait.
     LeasedWait,
     /// A wait that releases the job for the first time.
     ReleasingWait {
@@ -83,9 +83,11 @@ impl State {
         let (now, mailbox) = (self.promised_clock(), job.workflow());
         let known = job.saved().and_then(|saved| saved.wait(&wait.name));
         let deadline = known.and_then(|it| it.deadline).unwrap_or(now.after(wait.timeout_ms));
+        // A workflow polls for as long as a shortage keeps it in its slot, which must not use the log's last space.
+        let is_free = |released: bool| if wait.keeps_lease { workflow.is_none() } else { released };
         if workflow.is_some_and(|call| mailbox.next_message(call, deadline).is_some())
             || known.is_some_and(|it| {
-                wait.keeps_lease || it.released.is_some() || it.status(now) != WaitStatus::Waiting
+                is_free(it.released.is_some()) || it.status(now) != WaitStatus::Waiting
             })
         {
             return Growth::None;
