@@ -46,7 +46,7 @@ mod terminal;
 
 pub use access::is_transient;
 pub use attempt_dir::{AttemptDir, Marker};
-pub use child::{Child, STDOUT_VARIABLE, StdioMode, file_id, was_killed};
+pub use child::{Child, STDIN_VARIABLE, STDOUT_VARIABLE, StdioMode, file_id, was_killed};
 pub use command_worker::{
     CommandWorker, JobHandler, Observer, ShutdownMode, WorkerError, WorkerEvent, WorkerOptions,
 };

@@ -448,3 +448,14 @@ fn a_retry_warns_of_the_signals_and_the_checkpoint_that_it_discards() {
         );
     }
 }
+
+#[test]
+fn a_parallel_steps_log_does_not_split_a_result() {
+    let (user, _server) = user_and_server();
+    queue(&user, "add --id j");
+    let script = r#"mkfifo begun logged
+        queue step a -- sh -c 'printf "[\n1,\n2"; : > begun; cat logged; echo ]' &
+        cat begun; queue step b -- echo working; : > logged; wait"#;
+    let _worker = worker(&user, &[], script);
+    assert_eq!(job_when(&user, "completed")["result"], json!([1, 2]));
+}

@@ -192,6 +192,16 @@ fn a_step_that_is_killed_in_a_shutdown_saves_nothing() {
 }
 
 #[test]
+fn a_step_saves_nothing_if_the_step_that_feeds_it_is_killed() {
+    let (user, _server) = user_with_job();
+    let script = "mkfifo begun
+        { queue step a -- sh -c 'cat begun; mkdir killed && kill -9 $PPID; echo 7'; true; } |
+        queue step b -- sh -c ': > begun; cat'";
+    let _worker = workflow(&user, script);
+    assert_eq!(job_when(&user, "completed")["result"], 7);
+}
+
+#[test]
 fn a_server_outlives_the_step_that_starts_it() {
     let (user, _server) = user_with_job();
     let script = "mkfifo in out
@@ -229,4 +239,52 @@ fn a_workflow_does_not_start_on_an_older_server() {
     until_written(&user, "log", "upgrade all servers");
     job_when(&user, "scheduled");
     assert!(!user.path("ran").exists());
+}
+
+#[test]
+fn a_retry_keeps_an_error_whose_empty_output_another_step_has_read() {
+    let (user, _server) = user_with_job();
+    let script = "mkfifo begun
+        queue step dump --max-attempts 1 -- sh -c 'cat begun; exit 42' | queue step upload -- sh -c ': > begun; cat'
+        exit 42";
+    let _worker = workflow(&user, script);
+    assert!(job_when(&user, "failed")["error"].to_string().contains("--from dump"));
+    queue(&user, "retry j");
+    assert!(job_when(&user, "failed")["error"].to_string().contains("--from dump"));
+}
+
+#[test]
+fn a_step_that_has_lost_its_input_fails_the_attempt_in_a_shortage() {
+    for (before, ran) in [("true", "7"), ("step a", "a7")] {
+        let (user, server) = user_and_server();
+        queue(&user, "add --id j --max-attempts 1 --payload 7");
+        let script = format!(
+            "{before}; queue step b --max-attempts 2 -- sh -c 'cat >> ran; false' || step c"
+        );
+        let _worker =
+            worker(&user, &["--workflow", "--addr", &short_proxy(&user, &server)], &script);
+        assert!(job_when(&user, "failed")["attempts"].to_string().contains("stdin is gone"));
+        assert_eq!(read(&user, "ran"), ran);
+    }
+}
+
+#[test]
+fn a_wait_keeps_the_job_while_another_branch_reads_the_state() {
+    let (user, server) = user_with_job();
+    let [reading, waited] = ["reading", "waited"].map(|name| user.path(name));
+    let address = proxy(&server, move |request| {
+        if request.starts_with("POST /work/wait") {
+            fs::write(&waited, request).unwrap();
+        } else if !request.contains("name=") {
+            fs::write(&reading, "").unwrap();
+            until(TIMEOUT, || waited.exists());
+        }
+        None
+    });
+    let script = format!(
+        "{{ queue checkpoint --addr {address}; queue step a -- queue signal j go; }} &
+        until [ -e reading ]; do sleep 0.02; done; queue wait-for go --addr {address}; wait"
+    );
+    let _worker = workflow(&user, &script);
+    job_when(&user, "completed");
 }

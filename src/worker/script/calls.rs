@@ -20,6 +20,8 @@ pub struct WorkflowCalls {
     pub(super) pending: Vec<PendingCall>,
     /// The steps with a final error, oldest first.
     pub(super) failed: Vec<FailedCall>,
+    /// The steps that read from a pipeline, and so perhaps from another call.
+    pub(super) piped: Vec<CallName>,
     /// A call that ended after the script.
     pub(super) unawaited: Option<StepName>,
     pub(super) abort: Option<Abort>,
@@ -34,8 +36,6 @@ pub(super) struct PendingCall {
     pub(super) name: CallName,
     /// When the step's backoff ends.
     retry: Option<SystemTime>,
-    /// Whether the step may need the output of another call to finish.
-    is_piped: bool,
     /// Whether another call has returned since this one began, and whether with an error or the end of a wait.
     follows_outcome: bool,
     follows_decision: bool,
@@ -111,10 +111,10 @@ impl WorkflowCalls {
             call.reliance =
                 if call.follows_decision { Reliance::Pinned } else { Reliance::Overtaken };
         }
+        self.piped.extend(is_piped.then(|| name.clone()));
         self.pending.push(PendingCall {
             name,
             retry: None,
-            is_piped,
             follows_outcome: false,
             follows_decision: false,
             reliance: Reliance::None,
@@ -163,7 +163,7 @@ impl WorkflowCalls {
 
     /// Whether a running step reads from a pipeline.
     pub fn has_piped_step(&self) -> bool {
-        self.pending.iter().any(|call| call.is_piped && call.retry.is_none())
+        self.pending.iter().any(|call| self.piped.contains(&call.name) && call.retry.is_none())
     }
 
     /// Keeps all calls from returning.

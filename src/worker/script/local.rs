@@ -112,6 +112,11 @@ impl LocalState {
         self.exists(&file_of(name))
     }
 
+    /// Keeps other steps from writing to the worker's pipe.
+    pub fn lock_stdout(&self) -> LockedFile {
+        LockedFile(self.open("stdout").filter(|file| file.lock().is_ok()))
+    }
+
     /// Counts a step as running. Blocks while another process releases the job.
     pub fn begin_step(&self) -> RunningStep {
         let lock = self.open(RUNNING).filter(|file| file.lock_shared().is_ok());

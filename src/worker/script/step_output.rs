@@ -6,6 +6,8 @@ use std::{
     process::{self, ExitStatus, Stdio},
 };
 
+use serde::de::IgnoredAny;
+use serde_json::Deserializer;
 use tokio::{io::AsyncReadExt as _, net::unix::pipe::Receiver, process::Command, time::timeout};
 
 use super::job::ScriptJob;
@@ -28,7 +30,7 @@ const TAIL_BYTES: usize = 1000;
 pub enum StdoutUse {
     /// The script reads it, so it is held back until it is saved.
     Value,
-    /// Only the worker reads it, so it is passed on at once.
+    /// Only the worker reads it, so it is passed on line by line.
     Log,
     /// It goes to stderr, and isn't saved.
     Unused,
@@ -79,11 +81,20 @@ impl StepCommand<'_> {
         let (mut stdout, mut stderr) =
             (OutputPipe(stdout.transpose()?), OutputPipe(stderr.transpose()?));
         let (mut value, mut log, mut errors) = (Vec::new(), StdoutCapture::new(), output::tail());
+        let mut held = Vec::new();
+        let print = |text: &[u8]| {
+            if !text.is_empty() {
+                let _lock = job.local.lock_stdout();
+                pass_on(io::stdout(), text);
+            }
+        };
         let mut on_stdout = |piece: &[u8]| {
             value.extend(piece.iter().take(SAVED_VALUE_BYTES_MAX + 1 - value.len()));
             if is_log {
                 log.inspect(piece, piece);
-                pass_on(io::stdout(), piece);
+                held.extend_from_slice(piece);
+                let bytes = finished_bytes(&held);
+                print(held.drain(..bytes).as_slice());
             }
         };
         let mut on_stderr = |piece: &[u8]| {
@@ -105,6 +116,7 @@ impl StepCommand<'_> {
             ));
             stdout.read(&mut on_stdout).await?;
         }
+        print(&held);
         let found = log.found();
         let has_result = found.result.is_some();
         if is_log && value.len() > TAIL_BYTES && !may_be_part_of_result(&value) {
@@ -112,6 +124,22 @@ impl StepCommand<'_> {
         }
         Ok(StepOutput { status: child.wait().await?, value, has_result, stderr: errors.end() })
     }
+}
+
+/// The length of a log without its unfinished line or JSON value, which the output of a parallel step must not split.
+fn finished_bytes(log: &[u8]) -> usize {
+    let mut finished = 0;
+    loop {
+        let mut values = Deserializer::from_slice(&log[finished..]).into_iter::<IgnoredAny>();
+        let from = match values.next() {
+            Some(Ok(_)) => finished + values.byte_offset(),
+            Some(Err(error)) if !error.is_eof() => finished,
+            _ => break,
+        };
+        let Some(end) = log[from..].iter().position(|byte| b"\r\n".contains(byte)) else { break };
+        finished = from + end + if log[from + end..].starts_with(b"\r\n") { 2 } else { 1 };
+    }
+    if log.len() - finished > SAVED_VALUE_BYTES_MAX { log.len() } else { finished }
 }
 
 /// The command continues even if nothing reads its log.

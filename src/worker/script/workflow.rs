@@ -5,7 +5,7 @@ use std::{io, mem, process::ExitStatus, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    calls::{Abort, AbortKind, Reliance, WorkflowCalls},
+    calls::{Abort, AbortKind, CallName, Reliance, WorkflowCalls},
     job::ScriptJob,
     local::POLL_INTERVAL,
 };
@@ -62,8 +62,7 @@ impl WorkflowRun<'_> {
         };
         local.calls(|calls| {
             // Unlike an exit, a crash must not make the last errors of pending retries final.
-            if let Some(status) =
-                status.filter(|it| was_killed(*it) && !calls.is_uncaught(it.code()))
+            if let Some(status) = status.filter(|it| was_killed(*it) && !calls.has_error(it.code()))
             {
                 calls.abort(Abort::killed(format!("the command ended with {status}")));
             }
@@ -136,7 +135,8 @@ impl WorkflowRun<'_> {
         {
             let limit = |is_raised| if is_raised { Reliance::Overtaken } else { Reliance::None };
             let (forgotten, kept): (Vec<_>, _) = calls.failed.into_iter().partition(|step| {
-                step.reliance <= limit(step.has_code(code)) && !self.was_passed(&step.name, &saved)
+                step.reliance <= limit(step.has_code(code))
+                    && !self.was_passed(&step.name, &saved, &calls.piped)
             });
             if !forgotten.iter().any(|step| step.has_code(code))
                 && let Some(step) = kept.iter().rfind(|step| step.has_code(code))
@@ -151,13 +151,15 @@ impl WorkflowRun<'_> {
         Settlement::FailScript(failure)
     }
 
-    /// Whether an earlier run made a call after this step's error that this run didn't reach.
-    fn was_passed(self, step: &StepName, saved: &SavedResponse) -> bool {
+    /// Whether an earlier run made a call after this step's error that this run didn't reach, or a step in a pipeline
+    /// may have succeeded on its empty output.
+    fn was_passed(self, step: &StepName, saved: &SavedResponse, piped: &[CallName]) -> bool {
         let step = (OutcomeKind::Step, step.clone());
         let later = saved.order.iter().flatten().skip_while(|it| **it != step).cloned();
         let retried = saved.errors.iter().flatten().filter(|(_, error)| !error.is_final);
-        later
-            .chain(retried.map(|(name, _)| (OutcomeKind::Step, name.clone())))
-            .any(|name| !self.0.local.was_called(&name))
+        later.chain(retried.map(|(name, _)| (OutcomeKind::Step, name.clone()))).any(|name| {
+            !self.0.local.was_called(&name)
+                || piped.contains(&name) && saved.steps.contains_key(&name.1)
+        })
     }
 }

@@ -14,11 +14,11 @@ use tokio::time::{Instant, sleep};
 
 use super::job::CurrentJob;
 use crate::{
-    cli::base::Failure,
+    cli::base::{Exit, Failure},
     wire::SavedError,
     worker::{
         Marker,
-        script::{CallName, PAUSE, POLL_INTERVAL, RunningStep},
+        script::{CallName, PAUSE, POLL_INTERVAL, RunningStep, StdoutUse},
     },
 };
 
@@ -42,6 +42,7 @@ pub(super) struct Backoff<'a> {
     pub(super) error: &'a SavedError,
     /// Whether the failed command may have read from stdin. Only a new run of the script provides that input again.
     pub(super) needs_new_run: bool,
+    pub(super) stdout: StdoutUse,
 }
 
 impl Backoff<'_> {
@@ -58,17 +59,30 @@ impl Backoff<'_> {
         let (due, mut pause) = (Instant::now() + delay, POLL_INTERVAL);
         job.calls(|calls| calls.set_retry(self.call, Some(SystemTime::now() + delay)))?;
         // A release would lose the count of an attempt that isn't saved.
-        let _running = (retry_in_ms.is_none() && !self.needs_new_run).then_some(running);
+        let _running = retry_in_ms.is_none().then_some(running);
+        let may_feed_step = self.stdout != StdoutUse::Log
+            && fstat(io::stdout()).is_ok_and(|it| {
+                matches!(FileType::from_raw_mode(it.st_mode), FileType::Fifo | FileType::Socket)
+            });
         loop {
-            let is_over = job.local.has(Marker::ScriptOver);
-            if is_over || due <= Instant::now() && !self.needs_new_run {
+            let (is_over, is_due) = (job.local.has(Marker::ScriptOver), due <= Instant::now());
+            if is_over || is_due && !self.needs_new_run {
                 return Ok(!is_over);
+            }
+            if is_due && (retry_in_ms.is_none() || job.save(None).await?.is_none()) {
+                let error = format!(
+                    "step `{}` can't be retried while the cluster is full, because its stdin is gone; have its command read \
+                     a file instead. It failed with {message}",
+                    self.call.1
+                );
+                return Err(Failure::new(Exit::UNAVAILABLE, "unsaved", error));
             }
             // A wait releases the job itself, until the earliest retry.
             let has_wait = || job.calls(|calls| calls.pending_wait().is_some());
             let no_steps = if has_wait()? { None } else { job.exclude_branches().await };
             let (delay, is_piped) = job.calls(|it| (it.next_retry_in(), it.has_piped_step()))?;
-            if no_steps.is_some() && !has_wait()? || is_piped && due.elapsed() > PIPELINE_TIMEOUT {
+            let is_stuck = may_feed_step && is_piped && due.elapsed() > PIPELINE_TIMEOUT;
+            if is_stuck || no_steps.is_some() && !has_wait()? {
                 let reason = format!("step {} failed: {kind}: {message}", self.call.1);
                 job.release_if_saved(reason, delay).await?;
             }

@@ -60,7 +60,10 @@ impl CheckpointArgs {
             Entry::Checkpoint(value) => Some(value),
             _ => None,
         });
+        // A wait in another branch must not release the job before this branch reaches its next step.
+        let running = job.local.begin_step();
         let saved = job.saved(None).await?;
+        drop(running);
         if unsaved.is_some() || saved.number > 0 || session.style.is_json() {
             print(&format!("{}\n", unsaved.unwrap_or(saved.checkpoint)))
                 .map_err(|error| cannot_print(&error))?;

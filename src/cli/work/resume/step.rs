@@ -29,7 +29,7 @@ use crate::{
     queue::{MAX_ATTEMPTS_MAX, OutcomeKind, SAVED_VALUE_BYTES_MAX, StepName},
     wire::SavedError,
     worker::{
-        AttemptDir, Marker, STDOUT_VARIABLE, file_id,
+        AttemptDir, Marker, STDIN_VARIABLE, STDOUT_VARIABLE, file_id,
         script::{CallName, CallOutcome, Entry, RunningStep, StdoutUse, StepCommand, StepOutput},
         was_killed,
     },
@@ -101,6 +101,8 @@ impl StepArgs {
         };
         let run = async {
             let (exit, output) = step.call().await?;
+            let _lock = (stdout == StdoutUse::Log && !output.is_empty())
+                .then(|| step.job.local.lock_stdout());
             let mut stdout = io::stdout().lock();
             match stdout.write_all(&output).and_then(|()| stdout.flush()) {
                 Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
@@ -128,7 +130,9 @@ type StepResult = Result<(Exit, Vec<u8>), Failure>;
 impl Step<'_> {
     async fn call(&self) -> StepResult {
         let job = &self.job;
-        let name = job.begin(&self.call, unread_input().is_none())?;
+        let is_payload =
+            file_id(io::stdin()).ok().as_deref() == self.environment.variable(STDIN_VARIABLE);
+        let name = job.begin(&self.call, !is_payload && unread_input().is_none())?;
         if job.local.depth == 0 {
             job.release_if_draining().await?;
         }
@@ -171,9 +175,9 @@ impl Step<'_> {
         let error = loop {
             let attempt = last.as_ref().map_or(0, |error| error.attempt) + 1;
             if let Some(error) = last {
-                if attempt > limit
-                    || !(Backoff { call, error: &error, needs_new_run }).wait(job, running).await?
-                {
+                let backoff =
+                    Backoff { call, error: &error, needs_new_run, stdout: self.command.stdout };
+                if attempt > limit || !backoff.wait(job, running).await? {
                     break SavedError { is_final: true, retry_in_ms: None, ..error };
                 }
                 running = job.local.begin_step();
@@ -181,6 +185,10 @@ impl Step<'_> {
             }
             let input = unread_input();
             let output = self.execute().await?;
+            if job.is_workflow && input.is_none() {
+                // The input may have ended early, because the call that wrote it was killed.
+                job.calls(|_| ())?;
+            }
             if output.status.success() || !job.is_workflow {
                 return self.deliver(output).await;
             }
