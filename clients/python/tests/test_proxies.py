@@ -1,6 +1,7 @@
 """Proxies and balancers before a server."""
 
 import asyncio
+import itertools
 import select
 import socket
 import socketserver
@@ -73,6 +74,23 @@ def test_a_handshake_that_hangs_is_left_for_another_server(server):
     with socket.create_server(("127.0.0.1", 0)) as hangs:
         addresses = [f"127.0.0.1:{hangs.getsockname()[1]}", server.address]
         assert quorate.Client(addresses, timeout=4.5, patience=0).count(queue="none") == 0
+
+
+# Situation: a distant server needs 200 ms to accept a connection, and hangs. Claim: it gets one longer handshake.
+@pytest.mark.parametrize("io", [quorate._io.BlockingIO, quorate._io.EventLoopIO])
+def test_a_slow_connect_lengthens_the_timeout_of_the_handshake(monkeypatch, io):
+    async def connect(seconds):
+        monkeypatch.setattr(quorate._io, "monotonic", itertools.count(0, seconds).__next__)
+        address = quorate._resolver.Address(socket.AF_INET, silent.getsockname())
+        begun = time.monotonic()
+        with pytest.raises(quorate._io.HandshakeError):
+            await io().connect(address, 20, quorate._io.TlsOptions(quorate._pins.unverified(), "localhost", 0.01))
+        return time.monotonic() - begun
+
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        assert asyncio.run(connect(0.2)) >= 0.6
+        silent.accept()[0].close()
+        assert not select.select([silent], [], [], 0)[0]
 
 
 # Situation: many tasks wait for their turn to connect to a server that hangs. Claim: they leave it with the first of them.

@@ -221,16 +221,16 @@ class EventLoopIO:
     async def connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
         """Connect, and agree on encryption."""
         for _ in range(_BLOCKED_RETRIES):
-            begun = monotonic()
+            deadlines = [monotonic() + timeout]
             try:
-                return await self._connect(address, timeout, tls)
-            except (TimeoutError, HandshakeError) as error:
-                allowed = tls.timeout if tls and isinstance(error, HandshakeError) else timeout
-                if monotonic() - begun < allowed + _BLOCKED_AFTER:
+                return await self._connect(address, timeout, tls, deadlines)
+            except (TimeoutError, HandshakeError):
+                if monotonic() < deadlines[-1] + _BLOCKED_AFTER:
                     raise
-        return await self._connect(address, timeout, tls)
+        return await self._connect(address, timeout, tls, [])
 
-    async def _connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
+    async def _connect(self, address: Address, timeout: float, tls: TlsOptions | None, deadlines: list[float]) -> Connection:
+        """Try once. The handshake adds its deadline to `deadlines`."""
         loop, dialled_at = asyncio.get_running_loop(), monotonic()
         # asyncio sends small pieces at once only if the socket says that it is TCP.
         sock = socket.socket(address.family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
@@ -245,8 +245,10 @@ class EventLoopIO:
         if tls is None:
             _, connection = await loop.create_connection(_EventLoopConnection, sock=sock)
         else:
+            timeout = tls.timeout_after(dialled_at)
+            deadlines.append(monotonic() + timeout)
             with _handshake():
-                async with asyncio.timeout(tls.timeout_after(dialled_at)):
+                async with asyncio.timeout(timeout):
                     _, connection = await loop.create_connection(
                         _EventLoopConnection, sock=sock, ssl=tls.context, server_hostname=tls.name
                     )
