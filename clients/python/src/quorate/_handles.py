@@ -191,6 +191,8 @@ class AsyncClaimed:
             body["then"] = follow
         await self._client._complete(encoded(body))
         self._settle()
+        if self._workflow is not None:
+            self._workflow.after_end()
 
     async def fail(
         self, error: str, *, retry: bool = True, retry_in: Seconds | None = None, pause_share: Seconds | None = None
@@ -203,6 +205,8 @@ class AsyncClaimed:
             await self._workflow.before_end(is_failure=True)
         await self._end("/work/fail", self._as_failure(error, retry=retry, retry_in=retry_in, pause_share=pause_share))
         self._failure = Retry(error) if retry else Refuse(error)
+        if self._workflow is not None:
+            self._workflow.after_end()
 
     def _is_final(self, error: BaseException) -> bool:
         """Return whether no attempt follows this error."""
@@ -380,6 +384,15 @@ class AsyncClaimed:
 
     def _pause(self, seconds: float) -> Awaitable[None]:
         return self._client._io.sleep(seconds)
+
+    async def _lease_left(self) -> float:
+        """Extend the lease, which ends at the job's time limit at the latest. Returns its seconds, or 0 if that fails."""
+        body = encoded({"items": [{"work_id": self.id, "token": self.token}]})
+        try:
+            response = await self._send("POST", "/work/heartbeat", body, lambda _: None)
+        except QuorateError:
+            return 0
+        return float(response["items"][0].get("lease_expires_in_ms") or 0) / 1000
 
     def _announce_save(self) -> None:
         if self._max_attempts != 1:

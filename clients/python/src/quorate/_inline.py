@@ -391,6 +391,8 @@ class InlineJob(AsyncClaimed):
         self.end, self.is_settled = {"state": "completed", "result": json.loads(text)}, True
         for job in new:
             await client._start(job)
+        if self._workflow is not None:
+            self._workflow.after_end()
 
     def progress(self, progress: Any) -> None:
         """Keep a progress for the next attempt."""
@@ -412,6 +414,9 @@ class InlineJob(AsyncClaimed):
             await self._end(path, json.loads(body))
             return {}
         return (saves.save if path == "/work/save" else saves.wait)(json.loads(body))
+
+    async def _lease_left(self) -> float:
+        return self.ends_at - monotonic()
 
     def _announce_save(self) -> None:
         pass  # It has no lease.

@@ -80,6 +80,9 @@ class History:
         """Return the failed steps that `queue retry` may run again. `raised` are those whose errors ended the function."""
         # An earlier run got further than this one, perhaps because of an error.
         unreached = max(self._uncalled.values(), default=-1)
+        retrying = {name for name, error in self._saved["errors"].items() if not error["final"]}
+        if retrying.difference(it.name for it in self.calls if it.kind == "step"):
+            unreached = len(self._saved["order"]) - 1  # Such a step has no position yet.
         failed = [it for it in self.calls if it.error and it.position is not None and it.position > unreached]
         # A step that values have overtaken may have lost a race.
         return [

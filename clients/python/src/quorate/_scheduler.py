@@ -40,6 +40,8 @@ class Scheduler:
         self.share_pause: dict[str, int] = {}
         #: Whether a request is on its way that may release the job.
         self._is_releasing = False
+        #: The program's own releases that wait for steps. No other release may overtake them.
+        self._snoozes: set[object] = set()
         self._drain_deadline = inf
 
     async def await_turn(self, call: Call) -> None:
@@ -90,9 +92,8 @@ class Scheduler:
     def _is_idle(self) -> bool:
         """Return whether a release would interrupt nothing."""
         steps, is_draining = (it for it in list(self.open) if it.kind == "step"), self._job._is_draining
-        return self.is_caught_up() and not any(
-            it.is_running or self._is_due(it) or (it.is_unsaved and not is_draining) for it in steps
-        )
+        busy = (it.is_running or self._is_due(it) or (it.is_unsaved and not is_draining) for it in steps)
+        return self.is_caught_up() and not (any(busy) or self._snoozes)
 
     def _waits(self) -> list[Call]:
         return [it for it in list(self.open) if it.kind == "wait" and not self.is_dropped(it)]
@@ -169,20 +170,24 @@ class Scheduler:
     @asynccontextmanager
     async def snoozing(self) -> AsyncIterator[None]:
         """Let the other steps save, and hold new ones back within the block, in which the program releases the job."""
-        self.leave_step()
-        while await self._calls.until(lambda: not self._has_running_step()):
-            async with self._saves.lock:
-                is_saved = await self._saves.flush()
-                with self._lock:
-                    self._is_releasing = is_saved and not self._has_running_step()
-                if self._is_releasing:
-                    try:
-                        self._check()
-                        yield
-                    finally:
-                        self._is_releasing = False
-                    return
-            await self._job._pause(0 if is_saved else SHORTAGE_DELAY)
+        self._snoozes.add(this := object())
+        try:
+            self.leave_step()
+            while await self._calls.until(lambda: not self._has_running_step()):
+                async with self._saves.lock:
+                    is_saved = await self._saves.flush()
+                    with self._lock:
+                        self._is_releasing = is_saved and not self._has_running_step()
+                    if self._is_releasing:
+                        try:
+                            self._check()
+                            yield
+                        finally:
+                            self._is_releasing = False
+                        return
+                await self._job._pause(0 if is_saved else SHORTAGE_DELAY)
+        finally:
+            self._snoozes.discard(this)
 
     def leave_step(self) -> None:
         """Keep a step that ends the attempt itself from waiting for its own end."""

@@ -33,6 +33,8 @@ _NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f]+")
 DRAIN_TIMEOUT = 10.0
 #: How long a failure waits for running steps, s. The loser of a race may hang.
 _FAILURE_TIMEOUT = 10.0
+#: It stops waiting this long before the job's time limit, which would replace its error and retry a `Refuse`, s.
+_LIMIT_MARGIN = 1.5
 #: A step that blocks the event loop for this long causes a warning, s.
 _BLOCKING_MAX = 0.25
 #: How long a release lets the steps start that were launched with it, as by `asyncio.gather`, s.
@@ -61,6 +63,8 @@ class Steps:
         self._blocked: list[tuple[object, ...]] = []
         #: Whether a call is on its way that may release the job.
         self._is_releasing = False
+        #: The calls that a drain holds back.
+        self._held_back: set[object] = set()
         self._drain_deadline = inf
         #: Whether the last call was a step, and whether the function has failed.
         self._follows_step = self._has_failed = False
@@ -153,11 +157,16 @@ class Steps:
             advice = "beside a wait, do all slow work inside steps, as `workflow=True` requires"
             log_for(self._job).error("%s: step %r can't start until the job's wait has ended: %s", self._job.id, name, advice)
 
-    async def before_failure(self) -> None:
-        """Let the running steps finish and save, so that the next attempt doesn't repeat them."""
-        self._has_failed = True
+    async def before_failure(self, limit_at: float = inf) -> None:
+        """Let the running steps finish and save, so that the next attempt doesn't repeat them.
+
+        `limit_at` is the time limit of the job's task, which the servers may not know.
+        """
+        self._has_failed, deadline = True, min(monotonic() + _FAILURE_TIMEOUT, limit_at - _LIMIT_MARGIN)
         with suppress(Suspended):
-            await self.calls.until(self._is_idle, monotonic() + _FAILURE_TIMEOUT)
+            self.calls.check()
+            while not self._is_idle() and monotonic() < deadline and (left := await self._job._lease_left()) > _LIMIT_MARGIN:
+                await self.calls.until(self._is_idle, min(deadline, monotonic() + left / 2))
 
     async def checkpoint(self, value: Any) -> None:
         """Save a checkpoint."""
@@ -189,6 +198,8 @@ class Steps:
             async with self._alone():
                 is_saved = await self.saves.flush()
                 self.waits.check()  # A release would hide the error.
+                if is_saved and self._held_back:  # The wait would delay those calls, and may depend on them.
+                    await self.calls.release()
                 if is_saved and (over := await self.calls.write("/work/wait", wait_fields(name, deadline, **fields))):
                     return over
                 # The cluster is short of space. A release would lose the unsaved values, so the job waits in this process.
@@ -254,9 +265,13 @@ class Steps:
     async def _release_if_draining(self) -> None:
         if self._job._is_draining:
             self._drain_deadline = min(self._drain_deadline, monotonic() + DRAIN_TIMEOUT)
-            async with self._alone(self._drain_deadline) as is_alone:
-                if is_alone and await self.saves.flush():
-                    await self.calls.release()
+            self._held_back.add(this := object())
+            try:
+                async with self._alone(self._drain_deadline) as is_alone:
+                    if is_alone and await self.saves.flush():
+                        await self.calls.release()
+            finally:
+                self._held_back.discard(this)
 
 
 def check_name(kind: str, name: str) -> None:

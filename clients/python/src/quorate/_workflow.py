@@ -111,6 +111,12 @@ class Workflow(Steps):
         if self._saved and not self._has_ended:
             await self._finish(is_failure=is_failure)
 
+    def after_end(self) -> None:
+        """Unwind the function's other branches after its own `complete` or `fail`, because they get no more outcomes."""
+        if self._saved and not (self._has_ended or enclosing.get()):  # A step unwinds them when it returns.
+            with suppress(Suspended):
+                self._abort(Suspended(f"job {self._job.id} has ended"))
+
     def releasing(self) -> AbstractAsyncContextManager[None]:
         """Surround a call of `release`."""
         return self.scheduler.snoozing() if self._saved else nullcontext()
@@ -133,7 +139,7 @@ class Workflow(Steps):
         if self._fatal is not None:
             raise self._fatal from self._fatal.__cause__
 
-    async def before_failure(self) -> None:
+    async def before_failure(self, limit_at: float = inf) -> None:
         """Do nothing, because the function's end waits for the steps."""
 
     def as_failure(self, body: dict[str, Any]) -> dict[str, Any]:
@@ -217,7 +223,12 @@ class Workflow(Steps):
 
     async def _produce_in_task(self, call: Call, produce: Callable[[Call], Awaitable[None]], sequencer: Sequencer) -> None:
         with suppress(Suspended):
-            await self._produce(call, produce)
+            try:
+                await self._produce(call, produce)
+            except asyncio.CancelledError:
+                if not call.is_cancelled:  # Its caller would wait for ever.
+                    self._abort(RuntimeError(f"the asyncio task of the {call.kind} {call.name!r} was cancelled"))
+                raise
             sequencer.resolve(call)
 
     async def step(

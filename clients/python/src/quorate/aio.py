@@ -299,13 +299,14 @@ class AsyncClient:
         """
         body = {"work_id": id, "topic": topic, "value": json.loads(strictly_dumped(value, "value"))}
         try:
-            return not (await self.call("POST", "/work/send", body | {"key": new_id() if key is None else key}))["duplicate"]
+            response = await self.call("POST", "/work/send", body | {"key": new_id() if key is None else key})
         except NotFound as refusal:
             if not lacks_workflows(refusal):
                 raise
             raise NotFound(
                 404, refusal._body | {"error": "messages need servers of 0.6 or later, with log version 8"}
             ) from None
+        return key is None or not response["duplicate"]  # A generated key is known only if this call was repeated.
 
     async def saved(self, id: str) -> Saved:
         """Return the values that a job has saved. Raises `NotFound`."""

@@ -539,7 +539,7 @@ class _WorkerRun:
     async def _do(self, job: AsyncClaimed) -> None:
         """Have the function do a job, free its slot for another, and report what came of it."""
         begun = monotonic()
-        if (outcome := await self._call(job)) is None:
+        if (outcome := await self._call(job, begun)) is None:
             # It waited for a job that took long, and has been requeued.
             self._mean_duration, self._was_late = max(self._mean_duration, _START_TIMEOUT), True
             self.jobs_left += 1
@@ -628,7 +628,7 @@ class _WorkerRun:
             await self._release_ready()
         return True
 
-    async def _call(self, job: AsyncClaimed) -> tuple[Any, BaseException | None] | None:
+    async def _call(self, job: AsyncClaimed, begun: float) -> tuple[Any, BaseException | None] | None:
         """Return what the function returns, or what it raises: whatever that is, the worker lives. `None`: it was too late."""
         function = self._worker._function_for(job)
         if _is_async(function):
@@ -637,7 +637,7 @@ class _WorkerRun:
         else:
             # The job's own calls come from that thread.
             job._client = self._worker._adder._client
-            outcome = await self._threads.call(lambda: Context().run(self._call_here, function, job))
+            outcome = await self._threads.call(lambda: Context().run(self._call_here, function, job, begun))
             job._client = self._client
             if outcome is None or not inspect.isawaitable(outcome[0]):
                 return outcome
@@ -653,8 +653,7 @@ class _WorkerRun:
             try:
                 return await function(job), None
             except Exception:
-                if job._steps is not None:
-                    await job._steps.before_failure()
+                await self._before_failure(job, begun)
                 raise
         except BaseException as error:  # A function may raise anything, `SystemExit` and a `CancelledError` of its own as well.
             if self._has_given_up or (isinstance(error, asyncio.CancelledError) and this.cancelling() and job.lost is None):
@@ -668,7 +667,9 @@ class _WorkerRun:
             if caches := save_caches():
                 self._idle_caches.append(caches)
 
-    def _call_here(self, function: Callable[[Claimed], Any], job: AsyncClaimed) -> tuple[Any, BaseException | None] | None:
+    def _call_here(
+        self, function: Callable[[Claimed], Any], job: AsyncClaimed, begun: float
+    ) -> tuple[Any, BaseException | None] | None:
         """Do the same for a function that blocks, in its thread."""
         if not self._may_begin(job):
             return None
@@ -679,14 +680,17 @@ class _WorkerRun:
         try:
             return (result := function(claimed)), None
         except BaseException as error:  # A function may raise anything, `SystemExit` and `StopIteration` as well.
-            if job._steps is not None:
-                run_blocking(job._steps.before_failure())
+            run_blocking(self._before_failure(job, begun))
             return None, error
         finally:
             if caches := save_caches():
                 self._thread_caches[threading.get_ident()] = caches
             if not inspect.isawaitable(result):
                 job._return()
+
+    async def _before_failure(self, job: AsyncClaimed, begun: float) -> None:
+        if job._steps is not None:
+            await job._steps.before_failure(begun + self._worker._limits.get(job.type, float("inf")))
 
     def _may_begin(self, job: AsyncClaimed) -> bool:
         # A job that was requeued at the end of the run must not begin either.
