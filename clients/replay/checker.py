@@ -133,7 +133,9 @@ def _end(case: Case, runs: list[_Run], client: Client) -> Iterator[str]:
         if following and int(following.restarts) != int(run.restarts) + (report == "restart"):
             yield f"restart: the count went from {run.restarts} to {following.restarts}"
     end = next((it for run in reversed(runs) for it in run.of("end")), Event(0, "end"))
-    if job["state"] != end.name or (end.name == "completed" and job["result"] != end.value):
+    # If a script's exit code isn't final, it repeats until its attempts end, which in this queue is at the maximum age.
+    has_aged = (client.name, case.fault, job["state"], runs[-1].report().name) == ("shell", "age", "expired", "fail")
+    if ("failed" if has_aged else job["state"]) != end.name or (end.name == "completed" and job["result"] != end.value):
         yield f"end: the job is {job['state']} with {job.get('result') or job.get('error')!r}, after `{end.name} {end.value}`"
     if sum(len(it.of("checkpoint")) for it in runs) > 1 and case.fault == "upgrade":
         yield "repeat: the checkpoint was lost"
