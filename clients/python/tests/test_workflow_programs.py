@@ -10,6 +10,8 @@ from servers import until
 from test_examples import running
 from workflow_programs import Item, app, record, requests_of
 
+import quorate
+
 IS_CHAOS = bool(os.environ.get("WORKFLOW_CHAOS"))
 TIMEOUT = 600 if IS_CHAOS else 60
 
@@ -87,8 +89,9 @@ def test_a_subscription_survives_an_error_in_each_month():
 
 def test_a_chat_replies_to_5000_messages_in_order():
     job, numbers = programs.chat.add(), range(1, 5001)
-    for number in numbers:
-        app.client.send(job.id, "say", number)
-    app.client.send(job.id, "leave")
+    with quorate.Client(timeout=TIMEOUT) as sender:  # A send waits while the mailbox is full, or the cluster has no leader.
+        for number in numbers:
+            sender.send(job.id, "say", number)
+        sender.send(job.id, "leave")
     assert job.result(TIMEOUT) == 5000
     assert effects(job) == [f"{it}: {it}" for it in numbers]
