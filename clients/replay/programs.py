@@ -66,7 +66,8 @@ class Generator:
     def _wait(self) -> Node:
         random = self._random
         op = random.choice(["sleep", "wait"] + ["receive"] * 2 * self._is_workflow)
-        ms = random.choice([0, 20, 100]) if self._is_workflow else 1000
+        # An ordinary sleep must always release its job, and a script on a busy machine can take 2 s to do that.
+        ms = random.choice([0, 20, 100]) if self._is_workflow else 3000
         return node(op, name=self._name(op), ms=ms, topics=random.sample(TOPICS, random.randint(1, 2)), close=False)
 
     def _tree(self, depth: int) -> Node:
