@@ -32,6 +32,7 @@ pub(super) struct RoundTrips {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct WorkerTiming {
     /// The shortest sample of the current window, and of the previous window.
     shortest: [Option<Duration>; 2],
