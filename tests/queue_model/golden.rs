@@ -458,7 +458,7 @@ fn bytes_of_marks_holds_and_periods_are_those_of_version_7() {
 
 /// A provisional queue, and retried and cancelled jobs in the phases of this version.
 #[test]
-fn bytes_of_kept_delays_and_provisional_queues_are_those_of_version_8() {
+fn bytes_of_kept_delays_provisional_queues_and_messages_are_those_of_version_8() {
     let delayed =
         |name| NewJob { delay: Delay::For(9), depends_on: vec![id("parent")], ..job(name) };
     let commands = vec![
@@ -468,6 +468,12 @@ fn bytes_of_kept_delays_and_provisional_queues_are_those_of_version_8() {
         operate(2, Action::PurgeQueue(job("parent").queue)),
         operate(3, Action::RetryJob(id("parent"))),
         operate(4, Action::RetryJob(id("retried"))),
+        Command::Send(Box::new(queue::SendMessage {
+            job: id("parent"),
+            topic: "t".parse().unwrap(),
+            value: "1".into(),
+            key: "k".into(),
+        })),
     ];
     let mut state = State::default();
     let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1_000_000) };
@@ -475,7 +481,7 @@ fn bytes_of_kept_delays_and_provisional_queues_are_those_of_version_8() {
         outcome.result.expect("every command of the history is in order");
     }
     let records: Vec<Record> = state.freeze().records().collect();
-    for part in ["ProvisionalQueue", "KeptDelay", "PendingSince", "PutBackUntil"] {
+    for part in ["ProvisionalQueue", "KeptDelay", "PendingSince", "PutBackUntil", "Workflow"] {
         assert!(format!("{records:?}").contains(part), "{part}");
     }
     let encoded: Vec<Vec<u8>> =
@@ -483,7 +489,7 @@ fn bytes_of_kept_delays_and_provisional_queues_are_those_of_version_8() {
     let all = encoded.concat();
     let decoded = encoded.iter().map(|bytes| options().deserialize::<Record>(bytes));
     assert_eq!(State::restore(decoded).unwrap(), state);
-    assert_eq!((all.len(), xxh3_64(&all)), (1_144, 12_837_943_386_207_287_160), "{FORMAT}");
+    assert_eq!((all.len(), xxh3_64(&all)), (1_366, 12_113_673_019_339_669_852), "{FORMAT}");
 }
 
 /// What the rules make of a long history that follows one version of them.

@@ -438,3 +438,14 @@ def test_a_step_after_the_release_logs_an_error(app, client, task, workflow, cap
     with running(app.worker()):
         until(lambda: "step 'send' can't start" in caplog.text)
     client.cancel(added.id)
+
+
+def test_an_invalid_message_can_be_skipped(app, workflow):
+    @workflow
+    def work():
+        with pytest.raises(ValueError, match="receive 'first' got an invalid 'n' message"):
+            current_job().receive("first", "n", type=int)
+        return current_job().receive("second", "n", type=int).value
+
+    with app.inline(messages=[("n", "x"), ("n", 2)]):
+        assert work.add().result() == 2

@@ -148,7 +148,7 @@ export class Workflow extends Steps {
     const raised = stepFailuresIn(failure.thrown, true).map(({ step }) => step);
     const forget = this.#replay.forgettable(raised);
     const kept = raised.find((name) => !forget.includes(name));
-    const advice = kept === undefined ? "" : `\nA retry replays this error; \`queue retry ${quoted(this.host.id)} --from ${quoted(kept)}\` runs the step again.`;
+    const advice = kept === undefined ? "" : `\nA retry replays this error; \`queue retry ${quoted(this.host.id)} --from ${quoted(kept)}\` runs that step and all later ones again, so don't use it after a refund or another compensation.`;
     return { ...failure, error: failure.error + advice, pauseShareMs: failure.pauseShareMs ?? this.#pauseShareMs, forget };
   }
 

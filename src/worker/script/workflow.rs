@@ -142,7 +142,8 @@ impl WorkflowRun<'_> {
                 && let Some(step) = kept.iter().rfind(|step| step.has_code(code))
             {
                 failure.error = format!(
-                    "{}\na retry replays this error; `queue retry {} --from {}` runs the step again",
+                    "{}\na retry replays this error; `queue retry {} --from {}` runs that step and all later ones again, so \
+                     don't use it after a refund or another compensation",
                     failure.error, self.0.id, step.name
                 );
             }

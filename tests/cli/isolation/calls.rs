@@ -218,7 +218,7 @@ impl CallGenerator<'_> {
             "start" => body["unsaved"] = json!(true),
             "fail" => body["forget"] = json!([self.name("n", 2)]),
             "wait" => {
-                (body["workflow"], body["topics"]) = (json!(true), json!([self.name("t", 2)]))
+                (body["workflow"], body["topics"]) = (json!(true), json!([self.name("t", 2)]));
             }
             "save" => {
                 (body["workflow"], body["value"]) = (json!(true), Value::Null);

@@ -24,7 +24,7 @@ from ._json import encoded
 from ._leases import Leases
 from ._logs import log_failure
 from ._results import with_note
-from ._saved_values import loaded
+from ._saved_values import loaded, loaded_message
 from ._servers import Settings
 from ._step_options import AsyncStepOptions
 from ._steps import Steps, check_name, is_suspension
@@ -335,7 +335,7 @@ class AsyncClaimed:
 
         async def receive() -> Message[Any]:
             message = await self._wait_for(name, timeout, None, topics=topics, close=close)
-            return Message(message["topic"], loaded(message["value"], type))
+            return Message(message["topic"], loaded_message(name, message, type))
 
         return self._use_workflow("receive").track(name, receive)
 

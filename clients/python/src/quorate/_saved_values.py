@@ -47,3 +47,13 @@ def dumped(value: Any) -> bytes:
 def loaded(value: Any, kind: Any) -> Any:
     """Return JSON as a value of this type, if one is given. Raises `TypeError` or `ValueError`."""
     return value if kind is None else _strict_by_type(kind).load(value)
+
+
+def loaded_message(name: str, message: dict[str, Any], kind: Any) -> Any:
+    """Return the value of the message that a receive has taken. Raises `ValueError` if its sender used another type."""
+    codec = None if kind is None else _strict_by_type(kind)
+    try:
+        return message["value"] if codec is None else codec.load(message["value"])
+    except (TypeError, ValueError) as error:
+        advice = "Every run gets this message again, so catch `ValueError` to skip it"
+        raise ValueError(f"receive {name!r} got an invalid {message['topic']!r} message: {error}. {advice}") from error

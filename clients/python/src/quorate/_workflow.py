@@ -148,7 +148,10 @@ class Workflow(Steps):
             return body
         forget = self.history.forgettable(raised := list(failed_steps(self._raised)))
         if pinned := next((it.name for it in self.history.calls if it.name in raised and it.name not in forget), None):
-            body["error"] += f"\nA retry replays this error; `queue retry {self._job.id} --from {pinned}` runs the step again."
+            body["error"] += (
+                f"\nA retry replays this error; `queue retry {self._job.id} --from {pinned}` runs that step and all later ones "
+                "again, so don't use it after a refund or another compensation."
+            )
         return self.scheduler.share_pause | body | {"forget": forget}
 
     @property
