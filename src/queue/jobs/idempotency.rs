@@ -139,6 +139,8 @@ impl State {
             Some(lease) => {
                 let mut grant = dispatch::grant_of(job, lease, self.clock);
                 self.complete_grant(&mut grant, job);
+                // A workflow's outcome may have reset the count since.
+                grant.attempt = job.attempts.last().map_or(grant.attempt, |it| it.number);
                 ClaimedJob::Granted(grant)
             }
             None => ClaimedJob::Lost { job: job.id.clone(), token, state: job.state() },
