@@ -33,8 +33,8 @@ pub struct CreateTokenRequest {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = QUEUES_MAX), extend("examples" = [["mail*"]]))]
     pub queues: Vec<QueuePattern>,
-    /// The maximum number of requests per second on each server. Heartbeats and calls that end a job without `then` are
-    /// never refused. Default: no limit.
+    /// The maximum number of requests per second on each server. Heartbeats, saves, waits and calls that end a job without
+    /// `then` are never refused. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub requests_per_second: Option<u32>,

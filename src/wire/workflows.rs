@@ -34,6 +34,7 @@ fn requires(field: &str, other: &str) -> ApiError {
 
 /// The query of `GET /work/saved/{work_id}`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, JsonSchema)]
+#[schemars(rename = "SavedQuery")]
 pub struct WorkflowSavedQuery {
     /// The parameters for any job.
     #[serde(flatten)]
@@ -56,7 +57,7 @@ impl WorkflowSavedQuery {
 
 /// `POST /work/save`.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
-#[schemars(rename = "SaveRequest", extend("required" = ["work_id", "token"]))]
+#[schemars(rename = "SaveRequest")]
 pub struct WorkflowSaveRequest {
     /// The fields for any job. With `error`, the value is `null`.
     #[serde(flatten)]
@@ -65,7 +66,7 @@ pub struct WorkflowSaveRequest {
     /// value. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub workflow: bool,
-    /// With `workflow`, instead of `value`: the error of the step's latest attempt. A later value replaces it.
+    /// With `workflow` and a null `value`: the error of the step's latest attempt. A later value replaces it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<SavedError>,
 }
@@ -89,7 +90,7 @@ impl WorkflowSaveRequest {
                 ));
             }
             if error.is_some() && (!workflow || request.value.get() != "null") {
-                return Err(requires("error", "`\"workflow\": true` and no `value`"));
+                return Err(requires("error", "`\"workflow\": true` and a null `value`"));
             }
             Ok(Self { request, workflow, error })
         })

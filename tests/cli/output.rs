@@ -146,6 +146,7 @@ fn every_format_is_taken_by_every_verb() {
             &["get", format][..],
             &["why", format],
             &["signal", format, "go"],
+            &["send", format, "news"],
             &["list"],
             &["queues"],
             &["pause", format, "--share", "s", "--for", "1h"],
@@ -236,7 +237,10 @@ fn every_format_is_taken_by_every_verb() {
     // They run until they are told to end: `tests/cli/dev.rs`, `tests/cli/dashboard.rs`.
     let endless = ["dev", "dashboard"];
     // They print a job's own values: `tests/cli/steps.rs`.
-    asked.extend(["step", "checkpoint", "sleep", "wait-for"].map(str::to_owned));
+    asked.extend(
+        ["step", "checkpoint", "sleep", "wait-for", "receive", "continue-as-new"]
+            .map(str::to_owned),
+    );
     asked.extend([&others[..], &of_clusters, &endless].concat().into_iter().map(str::to_owned));
     assert_eq!(asked, verbs(&user));
     user.queue(&["status", "-o", "xml"]).stderr(2);

@@ -250,10 +250,16 @@ async fn the_schemas_of_requests_are_what_the_server_reads() {
             }
             let mut body = least.clone();
             body[name] = least_of(schema, &document);
-            // These settings of a queue depend on others.
+            // These fields depend on others.
             match (path.as_str(), name.as_str()) {
                 ("/queues/name", "dead_letters_after") => body["dead_letters_to"] = json!("dead"),
                 ("/queues/name", "max_attempts") => body["max_age_ms"] = Value::Null,
+                ("/work/save", "error") => {
+                    (body["workflow"], body["value"]) = (json!(true), Value::Null);
+                }
+                ("/work/wait", "topics" | "wake_in_ms") => {
+                    (body["workflow"], body["topics"]) = (json!(true), json!(["t"]));
+                }
                 _ => {}
             }
             let reply = site.send(verb, path, &[], body.to_string().as_bytes()).await;

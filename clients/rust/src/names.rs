@@ -30,7 +30,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// With more names than this, those that weren't used recently are removed.
 const NAMES_MAX: usize = 1024;
 /// The environment variable in which a child process gets the addresses, as `host=IP` with spaces between them.
-const VARIABLE: &str = "QUEUE_KNOWN_HOSTS";
+const VARIABLE: &str = "QUORATE_KNOWN_HOSTS";
 
 static NAMES: LazyLock<watch::Sender<BTreeMap<String, CachedName>>> =
     LazyLock::new(|| watch::Sender::new(inherited(&std::env::var(VARIABLE).unwrap_or_default())));
