@@ -128,8 +128,8 @@ fn run_each(seeds: impl Iterator<Item = u64>, version: u32, shortens: bool) -> (
         let run = || generate_and_run(seed, profile, &mut steps, &mut tally);
         let outcome = catch_unwind(AssertUnwindSafe(run));
         if let Err(mismatch) = outcome.unwrap_or_else(|_| Err("a panic, see above".to_owned())) {
-            // Shrinking can outlast the test's timeout.
-            writeln!(io::stderr(), "seed {seed}: {mismatch}").unwrap();
+            // Shrinking can outlast the timeout, which would lose captured output.
+            drop(writeln!(io::stderr(), "seed {seed}: {mismatch}"));
             let shortest = if shortens { shrink(profile, steps) } else { Vec::new() };
             let again = replay(profile, &shortest);
             panic!("seed {seed}: {mismatch}\nshortest: {shortest:#?}\nwhich says: {again:?}");
