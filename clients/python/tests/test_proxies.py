@@ -1,6 +1,7 @@
 """Proxies and balancers before a server."""
 
 import asyncio
+import http.server
 import itertools
 import select
 import socket
@@ -177,3 +178,21 @@ def test_a_redirect_is_named():
         pytest.raises(quorate.ApiError, match="redirect to 'https://localhost/elsewhere'"),
     ):
         quorate.Client(scripted.address, access_token=AUTHORITY.token).add(1)
+
+
+def test_a_distant_server_is_not_taken_for_a_hung_one(monkeypatch):
+    class Distant(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            paths.append(self.path)
+            time.sleep(0.6)
+            self.wfile.write(b'HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 11\r\n\r\n{"count":3}')
+
+    paths, connect = [], quorate._io.BlockingIO.connect
+    monkeypatch.setattr(quorate._io.BlockingIO, "connect", lambda *it: time.sleep(0.9) or connect(*it))
+    for name in ("QUEUE_ACCESS_TOKEN", "QUEUE_ACCESS_TOKEN_FILE"):
+        monkeypatch.delenv(name, raising=False)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Distant) as distant:
+        threading.Thread(target=distant.serve_forever, args=[0.01], daemon=True).start()
+        assert quorate.Client([f"127.0.0.1:{distant.server_port}", "127.0.0.1:1"], timeout=20).count() == 3
+        distant.shutdown()
+    assert len([it for it in paths if it != "/health"]) == 1

@@ -18,8 +18,9 @@ const FAILURE_COOLDOWN = 5000;
 const HEALTH_CHECK_AFTER = 300;
 /** … and again each time it has been silent for so long, ms. */
 const HEALTH_CHECK_INTERVAL = 1000;
-/** How long a healthy server takes to say so, ms. */
+/** How long a healthy server takes to say so, ms: a nearby one, and the most distant one on a new connection. */
 const HEALTH_CHECK_TIMEOUT = 500;
+const HEALTH_CHECK_TIMEOUT_MAX = 4000;
 /** The pauses between two attempts, ms: the first, and the longest. */
 const BACKOFF_MIN = 20;
 const BACKOFF_MAX = 1000;
@@ -51,6 +52,8 @@ export interface CallOptions {
 }
 
 export class ServerPool {
+  /** Doubles while health checks time out, because all servers may be distant. A quick response lowers it again. */
+  #healthTimeout = HEALTH_CHECK_TIMEOUT;
   access: AccessSettings;
   /** Whether a server for tests has taken the place of the given ones. */
   isForTests = false;
@@ -214,6 +217,7 @@ export class ServerPool {
     try {
       const response = await platform.sendRequest(server.url + path, method, body, this.access, ending.signal);
       server.respondedAt = performance.now();
+      this.#noteRoundTrip(stopwatch.elapsedMs);
       return response;
     } finally {
       isOver = true;
@@ -222,12 +226,21 @@ export class ServerPool {
     }
   }
 
+  /** A health check on a new connection takes up to four round trips. */
+  #noteRoundTrip(ms: number): void {
+    this.#healthTimeout = Math.min(this.#healthTimeout, Math.max(HEALTH_CHECK_TIMEOUT, Math.ceil(4 * ms)));
+  }
+
   /** Asks for its health, unless it has said something since. */
   async #isAlive(server: Server, quiet: number): Promise<boolean> {
     if (performance.now() - server.respondedAt < quiet) return true;
+    const [timeout, begun] = [this.#healthTimeout, performance.now()];
+    const signal = AbortSignal.timeout(timeout);
     try {
-      await platform.sendRequest(`${server.url}/health`, "GET", "", this.access, AbortSignal.timeout(HEALTH_CHECK_TIMEOUT));
+      await platform.sendRequest(`${server.url}/health`, "GET", "", this.access, signal);
+      this.#noteRoundTrip(performance.now() - begun);
     } catch {
+      if (signal.aborted) this.#healthTimeout = Math.min(2 * timeout, HEALTH_CHECK_TIMEOUT_MAX);
       return false;
     }
     server.respondedAt = performance.now();

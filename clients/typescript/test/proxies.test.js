@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, writeFileSync } from "node:fs";
+import { createServer as createHttpServer } from "node:http";
 import { connect, createServer } from "node:net";
 import { join } from "node:path";
 import { pipeline } from "node:stream";
@@ -100,4 +101,24 @@ test("a long job outlasts a restart behind nginx", { skip: !nginx && "nginx isn'
 
 test("a path that the server doesn't know isn't taken for a missing job", async () => {
   await assert.rejects(new Client({ addresses: `${server.url}/queue`, patienceMs: 20_000 }).get("a"), /no path \/queue\/work\/get\/a/);
+});
+
+test("distant servers aren't all taken for hung ones", async (context) => {
+  let calls = 0;
+  const start = async () => {
+    const distant = createHttpServer(async (request, response) => {
+      const isHealth = request.url === "/health";
+      if (!isHealth) calls++;
+      await pause(isHealth ? 600 : 1200);
+      response.end('{"count":3}');
+    });
+    const port = await freePort();
+    await once(distant.listen(port, "127.0.0.1"), "listening");
+    context.after(() => distant.close().closeAllConnections());
+    return `http://127.0.0.1:${port}`;
+  };
+  const client = new Client({ addresses: [await start(), await start(), await start(), await start()], accessToken: "0123456789abcdef" });
+  assert.equal(await client.count(), 3);
+  await client.close();
+  assert.ok(calls < 4, `${calls} servers got the call`);
 });

@@ -41,7 +41,7 @@ _CONNECTS_MAX = 64
 _HEALTH_CHECK_AFTER = 0.3
 #: … and again each time it has been silent for that long, s.
 _HEALTH_CHECK_INTERVAL = 1.0
-#: How long a healthy server takes to say so, s.
+#: How long a healthy server takes to say so, without the network's delay, s.
 _HEALTH_CHECK_TIMEOUT = 0.5
 #: The pauses between two attempts, s: the first, and the longest.
 _BACKOFF_MIN, _BACKOFF_MAX = 0.02, 1.0
@@ -115,6 +115,8 @@ class _Server:
         self._trust, self._is_https = trust, parts.scheme == "https"
         self.port = parts.port or (443 if self._is_https else 80)
         self._host = host_named(self.host)
+        #: The shortest time that a new connection has taken, which is at least a round trip, s.
+        self.connect_time = _CONNECT_TIMEOUT
         # By the pin of the token. A new token must not use a connection in clear, or one that another CA verified.
         self._idle: dict[str, list[Connection]] = {}
         self.responded_at = self.failed_at = float("-inf")
@@ -227,7 +229,10 @@ class _Server:
         for timeout in (_FIRST_CONNECT_TIMEOUT, _CONNECT_TIMEOUT) if len(addresses) > 1 else (_CONNECT_TIMEOUT,):
             for address in addresses:
                 try:
-                    return await io.connect(address, timeout, tls)
+                    begun = monotonic()
+                    connection = await io.connect(address, timeout, tls)
+                    self.connect_time = min(self.connect_time, monotonic() - begun)
+                    return connection
                 except ssl.SSLError:
                     raise
                 except TimeoutError:
@@ -393,7 +398,7 @@ class ServerPool:
         try:
             connection = await server.connect(self._io, token, _CONNECT_TIMEOUT)
             connection.send_request(server.request("GET", "/health", token))
-            if await connection.read_response(_HEALTH_CHECK_TIMEOUT) is None:
+            if await connection.read_response(_HEALTH_CHECK_TIMEOUT + server.connect_time) is None:
                 raise TimeoutError
         except OSError:
             if connection is not None:
