@@ -145,3 +145,20 @@ def test_a_receive_in_flight_wins_a_race_and_keeps_its_message(app, workflow, wi
     app.client.send(added.id, "t", 7)
     with running(app.worker()):
         assert added.result(20) == [1, 7]
+
+
+def test_a_draining_worker_reports_a_refusal_at_once(app, client, task):
+    @task
+    async def work():
+        job, started = current_job(), asyncio.Event()
+
+        async def refuse():
+            await started.wait()
+            worker.stop()
+            raise quorate.Refuse("no")
+
+        await asyncio.gather(job.step("slow", lambda: started.set() or asyncio.sleep(8)), refuse())
+
+    added, worker = work.add(), app.worker()
+    asyncio.run(asyncio.wait_for(worker.work(), 20))
+    assert (client.get(added.id).state, client.get(added.id).saved) == ("failed", None)

@@ -128,11 +128,12 @@ export class Steps {
   async beforeFailure(): Promise<void> {
     const { scheduler } = this;
     scheduler.hasEnded = scheduler.keepsJob = true;
-    for (const deadline = now() + FAILURE_TIMEOUT; !scheduler.isIdle && now() < deadline;) {
+    // A drain's timeout would requeue a refused job.
+    for (const deadline = now() + FAILURE_TIMEOUT; !scheduler.isIdle && !this.host.isDraining() && now() < deadline;) {
       // The job's time limit would replace its error, and retry a `Refuse`.
       const leftMs = await this.store.leaseLeftMs();
       if (leftMs < LEASE_MIN) break;
-      await scheduler.until(() => scheduler.isIdle, Math.min(deadline - now(), leftMs / 2));
+      await scheduler.until(() => scheduler.isIdle, Math.min(deadline - now(), LEASE_MIN / 2));
     }
     if (!scheduler.isIdle) this.#advise(`fails while a step still runs, which a retry repeats. With ${OPTION}, it waits for all steps`);
   }

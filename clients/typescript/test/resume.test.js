@@ -274,6 +274,18 @@ test("a hung step doesn't delay a failure beyond the job's time limit", async (c
   await assert.rejects((await add("hung", { runMaxMs: 2500 })).result(IN_TIME), /no stock/);
 });
 
+test("a draining worker reports a refusal without waiting for steps", async (context) => {
+  const stop = watched(context).run("refusing", (job) => new Promise((_, reject) => {
+    job.step("slow", () => {
+      void stop();
+      reject(new Refuse("no stock"));
+      return new Promise((resolve) => setTimeout(resolve, 8000).unref());
+    }).catch(() => undefined);
+  }));
+  await assert.rejects((await add("refusing")).result(IN_TIME), /no stock/);
+  assert.equal((await client.get("refusing")).raw.saved, undefined);
+});
+
 test("a handled error and a changed result warn in the job's log", async (context) => {
   watched(context).run("advised", (job) => job.step("a", never).catch(() => job.step("b", () => NaN)));
   assert.equal(await (await add("advised")).result(IN_TIME), "NaN");

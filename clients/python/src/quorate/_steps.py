@@ -162,11 +162,15 @@ class Steps:
 
         `limit_at` is the time limit of the job's task, which the servers may not know.
         """
+
+        def is_over() -> bool:
+            return self._is_idle() or self._job._is_draining  # The drain's timeout would requeue a refused job.
+
         self._has_failed, deadline = True, min(monotonic() + _FAILURE_TIMEOUT, limit_at - _LIMIT_MARGIN)
         with suppress(Suspended):
             self.calls.check()
-            while not self._is_idle() and monotonic() < deadline and (left := await self._job._lease_left()) > _LIMIT_MARGIN:
-                await self.calls.until(self._is_idle, min(deadline, monotonic() + left / 2))
+            while not is_over() and monotonic() < deadline and (left := await self._job._lease_left()) > _LIMIT_MARGIN:
+                await self.calls.until(is_over, min(deadline, monotonic() + left / 2))
 
     async def checkpoint(self, value: Any) -> None:
         """Save a checkpoint."""
