@@ -106,7 +106,16 @@ pub(crate) fn ask<'line>(
 
 /// Asks the same again, and says what is answered differently.
 pub(crate) fn compare(user: &User, port: u16, steps: &[Step], varying: &Varying) -> Vec<String> {
-    let lines = steps.iter().map(|step| step.line.as_str());
+    let lines = steps.iter().map(|step| {
+        let line = step.line.as_str();
+        // The archive is written in the background. If the job never arrives, the comparison says so.
+        if line.starts_with("GET /work/get/") && step.answer["archived"] == true {
+            until(TIMEOUT, || {
+                Asked::new(user, port, line).answered(line).answer["archived"] == true
+            });
+        }
+        line
+    });
     let now = ask(user, port, lines, &mut Named::new());
     steps.iter().zip(&now).flat_map(|(was, is)| was.differences(is, varying)).collect()
 }
