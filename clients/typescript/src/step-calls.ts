@@ -26,6 +26,8 @@ export interface ReceiveOptions {
   timeoutMs?: number | undefined;
   /** Whether the job rejects further messages after a timeout, so that it can end without dropping one: false. */
   close?: boolean | undefined;
+  /** Cancels the receive, for example after it has lost a `Promise.race`. It then rejects, and leaves messages in the mailbox. */
+  signal?: AbortSignal | undefined;
 }
 
 /** A sleep, or a wait for a signal or a message. */
@@ -36,6 +38,7 @@ export interface WaitRequest {
   sleep?: true;
   topics?: readonly string[];
   close?: boolean;
+  signal?: AbortSignal | undefined;
 }
 
 export type WaitState = Omit<SavedWait, "read">;
@@ -64,11 +67,11 @@ export function signalRequest(name: string, options: Pick<ReceiveOptions, "timeo
 }
 
 export function receiveRequest(name: string, given: unknown, options: ReceiveOptions): WaitRequest {
-  checkKeys("receive", options, ["timeoutMs", "close"]);
+  checkKeys("receive", options, ["timeoutMs", "close", "signal"]);
   const topics = [given ?? []].flat() as string[];
   if (topics.length === 0 || topics.length > TOPICS_MAX) throw new TypeError(`the receive ${name} needs 1 to ${TOPICS_MAX} topics`);
   for (const topic of topics) checkName("topic", topic);
-  return { ...signalRequest(name, { timeoutMs: options.timeoutMs }), topics, close: options.close === true };
+  return { ...signalRequest(name, { timeoutMs: options.timeoutMs }), topics, close: options.close === true, signal: options.signal };
 }
 
 /** Returns or throws what the function gets from a wait that has ended. */

@@ -118,21 +118,22 @@ export class StepScheduler {
     return turn;
   }
 
-  /** Waits in the slot while steps work, and then releases the job. Returns `undefined` if the function ends first. */
+  /** Waits in the slot while steps work, and then releases the job. Returns `undefined` if the function ends or cancels it first. */
   wait(request: WaitRequest, onEnd?: (end: WaitState) => void): Promise<WaitState | undefined> {
+    const isAbandoned = (): boolean => this.hasEnded || request.signal?.aborted === true;
     return this.asWaiting(this.outerSteps(), async () => {
-      while (!this.hasEnded) {
+      while (!isAbandoned()) {
         let wasIdle = false;
         const end = await this.#whenQuiet(async (mayRelease) => {
           wasIdle = this.isIdle;
-          const state = this.hasEnded ? undefined : await this.#ask(request, mayRelease);
+          const state = isAbandoned() ? undefined : await this.#ask(request, mayRelease);
           if (state === undefined || state.status === "waiting") return undefined;
           onEnd?.(state);
           return state;
         });
         if (end !== undefined) return end;
         const interval = Math.min(Math.max(Math.abs(request.deadline - now()), POLL_INTERVAL_MIN), POLL_INTERVAL_MAX);
-        await this.until(() => this.hasEnded || this.isIdle !== wasIdle, interval);
+        await this.until(() => isAbandoned() || this.isIdle !== wasIdle, interval);
       }
       return undefined;
     });

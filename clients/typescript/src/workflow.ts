@@ -82,14 +82,25 @@ export class Workflow extends Steps {
       const request = parse();
       this.useWait(request.name);
       const [call, earlier] = [this.#add("wait", request.name), this.history.waits.get(request.name)];
+      const close = (): void => {
+        request.signal?.removeEventListener("abort", cancel);
+        if (this.scheduler.openWait === request.name) this.scheduler.openWait = undefined;
+        this.scheduler.notify();
+      };
+      const cancel = (): void => {
+        close();
+        this.#replay.pending.delete(call);
+        call.reject(request.signal?.reason);
+      };
       const onEnd = (end: WaitState): void => {
         this.#replay.settle(call, () => {
-          this.scheduler.openWait = undefined;
-          this.scheduler.notify();
+          close();
           return resultOfWait(request, end);
         });
       };
-      if (earlier?.read === true) onEnd(earlier);
+      request.signal?.addEventListener("abort", cancel);
+      if (request.signal?.aborted === true) cancel();
+      else if (earlier?.read === true) onEnd(earlier);
       else this.scheduler.wait(request, onEnd).catch(this.#abort);
       return call.promise;
     });

@@ -142,6 +142,20 @@ test("a race keeps its winner, and its loser ends before the job", async (contex
   assert.deepEqual([await result(), warnings.length], [["fast", "fast", "limit", "loser"], 1]);
 });
 
+test("a cancelled receive leaves its message for the next round", async (context) => {
+  const { result, errors } = await start(context, "loser", async (job) => {
+    if (job.restarts === 1) return (await job.receive("order", "order", { timeoutMs: 0 })).value;
+    const race = new AbortController();
+    await Promise.race([job.receive("order", "order", { signal: race.signal }), job.step("work", () => 1)]).finally(() => race.abort());
+    await job.step("send", () => client.send("loser", "order", "tea"), { result: false });
+    await job.waitFor("go");
+    return job.restart();
+  });
+  await waits("loser", "go");
+  await client.signal("loser", "go");
+  assert.deepEqual([await result(), errors], ["tea", []]);
+});
+
 for (const [id, handle, reruns] of [["uncaught", raise, true], ["handled", (error, job) => job.step("refund", () => 1).then(() => raise(error)), false]]) {
   test(`a failure drops the pending retries: ${id}`, async (context) => {
     const { result, calls } = await start(context, id, (job) => Promise.all([
