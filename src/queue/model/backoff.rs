@@ -28,7 +28,9 @@ fn without_jitter(backoff: &Backoff, attempt: u32) -> u64 {
 
 /// Returns `value · factor / 1000`, rounded down, or `u64::MAX` if the result would be larger.
 fn thousandths(value: u64, factor: u32) -> u64 {
-    u64::try_from(u128::from(value) * u128::from(factor) / 1000).unwrap_or(u64::MAX)
+    // A division of 128 bits is a function call.
+    let wide = || u64::try_from(u128::from(value) * u128::from(factor) / 1000).unwrap_or(u64::MAX);
+    value.checked_mul(factor.into()).map_or_else(wide, |product| product / 1000)
 }
 
 #[cfg(test)]
