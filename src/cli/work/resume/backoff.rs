@@ -12,7 +12,7 @@ use rustix::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::job::CurrentJob;
+use super::{job::CurrentJob, pipes};
 use crate::{
     cli::base::{Exit, Failure},
     wire::SavedError,
@@ -81,7 +81,10 @@ impl Backoff<'_> {
             let has_wait = || job.calls(|calls| calls.pending_wait().is_some());
             let no_steps = if has_wait()? { None } else { job.exclude_branches().await };
             let (delay, is_piped) = job.calls(|it| (it.next_retry_in(), it.has_piped_step()))?;
-            let is_stuck = may_feed_step && is_piped && due.elapsed() > PIPELINE_TIMEOUT;
+            let is_stuck = may_feed_step
+                && is_piped
+                && due.elapsed() > PIPELINE_TIMEOUT
+                && pipes::may_reach_step();
             if is_stuck || no_steps.is_some() && !has_wait()? {
                 let reason = format!("step {} failed: {kind}: {message}", self.call.1);
                 job.release_if_saved(reason, delay).await?;

@@ -4,6 +4,7 @@ mod backoff;
 pub(crate) mod checkpoint;
 mod idle;
 mod job;
+mod pipes;
 pub(crate) mod restart;
 pub(crate) mod step;
 pub(crate) mod stop;
