@@ -63,6 +63,21 @@ async fn a_retry_forgets_only_the_errors_that_the_worker_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_retry_from_a_step_moves_a_dead_letter_back() {
+    let (site, work) = started().await;
+    site.send("PUT", "/queues/default", &[], br#"{"dead_letters_to":"dead"}"#).await;
+    site.settle("save", &work, value("charge")).await;
+    site.settle("save", &work, error("ship", 1, true)).await;
+    site.settle("fail", &work, json!({"retry": false})).await;
+    try_call(&site, "retry", json!({"from": "shop"})).await.failed(400, "invalid_argument");
+    site.call("/work/retry", json!({"work_id": "j", "from": "ship", "dry_run": true})).await;
+    assert_eq!(site.job("j").await["queue"], "dead");
+    site.call("/work/retry", json!({"work_id": "j", "from": "ship"})).await;
+    assert_eq!(site.claim().await["queue"], "default");
+    assert_eq!(saved(&site).await["order"], json!([["step", "charge"]]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_message_wakes_its_receive_and_is_read_once() {
     let (site, work) = started().await;
     assert_eq!(site.settle("wait", &work, receive("first", 600_000)).await["status"], "waiting");

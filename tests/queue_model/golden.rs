@@ -552,7 +552,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(8, true),
-        (153_455, 15_216_378_775_895_257_215),
+        (153_355, 13_820_656_545_803_197_208),
         "version 8: {CHANGED}"
     );
     assert_eq!(

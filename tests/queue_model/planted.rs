@@ -194,6 +194,7 @@ pub(crate) enum Rule {
     DroppedMessagesAreCounted,
     KeysOutliveCompletion,
     RetriesNameUnsavedSteps,
+    RetriesFromStepsMoveBack,
     RetriesReturnMessages,
     RestartStatesStay,
     RetriesDiscardLaterErrors,
@@ -402,7 +403,7 @@ const RULES_SINCE_8: [Rule; 9] = [
 ];
 
 /// The rules that runs with workflows notice. `large/workflows.rs` has the others.
-const RULES_OF_WORKFLOWS: [Rule; 56] = [
+const RULES_OF_WORKFLOWS: [Rule; 57] = [
     Rule::UnsavedJobsFailInPlace,
     Rule::InterruptionsAreFree,
     Rule::UnsavedReleasesFail,
@@ -428,6 +429,7 @@ const RULES_OF_WORKFLOWS: [Rule; 56] = [
     Rule::DroppedMessagesAreCounted,
     Rule::KeysOutliveCompletion,
     Rule::RetriesNameUnsavedSteps,
+    Rule::RetriesFromStepsMoveBack,
     Rule::RetriesReturnMessages,
     Rule::RestartStatesStay,
     Rule::RetriesDiscardLaterErrors,

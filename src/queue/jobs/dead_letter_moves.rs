@@ -138,13 +138,11 @@ impl State {
         });
     }
 
-    /// Returns a dead letter to its source queue. If it has failed or expired in the dead-letter queue, also retries it.
-    pub(crate) fn move_back(
-        &mut self,
+    /// The dry run of a move back. Returns the job's number, its state and its source queue.
+    pub(crate) fn check_move_back(
+        &self,
         id: &JobId,
-        by: Option<&Arc<str>>,
-        changes: &mut Vec<Change>,
-    ) -> Result<CommandReply, Rejection> {
+    ) -> Result<(JobNumber, JobState, QueueName), Rejection> {
         let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
@@ -167,7 +165,17 @@ impl State {
         self.check_deadlock(number, &source, "back")?;
         self.room(&source).take(job.size())?;
         self.check_needs(&job, &source)?;
-        drop(job);
+        Ok((number, state, source))
+    }
+
+    /// Returns a dead letter to its source queue. If it has failed or expired in the dead-letter queue, also retries it.
+    pub(crate) fn move_back(
+        &mut self,
+        id: &JobId,
+        by: Option<&Arc<str>>,
+        changes: &mut Vec<Change>,
+    ) -> Result<CommandReply, Rejection> {
+        let (number, state, source) = self.check_move_back(id)?;
         self.edit_job(
             number,
             &JobChange { queue: Some(source), ..JobChange::default() },

@@ -52,7 +52,7 @@ impl State {
     }
 
     fn check_retry(&self, id: &JobId, dependencies: Dependencies) -> Result<JobNumber, Rejection> {
-        let number = self.check_retry_from(id, dependencies)?;
+        let number = self.check_put_back(id, dependencies)?;
         let job = self.current(self.job_numbered(number));
         if job.has_unsaved_outcomes() {
             return Err(job.refusal(SavedRefusal::UnsavedOutcomes));
@@ -62,6 +62,25 @@ impl State {
 
     /// Checks a retry that says where the job resumes.
     pub fn check_retry_from(
+        &self,
+        id: &JobId,
+        dependencies: Dependencies,
+    ) -> Result<JobNumber, Rejection> {
+        if self.is_waiting_dead_letter(id) {
+            return self.check_move_back(id).map(|(number, ..)| number);
+        }
+        self.check_put_back(id, dependencies)
+    }
+
+    /// Whether a retry that says where the job resumes moves it back. A dead letter can't save steps where it is.
+    pub(super) fn is_waiting_dead_letter(&self, id: &JobId) -> bool {
+        let Some(FoundJobOrTombstone::Job(job)) = self.find(id) else { return false };
+        self.version >= Version::EIGHTH
+            && job.dead_letter_of().is_some()
+            && matches!(job.state(), JobState::Pending | JobState::Scheduled)
+    }
+
+    fn check_put_back(
         &self,
         id: &JobId,
         dependencies: Dependencies,

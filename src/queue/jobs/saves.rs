@@ -194,7 +194,11 @@ impl State {
     ) -> Result<CommandReply, Rejection> {
         let number = self.check_retry_from(id, dependencies)?;
         let first = self.can_forget(id, from)?;
-        self.put_back(number, dependencies, changes);
+        if self.is_waiting_dead_letter(id) {
+            self.move_back(id, None, changes)?;
+        } else {
+            self.put_back(number, dependencies, changes);
+        }
         if self.job_numbered(number).saved().is_some() {
             self.edit_saved(number, |saved| {
                 saved.steps.retain(|step| step.sequence < first);

@@ -134,11 +134,10 @@ impl Model {
         }
     }
 
-    pub(super) fn move_back(
+    pub(super) fn check_move_back(
         &mut self,
         id: &JobId,
-        by: Option<&Arc<str>>,
-    ) -> Result<CommandReply, Rejection> {
+    ) -> Result<(usize, JobState, QueueName), Rejection> {
         let Some(at) = self.position_of(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
@@ -156,6 +155,15 @@ impl Model {
         self.existing(&source)?;
         self.may_move(at, &source, "back")?;
         self.room(&source, 1, self.jobs[at].new.payload.bytes.len() as u64)?;
+        Ok((at, state, source))
+    }
+
+    pub(super) fn move_back(
+        &mut self,
+        id: &JobId,
+        by: Option<&Arc<str>>,
+    ) -> Result<CommandReply, Rejection> {
+        let (at, state, source) = self.check_move_back(id)?;
         self.make_change(at, &JobChange { queue: Some(source), ..JobChange::default() }, by);
         self.encounter(if state.is_terminal() { "moved back and retried" } else { "moved back" });
         if state.is_terminal() && self.follows(Rule::MoveBackRetries) {

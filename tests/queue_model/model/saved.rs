@@ -285,7 +285,16 @@ impl Model {
         from: Option<&StepName>,
         dependencies: Dependencies,
     ) -> Result<CommandReply, Rejection> {
-        let at = self.check_retry(id, dependencies)?;
+        let moves_back = self.follows_8(Rule::RetriesFromStepsMoveBack)
+            && self.position_of(id).map(|at| &self.jobs[at]).is_some_and(|job| {
+                job.dead_letter_of().is_some()
+                    && [JobState::Pending, JobState::Scheduled].contains(&job.state_seen())
+            });
+        let at = if moves_back {
+            self.check_move_back(id)?.0
+        } else {
+            self.check_retry(id, dependencies)?
+        };
         let job = &self.jobs[at];
         let named = job.saved.iter().position(|item| item.name() == from);
         let kept = if from.is_some() {
@@ -323,6 +332,10 @@ impl Model {
                 _ => continue,
             };
             self.jobs[at].saved.push(item);
+        }
+        if moves_back {
+            self.move_back(id, None)?;
+            return Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] });
         }
         self.jobs[at].is_unsaved = false;
         self.retry_job(id, dependencies)
