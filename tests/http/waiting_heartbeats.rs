@@ -215,6 +215,17 @@ async fn workers_that_go_together_keep_their_leases() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn workers_that_one_job_crashes_in_turn_are_no_storm() {
+    let site = TestNode::start().await;
+    site.add(json!({"work_id": "a", "lease_ms": 3_600_000, "max_attempts": 4})).await;
+    for worker in ["w1", "w2", "w3", "w4"] {
+        let _idle = attend_as(&site, worker, &[]).await;
+        site.call("/work/claim", json!({"node_id": worker, "wait_ms": WAIT_MS})).await;
+    }
+    site.job_when("a", "state", json!("failed")).await;
+}
+
 // Situation: a worker waits. Claim: the kernel checks its machine. It doesn't do that for clients that only read.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]

@@ -94,6 +94,8 @@ pub(in crate::node) enum SuspicionReason {
 struct AwaitedWorker {
     /// When this node was last asked to listen.
     since: Instant,
+    /// The revision at that time.
+    rev: Rev,
     /// Whether the worker has made contact since then.
     is_heard: bool,
     /// When this node last responded to a waiting heartbeat of the worker.
@@ -273,13 +275,13 @@ impl SuspectWorkers {
 
     /// Listens for these workers from now on. Ends their waiting heartbeats, so that living workers call again.
     pub(in crate::node) fn listen_for(self: &Arc<Self>, workers: &[WorkerId]) {
-        let now = Instant::now();
+        let (now, rev) = (Instant::now(), self.shared.replica.look(|it| it.state().rev()));
         let mut awaited = self.awaited();
         for worker in workers.iter().take(SUSPECTS_MAX) {
             let responded_at = awaited.get(worker).and_then(|earlier| earlier.responded_at);
             awaited.insert(
                 worker.clone(),
-                AwaitedWorker { since: now, is_heard: false, responded_at },
+                AwaitedWorker { since: now, rev, is_heard: false, responded_at },
             );
             self.shared.observers.losses().respond(worker);
         }
@@ -327,7 +329,7 @@ impl SuspectWorkers {
             // Distant workers must not delay the takeover from nearby workers.
             let (nearby, distant): (BTreeMap<_, _>, _) =
                 suspects.into_iter().partition(|(worker, _)| self.silence_of(worker) == SILENCE);
-            for suspects in [nearby, distant] {
+            for suspects in [nearby, distant].into_iter().filter(|it| !it.is_empty()) {
                 let (this, requests) = (Arc::clone(&self), Arc::clone(&requests));
                 let looking = async move { this.look_for(suspects, &requests).await };
                 self.shared.lifecycle.spawn_until_stopped(looking);
@@ -341,10 +343,12 @@ impl SuspectWorkers {
         requests: &RequestExecutor,
     ) {
         let until = Instant::now() + SUSPECTED_FOR;
+        if !suspects.keys().all(|worker| self.holds_jobs(worker)) {
+            // This replica may not have applied a claim that was granted just before the worker died.
+            requests.reads().reach_barrier(Instant::now() + COMMIT_TIMEOUT).await;
+        }
         while Instant::now() < until {
-            self.shared.replica.look(|machine| {
-                suspects.retain(|worker, _| machine.state().for_worker(worker, 0).count > 0);
-            });
+            suspects.retain(|worker, _| self.holds_jobs(worker));
             if suspects.is_empty() {
                 return;
             }
@@ -370,19 +374,32 @@ impl SuspectWorkers {
                     }
                 }
             }
-            let missed = self.awaited().values().filter(|it| !it.is_heard).count();
-            if is_storm(missed, liveness.present) {
+            let missed = gone.len();
+            gone.retain(|worker| !is_storm(self.missed_with(worker, rev), liveness.present));
+            if gone.len() < missed {
                 tracing::warn!(
                     missed,
                     "many workers disappeared at once, so their jobs stay leased until their leases end"
                 );
-                return;
+                suspects.clear();
             }
             for worker in gone {
                 tracing::info!(%worker, "a worker is gone: its jobs go to other workers");
                 self.hand_on(&worker, rev, requests).await;
             }
         }
+    }
+
+    fn holds_jobs(&self, worker: &WorkerId) -> bool {
+        self.shared.replica.look(|machine| machine.state().for_worker(worker, 0).count > 0)
+    }
+
+    /// The number of workers that disappeared together with this one. Those that were missing before it got its jobs had
+    /// another cause, as when a job crashes one worker after the other.
+    fn missed_with(&self, worker: &WorkerId, now: Rev) -> usize {
+        let first = self.shared.replica.look(|it| it.state().for_worker(worker, 1).jobs);
+        let granted = first.first().and_then(holding_of).map_or(now.0, |it| it.token.0);
+        self.awaited().values().filter(|it| !it.is_heard && it.rev.0 >= granted).count()
     }
 
     /// Lets every node listen for these workers for a while. Returns the reports of all nodes, and the revision up to which
