@@ -2,7 +2,10 @@
 
 import asyncio
 import os
+import pickle
+import socket
 import sys
+import time
 from contextlib import suppress
 from datetime import timedelta
 from importlib import import_module
@@ -14,12 +17,15 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import transaction
 from django.http import QueryDict
+from django.test import override_settings
 from django.utils import timezone
 from servers import until
 from test_examples import running
 
 import quorate
+from pytest_quorate import free_ports
 from quorate.django import QuorateBackend, get_app
+from quorate.django._checks import check_settings
 
 OPTIONS = {"max_attempts": 2, "backoff": {"initial": 0}, "tasks": {"django_cases.large": {"max_attempts": 5}}}
 OPTIONS["tasks"]["django_cases.purchase"] = {"workflow": True}
@@ -218,3 +224,142 @@ def test_colliding_keys_and_a_wrong_type_are_refused():
         echo.enqueue([{1: "a", "1": "b"}])
     with app.inline(), pytest.raises(quorate.Refuse, match="type other"):
         app.client.add({"django_task": "django_cases.fail"}, type="other")
+
+
+def with_options(**options):
+    return override_settings(TASKS={"default": {"BACKEND": "quorate.django.QuorateBackend", "OPTIONS": options}})
+
+
+@pytest.mark.skipif(PACKAGE == "django.tasks" and django.VERSION < (6, 1), reason="its decorator takes no options")
+def test_the_decorator_takes_job_options():
+    with with_options(retry_for=3600), app.inline(run=False) as jobs:
+        (once := task(max_attempts=1)(large.func)).using(priority=1).enqueue()
+        large.enqueue()
+    assert jobs[0].max_attempts == 1 < 10 < jobs[1].max_attempts
+    assert pickle.loads(pickle.dumps(type(once))) is type(once)
+    for wrong, right in {"max_retries": "max_attempts", "timeout": "run_max", "queue": "queue_name"}.items():
+        with pytest.raises(TypeError, match=f"use .*{right}"):
+            task(**{wrong: 1})(large.func)
+
+
+def test_the_check_names_mistakes(caplog):
+    assert not list(check_settings())
+    for options, text in (
+        ({"tasks": {"django_cases.larg": {}}}, "Did you mean 'django_cases.large'"),
+        ({"tasks": {"missing.tasks.send": {}}}, "isn't a task"),
+        ({"tasks": {"django_cases.large": 1}}, "must be a dict"),
+        ({"broker_url": ""}, "addresses"),
+        ({"max_attempts": 0}, "max_attempts"),
+    ):
+        with with_options(**options):
+            assert text in str(*check_settings())
+    QuorateBackend("default", {"max_attempts": 1})
+    assert "move it into OPTIONS" in caplog.text
+    with pytest.raises(ImproperlyConfigured, match="OPTIONS"):
+        QuorateBackend("default", {"OPTION": {}})
+
+
+def test_expiry_counts_from_run_after():
+    with with_options(expires_in=60), app.inline(run=False) as jobs:
+        for hours in (1, -1):
+            large.using(run_after=timezone.now() + timedelta(hours=hours)).enqueue()
+    assert [round(it.raw["expires_in_ms"] / 60_000) for it in jobs] == [61, 1]
+
+
+def test_a_signature_mismatch_warns_once(caplog):
+    with app.inline(run=False) as jobs:
+        echo.enqueue(), echo.enqueue(), fail.enqueue()
+    assert (len(jobs), caplog.text.count("signature")) == (3, 1)
+
+
+@pytest.mark.parametrize("listens", [True, False])
+def test_a_commit_shares_one_timeout_and_logs_each_job(caplog, listens):
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.1", port := free_ports()[0]))
+        if listens:
+            silent.listen()
+        started = time.monotonic()
+        with (
+            with_options(addresses=f"127.0.0.1:{port}", timeout=0.5),
+            pytest.raises(quorate.QuorateError),
+            transaction.atomic(),
+        ):
+            for _ in range(20):
+                large.enqueue(), native.add_on_commit(1), transaction.on_commit(lambda: large.enqueue(), robust=True)
+    assert time.monotonic() - started < 8
+    assert sum(it.name == "quorate" and it.levelname == "ERROR" for it in caplog.records) == 60
+
+
+def test_a_long_healthy_commit_is_not_cut_off(monkeypatch):
+    monkeypatch.setattr("quorate._on_commit.monotonic", iter(range(0, 1000, 15)).__next__)
+    with app.inline(run=False) as jobs, transaction.atomic():
+        for _ in range(5):
+            large.enqueue()
+    assert len(jobs) == 5
+
+
+def test_an_exit_during_a_commit_logs_each_job(monkeypatch, caplog):
+    monkeypatch.setattr(app, "_add", lambda *_: sys.exit(1))
+    with pytest.raises(SystemExit), transaction.atomic():
+        ids = [large.enqueue().id for _ in range(3)]
+    assert [caplog.text.count(it) for it in ids] == [1, 1, 1]
+
+
+loops = []
+
+
+@task
+async def hang():
+    quorate.current_job().checkpoint(1)
+    try:
+        await asyncio.sleep(600)
+    except asyncio.CancelledError:
+        loops.append(asyncio.get_running_loop())
+        raise
+
+
+def test_an_async_task_shares_the_loop_of_hooks_and_is_cancelled():
+    @app.on_start
+    async def connect():
+        loops.append(asyncio.get_running_loop())
+
+    with with_options(run_max=1, max_attempts=1), running(app.worker()):
+        assert finished(hang.enqueue()).status == "FAILED"
+        until(lambda: len(loops) == 2)
+    assert loops[0] is loops[1]
+    with with_options(run_max=0.1, max_attempts=1), app.inline(), pytest.raises(TimeoutError):
+        hang.enqueue()
+
+
+def test_signals_have_the_history_without_a_request(monkeypatch):
+    seen = []
+    signals.task_finished.connect(lambda task_result, **_: seen.append(task_result), weak=False)
+    with monkeypatch.context() as patch, running(app.worker()):
+        patch.delattr(quorate.AsyncClient, "get")
+        result = echo.enqueue()
+        until(lambda: seen)
+    assert (seen[0].worker_ids, seen[0].errors) == (finished(result).worker_ids, result.errors)
+
+
+def test_sentry_has_one_span_per_enqueue():
+    import sentry_sdk
+    from sentry_sdk.integrations.django import DjangoIntegration
+
+    from quorate.sentry import instrument
+
+    class Recorder(sentry_sdk.Transport):
+        def capture_envelope(self, envelope):
+            sent.append(envelope.serialize())
+
+    sent, options = [], {"integrations": [DjangoIntegration()], "default_integrations": False, "traces_sample_rate": 1.0}
+    sentry_sdk.init("http://key@127.0.0.1:9/1", transport=Recorder, **options)
+    instrument(app)
+    try:
+        with app.inline(run=False), sentry_sdk.start_span(name="request"):
+            large.enqueue()
+            with transaction.atomic():
+                large.enqueue()
+        sentry_sdk.flush()
+    finally:
+        app._tracers.clear()
+    assert b"".join(sent).count(b'"queue.publish"') == b"".join(sent).count(b'"messaging.message.id"') == 2

@@ -58,7 +58,8 @@ def test_one_trace_has_the_add_and_all_attempts(server):
     spans = exporter.get_finished_spans()
     provider.shutdown()
     assert [it.name for it in spans] == ["send traced", *["process traced"] * 3]
-    assert [it.attributes.get("error.type") for it in spans] == [None, None, "CancelledError", None]
+    assert [it.attributes.get("error.type") for it in spans] == [None, None, "asyncio.exceptions.CancelledError", None]
+    assert all(it.attributes["server.address"] == "127.0.0.1" and it.instrumentation_scope.version for it in spans)
     assert {(it.context.trace_id, it.context.trace_state["shop"], it.attributes["messaging.message.id"]) for it in spans} == {
         (7, "1", job.id)
     }
@@ -84,7 +85,7 @@ def test_the_errors_of_steps_are_events_of_their_spans(server):
     with running(app.worker()):
         job.wait(60)
     spans = exporter.get_finished_spans()
-    assert [it.attributes["error.type"] for it in spans if not it.status.is_ok] == ["StepFailed"]
+    assert [it.attributes["error.type"] for it in spans if not it.status.is_ok] == ["quorate.errors.StepFailed"]
     assert [it.attributes.get("messaging.quorate.job.step") for span in spans for it in span.events] == ["a", "a", None]
     provider.shutdown()
 
@@ -101,6 +102,11 @@ def test_the_applications_baggage_precedes_sentrys():
     tracers = [SimpleNamespace(tags={"baggage": it}.copy) for it in (f"sentry-a=1,sentry-b={'x' * 225}", "tenant=acme")]
     for order in (tracers, tracers[::-1]):
         assert with_trace_tags({"baggage": "u=1"}, order) == {"baggage": "u=1,tenant=acme,sentry-a=1"}
+
+
+def test_sentrys_sampling_entries_are_kept():
+    tracer = SimpleNamespace(tags={"baggage": f"sentry-release={'x' * 230},sentry-sample_rate=1,sentry-sampled=true"}.copy)
+    assert with_trace_tags({}, [tracer]) == {"baggage": "sentry-sample_rate=1,sentry-sampled=true"}
 
 
 SENTRY = """
@@ -159,6 +165,9 @@ with getattr(sentry_sdk, "start_transaction", sentry_sdk.start_span)(name="reque
     trace = sentry_sdk.get_traceparent()[:32]
     moved.add(True), moved.add(False)
     hang.options(depends_on=[coroutine.add(), plain.add(), saga.add()], on_dependency_failure="run").add()
+failed = []
+app.on_failure(lambda job, _: job.type == "plain" and failed.append(job))
+atexit.register(lambda: print("hook", len(failed)))
 worker = app.worker()
 worker._owns_process = True
 worker.run()
@@ -177,6 +186,7 @@ def test_sentry_gets_each_failure_once_even_if_a_time_limit_ends_the_process(ser
         "event plain Retry eu True",
         "event saga StepFailed eu True",
         "event saga ValueError eu True",
+        "hook 1",
     ]
 
 
@@ -193,3 +203,22 @@ except ZeroDivisionError:
 
 def test_sentry_gets_the_error_that_ends_a_worker_process(server):
     assert run_program(server, SENTRY.partition("@atexit")[0] + FAILED_START).split()[:2] == ["flushed", "ZeroDivisionError"]
+
+
+CRASH = """
+import os
+sent, record = [], Recorder.capture_envelope
+Recorder.capture_envelope = lambda self, it: (sent.append(it.serialize()), record(self, it))
+crash = app.task(queue="crash", type="crash", max_attempts=1)(lambda: os._exit(0))
+if __name__ == "__main__":
+    job = crash.add()
+    app.run(processes=1, queues=["crash"], burst=True)
+    for it in events:
+        [error] = it["exception"]["values"]
+        print(error["type"], error["mechanism"]["handled"], it["tags"]["job"] == job.id, b"receive.latency" in b"".join(sent))
+"""
+
+
+def test_sentry_gets_a_crash_once_and_as_unhandled(server):
+    output = run_program(server, SENTRY.partition("@app.task")[0] + CRASH)
+    assert output.replace("flushed", "").split() == ["WorkerCrashed", "False", "True", "True"]

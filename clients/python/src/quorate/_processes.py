@@ -1,4 +1,4 @@
-"""Processes that do the jobs of an `App`, and the one that watches over them."""
+"""The worker processes of an `App`, and their supervisor."""
 
 from __future__ import annotations
 
@@ -12,26 +12,32 @@ import threading
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from multiprocessing import connection
 from types import FrameType
 from typing import Any, Protocol
 
 from ._clock import monotonic
+from ._crashes import RunningJobs, report_crash
+from ._handles import AsyncClaimed
 from ._io import with_real_clock
+from ._lifecycle import WorkerHook
 from ._logs import log, log_to_terminal
 from ._resolver import KnownAddresses, adopt_addresses, known_addresses
 from ._signals import SignalHandler
-from .errors import NotPermitted
+from .errors import NotPermitted, QuorateError
 from .jobs import milliseconds
 from .worker import Worker, _WorkerRun
 
-#: How often the processes are looked at, s.
+#: How often the processes are checked, s.
 _POLL_INTERVAL = 0.5
 #: How long a process has to requeue its jobs, or to end after its last one, s.
 _EXIT_TIMEOUT = 5.0
-#: A process that lived that long didn't fail at once, s.
+#: How long an exiting supervisor waits for a crash report, s, and how many reports may run at once.
+_REPORT_TIMEOUT, _REPORTS_MAX = 10.0, 64
+#: A process that exits after this long is restarted without a backoff, s.
 _STABLE_AFTER = 10.0
-#: The pauses before others start in the place of those that failed at once, s: the first, and the longest.
+#: The first and the longest backoff before a restart, s.
 _BACKOFF_MIN, _BACKOFF_MAX = 0.5, 30.0
 
 
@@ -45,23 +51,24 @@ class App(Protocol):
 
 
 class Supervisor:
-    """Keeps that many processes at work.
+    """Keeps `count` worker processes running.
 
     Each is a new interpreter that imports the app, so that it has its own connections. If that fails, they are forked.
     """
 
     def __init__(self, app: App, count: int, options: Mapping[str, Any], jobs_max: int | None = None) -> None:
         if count < 1:
-            raise ValueError("processes must be at least 1")
+            raise ValueError(f"processes must be at least 1, got {count!r}")
         if jobs_max is not None and (not isinstance(jobs_max, int) or jobs_max < 1):
-            raise ValueError(f"jobs_per_process is {jobs_max!r}: it must be an integer of at least 1")
+            raise ValueError(f"jobs_per_process must be an integer of at least 1, got {jobs_max!r}")
         self._app, self._count, self._options, self._jobs_max = app, count, options, jobs_max
         #: How many processes were started.
         self._started = 0
         self._children: list[_WorkerProcess] = []
+        self._reports: list[threading.Thread] = []
         self._backoff = self._next_at = 0.0
         self._ends_at: float | None = None
-        self._refusal: NotPermitted | None = None
+        self._refusal: QuorateError | None = None
         #: The tasks and hooks that a process must find, until one has: later ones may find newer code.
         self._outline: list[str] | None = app._outline()
         #: How a new interpreter finds the app; `None` once processes are forked.
@@ -71,20 +78,22 @@ class Supervisor:
         except TypeError as error:
             self._fork(str(error))
         if self._pickled is not None and multiprocessing.get_start_method() == "fork" and _lacks_a_guard():
-            self._fork('each would run the whole program again: put what must happen once below `if __name__ == "__main__":`')
+            self._fork('importing the program would run it again; move its startup code under `if __name__ == "__main__":`')
 
     def run(self) -> None:
-        """Watch over them until this process is told to end, and they have ended.
+        """Supervise the processes until a signal or the end of a burst, and wait for them to exit.
 
         Raises `NotPermitted` when a process ends with it: another would have the same access token.
         """
         with SignalHandler(self._stop, self._give_up):
             try:
-                while self._children or self._ends_at is None:
+                while self._children or (self._count and self._ends_at is None):
                     self._poll()
             finally:
                 for child in self._children:
                     child.kill(_EXIT_TIMEOUT)
+            for report in self._reports:
+                report.join(_REPORT_TIMEOUT)
         if self._refusal is not None:
             raise self._refusal
 
@@ -128,13 +137,15 @@ class Supervisor:
         """Fork processes from now on, because they can't import the app."""
         if not hasattr(os, "fork"):
             raise RuntimeError(f"worker processes can't import the app: {why}")
-        log.warning("processes can't import the app, so they are forked, and share the connections that are open now: %s", why)
+        log.warning("worker processes can't import the app, so they are forked and share open connections: %s", why)
         self._pickled = None
 
     def _replace(self, child: _WorkerProcess, code: int) -> None:
         self._refusal = self._refusal or child.refusal
         if self._refusal is not None and self._ends_at is None:
             self._stop()
+        if child.has_app and not (child.is_exiting and code >= 0):
+            self._report(child, code)
         if self._ends_at is not None:
             return
         if child.ends_by is not None:
@@ -143,16 +154,34 @@ class Supervisor:
             return
         if child.is_spawned and not child.has_app and self._outline is not None and code >= 0:
             if self._pickled is not None:
-                self._fork(child.problem or f"one has ended with exit code {code} while it read the program")
+                self._fork(child.problem or f"a process exited with code {code} during the import")
+            return
+        if self._options.get("burst") and child.is_exiting and code == 0:
+            self._count -= 1
             return
         lived = monotonic() - child.began_at
         self._backoff = min(max(self._backoff * 2, _BACKOFF_MIN), _BACKOFF_MAX) if lived < _STABLE_AFTER else 0.0
         self._next_at = monotonic() + self._backoff
-        how = signal.Signals(-code).name if code < 0 else f"exit code {code}"
-        # A process that has loaded the app logs its own errors.
-        (log.warning if child.has_app else log.error)(
-            "process %d ended (%s), another starts in %.1f s", child.process.pid, how, self._backoff
-        )
+        log.warning("worker process %d %s; restarting in %.1f s", child.process.pid, _described(code), self._backoff)
+        if not child.has_app:
+            self._report(child, code)
+
+    def _report(self, child: _WorkerProcess, code: int) -> None:
+        """Report a crash from a thread, so that slow servers or log handlers don't delay restarts."""
+        self._reports = [it for it in self._reports if it.is_alive()]
+        if len(self._reports) < _REPORTS_MAX:
+            is_expected = child.is_exiting or self._ends_at is not None
+            report = partial(report_crash, self._app, child.jobs.read(), _described(code), is_expected=is_expected)
+            self._reports.append(threading.Thread(target=report, name="quorate-crash", daemon=True))
+            self._reports[-1].start()
+
+
+def _described(code: int) -> str:
+    """Say how a process has exited."""
+    if code >= 0:
+        return f"exited with code {code}"
+    name = next((it.name for it in signal.Signals if it == -code), f"signal {-code}")
+    return f"was killed by {name}" + (" (out of memory?)" if name == "SIGKILL" else "")
 
 
 def _lacks_a_guard() -> bool:
@@ -168,15 +197,18 @@ def _lacks_a_guard() -> bool:
 
 
 class _WorkerProcess:
-    """A process that works."""
+    """The supervisor's handle of a worker process."""
 
     def __init__(
         self, app: App | bytes, outline: list[str] | None, options: Mapping[str, Any], jobs_max: int | None, number: int
     ) -> None:
         self.is_spawned = isinstance(app, bytes)
-        #: What it has said: whether it has found the app, why it hasn't, and the refusal that it has ended with.
+        #: Its messages: whether it has loaded the app, why it hasn't, and an error that ends the whole worker.
         self.has_app, self.problem = False, ""
-        self.refusal: NotPermitted | None = None
+        self.refusal: QuorateError | None = None
+        #: Whether it has announced its exit, and so has reported the cause itself.
+        self.is_exiting = False
+        self.jobs = RunningJobs(options["concurrency"])
         #: What it has resolved. Later processes start with that, because DNS may be down by then.
         self.addresses: KnownAddresses = {}
         #: Once it has done all the jobs that it may: when it is killed, because a leaked thread can keep it from ending.
@@ -184,28 +216,28 @@ class _WorkerProcess:
         context: Any = multiprocessing.get_context("spawn" if self.is_spawned else "fork")
         self._status_pipe, status_pipe = context.Pipe(duplex=False)
         arguments = app, outline, options, jobs_max, number, status_pipe, multiprocessing.get_start_method(), known_addresses()
-        self.process = context.Process(target=_work, args=arguments)
+        self.process = context.Process(target=_work, args=(*arguments, self.jobs))
         with status_pipe:
             self.process.start()
         self.began_at = monotonic()
 
     def listen(self) -> None:
-        """Take note of what it has said."""
+        """Read its messages."""
         with suppress(EOFError, OSError):
             while self._status_pipe.poll():
                 setattr(self, *self._status_pipe.recv())
 
     def stop(self) -> None:
-        """Have it claim no more, and end once its jobs have ended."""
+        """Tell it to finish its running jobs and exit."""
         self.process.terminate()
 
     def give_up(self) -> None:
-        """Have it requeue its jobs and end."""
+        """Tell it to requeue its jobs and exit."""
         if self.process.exitcode is None and self.process.pid:
             os.kill(self.process.pid, signal.SIGINT)
 
     def kill(self, timeout: float) -> None:
-        """Wait that long for its end, then force it."""
+        """Wait for it to exit, and kill it after the timeout."""
         self.process.join(timeout)
         if self.process.exitcode is None:
             self.process.kill()
@@ -227,6 +259,35 @@ class _ChildSignalHandler(SignalHandler):
             raise SystemExit(1)
 
 
+class _ChildRun(_WorkerRun):
+    """A run that tells the supervisor which jobs are running, and whether its exit is intended."""
+
+    def __init__(self, worker: Worker, jobs_max: int | None, jobs: RunningJobs, status_pipe: Any) -> None:
+        super().__init__(worker, jobs_max)
+        self._running_jobs, self._status_pipe = jobs, status_pipe
+
+    def announce_exit(self) -> None:
+        """Keep the supervisor from reporting a crash."""
+        with suppress(OSError):  # The parent may have died.
+            self._status_pipe.send(("is_exiting", True))
+
+    async def _call(self, job: AsyncClaimed, begun: float) -> tuple[Any, BaseException | None] | None:
+        self._running_jobs.add(job)
+        try:
+            return await super()._call(job, begun)
+        finally:
+            self._running_jobs.remove(job.token)
+
+    def _forward_overdue(self, token: int) -> None:
+        self._running_jobs.remove(token)
+        self.announce_exit()
+        super()._forward_overdue(token)
+
+    async def _clean_up(self, *more: WorkerHook) -> None:
+        self.announce_exit()
+        await super()._clean_up(*more)
+
+
 def _work(
     app: App | bytes,
     outline: list[str] | None,
@@ -236,8 +297,9 @@ def _work(
     status_pipe: Any,
     start_method: str,
     addresses: KnownAddresses,
+    jobs: RunningJobs,
 ) -> None:
-    """Work in a process of its own, which `number` others came before."""
+    """Run a worker process. `number` counts the processes that were started before it."""
     if hasattr(os, "setpgrp"):
         os.setpgrp()
     # The pools of tasks start their processes as they would in the parent.
@@ -276,13 +338,19 @@ def _work(
 
     threading.Thread(target=watch, name="quorate-watch", daemon=True).start()
 
-    run = _WorkerRun(worker, jobs_max)
+    run = _ChildRun(worker, jobs_max, jobs, status_pipe)
     with _ChildSignalHandler(run.stop, run.give_up):
         try:
             asyncio.run(with_real_clock(run.work()))
         except NotPermitted as refusal:
+            run.announce_exit()
             status_pipe.send(("refusal", refusal))
             sys.exit(1)
+        except Exception as error:
+            run.announce_exit()
+            if options.get("burst"):  # Restarts could go on forever.
+                status_pipe.send(("refusal", QuorateError(f"a worker process failed: {error!r:.1000}")))
+            raise
     if not run.jobs_left:
         report_addresses()
         with suppress(OSError):  # The parent may have died.

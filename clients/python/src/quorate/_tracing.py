@@ -12,10 +12,16 @@ from .errors import Retry
 
 #: How long a flush may take, s.
 FLUSH_TIMEOUT = 4
+#: Sentry's baggage by importance. It requires the first entries to sample a trace as a whole.
+_SENTRY_KEYS = ("trace_id", "sample_rate", "sampled", "sample_rand", "public_key", "org_id", "environment")
+_RANKS = {f"sentry-{key}": rank for rank, key in enumerate(_SENTRY_KEYS)}
 
 
 class Tracer(Protocol):
     """An integration with a tracing library."""
+
+    def prepare(self, job: Mapping[str, Any]) -> None:
+        """Note an enqueue from Django. Its `send` follows in the same context, possibly after a commit."""
 
     def send(self, queue: str, type: str) -> AbstractContextManager[Callable[[str, str], object]]:
         """Surround an add with a span, and provide the function that sets its attributes."""
@@ -39,7 +45,7 @@ def with_trace_tags(tags: dict[str, str], tracers: Iterable[Tracer]) -> dict[str
         try:
             found = dict(tracer.tags())
         except Exception:
-            log.warning("a job is added without its trace context", exc_info=True)
+            log.warning("can't read the trace context; adding the job without it", exc_info=True)
             continue
         if found.get("baggage"):
             found["baggage"] = _merged_baggage(f"{tags.get('baggage') or ''},{found['baggage']}")
@@ -51,9 +57,9 @@ def _merged_baggage(baggage: str) -> str:
     """Return the last member for each key, as far as they fit into a tag. The application's members precede Sentry's."""
     members = {it.partition("=")[0]: it for it in map(str.strip, baggage.split(",")) if it}
     kept: list[str] = []
-    for member in sorted(members.values(), key=lambda it: it.startswith("sentry-")):
-        if fits(",".join([*kept, member])):
-            kept.append(member)
+    for key in sorted(members, key=lambda it: (it.startswith("sentry-"), _RANKS.get(it, len(_RANKS)))):
+        if fits(",".join([*kept, members[key]])):
+            kept.append(members[key])
     return ",".join(kept)
 
 

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import time
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from contextvars import copy_context
+from contextvars import ContextVar, copy_context
 from typing import Any
 
 import sentry_sdk
 from sentry_sdk.scope import use_isolation_scope, use_scope
+from sentry_sdk.utils import event_from_exception
 
 from ._context import running_job
 from ._logs import without_tokens
 from ._tracing import FLUSH_TIMEOUT, attributes, carrier_of, is_failure, job_attributes
+from .aio import AsyncClient
 from .app import App
+from .client import Client
 
 __all__ = ["instrument"]
 
@@ -21,9 +25,11 @@ __all__ = ["instrument"]
 _sdk: Any = sentry_sdk
 _HAS_TRANSACTIONS = hasattr(sentry_sdk, "start_transaction")
 _LOGGERS = ("quorate", "django.tasks", "django_tasks")
+#: The trace context of the `queue.publish` span, if the SDK's Django integration has made that span.
+_published: ContextVar[dict[str, str] | None] = ContextVar("quorate_published", default=None)
 
 
-def instrument(app: App) -> None:
+def instrument(app: App | Client | AsyncClient) -> None:
     """Report the errors of an app's tasks, and trace their adds and jobs. Call it before or after `sentry_sdk.init`."""
     app._tracers["quorate.sentry"] = _SentryTracer()
 
@@ -33,9 +39,17 @@ class _SentryTracer:
         # Jobs start with an empty context. These scopes also get the tags that the program sets later during its import.
         self._isolation_scope, self._scope = sentry_sdk.get_isolation_scope(), sentry_sdk.get_current_scope()
 
+    def prepare(self, job: Mapping[str, Any]) -> None:
+        _published.set(None)
+        span = _sdk.get_current_span()
+        if not _HAS_TRANSACTIONS and span is not None and span.get_attributes().get("sentry.op") == "queue.publish":
+            span.set_attributes(attributes("send", job.get("queue") or "default", job["type"]))
+            span.set_attribute("messaging.message.id", job.get("id") or "")
+            _published.set(self.tags())
+
     @contextmanager
     def send(self, queue: str, type: str) -> Iterator[Callable[[str, str], object]]:
-        if sentry_sdk.get_current_span() is None:
+        if _published.get() or sentry_sdk.get_current_span() is None:
             yield lambda _name, _value: None
             return
         with _sdk.start_span(name=type) as span:
@@ -44,6 +58,8 @@ class _SentryTracer:
     def tags(self) -> dict[str, str]:
         if not sentry_sdk.is_initialized():
             return {}
+        if published := _published.get():
+            return published
         return {"sentry-trace": sentry_sdk.get_traceparent() or "", "baggage": sentry_sdk.get_baggage() or ""}
 
     def process(self, _: Any) -> Iterator[None]:
@@ -51,7 +67,7 @@ class _SentryTracer:
 
         def capture(error: BaseException) -> None:
             job._on_final_failure = tuple(it for it in job._on_final_failure if it is not capture)
-            sentry_sdk.capture_exception(without_tokens(job, error))
+            _capture_unhandled(without_tokens(job, error))
             # A log record of this failure would be a second event.
             scope.add_event_processor(lambda event, _: None if event.get("logger") in _LOGGERS else event)
 
@@ -73,9 +89,12 @@ class _SentryTracer:
                 span = _sdk.start_span(name=job.type, attributes={"sentry.op": "queue.process"}, parent_span=None)
             with span:
                 current.set_transaction_name(job.type, "task")
-                _describe(span, "queue.process", job_attributes(job) | {"messaging.message.retry.count": job.attempt - 1})
+                values = job_attributes(job) | {"messaging.message.retry.count": job.attempt - 1}
+                if added_at := job._raw.get("added_at_ms"):
+                    values["messaging.message.receive.latency"] = max(time.time() * 1000 - added_at, 0)
+                _describe(span, "queue.process", values)
                 # A time limit, or a call of `fail`, raises nothing here.
-                job._log_context, job._on_final_failure = copy_context(), (capture,)
+                job._log_context, job._on_final_failure = copy_context(), (capture, *job._on_final_failure)
                 try:
                     yield
                 except BaseException as error:
@@ -88,10 +107,16 @@ class _SentryTracer:
 
     def capture(self, error: BaseException) -> None:
         with use_isolation_scope(self._isolation_scope), use_scope(self._scope):
-            sentry_sdk.capture_exception(error)
+            _capture_unhandled(error)
 
     def flush(self) -> None:
         sentry_sdk.flush(FLUSH_TIMEOUT)
+
+
+def _capture_unhandled(error: BaseException) -> None:
+    if sentry_sdk.is_initialized():
+        options: dict[str, Any] = {"client_options": sentry_sdk.get_client().options} if _HAS_TRANSACTIONS else {}
+        sentry_sdk.capture_event(*event_from_exception(error, mechanism={"type": "quorate", "handled": False}, **options))
 
 
 def _describe(span: Any, operation: str, values: dict[str, Any]) -> Callable[[str, str], object]:

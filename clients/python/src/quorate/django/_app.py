@@ -2,33 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import suppress
-from functools import cached_property, partial
+import logging
+from collections import defaultdict
+from collections.abc import Callable
+from functools import cached_property
 from importlib import import_module
 from typing import Any
 
 import django
 from django.core.signals import setting_changed
-from django.db import close_old_connections
+from django.db import connections
 from django.utils import timezone
+from django.utils.log import RequireDebugTrue
 from django.utils.module_loading import autodiscover_modules
 
 from .._handles import AsyncClaimed
 from .._hooks import surround
 from .._inline import InlineClient
-from .._json import encoded
-from .._logs import log_for
-from .._steps import is_suspension
-from .._validation import RESULT_MAX
+from .._logs import log_started
 from ..aio import AsyncClient
-from ..app import App, _leave
+from ..app import App
 from ..client import Claimed
-from ..errors import QuorateError, Refuse
-from ._convert import announce, error_of, error_text, is_django_job, normalized, package_of, result_of, task_of, type_of
+from ..errors import Refuse
+from ._attempt import manage_connections, run_attempt
+from ._convert import announce, is_django_job, result_of, task_of, type_of
 from ._settings import BackendSettings
 
 _apps: dict[str, App] = {}
+#: The dotted paths of the tasks that this process has loaded, by their backend's alias.
+known_paths: dict[str, set[str]] = defaultdict(set)
 
 
 def get_app(alias: str = "default") -> App:
@@ -40,91 +42,79 @@ class _DjangoApp(App):
     def __init__(self, alias: str) -> None:
         super().__init__()
         self._alias = alias
-        #: The types of jobs whose missing task was logged.
-        self._missing: set[str] = set()
-        self._make = lambda: AsyncClient(**BackendSettings.of(alias).client)
-        self.around(_manage_connections)
+        self._make = self._make_client
+        self.around(manage_connections)
         setting_changed.connect(self._on_setting_changed)
 
     def __reduce__(self) -> Any:
         return _unpickle_app, (self._alias, self._modules_of_tasks())
 
     @cached_property
-    def _workflows(self) -> set[str]:
-        return BackendSettings.of(self._alias).workflows
+    def _settings(self) -> BackendSettings:
+        return BackendSettings.of(self._alias)
+
+    def _make_client(self) -> AsyncClient:
+        self._timeout = self._settings.client.get("timeout")
+        return AsyncClient(**self._settings.client)
 
     def _on_setting_changed(self, setting: str, **_: Any) -> None:
-        vars(self).pop("_workflows", None)
+        vars(self).pop("_settings", None)
         if setting == "TASKS" and self._clients and not isinstance(self._clients[0], InlineClient):
             self._clients = None
 
     def _subscription(self) -> tuple[list[str], list[str]]:
         autodiscover_modules("tasks")
-        queues = BackendSettings.of(self._alias).queues
+        for handler in logging.getLogger("django").handlers:
+            if handler.name == "console" and any(isinstance(it, RequireDebugTrue) for it in handler.filters):
+                handler.addFilter(_is_not_printed_by_worker)
+        queues = list(self._settings.queues)
         if queues and self._tasks:
             queues += super()._subscription()[0]
         # Django has no registry of tasks, so the worker claims all types.
         return list(dict.fromkeys(queues)), []
 
+    def _task_types(self) -> list[str]:
+        return [*self._tasks, *map(type_of, sorted(known_paths[self._alias]))]
+
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:
-        return self._do if is_django_job(job.payload) else super()._function_for(job)
+        if not is_django_job(job.payload):
+            return super()._function_for(job)
+        job._is_quiet = job.payload["django_task"] not in known_paths[self._alias]
+        return self._do
 
     def _do(self, job: Claimed) -> Any:
-        if (task := task_of(known := job.job, self._alias)) is None:
-            if job.type not in self._missing:
-                self._missing.add(job.type)
-                log_for(job).warning("this worker has no Django task %s, and releases its jobs", job.payload["django_task"])
-            return _leave(job)
+        if (task := task_of(job.job, self._alias)) is None:
+            return self._release_unknown(job, job.payload["django_task"])
+        if job._claimed._is_quiet:
+            log_started(job._claimed)
         if job.type != type_of(task.module_path):
-            raise Refuse(f"the job has the type {job.type}, but its payload names the task {task.module_path}")
-
-        def announce_failure(error: BaseException) -> None:
-            if not result.is_finished:
-                result.errors.append(error_of(task, error_text(error, job._claimed._masked)))
-                announce("task_finished", result, status=statuses.FAILED, finished_at=timezone.now())
-
+            raise Refuse(f"the job has the type {job.type}, but the task in its payload requires {type_of(task.module_path)}")
         with surround(self._hooks(job._claimed), job):
-            if task.takes_context:
-                with suppress(QuorateError):  # A claim lacks the job's history, but the task can run without it.
-                    known = found if (found := self.client.get(job.id)) and found.attempts else known
-            result, now = result_of(task, known), timezone.now()
-            if not job._claimed._is_replay_check:
-                announce("task_started", result, started_at=result.started_at or now, last_attempted_at=now)
-            statuses = type(result.status)
-            # A time limit, a call of `fail` or the server may end the job, too.
-            job._claimed._on_final_failure += (surround([_manage_connections], job)(announce_failure),)
-            try:
-                call = partial(_call, task, result)
-                value = job._claimed._begin_workflow().run(call) if task.module_path in self._workflows else call()
-            except BaseException as error:
-                job._claimed._error_text = error_text(error, job._claimed._masked)
-                if job._claimed._is_final(error) and not (job._claimed._has_timed_out or is_suspension(error)):
-                    announce_failure(error)
-                raise
-            if not (job._claimed.is_settled or job._claimed._is_replay_check) and job.lost is None:
-                announce("task_finished", result, status=statuses.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
-            return value
+            return run_attempt(task, job._claimed, is_workflow=bool(self._settings.options_for(task).get("workflow")))
+
+    def _report_failure(self, *args: Any, **kwargs: Any) -> None:
+        try:
+            super()._report_failure(*args, **kwargs)
+        finally:
+            _close_connections()
+
+    def _on_crash(self, job: Claimed) -> None:
+        """Send `task_finished` from the supervisor, for a job whose process died during its last attempt."""
+        if is_django_job(job.payload) and (task := task_of(job.job, self._alias)):
+            result = result_of(task, job.job)
+            announce("task_finished", result, status=type(result.status).FAILED, finished_at=timezone.now())
 
 
-def _call(task: Any, result: Any) -> Any:
-    """Run a task. A return value that can't be stored whole fails it without a retry, which would repeat the work."""
-    context = [import_module(str(package_of(task))).TaskContext(task_result=result)] if task.takes_context else []
-    value = task.call(*context, *result.args, **result.kwargs)
-    try:
-        if len(encoded(value := normalized(task, value))) > RESULT_MAX:
-            raise ValueError("a result has at most 256 KiB of JSON")
-    except (TypeError, ValueError) as error:
-        raise Refuse(f"the return value of {task.module_path} can't be stored: {error}") from error
-    return value
+def _close_connections() -> None:
+    """Close the connections of a thread that rarely needs them, except within a test's transaction."""
+    for connection in connections.all():
+        if not connection.in_atomic_block:
+            connection.close()
 
 
-def _manage_connections(_: Any) -> Iterator[None]:
-    """Treat database connections as Django does around a request."""
-    close_old_connections()
-    try:
-        yield
-    finally:
-        close_old_connections()
+def _is_not_printed_by_worker(_: logging.LogRecord) -> bool:
+    """Filter Django's console, which `DEBUG` turns on, so that no line appears twice."""
+    return not (logging.getLogger("django").propagate and any(it.name == "quorate" for it in logging.root.handlers))
 
 
 def _unpickle_app(alias: str, modules: list[str]) -> App:

@@ -5,17 +5,23 @@ from __future__ import annotations
 import sys
 import traceback
 from collections.abc import Mapping, Sequence
-from functools import cache
+from functools import cache, lru_cache
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Any, Self
 
 from .._ids import new_id
+from .._logs import log
+from .._on_commit import add_on_commit
+from .._signatures import signature_of
 from .._validation import problem_of
 from ..jobs import Job
-from ._app import get_app
+from ._app import get_app, known_paths
 from ._convert import PACKAGES, announce, as_job, is_django_job, result_of, task_of
 from ._settings import BackendSettings
+from ._task import task_class
+
+_signature = lru_cache(1024)(signature_of)
 
 
 class QuorateBackend:
@@ -40,12 +46,18 @@ class QuorateBackend:
         super().__init__(alias, params)  # type: ignore[call-arg]
         self._settings = BackendSettings(params)
 
+    def validate_task(self, task: Any) -> None:
+        """Check a task, and remember its path: Django has no registry of tasks."""
+        super().validate_task(task)  # type: ignore[misc]
+        known_paths[self.alias].add(task.module_path)
+
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """Add a job, by default when the current transaction commits, and return its `TaskResult`."""
-        self.validate_task(task)  # type: ignore[attr-defined]
-        job = self._settings.job_options(task.module_path) | as_job(task, args, kwargs) | {"id": new_id()}
+        self.validate_task(task)
+        _check_arguments(task, args, kwargs)
+        job = as_job(task, args, kwargs, self._settings.options_for(task)) | {"id": new_id()}
         result = result_of(task, Job(job["id"], "pending", payload=job["payload"]))
-        get_app(self.alias)._add_on_commit(job, self._settings.database, lambda: announce("task_enqueued", result))
+        add_on_commit(get_app(self.alias), job, self._settings.database, lambda: announce("task_enqueued", result))
         return result
 
     def get_result(self, result_id: str) -> Any:
@@ -56,7 +68,21 @@ class QuorateBackend:
         return result_of(task, job)
 
 
+def _check_arguments(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+    """Warn of arguments that don't fit. It's no error, because a decorator or a newer worker may accept them."""
+    try:
+        _signature(task.func).bind(*[None] * task.takes_context, *args, **kwargs)
+    except TypeError as error:
+        _warn_once(f"the arguments of {task.module_path} don't match its signature, so its job will probably fail: {error}")
+
+
+@lru_cache(1024)
+def _warn_once(message: str) -> None:
+    log.warning("%s", message)
+
+
 @cache
 def _with_base(backend: type, package: str) -> Any:
     base = import_module(f"{package}.backends.base").BaseTaskBackend
-    return type(backend.__name__, (backend, base), {"_package": package, "__module__": backend.__module__})
+    tasks = getattr(backend, "task_class", None) or task_class(package)
+    return type(backend.__name__, (backend, base), {"_package": package, "__module__": backend.__module__, "task_class": tasks})

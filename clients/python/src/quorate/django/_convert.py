@@ -6,6 +6,7 @@ import hashlib
 import json
 import re
 import sys
+import time
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
@@ -22,7 +23,7 @@ from .._failures import as_text
 from .._json import encoded
 from .._multidicts import checked_multidicts
 from .._validation import problem_of
-from ..jobs import Job, has_succeeded
+from ..jobs import Job, has_succeeded, milliseconds
 
 #: The two packages with Django's task API. Each has its own classes and signals.
 PACKAGES = ("django.tasks", "django_tasks")
@@ -44,7 +45,7 @@ def normalized(task: Any, value: Any) -> Any:
 
 def _with_distinct_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(found := dict(pairs)) < len(pairs):
-        raise ValueError("a dict would lose a value, because two of its keys are the same in JSON, like 1 and '1'")
+        raise ValueError("two keys of a dict become equal in JSON, such as 1 and '1'; use only strings as keys")
     return found
 
 
@@ -55,7 +56,7 @@ def type_of(path: str) -> str:
     return path
 
 
-def as_job(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+def as_job(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
     """Return a call as `Client.add` takes it."""
     path, run_at = task.module_path, task.run_after
     payload = {
@@ -69,7 +70,11 @@ def as_job(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[st
     # Rounding away from 0 keeps the priorities 1 and -1 apart from the default.
     priority = 50 + int(task.priority + (task.priority > 0)) // 2
     run_at = timezone.make_aware(run_at) if run_at and timezone.is_naive(run_at) else run_at
-    return {"payload": payload, "type": type_of(path), "queue": task.queue_name, "priority": priority, "run_at": run_at}
+    job = {name: it for name, it in options.items() if name != "workflow"}
+    if run_at and job.get("expires_in"):
+        # The servers count from the add, but one setting serves tasks with any `run_after`.
+        job["expires_in"] = milliseconds("expires_in", job["expires_in"]) / 1000 + max(run_at.timestamp() - time.time(), 0)
+    return job | {"payload": payload, "type": type_of(path), "queue": task.queue_name, "priority": priority, "run_at": run_at}
 
 
 def is_django_job(payload: Any) -> bool:
@@ -114,7 +119,7 @@ def result_of(task: Any, job: Job) -> Any:
     attempts = [it for it in job.raw.get("attempts", ()) if it.get("end") != "released"]
     errors = [it.get("error") or it["end"] for it in attempts if it.get("end") not in (None, "completed")]
     if status == "READY" and (job.has_ended or job.dead_letter_of):
-        status, errors = "FAILED", [*errors[:-1], job.error or f"the job is {job.state}"]
+        status, errors = "FAILED", [*errors[:-1], job.error or f"the job ended as {job.state}"]
     workers, enqueued_at = [it["node_id"] for it in attempts], job.payload.get("enqueued_at")
     result = base.TaskResult(
         task=task,
@@ -158,8 +163,8 @@ def announce(signal: str, result: Any, **changes: Any) -> None:
     getattr(signals, signal).send_robust(type(result.task.get_backend()), task_result=result)
 
 
-def _time(milliseconds: int | None) -> Any:
-    if milliseconds is None:
+def _time(ms: int | None) -> Any:
+    if ms is None:
         return None
-    at = datetime.fromtimestamp(milliseconds / 1000, UTC)
+    at = datetime.fromtimestamp(ms / 1000, UTC)
     return at if settings.USE_TZ else timezone.make_naive(at)

@@ -8,37 +8,82 @@ from typing import Any
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
-_CLIENT = ("addresses", "access_token", "access_token_file", "ca_file")
-_JOB = ("max_attempts", "backoff", "run_max", "lease", "expires_in", "group", "share", "needs", "tags")
+from .._options import check_options, closest, warn_ignored
+from ..jobs import merged_options, milliseconds
+
+_ENTRY = ("BACKEND", "QUEUES", "OPTIONS")
+_CLIENT = ("addresses", "access_token", "access_token_file", "ca_file", "timeout")
+_JOB = ("max_attempts", "retry_for", "backoff", "run_max", "lease", "expires_in", "group", "share", "needs", "tags")
+_OPTIONS = (*_CLIENT, *_JOB, "enqueue_on_commit", "database", "tasks")
+#: Names for which Django has its own way.
+_DJANGO_NAMES = {
+    **dict.fromkeys(("queue", "queue_name", "routing_key"), "@task(queue_name=…)"),
+    **dict.fromkeys(("countdown", "eta", "delay", "run_at", "run_after"), "task.using(run_after=DATETIME)"),
+    **dict.fromkeys(("name", "type", "unique", "cron", "every"), "@quorate.django.get_app().task for such a task"),
+    "priority": "@task(priority=…)",
+    "bind": "@task(takes_context=True)",
+    "queues": "QUEUES, beside OPTIONS",
+}
 
 
 class BackendSettings:
     """The queues and the `OPTIONS` of a backend."""
 
     def __init__(self, params: Mapping[str, Any]) -> None:
-        options = _checked(params.get("OPTIONS", {}), *_CLIENT, *_JOB, "enqueue_on_commit", "database", "tasks")
+        try:
+            _check_entry(params)
+            options = _checked(params.get("OPTIONS", {}), _OPTIONS, "OPTIONS in TASKS")
+            tasks = _mapping(options.get("tasks", {}), "OPTIONS['tasks']")
+            #: The options of single tasks, by dotted path.
+            self.overrides = {path: task_options(it, f"OPTIONS['tasks'][{path!r}]") for path, it in tasks.items()}
+        except TypeError as error:
+            raise ImproperlyConfigured(str(error)) from None
         self.queues: list[str] = list(params.get("QUEUES", ["default"]))
-        self.client = {name: options[name] for name in _CLIENT if name in options}
+        self.client = {name: options[name] for name in _CLIENT if options.get(name) is not None}
+        if "timeout" in self.client:
+            self.client["timeout"] = milliseconds("timeout", options["timeout"]) / 1000
         #: The database whose commit an enqueue waits for.
         self.database: str | None = options.get("database", "default") if options.get("enqueue_on_commit", True) else None
-        self._job = {name: options[name] for name in _JOB if name in options}
-        self._tasks = {path: _checked(it, *_JOB, "workflow") for path, it in options.get("tasks", {}).items()}
-        #: The dotted paths of the tasks that are workflows.
-        self.workflows = {path for path, it in self._tasks.items() if it.pop("workflow", False)}
+        #: The options of all tasks.
+        self.defaults = {name: options[name] for name in _JOB if name in options}
 
     @classmethod
     def of(cls, alias: str) -> BackendSettings:
         """Return the settings of the backend with this alias."""
         if alias not in getattr(settings, "TASKS", {}):
-            raise ImproperlyConfigured(f"the setting TASKS has no backend {alias!r}")
+            raise ImproperlyConfigured(f"the setting TASKS has no backend {alias!r}; add it, or name another alias")
         return cls(settings.TASKS[alias])
 
-    def job_options(self, path: str) -> dict[str, Any]:
-        """Return the options for the jobs of a task."""
-        return self._job | self._tasks.get(path, {})
+    def options_for(self, task: Any) -> dict[str, Any]:
+        """Return a task's job options and `workflow`: the backend's, then the decorator's, then those for its path."""
+        own = merged_options(self.defaults, getattr(task, "job_options", {}))
+        return merged_options(own, self.overrides.get(task.module_path, {}))
 
 
-def _checked(given: Mapping[str, Any], *known: str) -> dict[str, Any]:
-    if unknown := [name for name in given if name.lower() not in known]:
-        raise ImproperlyConfigured(f"TASKS has the unknown option {unknown[0]!r}: the options are {', '.join(known)}")
-    return {name.lower(): value for name, value in given.items()}
+def task_options(given: Any, where: str) -> dict[str, Any]:
+    """Return the options of one task. Raises `TypeError` for an unknown name."""
+    return _checked(given, (*_JOB, "workflow"), where)
+
+
+def _check_entry(params: Mapping[str, Any]) -> None:
+    for name in params:
+        if name.lower() in _OPTIONS:
+            warn_ignored(name, "in the setting TASKS, move it into OPTIONS")
+        elif name not in _ENTRY:
+            if meant := closest(name.upper(), _ENTRY, 0.8):
+                raise TypeError(f"unknown key {name!r} in the setting TASKS; use {meant}")
+            warn_ignored(name, f"a backend in the setting TASKS has only {', '.join(_ENTRY)}")
+
+
+def _checked(given: Any, known: tuple[str, ...], where: str) -> dict[str, Any]:
+    options = {name.lower(): value for name, value in _mapping(given, where).items()}
+    for name in options.keys() & _DJANGO_NAMES.keys():
+        raise TypeError(f"unknown option {name!r} for {where}; use {_DJANGO_NAMES[name]}")
+    check_options(options, known, where)
+    return options
+
+
+def _mapping(given: Any, where: str) -> Mapping[str, Any]:
+    if not (isinstance(given, Mapping) and all(isinstance(it, str) for it in given)):
+        raise TypeError(f"{where} must be a dict with strings as keys")
+    return given

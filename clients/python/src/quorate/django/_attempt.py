@@ -1,0 +1,127 @@
+"""Runs one attempt of a Django task, and sends Django's signals."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from importlib import import_module
+from inspect import iscoroutinefunction
+from typing import Any
+
+from asgiref.sync import SyncToAsync, async_to_sync
+from django.db import close_old_connections
+from django.utils import timezone
+
+from .._handles import AsyncClaimed
+from .._hooks import surround
+from .._inline import InlineJob, _within_limit
+from .._io import run
+from .._json import encoded
+from .._steps import is_suspension
+from .._tracing import is_failure
+from .._validation import RESULT_MAX
+from ..errors import QuorateError, Refuse
+from ..jobs import Job
+from ._convert import announce, error_of, error_text, normalized, package_of, result_of
+
+#: This process's latest failed attempts, by the job's id and the attempt's number. A claim lacks a job's history.
+_failed: OrderedDict[tuple[str, int], dict[str, Any]] = OrderedDict()
+_FAILED_MAX = 1000
+
+
+def manage_connections(_: Any) -> Iterator[None]:
+    """Treat database connections as Django does around a request."""
+    close_old_connections()
+    try:
+        yield
+    finally:
+        close_old_connections()
+
+
+def run_attempt(task: Any, job: AsyncClaimed, *, is_workflow: bool) -> Any:
+    """Run a task in the job's thread, and return its result."""
+
+    def announce_failure(error: BaseException) -> None:
+        if not result.is_finished:
+            result.errors.append(error_of(task, error_text(error, job._masked)))
+            announce("task_finished", result, status=statuses.FAILED, finished_at=timezone.now())
+
+    worker = "inline" if isinstance(job, InlineJob) else job._leases.node_id
+    attempt = {"node_id": worker, "claimed_at_ms": time.time() * 1000}
+    result = result_of(task, _with_history(job, attempt, may_ask=task.takes_context))
+    statuses = type(result.status)
+    if not job._is_replay_check:
+        announce("task_started", result)
+    # A timeout, a call of `fail` or the server may end the job, too.
+    job._on_final_failure += (surround([manage_connections], job)(announce_failure),)
+    try:
+        call = partial(_call, task, result, job)
+        value = job._begin_workflow().run(call) if is_workflow else call()
+    except BaseException as error:
+        job._error_text = error_text(error, job._masked)
+        if not (job._has_timed_out or is_suspension(error)):
+            if job.lost == "cancel_requested" or (job._is_final(error) and is_failure(job, error)):
+                announce_failure(error)
+            else:
+                _failed[job.id, job.attempt] = attempt | {"end": "failed", "error": job._error_text}
+                if len(_failed) > _FAILED_MAX:
+                    _failed.popitem(last=False)
+        raise
+    if not (job.is_settled or job._is_replay_check) and job.lost is None:
+        announce("task_finished", result, status=statuses.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
+    return value
+
+
+def _with_history(job: AsyncClaimed, attempt: dict[str, Any], *, may_ask: bool) -> Job:
+    """Return a job with its attempts: from the servers, or else those that this process knows."""
+    if may_ask:
+        with suppress(QuorateError):  # The task can run without its history.
+            if (found := run(job._client.get(job.id))) and found.attempts:
+                return found
+    earlier = [_failed.get((job.id, it), attempt | {"node_id": "-"}) for it in range(1, job.attempt)]
+    return replace(job.job, raw={**job._raw, "attempts": [*earlier, attempt]})
+
+
+def _call(task: Any, result: Any, job: AsyncClaimed) -> Any:
+    """Call a task. A return value that can't be stored whole fails it without a retry, which would repeat the work."""
+    context = [import_module(str(package_of(task))).TaskContext(task_result=result)] if task.takes_context else []
+    if iscoroutinefunction(task.func):
+        value = _on_worker_loop(job, partial(task.acall, *context, *result.args, **result.kwargs))
+    else:
+        value = task.call(*context, *result.args, **result.kwargs)
+    try:
+        if len(encoded(value := normalized(task, value))) > RESULT_MAX:
+            raise ValueError("it exceeds 256 KiB of JSON; store it elsewhere and return a reference")
+    except (TypeError, ValueError) as error:
+        raise Refuse(f"the return value of {task.module_path} can't be stored: {error}") from error
+    return value
+
+
+def _on_worker_loop(job: AsyncClaimed, function: Callable[[], Awaitable[Any]]) -> Any:
+    """Run a coroutine on the worker's loop, and cancel it if the job is lost. Its queries run in this thread."""
+    if isinstance(job, InlineJob):
+        return async_to_sync(_within_limit)(lambda _: function(), job)
+
+    async def cancellable() -> Any:
+        this: Any = asyncio.current_task()
+        job._on_lose = partial(asyncio.get_running_loop().call_soon_threadsafe, this.cancel)
+        try:
+            if job.lost is not None:
+                raise asyncio.CancelledError
+            return await function()
+        finally:
+            job._on_lose = None
+
+    # This is how `sync_to_async` tells `async_to_sync` which loop to use.
+    thread = SyncToAsync.threadlocal
+    thread.main_event_loop, thread.main_event_loop_pid, thread.task_context = job._loop, os.getpid(), None
+    try:
+        return async_to_sync(cancellable)()
+    finally:
+        thread.main_event_loop = None
