@@ -4,9 +4,10 @@ import Module from "node:module";
 import { isAbsolute } from "node:path";
 
 import type { CallOrigin } from "./platform.js";
+import { turbopackSource } from "./turbopack.js";
 
 /** Files that load modules, or aren't the user's. */
-const FOREIGN = /^node:|^internal\/|[/\\]node_modules[/\\]/;
+const FOREIGN = /^node:|^internal\/|[/\\]node_modules[/\\]|\[turbopack\]_runtime/;
 const FRAMES_MAX = 30;
 
 /** Stands for this turn of the event loop. */
@@ -20,7 +21,9 @@ export function originOf(callee: (...given: never[]) => unknown): CallOrigin {
     const name = site.getScriptNameOrSourceURL() as string | null | undefined;
     if (!name) continue;
     const [hash, at] = [(site as Partial<NodeJS.CallSite>).getScriptHash?.(), [site.getLineNumber(), site.getColumnNumber()].join()];
-    if (!FOREIGN.test(name)) origin.push({ file: name.replace(/[?#].*/, ""), load: loadOf(name, hash, site), hash, at });
+    const source = FOREIGN.test(name) ? undefined : turbopackSource(name, hash, site.getLineNumber() ?? 0);
+    if (source !== undefined) origin.push({ file: source, load: evaluationOf(name, hash, site), hash, at });
+    else if (!FOREIGN.test(name)) origin.push({ file: name.replace(/[?#].*/, ""), load: loadOf(name, hash, site), hash, at });
     else if (origin.length > 0) break;
   }
   return origin;
@@ -32,9 +35,12 @@ function loadOf(name: string, hash: string | undefined, site: NodeJS.CallSite): 
   if (name.startsWith("file:")) return name;
   // Bundlers rewrite the calls of `createRequire` that they recognize.
   const cached = isAbsolute(name) ? Reflect.get(Module, "createRequire")(name).cache[name] : undefined;
-  if (cached !== undefined) return cached;
-  // Vite and webpack evaluate modules themselves. A module's body defines its tasks in one turn; a named function isn't a body.
-  const isBody = ["", "eval", "module code"].includes(site.getFunctionName() ?? "");
+  return cached ?? evaluationOf(name, hash, site);
+}
+
+/** Bundlers evaluate modules themselves. A module's body defines its tasks in one turn; a named function isn't a body. */
+function evaluationOf(name: string, hash: string | undefined, site: NodeJS.CallSite): string {
+  const isBody = ["", "eval", "module code", "module evaluation"].includes(site.getFunctionName() ?? "");
   if (turn === undefined) {
     turn = turns += 1;
     setImmediate(() => { turn = undefined; });
