@@ -3,6 +3,7 @@
 import { platform } from "#platform";
 
 import { JobEnded } from "./errors.js";
+import { redirectMethods } from "./foreign-members.js";
 import { hasSucceeded, type Job, type Json } from "./jobs.js";
 import { intactResult } from "./results.js";
 
@@ -31,6 +32,14 @@ export class Added<Result = Json | undefined> {
     return job.result as Result;
   }
 }
+
+redirectMethods(Added.prototype, "job", {
+  waitUntilFinished: "`job.result({ timeoutMs })`",
+  get: "`job.result({ timeoutMs })`",
+  getState: "`(await client.get(job.id)).state`",
+  remove: "`client.cancel(job.id)`",
+  retry: "`client.retry(job.id)`",
+});
 
 /** A call of a task that was added. */
 export class AddedTask<Result> extends Added<Result> {

@@ -4,26 +4,26 @@ import { platform } from "#platform";
 
 import { AddedTask, type Added } from "./added.js";
 import { currentJob, type Claimed } from "./claimed.js";
-import { Client, inlining, type ClientOptions } from "./client.js";
+import { checkSettings, Client, CLIENT_OPTIONS, inlining, type ClientOptions } from "./client.js";
 import { requeueUnread, readWhole, referencesIn, refuseReferences } from "./dependencies.js";
 import { ApiError, Refuse } from "./errors.js";
+import { checkAddArguments, redirectMethods } from "./foreign-members.js";
 import { InlineClient, type InlineOptions } from "./inline.js";
-import type { Job, JobOptions } from "./jobs.js";
+import { JOB_FIELDS, type Job, type JobOptions } from "./jobs.js";
 import { changeOf, isGenerator } from "./json.js";
-import { warnerOf } from "./logs.js";
+import { warnerOf, warnOnce } from "./logs.js";
+import { releaseWithoutTask, TYPES_MAX } from "./missing-tasks.js";
+import { checkOptions, type OptionTypes } from "./option-names.js";
 import type { CallOrigin } from "./platform/platform.js";
+import { retryFields } from "./retries.js";
 import { roundingOf } from "./rounded-integers.js";
 import type { ScheduleOptions } from "./schedules.js";
 import { ordinaryTags, TAGS_MAX } from "./tags.js";
 import { setSchedules, type TaskSchedule } from "./task-schedules.js";
 import type { Tracer } from "./tracer.js";
 import { problemOf } from "./validation.js";
-import { Worker, type WorkerOptions } from "./worker.js";
+import { RUN_OPTIONS, Worker, type WorkerOptions } from "./worker.js";
 
-/** The most types that one claim names. */
-const TYPES_MAX = 100;
-/** How long a job waits that this worker has no task for, ms. */
-const RETRY_DELAY = 1000;
 /** The tag of a job whose input is `undefined`. Its payload is `null`, for which a parameter wouldn't take its default. */
 const NO_INPUT = "quorate.input";
 
@@ -35,6 +35,15 @@ export interface TaskOptions
   /** Whether the function is a workflow: its steps have their own retries, and every run replays their outcomes, errors too. */
   workflow?: boolean;
 }
+
+const SCHEDULE_OPTIONS = ["cron", "everyMs", "timeZone", "missed", "missedMax", "overlap", "payload"] as const;
+const TASK_OPTIONS: OptionTypes = {
+  ...Object.fromEntries([...Object.keys(JOB_FIELDS), ...SCHEDULE_OPTIONS].map((name) => [name, "any"])), workflow: "boolean",
+};
+const ADD_USAGE = "`task.add(input, options)`";
+const FOREIGN_TASK_METHODS = {
+  delay: ADD_USAGE, applyAsync: ADD_USAGE, apply_async: ADD_USAGE, enqueue: ADD_USAGE, addBulk: "`app.client.addBatch([task.job(input), …])`",
+};
 
 /** A function whose calls can be jobs. Calling it calls the function, here and now. */
 export interface Task<Input, Output> {
@@ -82,13 +91,14 @@ export class App {
   #client: Client | undefined;
 
   /** The settings are those of its client, which is made at the first use: by then `QUEUE_ADDR` must be set. */
-  constructor(settings: AppOptions = {}) {
+  constructor(settings: AppOptions = {}, ...extra: never[]) {
+    checkSettings([settings, ...extra], { ...CLIENT_OPTIONS, logs: "boolean" }, "new App");
     this.#settings = settings;
   }
 
   /** The client that tasks use, for all that is not a task's: `app.client.cancel(job.id)`. */
   get client(): Client {
-    return inlining.getStore()?.get(this) ?? this.#inlines.at(-1) ?? (this.#client ??= this.#traced(new Client(this.#settings)));
+    return inlining.getStore()?.get(this) ?? this.#inlines.at(-1) ?? (this.#client ??= this.#newClient());
   }
 
   /** Makes its spans. For `quorate/otel`. */
@@ -109,22 +119,28 @@ export class App {
     if (before !== undefined && !isReload(before.origin, origin)) {
       const files = [...new Set([before.origin, origin].flatMap((frames) => frames.at(-1)?.file ?? []))];
       const where = files.length > 0 ? ` (in ${files.join(" and ")})` : "";
-      throw new TypeError(`this app has two tasks of the type ${type}${where}: give each function a type of its own`);
+      throw new TypeError(`this app has two tasks of the type ${type}${where}: give each task its own name`);
     }
-    if (typeof work !== "function") throw new TypeError(`${type} needs a function`);
-    if (isGenerator(work)) throw new TypeError(`${type} is a generator (\`function*\`): calling it does no work`);
+    if (typeof work !== "function") throw new TypeError("a task needs a name and a function: `app.task(name, fn, options)`");
+    if (isGenerator(work)) throw new TypeError(`${type} is a generator (\`function*\`): use a regular or async function`);
+    const { onWarning } = this.#settings;
+    checkTaskOptions(type, options, onWarning);
     const { cron, timeZone, everyMs, missed, missedMax, overlap, payload, workflow, ...common } = options;
     const run: typeof work = workflow === true ? (input, job) => job.runWorkflow(() => work(input, job)) : work;
     const isScheduled = cron !== undefined || everyMs !== undefined;
     if (isScheduled && work.length > 0 && payload === undefined) {
-      throw new TypeError(`${type} runs by a schedule: its options need the payload that it gets then`);
+      throw new TypeError(`${type} has a schedule and takes an input; set the option payload`);
     }
     const problem = nameProblemOf(type, common.queue);
-    if (problem !== undefined) warnerOf(this.#settings.onWarning)(problem);
+    if (problem !== undefined) warnerOf(onWarning)(problem);
     const isInputRead = readsInput(work);
+    // A call's `maxAttempts` or `retryForMs` replaces both of the task's.
+    const withoutLimit = { ...common };
+    delete withoutLimit.maxAttempts;
+    delete withoutLimit.retryForMs;
     const jobWith = <Given>(input: Given, more: JobOptions, traced: object[], tagsMax: number): { payload: Given } & JobOptions => {
       const change = input === undefined ? undefined : changeOf(input);
-      if (change !== undefined) throw new TypeError(`${type}: input${change}, and wouldn't arrive as it is. Pass plain JSON`);
+      if (change !== undefined) throw new TypeError(`${type}: input${change}, which JSON doesn't preserve. Pass plain JSON`);
       const tags = Object.assign({}, ...traced) as Record<string, string>;
       // The servers set these two, and they describe only the job that has them.
       for (const key of ["unique", "schedule"]) {
@@ -139,14 +155,19 @@ export class App {
       // An option that is `undefined` isn't given, so the task's own holds.
       const given = Object.fromEntries(Object.entries(more).filter(([, value]) => value !== undefined));
       const hasTags = Object.keys(tags).length > 0 || (more.tags ?? common.tags) !== undefined;
-      return { ...common, ...given, type, ...(hasTags && { tags }), payload: input };
+      if ((more.type ?? type) !== type || (given["payload"] ?? input) !== input) {
+        warnOnce(`${type}.add ignores the options type and payload; the task's name and input set them`, onWarning);
+      }
+      const defaults = (more.maxAttempts ?? more.retryForMs) === undefined ? common : withoutLimit;
+      return { ...defaults, ...given, type, ...(hasTags && { tags }), payload: input };
     };
     const times = { cron, timeZone, everyMs, missed, missedMax, overlap };
     // A schedule takes no key: it has `overlap`.
     const schedule = isScheduled ? { ...times, job: jobWith(payload, { unique: false }, [], TAGS_MAX - 1) } : undefined;
     this.#tasks.set(type, { work: run, origin, queue: common.queue ?? "default", schedule: schedule as ScheduleOptions | undefined });
     const job: Task<Input, Output>["job"] = (input, more) => jobWith(input, more ?? {}, this.#tags.map((hook) => hook.work()), TAGS_MAX);
-    const add: Task<Input, Output>["add"] = async (input, more) => {
+    const add: Task<Input, Output>["add"] = async (input, more, extra?: unknown) => {
+      checkAddArguments(more, extra, ADD_USAGE, onWarning);
       const [{ payload, ...how }, { client }] = [job(input, more), this];
       const { id, isDuplicate } = await client.add(payload, how).catch((error: unknown) => {
         // Release 0.3 may have added the same job without this tag.
@@ -155,7 +176,11 @@ export class App {
       });
       return new AddedTask<Output>(client, id, isDuplicate);
     };
-    const call = (input: Input): Promise<Output> => InlineClient.callTask(type, input, (job) => run(input, job));
+    const call = (input: Input, extra?: object): Promise<Output> => {
+      if (extra?.constructor === Object) warnOnce(`calling the task ${type} runs it now, and ignores options; use ${ADD_USAGE}`, onWarning);
+      return InlineClient.callTask(type, input, (job) => run(input, job));
+    };
+    redirectMethods(call, "task", FOREIGN_TASK_METHODS);
     return Object.assign(call, { type, add, job });
   }
 
@@ -180,9 +205,11 @@ export class App {
   }
 
   /** A worker for all tasks, which `run` would run. */
-  worker({ queues, ...options }: RunOptions = {}): Worker {
-    if (this.#tasks.size === 0) throw new TypeError("this app has no tasks: import the modules that have them");
+  worker(given: RunOptions = {}): Worker {
+    const { queues, ...options } = given;
+    if (this.#tasks.size === 0) throw new TypeError("this app has no tasks: import the modules that define them");
     if ("workflow" in options) throw new TypeError("workflow is an option of each task: `app.task(type, work, { workflow: true })`");
+    checkOptions(given, { queues: "any", ...RUN_OPTIONS }, "app.run and app.worker", options.onWarning ?? this.#settings.onWarning);
     for (const [type, { queue }] of this.#tasks) {
       const problem = nameProblemOf(type, queues === undefined ? queue : undefined);
       if (problem !== undefined) throw new TypeError(problem);
@@ -203,7 +230,7 @@ export class App {
     };
     const onStop = (): Promise<unknown> =>
       this.#stopHooks.reduceRight((before, hook) => before.finally(hook.work), Promise.resolve().then(options.onStop));
-    return new Worker(named, work, { killWhenBlocked: true, ...options, ...(types && { types }), client, onStart, onStop });
+    return new Worker(named, work, { killWhenBlocked: true, ...options, ...(types && { types }), client, onStart, onStop }, this.#tasks);
   }
 
   /** Works on the jobs of all tasks until it is stopped, as `Worker.run` does, and sets the schedules of those that have one. */
@@ -225,7 +252,9 @@ export class App {
    * Has tasks run where they are added, until `doing` ends: for tests that need no server. A task that fails is tried again
    * without a pause, and `add` throws what its last attempt throws. `doing` gets the list of added jobs, which grows with each add.
    */
-  async inline<Result>(doing: (added: readonly Job[]) => Result | Promise<Result>, { run = true, ...inputs }: InlineOptions = {}): Promise<Result> {
+  async inline<Result>(doing: (added: readonly Job[]) => Result | Promise<Result>, options: InlineOptions = {}): Promise<Result> {
+    checkOptions(options, { run: "boolean", signals: "any", messages: "any" }, "inline", this.#settings.onWarning);
+    const { run = true, ...inputs } = options;
     const client: InlineClient = new InlineClient(run ? (job) => this.#do(job, client) : undefined, inputs, this.#settings.onWarning);
     this.#inlines.push(this.#traced(client));
     const endInline = platform.beginInline();
@@ -237,6 +266,11 @@ export class App {
     }
   }
 
+  #newClient(): Client {
+    const options = Object.keys(CLIENT_OPTIONS).map((name) => [name, this.#settings[name as keyof ClientOptions]]);
+    return this.#traced(new Client(Object.fromEntries(options) as ClientOptions));
+  }
+
   #traced(client: Client): Client {
     client.tracer = this.#tracer;
     return client;
@@ -245,7 +279,7 @@ export class App {
   async #do(job: Claimed, client: Client): Promise<unknown> {
     const { type, tags, raw } = job.job;
     const task = this.#tasks.get(type);
-    if (task === undefined) return job.release(RETRY_DELAY, { reason: "the worker has no task of this type", unstarted: true });
+    if (task === undefined) return releaseWithoutTask(job, client.warn);
     const hasDependencies = raw["dependencies"] !== undefined && job.dependencies.length > 0;
     const [rounding, references] = [roundingOf(raw, "payload"), referencesIn(job.payload)];
     if (rounding !== undefined) throw new Refuse(`${type}: input${rounding}`);
@@ -260,12 +294,24 @@ export class App {
     const work = async (): Promise<void> => {
       const { work } = task;
       result = { is: await work(input as never, job) };
-      if (isGenerator(result.is)) throw new Refuse(`${type} has returned a generator (\`function*\`), which nobody runs`);
+      if (isGenerator(result.is)) throw new Refuse(`${type} has returned a generator (\`function*\`); use a regular or async function`);
     };
     await this.#hooks.reduceRight<() => Promise<void>>((next, { work: hook }) => async () => { await hook(job, next); }, work)();
-    if (result === undefined) throw new TypeError("a hook around the job has not run it: it must call `next`");
+    if (result === undefined) throw new TypeError("an `around` hook didn't run the job: it must call `next`");
     return result.is;
   }
+}
+
+redirectMethods(App.prototype, "app", { add: `${ADD_USAGE}, where \`task = app.task(name, fn)\``, addBulk: FOREIGN_TASK_METHODS.addBulk });
+
+/** Reports mistakes where the task is defined: a worker may never add one of its jobs. */
+function checkTaskOptions(type: string, options: TaskOptions & JobOptions, warn: AppOptions["onWarning"]): void {
+  if (Object.hasOwn(options, "name")) throw new TypeError(`unknown option "name" for the task ${type}; the name is the first argument of app.task`);
+  checkOptions(options, TASK_OPTIONS, `the task ${type}`, warn);
+  retryFields(options);
+  if ((options.type ?? type) !== type) warnOnce(`the task ${type} ignores the option type; its name is the type of its jobs`, warn);
+  const unused = (options.cron ?? options.everyMs) === undefined ? SCHEDULE_OPTIONS.filter((name) => options[name] !== undefined) : [];
+  if (unused.length > 0) warnOnce(`the task ${type} ignores ${unused.join(" and ")} without cron or everyMs`, warn);
 }
 
 /** Why a server would refuse the name of a task or of its queue, if it would. */

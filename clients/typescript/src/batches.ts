@@ -2,7 +2,8 @@
 
 import { platform } from "#platform";
 
-import { ApiError, needsNewerLog } from "./errors.js";
+import { ApiError, needsNewerLog, OutcomeUnknown } from "./errors.js";
+import { now } from "./stopwatch.js";
 
 /** What a server says of a request that it cannot take for one of its items. */
 const ITEM_ERROR_CODES = ["invalid_json", "invalid_argument", "payload_too_large"];
@@ -26,6 +27,8 @@ interface ItemOptions {
 
 interface PendingItem<Result> extends ItemOptions {
   item: string;
+  queuedAt: number;
+  timer?: ReturnType<typeof setTimeout>;
   resolve: (result: Result) => void;
   reject: (error: unknown) => void;
 }
@@ -33,20 +36,22 @@ interface PendingItem<Result> extends ItemOptions {
 /** Sends items in as few requests as their callers' pace allows, each as soon as it can go. */
 export class Batcher<Result> {
   readonly #send: (items: string[]) => Promise<(Result | Error)[]>;
+  readonly #timeoutMs: number;
   #waiting: PendingItem<Result>[] = [];
   /** The keys of the items that are under way. */
   readonly #keys = new Set<string>();
   #inFlight = 0;
   #isWoken = false;
 
-  constructor(send: (items: string[]) => Promise<(Result | Error)[]>) {
+  constructor(send: (items: string[]) => Promise<(Result | Error)[]>, timeoutMs = Infinity) {
     this.#send = send;
+    this.#timeoutMs = timeoutMs;
   }
 
   /** Sends an item with the next request, and returns the response to it. */
   put(item: string, { key, isOrdered = false, isRelated = false }: ItemOptions = {}): Promise<Result> {
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ item, key, isOrdered, isRelated, resolve, reject });
+      this.#waiting.push({ item, queuedAt: now(), key, isOrdered, isRelated, resolve, reject });
       if (!this.#isWoken && this.#inFlight < IN_FLIGHT_MAX) {
         this.#isWoken = true;
         // Whoever else is about to ask does so first.
@@ -82,8 +87,18 @@ export class Batcher<Result> {
     return hasRelated ? count : smallCount;
   }
 
+  /** Counts the time behind a failed request towards the timeout of the waiting items. They may still be sent afterwards. */
+  #limitWaiting(sentAt: number, cause: unknown): void {
+    if (this.#timeoutMs >= 2 ** 31 || !(cause instanceof OutcomeUnknown || (cause instanceof ApiError && cause.retryable))) return;
+    const error = new OutcomeUnknown(`timed out behind an earlier request: ${cause.message}`);
+    for (const item of this.#waiting) {
+      item.timer ??= setTimeout(item.reject, Math.max(Math.max(item.queuedAt, sentAt) + this.#timeoutMs - now(), 0), error);
+    }
+  }
+
   async #flush(batch: PendingItem<Result>[], keys: string[] = []): Promise<void> {
     this.#inFlight += 1;
+    const sentAt = now();
     try {
       const results = await this.#send(batch.map(({ item }) => item));
       batch.forEach(({ resolve, reject }, index) => {
@@ -99,7 +114,9 @@ export class Batcher<Result> {
         return;
       }
       for (const { reject } of batch) reject(error);
+      this.#limitWaiting(sentAt, error);
     } finally {
+      for (const { timer } of batch) clearTimeout(timer);
       this.#inFlight -= 1;
       for (const key of keys) this.#keys.delete(key);
       this.#begin();

@@ -5,12 +5,15 @@ import { platform } from "#platform";
 import type { NextClaimOptions } from "./claims.js";
 import { ApiError, lacksWorkflows, needsNewerLog, QuorateError, Refuse, Retry, Suspended, WORKFLOWS_NEED, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
+import { rethrowWithOptionNames } from "./field-names.js";
+import { redirectMethods, redirectProperties } from "./foreign-members.js";
 import {
   newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type LostLease, type RunStateSlot,
 } from "./heartbeat-messages.js";
 import { asItems, jobOf, type Job, type Json, type NewJob, type RawJob, type State } from "./jobs.js";
 import { changeOf, resultOf } from "./json.js";
 import { fieldsOf, type WarningHandler } from "./logs.js";
+import { checkOptions } from "./option-names.js";
 import { checkedNumber, checkedJson, sharePauseOf } from "./options.js";
 import { bytesOf } from "./output-buffer.js";
 import { withNote } from "./results.js";
@@ -19,7 +22,7 @@ import type { CallOptions } from "./servers.js";
 import { receiveRequest, signalRequest, sleepRequest, type ReceiveOptions, type StepOptions } from "./step-calls.js";
 import { StepStore, type StepHost } from "./step-store.js";
 import { needsWorkflow, Steps } from "./steps.js";
-import { tracedSend, type Tracer } from "./tracer.js";
+import { tracedSend, type TracedClient } from "./tracer.js";
 import { Workflow, type ReplayCheck } from "./workflow.js";
 
 /** How long the end of a job waits for the heartbeater to report its last progress, ms. */
@@ -31,7 +34,7 @@ const UPGRADE_DELAY = 30_000;
 const warned = new WeakSet<ClaimingClient>();
 
 /** What a job needs of the client that holds it. */
-export interface ClaimingClient {
+export interface ClaimingClient extends TracedClient {
   call: (method: string, path: string, body?: Record<string, unknown>, options?: CallOptions) => Promise<unknown>;
   settle: (body: string, then?: RawJob[]) => Promise<void>;
   endAndClaim: (path: string, body: string, options: NextClaimOptions, onResponse?: (response: unknown) => void) => Promise<Claimed[]>;
@@ -39,12 +42,14 @@ export interface ClaimingClient {
   drop: (job: Claimed) => void;
   masked: (text: string) => string;
   warn: WarningHandler;
-  tracer?: Tracer | undefined;
   replayCheckOf?: (id: string) => ReplayCheck | undefined;
 }
 
 /** Why a client no longer holds a job: it went to another worker, was cancelled, its lease ended, or its worker requeued it. */
 export type Why = LostLease["why"];
+
+/** These reasons in messages. */
+export const LOSSES: Record<Why, string> = { lost: "lease lost", cancel_requested: "cancelled", expired: "lease expired", released: "released" };
 
 /** The job that the running code works on, for log records. Always `undefined` in a browser. */
 export function currentJob(): Claimed | undefined {
@@ -160,7 +165,7 @@ export class Claimed {
     const isNew = this.#why === undefined;
     if (isNew) this.onLose?.();
     this.#why ??= why;
-    this.#losing?.abort(new DOMException(`job ${this.id} is no longer held: ${this.#why}`, "AbortError"));
+    this.#losing?.abort(new DOMException(`job ${this.id}: ${LOSSES[this.#why]}`, "AbortError"));
     if (isNew) this.#workflow?.interrupt();
   }
 
@@ -189,7 +194,7 @@ export class Claimed {
     const { tracer } = this.#client;
     if (tracer === undefined) return platform.runFor(this, work);
     const isError = (thrown: unknown): boolean => !(this.#interruption instanceof Suspended) && (this.isLastAttempt || !(thrown instanceof Retry));
-    return platform.runFor(this, () => tracer.process(this, work, isError));
+    return platform.runFor(this, () => tracer.process(this, work, isError, this.#client.serverUrls?.[0]));
   }
 
   /** Runs the job's function as a workflow. For `Worker` and `App`. */
@@ -238,7 +243,7 @@ export class Claimed {
     if (this.#workflow) await this.#workflow.finish(true);
     this.checkWaits();
     const follow = asItems(then);
-    await (follow.length === 0 ? this.#complete(result) : tracedSend(this.#client.tracer, follow, () => this.#complete(result, follow)));
+    await (follow.length === 0 ? this.#complete(result) : tracedSend(this.#client, follow, () => this.#complete(result, follow)));
   }
 
   async #complete(result: unknown, follow?: RawJob[]): Promise<void> {
@@ -250,6 +255,8 @@ export class Claimed {
 
   /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */
   async fail(error: string, how: Omit<Failure, "error"> = {}): Promise<void> {
+    // A worker passes a whole `Failure`.
+    if (!("thrown" in Object(how))) checkOptions(how, { retry: "boolean", retryInMs: "any", pauseShareMs: "any" }, "fail", this.#client.warn);
     if (this.#interruption) throw this.#interruption;
     if (this.#workflow) await this.#workflow.finish(false);
     const failure = { ...how, error };
@@ -273,7 +280,9 @@ export class Claimed {
   }
 
   /** Requeues the job, to run again after `delayMs`. The attempt does not count. It can pause its share. */
-  async release(delayMs = 0, { pauseShareMs, reason, unstarted }: ReleaseOptions = {}): Promise<void> {
+  async release(delayMs = 0, options: ReleaseOptions = {}): Promise<void> {
+    checkOptions(options, { pauseShareMs: "any", reason: "any", unstarted: "boolean" }, "release", this.#client.warn);
+    const { pauseShareMs, reason, unstarted } = options;
     if (this.#interruption) throw this.#interruption;
     const body = {
       delay_ms: checkedNumber("delayMs", delayMs),
@@ -433,7 +442,7 @@ export class Claimed {
     try {
       const response = await call();
       if (hasReleased(response)) {
-        this.#interruption = new Suspended(`job ${this.id} is released, and resumes later: rethrow this`);
+        this.#interruption = new Suspended(`job ${this.id} was released and resumes later; rethrow this error`);
         this.#end();
         losses.unshift("released");
       }
@@ -447,7 +456,7 @@ export class Claimed {
   /** The call that completes the job. */
   #completion(result: unknown, follow: unknown[] = []): EndRequest {
     const { json, flaw } = resultOf(result);
-    if (flaw !== undefined) this.#client.warn(`job ${this.id} has its result as a text, because that${flaw}`, fieldsOf(this.job));
+    if (flaw !== undefined) this.#client.warn(`job ${this.id} stores its result as a string, because the result${flaw}`, fieldsOf(this.job));
     const body = JSON.stringify({ work_id: this.id, token: this.token, ...(follow.length > 0 && { then: follow }) });
     if (json === undefined) return { body };
     const change = this.#isTask ? (flaw ?? changeOf(result)) : undefined;
@@ -510,7 +519,7 @@ export class Claimed {
       if ((field === "reason" || field === "unstarted") && body[field] !== undefined) {
         return this.#send(path, { ...body, reason: undefined, unstarted: undefined });
       }
-      if (body["pause_share_ms"] === undefined || !refusesPause(error)) throw error;
+      if (body["pause_share_ms"] === undefined || !refusesPause(error)) return rethrowWithOptionNames(error);
       if (!warned.has(this.#client)) this.#client.warn(`\`pauseShareMs\` is ignored until all servers are upgraded: ${error.message}`);
       warned.add(this.#client);
       return this.#send(path, { ...body, pause_share_ms: undefined });
@@ -524,6 +533,15 @@ export class Claimed {
     if (this.#deferredLosses === undefined) this.#workflow?.interrupt();
   }
 }
+
+redirectProperties(Claimed.prototype, "job", { data: "`job.payload`", name: "`job.job.type`", attemptsMade: "`job.attempt`, which starts at 1" });
+redirectMethods(Claimed.prototype, "job", {
+  updateProgress: "`job.progress(value)`",
+  updateData: "`job.checkpoint(value)` and `job.lastCheckpoint()`",
+  moveToDelayed: "`job.release(delayMs)`",
+  getChildrenValues: "`job.dependencies`, with the worker option `dependencies: true`",
+  retry: "`throw new Retry(reason, afterMs)`",
+});
 
 /** Whether the server is of release 0.3 or older, or its cluster still has the log version of such a release. */
 function refusesPause(error: unknown): error is ApiError {

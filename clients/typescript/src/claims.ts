@@ -8,6 +8,8 @@ export interface ClaimOptions {
   queues?: string[] | undefined;
   types?: string[] | undefined;
   /** At most so many jobs: 1. */
+  max?: number;
+  /** An older name of `max`. */
   most?: number;
   /** How long to wait for the first of them: 0. */
   waitMs?: number;
@@ -28,11 +30,13 @@ export interface ClaimOptions {
 }
 
 /** Which job is claimed with the end of another. */
-export type NextClaimOptions = Omit<ClaimOptions, "most" | "waitMs" | "signal" | "onOutage">;
+export type NextClaimOptions = Omit<ClaimOptions, "max" | "most" | "waitMs" | "signal" | "onOutage">;
 
-const NAMES: Record<keyof Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin" | "onOutage">, string> = {
+/** The names of these options in the HTTP API. */
+export const CLAIM_FIELDS: Record<keyof Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin" | "onOutage">, string> = {
   queues: "queues",
   types: "work_types",
+  max: "max",
   most: "max",
   leaseMs: "lease_ms",
   capacity: "capacity",
@@ -40,7 +44,10 @@ const NAMES: Record<keyof Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin" |
   dependencies: "dependencies",
 };
 
+/** Includes the options that `Client.claim` handles itself, so that errors can suggest them. */
+const ALL_OPTIONS = { ...CLAIM_FIELDS, waitMs: "wait_ms", signal: "signal" };
+
 /** The fields of `POST /work/claim_batch` that say which jobs it gets. */
 export function asClaim(options: Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin" | "onOutage">): Record<string, unknown> {
-  return toApiFields(options, NAMES, "a claim");
+  return toApiFields(options, ALL_OPTIONS, "a claim");
 }

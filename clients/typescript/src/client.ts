@@ -2,26 +2,30 @@
 
 import { platform } from "#platform";
 
+import { AddWarnings } from "./add-warnings.js";
 import { Added, type WaitOptions } from "./added.js";
 import { Batcher } from "./batches.js";
 import { asChanges, type JobChanges } from "./changes.js";
 import { Claimed, currentJob } from "./claimed.js";
 import { asClaim, type ClaimOptions, type NextClaimOptions } from "./claims.js";
 import { ApiError, lacksWorkflows, WORKFLOWS_NEED, type ErrorBody } from "./errors.js";
+import { rethrowWithOptionNames, withOptionNames } from "./field-names.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
+import { checkAddArguments, redirectMethods } from "./foreign-members.js";
 import {
   newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type HeldLease, type LostLease, type SharedRunStates,
 } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
-import { asItems, asSent, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob } from "./jobs.js";
-import { warnerOf, type ErrorHandler, type WarningHandler } from "./logs.js";
+import { asItems, asSent, hasEnded, idsOf, jobOf, type Job, type JobOptions, type NewJob, type RawJob } from "./jobs.js";
+import { warnerOf, warnOnce, type ErrorHandler, type WarningHandler } from "./logs.js";
 import { LongPollLimiter } from "./long-polls.js";
-import { MergeWarnings } from "./merges.js";
+import { checkOptions, type OptionTypes } from "./option-names.js";
 import { checkedJson, checkedNumber, pathSegment, toApiFields } from "./options.js";
 import { readOutput, type LogsOptions } from "./output-reader.js";
 import { OUTPUT_FLUSH_TIMEOUT } from "./output-sender.js";
 import { afterDependencies } from "./pending-adds.js";
 import type { HeartbeaterHandle } from "./platform/platform.js";
+import { Presence } from "./presence.js";
 import { asSettings, queueOf, queuePath, type Queue, type QueueSettings } from "./queues.js";
 import { savedOf, type Saved } from "./saved.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
@@ -59,10 +63,26 @@ export interface ClientOptions {
   patienceMs?: number;
   /** Its name as a worker. */
   nodeId?: string;
-  /** Receives warnings about merged adds, jobs that it holds, and awaited jobs that become dead letters; by default `console.warn`. */
+  /** Receives warnings, including those of its workers; by default `console.warn`. */
   onWarning?: WarningHandler;
   /** The default `onError` of its workers. */
   onError?: ErrorHandler;
+  /** The default `onInfo` of its workers. */
+  onInfo?: (message: string) => void;
+}
+
+/** The options that an app passes on to its client. */
+export const CLIENT_OPTIONS: OptionTypes<ClientOptions> = {
+  addresses: "any", accessToken: "any", caFile: "any", timeoutMs: "any", patienceMs: "any", nodeId: "any",
+  onWarning: "function", onError: "function", onInfo: "function",
+};
+
+/** Checks the arguments of `new App` or `new Client`. An ignored address would send jobs to the default cluster. */
+export function checkSettings([options, more]: unknown[], types: OptionTypes, what: string): void {
+  if (Array.isArray(options) || options instanceof URL || (typeof options === "string" && (options.includes(":") || more !== undefined))) {
+    throw new TypeError(`${what} takes only an object of options, as in \`${what}({ addresses: "http://127.0.0.1:8770" })\``);
+  }
+  checkOptions(options, types, what, (options as ClientOptions | undefined)?.onWarning);
 }
 
 /** How jobs are listed. */
@@ -106,10 +126,13 @@ export class Client {
   readonly warn: WarningHandler;
   /** The option of this name. For `Worker`. */
   readonly onError: ErrorHandler | undefined;
+  /** The option of this name. For `Worker`. */
+  readonly onInfo: ClientOptions["onInfo"];
+  readonly #presence: Presence = new Presence(this);
   readonly #servers: ServerPool;
   readonly #adds: Batcher<Record<string, unknown>>;
   readonly #completes: Batcher<Record<string, unknown>>;
-  readonly #mergeWarnings = new MergeWarnings((message) => { this.warn(message); });
+  readonly #addWarnings = new AddWarnings((message) => { this.warn(message); });
   readonly #held = new Map<number, Claimed>();
   /** What has ended, and the heartbeater doesn't know of yet. */
   readonly #gone: number[] = [];
@@ -117,14 +140,21 @@ export class Client {
   /** Whether the heartbeater may have unsent output. */
   #hasOutput = false;
 
-  constructor(options: ClientOptions = {}) {
+  constructor(options: ClientOptions = {}, ...extra: never[]) {
+    checkSettings([options, ...extra], CLIENT_OPTIONS, "new Client");
     const { addresses, accessToken, caFile, timeoutMs = 30_000, patienceMs = 3000, nodeId, onWarning } = options;
     this.#servers = new ServerPool(addresses, { accessToken, caFile }, timeoutMs, patienceMs);
     this.nodeId = nodeId ?? `${platform.host()}-${newId().slice(-6)}`;
     this.warn = warnerOf(onWarning);
     this.onError = options.onError;
-    this.#adds = new Batcher((items) => this.#send("/work/add_batch", `"atomic":false,`, items));
+    this.onInfo = options.onInfo;
+    this.#adds = new Batcher((items) => this.#send("/work/add_batch", `"atomic":false,`, items), timeoutMs);
     this.#completes = new Batcher((items) => this.#send("/work/complete_batch", "", items));
+  }
+
+  /** The URLs of its servers, starting with the one that responded last. For logs and spans. */
+  get serverUrls(): string[] {
+    return this.#target.shownUrls;
   }
 
   /** Makes its spans. For `quorate/otel`. */
@@ -148,18 +178,21 @@ export class Client {
   /** Makes any call of the HTTP API. A call that changes something needs its identity in the body. */
   async call(method: string, path: string, body?: Record<string, unknown>, options?: CallOptions): Promise<Record<string, unknown>> {
     this.#checkInline();
+    checkOptions(options, { waitsMs: "any", signal: "any", onOutage: "function", throwsShortage: "boolean" }, "call", this.warn);
     return this.#target.call(method, path, body === undefined ? "" : JSON.stringify(body), options);
   }
 
   /** Adds a job. `payload` is any JSON of up to 1 MiB. */
-  async add(payload?: unknown, options: JobOptions = {}): Promise<Added> {
+  add(payload?: unknown, options?: JobOptions): Promise<Added>;
+  async add(payload?: unknown, options: JobOptions = {}, extra?: unknown): Promise<Added> {
+    checkAddArguments(options, extra, "`client.add(payload, { type: name, ...options })`", this.warn);
     this.#checkInline();
     const body = asSent(payload, options) as RawJob;
     body.work_id = options.id ?? newId();
     // With `replace`, an older payload must not overtake a newer one.
     const key = body["on_duplicate"] === "replace" ? (body["unique"] as string | undefined) : undefined;
     const isRelated = (body["depends_on"] ?? body["group"] ?? body["unique"]) !== undefined;
-    const response = await tracedSend(this.tracer, [body], () => {
+    const response = await tracedSend(this, [body], () => {
       const item = JSON.stringify(body);
       // No job can depend on a generated id yet.
       if (options.id === undefined && options.dependsOn === undefined) return this.#adds.put(item, { key, isRelated });
@@ -173,18 +206,18 @@ export class Client {
     this.#checkInline();
     const items = asItems(jobs);
     if (items.length === 0) return [];
-    const response = await tracedSend(this.tracer, items, () => {
+    const response = await tracedSend(this, items, () => {
       const body = JSON.stringify({ items });
-      return afterDependencies(items, () => this.#target.call("POST", "/work/add_batch", body));
+      return afterDependencies(items, () => this.#target.call("POST", "/work/add_batch", body).catch(rethrowWithOptionNames));
     });
     return (response["items"] as RawJob[]).map((added, index) => this.#added(items[index] as RawJob, added));
   }
 
   #added(body: RawJob, response: Record<string, unknown>): Added {
+    this.#addWarnings.hint(response);
     if (response["duplicate"] === true && body["unique"] !== undefined) {
-      this.#mergeWarnings.hint(response);
       const caller = currentJob();
-      if (caller?.isHeld && caller.id === response["work_id"]) this.#mergeWarnings.mergedIntoCaller(caller.id);
+      if (caller?.isHeld && caller.id === response["work_id"]) this.#addWarnings.mergedIntoCaller(caller.id);
     }
     // A merged add has the id of the other job.
     return new Added(this, (response["work_id"] as string | undefined) ?? body.work_id, response["duplicate"] === true);
@@ -192,7 +225,11 @@ export class Client {
 
   /** Adds a job for each payload, with the same options. */
   addAll(payloads: Iterable<unknown>, options: Omit<JobOptions, "id"> = {}): Promise<Added[]> {
-    return Promise.all(Array.from(payloads, (payload) => this.add(payload, options)));
+    const all = Array.from(payloads);
+    if (["name", "data", "opts"].every((key) => key in Object(all[0]))) {
+      warnOnce("addAll takes payloads, so `name` and `opts` have no effect; use `addBatch([{ type, payload, ...options }])`", this.warn);
+    }
+    return Promise.all(all.map((payload) => this.add(payload, options)));
   }
 
   /** A job as it stands; `undefined` when there is none of that id. */
@@ -202,13 +239,15 @@ export class Client {
   }
 
   /** A job once it has ended. Throws when it has not within `timeoutMs`. */
-  async wait(id: string, { timeoutMs = Infinity, signal }: WaitOptions = {}): Promise<Job> {
+  async wait(id: string, options: WaitOptions = {}): Promise<Job> {
+    checkOptions(options, { timeoutMs: "any", signal: "any" }, "wait and result", this.warn);
+    const { timeoutMs = Infinity, signal } = options;
     const until = now() + checkedNumber("timeoutMs", timeoutMs);
     let hasWarned = false;
     for (;;) {
       const longest = Math.min(WAIT_MAX, Math.max(until - now(), 0));
       const raw = (await WAIT_LIMITER.take(longest, (waitsMs) =>
-        this.call("GET", `${jobPath("get", id)}?wait_ms=${waitsMs}`, undefined, { waitsMs, signal }),
+        this.#call("GET", `${jobPath("get", id)}?wait_ms=${waitsMs}`, undefined, { waitsMs, signal }),
       )) as RawJob;
       const job = jobOf(raw);
       if (hasEnded(raw.state)) return job;
@@ -216,13 +255,14 @@ export class Client {
         hasWarned = true;
         this.warn(`job ${id} failed in queue ${job.deadLetterOf} and moved to the dead-letter queue ${job.queue}: still waiting for it to end there`);
       }
-      if (now() >= until) throw new Error(`job ${id} is ${raw.state ?? "there"} yet`);
+      if (now() >= until) throw new Error(`job ${id} is still ${job.state} after ${timeoutMs / 1000} s; see \`queue why ${id}\``);
     }
   }
 
   /** All these jobs once they have ended, in their order. `onEnd` receives how many have. */
   async waitAll(jobs: Iterable<string | { id: string }>, onEnd?: (count: number) => void): Promise<Job[]> {
-    const ids = Array.from(jobs, (job) => (typeof job === "string" ? job : job.id));
+    const ids = idsOf(jobs);
+    if (typeof (onEnd ?? undefined) === "object") throw new TypeError("waitAll takes a callback, not options; for a timeout, use `wait(id, { timeoutMs })`");
     const ended: Job[] = [];
     const ending = new AbortController();
     let [next, count] = [0, 0];
@@ -243,18 +283,20 @@ export class Client {
 
   /** Ends a job that has not ended. Its worker is notified. */
   async cancel(id: string): Promise<void> {
-    await this.call("POST", "/work/cancel", { work_id: id });
+    await this.#call("POST", "/work/cancel", { work_id: id });
   }
 
   /** Puts a job back that has ended. */
-  async retry(id: string, { ignoreDependencies, fresh, from }: RetryOptions = {}): Promise<void> {
+  async retry(id: string, given: RetryOptions = {}): Promise<void> {
+    checkOptions(given, { ignoreDependencies: "boolean", fresh: "boolean", from: "any" }, "retry", this.warn);
+    const { ignoreDependencies, fresh, from } = given;
     const options = { ...(ignoreDependencies && { ignore_dependencies: true }), ...(fresh && { fresh }), from };
-    await this.call("POST", "/work/retry", { work_id: id, request_id: newId(), ...options });
+    await this.#call("POST", "/work/retry", { work_id: id, request_id: newId(), ...options });
   }
 
   /** Sends a signal to a job, before or during its `waitFor`. `value` is any JSON of up to 256 KiB. A repeat changes nothing. */
   async signal(id: string, name: string, value?: unknown): Promise<void> {
-    await this.call("POST", "/work/signal", { work_id: id, name, value: checkedJson("value", value ?? null) });
+    await this.#call("POST", "/work/signal", { work_id: id, name, value: checkedJson("value", value ?? null) });
   }
 
   /**
@@ -264,7 +306,7 @@ export class Client {
   async send(id: string, topic: string, value?: unknown, options: { key?: string | undefined } = {}): Promise<boolean> {
     const body = { work_id: id, topic, value: checkedJson("value", value ?? null), key: options.key ?? newId() };
     toApiFields(options, { key: "key" }, "send");
-    const { duplicate } = await this.call("POST", "/work/send", body).catch((error: unknown) => {
+    const { duplicate } = await this.#call("POST", "/work/send", body).catch((error: unknown) => {
       throw lacksWorkflows(error) ? new ApiError({ code: error.code, details: error.details, error: WORKFLOWS_NEED }) : error;
     });
     // A generated key is known only if this call was repeated.
@@ -279,34 +321,36 @@ export class Client {
 
   /** A job's output, of all its attempts. Throws an `ApiError` with the code `not_found` when there is no job of that id. */
   async logs(id: string, options: LogsOptions = {}): Promise<string> {
-    return readOutput((query) => this.call("GET", `${jobPath("logs", id)}?${query}`), options);
+    checkOptions(options, { tail: "any", last: "boolean" }, "logs", this.warn);
+    return readOutput((query) => this.#call("GET", `${jobPath("logs", id)}?${query}`), options);
   }
 
   /** Deletes a job's output. Returns the servers that didn't respond, and may still have it. */
   async deleteLogs(id: string): Promise<string[]> {
-    return (await this.call("DELETE", jobPath("logs", id)))["unreachable"] as string[];
+    return (await this.#call("DELETE", jobPath("logs", id)))["unreachable"] as string[];
   }
 
   /** Changes a job that no worker holds. */
   async change(id: string, { by, ...changes }: JobChanges): Promise<void> {
-    await this.call("POST", "/work/change", { work_id: id, ...asChanges(changes), by, request_id: newId() });
+    await this.#call("POST", "/work/change", { work_id: id, ...asChanges(changes), by, request_id: newId() });
   }
 
   /** The jobs that the filter finds, read page by page: `for await (const job of client.list({ state: "failed" }))`. */
   async *list(filter: JobFilter = {}, { limit = Infinity, ...options }: ListOptions = {}): AsyncGenerator<Job, void, undefined> {
     const query = new URLSearchParams(asQuery(filter));
-    for (const [name, value] of Object.entries(toApiFields(options, { order: "order", brief: "brief" }, "a list"))) query.set(name, String(value));
+    const fields = toApiFields(options, { limit: "limit", order: "order", brief: "brief" }, "a list");
+    for (const [name, value] of Object.entries(fields)) query.set(name, String(value));
     for await (const raw of this.#entries<RawJob>("/work/list", "items", query, checkedNumber("limit", limit))) yield jobOf(raw);
   }
 
   /** How many jobs the filter finds. */
   async count(filter: JobFilter = {}): Promise<number> {
-    return Number((await this.call("GET", `/work/count?${asQuery(filter)}`))["count"]);
+    return Number((await this.#call("GET", `/work/count?${asQuery(filter)}`))["count"]);
   }
 
   /** What the jobs that the filter finds failed with: the 100 errors that most of them have. */
   async errors(filter: JobFilter = {}): Promise<ErrorGroup[]> {
-    const { errors } = await this.call("GET", `/work/errors?${asQuery(filter)}`);
+    const { errors } = await this.#call("GET", `/work/errors?${asQuery(filter)}`);
     return (errors as Record<string, unknown>[]).map(errorGroupOf);
   }
 
@@ -345,7 +389,7 @@ export class Client {
 
   /** Changes a queue's settings, or creates the queue. */
   async setQueue(name: string, settings: QueueSettings = {}): Promise<Queue> {
-    return queueOf(await this.call("PUT", queuePath(name), { ...asSettings(settings), request_id: newId() }));
+    return queueOf(await this.#call("PUT", queuePath(name), { ...asSettings(settings), request_id: newId() }));
   }
 
   /** Pauses a queue, also before its first job. It still accepts jobs, and running jobs go on. */
@@ -355,12 +399,12 @@ export class Client {
 
   /** Resumes a paused queue. */
   async resumeQueue(name: string): Promise<void> {
-    await this.call("POST", `${queuePath(name)}/resume`, { request_id: newId() });
+    await this.#call("POST", `${queuePath(name)}/resume`, { request_id: newId() });
   }
 
   /** Makes a schedule, or puts this one in its place. */
   async setSchedule(name: string, options: ScheduleOptions): Promise<Schedule> {
-    const { schedule } = await this.call("PUT", pathOf(name), { ...asSchedule(options), request_id: newId() });
+    const { schedule } = await this.#call("PUT", pathOf(name), { ...asSchedule(options), request_id: newId() });
     return scheduleOf(schedule as RawSchedule);
   }
 
@@ -372,41 +416,43 @@ export class Client {
   }
 
   /** A schedule with so many of its coming times, 1 to 100; `undefined` when there is none of that name. */
-  async schedule(name: string, { times = 1 }: { times?: number } = {}): Promise<Schedule | undefined> {
-    const response = await this.#find(`${pathOf(name)}?times=${checkedNumber("times", times)}`);
+  async schedule(name: string, options: { times?: number } = {}): Promise<Schedule | undefined> {
+    checkOptions(options, { times: "any" }, "schedule", this.warn);
+    const response = await this.#find(`${pathOf(name)}?times=${checkedNumber("times", options.times ?? 1)}`);
     return response && scheduleOf(response["schedule"] as RawSchedule);
   }
 
   /** Has a schedule add no jobs until it is resumed. */
   async pauseSchedule(name: string): Promise<void> {
-    await this.call("POST", `${pathOf(name)}/pause`, { request_id: newId() });
+    await this.#call("POST", `${pathOf(name)}/pause`, { request_id: newId() });
   }
 
   /** Has a paused schedule go on. */
   async resumeSchedule(name: string): Promise<void> {
-    await this.call("POST", `${pathOf(name)}/resume`, { request_id: newId() });
+    await this.#call("POST", `${pathOf(name)}/resume`, { request_id: newId() });
   }
 
   /** Adds a schedule's job now. */
   async runSchedule(name: string): Promise<Added> {
-    const { work_id: id } = await this.call("POST", `${pathOf(name)}/run`, { request_id: newId() });
+    const { work_id: id } = await this.#call("POST", `${pathOf(name)}/run`, { request_id: newId() });
     return new Added(this, id as string, false);
   }
 
   /** Ends a schedule. The jobs that it has added stay. */
   async deleteSchedule(name: string): Promise<void> {
-    await this.call("DELETE", pathOf(name), { request_id: newId() });
+    await this.#call("DELETE", pathOf(name), { request_id: newId() });
   }
 
   /** What keeps a job from a worker, in words. */
   async why(id: string): Promise<string[]> {
-    const { reasons } = await this.call("GET", jobPath("why", id));
+    const { reasons } = await this.#call("GET", jobPath("why", id));
     return (reasons as { text: string }[]).map((reason) => reason.text);
   }
 
   /** Claims jobs. Their leases are kept until they are ended, or this program is gone. */
   async claim({ waitMs = 0, signal, onOutage, mustBegin = false, ...options }: ClaimOptions = {}): Promise<Claimed[]> {
     this.#checkInline();
+    if (options.max !== undefined && options.most !== undefined) throw new TypeError("most is an older name of max; pass only max");
     const which = asClaim({ most: 1, ...options });
     const until = now() + checkedNumber("waitMs", waitMs);
     // The heartbeater is there when the first job is.
@@ -416,13 +462,13 @@ export class Client {
       const longest = Math.min(WAIT_MAX, Math.max(until - now(), 0));
       try {
         const jobs = await this.#claimBy(mustBegin ? body : undefined, options, () =>
-          CLAIM_LIMITER.take(longest, (waitsMs) => this.call("POST", "/work/claim_batch", { ...body, wait_ms: waitsMs }, { waitsMs, signal, onOutage })),
+          CLAIM_LIMITER.take(longest, (waitsMs) => this.#call("POST", "/work/claim_batch", { ...body, wait_ms: waitsMs }, { waitsMs, signal, onOutage })),
         );
         if (jobs.length > 0 || now() >= until) return jobs;
       } catch (error) {
         if (signal?.aborted) {
           // Nobody will end what it may have been granted just now.
-          const granted = this.#hold(await this.call("POST", "/work/claim_batch", body));
+          const granted = this.#hold(await this.#call("POST", "/work/claim_batch", body));
           await Promise.all(granted.map((job) => job.release(0, { reason: "the claim was interrupted", unstarted: true })));
         }
         throw error;
@@ -443,7 +489,7 @@ export class Client {
           yield job;
           isLeft = false;
         } finally {
-          if (job.isHeld) await (isLeft ? job.fail("the program left the job before it had ended", { retryInMs: 0 }) : completeOrLose(job));
+          if (job.isHeld) await (isLeft ? job.fail("the loop exited before the job was finished", { retryInMs: 0 }) : completeOrLose(job));
         }
       }
     }
@@ -468,7 +514,7 @@ export class Client {
   /** Ends a job that is held, by its JSON. For `Claimed`. */
   async settle(body: string, follow?: RawJob[]): Promise<void> {
     const { then = [] } = await (follow ? afterDependencies(follow, () => this.#completes.put(body)) : this.#completes.put(body));
-    for (const added of then as Record<string, unknown>[]) this.#mergeWarnings.hint(added);
+    for (const added of then as Record<string, unknown>[]) this.#addWarnings.hint(added);
   }
 
   /** Returns a text without the access token. For `Claimed` and `Worker`. */
@@ -481,15 +527,30 @@ export class Client {
     return this.#servers.access.tokenFile !== undefined;
   }
 
+  /** Tells the servers that a worker starts. For `Worker`. */
+  addWorker(worker: object, concurrency: number): Promise<void> {
+    this.#checkInline();
+    return this.#presence.join(worker, concurrency);
+  }
+
+  /** Tells the servers that a worker has stopped. For `Worker`. */
+  removeWorker(worker: object): Promise<void> {
+    return this.#presence.leave(worker);
+  }
+
   /** Sends a command to the heartbeater. For `Claimed`. */
   keep(command: HeartbeatCommand): void {
+    if (command.expectJobs === false && this.#heartbeater === undefined) return;
     const { urls, access } = this.#target;
     const onLost = (lost: LostLease): void => {
       this.#held.get(lost.token)?.lose(lost.why);
       this.#held.delete(lost.token);
     };
-    const settings = { servers: urls, access, nodeId: this.nodeId };
-    this.#heartbeater ??= platform.startHeartbeater(settings, onLost, () => Array.from(this.#held.values(), (job) => leaseOf(job)));
+    if (this.#heartbeater === undefined) {
+      const settings = { servers: urls, access, nodeId: this.nodeId };
+      this.#heartbeater = platform.startHeartbeater(settings, onLost, () => Array.from(this.#held.values(), (job) => leaseOf(job)));
+      this.#heartbeater.send({ expectJobs: this.#presence.firstPoll ?? false });
+    }
     this.#hasOutput ||= command.output !== undefined;
     this.#heartbeater.send(command);
   }
@@ -525,6 +586,10 @@ export class Client {
     return this.#servers;
   }
 
+  #call(...request: Parameters<Client["call"]>): Promise<Record<string, unknown>> {
+    return this.call(...request).catch(rethrowWithOptionNames);
+  }
+
   #checkInline(): void {
     if (inlining.getStore() === undefined || this.#target.isForTests) return;
     throw new TypeError("`inline` reaches no server: read `app.client` inside that app's `inline`, not before it, or use `startServer` of quorate/testing");
@@ -532,10 +597,11 @@ export class Client {
 
   /** Holds the jobs that a call claims. The heartbeater learns of a worker's claim first: it requeues what the worker doesn't begin. */
   async #claimBy(
-    ofWorker: Record<string, unknown> | undefined, { most = 1, dependencies }: ClaimOptions, sendRequest: () => Promise<Record<string, unknown>>,
+    ofWorker: Record<string, unknown> | undefined, { most = 1, max = most, dependencies }: ClaimOptions,
+    sendRequest: () => Promise<Record<string, unknown>>,
   ): Promise<Claimed[]> {
     if (ofWorker === undefined) return this.#hold(await sendRequest(), dependencies);
-    const claim = { runStates: newRunStates(most), index: 0 };
+    const claim = { runStates: newRunStates(max), index: 0 };
     this.keep({ claim: JSON.stringify(ofWorker), runStates: claim.runStates });
     try {
       const response = await sendRequest();
@@ -560,7 +626,7 @@ export class Client {
   async *#entries<Entry>(path: string, field: string, query = new URLSearchParams(), limit = Infinity): AsyncGenerator<Entry> {
     for (let left = limit; left > 0;) {
       query.set("limit", String(Math.min(left, PAGE_MAX)));
-      const { [field]: entries, next } = await this.call("GET", `${path}?${query.toString()}`);
+      const { [field]: entries, next } = await this.#call("GET", `${path}?${query.toString()}`);
       yield* entries as Entry[];
       if (typeof next !== "string") return;
       left -= (entries as Entry[]).length;
@@ -571,7 +637,7 @@ export class Client {
   /** What there is at a path, if there is anything. */
   async #find(path: string): Promise<Record<string, unknown> | undefined> {
     try {
-      return await this.call("GET", path);
+      return await this.#call("GET", path);
     } catch (error) {
       // An unknown path means a wrong address, and says nothing about the job.
       if (error instanceof ApiError && error.code === "not_found" && !("path" in error.details)) return undefined;
@@ -581,10 +647,11 @@ export class Client {
 
   /** Does something to all jobs that a filter finds, round by round. When it throws, it may have done a part. */
   async #doToAll(filter: JobFilter, action: Record<string, unknown>, options: BulkOptions = {}): Promise<number> {
-    const body = { ...action, where: asWhere(filter), ...toApiFields(options, { dryRun: "dry_run" }, "this call") };
+    const names = { dryRun: "dry_run", ...(action["do"] === "retry" && { ignoreDependencies: "ignore_dependencies" }) };
+    const body = { ...action, where: asWhere(filter), ...toApiFields(options, names, `${String(action["do"])}All`) };
     let [count, after]: [number, unknown] = [0, undefined];
     do {
-      const response = await this.call("POST", "/work/bulk", { ...body, after, request_id: newId() });
+      const response = await this.#call("POST", "/work/bulk", { ...body, after, request_id: newId() });
       count += Number(response["count"]);
       if (typeof response["stopped"] === "string") {
         // `next` is past the jobs that didn't fit.
@@ -598,14 +665,24 @@ export class Client {
 
   /** Sends items that were gathered; each has its own response. */
   async #send(path: string, head: string, items: string[]): Promise<(Record<string, unknown> | Error)[]> {
-    const response = await this.#target.call("POST", path, `{${head}"items":[${items.join(",")}]}`);
+    const response = await this.#target.call("POST", path, `{${head}"items":[${items.join(",")}]}`).catch(rethrowWithOptionNames);
     const results = response["items"] as Record<string, unknown>[];
     return results.map((item, index) => ("code" in item ? refusal(index, item) : item));
   }
 }
 
+redirectMethods(Client.prototype, "client", {
+  addBulk: "`client.addBatch([{ type, payload, ...options }])`",
+  getJob: "`client.get(id)`",
+  getJobs: "`client.list({ queue, state })`",
+  getJobCounts: "`(await client.queue(name)).counts`",
+  upsertJobScheduler: "`client.setSchedule(name, { cron, job })`",
+  pause: "`client.pauseQueue(name)`",
+  resume: "`client.resumeQueue(name)`",
+});
+
 function jobPath(call: "get" | "why" | "saved" | "logs", id: string): string {
-  return `/work/${call}/${pathSegment("id of a job", id)}`;
+  return `/work/${call}/${pathSegment("job id", id)}`;
 }
 
 function leaseOf({ id, token, job }: Claimed, index = 0): HeldLease {
@@ -628,6 +705,6 @@ function refusal(index: number, item: ErrorBody): ApiError {
   const { field, ...details } = item.details ?? {};
   delete details["index"];
   const own = typeof field === "string" ? field.replace(`items[${index}]`, "").replace(/^\./, "") : "";
-  const error = (item.error ?? "").replace(`items[${index}]: `, "");
+  const error = withOptionNames(item.error ?? "").replace(`items[${index}]: `, "");
   return new ApiError({ ...item, error, details: own === "" ? details : { ...details, field: own } });
 }

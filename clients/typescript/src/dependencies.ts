@@ -34,15 +34,20 @@ export async function refuseReferences({ id, job }: Claimed, ids: string[], clie
   const named = ids.find((other) => needs.includes(other));
   if (named === undefined) return;
   const advice = "Add the job with `depends_on`, and read `job.dependencies`";
-  throw new Refuse(`${job.type}: input stands for the result of job ${named} (\`${REFERENCE}\`), which only Python fills in. ${advice}`);
+  throw new Refuse(`${job.type}: input refers to the result of job ${named} (\`${REFERENCE}\`), which only Python workers resolve. ${advice}`);
 }
 
 /** Requeues a job, uncounted, because a read for it has failed. Tries for as long as the job is held. Throws other errors. */
 export async function requeueUnread(job: Claimed, error: unknown, client: Client): Promise<void> {
   if (!(error instanceof QuorateError)) throw error;
   client.warn(`job ${job.id} is requeued, because its dependencies can't be read: ${error.message}`, fieldsOf(job.job));
-  const options = { reason: "its dependencies couldn't be read", unstarted: true };
-  while (job.isHeld) await job.release(RETRY_DELAY, options).catch(() => new Promise((resolve) => setTimeout(resolve, RETRY_DELAY)));
+  await releaseUnstarted(job, RETRY_DELAY, "its dependencies couldn't be read");
+}
+
+/** Releases a job that hasn't run. Tries for as long as the job is held, because an error would cost it an attempt. */
+export async function releaseUnstarted(job: Claimed, delayMs: number, reason: string): Promise<void> {
+  const options = { reason, unstarted: true };
+  while (job.isHeld) await job.release(delayMs, options).catch(() => new Promise((resolve) => setTimeout(resolve, RETRY_DELAY)));
 }
 
 /** A job's dependencies, also with the results that the claim has left out. Reading one that was cut or changed throws `Refuse`. */

@@ -1,6 +1,8 @@
 // What a call fails with.
 
 import type { Job } from "./jobs.js";
+import { warnOnce } from "./logs.js";
+import { checkOptions } from "./option-names.js";
 import { checkedNumber, sharePauseOf } from "./options.js";
 
 /** Every error of this package. */
@@ -68,7 +70,7 @@ export function isShortage({ code }: ApiError): boolean {
 /** The signal of `waitFor` or the message of `receive` didn't come in time. The timeout is saved, so later attempts get it too. */
 export class WaitTimedOut extends QuorateError {
   constructor(readonly signal: string, kind = "signal") {
-    super(`the ${kind} ${signal} didn't come in time`);
+    super(`timed out waiting for the ${kind} ${signal}`);
   }
 }
 
@@ -83,9 +85,12 @@ export class JobEnded extends QuorateError {
   readonly job: Job;
 
   constructor(job: Job) {
-    const end = job.state === "completed" ? "was deleted or completed without a result" : `is ${job.state}`;
-    const what = job.deadLetterOf === undefined ? `is ${job.state}` : `failed in queue ${job.deadLetterOf}, and its dead letter ${end}`;
-    super(`job ${job.id} ${what}${job.error === undefined ? "" : `: ${job.error}`}`);
+    const { id, state, error, deadLetterOf, attempts } = job;
+    const end = state === "completed" ? "was deleted or completed without a result" : state.replace("cancelled", "was cancelled");
+    const what = deadLetterOf === undefined ? end : `failed in queue ${deadLetterOf}, and its dead letter ${end}`;
+    // The history may have only the beginning of an error.
+    const isEarlier = state !== "failed" && attempts?.some((attempt) => attempt.error && error?.startsWith(attempt.error.slice(0, 50)));
+    super(`job ${id} ${what}${error === undefined ? "" : `${isEarlier ? "; an earlier attempt failed with" : ":"} ${error}`}`);
     this.job = job;
   }
 }
@@ -114,10 +119,14 @@ export class Retry extends Error {
   readonly afterMs: number | undefined;
   readonly pauseShareMs?: number | undefined;
 
-  constructor(reason = "", afterMs?: number, { pauseShareMs }: PauseOptions = {}) {
+  constructor(reason = "", afterMs?: number, options: PauseOptions = {}) {
     super(reason);
+    if (afterMs === undefined && (typeof reason === "number" || this.message === "[object Object]")) {
+      warnOnce('Retry takes a reason and a delay in milliseconds, as in `new Retry("busy", 60_000)`; using the backoff instead');
+    }
+    checkOptions(options, { pauseShareMs: "any" }, "Retry");
     this.afterMs = afterMs === undefined ? undefined : checkedNumber("afterMs", afterMs);
-    this.pauseShareMs = sharePauseOf(pauseShareMs);
+    this.pauseShareMs = sharePauseOf(options.pauseShareMs);
   }
 }
 

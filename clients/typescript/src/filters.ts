@@ -48,7 +48,8 @@ export interface ErrorGroup {
   example: string;
 }
 
-const NAMES: Record<keyof JobFilter, string> = {
+/** The names of these options in the HTTP API. */
+export const FILTER_FIELDS: Record<keyof JobFilter, string> = {
   ids: "work_ids",
   queue: "queue",
   state: "state",
@@ -68,13 +69,13 @@ const NAMES: Record<keyof JobFilter, string> = {
 /** A filter as the HTTP API takes it in a body. Refuses conditions that say nothing: a slip must not mean every job. */
 export function asWhere(filter: JobFilter): Record<string, unknown> {
   if (Object(filter) !== filter || Symbol.iterator in filter) {
-    throw new TypeError('a filter is an object, such as { queue: "mail" }; {} means every job');
+    throw new TypeError('a filter must be an object, such as { queue: "mail" }; {} means every job');
   }
   const conditions = Object.entries(filter) as [string, unknown][];
   const tags = Object.entries(filter.tags ?? {}) as [string, unknown][];
   const idle = conditions.find(([, value]) => isNothing(value) || value === "") ?? tags.find(([, value]) => isNothing(value));
-  if (idle) throw new TypeError(`${idle[0]} is empty: leave it out of the filter if it does not matter`);
-  return toApiFields(filter, NAMES, "a filter");
+  if (idle) throw new TypeError(`${idle[0]} is empty: give it a value, or remove it from the filter`);
+  return toApiFields(filter, FILTER_FIELDS, "a filter");
 }
 
 function isNothing(value: unknown): boolean {
@@ -84,11 +85,11 @@ function isNothing(value: unknown): boolean {
 /** A filter as the HTTP API takes it in a query. */
 export function asQuery(filter: JobFilter): string {
   const { tags, ...rest } = asWhere(filter);
-  if (filter.ids) throw new TypeError("ids is only for calls that change jobs: `get` shows a job");
+  if (filter.ids) throw new TypeError("ids is only for calls that change jobs: use `get(id)` to read a job");
   const query = new URLSearchParams(Object.entries(rest).map(([name, value]) => [name, String(value)]));
   for (const [key, value] of Object.entries(tags ?? {})) {
     // A server would look for the tag `a` in `a:b:c`, and find nothing.
-    if (key.includes(":")) throw new TypeError(`the tag ${key} has a colon: jobs cannot be counted by it`);
+    if (key.includes(":")) throw new TypeError(`the tag ${key} has a colon: list, count and errors can't filter by it`);
     query.append("tag", `${key}:${String(value)}`);
   }
   return query.toString();

@@ -12,7 +12,7 @@ const READ_TIMEOUT = 2000;
 
 /** Logs a final failure as an error. Never rejects: a broken handler must not stop the worker. */
 export async function logFailure({ job }: Claimed, error: unknown, client: Client, onError: ErrorHandler | undefined): Promise<void> {
-  const message = `job ${job.id} (${job.type}) has failed permanently in attempt ${job.attempt}`;
+  const message = `job ${job.id} (${job.type}) failed permanently on attempt ${job.attempt}`;
   const print = (line: string, thrown: unknown): void => {
     const text = textOf(thrown);
     // Error reporters that watch the console need the exception itself.
@@ -22,7 +22,7 @@ export async function logFailure({ job }: Claimed, error: unknown, client: Clien
     await (onError ?? print)(message, error, fieldsOf(job));
   } catch (thrown) {
     print(message, error);
-    print("`onError` has failed", thrown);
+    print("`onError` threw", thrown);
   }
 }
 

@@ -58,6 +58,8 @@ export interface HeartbeatCommand {
   /** A worker sends this claim, as `POST /work/claim_batch` takes it. Needs `runStates`. */
   claim?: string;
   runStates?: SharedRunStates | undefined;
+  /** Keep a long poll open even without jobs, and set the run state once it is sent. `false` ends that. */
+  expectJobs?: RunStateSlot | false;
   /** Let these go. */
   drop?: number[];
   /** Report this with a heartbeat at once, and set the run state when a server has responded. */

@@ -1,7 +1,7 @@
 // The heartbeater extends each lease when a third of it has passed, at whichever server responds.
 //
 // While a job is held, a long poll also waits at a server for changes to it: a cancelled job is known at once. That its connection is
-// open tells the servers that this worker lives.
+// open tells the servers that this worker lives. A worker polls from before its first claim, so that it can't die unnoticed with a job.
 
 import { RunState, runStateAt, replace, setIfOpen, type LostLease, type HeartbeatCommand, type RunStateSlot } from "./heartbeat-messages.js";
 import { OutputSender } from "./output-sender.js";
@@ -18,7 +18,9 @@ const ITEMS_MAX = 1000;
 /** Once a job has been held for this, ms, a long poll starts, and waits … */
 const LONG_POLL_AFTER = 100;
 /** … for a third of the shortest lease, and at most this, ms. */
-const LONG_POLL_MAX = 20_000;
+const LONG_POLL_MAX = 30_000;
+/** A job that arrives this soon after the start of a long poll, ms, may have been granted and lost before it. */
+const RENEWAL_WINDOW = 300;
 /**
  * The pause after a long poll that ended at once, ms: the first, and the longest. Servers that miss the call look for the
  * worker for 450 ms.
@@ -37,8 +39,8 @@ export interface HeartbeatCallbacks {
   onLost: (lost: LostLease) => void;
   /** Called for a function that has reached its time limit, and must not block the process. */
   onOverdue?: (lease: Lease) => void;
-  /** Called for each long poll. */
-  onWatch?: () => void;
+  /** Called for the first job that isn't short. */
+  onLongJob?: () => void;
   /** For how long the client's event loop has been blocked, ms, if the heartbeater has another one. */
   blockedMs?: () => number;
 }
@@ -56,6 +58,8 @@ export interface Lease {
   runState: RunStateSlot | undefined;
   /** It is extended no earlier: a call is under way that does so, or the last one failed just now. */
   notBefore: number;
+  /** When it gets an early heartbeat, because it may have been lost between two long polls. */
+  checkAt: number;
   progress?: { value: unknown; acknowledged: RunStateSlot | undefined };
 }
 
@@ -74,8 +78,8 @@ interface HeartbeatResponse {
 }
 
 /** When a lease is to be extended. */
-function dueAt({ endsAt, leaseMs, notBefore, progress }: Lease): number {
-  return Math.max(progress ? 0 : endsAt - leaseMs * (1 - RENEW_FRACTION), notBefore);
+function dueAt({ endsAt, leaseMs, notBefore, checkAt, progress }: Lease): number {
+  return Math.max(progress ? 0 : Math.min(checkAt, endsAt - leaseMs * (1 - RENEW_FRACTION)), notBefore);
 }
 
 /** Whether the function of a job runs, and isn't overdue. */
@@ -97,6 +101,9 @@ export class Heartbeater {
   #isWatching = false;
   #watchFrom = 0;
   #watchPause = 0;
+  #watchedAt = -Infinity;
+  #expectsJobs: RunStateSlot | false = false;
+  #hadLongJob = false;
 
   constructor(settings: HeartbeatSettings, sendRequest: Platform["sendRequest"], callbacks: HeartbeatCallbacks) {
     this.#settings = settings;
@@ -125,7 +132,7 @@ export class Heartbeater {
   }
 
   /** Executes a command. */
-  send({ claim, runStates, output, flush, ...command }: HeartbeatCommand): void {
+  send({ claim, runStates, output, flush, expectJobs, ...command }: HeartbeatCommand): void {
     if (output !== undefined) {
       this.#output.write(...output);
       return;
@@ -135,9 +142,11 @@ export class Heartbeater {
       return;
     }
     const now = performance.now();
+    if (expectJobs !== undefined) this.#expect(expectJobs);
+    const checkAt = now - this.#watchedAt < RENEWAL_WINDOW ? now + LONG_POLL_AFTER : Infinity;
     for (const [id, token, leaseMs, index = 0] of command.hold ?? []) {
       const [runState, endsAt] = [runStates && { runStates, index }, now + leaseMs];
-      this.#leases.set(token, { id, token, leaseMs, heldAt: now, endsAt, limitAt: endsAt, runState, notBefore: 0 });
+      this.#leases.set(token, { id, token, leaseMs, heldAt: now, endsAt, limitAt: endsAt, runState, notBefore: 0, checkAt });
       if (runState !== undefined) this.#requeuer.add(id, token, runState);
     }
     for (const token of command.drop ?? []) {
@@ -155,6 +164,7 @@ export class Heartbeater {
 
   /** Keeps nothing any more. */
   close(): void {
+    this.#expectsJobs = false;
     this.#leases.clear();
     this.#requeuer.close();
     this.#output.close();
@@ -162,17 +172,35 @@ export class Heartbeater {
     clearTimeout(this.#timer);
   }
 
+  #expect(firstPoll: RunStateSlot | false): void {
+    if (firstPoll && this.#expectsJobs) return;
+    // On the main thread, an idle poll would take one of a browser's few connections, or keep a process from exiting.
+    this.#expectsJobs = this.#callbacks.blockedMs !== undefined && firstPoll;
+    if (firstPoll && (this.#isWatching || !this.#expectsJobs)) setIfOpen(firstPoll, RunState.Over);
+    else if (firstPoll) setTimeout(this.#onPollSent, RESPONSE_TIMEOUT);
+  }
+
+  readonly #onPollSent = (): void => {
+    if (this.#expectsJobs) setIfOpen(this.#expectsJobs, RunState.Over);
+  };
+
   #plan(): void {
     clearTimeout(this.#timer);
-    const leases = Array.from(this.#leases.values());
-    if (leases.length === 0) return;
+    const [leases, now] = [Array.from(this.#leases.values()), performance.now()];
     const beatAt = this.#isBeating ? Infinity : Math.min(...leases.map(dueAt));
-    const heldSince = Math.min(...leases.map(({ heldAt }) => heldAt));
-    const watchAt = this.#isWatching ? Infinity : Math.max(heldSince + LONG_POLL_AFTER, this.#watchFrom);
-    const next = Math.min(beatAt, watchAt);
-    if (next === Infinity) return;
-    const act = (): void => void (watchAt <= Math.max(beatAt, performance.now()) ? this.#watch(leases) : this.#beat());
-    this.#timer = setTimeout(act, Math.max(next - performance.now(), 0));
+    const longAt = (leases[0]?.heldAt ?? Infinity) + LONG_POLL_AFTER;
+    if (longAt <= now && !this.#hadLongJob) {
+      this.#hadLongJob = true;
+      this.#callbacks.onLongJob?.();
+    }
+    const watchAt = this.#isWatching ? Infinity : Math.max(this.#expectsJobs ? 0 : longAt, this.#watchFrom);
+    const next = Math.min(beatAt, watchAt, this.#hadLongJob ? Infinity : longAt);
+    const act = (): void => {
+      if (next === beatAt) void this.#beat();
+      else this.#plan();
+    };
+    if (watchAt <= now) void this.#watch(leases);
+    else if (next < Infinity) this.#timer = setTimeout(act, Math.max(next - now, 0));
   }
 
   /** Extends what is due, or soon will be. */
@@ -202,19 +230,24 @@ export class Heartbeater {
   /** Extends the leases of jobs that are not short, and waits until one is lost or the next is due. */
   async #watch(leases: Lease[]): Promise<void> {
     this.#isWatching = true;
-    this.#callbacks.onWatch?.();
-    const now = performance.now();
-    const held = leases.filter(({ heldAt }) => heldAt + LONG_POLL_AFTER / 2 <= now).slice(0, ITEMS_MAX);
+    const now = (this.#watchedAt = performance.now());
+    // A job that completes meanwhile would end the poll at once.
+    const isLong = ({ heldAt, runState }: Lease): boolean => heldAt + LONG_POLL_AFTER / 2 <= now && !(runState && runStateAt(runState) === RunState.Over);
+    const held = leases.filter(isLong).slice(0, ITEMS_MAX);
+    for (const lease of leases) lease.checkAt = isLong(lease) ? Infinity : now + LONG_POLL_AFTER;
     const waitsMs = Math.floor(Math.min(LONG_POLL_MAX, ...leases.map(({ leaseMs }) => leaseMs * RENEW_FRACTION)));
     // Should no response come, there is time left for another heartbeat. This call carries no progress, which must not wait for it.
     for (const lease of held) if (!lease.progress) lease.notBefore = now + lease.leaseMs * RENEW_FRACTION * 1.3;
     this.#plan();
     const response = await this.#heartbeat(held, waitsMs);
+    this.#onPollSent();
     for (const lease of held) lease.notBefore = 0;
+    const count = this.#leases.size;
     this.#note(held, response, now);
     for (const leaseStatus of response?.lost ?? []) this.#lose(leaseStatus);
-    // Jobs that end all the time, and servers that stop, make it return at once.
-    const isHasty = response === undefined || performance.now() - now < LONG_POLL_BACKOFF_MIN;
+    // Servers that stop make it return at once. After news, a worker doesn't pause: it could die unnoticed meanwhile.
+    const hasNews = this.#leases.size < count;
+    const isHasty = response === undefined || (performance.now() - now < LONG_POLL_BACKOFF_MIN && !(hasNews && this.#expectsJobs));
     this.#watchPause = isHasty ? Math.min(Math.max(this.#watchPause * 2, LONG_POLL_BACKOFF_MIN), LONG_POLL_BACKOFF_MAX) : 0;
     this.#watchFrom = performance.now() + (response?.refused === undefined ? this.#watchPause : UNSUPPORTED_RETRY_DELAY);
     this.#isWatching = false;
@@ -227,6 +260,7 @@ export class Heartbeater {
       const leaseStatus = response?.items[index];
       if (leaseStatus?.status === "extended") {
         const { lease_expires_in_ms: leftMs = Infinity } = leaseStatus;
+        lease.checkAt = Infinity;
         lease.endsAt = askedAt + lease.leaseMs;
         lease.limitAt = leftMs < lease.leaseMs ? askedAt + leftMs : Infinity;
       } else if (leaseStatus !== undefined) this.#lose(leaseStatus);
@@ -277,7 +311,7 @@ export class Heartbeater {
     }));
     const body = JSON.stringify({ node_id: this.#settings.nodeId, items, wait_ms: waitsMs });
     const response = await this.#call("POST", "/work/heartbeat", body, [200, 400, 413], waitsMs);
-    return response && (response.status === 200 ? (JSON.parse(response.body) as HeartbeatResponse) : { items: [], refused: fieldOf(response) });
+    return response && (response.status === 200 ? { items: [], ...(JSON.parse(response.body) as object) } : { items: [], refused: fieldOf(response) });
   }
 
   /** Asks each server once, until one responds with JSON and one of these statuses; `undefined` when none does. */
@@ -286,7 +320,7 @@ export class Heartbeater {
     for (const server of [...servers]) {
       try {
         const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(RESPONSE_TIMEOUT + waitsMs)]);
-        const response = await this.#sendRequest(server + path, method, body, access, signal);
+        const response = await this.#sendRequest(server + path, method, body, access, signal, waitsMs > 0 ? this.#onPollSent : undefined);
         if (statuses.includes(response.status) && JSON.parse(response.body)) return response;
       } catch {
         // The next one is tried.

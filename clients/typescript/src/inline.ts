@@ -6,6 +6,7 @@ import { Added, type WaitOptions } from "./added.js";
 import { Claimed } from "./claimed.js";
 import { Client } from "./client.js";
 import { ApiError, JobEnded, QuorateError } from "./errors.js";
+import { checkAddArguments } from "./foreign-members.js";
 import { RunState, setIfOpen, type HeartbeatCommand } from "./heartbeat-messages.js";
 import { InlineSaved, type InlineInputs } from "./inline-saved.js";
 import { asItems, hasEnded, jobOf, type Job, type JobOptions, type NewJob, type RawJob, type State } from "./jobs.js";
@@ -84,16 +85,21 @@ export class InlineClient extends Client {
         if (!hasRestarted()) throw error;
       }
     }
-    throw new QuorateError(`the task ${type} restarts for ever: a direct call ignores delays`);
+    throw new QuorateError(`the task ${type} restarts forever: a direct call ignores delays`);
   }
 
-  override async add(payload?: unknown, options: JobOptions = {}): Promise<Added> {
+  override get serverUrls(): string[] {
+    return [];
+  }
+
+  override async add(payload?: unknown, options: JobOptions = {}, extra?: unknown): Promise<Added> {
+    checkAddArguments(options, extra, "`client.add(payload, { type: name, ...options })`", this.warn);
     return (await this.addBatch([{ ...options, payload }]))[0] as Added;
   }
 
   override async addBatch(jobs: Iterable<NewJob>): Promise<Added[]> {
     const items = asItems(jobs);
-    return tracedSend(this.tracer, items, async () => {
+    return tracedSend(this, items, async () => {
       const { added, fresh } = this.#store(items.map(copyOf));
       await this.#runAll(fresh);
       return added;
@@ -110,7 +116,7 @@ export class InlineClient extends Client {
     const asked = decodeURIComponent(/^\/work\/(?:get|saved)\/([^?]*)/.exec(path)?.[1] ?? "");
     const job = this.#jobs.get((body["work_id"] as string | undefined) ?? asked);
     if (job === undefined) {
-      return Promise.reject(new ApiError({ error: `${path}: there is no such job, and no server`, code: "not_found" }));
+      return Promise.reject(new ApiError({ error: `${path}: no such job, or the call needs a server, which \`inline\` doesn't have`, code: "not_found" }));
     }
     const verb = /^\/work\/(saved?|wait|signal|send|restart)\b/.exec(path)?.[1];
     if (verb !== undefined) {
@@ -166,7 +172,7 @@ export class InlineClient extends Client {
       const first = this.#jobs.get(item.work_id) ?? jobs.get(item.work_id);
       const job: InlineJob = { ...DEFAULTS, ...item, state: "pending", attempt: 0 };
       if (first === undefined) jobs.set(job.work_id, job);
-      else if (contentOf(first) !== contentOf(job)) throw new ApiError({ error: `job ${job.work_id} exists with other content`, code: "id_conflict" });
+      else if (contentOf(first) !== contentOf(job)) throw new ApiError({ error: `job ${job.work_id} already exists with different content; use another \`id\``, code: "id_conflict" });
       return new Added(this, item.work_id, first !== undefined);
     });
     const fresh = inDependencyOrder(jobs);
@@ -223,7 +229,7 @@ export class InlineClient extends Client {
     for (let runs = 0; job.state === "pending"; runs += 1) {
       if (chain.endless || Math.max(depth, runs - (this.#saved.get(job.work_id)?.suspensions ?? 0)) > DEPTH_MAX || ++chain.runs > RUNS_MAX) {
         const advice = "`inline` ignores delays: pass `{ run: false }` to record jobs instead";
-        chain.endless ??= new QuorateError(`the task ${String(job["work_type"])} is in an endless chain of adds or snoozes, or restarts for ever. ${advice}`);
+        chain.endless ??= new QuorateError(`the task ${String(job["work_type"])} is in an endless chain of adds or snoozes, or restarts forever. ${advice}`);
         job.state = "failed";
         return;
       }

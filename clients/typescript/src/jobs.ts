@@ -3,25 +3,18 @@
 import { newId } from "./ids.js";
 import type { Json } from "./json.js";
 import { checkedJson, optionsOf, toApiFields } from "./options.js";
+import { retryFields, type Backoff } from "./retries.js";
 import { summaryOf, type SavedSummary } from "./saved.js";
 import { fittedTags } from "./tags.js";
 import { keyOf } from "./unique.js";
 
-export type { Json };
+export type { Backoff, Json };
 
 /** The states of a job; it has ended in the last four. */
 export type State =
   | "scheduled" | "blocked" | "pending" | "claimed" | "running" | "completed" | "failed" | "cancelled" | "expired";
 
 const ENDED: readonly string[] = ["completed", "failed", "cancelled", "expired"];
-
-/** The pause after a job's failed attempt n: `initialMs` · `factor`ⁿ⁻¹, at most `maxMs`, ± `jitter`. */
-export interface Backoff {
-  initialMs?: number;
-  factor?: number;
-  maxMs?: number;
-  jitter?: number;
-}
 
 /** What can be said of a job besides its payload. What is left out is the server's default. */
 export interface JobOptions {
@@ -49,11 +42,13 @@ export interface JobOptions {
   runAt?: Date;
   /** How long a worker holds it without a sign of life. */
   leaseMs?: number;
-  /** How many times it may be tried. */
+  /** How many times it may be tried: 3, which takes about three seconds with the default backoff. */
   maxAttempts?: number;
+  /** Retries it for at least this long, counting only the backoff delays. Use it instead of `maxAttempts`. */
+  retryForMs?: number;
   /** How long it waits after a failed attempt. */
   backoff?: Backoff;
-  /** It expires when nobody claims it within this. */
+  /** It expires unless it is claimed within this time after the add. A delay counts too. */
   expiresInMs?: number;
   /** Jobs, or their ids, that must complete first. */
   dependsOn?: Iterable<string | { id: string }>;
@@ -110,7 +105,7 @@ export interface Job {
   progress?: Json;
   /** What it produced. */
   result?: Json;
-  /** The last error that a worker reported. */
+  /** The last error of any attempt. A job that completed after a retry has one too, so check `state`. */
   error?: string;
   tags: Record<string, string>;
   /** Its share (tenant key). */
@@ -127,7 +122,8 @@ export interface Job {
   raw: RawJob;
 }
 
-const NAMES: Record<keyof JobOptions, string> = {
+/** The names of these options in the HTTP API. */
+export const JOB_FIELDS: Record<keyof JobOptions, string> = {
   id: "work_id",
   unique: "unique",
   onDuplicate: "on_duplicate",
@@ -138,6 +134,7 @@ const NAMES: Record<keyof JobOptions, string> = {
   runAt: "run_at_ms",
   leaseMs: "lease_ms",
   maxAttempts: "max_attempts",
+  retryForMs: "retry_for_ms", // Never sent: `asSent` converts it.
   backoff: "backoff",
   expiresInMs: "expires_in_ms",
   dependsOn: "depends_on",
@@ -154,31 +151,37 @@ const NAMES: Record<keyof JobOptions, string> = {
 /** A job as `POST /work/add` takes it. Throws for a payload or an option that JSON would change. */
 export function asSent(payload: unknown, options: JobOptions): Record<string, unknown> {
   // Every add comes through here, so the usual job makes one object and copies none.
-  const { dependsOn, backoff, unique } = options;
+  const { dependsOn, backoff, retryForMs, unique } = options;
   const tags = options.tags && fittedTags(options.tags, unique);
-  const body = toApiFields(dependsOn === undefined && tags === options.tags ? options : { ...options, tags, dependsOn: undefined }, NAMES, "a job");
+  const plain = dependsOn === undefined && tags === options.tags ? options : { ...options, tags, dependsOn: undefined };
+  const advice = typeof payload === "string" ? ". Note that add takes (payload, options), without a job name" : "";
+  const body = toApiFields(plain, JOB_FIELDS, "a job", advice);
   body["payload"] = checkedJson("payload", payload ?? null);
   if (unique === true) body["unique"] = keyOf(body["payload"]);
   else if (unique === false) {
     delete body["unique"];
     delete body["on_duplicate"];
   }
-  if (dependsOn) body["depends_on"] = checkedJson("dependsOn", Array.from(dependsOn, (job) => (typeof job === "string" ? job : job.id)));
-  if (backoff) {
-    const { initialMs: initial_ms, maxMs: max_ms, ...rest } = backoff;
-    body["backoff"] = { ...rest, initial_ms, max_ms };
-  } else if ("backoff" in body) delete body["backoff"];
+  if (dependsOn) body["depends_on"] = checkedJson("dependsOn", idsOf(dependsOn));
+  if (backoff !== undefined || retryForMs !== undefined) Object.assign(body, retryFields(options), { retry_for_ms: undefined });
   return body;
+}
+
+/** The ids of jobs. JavaScript callers may pass one job without a list. */
+export function idsOf(jobs: Iterable<string | { id: string }> | { id: string }): string[] {
+  const list = typeof jobs === "object" && Symbol.iterator in jobs ? jobs : [jobs as string | { id: string }];
+  return Array.from(list, (job) => (typeof job === "string" ? job : job.id));
 }
 
 /** Several jobs as `asSent` makes them, each with an id. */
 export function asItems(jobs: Iterable<NewJob>): RawJob[] {
+  if (!(Symbol.iterator in Object(jobs))) throw new TypeError("expected a list of jobs, such as [send.job(input)] or [{ payload, ...options }]");
   return Array.from(jobs, ({ payload, ...options }) => ({ work_id: newId(), ...asSent(payload, options) }));
 }
 
 /** The payload and the options that `asSent` made a body of. */
 export function asGiven(body: Record<string, unknown>): { payload?: unknown } & JobOptions {
-  const options: JobOptions = optionsOf(body, NAMES);
+  const options: JobOptions = optionsOf(body, JOB_FIELDS);
   const { payload, run_at_ms: runAt, backoff } = body;
   if (runAt) options.runAt = new Date(runAt as number);
   if (backoff) {

@@ -26,7 +26,7 @@ export function flawOf(value: unknown, levelsMax = Infinity, above: unknown[] = 
   }
   if (typeof value !== "object") return value === undefined ? " is undefined" : ` is a ${typeof value}`;
   if (above.includes(value)) return " contains itself";
-  if (above.length >= levelsMax) return " has too many levels";
+  if (above.length >= levelsMax) return " is nested too deeply";
   const keys = Object.keys(value);
   // `JSON.stringify` makes `{}` of a Map, of an Error, or of a Promise that nobody waited for.
   if (ArrayBuffer.isView(value) || (keys.length === 0 && !["Object", "Array"].includes(kindOf(value)))) return ` is a ${kindOf(value)}`;

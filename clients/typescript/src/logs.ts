@@ -32,7 +32,17 @@ export function warnerOf(handler: ((...record: Parameters<WarningHandler>) => un
   if (handler === undefined) return (message) => { console.warn(message); };
   return (...record) => {
     new Promise((resolve) => { resolve(handler(...record)); }).catch((error: unknown) => {
-      console.warn("%s (`onWarning` has failed: %s)", record[0], error instanceof Error ? error.message : error);
+      console.warn("%s (the log handler threw: %s)", record[0], error instanceof Error ? error.message : error);
     });
   };
+}
+
+const WARNINGS_MAX = 1000;
+const warned = new Set<string>();
+
+/** Logs a warning about the program's code, once per process. */
+export function warnOnce(message: string, handler?: WarningHandler): void {
+  if (warned.has(message) || warned.size >= WARNINGS_MAX) return;
+  warned.add(message);
+  warnerOf(handler)(message);
 }

@@ -1,20 +1,22 @@
 // What users name: options and ids, and how the HTTP API has them.
 
 import { flawOf, isDate } from "./json.js";
+import { unknownOption } from "./option-names.js";
 
 /** The longest pause of a share that a worker may set, ms: 24 hours. */
 const SHARE_PAUSE_MAX = 86_400_000;
 
 /** Options by their names in the HTTP API, dates in ms. Those that are `undefined` are left out. Throws for one that is wrong. */
-export function toApiFields(options: object, names: Record<string, string>, what: string): Record<string, unknown> {
+export function toApiFields(options: object, names: Record<string, string>, what: string, advice = ""): Record<string, unknown> {
+  if (typeof options === "string" && options !== "") throw new TypeError(`the options for ${what} must be an object, not a string${advice}`);
   const body: Record<string, unknown> = {};
   for (const [option, value] of Object.entries(options) as [string, unknown][]) {
     if (value === undefined) continue;
     const name = names[option];
-    if (name === undefined) {
-      throw new TypeError(`${option} is no option of ${what}: these are ${Object.keys(names).join(", ")}`);
-    }
-    body[name] = isDate(value) ? msOf(option, value) : checkedJson(option, value);
+    if (name === undefined) throw new TypeError(unknownOption(option, Object.keys(names), what).message + advice);
+    if (!isDate(value)) body[name] = checkedJson(option, value);
+    else if (option.endsWith("Ms")) throw new TypeError(`${option} must be a duration in milliseconds, not a Date`);
+    else body[name] = msOf(option, value);
   }
   return body;
 }
@@ -48,7 +50,7 @@ export function sharePauseOf(ms: number | undefined): number | undefined {
 /** An id or a name as a part of a path. */
 export function pathSegment(what: string, value: string): string {
   // A URL cannot end in these: it would be another one.
-  if (typeof value !== "string" || ["", ".", ".."].includes(value)) throw new TypeError(`"${value}" is no ${what}`);
+  if (typeof value !== "string" || ["", ".", ".."].includes(value)) throw new TypeError(`invalid ${what}: ${typeof value === "string" ? `"${value}"` : `expected a string, got ${typeof value}`}`);
   return encodeURIComponent(value.toWellFormed());
 }
 

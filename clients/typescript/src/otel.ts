@@ -7,8 +7,9 @@ import {
 
 import type { App } from "./app.js";
 import type { Client } from "./client.js";
+import { CLIENT_VERSION } from "./platform/platform.js";
 import { masked } from "./secrets.js";
-import { fittedTags, isTextWithin, TAG_BYTES_MAX, TRACE_TAGS } from "./tags.js";
+import { fittedList, fittedTags, TRACE_TAGS } from "./tags.js";
 import type { Tracer } from "./tracer.js";
 
 /** The key that `suppressTracing` of `@opentelemetry/core` sets. */
@@ -32,11 +33,11 @@ export function instrument(target: App | Client): void {
 }
 
 const tracer: Tracer = {
-  async send(jobs, send) {
+  async send(jobs, send, server) {
     const queues = new Set(jobs.map((job) => (job["queue"] ?? "default") as string));
     const [only] = jobs.length === 1 ? jobs : [];
     const attributes = only ? attributesOf(only.work_id, only["work_type"] as string | undefined) : { "messaging.batch.message_count": jobs.length };
-    const span = startSpan("send", queues.size === 1 ? [...queues][0] : undefined, { kind: SpanKind.PRODUCER, attributes });
+    const span = startSpan("send", queues.size === 1 ? [...queues][0] : undefined, server, { kind: SpanKind.PRODUCER, attributes });
     const tags = tagsOf(span);
     if (Object.keys(tags).length > 0) for (const job of jobs) job["tags"] = fittedTags(withTrace((job["tags"] ?? {}) as Tags, tags), job["unique"]);
     try {
@@ -54,12 +55,13 @@ const tracer: Tracer = {
     }
   },
 
-  async process(claimed, work, isError): Promise<Awaited<ReturnType<typeof work>>> {
+  async process(claimed, work, isError, server): Promise<Awaited<ReturnType<typeof work>>> {
     const { job, signal } = claimed;
     const parent = propagation.extract(ROOT_CONTEXT, job.tags);
     const producer = trace.getSpanContext(parent);
     const attributes = { ...attributesOf(job.id, job.type), "messaging.quorate.job.attempt": job.attempt };
-    const span = startSpan("process", job.queue, { kind: SpanKind.CONSUMER, attributes, links: producer ? [{ context: producer }] : [] }, parent);
+    const links = producer ? [{ context: producer }] : [];
+    const span = startSpan("process", job.queue, server, { kind: SpanKind.CONSUMER, attributes, links }, parent);
     // After a time limit, the function may never return.
     signal.addEventListener("abort", () => {
       if (claimed.isSettled || !span.isRecording()) return;
@@ -90,7 +92,7 @@ const tracer: Tracer = {
   },
 };
 
-function startSpan(operation: string, queue: string | undefined, options: SpanOptions, parent = context.active()): Span {
+function startSpan(operation: string, queue: string | undefined, server: string | undefined, options: SpanOptions, parent = context.active()): Span {
   if (!flushesAtExit) {
     flushesAtExit = true;
     process.once("beforeExit", () => {
@@ -98,15 +100,17 @@ function startSpan(operation: string, queue: string | undefined, options: SpanOp
       void tracer.flush();
     });
   }
+  const url = server === undefined ? undefined : new URL(server);
   const attributes = {
     "messaging.system": "quorate",
     "messaging.operation.name": operation,
     "messaging.operation.type": operation,
     ...(queue && { "messaging.destination.name": queue }),
+    ...(url && { "server.address": url.hostname.replace(/[[\]]/g, ""), "server.port": Number(url.port || (url.protocol === "https:" ? 443 : 80)) }),
     ...options.attributes,
   };
   // A tracer from before the SDK's setup stays a no-op if the SDK has another copy of the API.
-  return trace.getTracer("quorate").startSpan(queue ? `${operation} ${queue}` : operation, { ...options, attributes }, parent);
+  return trace.getTracer("quorate", CLIENT_VERSION).startSpan(queue ? `${operation} ${queue}` : operation, { ...options, attributes }, parent);
 }
 
 function attributesOf(id: string, type = "default"): Attributes {
@@ -131,20 +135,8 @@ function withTrace(given: Tags, traced: Tags): Tags {
   const tags: Tags = { ...given, ...traced, ...own };
   // A `tracestate` belongs to its `traceparent`.
   if ("traceparent" in own) tags["tracestate"] = given["tracestate"];
-  if ("baggage" in traced) tags["baggage"] = mergedBaggage([own["baggage"], traced["baggage"]]);
+  if ("baggage" in traced) tags["baggage"] = fittedList([own["baggage"], traced["baggage"]].join());
   return tags;
-}
-
-/** The members of these `baggage` values that fit into one tag, each key once. Sentry's many members come last. */
-function mergedBaggage(values: unknown[]): string | undefined {
-  const members = values.flatMap((value) => (typeof value === "string" ? value.split(",") : [])).map((member) => member.trim());
-  members.sort((one, other) => Number(one.startsWith("sentry-")) - Number(other.startsWith("sentry-")));
-  const kept = new Map<string, string>();
-  for (const member of members) {
-    const [key] = member.split("=");
-    if (key && !kept.has(key) && isTextWithin([...kept.values(), member].join(), TAG_BYTES_MAX)) kept.set(key, member);
-  }
-  return [...kept.values()].join() || undefined;
 }
 
 function recordError(span: Span, thrown: unknown): void {

@@ -54,6 +54,11 @@ export class OutputBuffer {
     this.#mask = mask;
   }
 
+  /** The offset after its last chunk. */
+  get offset(): number {
+    return this.#end;
+  }
+
   /** Whether all that the job has printed is stored. */
   get isEmpty(): boolean {
     return this.#chunks.length === 0 && this.#line === "";

@@ -23,6 +23,8 @@ const KEPT_BYTES_MAX = 64 << 20;
 /** About what a buffer takes beside its text, and the most output that goes before that of noisier jobs, bytes. */
 const OVERHEAD_BYTES = 1 << 10;
 const SMALL_BYTES = 16 << 10;
+/** For how many attempts the final offset is remembered. */
+const OFFSETS_MAX = 10_000;
 
 /** What a sender needs of its heartbeater. */
 export interface OutputSettings {
@@ -42,6 +44,8 @@ interface Piece {
 export class OutputSender {
   readonly #settings: OutputSettings;
   readonly #buffers = new Map<number, OutputBuffer>();
+  /** Where late lines continue. The job's own count includes colours and tokens, so it would leave a gap. */
+  readonly #offsets = new Map<number, number>();
   #isRunning = false;
   /** When the pause after a refused request ends. */
   #pausedUntil = 0;
@@ -52,7 +56,7 @@ export class OutputSender {
 
   /** Takes what a job has printed. If its earlier output is forgotten here, this continues after `bytesBefore`. */
   write(id: string, token: number, text: string, bytesBefore: number): void {
-    const buffer = this.#buffers.get(token) ?? new OutputBuffer(id, bytesBefore, this.#settings.mask);
+    const buffer = this.#buffers.get(token) ?? new OutputBuffer(id, this.#offsets.get(token) ?? bytesBefore, this.#settings.mask);
     this.#buffers.set(token, buffer);
     buffer.write(text);
     buffer.printedAt = performance.now();
@@ -77,6 +81,13 @@ export class OutputSender {
     this.#buffers.clear();
   }
 
+  #forget(token: number, { offset }: OutputBuffer): void {
+    this.#buffers.delete(token);
+    this.#offsets.set(token, offset);
+    if (this.#offsets.size < 2 * OFFSETS_MAX) return;
+    for (const oldest of [...this.#offsets.keys()].slice(0, OFFSETS_MAX)) this.#offsets.delete(oldest);
+  }
+
   async #run(): Promise<void> {
     this.#isRunning = true;
     let tickAt = performance.now() + INTERVAL;
@@ -98,7 +109,7 @@ export class OutputSender {
       buffer.tick();
       if (!buffer.hasEnded && this.#settings.isHeld(token)) continue;
       keptBytes += buffer.size + OVERHEAD_BYTES;
-      if (keptBytes > KEPT_BYTES_MAX || now - buffer.printedAt > KEPT_FOR || now < this.#pausedUntil) this.#buffers.delete(token);
+      if (keptBytes > KEPT_BYTES_MAX || now - buffer.printedAt > KEPT_FOR || now < this.#pausedUntil) this.#forget(token, buffer);
     }
   }
 
@@ -137,7 +148,7 @@ export class OutputSender {
         buffer.retryAt = performance.now() + Math.min(BACKOFF_MIN * 2 ** buffer.drops++, BACKOFF_MAX);
       }
       const isGivenUp = receipt !== undefined && (receipt.code !== undefined || (buffer.hasEnded && buffer.drops >= DROPS_MAX));
-      if (isGivenUp || (buffer.isEndStored && buffer.isEmpty)) this.#buffers.delete(token);
+      if (isGivenUp || (buffer.isEndStored && buffer.isEmpty)) this.#forget(token, buffer);
     });
     return pieces.every(({ buffer }) => buffer.drops === 0);
   }

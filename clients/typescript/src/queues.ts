@@ -49,7 +49,8 @@ export interface Queue extends QueueSettings {
   raw: Record<string, unknown>;
 }
 
-const NAMES: Record<keyof QueueSettings, string> = {
+/** The names of these options in the HTTP API. */
+export const QUEUE_FIELDS: Record<keyof QueueSettings, string> = {
   maxJobs: "max_jobs",
   maxBytes: "max_bytes",
   maxLeased: "max_leased",
@@ -69,15 +70,15 @@ const NAMES: Record<keyof QueueSettings, string> = {
 
 /** A queue's path in the HTTP API. */
 export function queuePath(name: string): string {
-  return `/queues/${pathSegment("name of a queue", name)}`;
+  return `/queues/${pathSegment("queue name", name)}`;
 }
 
 /** Settings as `PUT /queues/{name}` takes them. */
 export function asSettings(settings: QueueSettings): Record<string, unknown> {
-  return toApiFields(settings, NAMES, "a queue");
+  return toApiFields(settings, QUEUE_FIELDS, "a queue");
 }
 
 /** Reads a queue of the HTTP API. */
 export function queueOf(raw: Record<string, unknown>): Queue {
-  return { ...optionsOf(raw, { name: "queue", jobs: "jobs", counts: "by_status", ...NAMES }), raw } as Queue;
+  return { ...optionsOf(raw, { name: "queue", jobs: "jobs", counts: "by_status", ...QUEUE_FIELDS }), raw } as Queue;
 }

@@ -23,5 +23,5 @@ export function intactResult({ id, result, progress, attempt, raw }: Pick<Job, "
   const isCut = typeof result === "string" && CUT.test(result.slice(-60));
   const change = note?.attempt === attempt ? note?.change : undefined;
   if (change === undefined && !isCut) return result;
-  throw new Refuse(`job ${id} didn't keep what its function returned: result${change ?? " was cut"}. Return JSON of up to 256 KiB`);
+  throw new Refuse(`job ${id} couldn't store its result unchanged: result${change ?? " was truncated"}. Return JSON of up to 256 KiB`);
 }

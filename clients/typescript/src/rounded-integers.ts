@@ -17,7 +17,7 @@ export function noteRounded(text: string, parsed: unknown): void {
 /** What was rounded in a field of a response's object, in words; `undefined` if nothing was. */
 export function roundingOf(holder: object | undefined, key: string): string | undefined {
   const integer = holder && rounded.get(holder)?.get(key);
-  return integer && ` has the integer ${integer}, which JavaScript rounds to ${Number(integer)}. Send it as a text`;
+  return integer && ` has the integer ${integer}, which JavaScript rounds to ${Number(integer)}. Send it as a string`;
 }
 
 /** Returns the first integer that is a number in `value` and a text in `exact`. */

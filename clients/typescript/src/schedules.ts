@@ -52,7 +52,8 @@ export interface RawSchedule {
   [key: string]: unknown;
 }
 
-const NAMES: Record<keyof ScheduleOptions, string> = {
+/** The names of these options in the HTTP API. */
+export const SCHEDULE_FIELDS: Record<keyof ScheduleOptions, string> = {
   cron: "cron",
   timeZone: "time_zone",
   everyMs: "every_ms",
@@ -68,21 +69,21 @@ const READ_ONLY_FIELDS = ["name", "times", "lastJobId", "added", "skipped"];
 
 /** The path of a schedule. */
 export function pathOf(name: string): string {
-  return `/schedules/${pathSegment("name of a schedule", name)}`;
+  return `/schedules/${pathSegment("schedule name", name)}`;
 }
 
 /** A schedule as `PUT /schedules/{name}` takes it. */
 export function asSchedule(options: ScheduleOptions): Record<string, unknown> {
   const { job: { payload, ...job } = {}, ...times } = options;
   const given = Object.fromEntries(Object.entries(times).filter(([name]) => !READ_ONLY_FIELDS.includes(name)));
-  return { ...toApiFields(given, NAMES, "a schedule"), job: asSent(payload, job) };
+  return { ...toApiFields(given, SCHEDULE_FIELDS, "a schedule"), job: asSent(payload, job) };
 }
 
 /** Reads a schedule of the HTTP API. */
 export function scheduleOf(raw: RawSchedule): Schedule {
   const { schedule: name, job, times_ms: times, last_work_id: lastJobId, added, skipped } = raw;
   return {
-    ...(optionsOf(raw, NAMES) as Pick<Schedule, "missed" | "overlap" | "paused">),
+    ...(optionsOf(raw, SCHEDULE_FIELDS) as Pick<Schedule, "missed" | "overlap" | "paused">),
     name,
     job: asGiven(job),
     times: times.map((ms) => new Date(ms)),

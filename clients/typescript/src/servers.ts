@@ -67,12 +67,15 @@ export class ServerPool {
 
   constructor(addresses: string | string[] | undefined, given: AccessOptions, timeoutMs: number, patienceMs: number) {
     const named = addresses ?? platform.addresses();
+    if ([named].flat().some((address) => typeof address !== "string")) {
+      throw new TypeError('addresses must be a string or a list of strings, such as "http://127.0.0.1:8770"');
+    }
     const listed = (typeof named === "string" ? named.split(",") : named).map((address) => address.trim()).filter(Boolean);
-    if (listed.length === 0) throw new TypeError("a client needs the address of a server: in `addresses`, or in QUEUE_ADDR");
+    if (listed.length === 0) throw new TypeError("no server address; set `addresses` or QUEUE_ADDR");
     this.#servers = listed.map(serverAt);
     this.#resolver = platform.resolverFor(this.urls);
     const token = given.accessToken == null ? platform.token() : { accessToken: given.accessToken.trim() };
-    if (!isToken(token.accessToken ?? "-")) throw new TypeError("the access token is empty, or has a space or a line break, or is damaged");
+    if (!isToken(token.accessToken ?? "-")) throw new TypeError("the access token is empty, contains whitespace or is malformed; check `accessToken` or QUEUE_ACCESS_TOKEN");
     this.access = { ...token, authorities: platform.authorities(given.caFile), caFile: given.caFile };
     this.#timeoutMs = checkedNumber("timeoutMs", timeoutMs);
     this.#patienceMs = checkedNumber("patienceMs", patienceMs);
@@ -81,6 +84,15 @@ export class ServerPool {
   /** Their base URLs. */
   get urls(): string[] {
     return this.#servers.map((server) => server.url);
+  }
+
+  /** Their URLs for messages, starting with the one that responded last. */
+  get shownUrls(): string[] {
+    return this.#order.map((server) => shownUrl(server, this.access));
+  }
+
+  get #order(): Server[] {
+    return [...this.#servers.slice(this.#preferred), ...this.#servers.slice(0, this.#preferred)];
   }
 
   /**
@@ -99,7 +111,7 @@ export class ServerPool {
   async call(method: string, path: string, body = "", options: CallOptions = {}): Promise<Record<string, unknown>> {
     const { waitsMs = 0, signal, onOutage, throwsShortage = false } = options;
     // With `@` at its beginning it would name another server.
-    if (!/^\/[!-~]*$/.test(path)) throw new TypeError(`${JSON.stringify(path)} is no path of the HTTP API, such as /work/count`);
+    if (!/^\/[!-~]*$/.test(path)) throw new TypeError(`invalid API path ${JSON.stringify(path)}; expected a path such as /work/count`);
     const [stopwatch, begun] = [new Stopwatch(), now()];
     let [resolvedAt, unreachableAt] = [begun, this.#patienceMs];
     this.#resolver.refresh();
@@ -162,21 +174,23 @@ export class ServerPool {
         outageAt = Infinity;
         onOutage?.(this.#failure(last, false));
       }
-      if (!movesOn) await new Promise<void>((resolve) => stopwatch.after(wait, resolve));
+      if (!movesOn) await stopwatch.pause(wait, signal);
       wait = Math.min(wait * 2, BACKOFF_MAX);
     }
   }
 
   #failure(last: unknown, wasSent: boolean): Error {
-    const message = last instanceof Error ? last.message : "the servers are silent";
-    if (wasSent) return new OutcomeUnknown(`no answer came in time: ${message}`);
+    const message = last instanceof Error ? last.message : "no response";
+    if (wasSent) return new OutcomeUnknown(`the request timed out, and may have been applied: ${message}`);
     if (last instanceof ApiError) return last;
-    return new Unreachable(`no server answers at ${this.#servers.map((server) => shownUrl(server, this.access)).join(", ")}: ${message}`);
+    const isLocal = this.urls.every((url) => /\/\/(127\.|localhost\b|\[::1\])/.test(url));
+    const advice = last instanceof WrongServerError ? "" : `. ${isLocal ? "Is `queue dev` running? " : ""}Check QUEUE_ADDR or \`addresses\``;
+    return new Unreachable(`can't connect to ${this.shownUrls.join(", ")}: ${message}${advice}`);
   }
 
   /** The one that responded last, or the next one that did not fail of late. */
   #next(): Server {
-    const order = [...this.#servers.slice(this.#preferred), ...this.#servers.slice(0, this.#preferred)];
+    const order = this.#order;
     const fresh = order.find((server) => !this.#isAvoided(server));
     return fresh ?? order.reduce((one, other) => (other.failedAt < one.failedAt ? other : one));
   }
@@ -202,13 +216,13 @@ export class ServerPool {
     const check = (quiet: number): void => {
       const left = deadline - stopwatch.elapsedMs;
       watch = stopwatch.after(Math.max(Math.min(quiet, left), 0), () => {
-        if (stopwatch.elapsedMs >= deadline) end(new Error("the time is up"));
+        if (stopwatch.elapsedMs >= deadline) end(new Error("no response within timeoutMs"));
         else if (!this.#hasAnother(server)) check(HEALTH_CHECK_INTERVAL);
         else {
           void this.#isAlive(server, quiet).then((isAlive) => {
             if (isOver) return;
             if (isAlive) check(HEALTH_CHECK_INTERVAL);
-            else end(new Error(`${shownUrl(server, this.access)} says nothing any more`));
+            else end(new Error(`${shownUrl(server, this.access)} stopped responding`));
           });
         }
       });
@@ -262,8 +276,8 @@ function baseUrl(address: string): string {
   const url = URL.canParse(full) ? new URL(full) : undefined;
   if (url === undefined || !/^https?:$/.test(url.protocol) || url.href !== url.origin + url.pathname || hasSecret(address)) {
     // A password may stand before `@`, and a key after `?`.
-    const shown = hasSecret(address) ? "a text with a token or a key" : address.replace(/[^/]*@/, "***@").replace(/\?.*/s, "?***");
-    throw new TypeError(`${shown} is no address of a server, such as http://127.0.0.1:8770`);
+    const shown = hasSecret(address) ? "(hidden, because it contains a token or key)" : address.replace(/[^/]*@/, "***@").replace(/\?.*/s, "?***");
+    throw new TypeError(`invalid server address ${shown}; expected a Quorate URL such as http://127.0.0.1:8770`);
   }
   // A proxy may serve the API below a path.
   return url.href.replace(/\/+$/, "");
@@ -279,7 +293,7 @@ function parse({ status, body }: HttpResponse, server: Server, access: AccessSet
   if (typeof parsed === "object" && parsed !== null && (status < 300 || "code" in parsed)) return parsed as Record<string, unknown>;
   // A proxy's page may repeat the request's headers.
   const start = masked(body, access.accessToken).slice(0, 200);
-  const message = `${shownUrl(server, access)} answers ${status} with something that is no answer: ${start}`;
+  const message = `${shownUrl(server, access)} returned HTTP ${status}, but not a Quorate response: ${start}`;
   // A proxy says so of a server that it does not reach.
   if ([502, 503, 504].includes(status)) throw new Error(message);
   throw new ApiError({ error: message });

@@ -2,6 +2,7 @@
 
 import { Refuse, WaitTimedOut } from "./errors.js";
 import { isDate, type Json } from "./json.js";
+import { unknownOption } from "./option-names.js";
 import { msOf } from "./options.js";
 import { roundingOf } from "./rounded-integers.js";
 import type { SavedWait } from "./saved.js";
@@ -45,7 +46,7 @@ export type WaitState = Omit<SavedWait, "read">;
 
 export function checkName(kind: string, name: string): void {
   if (isTextWithin(name, NAME_BYTES_MAX) && /^\P{Cc}+$/u.test(name)) return;
-  throw new TypeError(`the name of a ${kind} must be a text of 1 to ${NAME_BYTES_MAX} bytes without control characters, not ${JSON.stringify(name)}`);
+  throw new TypeError(`the name of a ${kind} must be a string of 1 to ${NAME_BYTES_MAX} bytes without control characters, not ${JSON.stringify(name)}`);
 }
 
 export function checkStepOptions(options: StepOptions): void {
@@ -90,6 +91,7 @@ function deadlineOf(ms: unknown, demand: string): number {
 }
 
 function checkKeys(method: string, options: unknown, known: string[]): void {
-  if (typeof options === "object" && options !== null && Object.keys(options).every((key) => known.includes(key))) return;
-  throw new TypeError(`the options of ${method} are \`{ ${known.join(", ")} }\``);
+  if (typeof options !== "object" || options === null) throw new TypeError(`the options of ${method} must be an object: \`{ ${known.join(", ")} }\``);
+  const unknown = Object.keys(options).find((key) => !known.includes(key));
+  if (unknown !== undefined) throw new TypeError(unknownOption(unknown, known, method).message);
 }

@@ -174,7 +174,7 @@ export class StepStore {
       if (error.details["job_failed"] === true) this.#host.onFailed(error.message);
       if (error.code === "payload_too_large") await this.#fail(error.message);
       if (!isShortage(error)) throw error;
-      if (this.#retryAt === 0) this.#host.warn(`runs on, and saves its work later: ${error.message}`);
+      if (this.#retryAt === 0) this.#host.warn(`can't save its steps yet, and continues running: ${error.message}`);
       this.#retryAt = now() + RETRY_DELAY;
       return undefined;
     }
@@ -193,7 +193,7 @@ export class StepStore {
   /** Repeats a call after transient errors, for as long as the lease holds. */
   async #retry(call: () => Promise<Fields>, isFinal?: (error: ApiError) => boolean): Promise<Fields> {
     const timer = setTimeout(() => {
-      if (!this.#hasWarned) this.#host.warn("can't read or save its steps for now, and keeps trying");
+      if (!this.#hasWarned) this.#host.warn("can't read or save its steps; retrying");
       this.#hasWarned = true;
     }, WARNING_DELAY);
     return this.#repeat(call, isFinal).finally(() => { clearTimeout(timer); });

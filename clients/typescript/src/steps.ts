@@ -4,6 +4,7 @@ import { platform } from "#platform";
 
 import { QuorateError, Refuse, Suspended } from "./errors.js";
 import { resultOf } from "./json.js";
+import { checkOptions } from "./option-names.js";
 import { checkedJson } from "./options.js";
 import { checkName, resultOfWait, type StepOptions, type WaitRequest } from "./step-calls.js";
 import { StepScheduler } from "./step-scheduler.js";
@@ -44,6 +45,7 @@ export class Steps {
   }
 
   async step(name: string, work: () => unknown, options?: StepOptions): Promise<unknown> {
+    checkOptions(options, { maxAttempts: "any", result: "boolean" }, "step");
     if (options?.maxAttempts !== undefined || options?.result !== undefined) throw needsWorkflow(`an option of the step ${name}`);
     if (this.store.hasReleasedToWait && !this.#isUnwinding) this.#warnOfLateStep(name);
     this.useStep(name, work);
@@ -64,7 +66,7 @@ export class Steps {
         return work();
       });
       const { json = "null", flaw } = resultOf(result, Infinity);
-      if (flaw !== undefined) this.#advise(`saves the step ${name} as a text, because its result${flaw}. With ${OPTION}, this is an error`);
+      if (flaw !== undefined) this.#advise(`saves the step ${name} as a string, because its result${flaw}. With ${OPTION}, this is an error`);
       await scheduler.inTurn(() => this.store.save({ kind: "step", name, json }));
       this.#followsStep = true;
       return JSON.parse(json);
@@ -120,7 +122,7 @@ export class Steps {
 
   checkWaits(): void {
     const { scheduler } = this;
-    if (scheduler.openWait !== undefined) scheduler.mistake ??= new TypeError(`the job went past its wait for ${scheduler.openWait}: \`await\` it`);
+    if (scheduler.openWait !== undefined) scheduler.mistake ??= new TypeError(`the job ran past its wait for ${scheduler.openWait}: \`await\` it`);
     if (scheduler.mistake) throw scheduler.mistake;
   }
 

@@ -21,6 +21,19 @@ export class Stopwatch {
     return now() - this.#begun;
   }
 
+  /** Resolves after this time, or when the signal is aborted. */
+  pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
+    return new Promise((resolve) => {
+      const end = (): void => {
+        clearTimeout(timer);
+        signal?.removeEventListener("abort", end);
+        resolve();
+      };
+      const timer = this.after(ms, end);
+      signal?.addEventListener("abort", end);
+    });
+  }
+
   /** Like `setTimeout`. After a block, timers run before any I/O, so the callback must check `elapsedMs`. */
   after(ms: number, callback: () => void): ReturnType<typeof setTimeout> {
     const dueAt = now() + ms;

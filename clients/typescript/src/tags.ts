@@ -22,7 +22,26 @@ export function fittedTags(tags: Record<string, unknown>, unique: unknown): Reco
   if (TRACE_TAGS.every((key) => tags[key] === undefined)) return tags;
   const kept = ordinaryTags(tags);
   for (const key of TRACE_TAGS) {
-    if (kept.length < (unique ? TAGS_MAX - 1 : TAGS_MAX) && isTextWithin(tags[key], TAG_BYTES_MAX)) kept.push([key, tags[key]]);
+    const given = tags[key];
+    const isLongList = (key === "baggage" || key === "tracestate") && !isTextWithin(given, TAG_BYTES_MAX) && typeof given === "string";
+    const value = isLongList ? fittedList(given) : given;
+    if (kept.length < (unique ? TAGS_MAX - 1 : TAGS_MAX) && isTextWithin(value, TAG_BYTES_MAX)) kept.push([key, value]);
   }
   return Object.fromEntries(kept);
+}
+
+/** The members of a `baggage` or `tracestate` that fit into one tag, each key once. */
+export function fittedList(list: string): string | undefined {
+  const members = list.split(",").map((member) => member.trim());
+  const kept = new Map<string, string>();
+  for (const member of members.sort((one, other) => rankOf(one) - rankOf(other))) {
+    const [key] = member.split("=");
+    if (key && !kept.has(key) && isTextWithin([...kept.values(), member].join(), TAG_BYTES_MAX)) kept.set(key, member);
+  }
+  return [...kept.values()].join() || undefined;
+}
+
+/** Sentry's many members follow the application's, starting with those that sampling needs. */
+function rankOf(member: string): number {
+  return [/^(?!sentry-)/, /^sentry-(sampled|sample_rate)=/, /^sentry-(trace_id|public_key|sample_rand|org_id)=/, /^/].findIndex((kind) => kind.test(member));
 }

@@ -30,21 +30,21 @@ export async function setSchedules(tasks: ReadonlyMap<string, TaskSchedule>, sch
   for (const { name, job } of present ?? []) {
     if (name !== job.type || !queues.has(job.queue ?? "default") || tasks.get(name)?.schedule !== undefined) continue;
     const advice = `Unless it belongs to another program, delete it: queue schedule delete ${name}`;
-    warn(`warning: the schedule ${name} remains, but no task of this app has it (\`cron\`, \`everyMs\`). ${advice}`);
+    warn(`warning: the schedule ${name} remains, but no task of this app defines it (\`cron\`, \`everyMs\`). ${advice}`);
   }
   for (const [type, { queue, schedule }] of tasks) {
     if (schedule === undefined) continue;
     const before = present?.find(({ name }) => name === type);
     try {
-      const set = await withRetries(schedulingWorker, () => client.setSchedule(type, schedule), `the schedule of ${type} is not set yet`);
+      const set = await withRetries(schedulingWorker, () => client.setSchedule(type, schedule), `can't set the schedule of ${type}, retrying`);
       if (set === undefined || before === undefined || jobsOf(before) === jobsOf(set)) continue;
-      const advice = "If another app set it, give one of the two tasks another type";
+      const advice = "If another app set it, rename one of the two tasks";
       warn(`warning: the schedule ${type} added ${jobsOf(before)}, and now adds its jobs to ${queue} for this app. ${advice}`);
     } catch (error) {
       if (!(error instanceof ApiError && error.code === "forbidden")) throw error;
-      const outcome = before === undefined ? "doesn't run by itself" : "keeps the schedule that the servers have";
+      const outcome = before === undefined ? "isn't scheduled" : "keeps its existing schedule";
       const lack = "scope" in error.details ? "the scope `manage`" : "a token for all queues";
-      const then = present === undefined ? "runs by itself only if the servers have its schedule" : outcome;
+      const then = present === undefined ? "is scheduled only if the schedule already exists" : outcome;
       warn(`warning: the schedule ${type} can't be set without ${lack}, so the task ${then}: ${error.message}`);
     }
   }

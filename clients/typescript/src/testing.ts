@@ -65,7 +65,7 @@ export async function startServer(): Promise<TestServer> {
     if (failure === undefined && performance.now() < until) continue;
     const reason = failure ?? readFileSync(log, "utf8");
     await end();
-    throw new Error(`${program} doesn't start: ${reason}`);
+    throw new Error(`${program} failed to start: ${reason}`);
   }
   const restore = setEnvironment({ QUEUE_ADDR: url, QUORATE_TEST_SERVER: url, ...withoutForeignToken() });
   const running = new Map<Worker, Promise<void>>();

@@ -5,11 +5,11 @@ import type { Job, RawJob } from "./jobs.js";
 /** Makes the spans of a client and its workers. */
 export interface Tracer {
   /** Adds trace context to the tags of these jobs, and calls `send` in a span. */
-  send: <Result>(jobs: RawJob[], send: () => Promise<Result>) => Promise<Result>;
+  send: <Result>(jobs: RawJob[], send: () => Promise<Result>, server?: string) => Promise<Result>;
   /** Calls a job's function in a span. `isError` tells an error from a planned retry. */
   process: <Result>(
     claimed: { job: Job; signal: AbortSignal; isSettled: boolean; failedWith: string | undefined },
-    work: () => Result, isError: (thrown: unknown) => boolean,
+    work: () => Result, isError: (thrown: unknown) => boolean, server?: string,
   ) => Promise<Awaited<Result>>;
   /** Makes HTTP requests without spans. */
   untraced: <Result>(call: () => Result) => Result;
@@ -17,7 +17,13 @@ export interface Tracer {
   flush: () => Promise<void>;
 }
 
+/** What spans need of a client. */
+export interface TracedClient {
+  tracer?: Tracer | undefined;
+  serverUrls?: string[];
+}
+
 /** Sends jobs, in a span if there is a tracer. */
-export function tracedSend<Result>(tracer: Tracer | undefined, jobs: RawJob[], send: () => Promise<Result>): Promise<Result> {
-  return tracer === undefined ? send() : tracer.send(jobs, send);
+export function tracedSend<Result>(client: TracedClient, jobs: RawJob[], send: () => Promise<Result>): Promise<Result> {
+  return client.tracer?.send(jobs, send, client.serverUrls?.[0]) ?? send();
 }

@@ -1,6 +1,7 @@
 // The server's rules for the fields of a job, for `App.inline` and the names of tasks. A test compares them with a real server.
 
 import { ApiError } from "./errors.js";
+import { withOptionNames } from "./field-names.js";
 import type { RawJob } from "./jobs.js";
 import { isTextWithin, TAG_BYTES_MAX, TAGS_MAX } from "./tags.js";
 
@@ -71,7 +72,7 @@ export function problemOf(field: string, value: unknown): string | undefined {
 /** Throws the `ApiError` with which a server would refuse this job. `isKnown` says whether a job exists. */
 export function validate({ payload, ...job }: RawJob, isKnown: (id: string) => boolean): void {
   const refuse = (field: string, problem: string, code = "invalid_argument"): never => {
-    throw new ApiError({ error: `\`${field}\` ${problem}`, code, details: { field } });
+    throw new ApiError({ error: withOptionNames(`\`${field}\` ${problem}`), code, details: { field } });
   };
   const backoff = Object.entries(job["backoff"] ?? {}).map(([key, value]): [string, unknown] => [`backoff.${key}`, value]);
   for (const [field, value] of [...Object.entries(job), ...backoff]) {

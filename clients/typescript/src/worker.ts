@@ -2,22 +2,30 @@
 
 import { platform } from "#platform";
 
-import type { Claimed, JobOutcome, ReleaseOptions } from "./claimed.js";
+import { currentJob, LOSSES, type Claimed, type JobOutcome, type ReleaseOptions } from "./claimed.js";
 import type { ClaimOptions, NextClaimOptions } from "./claims.js";
 import { Client } from "./client.js";
 import { ApiError, QuorateError, Suspended } from "./errors.js";
 import { described, failureOf } from "./failures.js";
 import { errorOfLost, logFailure } from "./final-failures.js";
+import { redirectMethods } from "./foreign-members.js";
 import { RunState } from "./heartbeat-messages.js";
 import { isGenerator } from "./json.js";
-import { fieldsOf, warnerOf, type ErrorHandler, type WarningHandler } from "./logs.js";
+import { fieldsOf, warnerOf, warnOnce, type ErrorHandler, type WarningHandler } from "./logs.js";
+import { releaseWithoutTask, typeLists } from "./missing-tasks.js";
+import { checkOptions, type OptionTypes } from "./option-names.js";
 import { checkedNumber } from "./options.js";
 import { SharePauseTracker } from "./pauses.js";
 import { BUSY } from "./requeue.js";
-import { pause } from "./stopwatch.js";
+import { queueWarnings, startupLine } from "./startup.js";
+import { pause, Stopwatch } from "./stopwatch.js";
 
 /** How long one claim waits for jobs, ms. */
 const CLAIM_WAIT = 20_000;
+/** The same with `burst`, while jobs still run. */
+const BURST_CLAIM_WAIT = 250;
+/** How often `livenessFile` is touched, ms. */
+const LIVENESS_INTERVAL = 1000;
 /** A worker prefetches this much work, ms, and at most this many jobs. */
 const PREFETCH_WINDOW = 20;
 const PREFETCH_MAX = 256;
@@ -59,7 +67,7 @@ export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | 
   workflow?: boolean;
   /** By default one of its own. */
   client?: Client;
-  /** Receives warnings; by default `console.warn`. */
+  /** Receives warnings; by default the client's `onWarning`, or `console.warn`. */
   onWarning?: WarningHandler;
   /** Receives the final failures of jobs; by default the client's `onError`, or `console.error`. */
   onError?: ErrorHandler;
@@ -69,7 +77,23 @@ export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | 
   onStart?: () => unknown;
   /** Runs after the last job, unless `onStart` has thrown. */
   onStop?: () => unknown;
+  /** Receives the startup line; by default the client's `onInfo`, or stderr. */
+  onInfo?: (message: string) => void;
+  /** Whether the worker stops once no job is ready and none is running: false. */
+  burst?: boolean;
+  /** A file that the worker touches every second unless it is stuck, for a liveness probe. A cluster outage doesn't affect it. */
+  livenessFile?: string;
 }
+
+/** The options that `App.run` shares with a plain worker. */
+export const RUN_OPTIONS: OptionTypes<Omit<WorkerOptions, "types" | "client" | "workflow">> = {
+  concurrency: "any", drainMs: "any", leaseMs: "any", capacity: "any", rank: "any", livenessFile: "any",
+  burst: "boolean", dependencies: "boolean", killWhenBlocked: "boolean", handleSignals: "boolean",
+  onStart: "function", onStop: "function", onInfo: "function", onWarning: "function", onError: "function",
+};
+
+/** Whether any worker of this process was run; `undefined` until one is created. */
+let hasRun: boolean | undefined;
 
 /**
  * Works on the jobs of some queues. What the function returns is the job's result. If it throws, the job is tried again after
@@ -84,8 +108,12 @@ export class Worker {
   readonly #drainMs: number;
   readonly #warn: WarningHandler;
   readonly #stopping = new AbortController();
+  readonly #ended = new AbortController();
   readonly #underWay = new Map<Claimed, Promise<void>>();
   readonly #reports = new Set<Promise<void>>();
+  readonly #tasks: ReadonlyMap<string, { queue: string }> | undefined;
+  /** After a job without a task, the next claims name the app's types, so that no backlog of such jobs starves the others. */
+  #typeLists: string[][] = [];
   /** How long the function takes, smoothed. */
   #meanDurationMs = Infinity;
   /** How many more jobs that may wait must come before it prefetches. */
@@ -99,15 +127,24 @@ export class Worker {
   /** Ends the process, if a signal has stopped this worker. */
   #endProcess: (() => Promise<void>) | undefined;
 
-  constructor(queues: string | string[], work: (job: Claimed) => unknown, options: WorkerOptions = {}) {
-    if (isGenerator(work)) throw new TypeError("the worker's function is a generator (`function*`): calling it does no work");
+  /** Call `run` to start it. Only `App` passes `tasks`. */
+  constructor(
+    queues: string | string[], work: (job: Claimed) => unknown, options: WorkerOptions = {}, tasks?: ReadonlyMap<string, { queue: string }>,
+  ) {
+    this.#warn = warnerOf(options.onWarning ?? options.client?.warn);
+    if (!tasks) checkOptions(options, { ...RUN_OPTIONS, types: "any", client: "any", workflow: "boolean" }, "new Worker", this.#warn);
+    if (typeof work !== "function") throw new TypeError("a worker needs a function: `new Worker(queue, async (job) => …, options)`");
+    if (isGenerator(work)) throw new TypeError("the worker's function is a generator (`function*`): use a regular or async function");
     this.#queues = typeof queues === "string" ? [queues] : queues;
     this.#work = options.workflow === true ? (job) => job.runWorkflow(() => work(job)) : work;
     this.#options = options;
     this.#concurrency = checkedNumber("concurrency", options.concurrency ?? 1, 1);
     this.#drainMs = checkedNumber("drainMs", options.drainMs ?? Infinity);
-    this.#warn = warnerOf(options.onWarning);
+    this.#tasks = tasks;
     this.client = options.client ?? new Client({ onWarning: this.#warn });
+    // BullMQ's workers start by themselves.
+    if (hasRun === undefined) platform.beforeExit(() => { if (!hasRun) this.#warn("a worker was created but never started; call `await worker.run()`"); });
+    hasRun ??= false;
   }
 
   /** Claims nothing more. `run` ends when the jobs that are under way have, or `drainMs` is over. */
@@ -119,7 +156,10 @@ export class Worker {
    * Works until it is stopped: in Node, by SIGTERM and Ctrl-C as well. A second signal requeues the running jobs,
    * uncounted, and ends the program.
    */
-  async run(): Promise<void> {
+  run(): Promise<void>;
+  async run(options?: object): Promise<void> {
+    hasRun = true;
+    if (options?.constructor === Object) warnOnce("worker.run() ignores options; pass them to `new Worker` or `app.worker`", this.#warn);
     let [hasStarted, cleanup]: [boolean, Promise<void>?] = [false];
     const cleanUp = (): Promise<void> => (cleanup ??= this.#cleanUp(hasStarted));
     const leave = platform.registerWorker({
@@ -127,14 +167,17 @@ export class Worker {
       stop: (signal, endProcess) => {
         this.#endProcess = endProcess;
         const count = this.#underWay.size;
-        if (count > 0) this.#warn(`${signal}: finishing ${count} jobs. A second ${signal} requeues them and ends this program.`);
+        if (count > 0) this.#warn(`${signal}: waiting for running jobs (${count}). A second ${signal} requeues them and exits.`);
         this.stop();
       },
       requeue: async () => {
         await this.#requeueRunning();
         await finishesWithin(HANDLER_TIMEOUT, cleanUp());
       },
-      leave: () => { this.client.leave(); },
+      leave: () => {
+        this.client.leave();
+        this.#logExit();
+      },
       warn: (message, error, { job }) => {
         if (!(error instanceof Suspended)) this.#warn(`${message}: ${this.client.masked(described(error))}`, fieldsOf(job));
       },
@@ -143,12 +186,14 @@ export class Worker {
     try {
       if (this.#options.onStart) await this.#options.onStart();
       hasStarted = true;
+      await this.#start();
       const refused = await this.#claimAndWork();
-      if (refused instanceof Error && this.#underWay.size > 0) this.#warn(`this worker ends after its running jobs: ${refused.message}`);
+      if (refused instanceof Error && this.#underWay.size > 0) this.#warn(`can't claim jobs; stopping after the running ones: ${refused.message}`);
       if (!(await finishesWithin(this.#drainMs, this.#end()))) await (this.#endProcess ?? (() => this.#requeueRunning()))();
       if (refused !== undefined) throw refused as Error;
     } finally {
       this.#isRunning = false;
+      this.#ended.abort();
       await cleanUp().finally(async () => {
         // Node reports the last job's unhandled rejections only now, and they must not end the process.
         await new Promise<void>((resolve) => { platform.soon(resolve); });
@@ -158,13 +203,52 @@ export class Worker {
     }
   }
 
+  async #start(): Promise<void> {
+    const { types, livenessFile, onInfo = this.client.onInfo } = this.#options;
+    if (livenessFile) {
+      await platform.touch(livenessFile);
+      void this.#reportLiveness(livenessFile);
+    }
+    // JavaScript callers may pass no queues.
+    const [queues, tasks] = [[this.#queues].flat().filter(Boolean), [...(this.#tasks ?? [])]];
+    warnerOf(onInfo ?? platform.info)(startupLine(this.client, queues, [types ?? tasks.map(([type]) => type)].flat(), this.#concurrency));
+    queueWarnings(this.client, queues, tasks.map(([, { queue }]) => queue), this.#ended.signal)
+      .then((warnings) => { for (const warning of warnings) this.#warn(warning); }, () => undefined);
+    await this.client.addWorker(this, this.#concurrency);
+  }
+
+  /** Touches the file while the event loop runs, unless all slots are taken by functions that ignore the loss of their jobs. */
+  async #reportLiveness(file: string): Promise<void> {
+    while (this.#isRunning) {
+      // A lease that has `expired` is the result of an outage.
+      const stuck = [...this.#underWay.keys()].filter(({ lost }) => lost === "lost" || lost === "cancel_requested");
+      const waiting = new Stopwatch().pause(LIVENESS_INTERVAL, this.#ended.signal);
+      if (stuck.length < this.#concurrency) {
+        await platform.touch(file).catch((error: unknown) => { warnOnce(`can't update livenessFile: ${String(error)}`, this.#warn); });
+      }
+      await waiting;
+    }
+  }
+
+  /** Names the jobs that `process.exit` or an uncaught error interrupts. */
+  #logExit(): void {
+    const message = "the process exited while the job was running";
+    // A job is listed only after its function's first `await`.
+    for (const job of new Set([...this.#underWay.keys(), currentJob()])) {
+      if (job?.onFinalFailure !== this.#logFailure) continue;
+      if (job.isHeld && job.isLastAttempt && !job.mayResume) this.#logFailure(job, new Error(message));
+      else if (job.isHeld) this.#warnOf(job, message);
+    }
+  }
+
   async #cleanUp(hasStarted: boolean): Promise<void> {
     // The flush doesn't wait for `onStop`, which may outlast the process.
     const flushing = this.client.tracer?.flush();
+    const leaving = this.client.removeWorker(this);
     try {
       if (hasStarted) await this.#options.onStop?.();
     } finally {
-      await this.client.flushOutput();
+      await Promise.all([this.client.flushOutput(), leaving]);
       if (flushing) await finishesWithin(FLUSH_TIMEOUT, Promise.all([flushing, this.client.tracer?.flush()]));
     }
   }
@@ -179,8 +263,8 @@ export class Worker {
     if (error !== undefined) this.#logFailure(job, error);
   }
 
-  #warnOf({ job }: Claimed, rest: string): void {
-    this.#warn(`job ${job.id}${rest}`, fieldsOf(job));
+  #warnOf({ job }: Claimed, message: string): void {
+    this.#warn(`job ${job.id} (${job.type}): ${message}`, fieldsOf(job));
   }
 
   /** Works until it is told to stop, or its claims are refused: then it returns why. */
@@ -278,10 +362,16 @@ export class Worker {
   /** Waits for jobs, through whatever happens to the servers. */
   async #claim(most: number): Promise<Claimed[]> {
     const { signal } = this.#stopping;
-    const onOutage = (error: Error): void => { this.#warn(`no jobs for now: ${error.message}`); };
+    const onOutage = (error: Error): void => { this.#warn(`can't claim jobs, retrying: ${error.message}`); };
     try {
+      const [{ burst = false }, types] = [this.#options, this.#typeLists.shift()];
+      // An unreported job may still unblock others.
+      const mayBeLast = burst && types === undefined && this.#underWay.size + this.#reports.size === 0;
       // After a refusal the claim doesn't wait, so that the worker knows at once that its new token is good.
-      const jobs = await this.client.claim({ ...this.#claimOptions, most, waitMs: this.#refusedSince === undefined ? CLAIM_WAIT : 0, signal, onOutage });
+      const waits = !mayBeLast && types === undefined && this.#refusedSince === undefined;
+      const waitMs = waits ? (burst ? BURST_CLAIM_WAIT : CLAIM_WAIT) : 0;
+      const jobs = await this.client.claim({ ...this.#claimOptions, ...(types && { types }), most, waitMs, signal, onOutage });
+      if (mayBeLast && jobs.length === 0) this.stop();
       this.#refusedSince = undefined;
       return jobs;
     } catch (error) {
@@ -297,7 +387,7 @@ export class Worker {
   /** Throws the refusal unless the token's file may still get another token: for a moment, and while functions run. */
   #awaitToken(refusal: ApiError): void {
     if (!this.client.hasTokenFile) throw refusal;
-    if (this.#refusedSince === undefined) this.#warn(`the access token is refused, waiting for another in its file: ${refusal.message}`);
+    if (this.#refusedSince === undefined) this.#warn(`the access token was rejected; waiting for a new one in QUEUE_ACCESS_TOKEN_FILE: ${refusal.message}`);
     this.#refusedSince ??= performance.now();
     if (this.#underWay.size === 0 && performance.now() - this.#refusedSince >= TOKEN_ROTATION_TIMEOUT) throw refusal;
   }
@@ -318,6 +408,11 @@ export class Worker {
 
   /** Runs the function for a job, and hands over how it ended. */
   async #do(job: Claimed, end: (job: Claimed, how: JobOutcome) => Promise<void>): Promise<void> {
+    if (this.#tasks?.has(job.job.type) === false) {
+      if (this.#typeLists.length === 0 && !this.#options.types) this.#typeLists = typeLists([...this.#tasks.keys()]);
+      job.finish();
+      return releaseWithoutTask(job, this.#warn);
+    }
     const begun = performance.now();
     const how = await new Promise<JobOutcome | undefined>((resolve) => { void this.#call(job, resolve); });
     const lasted = performance.now() - begun;
@@ -334,8 +429,8 @@ export class Worker {
     const check = (isFirst: boolean): void => {
       if (job.isSettled || job.lost === "released" || !this.#isRunning) return;
       const { isOverdue } = job;
-      const message = isOverdue ? "has reached its time limit, and its slot goes to the next job" : `is no longer held (${String(job.lost)})`;
-      if (isOverdue || isFirst) this.#warnOf(job, ` ${message}, but its function still runs: pass \`job.signal\` to what it waits for`);
+      const message = isOverdue ? "time limit reached and slot freed" : LOSSES[job.lost ?? "lost"];
+      if (isOverdue || isFirst) this.#warnOf(job, `${message}, but the function is still running; pass \`job.signal\` to the calls that it awaits`);
       if (isOverdue) onEnd(undefined);
       else late = setTimeout(check, ABORT_TIMEOUT, false);
     };
@@ -384,22 +479,27 @@ export class Worker {
             continue;
           }
           // No report can pass. The job isn't at fault, and runs again when its lease ends.
-          this.#warnOf(job, `: its end can't be reported: ${message}`);
+          this.#warnOf(job, `can't report the outcome: ${message}`);
           this.client.drop(job);
           job.lose("lost");
           return;
         }
         if (!(error instanceof QuorateError) || (error instanceof ApiError && !error.retryable)) {
-          how = { error: `its end was refused: ${message}`, retry: false };
+          how = { error: `the server rejected the outcome: ${message}`, retry: false, thrown: undefined };
         }
-        this.#warnOf(job, `: what came of it is not known to the queue yet: ${message}`);
+        this.#warnOf(job, `can't report the outcome yet, retrying: ${message}`);
         await pause(RETRY_DELAY);
       }
     }
-    this.#warnOf(job, ` is no longer held: ${job.lost ?? "another worker has it"}`);
+    this.#warnOf(job, `${LOSSES[job.lost ?? "lost"]}; the outcome of this attempt is discarded`);
     await this.#logLost(job, "error" in how ? how.thrown : undefined);
   }
 }
+
+redirectMethods(Worker.prototype, "worker", {
+  on: "the option `onError` for final failures, or `app.around(async (job, next) => …)` for every attempt",
+  close: "`worker.stop()`, and await the promise of `worker.run()`",
+});
 
 /** Whether a job may wait for a slot. On its last attempt it would fail if the process died, though it never ran. */
 function mayWait({ isLastAttempt, job: { raw } }: Claimed): boolean {

@@ -224,7 +224,7 @@ export class Workflow extends Steps {
     // A wait may be under way.
     await this.scheduler.inTurn(() => Promise.resolve());
     const forgotten = checksAwaits && this.#replay.calls.find(({ isAwaited }) => !isAwaited);
-    if (forgotten) this.#abort(new Refuse(`the job went past its ${keyOf(forgotten)}: \`await\` it`));
+    if (forgotten) this.#abort(new Refuse(`the job ran past its ${keyOf(forgotten)}: \`await\` it`));
   }
 
   async #restart(json: string): Promise<never> {
@@ -301,7 +301,7 @@ export class Workflow extends Steps {
     const isFinal = attempt >= maxAttempts || thrown instanceof Refuse || scheduler.hasEnded;
     const retry = thrown instanceof Retry ? thrown : undefined;
     const pauseShareMs = host.hasShare ? retry?.pauseShareMs : undefined;
-    if (isFinal || !retry) host.warn(`has failed in attempt ${attempt} of its step ${call.name}: ${host.masked(described(thrown))}`);
+    if (isFinal || !retry) host.warn(`failed on attempt ${attempt} of its step ${call.name}: ${host.masked(described(thrown))}`);
     if (isFinal) {
       this.#pauseShareMs ??= pauseShareMs;
       await this.#saveFinalError(call, error);

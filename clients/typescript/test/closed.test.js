@@ -37,7 +37,7 @@ test("an address and a token are enough", async () => {
 
 test("an error shows the scheme in use", async () => {
   const client = new Client({ addresses: server.url, accessToken: await server.createToken("scheme", "read") });
-  await assert.rejects(client.call("GET", "/metrics"), /https:\/\/127\.0\.0\.1:\d+ answers 200/);
+  await assert.rejects(client.call("GET", "/metrics"), /https:\/\/127\.0\.0\.1:\d+ returned HTTP 200/);
   await client.close();
 });
 

@@ -75,7 +75,7 @@ test("calls and their timeouts work with a frozen clock", async (context) => {
     require("node:test").mock.timers.enable();
     performance.now = () => 0;
     new Client().add(1, { queue: "frozen" }).then((job) => job.result({ timeoutMs: 50 })).catch(console.log);`);
-  await program.prints("is pending yet");
+  await program.prints("is still pending after");
 });
 
 test("a minified bundle keeps the names of errors, and has no call that webpack rewrites", async (context) => {

@@ -76,7 +76,7 @@ test("an idle worker warns of an outage long before its claim times out", async 
   const worker = new Worker("idle", () => 1, { client: own, onWarning(message) { warning = message; worker.stop(); } });
   await worker.run();
   await own.close();
-  assert.match(warning, /^no jobs for now: no server answers/);
+  assert.match(warning, /^can't claim jobs, retrying: can't connect to .*Is `queue dev` running/);
 });
 
 test("a function that fails its job itself is logged", async () => {

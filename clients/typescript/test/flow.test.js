@@ -310,7 +310,7 @@ test("a superseded job says so", async () => {
   const [old, [job]] = [await client.add(1, options), await claimAll("superseded")];
   await client.add(2, options);
   await job.fail("down");
-  await assert.rejects(old.result(), /JobEnded: .* is cancelled: superseded by a newer job/);
+  await assert.rejects(old.result(), /JobEnded: .* was cancelled: superseded by a newer job/);
 });
 
 test("a deleted dead letter has failed", async () => {

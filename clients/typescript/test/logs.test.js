@@ -44,6 +44,18 @@ test("each attempt has its lines, without colours and tokens", async () => {
   await app.inline(() => task.add());
 });
 
+test("a line after the job's end leaves no gap", async () => {
+  await client.add(null, { queue: "late" });
+  const [job] = await client.claim({ queues: ["late"], max: 2 });
+  job.log("\x1b[31mred\x1b[0m");
+  await job.complete();
+  await client.flushOutput();
+  job.log("late");
+  const read = () => client.call("GET", `/work/logs/${job.id}`);
+  await until("the line is stored", async () => (await read()).pieces.some(({ text }) => text.includes("late")));
+  assert.deepEqual((await read()).gaps, []);
+});
+
 test("each job captures its own console and error, and its worker sends them before it exits", async (t) => {
   const jobs = await client.addAll(["a", "b"], { queue: "captured", type: "print", maxAttempts: 1 });
   const program = start(t, `

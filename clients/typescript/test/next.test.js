@@ -26,8 +26,8 @@ async function run({ count, work = () => pause(LONG), answers = () => undefined,
   const server = createServer(async (request, response) => {
     let text = "";
     for await (const part of request) text += part;
-    // Health checks, and the lookup of a lost job.
-    if (request.method === "GET") return response.end("{}");
+    // Health checks, lookups and announcements.
+    if (request.method === "GET" || request.url === "/work/announce") return response.end("{}");
     const [path, body] = [request.url.replace("/work/", ""), JSON.parse(text)];
     // The heartbeater's long poll.
     if (path === "heartbeat") return;
@@ -155,7 +155,7 @@ test("a worker that no longer holds its job claims the next one by itself", asyn
   const { calls, warnings } = await run({ count: 2, answers, isOver });
   const before = calls.slice(0, calls.findIndex(({ body }) => body.work_id === "job2"));
   assert.equal(claimsOf(before).length, 2);
-  assert.match(warnings.join(), /job job1 is no longer held/);
+  assert.match(warnings.join(), /job job1 .*: lease lost/);
 });
 
 test("a worker that is stopped claims no next job", async () => {

@@ -74,9 +74,9 @@ test("a bad schedule is refused", async () => {
   await assert.rejects(client.setSchedule("bad", { cron: "@daily", timeZone: "Mars" }), refuses("time_zone"));
   await assert.rejects(client.setSchedule("bad", { cron: "@daily", job: { id: "one" } }), refuses("job.work_id"));
   await assert.rejects(client.setSchedule("bad/name", { cron: "@daily" }), refuses("schedule"));
-  await assert.rejects(client.setSchedule("bad", { corn: "@daily" }), /corn is no option of a schedule/);
-  await assert.rejects(client.setSchedule("bad", { cron: "@daily", job: { priorty: 1 } }), /priorty is no option of a job/);
-  for (const name of ["", "..", "."]) await assert.rejects(client.schedule(name), /no name of a schedule/);
+  await assert.rejects(client.setSchedule("bad", { corn: "@daily" }), /"corn" for a schedule; use cron/);
+  await assert.rejects(client.setSchedule("bad", { cron: "@daily", job: { priorty: 1 } }), /"priorty" for a job; use priority/);
+  for (const name of ["", "..", "."]) await assert.rejects(client.schedule(name), /invalid schedule name/);
   assert.equal(await client.schedule("bad"), undefined);
 });
 
@@ -91,7 +91,7 @@ test("a job that waits is changed", async () => {
   assert.equal((await client.get(id)).state, "pending");
 
   await assert.rejects(client.change(id, {}), refuses("priority"));
-  await assert.rejects(client.change(id, { type: "other" }), /type is no option of a change/);
+  await assert.rejects(client.change(id, { type: "other" }), /unknown option "type" for a change/);
   await assert.rejects(client.change(id, { runAt: new Date("soon") }), /runAt is an invalid date/);
   await assert.rejects(client.change("nobody", { priority: 1 }), (error) => error.code === "not_found");
 });
@@ -166,10 +166,10 @@ test("a filter that says nothing by mistake is refused", async () => {
   ];
   for (const filter of empty) await assert.rejects(client.cancelAll(filter), /is empty|is an invalid date/);
   for (const filter of [undefined, null, "kept", [], [id], new Set()]) {
-    await assert.rejects(client.cancelAll(filter), /a filter is an object/);
+    await assert.rejects(client.cancelAll(filter), /a filter must be an object/);
   }
-  await assert.rejects(client.cancelAll({ queu: "kept" }), /queu is no option of a filter/);
-  await assert.rejects(client.cancelAll({ queue: "kept" }, { dryrun: true }), /dryrun is no option/);
+  await assert.rejects(client.cancelAll({ queu: "kept" }), /"queu" for a filter; use queue/);
+  await assert.rejects(client.cancelAll({ queue: "kept" }, { dryrun: true }), /"dryrun" for cancelAll; use dryRun/);
   await assert.rejects(client.cancelAll({ state: "done" }), refuses("where.state"));
   await assert.rejects(client.count({ errorGroup: "none" }), refuses("error_group"));
   await assert.rejects(client.count({ tags: { "a:b": "c" } }), /the tag a:b has a colon/);

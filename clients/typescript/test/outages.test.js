@@ -187,7 +187,7 @@ describe("outages", { concurrency: true }, () => {
     assert.throws(() => { for (;;) writeSync(filler, "\n".repeat(4096)); }, { code: "EAGAIN" });
     // Node makes a pipe non-blocking when it first uses `process.stderr`, and some libraries undo that.
     const source = `process.stderr._handle.setBlocking(true);
-      new (require("quorate").Worker)("q", () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0), { killWhenBlocked: true }).run();`;
+      new (require("quorate").Worker)("q", () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0), { killWhenBlocked: true, onInfo() {} }).run();`;
     const env = { ...process.env, ...dns.env, QUEUE_ADDR: `127.0.0.1:${port}`, QUEUE_ACCESS_TOKEN: token };
     const child = spawn(process.execPath, ["-e", source], { cwd: import.meta.dirname, env, stdio: ["ignore", "ignore", stderr] });
     context.after(() => { child.kill("SIGKILL"); [filler, stderr].forEach((it) => closeSync(it)); });

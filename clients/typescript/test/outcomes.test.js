@@ -54,7 +54,7 @@ test("a result that is no JSON is kept as a text, and the job is complete", asyn
     const job = await outcome(name, () => result);
     assert.equal(job.state, "completed", name);
     assert.match(job.result, text, name);
-    assert.match(warnings.pop(), /has its result as a text/);
+    assert.match(warnings.pop(), /stores its result as a string/);
   }
   assert.equal((await outcome("undefined", () => undefined)).result ?? null, null);
   assert.deepEqual((await outcome("a date", () => ({ at: new Date(0), none: undefined }))).result, { at: "1970-01-01T00:00:00.000Z" });
@@ -112,10 +112,10 @@ test("an id is never syntax", async () => {
   for (const id of ["x HTTP/1.1\r\nX: y\r\n\r\n", "kept?wait_ms=1", "../../queues/syntax", "kept\n", "%2e%2e", "ä"]) {
     await assert.rejects(client.get(id), { code: "invalid_argument" }, id);
   }
-  for (const id of ["", ".", ".."]) await assert.rejects(client.get(id), /is no id of a job/);
-  for (const path of ["@127.0.0.1:1/", "/work/get/a b", "/work/get/a\r\nb"]) await assert.rejects(client.call("GET", path), /is no path/);
+  for (const id of ["", ".", ".."]) await assert.rejects(client.get(id), /invalid job id/);
+  for (const path of ["@127.0.0.1:1/", "/work/get/a b", "/work/get/a\r\nb"]) await assert.rejects(client.call("GET", path), /invalid API path/);
   for (const address of ["http://a@b", "http://a/b#c", "http://a?b", "ftp://a", "a b"]) {
-    assert.throws(() => new Client({ addresses: address }), /is no address of a server/);
+    assert.throws(() => new Client({ addresses: address }), /invalid server address/);
   }
   assert.throws(() => new Client({ accessToken: "a\r\nX: y" }), /access token/);
   assert.equal((await client.get("kept")).state, "pending");

@@ -108,7 +108,7 @@ test("a promise that a job leaves behind ends neither the worker nor the job", a
   running.kill("SIGTERM");
   const { code, stderr } = await ended;
   assert.equal(code, 0, stderr);
-  assert.match(stderr, /left a promise behind that was rejected: RangeError: left behind/);
+  assert.match(stderr, /caused an unhandled promise rejection: RangeError: left behind/);
 });
 
 test("any other rejected promise ends the program, as everywhere", async () => {

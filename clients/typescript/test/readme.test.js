@@ -17,7 +17,8 @@ test("the program for those who come from BullMQ runs", async () => {
   const server = await startClosedServer();
   const ran = spawnSync(process.execPath, ["--input-type=module", "-e", program], { cwd: import.meta.dirname, encoding: "utf8", timeout: 60_000 });
   await server.stop();
-  assert.deepEqual([ran.stderr, ran.stdout], ["", "sent to a@example.org\n"]);
+  assert.match(ran.stderr, /^worker \S+ started; servers: https:\S+; queues: mail; tasks: send; concurrency: 10\n$/);
+  assert.equal(ran.stdout, "sent to a@example.org\n");
 });
 
 // Situation: a developer has the token of a real cluster in the environment, and the program has used its real server already.

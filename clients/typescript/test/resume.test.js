@@ -49,7 +49,7 @@ test("steps match by name, and every run gets their stored form", async (context
   await add("names");
   const first = await claim("names", own);
   assert.deepEqual(await Promise.all(values.map(([name, value]) => first.step(name, () => value))), stored);
-  assert.match(warnings.join(), /saves the step map as a text/);
+  assert.match(warnings.join(), /saves the step map as a string/);
   await assert.rejects(first.step("map", never), /two steps named map/);
   for (const name of ["", "a\n", "ü".repeat(129), "\ud800", 7]) await assert.rejects(first.step(name, never), TypeError);
   await first.sleep("map", -5);
@@ -121,7 +121,7 @@ test("a save that is retried for long warns once", async (context) => {
   const { own, warnings } = watched(context, (verb, send) => (verb === "save" && warnings.length === 0 ? Promise.reject(new Unreachable("")) : send()));
   await add("outage");
   await Promise.all([(await claim("outage", own)).checkpoint(1), until("it warns", () => warnings.length > 0)]);
-  assert.deepEqual(warnings, ["job outage can't read or save its steps for now, and keeps trying"]);
+  assert.deepEqual(warnings, ["job outage can't read or save its steps; retrying"]);
 });
 
 test("the error for an old server names the required release", async (context) => {
@@ -157,7 +157,7 @@ test("a retry resumes with its timeouts, or forgets from a name, or starts over"
   const added = await add("retried", { maxAttempts: 1 });
   for (const options of [undefined, {}, { from: "b" }, { fresh: true }]) {
     if (options) await client.retry("retried", options);
-    await assert.rejects(added.result(IN_TIME), /WaitTimedOut: the signal late/);
+    await assert.rejects(added.result(IN_TIME), /WaitTimedOut: timed out waiting for the signal late/);
     ran.push(",");
   }
   assert.equal(ran.join(""), "ab,,b,ab,");
@@ -289,7 +289,7 @@ test("a draining worker reports a refusal without waiting for steps", async (con
 test("a handled error and a changed result warn in the job's log", async (context) => {
   watched(context).run("advised", (job) => job.step("a", never).catch(() => job.step("b", () => NaN)));
   assert.equal(await (await add("advised")).result(IN_TIME), "NaN");
-  await until("both are logged", async () => /error of its step a.*workflow: true.*\n.*b as a text.*workflow: true/.test(await client.logs("advised")));
+  await until("both are logged", async () => /error of its step a.*workflow: true.*\n.*b as a string.*workflow: true/.test(await client.logs("advised")));
 });
 
 test("a wait lets a branch reach its next step, and a later step warns", async (context) => {

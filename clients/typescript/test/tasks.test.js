@@ -89,7 +89,7 @@ test("what can't work is said at once", async () => {
   const empty = new App();
   assert.throws(() => empty.worker(), /no tasks: import the modules/);
   assert.throws(() => app.task("send", () => 1), /two tasks of the type send/);
-  assert.throws(() => empty.task("nightly", ({ kind }) => kind, { cron: "@daily" }), /need the payload/);
+  assert.throws(() => empty.task("nightly", ({ kind }) => kind, { cron: "@daily" }), /set the option payload/);
   const lazy = new App();
   lazy.around(() => undefined);
   const call = lazy.task("call", () => 1, { maxAttempts: 1 });

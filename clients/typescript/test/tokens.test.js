@@ -38,7 +38,7 @@ test("whitespace around a token is ignored", async () => {
   await new Client({ accessToken: spaced, patienceMs }).count();
   await withEnvironment({ QUEUE_ACCESS_TOKEN: spaced }, () => new Client({ patienceMs })).count();
   await clientOf(write("spaced", `\uFEFF${spaced}`)).count();
-  assert.throws(() => clientOf(write("empty", "\n")), /QUEUE_ACCESS_TOKEN_FILE: .*empty must have an access token/);
+  assert.throws(() => clientOf(write("empty", "\n")), /QUEUE_ACCESS_TOKEN_FILE: .*empty must contain only an access token/);
   assert.throws(() => clientOf(join(server.folder, "missing")), /QUEUE_ACCESS_TOKEN_FILE: .*missing can't be read \(ENOENT\)/);
 });
 

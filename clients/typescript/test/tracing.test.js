@@ -96,6 +96,16 @@ test("the span of a merged add has the id of the job that exists", async () => {
   assert.deepEqual(spans.map(({ attributes }) => attributes["messaging.message.id"]), [id, id, id]);
 });
 
+test("long trace lists keep their important members, and spans name the server and the version", async () => {
+  const { app, spans } = traced();
+  const baggage = `sentry-release=${"b".repeat(230)},sentry-sample_rate=0.5,sentry-sampled=true`;
+  const { id } = await app.client.add(1, { tags: { baggage, tracestate: `a=1,b=${"x".repeat(255)}` } });
+  const [{ tags }, [{ attributes, instrumentationScope }]] = [await client.get(id), spans];
+  assert.deepEqual([tags.baggage, tags.tracestate], ["sentry-sample_rate=0.5,sentry-sampled=true", "a=1"]);
+  assert.deepEqual([attributes["server.address"], attributes["server.port"]], ["127.0.0.1", server.port]);
+  assert.match(instrumentationScope.version, /^\d+\./);
+});
+
 test("`job.fail` makes the span an error", async () => {
   const { app, spans } = traced();
   await app.inline(() => app.task("failing", (_, job) => job.fail("no"), { maxAttempts: 1 }).add());

@@ -33,8 +33,8 @@ const FAULTS = {
     const other = cluster().tls;
     return [{ key: other.key, cert: other.own + own.tls.cert.replace(own.tls.own, "") }, {}, /isn't in the cluster|isn't accepted/];
   },
-  "a proxy that ends HTTPS": () => [forLoopback({ issuer }), {}, /is from CN=Company, .* proxy end HTTPS there\? Set caFile/],
-  "a server without TLS": () => [undefined, {}, /doesn't speak TLS: a server without the cluster key/],
+  "a proxy that ends HTTPS": () => [forLoopback({ issuer }), {}, /is from CN=Company, .* proxy terminate TLS there\? Set caFile/],
+  "a server without TLS": () => [undefined, {}, /doesn't speak TLS: it may be a server without the cluster key/],
   "a clock far off": () => {
     const { tls, token } = cluster({ from: 2900 });
     return [tls, { accessToken: token }, /valid from 2900-.* but this machine's clock shows 2\d{3}-.*\. Set the clock$/];
@@ -49,7 +49,7 @@ const FAULTS = {
     const { key, own: cert } = forLoopback({ issuer: authority("Department", { issuer }) });
     return [{ key, cert }, { caFile }, /from CN=Department\. .* the server must send it, too/];
   },
-  "another name": () => [certificate("a", "subjectAltName=DNS:a", { issuer }), { caFile }, /127\.0\.0\.1 is not in .*Use a name that it has/],
+  "another name": () => [certificate("a", "subjectAltName=DNS:a", { issuer }), { caFile }, /127\.0\.0\.1 is not in .*Use a host name from the certificate/],
   "a certificate for clients": () => {
     const tls = certificate("a", "subjectAltName=IP:127.0.0.1\nextendedKeyUsage=clientAuth", { issuer });
     return [tls, { caFile }, /isn't accepted: .*certificate purpose/];
@@ -92,6 +92,6 @@ test("a server that never shakes hands holds up no other", { timeout: 30_000 }, 
     for (const socket of sockets) socket.destroy();
   });
   const addresses = [`127.0.0.1:${await listen(silent)}`, (await serve(context, tls)).addresses];
-  await assert.rejects(new Client({ addresses: addresses[0], accessToken, timeoutMs: 50 }).count(), /the time is up/);
+  await assert.rejects(new Client({ addresses: addresses[0], accessToken, timeoutMs: 50 }).count(), /no response within timeoutMs/);
   assert.equal(await new Client({ addresses, accessToken, patienceMs: 20_000 }).count(), 0);
 });

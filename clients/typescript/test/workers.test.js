@@ -144,8 +144,8 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
 
   test("a job that loses its lease has reached no time limit by that", async (context) => {
     const running = await startUnheard(context, {}, "() => new Promise(() => {})");
-    await until("the worker warns", () => running.stderr.includes("still runs"));
-    assert.match(running.stderr, /job late is no longer held \(expired\)/);
+    await until("the worker warns", () => running.stderr.includes("still running"));
+    assert.match(running.stderr, /job late .*: lease expired/);
   });
 
   test("a promise that hangs loses its slot at the time limit", async (context) => {
@@ -156,7 +156,7 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
     const [hung, next] = [await call.add(true, { runMaxMs: 2000 }), await call.add(false)];
     assert.equal(await next.result(), "done");
     assert.match((await hung.wait()).error, /time limit/);
-    assert.match(warnings.join(), /has reached its time limit/);
+    assert.match(warnings.join(), /time limit reached/);
   });
 });
 
@@ -185,7 +185,7 @@ test("a job fails that reads a result which was cut or changed", async (context)
   const check = async () => {
     for (const kind of ["long", "date", "map"]) {
       const first = await make.add(kind);
-      await assert.rejects(async () => (await sum.add(0, { dependsOn: [first] })).result(), /didn't keep what its function returned/, kind);
+      await assert.rejects(async () => (await sum.add(0, { dependsOn: [first] })).result(), /couldn't store its result unchanged/, kind);
       assert.equal(await (await order.add(0, { dependsOn: [first] })).result(), "completed");
       assert.equal((await first.wait()).progress.done, 1);
     }
@@ -213,7 +213,7 @@ test("a task fails whose input from another language would be changed", async (c
   writer.mock.restore();
   const [reference, dependsOn] = [{ $result: first.id }, [first]];
   const failing = [[large, /input has the integer 1234567890123456789/], [await echo.add(1, { dependsOn }), /result of job \w+ has the integer/]];
-  for (const x of [reference, [1, reference]]) failing.push([await echo.add({ x }, { dependsOn }), /only Python fills in/]);
+  for (const x of [reference, [1, reference]]) failing.push([await echo.add({ x }, { dependsOn }), /only Python workers resolve/]);
   const equal = { reference, numbers: [2 ** 60, -1e20, 1e300, 0.1 + 0.2], text: '":1234567890123456789' };
   const good = await echo.add(equal);
   work(context, app, { dependencies: true, concurrency: 5 });
@@ -237,7 +237,7 @@ test("a progress that is under way doesn't overwrite the note of a changed resul
   let [token, hasBegun, isUnderWay, stored, atEnd] = [0, false];
   const slow = createServer(async (request, response) => {
     const body = await json(request).catch(() => ({}));
-    const progress = body.items?.[0].progress;
+    const progress = body.items?.[0]?.progress;
     // On a slow machine the job may be requeued before it begins.
     if (request.url === "/work/claim_batch") return response.end(JSON.stringify({ items: hasBegun ? [] : [{ ...raw, token: ++token }] }));
     if (request.url.startsWith("/work/complete")) atEnd ??= { isUnderWay, stored };

@@ -315,7 +315,7 @@ test("misuse fails the job permanently, even if it is caught", async () => {
     [(job, wait = job.waitFor("go")) => job.step("a", () => wait), /`await` of the wait go is inside/],
     [(job) => Promise.race([job.waitFor("a"), job.sleep("b", 1)]), /a and b at once/],
     [(job) => job.step("a", down, { maxAttempts: 0 }), /maxAttempts must be/],
-    [(job) => job.step("a", down, { retries: 1 }), /options of step/],
+    [(job) => job.step("a", down, { retries: 1 }), /"retries" for step; use maxAttempts/],
     [(job) => job.receive("a", []), /1 to 16 topics/],
   ]) {
     let runs = 0;
@@ -347,7 +347,7 @@ test("the programs run inline, and as direct calls", async () => {
   await assert.rejects(inline(cart), /would wait forever.*messages/);
   assert.equal(await inline((job) => Promise.race([job.sleep("limit", HOUR), job.step("a", () => pause(5, "a"))])), "a");
   assert.equal(await new App().task("direct", (_, job) => (job.restarts < 2 ? job.restart() : job.step("a", () => 7)), WORKFLOW)(), 7);
-  await assert.rejects(inline((job) => job.restart()), /restarts for ever/);
+  await assert.rejects(inline((job) => job.restart()), /restarts forever/);
 });
 
 test("the README's purchase and cart run inline", async () => {

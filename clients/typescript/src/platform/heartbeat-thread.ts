@@ -1,6 +1,6 @@
 // The heartbeat thread extends leases, so that a CPU-bound function keeps its job while it blocks the event loop.
 
-import { spawn, type ChildProcess } from "node:child_process";
+import { spawn } from "node:child_process";
 import { existsSync } from "node:fs";
 import { parentPort, workerData } from "node:worker_threads";
 
@@ -18,11 +18,9 @@ const ENV_PROGRAM = "/usr/bin/env";
 
 const { settings, asked, addresses } = workerData as { settings: HeartbeatSettings; asked: Int32Array; addresses?: KnownAddresses };
 let askedAt = 0;
-let gossip: ChildProcess | undefined;
 
 /** Where the program `queue` is installed, it gossips for this worker: other machines notice within a second when this one dies. */
 function beginGossip(): void {
-  if (gossip !== undefined) return;
   // The client's options may differ from the environment, whose token is then for other servers. Empty counts as absent.
   const { accessToken = "", tokenFile = "", caFile = process.env["QUEUE_CA_FILE"] } = settings.access;
   const access = { QUEUE_ACCESS_TOKEN: tokenFile === "" ? accessToken : "", QUEUE_ACCESS_TOKEN_FILE: tokenFile, QUEUE_CA_FILE: caFile };
@@ -32,9 +30,9 @@ function beginGossip(): void {
   const usesEnv = process.versions["deno"] === undefined && existsSync(ENV_PROGRAM);
   const [program, ...words] = usesEnv ? ([ENV_PROGRAM, "queue"] as const) : (["queue"] as const);
   // It ends when its standard input does. If it can't run, the job waits for the end of its lease then.
-  gossip = spawn(program, [...words, "gossip", `--worker=${settings.nodeId}`], { stdio: ["pipe", "ignore", "ignore"], env });
+  const gossip = spawn(program, [...words, "gossip", `--worker=${settings.nodeId}`], { stdio: ["pipe", "ignore", "ignore"], env });
   gossip.on("error", () => undefined);
-  gossip.stdin?.on("error", () => undefined);
+  gossip.stdin.on("error", () => undefined);
 }
 
 /** For how long the other thread has left a message unread, ms. Sends one if it has read the last. */
@@ -60,7 +58,7 @@ function wake(waiting: Int32Array): void {
 }
 
 adoptAddresses(addresses);
-const heartbeater = new Heartbeater(settings, senderTo(settings.servers), { onLost, onOverdue, onWatch: beginGossip, blockedMs });
+const heartbeater = new Heartbeater(settings, senderTo(settings.servers), { onLost, onOverdue, onLongJob: beginGossip, blockedMs });
 const overdue = new OverdueWatchdog(blockedMs, () => heartbeater.hasRunningJobs);
 parentPort?.on("message", ({ left, read, addresses, ...command }: Message) => {
   if (addresses !== undefined) adoptAddresses(addresses);

@@ -13,14 +13,14 @@ import { agentPinning, agentTrusting, connectionFailure, certificateError } from
 const agents = { http: new http.Agent({ keepAlive: true }), https: new https.Agent({ keepAlive: true }) };
 
 /** Sends a request. If the token is refused or names another CA, and its file has a new one, it sends the request again. */
-export const sendRequest: Platform["sendRequest"] = async (url, method, body, access, signal) => {
+export const sendRequest: Platform["sendRequest"] = async (url, method, body, access, signal, onSent) => {
   const { accessToken } = access;
   const hasNewToken = async (isRefused: boolean): Promise<boolean> => {
     await reload(access, isRefused);
     return access.accessToken !== accessToken;
   };
   try {
-    const response = await send(url, method, body, access, signal);
+    const response = await send(url, method, body, access, signal, onSent);
     // A cluster that was closed returns 403 to a token without a pin.
     if (![401, 403].includes(response.status) || !(await hasNewToken(true))) return response;
   } catch (error) {
@@ -28,7 +28,7 @@ export const sendRequest: Platform["sendRequest"] = async (url, method, body, ac
     const isWrongServer = error instanceof WrongServerError;
     if (!(await hasNewToken(isWrongServer)) || !isWrongServer) throw error;
   }
-  return send(url, method, body, access, signal);
+  return send(url, method, body, access, signal, onSent);
 };
 
 /** Returns `sendRequest` for a heartbeater, which also keeps the names of its servers resolved from now on. */
@@ -44,7 +44,7 @@ export function senderTo(servers: string[]): Platform["sendRequest"] {
   };
 }
 
-const send: Platform["sendRequest"] = async (address, method, body, { accessToken, authorities }, signal) => {
+const send: Platform["sendRequest"] = async (address, method, body, { accessToken, authorities }, signal, onSent) => {
   const pinOfToken = pinIn(accessToken);
   // A token with a pin is never sent in clear.
   const url = new URL(pinOfToken === undefined ? address : address.replace(/^http:/, "https:"));
@@ -71,13 +71,13 @@ const send: Platform["sendRequest"] = async (address, method, body, { accessToke
     });
     request.on("error", (error: NodeJS.ErrnoException) => {
       const isDistrusted = Boolean((request.socket as Partial<TLSSocket> | null)?.authorizationError);
-      if (error.code?.startsWith("HPE_")) reject(new WrongServerError(`${url.href} doesn't speak HTTP: is it the port for other nodes?`));
+      if (error.code?.startsWith("HPE_")) reject(new WrongServerError(`${url.href} doesn't speak HTTP: is this the peer port?`));
       else if (isConnected) reject(error);
       else if (isDistrusted) certificateError(url, error, pin).then(reject, reject);
       else reject(connectionFailure(url, error, pin));
     });
     // Bun 1.3 reports no error for a request that is aborted. Node has by then.
     request.on("close", () => { if (signal.aborted) setImmediate(reject, signal.reason); });
-    request.end(body);
+    request.end(body, onSent);
   });
 };

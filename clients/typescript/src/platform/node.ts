@@ -1,7 +1,9 @@
 // Node, where a thread keeps the leases.
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import { Console } from "node:console";
 import { createHash } from "node:crypto";
+import { appendFile, utimes } from "node:fs/promises";
 import { hostname } from "node:os";
 import { inspect } from "node:util";
 import { Worker } from "node:worker_threads";
@@ -71,9 +73,11 @@ export const platform: Platform = {
 
   startHeartbeater(settings, onLost, held) {
     let unread = 0;
+    let expectJobs: HeartbeatCommand["expectJobs"];
     // The thread gets what this one has resolved, because DNS may be down when it needs that.
     const newAddresses = addressUpdates();
     let send = (command: HeartbeatCommand): void => {
+      expectJobs = command.expectJobs ?? expectJobs;
       const addresses = newAddresses();
       if (addresses !== undefined) thread?.postMessage({ addresses });
       // Messages have no bound, so a function that prints in a loop must not outrun the thread.
@@ -93,12 +97,12 @@ export const platform: Platform = {
     let close = async (): Promise<void> => { await thread?.terminate(); };
     const useMainThread = (error: unknown): void => {
       // A function that computes for longer than its lease loses its job then.
-      process.emitWarning(`no thread for the leases of jobs: ${String(error)}. They are kept between other work.`);
+      process.emitWarning(`can't start the heartbeat thread: ${String(error)}. A job that blocks the event loop may lose its lease.`);
       const heartbeater = new Heartbeater(settings, senderTo(settings.servers), { onLost });
       thread = undefined;
       send = (command) => { heartbeater.send(command); };
       close = () => { heartbeater.close(); return Promise.resolve(); };
-      send({ hold: held() });
+      send({ hold: held(), expectJobs: expectJobs ?? false });
     };
     let thread: Worker | undefined;
     try {
@@ -120,6 +124,10 @@ export const platform: Platform = {
     return { send: (command) => { send(command); }, leave, close: () => close() };
   },
 
+  // Error reporters watch the global `console.error`.
+  info: (message) => { new Console(process.stderr).log(message); },
+  touch: (file) => appendFile(file, "").then(() => utimes(file, new Date(), new Date())),
+  beforeExit: (callback) => { process.once("beforeExit", callback); },
   inspect: (value) => inspect(value, { depth: 4, breakLength: 120, maxArrayLength: 1000 }),
   sha256: (text) => createHash("sha256").update(text).digest("hex"),
   runFor,

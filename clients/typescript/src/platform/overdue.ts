@@ -42,7 +42,7 @@ export class OverdueWatchdog {
       const blocker = await this.#blocker();
       if (blocker === undefined) continue;
       // `console` would need the blocked thread.
-      const advice = "This process ends, so that it can be started again. Raise `runMaxMs`, or compute in a thread or a child process";
+      const advice = "Killing this process so that its supervisor can restart it. Raise `runMaxMs`, or compute in a thread or a child process";
       await new Promise((resolve) => {
         write(2, `job ${blocker.id} still blocks the event loop ${GRACE / 1000} s after its time limit. ${advice}.\n`, resolve);
         setTimeout(resolve, STDERR_TIMEOUT);

@@ -5,6 +5,7 @@ import type { LoggedJob } from "../logs.js";
 
 /** The version in `package.json`, which the build fills in. */
 declare const VERSION: string;
+export const CLIENT_VERSION = VERSION;
 export const USER_AGENT = `quorate-typescript/${VERSION}`;
 
 /** The symbol of `process` under which the heartbeat thread finds a function that returns the token of the running job. */
@@ -128,7 +129,7 @@ export interface Platform {
   /** The name of a worker that has none. */
   host: () => string;
   /** Sends a request. Rejects with `NotSentError` when no connection came about, and with `WrongServerError` when this is no server. */
-  sendRequest: (url: string, method: string, body: string, access: AccessSettings, signal: AbortSignal) => Promise<HttpResponse>;
+  sendRequest: (url: string, method: string, body: string, access: AccessSettings, signal: AbortSignal, onSent?: () => void) => Promise<HttpResponse>;
   /** The resolver for these servers. It does nothing in a browser. */
   resolverFor: (urls: string[]) => Resolver;
   /** Calls back once those who are about to ask have asked. */
@@ -137,6 +138,12 @@ export interface Platform {
   waits: { ends: number; jobs: number; longestMs: number };
   /** Keeps leases, even while this program computes where that can be done. `held` says what to keep, should it begin again. */
   startHeartbeater: (settings: HeartbeatSettings, onLost: (lost: LostLease) => void, held: () => HeldLease[]) => HeartbeaterHandle;
+  /** Logs a line that is no warning, but never to stdout. */
+  info: (message: string) => void;
+  /** Creates a file, or updates its modification time. */
+  touch: (file: string) => Promise<void>;
+  /** Calls back when the process has nothing left to do. */
+  beforeExit: (callback: () => void) => void;
   /** Any value as a text, of several lines if need be. */
   inspect: (value: unknown) => string;
   /** The SHA-256 of a text in UTF-8, as hex digits. Throws in a browser, which can't compute it synchronously. */

@@ -48,7 +48,7 @@ function onExit(): void {
 function onRejection(reason: unknown): void {
   const job = currentJob.getStore();
   const [worker] = running;
-  if (job !== undefined) worker?.warn(`job ${job.id} left a promise behind that was rejected`, reason, job);
+  if (job !== undefined) worker?.warn(`job ${job.id} caused an unhandled promise rejection`, reason, job);
   // As Node does when nobody listens.
   else if (process.listenerCount("unhandledRejection") === 1) throw reason as Error;
 }

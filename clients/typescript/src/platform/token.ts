@@ -28,7 +28,7 @@ export function tokenOfEnvironment(): Token {
     const { code } = error as NodeJS.ErrnoException;
     throw Object.assign(new TypeError(`QUEUE_ACCESS_TOKEN_FILE: ${name} can't be read (${String(code)}). ${advice}`), { code });
   }
-  if (!isToken(accessToken)) throw new TypeError(`QUEUE_ACCESS_TOKEN_FILE: ${file} must have an access token, and nothing else`);
+  if (!isToken(accessToken)) throw new TypeError(`QUEUE_ACCESS_TOKEN_FILE: ${file} must contain only an access token`);
   // A pipe can't be read again.
   return { accessToken, ...(statSync(file).isFile() && { tokenFile: resolve(file) }) };
 }

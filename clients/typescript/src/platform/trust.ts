@@ -92,7 +92,7 @@ function chainOf(url: URL, name: string): Promise<X509Certificate[]> {
 export function connectionFailure(url: URL, error: NodeJS.ErrnoException, pin: string | undefined): Error {
   if (error.name === "AbortError") return new NotSentError(`no connection: ${String(error.cause)}`);
   if (/wrong.version.number|packet.length.too.long/i.test(error.message)) {
-    const cause = "a server without the cluster key doesn't, nor a proxy's port for HTTP";
+    const cause = "it may be a server without the cluster key, or a proxy's HTTP port";
     return new WrongServerError(`${url.origin} doesn't speak TLS: ${cause}. A token that begins with q1_ is only sent over TLS`);
   }
   // Node has no message for a name whose addresses all failed.
@@ -116,7 +116,7 @@ export async function certificateError(
     const incomplete = isAlone ? ". If that CA is an intermediate one, the server must send it, too" : "";
     return because(`its certificate isn't from a trusted CA, but from ${issuerOf(chain)}. ${SET_CA_FILE}${incomplete}`);
   }
-  const advice = code.includes("ALTNAME") ? ". Use a name that it has, or add this one (`queue serve --host-names`)" : "";
+  const advice = code.includes("ALTNAME") ? ". Use a host name from the certificate, or add this one (`queue serve --host-names`)" : "";
   return because(`its certificate isn't accepted: ${message}${advice}`);
 }
 
@@ -125,7 +125,7 @@ function withoutPin(chain: X509Certificate[]): string {
     return "the server isn't in the cluster that the access token belongs to, or the token is from an earlier cluster key";
   }
   const problem = `its certificate is from ${issuerOf(chain)}, not from the cluster that the access token belongs to`;
-  return `${problem}. Does a proxy end HTTPS there? ${SET_CA_FILE}`;
+  return `${problem}. Does a proxy terminate TLS there? ${SET_CA_FILE}`;
 }
 
 function validityProblem(chain: X509Certificate[]): string {

@@ -7,7 +7,7 @@ export const platform: Platform = {
   addresses() {
     const { location } = globalThis as { location?: Location };
     if (location?.origin.startsWith("http")) return location.origin;
-    throw new TypeError("this program has no page that names a server: give the client `addresses`");
+    throw new TypeError("no server address; set `addresses`, because this runtime doesn't read QUEUE_ADDR");
   },
 
   token: () => ({ accessToken: undefined }),
@@ -15,7 +15,7 @@ export const platform: Platform = {
   beginInline: () => () => undefined,
   authorities(caFile) {
     if (caFile === undefined) return undefined;
-    throw new TypeError("caFile: a browser decides itself whom it trusts");
+    throw new TypeError("caFile requires Node; browsers and edge runtimes use their own trusted CAs");
   },
   host: () => "web",
 
@@ -46,8 +46,11 @@ export const platform: Platform = {
     return typeof inner === "bigint" || typeof inner === "function" || inner instanceof Error ? String(inner) : inner;
   }),
   sha256() {
-    throw new TypeError("`unique: true` doesn't work in a browser: pass a text as the key");
+    throw new TypeError("`unique: true` requires Node; pass a string as the key");
   },
+  info: (message) => { console.info(message); },
+  touch: () => Promise.reject(new TypeError("livenessFile requires Node")),
+  beforeExit: () => undefined,
   runFor: (_, work) => work(),
   currentJob: () => undefined,
   captureOutput: () => undefined,

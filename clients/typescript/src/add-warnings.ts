@@ -1,20 +1,22 @@
-// Warnings about merged adds that may not do what their caller meant.
+// Warnings about adds that may not do what their caller meant.
+
+import { withOptionNames } from "./field-names.js";
 
 /** The shortest time between two warnings of one kind, ms. */
 const WARNING_INTERVAL = 60_000;
 
 /** Warns of each kind of problem at most once per minute. */
-export class MergeWarnings {
+export class AddWarnings {
   readonly #warn: (message: string) => void;
-  readonly #warnedAt = { hint: -Infinity, own: -Infinity };
+  readonly #warnedAt = { merged: -Infinity, added: -Infinity, own: -Infinity };
 
   constructor(warn: (message: string) => void) {
     this.#warn = warn;
   }
 
-  /** Passes on the server's hint about a merged add. */
+  /** Passes on the server's hint, such as that a job expires before it is due. */
   hint({ duplicate, hint }: Record<string, unknown>): void {
-    if (duplicate === true && typeof hint === "string") this.#throttled("hint", hint);
+    if (typeof hint === "string") this.#throttled(duplicate === true ? "merged" : "added", withOptionNames(hint));
   }
 
   /** Warns that a job's add was merged into the job itself. */
@@ -22,7 +24,7 @@ export class MergeWarnings {
     this.#throttled("own", `an add in job ${id} was merged into that same job, so no further job will run: use \`onDuplicate: "follow"\``);
   }
 
-  #throttled(kind: "hint" | "own", message: string): void {
+  #throttled(kind: "merged" | "added" | "own", message: string): void {
     if (performance.now() - this.#warnedAt[kind] < WARNING_INTERVAL) return;
     this.#warnedAt[kind] = performance.now();
     this.#warn(message);

@@ -1,0 +1,30 @@
+// Points from the methods and properties of BullMQ and Celery to ours. The types omit them, so TypeScript still rejects them.
+
+import { warnOnce, type WarningHandler } from "./logs.js";
+
+/** Adds methods that throw an error with their replacement. */
+export function redirectMethods(target: object, owner: string, replacements: Record<string, string>): void {
+  for (const [name, replacement] of Object.entries(replacements)) {
+    const value = (): never => { throw new TypeError(`${owner}.${name}() doesn't exist; use ${replacement}`); };
+    Object.defineProperty(target, name, { value, writable: true, configurable: true });
+  }
+}
+
+/** Adds properties that warn when they are read. They stay `undefined` and assignable, so `job.data ?? job.payload` works. */
+export function redirectProperties(target: object, owner: string, replacements: Record<string, string>): void {
+  for (const [name, replacement] of Object.entries(replacements)) {
+    Object.defineProperty(target, name, {
+      get() { warnOnce(`${owner}.${name} is undefined; use ${replacement}`); },
+      set(this: object, value: unknown) { Object.defineProperty(this, name, { value, writable: true, configurable: true, enumerable: true }); },
+      configurable: true,
+    });
+  }
+}
+
+/** Throws for BullMQ's `add(name, data, options)`, and warns about Celery's `delay(a, b)`. */
+export function checkAddArguments(options: unknown, extra: unknown, usage: string, warn: WarningHandler | undefined): void {
+  // `inputs.map(task.add)` passes an index and the array.
+  if (extra !== undefined && Symbol.iterator in Object(extra)) return;
+  if (typeof extra === "object" && extra !== null) throw new TypeError(`add takes two arguments, and no job name; use ${usage}`);
+  if (options && typeof options !== "object") warnOnce(`the second argument of add must be an object of options; use ${usage}`, warn);
+}
